@@ -26,7 +26,7 @@ pub(crate) static TYPE: ModuleType = ModuleType {
 const CHARACTERS_MAX: usize = 255;
 /// The score of a suggestion that is the prefix itself, so that it comes first.
 const EXACT_SCORE: f32 = 2_147_483_648.0;
-/// What a typing error leaves of a score: e to the power of -2.
+/// The factor by which a typing error lowers a score: e to the power of -2.
 const ERROR_FACTOR: f64 = 0.135_335_283_236_612_7;
 
 /// A text that can be suggested.
@@ -210,8 +210,8 @@ impl Suggestions {
         }
     }
 
-    /// The `limit` best suggestions for `prefix` with their scores, the best first. `is_fuzzy` allows one
-    /// typing error.
+    /// The `limit` best suggestions for `prefix` with their scores, the best first. `is_fuzzy`
+    /// allows one typing error.
     pub(crate) fn best(
         &self,
         prefix: &[u8],

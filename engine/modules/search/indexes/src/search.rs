@@ -7,10 +7,13 @@ const FEW: usize = 8;
 /// If more than one in `DENSE` documents is found, setting bits is quicker than sorting.
 const DENSE: usize = 256;
 
-/// What [`pause`] has kept; the default for a search that begins.
+/// The state that [`pause`] has kept, or the default for a new search.
 pub(crate) fn resume<T: Default + 'static>(from: &mut Resume) -> T {
     let kept = from.take().and_then(|kept| kept.downcast().ok());
-    kept.map_or_else(T::default, |kept| *kept)
+    match kept {
+        Some(kept) => *kept,
+        None => T::default(),
+    }
 }
 
 /// Keeps the position at which the search continues.

@@ -119,8 +119,9 @@ impl Fusion {
         Ok(())
     }
 
-    /// Returns the next row, or does one step towards it. It first joins the two windows, then sorts
-    /// the joined rows by their combined scores (unless `NOSORT` is given), and then returns them.
+    /// Returns the next row, or does one step towards it. It first joins the two windows, then
+    /// sorts the joined rows by their combined scores (unless `NOSORT` is given), and then returns
+    /// them.
     pub(super) fn pop(&mut self, row: &mut Row, costs: &mut Costs) -> Result<Next, CmdError> {
         for column in [TEXT, VECTOR] {
             if self.windows[column].pop(row, costs) == Next::Row {

@@ -147,8 +147,8 @@ impl Group {
         true
     }
 
-    /// Returns the next group as a row (its key, then the results of the reducers), or does one step
-    /// towards it.
+    /// Returns the next group as a row (its key, then the results of the reducers), or does one
+    /// step towards it.
     pub(super) fn pop(&mut self, row: &mut Row, costs: &mut Costs) -> Next {
         costs.steps += 20;
         // The smallest key is only known when all groups are in the tree.

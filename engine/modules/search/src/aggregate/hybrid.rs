@@ -245,8 +245,8 @@ impl<'a> Hybrid<'a> {
         Ok(())
     }
 
-    /// Prepares the search for `text` and the vector search, and returns them in this order. Both use
-    /// one view of the index. `shards` is the number of nodes that share the vector search.
+    /// Prepares the search for `text` and the vector search, and returns them in this order. Both
+    /// use one view of the index. `shards` is the number of nodes that share the vector search.
     pub(super) fn searches(
         &self,
         ctx: &Ctx<'_>,

@@ -61,7 +61,8 @@ impl Load {
         (!self.loads_all).then(|| paths.collect())
     }
 
-    /// Fills the columns of `row`. Returns false if the row is dropped, because its key had expired.
+    /// Fills the columns of `row`. Returns false if the row is dropped, because its key had
+    /// expired.
     pub(super) fn run(
         &self,
         row: &mut Row,

@@ -137,7 +137,8 @@ impl Pipeline {
         outcome
     }
 
-    /// Runs the stages from `from` on, until one drops or holds the row. Adds it to `page` otherwise.
+    /// Runs the stages from `from` on, until one drops or holds the row. Adds it to `page`
+    /// otherwise.
     fn pass(
         &mut self,
         from: usize,

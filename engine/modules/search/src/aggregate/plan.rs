@@ -235,8 +235,8 @@ impl<'s> Plan<'s> {
         column
     }
 
-    /// The column from which a stage reads `name`, or `None` if it is not available. A sortable field
-    /// is loaded without an explicit `LOAD`; with `may_load`, every field of the schema is.
+    /// The column from which a stage reads `name`, or `None` if it is not available. A sortable
+    /// field is loaded without an explicit `LOAD`; with `may_load`, every field of the schema is.
     fn read(&mut self, name: &[u8], may_load: bool) -> Option<usize> {
         if self.is_grouped || self.column(name).is_some() {
             return self.column(name);

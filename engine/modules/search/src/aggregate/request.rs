@@ -106,8 +106,8 @@ fn bare(name: &[u8]) -> &[u8] {
 }
 
 impl<'a> Request<'a> {
-    /// Parses a request. The argument at `from` is the query, or for FT.HYBRID the `SEARCH` before it.
-    /// `LIMIT` may ask for at most `rows_max` rows.
+    /// Parses a request. The argument at `from` is the query, or for FT.HYBRID the `SEARCH` before
+    /// it. `LIMIT` may ask for at most `rows_max` rows.
     pub(crate) fn read(
         args: &Args<'a>,
         from: usize,
@@ -315,7 +315,8 @@ fn read_paging(options: &mut Options<'_>) -> Result<Paging, String> {
     }
 }
 
-/// Reads what follows `GROUPBY`: `count @property ... [REDUCE function count arg ... [AS name]] ...`.
+/// Reads what follows `GROUPBY`: `count @property ... [REDUCE function count arg ... [AS name]]
+/// ...`.
 fn read_group<'a>(options: &mut Options<'a>) -> Result<Step<'a>, String> {
     let mut names = counted(options, "GROUPBY")?;
     for name in &mut names {
@@ -351,7 +352,8 @@ fn read_group<'a>(options: &mut Options<'a>) -> Result<Step<'a>, String> {
     Ok(Step::Group(names, reducers))
 }
 
-/// Reads the `count` arguments of `COLLECT`: `FIELDS {* | count name ...} [SORTBY ...] [LIMIT ...]`.
+/// Reads the `count` arguments of `COLLECT`: `FIELDS {* | count name ...} [SORTBY ...] [LIMIT
+/// ...]`.
 fn read_collect(
     mut options: Options<'_>,
     count: usize,

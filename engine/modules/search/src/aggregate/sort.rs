@@ -20,7 +20,8 @@ pub(super) struct Order {
     runs: BTreeMap<u64, Vec<(u64, DocId)>>,
     /// How many of the first rows are wanted.
     limit: usize,
-    /// At least `limit` rows have this sequence or a lower one, so rows with a higher one are dropped.
+    /// At least `limit` rows have this sequence or a lower one, so rows with a higher one are
+    /// dropped.
     last: u64,
 }
 

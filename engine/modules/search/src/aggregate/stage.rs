@@ -78,8 +78,8 @@ impl Stage {
         matches!(self, Self::Load(load) if load.reads_values())
     }
 
-    /// Works on a row. Returns true if the row goes on to the next stage, and false if this stage has
-    /// dropped it or holds it.
+    /// Works on a row. Returns true if the row goes on to the next stage, and false if this stage
+    /// has dropped it or holds it.
     pub(super) fn push(
         &mut self,
         row: &mut Row,

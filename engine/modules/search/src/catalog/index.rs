@@ -84,7 +84,7 @@ pub(crate) struct Index {
     pub(super) is_queued: bool,
 }
 
-/// What queries ask.
+/// The methods for queries.
 impl Index {
     pub(crate) const fn schema(&self) -> &Schema {
         &self.schema
@@ -104,9 +104,11 @@ impl Index {
         self.scan.is_some() || !self.deferred.is_empty()
     }
 
-    /// The cold values without which it can take no key now.
+    /// The batch of cold values that the scan waits for, unless the index has deferred keys to
+    /// take.
     pub(crate) fn awaited_batch(&self) -> Option<&ReadBatch> {
-        self.ahead.running().filter(|_| self.deferred.is_empty())
+        let batch = self.ahead.running()?;
+        self.deferred.is_empty().then_some(batch)
     }
 
     /// All documents that are not hidden.
@@ -219,7 +221,7 @@ impl Index {
     }
 }
 
-/// What FT.INFO shows.
+/// The methods for FT.INFO.
 impl Index {
     pub(crate) const fn uses(&self) -> u64 {
         self.uses
@@ -257,7 +259,7 @@ impl Index {
     }
 }
 
-/// What the catalog does.
+/// The methods for the catalog, which creates the index and gives it keys.
 impl Index {
     /// An empty index for `schema`, without a scan.
     pub(super) fn new(schema: Schema, members: &Members, served: Served, now: Micros) -> Self {
@@ -734,7 +736,7 @@ impl Index {
     }
 }
 
-/// What a scan counts for the document that it has just taken.
+/// The steps that a scan counts for the document that it has just indexed.
 fn scan_steps(buffers: &Buffers) -> u64 {
     DOCUMENT_STEPS.max(buffers.spent / 4)
 }

@@ -55,9 +55,9 @@ impl Slots {
 }
 
 impl Catalog {
-    /// Hides the documents that are not in the slots `served`, and shows all others. After a change of
-    /// slots, each call does one time slice of that work, and no index may be queried until it is
-    /// done. The caller must not hold a borrow of an index.
+    /// Hides the documents that are not in the slots `served`, and shows all others. After a change
+    /// of slots, each call does one time slice of that work, and no index may be queried until it
+    /// is done. The caller must not hold a borrow of an index.
     pub(crate) fn follow_slots(&mut self, keyspace: &Keyspace, served: &SlotSet) -> Progress {
         let slots = &mut self.slots;
         let db = keyspace.peek_db(DB);

@@ -259,8 +259,9 @@ impl<'e> Source<'e> {
         self.within(budget, || self.read_once(field, values, budget))
     }
 
-    /// Runs `work` for indexing. If that exceeds the budget, it adds the size of the document to the
-    /// budget and tries again. Measuring the document takes a pass over it, so it is not done earlier.
+    /// Runs `work` for indexing. If that exceeds the budget, it adds the size of the document to
+    /// the budget and tries again. Measuring the document takes a pass over it, so it is not done
+    /// earlier.
     pub(super) fn within<T>(
         &self,
         budget: &RowBudget,

@@ -253,8 +253,9 @@ fn copy_of(entry: Entry<'_>, tier: Option<&Tier>) -> (Copied, usize) {
         }
     };
     // The copy of a value with cold pages shares them.
-    let Some(tier) = tier.filter(|_| entry.is_cold()) else {
-        return copy(entry);
+    let tier = match tier {
+        Some(tier) if entry.is_cold() => tier,
+        _ => return copy(entry),
     };
     let copied = tier.with_value(entry, copy);
     copied.unwrap_or_else(|error| (Err(unreadable(entry.key(), &error)), 0))

@@ -33,7 +33,8 @@ pub(crate) struct Data<'d> {
 }
 
 impl Data<'_> {
-    /// Calls `with` with the value that `doc` has in the view. Returns `None` if its key had expired.
+    /// Calls `with` with the value that `doc` has in the view. Returns `None` if its key had
+    /// expired.
     ///
     /// With `is_access`, the read counts for eviction and in the statistics. Its cost is added to
     /// `steps`, and the value counts as input for `budget`. `paths` returns the fields that `with`

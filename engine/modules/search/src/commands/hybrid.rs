@@ -35,8 +35,8 @@ fn counted_hybrid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     counted(ctx, args, 1, hybrid)
 }
 
-/// `FT.HYBRID index SEARCH query VSIM @field vector ...`. With `WITHCURSOR`, it opens one cursor for
-/// each of the two searches.
+/// `FT.HYBRID index SEARCH query VSIM @field vector ...`. With `WITHCURSOR`, it opens one cursor
+/// for each of the two searches.
 fn hybrid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     // GLIDE expects the reply of FT.AGGREGATE, with one cursor for the combined rows.
     if valkey::is_glide(ctx) || !has_cursors(ctx, args) {

@@ -117,8 +117,8 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// Reads the options of `FT.SPELLCHECK index query [DISTANCE n] [TERMS {INCLUDE | EXCLUDE} dict]
-    /// [DIALECT n] [FULLSCOREINFO]`.
+    /// Reads the options of `FT.SPELLCHECK index query [DISTANCE n] [TERMS {INCLUDE | EXCLUDE}
+    /// dict] [DIALECT n] [FULLSCOREINFO]`.
     fn read(args: &Args<'a>) -> Result<Self, String> {
         let mut options = Self {
             distance: 1,
@@ -452,7 +452,8 @@ impl Check {
             named("results", reply).map(self.terms.len());
         }
 
-        // A score is the share of the documents that have the term, or with FULLSCOREINFO their number.
+        // A score is the share of the documents that have the term, or with FULLSCOREINFO their
+        // number.
         let divisor = if shows_counts { 1 } else { total.max(1) };
         for unknown in self.terms {
             if !is_resp3 {

@@ -134,7 +134,8 @@ impl IndexStats {
         // Each shard counts every query, so take the maximum instead of the sum.
         self.uses = self.uses.max(number(values.next())?);
 
-        // The rest has three values for the index and for each field: count, last error and its key.
+        // The rest has three values for the index and for each field: count, last error and its
+        // key.
         let len = self.failures.len().max(values.len() / 3);
         self.failures.resize_with(len, Failures::default);
         for failures in self.failures.iter_mut().take(values.len() / 3) {

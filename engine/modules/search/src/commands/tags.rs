@@ -86,7 +86,10 @@ pub(super) fn part(
     continuation: &mut Continuation,
 ) -> SliceResult {
     await_index(ctx, args.get(1), continuation, |_| None)?;
-    let mut walk = resumed(continuation).map_or_else(|| Walk::begin(ctx, args), Ok)?;
+    let mut walk = match resumed(continuation) {
+        Some(walk) => walk,
+        None => Walk::begin(ctx, args)?,
+    };
     // The rules of the user may have changed since the last slice.
     common::check_use(ctx, walk.view.index.borrow().schema())?;
     let steps = common::slice_steps(ctx, &walk.view.index);

@@ -79,7 +79,8 @@ struct Parser<'t> {
     near: &'t [u8],
     tokens: usize,
     depth: usize,
-    /// What stood in the parentheses that have just ended, if it is the first operand of the next outer ones.
+    /// The group in parentheses that has just ended, if it is the first operand of the next outer
+    /// group.
     closed: Option<Node>,
     properties: Vec<Vec<u8>>,
 }
@@ -214,7 +215,8 @@ impl<'t> Parser<'t> {
         })
     }
 
-    /// What follows `(`. Parentheses that open together are read in a loop, so `((a || b) || c) || d` is not nested.
+    /// Parses what follows `(`. Parentheses that open together are read in a loop, so `((a || b) ||
+    /// c) || d` is not nested.
     fn in_parentheses(&mut self) -> Result<Node, String> {
         let mut open = 1;
         while self.take("(")? {

@@ -212,5 +212,8 @@ fn whole(number: f64) -> Option<i64> {
 
 /// A number as replies show it: an integer in full, any other with 12 digits (`%.12g` in C).
 pub(crate) fn number_text(number: f64) -> String {
-    whole(number).map_or_else(|| format_general(number, 12), |whole| whole.to_string())
+    match whole(number) {
+        Some(whole) => whole.to_string(),
+        None => format_general(number, 12),
+    }
 }

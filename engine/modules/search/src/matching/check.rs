@@ -43,7 +43,7 @@ impl Positions {
     }
 }
 
-/// What the caller of a check wants besides yes or no.
+/// The results that a check must compute besides whether the document matches.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Needs {
     pub(super) score: bool,
@@ -186,8 +186,8 @@ impl Check<'_> {
         inverted.occurrences(self.doc, term.id, positions)
     }
 
-    /// The sum of the scores of all parts; `None` if one does not match, or if their terms are not as
-    /// near to each other as the query demands.
+    /// The sum of the scores of all parts; `None` if one does not match, or if their terms are not
+    /// as near to each other as the query demands.
     fn intersection(
         &mut self,
         all: &mut Intersection,
@@ -215,8 +215,8 @@ impl Check<'_> {
         Some(sum)
     }
 
-    /// The sum of the scores of the parts that match (their maximum with DISMAX); `None` if none does.
-    /// Of the terms of one pattern, only the first that matches counts for the score.
+    /// The sum of the scores of the parts that match (their maximum with DISMAX); `None` if none
+    /// does. Of the terms of one pattern, only the first that matches counts for the score.
     fn union(&mut self, any: &mut Union, is_candidate: bool, needs: Needs) -> Option<f64> {
         let mut group = self.open(needs, false);
         let mut total = 0.0_f64;
@@ -314,7 +314,7 @@ impl Check<'_> {
 
 /// An intersection or union whose parts are being checked.
 struct Group {
-    /// What it needs of its parts.
+    /// The results that the group needs from its parts.
     needs: Needs,
     /// Whether the scorer wants its slop.
     has_slop: bool,

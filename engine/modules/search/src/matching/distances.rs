@@ -62,8 +62,8 @@ impl VectorRange {
         }
     }
 
-    /// Adds those of `docs` to `within` that are within the radius. Their ids must be higher than those
-    /// of earlier calls. Returns the steps that this has cost.
+    /// Adds those of `docs` to `within` that are within the radius. Their ids must be higher than
+    /// those of earlier calls. Returns the steps that this has cost.
     fn refine(&mut self, data: Data<'_>, docs: &[DocId]) -> Result<u64, CmdError> {
         let mut steps = 0;
         let mut undecided = Vec::new();

@@ -102,7 +102,8 @@ impl Expansion {
         while let Some((field, pattern)) = self.patterns.get(self.next) {
             let is_short = matches!(pattern, Pattern::Prefix(text) | Pattern::Suffix(text) | Pattern::Infix(text)
                 if (text.len() as u64) < bounds.min_prefix);
-            // Patterns for text must not match the marked terms: stems, synonyms and phonetic codes.
+            // Patterns for text must not match the marked terms: stems, synonyms and phonetic
+            // codes.
             let takes_all = field.is_some() || matches!(pattern, Pattern::Exact(_));
             let narrow = narrowed(pattern, self.pass);
             // Skip the terms that the previous pass has taken.
@@ -121,7 +122,9 @@ impl Expansion {
             if !is_short && let Some(inverted) = inverted {
                 progress = inverted.terms(pattern, &mut self.from, steps, &mut |token| {
                     if (takes_all || is_plain_word(token.text))
-                        && !was_taken.as_ref().is_some_and(|selects| it(token.text))
+                        && !was_taken
+                            .as_ref()
+                            .is_some_and(|selects| selects(token.text))
                         && let documents @ 1.. = counter.count(inverted, token, &mut counting_steps)
                     {
                         held = budget.hold((size_of::<Part>() + token.text.len()) as u64);
@@ -207,7 +210,7 @@ pub(super) struct Part {
     pub(super) counter: u64,
 }
 
-/// What the candidates of a part say.
+/// How well the candidates of a part agree with the documents that match it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Precision {
     /// The candidates were not searched for, so each document must be checked.
@@ -218,7 +221,7 @@ pub(super) enum Precision {
     Exact,
 }
 
-/// The guesses by which a search chooses its way.
+/// The cost estimates by which a search chooses how to evaluate a part.
 #[derive(Clone, Copy)]
 pub(super) struct Costs {
     /// The number of documents that match.

@@ -41,7 +41,8 @@ impl Scoring {
         }
     }
 
-    /// What the two forms of BM25 add to a frequency before they divide by it, in a document of this `length`.
+    /// The length normalization of BM25 for a document of this `length`: the term that is added to
+    /// the frequency in the denominator.
     #[inline]
     pub(super) fn damping(&self, length: u32) -> f64 {
         match self.scorer {

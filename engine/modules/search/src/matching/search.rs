@@ -212,8 +212,8 @@ impl Search {
         self.scorer.distances.reranks() || self.scorer.distances.refines()
     }
 
-    /// Up to `count` documents whose keys the search will probably read next, so that cold ones can be
-    /// read ahead. With `reads_hits`, this includes the hits that it will visit next.
+    /// Up to `count` documents whose keys the search will probably read next, so that cold ones can
+    /// be read ahead. With `reads_hits`, this includes the hits that it will visit next.
     pub(crate) fn upcoming(&mut self, count: usize, reads_hits: bool) -> Vec<DocId> {
         self.is_read_ahead = true;
         match &mut self.run.stage {

@@ -270,7 +270,8 @@ impl<'b> Block<'b> {
         among
     }
 
-    /// [`Self::part`] for a term of a text. In the optimistic pass, it sets upper bounds of the scores.
+    /// [`Self::part`] for a term of a text. In the optimistic pass, it sets upper bounds of the
+    /// scores.
     fn word(
         &mut self,
         term: &Term,

@@ -60,7 +60,8 @@ impl<'q> Parser<'q> {
             _ => Err(invalid()),
         };
 
-        // Slop and order apply only to an intersection that is no phrase. Elsewhere they are ignored.
+        // Slop and order apply only to an intersection that is no phrase. Elsewhere they are
+        // ignored.
         let mut without_effect = Proximity::default();
         let proximity = match &mut node.test {
             Test::And(_, proximity) if !proximity.is_phrase => proximity,
@@ -96,8 +97,8 @@ impl<'q> Parser<'q> {
         Ok(())
     }
 
-    /// Removes the phonetic codes from the terms below `node`, unless `is_on`. Returns whether the query
-    /// looks for one of these terms in a field with PHONETIC.
+    /// Removes the phonetic codes from the terms below `node`, unless `is_on`. Returns whether the
+    /// query looks for one of these terms in a field with PHONETIC.
     fn set_phonetic(&self, node: &mut Node, is_on: bool) -> Result<bool, String> {
         self.spend(2)?;
         let is_code = |part: &Node| matches!(&part.test, Test::Term(Pattern::Exact(term), _) if term.first() == Some(&PHONETIC_MARK));

@@ -246,7 +246,7 @@ fn name(rest: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// What stands between the quote that begins `rest` and the same quote again.
+/// The text between the quote that begins `rest` and the matching closing quote.
 fn quoted(rest: &[u8]) -> Option<&[u8]> {
     let mut end = 1;
     while *rest.get(end)? != rest[0] {

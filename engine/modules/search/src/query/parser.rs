@@ -77,7 +77,8 @@ pub(super) struct Parser<'q> {
     depth: usize,
     /// The greatest depth of an operand so far in the current parentheses.
     deepest: usize,
-    /// What stood in the parentheses that have just ended, if it is the first operand of the next outer ones.
+    /// The group in parentheses that has just ended, if it is the first operand of the next outer
+    /// group.
     closed: Option<Option<Node>>,
     pub(super) budget: &'q Budget,
 }
@@ -408,7 +409,8 @@ impl<'q> Parser<'q> {
         Ok(part.map(|node| operator(Box::new(node)).into()))
     }
 
-    /// Parses an operand that begins with a field: a comparison, tags, a range, or `@a|b:` and text.
+    /// Parses an operand that begins with a field: a comparison, tags, a range, or `@a|b:` and
+    /// text.
     fn in_field(&mut self) -> Part {
         let mut names = vec![self.lexer.advance()];
         if self.kind() == Kind::Comparison {

@@ -77,7 +77,7 @@ impl<'q> Parser<'q> {
         self.condition(name, "GEO", circle)
     }
 
-    /// What follows `@name` if that is an operator such as `>=`.
+    /// Parses an operator such as `>=` after `@name`, and its operand.
     pub(super) fn comparison(&mut self, name: Token<'q>) -> Result<Test, String> {
         let operator = self.lexer.advance().text;
         let operand = self.number_with_marks()?;
@@ -146,7 +146,7 @@ impl<'q> Parser<'q> {
         })
     }
 
-    /// What follows the longitude and the latitude of a centre.
+    /// Parses the radius and the unit after the longitude and the latitude of a centre.
     fn circle(&mut self, x: Operand<'q>, y: Operand<'q>) -> Result<Condition, String> {
         let radius = self.number_with_marks()?;
         let unit = if self.is_dialect_1() {

@@ -279,8 +279,8 @@ impl<'q> Parser<'q> {
         }
     }
 
-    /// Query expansion: a node that matches `term`, its synonyms, terms that sound alike or have the
-    /// same stem, and that stem itself.
+    /// Query expansion: a node that matches `term`, its synonyms, terms that sound alike or have
+    /// the same stem, and that stem itself.
     fn expanded(&self, term: Vec<u8>) -> Result<Node, String> {
         let expander = self.reading.expander;
         let mut others = Vec::new();

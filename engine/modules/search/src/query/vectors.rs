@@ -52,8 +52,8 @@ struct Options {
 }
 
 impl<'q> Parser<'q> {
-    /// Parses what follows `filter=>`: `[KNN count @field $vector [option value ...] [AS name]]`, and
-    /// attributes after it.
+    /// Parses what follows `filter=>`: `[KNN count @field $vector [option value ...] [AS name]]`,
+    /// and attributes after it.
     pub(super) fn knn(&mut self, mut filter: Node) -> Result<Query, String> {
         self.require(b'[')?;
         let keyword = self.take(&[Kind::Word])?;

@@ -228,7 +228,8 @@ impl Terms {
             .iter()
             .map(|occurrence| (occurrence.hash, occurrence.weight));
         if weights.len() <= HASHED_MAX {
-            // Sum the weights by hash in a small table with linear probing. Many terms are sorted instead.
+            // Sum the weights by hash in a small table with linear probing. Many terms are sorted
+            // instead.
             let mut sums = vec![(0, 0); (2 * weights.len()).next_power_of_two()];
             let mask = sums.len() - 1;
             let add = |(hash, weight): (u64, u32)| {

@@ -202,8 +202,8 @@ impl Restore {
         cost
     }
 
-    /// Restores the saved node at `offset` of `part`, or moves on to the next part or phase. Returns
-    /// the steps that this has cost.
+    /// Restores the saved node at `offset` of `part`, or moves on to the next part or phase.
+    /// Returns the steps that this has cost.
     fn restore_next(&mut self, store: &mut Store, part: usize, offset: usize) -> u64 {
         let Some(bytes) = self.parts.get(part).cloned() else {
             self.phase = Phase::Probes(PROBES);

@@ -85,8 +85,8 @@ impl Search {
         let nodes = usize::try_from(ef as u64 * vectors_per_doc).ok()?;
         let start = walk.descend(0)?;
         let mut trail = walk.begin(start, 0, nodes, &mut |node| question.accepts(node));
-        // Widen the walk by the error of quantization. Where that cannot tell vectors apart, the walk
-        // then visits all of them, or reaches its limit and is given up.
+        // Widen the walk by the error of quantization. Where that cannot tell vectors apart, the
+        // walk then visits all of them, or reaches its limit and is given up.
         let noise = store
             .space()
             .noise(question.query, graph.vector(start.node()));

@@ -14,7 +14,8 @@ use std::ops::{Add, Mul, Sub};
 const LANES: usize = 16;
 /// The smallest positive `Float16`. Numbers below 1,024 times this are multiples of it, and have no exponent.
 const HALF_UNIT: f32 = 1.0 / 16_777_216.0;
-/// What the exponent of a `Float32` has more than that of the same `Float16`, at its place.
+/// The difference of the exponent biases of `Float32` and `Float16`, in the exponent bits of a
+/// `Float32`.
 const HALF_BIAS: u32 = (127 - 15) << 23;
 /// The bits of an infinite `Float16`.
 const HALF_INFINITY: u32 = 0x7c00;

@@ -34,7 +34,7 @@ const fn row(name: &'static str, flags: Flags) -> Spec {
         )
 }
 
-/// Runs the command that the arguments from `first` on name, on this shard alone.
+/// Runs the command whose name is the argument at `first`, on this shard alone.
 fn change_here(ctx: &mut Ctx<'_>, args: &Args<'_>, first: usize) -> Outcome {
     let args = &args.nested(first).ok_or(CmdError::Syntax)?;
     let commands = ctx.commands;
@@ -60,22 +60,32 @@ fn refuse_rival(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
     let catalog = catalog.borrow();
     let name = args.get(1);
     let is_taken = ctx.command_name().contains("create") && catalog.has_index(name);
-    let Some(index) = catalog.resolve(name).filter(|_| is_taken) else {
+    if !is_taken {
+        return Ok(());
+    }
+    let Some(index) = catalog.resolve(name) else {
         return Ok(());
     };
+
     let schema = Schema::parse(name, &mut Options::from(args, 2), &catalog.members);
     let checksum = schema.map_err(CmdError::text)?.checksum(&catalog.members);
-    (checksum == catalog.checksum_of(&index.borrow()))
-        .then_some(())
-        .ok_or(CmdError::fixed(
+    if checksum != catalog.checksum_of(&index.borrow()) {
+        return Err(CmdError::fixed(
             "ERR it has another definition under this name; drop the index first",
-        ))
+        ));
+    }
+    Ok(())
 }
 
 /// The name of the internal command with which `command` is sent to other shards.
 fn carrier(ctx: &Ctx<'_>, command: CommandId) -> &'static str {
     let grows = ctx.commands.row(command).flags.intersects(Flags::DENYOOM);
-    SPECS[usize::from(!grows)].info.name
+    let (add, delete) = (&SPECS[0], &SPECS[1]);
+    if grows {
+        add.info.name
+    } else {
+        delete.info.name
+    }
 }
 
 /// The handler of all commands that [`define::apply`] knows.
@@ -130,8 +140,8 @@ impl Change {
         })
     }
 
-    /// Finishes the lookups, makes the change on this shard, and sends it to the others. When they have
-    /// answered, the next call replies.
+    /// Finishes the lookups, makes the change on this shard, and sends it to the others. When they
+    /// have answered, the next call replies.
     fn advance(&mut self, ctx: &mut Ctx<'_>, args: &Args<'_>) -> SliceResult {
         if let Some(own) = self.own.take() {
             return Ok(conclude(ctx, own)?);

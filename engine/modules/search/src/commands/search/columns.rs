@@ -141,15 +141,20 @@ impl Columns {
     /// The fields that the content needs; `None` for all.
     pub(super) fn paths(&self, schema: &Schema) -> Option<Vec<Vec<u8>>> {
         let paths = self.named.iter().filter_map(|(_, origin)| match origin {
-            Origin::Field(at) => Some(schema.fields[*at].path.clone()),
+            Origin::Field(position) => Some(schema.fields[*position].path.clone()),
             Origin::Path(path) => Some(path.clone()),
             Origin::Distance(_) | Origin::Key => None,
         });
-        let language = schema
-            .language_field
-            .iter()
-            .filter(|_| self.highlighter.is_used());
-        (self.content != Content::Whole).then(|| paths.chain(language.cloned()).collect())
+        if self.content == Content::Whole {
+            return None;
+        }
+        // Highlighting needs the language of the document.
+        let language = if self.highlighter.is_used() {
+            schema.language_field.as_ref()
+        } else {
+            None
+        };
+        Some(paths.chain(language.cloned()).collect())
     }
 
     /// Whether the order needs the values of the keys.

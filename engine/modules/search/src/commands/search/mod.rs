@@ -225,7 +225,7 @@ impl Job {
         });
 
         if let Some(error) = failure {
-            return Err(error);
+            return Err(error.into());
         }
         let has_more =
             progress? == Progress::More || ranking.sort(steps, &mut page.claim)? == Progress::More;

@@ -205,7 +205,8 @@ impl Ranking {
             }
             self.boxed -= self.best.pop().map_or(0, |worst| worst.boxed_bytes());
         } else if self.best.len() == GROWN_MAX {
-            // Allocate all further room at once, so that the heap is not copied again when it is large.
+            // Allocate all further room at once, so that the heap is not copied again when it is
+            // large.
             let documents = usize::try_from(view.docs(index).len()).unwrap_or(usize::MAX);
             let more = wanted.min(documents).saturating_sub(GROWN_MAX);
             claim.resize(self.bytes() + more * size_of::<Row>())?;
