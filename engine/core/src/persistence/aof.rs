@@ -21,16 +21,19 @@ pub(crate) fn flush_aof(server: &mut ServerState) {
         return;
     }
     if !server.persistence.keeps_aof() {
-        return flush_units(
+        flush_units(
             &mut server.propagation,
             &mut server.persistence,
             &mut server.replication,
             now,
         );
+        return;
     }
+
     if server.persistence.flush_delay_us > 0 && !server.propagation.complete_units().is_empty() {
         server.host.sleep(server.persistence.flush_delay_us);
     }
+
     let begun = (server.clock_ns)();
     let was_syncing = server.persistence.progress().pending_syncs > 0;
     flush_units(
@@ -40,10 +43,11 @@ pub(crate) fn flush_aof(server: &mut ServerState) {
         now,
     );
     let warning = server.persistence.advance(now, &server.config);
-    let taken = (server.clock_ns)().saturating_sub(begun);
-    server.stats.add(Counter::AofNanos, taken);
-    report_aof_write(server, taken / 1000, was_syncing);
-    note_disk_time(&mut server.stats, &server.clients, taken / 1000);
+
+    let elapsed_ns = (server.clock_ns)().saturating_sub(begun);
+    server.stats.add(Counter::AofNanos, elapsed_ns);
+    report_aof_write(server, elapsed_ns / 1000, was_syncing);
+    note_disk_time(&mut server.stats, &server.clients, elapsed_ns / 1000);
     if let Some((event, line)) = warning {
         server.host.log(event, &line);
     }
@@ -78,10 +82,12 @@ pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result
             .check_store(ctx.config, &mut **tier.store());
         fits.map_err(|why| SetError::refused("persistence-backend", why))?;
     }
+
     ctx.server.persistence.apply(ctx.config);
     if !changes.affect(Apply::PersistenceBackend) {
         return Ok(());
     }
+
     let persistence = &mut *ctx.server.persistence;
     if persistence.is_loading() || persistence.is_async_loading() {
         // The load needs the files of the present backend, and a new AOF must begin with the whole dataset.
@@ -98,6 +104,7 @@ pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result
         }
         return Ok(());
     }
+
     let action = describe_switch(ctx.config, "turn on AOF", "turn off AOF");
     try_switch(ctx).map_err(|why| {
         changes.failure(
@@ -122,7 +129,8 @@ pub(crate) fn restart_aof(ctx: &mut ServerCtx<'_>) {
     persistence.rewrite_scheduled = true;
 }
 
-/// What the switch to the backend that `config` selects does, for a message. Without a name, it is `on` or `off`.
+/// Describes the switch to the backend that `config` selects, for a message. Without a name, it is
+/// `on` or `off`.
 fn describe_switch(config: &Config, on: &str, off: &str) -> String {
     match config.persistence.backend.as_str() {
         BackendName::AUTO if config.persistence.appendonly => on.to_owned(),
@@ -157,14 +165,16 @@ fn try_switch(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
 
 /// Puts the selected backend to use, and begins or schedules the base file of its AOF.
 fn begin_backend(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
-    let is_on = ctx.config.persistence.appendonly;
+    let wants_aof = ctx.config.persistence.appendonly;
     if ctx.server.persistence.load.is_some() {
         return Err("the dataset is being loaded".to_owned());
     }
+
     flush_propagation(ctx);
     // A running AOF rewrite belongs to the old AOF: it would become that AOF's base file.
     let (persistence, mut context) = save_context(ctx);
     persistence.kill_rewrite(&mut context);
+
     let now = ctx.now;
     let end = ctx.propagation.end_offset();
     match ctx.server.persistence.switch(now, end, ctx.config) {
@@ -182,9 +192,11 @@ fn begin_backend(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
             return Err(error.to_string());
         }
     }
+
     update_recording(ctx);
     ctx.propagation.force_select();
-    if !is_on {
+
+    if !wants_aof {
         return Ok(());
     }
     if ctx.server.persistence.running_save().is_some() {

@@ -62,15 +62,19 @@ pub(super) fn take(
     let len = disk.read(file, 0, &mut line);
     disk.close(file);
     disk.remove(&path).ok()?;
+
     let line = str::from_utf8(&line[..len.ok()?]).ok()?;
-    let mut words = line.strip_suffix(&end)?.split(' ');
-    let id = ReplicationId::parse(words.next()?.as_bytes())?;
-    let offset = words.next()?.parse().ok()?;
-    let db = words.next()?.parse().ok()?;
-    (offset < STORED_OFFSET_LIMIT && db < config.limits.databases).then_some(StreamPosition {
+    let mut fields = line.strip_suffix(&end)?.split(' ');
+    let id = ReplicationId::parse(fields.next()?.as_bytes())?;
+    let offset = fields.next()?.parse().ok()?;
+    let db = fields.next()?.parse().ok()?;
+    if offset >= STORED_OFFSET_LIMIT || db >= config.limits.databases {
+        return None;
+    }
+    Some(StreamPosition {
         id,
         offset,
         db: DbIndex(db),
-        ancestors: Ancestors::read(words.next()?.as_bytes()),
+        ancestors: Ancestors::read(fields.next()?.as_bytes()),
     })
 }

@@ -162,27 +162,29 @@ pub(super) fn follow_backend(
     if config.persistence.backend == BackendName::AUTO {
         return Ok(());
     }
+
     let entry = selected(backends, config);
     let keeps_aof = (entry.open)(disk.clone(), &settings(config, 0)).keeps_aof();
     let follow = |directive: &'static str, value: &mut bool, implied: bool| {
         if *value != implied && is_given(directive) {
             let backend = entry.name;
-            let word = if implied { "yes" } else { "no" };
+            let keyword = if implied { "yes" } else { "no" };
             let reason = format!(
-                "persistence-backend {backend} means {directive} {word}. Choose another backend, or auto"
+                "persistence-backend {backend} means {directive} {keyword}. Choose another backend, or auto"
             );
             return Err((directive, reason));
         }
         *value = implied;
         Ok(())
     };
-    let this = &mut config.persistence;
-    follow("appendonly", &mut this.appendonly, keeps_aof)?;
+
+    let directives = &mut config.persistence;
+    follow("appendonly", &mut directives.appendonly, keeps_aof)?;
     if [LOG, LOG_ON_SNAPSHOT].contains(&entry.name) {
         let has_preamble = entry.name == LOG_ON_SNAPSHOT;
         follow(
             "aof-use-rdb-preamble",
-            &mut this.aof_use_rdb_preamble,
+            &mut directives.aof_use_rdb_preamble,
             has_preamble,
         )?;
     }
@@ -210,6 +212,7 @@ impl PersistenceState {
         if let Some(found) = self.found_at_start.take() {
             return found;
         }
+
         let marker = Marker::of(config);
         let mut note = None;
         if self.keeps_aof() {
@@ -235,6 +238,7 @@ impl PersistenceState {
                 }
             }
         }
+
         self.switches_after_load = note.is_some();
         let mut stored = self.stored().map_err(|error| error.to_string())?;
         stored.notes.extend(note);
@@ -275,22 +279,31 @@ impl PersistenceState {
         config: &Config,
     ) -> PersistResult<Option<PersistError>> {
         let wanted = selected(self.backends, config).name;
-        let is_wanted =
-            |it: &mut Transition| it.old.as_ref().is_some_and(|old| old.name() == wanted);
+        let is_wanted = |transition: &mut Transition| {
+            transition
+                .old
+                .as_ref()
+                .is_some_and(|old| old.name() == wanted)
+        };
         if let Some(Transition {
             old: Some(mut old),
             snapshot,
             ..
         }) = self.transition.take_if(is_wanted)
         {
-            // Back to the backend that still has all changes.
-            if let Some(save) = snapshot.filter(|_| self.running_file().is_none()) {
+            // The switch is undone: return to the old backend, which still has all changes.
+            if self.running_file().is_none()
+                && let Some(save) = snapshot
+            {
                 let _ended = old.finish_save(now, save);
             }
             let _incomplete = self.store.close(now);
             self.install(old, now, config);
             return Ok(None);
         }
+
+        // When one AOF replaces another, the old one stays open until the new one has its base
+        // file.
         let had_aof = self.keeps_aof();
         let is_complete = !self.progress.needs_base && self.progress.failure.is_none();
         let keeps_old =
@@ -300,7 +313,9 @@ impl PersistenceState {
         } else {
             self.store.close(now).err()
         };
+
         let mut next = self.begin_live(now, offset, config)?;
+        // The marker names the backend that a restart must load.
         let marker = Marker::of(config);
         let marked = if keeps_old {
             marker.write(&mut *self.disk.borrow_mut(), self.name())
@@ -314,6 +329,7 @@ impl PersistenceState {
             let _unused = next.close(now);
             return Err(error.into());
         }
+
         if !next.keeps_aof() {
             let lost_by_old = self.close_old(now).err();
             self.transition = None;
@@ -328,6 +344,7 @@ impl PersistenceState {
             self.install(next, now, config);
             return Ok(lost.or(lost_by_old));
         }
+
         self.owed_snapshot = None;
         let old = std::mem::replace(&mut self.store, Box::new(NullPersistence));
         if had_aof && self.transition.is_none() {
@@ -406,7 +423,10 @@ impl PersistenceState {
     }
 
     fn close_old(&mut self, now: Now) -> PersistResult<()> {
-        let old = self.transition.as_mut().and_then(|it| it.old.take());
+        let old = self
+            .transition
+            .as_mut()
+            .and_then(|transition| transition.old.take());
         old.map_or(Ok(()), |mut old| old.close(now))
     }
 
@@ -426,6 +446,7 @@ impl PersistenceState {
             };
             progress.failure = Some(AofFailure::Write(error));
         }
+
         if let Some(old) = &mut transition.old {
             let old = old.advance(now);
             progress.released = progress.released.min(old.released);

@@ -29,20 +29,22 @@ impl SaveContext<'_> {
     fn obstacle_to_fork(&mut self) -> Option<String> {
         let stats = self.host.process_stats();
         let needed = stats.used_memory;
-        let all = stats.available_memory;
-        let free = all.saturating_sub(stats.rss);
-        if all > 0 && needed > free {
+        let available = stats.available_memory;
+        let free = available.saturating_sub(stats.rss);
+        if available > 0 && needed > free {
             return Some(format!(
                 "if clients change all data meanwhile, a child process needs {} MB more, and {} MB are free",
                 needed >> 20,
                 free >> 20
             ));
         }
+
         // Spilling and fetching change the pages of hot values even if clients only read.
         let limit = self.config.memory.maxmemory.bytes;
         if self.keyspace.tier().is_some() && limit > 0 && needed > limit / 2 {
             return Some("with tiering, its copy of the memory could exceed maxmemory".to_owned());
         }
+
         let has_one_core = (1..=ONE_CORE_PERCENT).contains(&stats.cpu_percent);
         has_one_core.then(|| "there is no second CPU for a child process".to_owned())
     }
@@ -65,8 +67,9 @@ impl PersistenceState {
                         contains its changes";
             context.log(log_event::AOF_FILE_REMOVED, line);
         }
+
         let started = self.try_start(purpose, context);
-        let (what, cannot) = match purpose {
+        let (activity, failure_text) = match purpose {
             SaveKind::Snapshot => ("Background saving", "Can't save in background"),
             SaveKind::Base => (
                 "Background append only file rewriting",
@@ -74,12 +77,16 @@ impl PersistenceState {
             ),
         };
         match &started {
-            Ok(how) => context.log(log_event::SAVE_STARTED, &format!("{what} started {how}")),
+            Ok(how) => context.log(
+                log_event::SAVE_STARTED,
+                &format!("{activity} started {how}"),
+            ),
             Err(why) => {
-                context.log_failure(cannot, why);
+                context.log_failure(failure_text, why);
                 self.record_failure(purpose, why.clone());
             }
         }
+
         // Starting the save may have revealed a write error of the append-only file. Refuse writes at once, even in
         // this iteration.
         if let Some((event, line)) = self.advance(context.now, context.config) {
@@ -107,6 +114,7 @@ impl PersistenceState {
             SaveKind::Snapshot => self.snapshot_scheduled = false,
             SaveKind::Base => self.rewrite_scheduled = false,
         }
+
         if let (SaveKind::Base, Some(error)) = (purpose, self.obstacle_to_rewrite()) {
             return Err(error.to_string());
         }
@@ -116,12 +124,14 @@ impl PersistenceState {
             save.purpose, purpose,
             "the result would count for the other kind of save"
         );
+
         if save.format == persistence::Format::Checkpoint {
             let tier = context.keyspace.tier();
             if !tier.is_some_and(|tier| tier.has_checkpoints()) {
                 save.format = persistence::Format::Rdb;
             }
         }
+
         let mut options = match save.format {
             persistence::Format::Checkpoint => context.checkpoint_options(),
             _ => context.snapshot_options(),
@@ -139,6 +149,7 @@ impl PersistenceState {
             persistence::Format::Commands => options.prefer_commands(context.modules),
             persistence::Format::Checkpoint => {}
         }
+
         let begun = self.begin_background(Some(&save), context, &options);
         if begun.is_err() {
             self.store.abort_save(context.now, save);
@@ -178,17 +189,18 @@ impl PersistenceState {
         context: &mut SaveContext<'_>,
         options: &SnapshotOptions,
     ) -> Result<String, String> {
-        let way = match save.map(|save| save.format) {
+        let method = match save.map(|save| save.format) {
             None | Some(persistence::Format::Rdb) => context.config.persistence.snapshot_method,
             // An AOF base file made of commands, not RDB, can only be written by a child process.
             Some(persistence::Format::Commands) => SnapshotMethod::Fork,
             // Spilling and fetching would make a child copy most of the memory.
             Some(persistence::Format::Checkpoint) => SnapshotMethod::Slices,
         };
+
         // Why `snapshot-method auto` uses no child process.
         let mut reason = None;
-        if options.allows_child() && way != SnapshotMethod::Slices {
-            if way == SnapshotMethod::Auto {
+        if options.allows_child() && method != SnapshotMethod::Slices {
+            if method == SnapshotMethod::Auto {
                 reason = context.obstacle_to_fork();
             }
             if reason.is_none() {
@@ -197,18 +209,22 @@ impl PersistenceState {
                         self.note_fork(stopped_us);
                         return Ok(self.track(SavedBy::Child(pid), save, context, options));
                     }
-                    Err(refusal) if way == SnapshotMethod::Auto => reason = Some(refusal),
+                    Err(refusal) if method == SnapshotMethod::Auto => reason = Some(refusal),
                     Err(refusal) => return Err(refusal),
                 }
-                options.cold.iter().for_each(|cold| cold.end_scan());
+                if let Some(cold) = &options.cold {
+                    cold.end_scan();
+                }
             }
         }
+
         if let Some(reason) = reason {
             let line = format!("snapshot-method auto: no child process is used, because {reason}");
             context.log(log_event::SAVE_STARTED, &line);
         }
+
         let purpose = save.map_or(SaveKind::Snapshot, |save| save.purpose);
-        let target = match save {
+        let (writer, file) = match save {
             Some(save) => {
                 let (writer, packer) = Writer::in_two_steps(options.encoding);
                 let file = self.store.write_in_background(save, Box::new(packer));
@@ -218,7 +234,7 @@ impl PersistenceState {
         };
         let keyspace = &mut *context.keyspace;
         let functions = context.functions;
-        let slices = Slices::begin(purpose, keyspace, functions, options, target);
+        let slices = Slices::begin(purpose, keyspace, functions, options, writer, file);
         Ok(self.track(SavedBy::Slices(Box::new(slices)), save, context, options))
     }
 
@@ -234,10 +250,12 @@ impl PersistenceState {
             self.running.is_none(),
             "the file of the first save would never be taken over"
         );
+
         let name = match &by {
             SavedBy::Child(pid) => format!("by pid {pid}"),
             SavedBy::Slices(_) => "in slices, without a child process".to_owned(),
         };
+
         self.saves_begun += 1;
         self.running = Some(RunningSave {
             save: save.cloned(),
@@ -322,6 +340,7 @@ fn fork(
         let written = write_file(disk, save, keyspace, functions, options, reporter);
         written.map(drop).map_err(|error| error.to_string())
     };
+
     let output = match save {
         Some(_) => Output::None,
         None => Output::Piped,

@@ -103,10 +103,13 @@ fn due_save(ctx: &ServerCtx<'_>) -> Option<DueSave> {
 /// due at once. Otherwise the store wakes the event loop.
 pub(crate) fn write_back_slice(server: &mut ServerState) -> bool {
     // It pauses while a replica gets a snapshot, or a dataset is loaded.
-    let is_idle = server.persistence.running.is_none() && !server.is_loading();
-    let Some(mut pass) = server.persistence.write_back.take_if(|_| is_idle) else {
+    if server.persistence.running.is_some() || server.is_loading() {
+        return false;
+    }
+    let Some(mut pass) = server.persistence.write_back.take() else {
         return false;
     };
+
     let mut slice = TimeSlice::begin(server, Job::Snapshot).limited(WRITE_BACK_NANOS, STEPS_MAX);
     let mut tiering = TieredKeyspace::of(&mut server.keyspace).expect("a write-back has a store");
     let first = tiering.write_back(&mut pass);
@@ -115,6 +118,7 @@ pub(crate) fn write_back_slice(server: &mut ServerState) -> bool {
         last = tiering.write_back(&mut pass);
     }
     slice.finish(server);
+
     if last != Scanned::End {
         server.persistence.write_back = Some(pass);
     } else if due_save(&server.ctx()).is_some_and(|due| due.purpose == SaveKind::Base) {

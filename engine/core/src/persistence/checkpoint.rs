@@ -37,7 +37,7 @@ pub(super) enum StoredCheckpoint {
     Replaced,
 }
 
-/// What a store needs to start.
+/// A store for cold values, with the parameters for starting it.
 pub(super) struct StoreStart<'s> {
     pub(super) store: &'s mut dyn ColdStore,
     pub(super) nonce: u64,
@@ -87,11 +87,13 @@ impl PersistenceState {
     ) -> ColdResult<Option<u64>> {
         self.check_store(config, store).map_err(ColdError)?;
         self.resuming = resume::Resuming::new(&self.disk, executable, &limits.modules);
+
         let stored = self.stored_at_start(config);
-        let first = stored.iter().flat_map(|it| it.files.first()).next();
+        let first = stored.iter().flat_map(|stored| stored.files.first()).next();
         let base = first.filter(|file| file.role == FileRole::Base).cloned();
         let problem = stored.as_ref().err().cloned();
         self.found_at_start = Some(stored);
+
         let mut start = StoreStart {
             store,
             nonce,
@@ -107,6 +109,7 @@ impl PersistenceState {
         if self.resume_cold_store(&mut start) {
             return Ok(start.hash_seed);
         }
+
         let from = base.map_or(StartFrom::Empty, |_| StartFrom::Replaced);
         let started = start.store.start(nonce, from);
         // The store may refuse only because the checkpoint was not found.
@@ -158,17 +161,22 @@ impl PersistenceState {
         keyspace: &Keyspace,
         config: &Config,
     ) -> Option<DueSave> {
-        let tier = keyspace.tier().filter(|_| self.may_start_rewrite(now))?;
+        let tier = keyspace.tier()?;
+        if !self.may_start_rewrite(now) {
+            return None;
+        }
+
         let sizes = tier.sizes();
         let held = sizes.checkpoint_bytes;
         // A checkpoint that frees less than it writes is not worth it.
         let cost = self.progress.base_size + self.written_back.min(sizes.live_bytes);
-        let is_much = held > (sizes.live_bytes / HELD_SHARE).max(cost);
+        let is_worthwhile = held > (sizes.live_bytes / HELD_SHARE).max(cost);
         // With timestamps, an operator may want to go back to before the deletions that have left this space.
-        let is_much = is_much && !config.persistence.aof_timestamp_enabled;
+        let is_worthwhile = is_worthwhile && !config.persistence.aof_timestamp_enabled;
         let is_needed = held > 0 && matches!(tier.refusal(), Some(Refusal::Failed(_)));
+
         let why = match (self.store.writes_checkpoints(), self.checkpoint) {
-            (true, StoredCheckpoint::Committed) if is_much || is_needed => format!(
+            (true, StoredCheckpoint::Committed) if is_worthwhile || is_needed => format!(
                 "Starting a checkpoint, which frees {} MB in tiered-dir",
                 held >> 20
             ),
@@ -191,7 +199,7 @@ impl PersistenceState {
     /// Whether a write-back precedes the next AOF rewrite: if that is a checkpoint, the AOF works, and the store is in use. A dataset
     /// that fits into memory stays in the checkpoint, and so is hot after a start.
     pub(super) fn writes_back(&self, keyspace: &Keyspace) -> bool {
-        let is_in_use = keyspace.tier().is_some_and(|it| it.sizes().values > 0);
+        let is_in_use = keyspace.tier().is_some_and(|tier| tier.sizes().values > 0);
         is_in_use && self.store.writes_checkpoints() && self.progress.failure.is_none()
     }
 

@@ -57,7 +57,8 @@ fn bgrewriteaof(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Replies: that the save was started, or will start after the current one.
+/// `BGSAVE [SCHEDULE | CANCEL]`: starts a snapshot in the background. Replies that it was started,
+/// or will start after the current save.
 fn bgsave(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let mut options = Options::from(args, 1);
     if options.take("cancel") {
@@ -66,6 +67,7 @@ fn bgsave(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     }
     let may_schedule = options.take("schedule");
     options.end()?;
+
     let running = running_save(ctx);
     if running == Some(SaveKind::Snapshot) {
         return refuse("ERR Background save already in progress");
@@ -82,6 +84,7 @@ fn bgsave(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
              schedule a BGSAVE whenever possible.",
         );
     }
+
     start_save(ctx, SaveKind::Snapshot)
         .map_err(|why| CmdError::text(format!("ERR Can't save in background: {why}")))?;
     ctx.reply.simple("Background saving started");

@@ -18,12 +18,15 @@ pub(crate) fn prepare_shutdown(
 ) -> Result<(), ()> {
     let event = log_event::STOP_REQUESTED.at(LogLevel::Notice);
     ctx.host.log(event, "User requested shutdown...");
+
     if options.safe && !options.force && serves_slots(ctx) {
         let line = "This node serves hash slots, and no replica has taken over. Without it, the cluster may fail, so \
                         the server goes on. SHUTDOWN FORCE ends it.";
         ctx.host.log(log_event::STOP_REFUSED, line);
         return Err(());
     }
+
+    // A dataset that is still being loaded is incomplete, and must not replace the stored one.
     if ctx.server.persistence.load.is_none() {
         if ctx.server.persistence.progress().needs_base {
             if !options.force {
@@ -34,6 +37,7 @@ pub(crate) fn prepare_shutdown(
             let line = "Writing initial AOF. Exit anyway.";
             ctx.host.log(log_event::STOP_FORCED, line);
         }
+
         let has_snapshot = save_before_shutdown(ctx, options)?;
         let has_aof = close_aof(ctx, options)?;
         let is_stored = has_aof || (has_snapshot && !ctx.server.persistence.keeps_aof());
@@ -43,6 +47,7 @@ pub(crate) fn prepare_shutdown(
             && !ctx.server.persistence.is_debug_child();
         ctx.server.persistence.resuming.stored_at = is_stored.then(|| change_counters(ctx));
     }
+
     let line = "Redis is now ready to exit, bye bye...";
     ctx.host.log(log_event::STOPPED, line);
     Ok(())
@@ -57,6 +62,7 @@ pub(crate) fn keep_cold_values(server: &mut ServerState) {
     if !has_values || server.persistence.checkpoint != StoredCheckpoint::None {
         return;
     }
+
     let begun = (server.clock_ns)();
     let mut ctx = server.ctx();
     let is_stored = ctx.server.persistence.resuming.stored_at == Some(change_counters(&ctx));
@@ -66,6 +72,7 @@ pub(crate) fn keep_cold_values(server: &mut ServerState) {
     } else {
         Err("this shutdown has left no complete snapshot or append-only file".to_owned())
     };
+
     let millis = (ctx.clock_ns)().saturating_sub(begun) / 1_000_000;
     let line = match kept {
         Ok(()) => format!("The cold values are kept for the next start, which took {millis} ms"),
@@ -99,16 +106,19 @@ fn save_before_shutdown(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> Re
             .server
             .persistence
             .has_saved(ctx.keyspace.change_count());
+
     cancel_running_save(ctx);
     let (persistence, mut context) = save_context(ctx);
     if !persistence.saves_at_end(options, context.config) {
         return Ok(has_last_save);
     }
+
     let line = "Saving the final RDB snapshot before exiting.";
     context.host.log(log_event::SAVE_STARTED, line);
     if persistence.save_blocking(&mut context).is_ok() {
         return Ok(true);
     }
+
     let (line, done) = if options.force {
         ("Error trying to save the DB, exiting anyway.", Ok(false))
     } else {
@@ -123,27 +133,30 @@ fn close_aof(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> Result<bool, 
     if !ctx.server.persistence.keeps_aof() {
         return Ok(false);
     }
+
     flush_propagation(ctx);
     let line = "Calling fsync() on the AOF file.";
     ctx.host.log(log_event::AOF_CLOSING, line);
-    let Err(error) = ctx.server.persistence.close(ctx.now) else {
-        if let Some(position) = ctx.server.replication.position()
-            && !ctx.propagation.has_diverged()
-            && let Err(error) = ctx
-                .server
-                .persistence
-                .write_aof_position(position, ctx.config)
-        {
-            let line = format!(
-                "The next start needs a full resync, because the replication offset can't be saved: {error}"
-            );
-            ctx.host.log(log_event::AOF_CLOSE_FAILED, &line);
-        }
-        let progress = ctx.server.persistence.progress();
-        let is_intact = !progress.needs_base && progress.failure.is_none();
-        return Ok(is_intact && !ctx.propagation.has_diverged());
-    };
-    let line = format!("The AOF can't be closed: {error}");
-    ctx.host.log(log_event::AOF_CLOSE_FAILED, &line);
-    if options.force { Ok(false) } else { Err(()) }
+    if let Err(error) = ctx.server.persistence.close(ctx.now) {
+        let line = format!("The AOF can't be closed: {error}");
+        ctx.host.log(log_event::AOF_CLOSE_FAILED, &line);
+        return if options.force { Ok(false) } else { Err(()) };
+    }
+
+    if let Some(position) = ctx.server.replication.position()
+        && !ctx.propagation.has_diverged()
+        && let Err(error) = ctx
+            .server
+            .persistence
+            .write_aof_position(position, ctx.config)
+    {
+        let line = format!(
+            "The next start needs a full resync, because the replication offset can't be saved: {error}"
+        );
+        ctx.host.log(log_event::AOF_CLOSE_FAILED, &line);
+    }
+
+    let progress = ctx.server.persistence.progress();
+    let is_intact = !progress.needs_base && progress.failure.is_none();
+    Ok(is_intact && !ctx.propagation.has_diverged())
 }

@@ -106,10 +106,15 @@ impl Encoded {
             .and_then(|tier| FrozenValue::of(tier, entry))
         {
             let usage = (self.usage_of)(entry);
-            return self.frozen.push_back(Frozen { db, usage, value });
+            self.frozen.push_back(Frozen { db, usage, value });
+            return;
         }
-        let Some(cold) = self.cold.as_ref().filter(|_| entry.is_cold()).cloned() else {
-            return self.key(db, entry, (self.usage_of)(entry));
+        let cold = match &self.cold {
+            Some(cold) if entry.is_cold() => Rc::clone(cold),
+            _ => {
+                self.key(db, entry, (self.usage_of)(entry));
+                return;
+            }
         };
         let taken = cold.take(db, entry, &mut |entry| self.key(db, entry, self.cold_usage));
         self.failure = self.failure.take().or(taken.err());
@@ -117,7 +122,10 @@ impl Encoded {
 
     /// Returns whether `entry` is encoded without its value, because a checkpoint leaves that in the store.
     fn take_for_checkpoint(&mut self, db: DbIndex, entry: Entry<'_>) -> bool {
-        let others = self.streaming.as_mut().map(|it| &mut it.others);
+        let others = self
+            .streaming
+            .as_mut()
+            .map(|streaming| &mut streaming.others);
         let (Some(checkpoint), Some(writer)) =
             (&mut self.checkpoint, others.or(self.writer.as_mut()))
         else {
@@ -140,6 +148,9 @@ impl Encoded {
         let (Some(first), Some(tier)) = (self.frozen.front(), self.tier.clone()) else {
             return Scanned::End;
         };
+
+        // While this value is written in parts, other keys go to a second writer, appended after
+        // it.
         if self.streaming.is_none()
             && let Some(writer) = self.writer_in(first.db)
         {
@@ -150,6 +161,7 @@ impl Encoded {
                 db: None,
             });
         }
+
         let (Some(first), Some(writer), Some(streaming)) = (
             self.frozen.front_mut(),
             &mut self.writer,
@@ -160,6 +172,7 @@ impl Encoded {
         if !first.value.read_ahead(writer.pages_read()) {
             return Scanned::Waiting;
         }
+
         self.steps += 1;
         let entry = first.value.entry();
         let next = writer.key_part_in_place(entry, first.usage, streaming.next_part);
@@ -167,6 +180,7 @@ impl Encoded {
             self.failure = Some(error);
             return Scanned::Waiting;
         }
+
         if let Some(next) = next {
             streaming.next_part = next;
         } else if let Some(streaming) = self.streaming.take() {
@@ -205,18 +219,21 @@ impl Encoded {
         if self.long.is_none() && self.take_for_checkpoint(db, entry) {
             return true;
         }
+
         let begun = self.long.take();
         let new = || Some((self.writer.as_ref()?.beside(), PartStart::BEGINNING));
         let Some((mut long, from)) = begun.or_else(new) else {
             debug_assert!(false, "{AFTER_THE_END}");
             return true;
         };
+
         self.steps += 1;
         let usage = (self.usage_of)(entry);
         if let Some(next) = long.key_part(entry, usage, from) {
             self.long = Some((long, next));
             return false;
         }
+
         if let Some(writer) = self.writer_in(db) {
             writer.append(long);
             self.keys += 1;
@@ -243,11 +260,16 @@ impl Encoded {
 
     /// The bytes of memory in all buffers.
     fn memory(&mut self) -> usize {
-        let long = self.long.iter_mut().map(|it| &mut it.0);
-        let others = self.streaming.iter_mut().map(|it| &mut it.others);
+        let long = self.long.iter_mut().map(|long| &mut long.0);
+        let others = self
+            .streaming
+            .iter_mut()
+            .map(|streaming| &mut streaming.others);
         let writers = self.writer.iter_mut().chain(long).chain(others);
-        let of_writers: usize = writers.map(|it| it.memory() + it.sink().memory()).sum();
-        let frozen: usize = self.frozen.iter().map(|it| it.value.memory()).sum();
+        let of_writers: usize = writers
+            .map(|writer| writer.memory() + writer.sink().memory())
+            .sum();
+        let frozen: usize = self.frozen.iter().map(|frozen| frozen.value.memory()).sum();
         of_writers
             + frozen
             + self.rest.memory()
@@ -319,13 +341,15 @@ impl Slices {
         keyspace: &mut Keyspace,
         functions: &Functions,
         options: &SnapshotOptions,
-        (mut writer, file): (Writer<Pieces>, Option<Box<dyn BackgroundSave>>),
+        mut writer: Writer<Pieces>,
+        file: Option<Box<dyn BackgroundSave>>,
     ) -> Self {
         let Ok(()) = write_head(&mut writer, purpose, functions, options);
         let checkpoint = options.is_checkpoint.then(|| {
             let Ok(()) = CheckpointWriter::write_head(&mut writer, keyspace);
             CheckpointWriter::begin(keyspace).expect("the store has checkpoints")
         });
+
         let sizes = keyspace.iter();
         let sizes = sizes.map(|db| (db.len() as u64, db.with_ttl() as u64));
         let encoder = Rc::new(Encoder(RefCell::new(Encoded {
@@ -345,6 +369,7 @@ impl Slices {
             keys: 0,
             steps: 0,
         })));
+
         if options.parts.keys {
             let capture: Rc<dyn DatasetCapture> = Rc::<Encoder>::clone(&encoder);
             keyspace.begin_capture(&capture);
@@ -411,6 +436,7 @@ impl Slices {
             } else {
                 self.write_keys(keyspace, &mut goes_on)
             };
+
             self.waits_for_store = scanned == Scanned::Waiting;
             self.next_slice = now.plus(Micros(self.key_delay_us * (self.steps() - steps)));
             if scanned == Scanned::End {
@@ -437,6 +463,7 @@ impl Slices {
                 (false, false) => break,
             }
         }
+
         let mut scanned = Scanned::More;
         while scanned == Scanned::More && (self.encoder.0.borrow().cold.is_none() || goes_on()) {
             scanned = self.encoder.0.borrow_mut().scan_cold();
@@ -463,22 +490,26 @@ impl Slices {
     fn end(&mut self) {
         self.is_captured = true;
         let mut encoded = self.encoder.0.borrow_mut();
-        if let Some(mut writer) = encoded.writer.take() {
-            if let Some(checkpoint) = &mut encoded.checkpoint {
-                let Ok(()) = checkpoint.flush(&mut writer);
-            }
-            let Ok(()) = writer.module_blocks(&self.module_blocks, BlockPosition::AfterKeys);
-            encoded.rest = match self.file {
-                Some(_) => writer.into_raw(),
-                None => {
-                    let Ok((pieces, _)) = writer.finish();
-                    RawData {
-                        pieces,
-                        ..RawData::default()
-                    }
-                }
-            };
+        let Some(mut writer) = encoded.writer.take() else {
+            return;
+        };
+
+        if let Some(checkpoint) = &mut encoded.checkpoint {
+            let Ok(()) = checkpoint.flush(&mut writer);
         }
+        let Ok(()) = writer.module_blocks(&self.module_blocks, BlockPosition::AfterKeys);
+
+        // For a file, its packer adds the checksum.
+        encoded.rest = match self.file {
+            Some(_) => writer.into_raw(),
+            None => {
+                let Ok((pieces, _)) = writer.finish();
+                RawData {
+                    pieces,
+                    ..RawData::default()
+                }
+            }
+        };
     }
 
     /// How many records, or parts of long ones, have been encoded so far.
@@ -509,6 +540,7 @@ impl Slices {
             cow_bytes: [self.encoded_bytes() as u64, self.peak_bytes as u64],
             reported_at: Micros(0),
         };
+
         let is_durable = match self.poll_store() {
             Ok(is_durable) => is_durable,
             Err(why) => {
@@ -519,10 +551,12 @@ impl Slices {
                 return (progress, Some(ChildEnd::Failed(why)));
             }
         };
+
         let Some(file) = &mut self.file else {
             let is_over = self.is_captured && waiting == 0;
             return (progress, is_over.then_some(ChildEnd::Done));
         };
+
         let end = match file.is_ready() {
             Err(error) => Some(ChildEnd::Failed(error.to_string())),
             Ok(true) if self.is_handed_over => is_durable.then_some(ChildEnd::Done),
@@ -567,7 +601,11 @@ impl Slices {
     /// Notes what has become of the file, if it is a checkpoint. Returns whether it is one.
     pub(super) fn end_checkpoint_as(&self, end: CheckpointEnd) -> bool {
         let checkpoint = &mut self.encoder.0.borrow_mut().checkpoint;
-        checkpoint.as_mut().map(|it| it.set_end(end)).is_some()
+        let Some(checkpoint) = checkpoint else {
+            return false;
+        };
+        checkpoint.set_end(end);
+        true
     }
 
     /// Ends the snapshot before it is complete. The caller removes the file.

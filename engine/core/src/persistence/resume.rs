@@ -97,10 +97,11 @@ impl PersistenceState {
             })?;
             Ok(found)
         });
-        match start.store.checkpoints().filter(|_| found.is_ok()) {
+
+        match start.store.checkpoints() {
             // The file is used once, and the stored files have all values.
-            Some(checkpoints) => checkpoints.release(),
-            None => self
+            Some(checkpoints) if found.is_ok() => checkpoints.release(),
+            _ => self
                 .disk
                 .borrow_mut()
                 .start_removal(&resume_save(start.config).target),
@@ -123,6 +124,7 @@ impl PersistenceState {
             Err(error) if error.cause.errno == NO_SUCH_FILE => return Ok(None),
             read => read.map_err(|error| error.to_string())?,
         };
+
         let [
             magic,
             program,
@@ -142,6 +144,7 @@ impl PersistenceState {
             let why = "the snapshot, the append-only file or their configuration has changed since the shutdown";
             return Err(why.to_owned());
         }
+
         Ok(Some(Resumable {
             file: snapshot_file(path, len),
             aof_end: AofEnd {
@@ -160,18 +163,24 @@ impl PersistenceState {
             return Err("there is no snapshot and no append-only file".to_owned());
         }
         let faulty = self.resuming.faulty_file.as_ref();
-        if let Some(StoredFile { name, .. }) = files.iter().find(|it| Some(&it.path) == faulty) {
+        if let Some(StoredFile { name, .. }) = files.iter().find(|file| Some(&file.path) == faulty)
+        {
             return Err(format!(
                 "a command in {name} has failed while it was loaded. BGREWRITEAOF replaces that file"
             ));
         }
-        let mut all = format!("{} {}", self.name(), config.limits.databases).into_bytes();
+
+        let mut identity = format!("{} {}", self.name(), config.limits.databases).into_bytes();
         for file in &files {
-            let print = fingerprint(&mut *self.disk.borrow_mut(), &file.path);
-            all.extend(print.map_err(|error| error.to_string())?.to_le_bytes());
-            all.extend(file.name.bytes());
+            let file_fingerprint = fingerprint(&mut *self.disk.borrow_mut(), &file.path);
+            identity.extend(
+                file_fingerprint
+                    .map_err(|error| error.to_string())?
+                    .to_le_bytes(),
+            );
+            identity.extend(file.name.bytes());
         }
-        Ok((checksum(&all), files.iter().map(|file| file.len).sum()))
+        Ok((checksum(&identity), files.iter().map(|file| file.len).sum()))
     }
 
     /// Writes the resume file, and lets the store keep its values. The stored files must have all changes, and
@@ -190,6 +199,7 @@ impl PersistenceState {
             Some(_) => return Err("another program has changed the append-only file".to_owned()),
             None => return Err("the end of the append-only file is not known".to_owned()),
         };
+
         let numbers: [u64; HEAD_NUMBERS - 1] = [
             MAGIC,
             self.resuming.program,
@@ -200,9 +210,11 @@ impl PersistenceState {
         ];
         let mut head = numbers.map(u64::to_le_bytes).concat();
         head.extend(checksum(&head).to_le_bytes());
+
         let checkpoint = CheckpointWriter::begin(context.keyspace);
         let mut checkpoint = checkpoint.ok_or("this store keeps no values across a restart")?;
         checkpoint.wait_until_durable().map_err(|error| error.0)?;
+
         let save = resume_save(context.config);
         let disk = &mut *self.disk.borrow_mut();
         let written = SaveFile::create(disk, &save).and_then(|mut file| {
@@ -242,18 +254,23 @@ fn write_contents(
     options.encoding.compression = Compression::Off;
     let mut writer = Writer::new(sink, options.encoding);
     writer.read_pages_from(checkpoint.tier());
+
     write_head(&mut writer, SaveKind::Snapshot, context.functions, &options)?;
     CheckpointWriter::write_head(&mut writer, context.keyspace)?;
     while checkpoint.write_index(&mut writer)? {}
     options.module_caches.write_all(&mut writer)?;
+
     for index in (0..).map(DbIndex).take(context.keyspace.count()) {
         write_database(&mut writer, checkpoint, context.keyspace, index)?;
     }
+
     checkpoint.flush(&mut writer)?;
     writer.module_blocks(&options.module_blocks, BlockPosition::AfterKeys)?;
     writer.finish().map(drop)
 }
 
+/// Writes the keys of one database to the resume file: hot keys with their values, and cold keys
+/// without them.
 fn write_database(
     writer: &mut Writer<FileSink<'_>>,
     checkpoint: &mut CheckpointWriter,
@@ -265,6 +282,7 @@ fn write_database(
         return Ok(());
     }
     writer.select(index.0.into(), db.len() as u64, db.with_ttl() as u64)?;
+
     let usage_of = keyspace.usage_reader();
     let mut write = |entry: Entry<'_>| {
         // A hot value stays hot, although the store may have its copy.
@@ -273,6 +291,7 @@ fn write_database(
         }
         write_hot_key(writer, entry, usage_of(entry))
     };
+
     if keyspace.records_usage() {
         keyspace.walk_with_clocks(index, &mut write)
     } else {

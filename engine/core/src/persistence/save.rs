@@ -24,7 +24,7 @@ use std::task::Poll;
 /// SIGUSR1. A child that this signal ends was stopped on purpose, so its save does not count as failed.
 const SIGNAL_WITHOUT_FAILURE: i32 = 10;
 
-/// What a save needs from the engine.
+/// The parts of the engine that a save uses.
 pub(crate) struct SaveContext<'w> {
     /// The dataset.
     pub(super) keyspace: &'w mut Keyspace,
@@ -93,16 +93,17 @@ impl SaveContext<'_> {
         options
     }
 
+    /// The options for a snapshot that begins now, as configured. The caller adds the cold values.
     fn options_without_cold_values(&mut self) -> SnapshotOptions {
-        let this = &self.config.persistence;
+        let settings = &self.config.persistence;
         SnapshotOptions {
             encoding: WriteOptions {
-                compression: if this.rdbcompression {
+                compression: if settings.rdbcompression {
                     Compression::On
                 } else {
                     Compression::Off
                 },
-                checksum: if this.rdbchecksum {
+                checksum: if settings.rdbchecksum {
                     WriteChecksum::On
                 } else {
                     WriteChecksum::Off
@@ -113,22 +114,22 @@ impl SaveContext<'_> {
                 .host
                 .used_memory()
                 .saturating_sub(self.keyspace.idle_memory()),
-            timestamps: this.aof_timestamp_enabled,
-            checksum_lines: this.aof_checksum,
+            timestamps: settings.aof_timestamp_enabled,
+            checksum_lines: settings.aof_checksum,
             key_delay_us: self.config.test_aids.rdb_key_save_delay_us,
             position: self.position,
             marker: self.marker.map(ToString::to_string),
             is_emptied: false,
             cold: None,
             is_checkpoint: false,
-            format: self.keyspace.snapshot_format(this.rdb_format.into()),
+            format: self.keyspace.snapshot_format(settings.rdb_format.into()),
             parts: SnapshotParts::ALL,
-            module_blocks: if this.rdb_save_module_data {
+            module_blocks: if settings.rdb_save_module_data {
                 self.modules.blocks(self.keyspace).into()
             } else {
                 Rc::default()
             },
-            module_caches: if this.rdb_save_module_data {
+            module_caches: if settings.rdb_save_module_data {
                 Caches::new(self.modules.caches())
             } else {
                 Caches::default()
@@ -188,6 +189,7 @@ impl PersistenceState {
         if self.is_debug_child {
             return Ok(());
         }
+
         let done = self.try_save_blocking(context);
         match &done {
             Ok(()) => {
@@ -202,13 +204,16 @@ impl PersistenceState {
                 context.log(log_event::SAVE_FAILED, &line);
             }
         }
+
         self.update_restriction(context.config);
         done
     }
 
+    /// Writes the snapshot file in this process, and lets the backend install it.
     fn try_save_blocking(&mut self, context: &mut SaveContext<'_>) -> Result<(), String> {
         let save = self.store.begin_save(context.now, SaveKind::Snapshot);
         let save = save.map_err(|error| error.to_string())?;
+
         let options = context.snapshot_options();
         self.report_format(context, options.format);
         let mut reporter = BlockingReporter(context.host);
@@ -217,6 +222,7 @@ impl PersistenceState {
         let keyspace = &mut *context.keyspace;
         let functions = context.functions;
         let written = write_file(disk, &save, keyspace, functions, &options, &mut reporter);
+
         if let Err(error) = written {
             self.store.abort_save(context.now, save);
             return Err(error.to_string());
@@ -231,6 +237,8 @@ impl PersistenceState {
     pub(super) fn poll_save(&mut self, context: &mut SaveContext<'_>) -> Option<FinishedSave> {
         let end = self.poll_end(context)?;
         let running = self.running.take()?;
+
+        // A new base file either is a checkpoint, or replaces the previous checkpoint.
         if end == ChildEnd::Done && running.purpose() == SaveKind::Base {
             self.checkpoint = match self.checkpoint {
                 _ if running.end_checkpoint_as(CheckpointEnd::Committed) => {
@@ -240,10 +248,12 @@ impl PersistenceState {
                 _ => StoredCheckpoint::Replaced,
             };
         }
+
         if running.is_in_slices() {
             // After a disk error, the remaining keys need not be captured.
             context.keyspace.end_capture();
         }
+
         let failure = end.failure();
         if !running.is_for_replicas() {
             self.record_end(&running, &end, context);
@@ -260,7 +270,7 @@ impl PersistenceState {
     /// Returns the result of the background save once its file has been installed or removed. `None` until then.
     fn poll_end(&mut self, context: &mut SaveContext<'_>) -> Option<ChildEnd> {
         let running = self.running.as_mut()?;
-        let taken_over = if running.written_at.is_some() {
+        let installed = if running.written_at.is_some() {
             self.store.poll_save()
         } else {
             let (facts, end) = match &mut running.by {
@@ -282,7 +292,8 @@ impl PersistenceState {
             }
             self.store.finish_save(context.now, save)
         };
-        match taken_over {
+
+        match installed {
             Poll::Pending => None,
             Poll::Ready(Ok(())) => Some(ChildEnd::Done),
             Poll::Ready(Err(error)) => Some(ChildEnd::Failed(error.to_string())),
@@ -296,14 +307,16 @@ impl PersistenceState {
         let history = self.history_mut(purpose);
         history.last_secs = Some(context.now.monotonic.minus(running.since).as_secs());
         history.cow_bytes = cow_bytes;
-        let what = match purpose {
+
+        let activity = match purpose {
             SaveKind::Snapshot => "Background saving",
             SaveKind::Base => "Background AOF rewrite",
         };
         if let ChildEnd::Killed(signal) = end {
-            let line = format!("{what} terminated by signal {signal}");
+            let line = format!("{activity} terminated by signal {signal}");
             context.log(log_event::SAVE_FAILED, &line);
         }
+
         let failure = end.failure();
         debug_assert!(
             failure.is_some() || running.written_at.is_some(),
@@ -319,14 +332,15 @@ impl PersistenceState {
                     .take_if(|begun| *begun < self.saves_begun);
                 context.log(log_event::SAVE_ENDED, "DB saved on disk");
             }
+
             let megabytes = cow_bytes >> 20;
             let used_by = match running.by {
                 SavedBy::Child(_) => "by copy-on-write",
                 SavedBy::Slices(_) => "for data that waited for the disk",
             };
-            let line = format!("{what}: {megabytes} MB of memory used {used_by}");
+            let line = format!("{activity}: {megabytes} MB of memory used {used_by}");
             context.log(log_event::SAVE_ENDED, &line);
-            let line = format!("{what} terminated with success");
+            let line = format!("{activity} terminated with success");
             context.log(log_event::SAVE_ENDED, &line);
             if purpose == SaveKind::Base {
                 let line = "Background AOF rewrite finished successfully";
@@ -334,6 +348,7 @@ impl PersistenceState {
             }
             self.record_success(purpose, context.now, cow_bytes);
         }
+
         if let Some((event, line)) = self.advance(context.now, context.config) {
             context.log(event, &line);
         }
@@ -350,6 +365,7 @@ impl PersistenceState {
         if *end == ChildEnd::Killed(SIGNAL_WITHOUT_FAILURE) {
             return;
         }
+
         if !matches!(end, ChildEnd::Killed(_)) {
             let what = match purpose {
                 SaveKind::Snapshot => "Background saving error",
@@ -357,6 +373,7 @@ impl PersistenceState {
             };
             context.log_failure(what, why);
         }
+
         self.record_failure(purpose, why.to_owned());
         if let Some(minutes) = self.minutes_until_next_rewrite(purpose) {
             let line = format!(
@@ -404,19 +421,20 @@ impl PersistenceState {
     /// would lose data. Warns again only when the format changes.
     pub(super) fn report_format(&mut self, context: &mut SaveContext<'_>, format: Format) {
         let configured = context.config.persistence.rdb_format;
-        let is_news = self.reported_format.replace(format) != Some(format);
-        if !is_news || format == Format::from(configured) {
+        let has_changed = self.reported_format.replace(format) != Some(format);
+        if !has_changed || format == Format::from(configured) {
             return;
         }
+
         let magic = format.magic();
-        let word = configured.keyword();
+        let keyword = configured.keyword();
         let what = if context.keyspace.format_for_types(configured.into()) == configured.into() {
             "the expiry times of all hash fields and set members"
         } else {
             "arrays"
         };
         let line = format!(
-            "The snapshot is written as {magic}, because the format {word} (rdb-format) cannot store \
+            "The snapshot is written as {magic}, because the format {keyword} (rdb-format) cannot store \
              {what}. To make a file without them for an older server, \
              use dovetail-check --convert"
         );
@@ -449,7 +467,9 @@ impl PersistenceState {
     pub(super) fn kill_rewrite(&mut self, context: &mut SaveContext<'_>) {
         self.rewrite_scheduled = false;
         self.write_back = None;
-        if let Some(running) = self.running.as_ref().filter(|_| self.is_rewriting()) {
+        if self.is_rewriting()
+            && let Some(running) = &self.running
+        {
             let line = match running.by {
                 SavedBy::Child(pid) => format!("Killing running AOF rewrite child: {pid}"),
                 SavedBy::Slices(_) => "Cancelling the running AOF rewrite".to_owned(),

@@ -28,7 +28,7 @@ const _: () = assert!(
 /// A save that must start now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DueSave {
-    /// What to save.
+    /// The kind of file to save.
     pub(super) purpose: SaveKind,
     /// Why the save starts, for the server's log. `None` if the reason was logged when the save was scheduled.
     pub(super) why: Option<String>,
@@ -41,11 +41,13 @@ impl PersistenceState {
         if self.running.is_some() || self.load.is_some() {
             return None;
         }
+
         let due = |purpose, why| Some(DueSave { purpose, why });
         let may_rewrite = self.obstacle_to_rewrite().is_none();
         if may_rewrite && (self.needs_base(now) || self.rewrite_scheduled) {
             return due(SaveKind::Base, None);
         }
+
         if self.snapshot_scheduled {
             return due(SaveKind::Snapshot, None);
         }
@@ -63,7 +65,11 @@ impl PersistenceState {
             let why = format!("{changes} changes in {seconds} seconds. Saving...");
             return due(SaveKind::Snapshot, Some(why));
         }
-        let growth = self.growth(now, config).filter(|_| may_rewrite)?;
+
+        if !may_rewrite {
+            return None;
+        }
+        let growth = self.growth(now, config)?;
         let why = format!("Starting automatic rewriting of AOF on {growth}% growth");
         due(SaveKind::Base, Some(why))
     }
@@ -108,10 +114,10 @@ impl PersistenceState {
     fn needs_base(&self, now: Now) -> bool {
         let doublings = self.rewrites.failures_in_a_row.min(BASE_DOUBLINGS_MAX);
         let short = Micros(BASE_RETRY.0 << doublings);
-        let long = self
-            .delay_after_failures()
-            .filter(|_| !self.is_base_urgent());
-        let wait = long.unwrap_or(short);
+        let wait = match self.delay_after_failures() {
+            Some(long) if !self.is_base_urgent() => long,
+            _ => short,
+        };
         let rested = |last| now.monotonic.minus(last) >= wait;
         self.progress.needs_base && self.rewrites.last_try.is_none_or(rested)
     }
@@ -169,8 +175,10 @@ impl PersistenceState {
 
     /// After a failed rewrite: in how many minutes the next automatic one may start, if it is delayed.
     pub(super) fn minutes_until_next_rewrite(&self, purpose: SaveKind) -> Option<u64> {
-        let is_delayed = purpose == SaveKind::Base && !self.is_base_urgent();
-        let delay = self.delay_after_failures().filter(|_| is_delayed)?;
+        if purpose != SaveKind::Base || self.is_base_urgent() {
+            return None;
+        }
+        let delay = self.delay_after_failures()?;
         Some(delay.as_secs() / 60)
     }
 

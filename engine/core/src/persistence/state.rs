@@ -255,6 +255,7 @@ impl PersistenceState {
         let wants_aof = config.persistence.appendonly;
         let is_given = |directive: &str| wants_aof && directive == "appendonly";
         backend::follow_backend(backends, &disk, config, &is_given).map_err(|(_, why)| why)?;
+
         let store =
             (backend::selected(backends, config).open)(disk.clone(), &settings(config, pid));
         Ok(Self {
@@ -522,6 +523,8 @@ impl PersistenceState {
         std::mem::replace(&mut self.progress, next)
     }
 
+    /// The log line for a change in the AOF's failure since `before`. `None` if nothing has
+    /// changed.
     #[cold]
     fn describe_trouble(&self, before: Option<&AofFailure>) -> Option<(LogEvent, String)> {
         match &self.progress.failure {
@@ -596,7 +599,7 @@ impl PersistenceState {
     pub(crate) fn allows_deletions(&self) -> bool {
         let failure = self.snapshots.failure.as_ref();
         self.progress.failure.is_none()
-            && failure.is_some_and(|it| it.contains(write_dataset::UNREADABLE_VALUE))
+            && failure.is_some_and(|why| why.contains(write_dataset::UNREADABLE_VALUE))
     }
 
     /// The MISCONF error for writes that are refused because the append-only file or the last snapshot has failed.
@@ -654,6 +657,7 @@ impl PersistenceState {
                 progress.durable_offset
             );
         }
+
         assert!(
             progress.failure.is_none() || self.restriction != PersistenceRestriction::None,
             "writes are accepted although the log cannot be written"
@@ -675,6 +679,7 @@ impl PersistenceState {
             !self.has_aof_given_up || self.failing_since.is_some(),
             "replies do not wait for the log although it can be written"
         );
+
         assert_eq!(
             self.load.is_some(),
             self.restriction == PersistenceRestriction::Loading,
@@ -685,6 +690,7 @@ impl PersistenceState {
             self.restriction == PersistenceRestriction::AsyncLoading,
             "whether another dataset is loaded, and whether commands are refused because of it"
         );
+
         self.snapshots.check();
         self.rewrites.check();
         if let Some(running) = &self.running {
@@ -752,26 +758,26 @@ pub(crate) fn snapshot_file(path: PathBuf, len: u64) -> StoredFile {
 
 /// The settings that the backend needs.
 pub(super) fn settings(config: &Config, pid: u32) -> Settings {
-    let this = &config.persistence;
-    let bit_by_bit = |on: bool| on.then_some(SYNC_BYTES);
+    let directives = &config.persistence;
+    let sync_bytes = |is_incremental: bool| is_incremental.then_some(SYNC_BYTES);
     Settings {
         dir: folder(config),
         pid,
-        snapshot: this.dbfilename.to_text(),
-        log: this.appendfilename.to_text(),
-        aof_folder: this.appenddirname.to_text(),
-        fsync: match this.appendfsync {
+        snapshot: directives.dbfilename.to_text(),
+        log: directives.appendfilename.to_text(),
+        aof_folder: directives.appenddirname.to_text(),
+        fsync: match directives.appendfsync {
             AppendFsync::Always => Fsync::Always,
             AppendFsync::EverySec => Fsync::EverySec,
             AppendFsync::No => Fsync::No,
         },
-        no_fsync_on_rewrite: this.no_appendfsync_on_rewrite,
+        no_fsync_on_rewrite: directives.no_appendfsync_on_rewrite,
         base_format: backend::base_format(config),
-        timestamps: this.aof_timestamp_enabled,
-        checksums: this.aof_checksum,
-        keeps_history: this.aof_disable_auto_gc,
-        snapshot_sync_bytes: bit_by_bit(this.rdb_save_incremental_fsync),
-        base_sync_bytes: bit_by_bit(this.aof_rewrite_incremental_fsync),
+        timestamps: directives.aof_timestamp_enabled,
+        checksums: directives.aof_checksum,
+        keeps_history: directives.aof_disable_auto_gc,
+        snapshot_sync_bytes: sync_bytes(directives.rdb_save_incremental_fsync),
+        base_sync_bytes: sync_bytes(directives.aof_rewrite_incremental_fsync),
     }
 }
 

@@ -131,6 +131,7 @@ pub(super) fn write_file(
     let sink = FileSink(disk, &mut file);
     let reporter = RefCell::new(reporter);
     let mut dataset = Dataset::new(keyspace, functions, options, &reporter);
+
     let written = match save.format {
         Format::Rdb => write_snapshot(sink, save.purpose, &mut dataset),
         Format::Commands => write_commands(sink, &mut dataset),
@@ -245,19 +246,20 @@ impl<'k, 't> Dataset<'k, 't> {
         visit: &mut dyn FnMut(Entry<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let cold = self.options.cold.as_deref();
-        let mut visit = |entry: Entry<'_>| {
+        let mut count_and_visit = |entry: Entry<'_>| {
             self.counter.key();
             visit(entry)
         };
-        let mut visit = |entry: Entry<'_>| match cold.filter(|_| entry.is_cold()) {
-            None => visit(entry),
-            Some(cold) => {
+        let mut visit = |entry: Entry<'_>| match cold {
+            Some(cold) if entry.is_cold() => {
                 let mut result = Ok(());
-                cold.take(index, entry, &mut |entry| result = visit(entry))
+                cold.take(index, entry, &mut |entry| result = count_and_visit(entry))
                     .map_err(E::of)?;
                 result
             }
+            _ => count_and_visit(entry),
         };
+
         if with_clocks {
             self.keyspace.walk_with_clocks(index, &mut visit)
         } else {
@@ -274,17 +276,19 @@ impl<'k, 't> Dataset<'k, 't> {
         let Some(cold) = self.options.cold.as_deref() else {
             return Ok(());
         };
-        let by = match self.after_visit {
+        let scanner = match self.after_visit {
             AfterVisit::Free => Scanner::Child,
             AfterVisit::Keep => Scanner::Blocking,
         };
+
         let mut selected = None;
         let mut result = Ok(());
         loop {
-            let scanned = cold.scan(by, &mut |db, entry| {
+            let scanned = cold.scan(scanner, &mut |db, entry| {
                 if result.is_ok() {
                     self.counter.key();
-                    result = visit((selected.replace(db) != Some(db)).then_some(db), entry);
+                    let is_other_db = selected.replace(db) != Some(db);
+                    result = visit(is_other_db.then_some(db), entry);
                 }
             });
             if scanned.map_err(E::of)? == Scanned::End || result.is_err() {
@@ -342,6 +346,7 @@ pub(super) fn write_head<S: Sink>(
     } else {
         writer.begin_format(options.format)?;
     }
+
     let is_base = u8::from(purpose == SaveKind::Base);
     let fields = [
         ("redis-ver", REDIS_VERSION.to_owned()),
@@ -358,14 +363,15 @@ pub(super) fn write_head<S: Sink>(
         ]
     });
     let ancestors = options.position.map(|position| position.ancestors);
-    let ancestors = ancestors.filter(|known| !known.is_empty());
-    let ancestors = ancestors.map(|known| ("repl-ancestors", known.to_string()));
+    let ancestors = ancestors.filter(|ancestors| !ancestors.is_empty());
+    let ancestors = ancestors.map(|ancestors| ("repl-ancestors", ancestors.to_string()));
     let marker = options.marker.clone().map(|text| ("quorum-marker", text));
     let emptied = options.is_emptied.then(|| (EMPTIED, "1".to_owned()));
     let optional = position.chain(ancestors).chain(marker).chain(emptied);
     for (name, value) in fields.into_iter().chain(optional) {
         writer.aux(name.as_bytes(), value.as_bytes())?;
     }
+
     writer.module_blocks(&options.module_blocks, BlockPosition::BeforeKeys)?;
     if options.parts.functions {
         for library in functions.libraries() {
@@ -386,6 +392,8 @@ pub(super) fn write_hot_key<S: Sink<Error: ColdFailure>>(
     writer.take_unreadable(entry.key()).map_err(S::Error::of)
 }
 
+/// Writes the dataset to `sink` as an RDB snapshot: the head, the hot keys of each database, and
+/// then the cold keys of all databases.
 fn write_snapshot<S: Sink<Error: ColdFailure>>(
     sink: S,
     purpose: SaveKind,
@@ -398,6 +406,7 @@ fn write_snapshot<S: Sink<Error: ColdFailure>>(
     }
     write_head(&mut writer, purpose, dataset.functions, options)?;
     options.module_caches.write_all(&mut writer)?;
+
     let databases = if options.parts.keys {
         dataset.databases()
     } else {
@@ -411,6 +420,7 @@ fn write_snapshot<S: Sink<Error: ColdFailure>>(
         let mut write = |entry: Entry<'_>| write_hot_key(&mut writer, entry, usage_of(entry));
         dataset.each(index, dataset.keyspace.records_usage(), &mut write)?;
     }
+
     let cold_usage = dataset.keyspace.usage_of_cold();
     dataset.each_cold(&mut |select, entry| {
         if let Some(index) = select {
@@ -418,6 +428,7 @@ fn write_snapshot<S: Sink<Error: ColdFailure>>(
         }
         writer.key(entry, cold_usage)
     })?;
+
     debug_assert_eq!(
         dataset.counter.keys, keys,
         "the number of keys in the snapshot"
@@ -439,6 +450,7 @@ fn module_preamble(options: &SnapshotOptions) -> Vec<u8> {
     bytes
 }
 
+/// Writes the dataset to `sink` as the commands that rebuild it, for the base file of an AOF.
 fn write_commands(sink: FileSink<'_>, dataset: &mut Dataset<'_, '_>) -> DiskResult<()> {
     let options = dataset.options;
     let mut out = CommandStream {
@@ -447,6 +459,7 @@ fn write_commands(sink: FileSink<'_>, dataset: &mut Dataset<'_, '_>) -> DiskResu
         checksums: options.checksum_lines.then(ChecksumWriter::new),
         failure: None,
     };
+
     if !options.module_blocks.is_empty() {
         out.sink.chunk(&module_preamble(options))?;
     }
@@ -462,36 +475,35 @@ fn write_commands(sink: FileSink<'_>, dataset: &mut Dataset<'_, '_>) -> DiskResu
     }
     out.bytes.extend_from_slice(&options.module_commands);
     for library in dataset.functions.libraries() {
-        let words = [b"FUNCTION".as_slice(), b"LOAD", &library.source];
-        log::command(&mut out.bytes, words);
+        let argv = [b"FUNCTION".as_slice(), b"LOAD", &library.source];
+        log::command(&mut out.bytes, argv);
         out.flush_if_full();
     }
+
     let databases = dataset.databases();
     let keys = dataset.keys_in(&databases);
     let mut write = |select: Option<DbIndex>, entry: Entry<'_>| {
         if let Some(index) = select {
             log::select(&mut out.bytes, index.0);
         }
-        match options
-            .cold
-            .as_ref()
-            .filter(|_| paged_value(entry).is_some())
-        {
-            Some(cold) => {
+        match &options.cold {
+            Some(cold) if paged_value(entry).is_some() => {
                 let written = cold
                     .tier()
                     .with_value(entry, |entry| write_key(&mut out, entry));
                 written.map_err(DiskError::of)?;
             }
-            None => write_key(&mut out, entry),
+            _ => write_key(&mut out, entry),
         }
         out.failure.take().map_or(Ok(()), Err)
     };
+
     for index in databases {
         let mut select = Some(index);
         dataset.each(index, false, &mut |entry| write(select.take(), entry))?;
     }
     dataset.each_cold(&mut write)?;
+
     debug_assert_eq!(
         dataset.counter.keys, keys,
         "the number of keys in the commands"

@@ -168,21 +168,23 @@ impl Replication {
         let Some(offset) = row.needed_offset() else {
             return 0;
         };
+
         let (unsent, allowance) = match row.full_resync {
             Some(resync) => (unsent.min(offset - resync.offset), resync.allowance),
             None => (unsent, 0),
         };
-        let lacks = self.backlog.end().saturating_sub(offset) + unsent;
+
+        let unsent_changes = self.backlog.end().saturating_sub(offset) + unsent;
         let burst = match config.replication.repl_backlog_size.0 {
             None => self.backlog_sizer.newest_bytes(self.backlog.end()),
             Some(_) => 0,
         };
         let shared = self.backlog_bytes(config).max(burst);
-        lacks.saturating_sub(shared.max(allowance))
+        unsent_changes.saturating_sub(shared.max(allowance))
     }
 }
 
-/// What only tests look at.
+/// Accessors for tests.
 #[cfg(test)]
 impl Replication {
     /// The offset that `conn` has acknowledged, also before it has asked for a sync.

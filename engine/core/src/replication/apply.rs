@@ -138,6 +138,7 @@ fn run_stream(server: &mut ServerState, follower: Option<&mut Follower>) {
         !server.is_loading_any(),
         "these changes belong to the snapshot that is being loaded"
     );
+
     server.keyspace.suspend_expiry(true);
     let changes = server.keyspace.change_count();
     let mut replies = ReplyBuf::new();
@@ -147,6 +148,8 @@ fn run_stream(server: &mut ServerState, follower: Option<&mut Follower>) {
         follower,
     );
     server.keyspace.suspend_expiry(false);
+
+    // The offset stops before a change that has failed or must run again.
     let executed = match (&done, &stream.postponed) {
         (Err(StreamError { start, .. }), _) | (_, Some((start, _))) => *start,
         _ => stream.reader.cut_at(),
@@ -157,12 +160,14 @@ fn run_stream(server: &mut ServerState, follower: Option<&mut Follower>) {
         executed,
         "offsets differ from those of the primary"
     );
+
     if server.keyspace.change_count() != changes {
         server.replication.last_change = Some(executed);
     }
     if let Some(conn) = server.clients.get(PRIMARY) {
         server.replication.db = conn.session().db();
     }
+
     match done {
         Ok(()) => return_stream(server, stream),
         Err(error) => stop_following(server, error),
@@ -197,6 +202,7 @@ fn stop_following(server: &mut ServerState, error: StreamError) {
     } else {
         "may have a part of that change"
     };
+
     let line = format!(
         "{why}. This replica {dataset}, and asks for a snapshot less and less often. REPLICAOF with the same \
          address makes it ask at once"
@@ -205,6 +211,7 @@ fn stop_following(server: &mut ServerState, error: StreamError) {
         primary.stop_reason = Some(why);
         primary.leftover = None;
     }
+
     let lost = PrimaryLost {
         keeps_place,
         ..PrimaryLost::unsupported(line)
@@ -233,13 +240,15 @@ fn apply_commands(
             return Ok(());
         }
     }
+
     loop {
         stream.waits_for_store = follower
             .as_mut()
-            .is_some_and(|it| it.must_wait(&mut dispatcher.ctx, &stream.reader));
+            .is_some_and(|follower| follower.must_wait(&mut dispatcher.ctx, &stream.reader));
         if stream.waits_for_store {
             return Ok(());
         }
+
         let start = stream.reader.cut_at();
         let item = stream.reader.next_item().map_err(|error| StreamError {
             start,
@@ -252,6 +261,7 @@ fn apply_commands(
         let AofItem::Command { args, start, .. } = item else {
             continue;
         };
+
         let arg = args.get(0);
         if arg.eq_ignore_ascii_case(b"replconf") {
             if has_arg(&args, 1, b"getack") {
@@ -286,12 +296,14 @@ fn apply_lone_change(
     let command =
         find_change(&dispatcher.ctx, args).map_err(|why| StreamError::before(start, why))?;
     let is_script = dispatcher.ctx.commands.row(command).spec.group == Group::Scripting;
+
     if may_wait && !is_script {
         dispatcher
             .ctx
             .session()
             .set_flags(SessionFlags::LONE_CHANGE);
     }
+
     let changes = dispatcher.ctx.keyspace.change_count();
     let done = apply_command(dispatcher, command, args);
     let mut is_unfinished = false;
@@ -302,13 +314,14 @@ fn apply_lone_change(
             .session_mut()
             .take_flags(SessionFlags::UNFINISHED_CHANGE);
     }
+
     done.map_err(|why| StreamError {
         start,
         why,
         keeps_place: dispatcher.ctx.keyspace.change_count() == changes,
     })?;
     let computation = dispatcher.ctx.server.clients.computation();
-    Ok(is_unfinished || computation.is_some_and(|it| it.client == PRIMARY))
+    Ok(is_unfinished || computation.is_some_and(|computation| computation.client == PRIMARY))
 }
 
 /// Executes a transaction whose MULTI is at offset `start`, unless this server lacks one of its commands.
@@ -328,6 +341,7 @@ fn apply_transaction(
             let _ignored = dispatcher.ctx.server.scripts.load(source);
         }
     }
+
     dispatcher.ctx.propagation.begin_unit();
     let mut done = Ok(());
     for (command, args) in changes {
@@ -354,6 +368,7 @@ fn find_change(ctx: &ServerCtx<'_>, args: &Args<'_>) -> Result<CommandId, String
         };
         return Err(format!("MASTER has sent the command '{name}'{why}"));
     };
+
     let traits = ctx.commands.row(command).spec.traits;
     let detail = args.try_get(1).unwrap_or_default();
     if traits.intersects(Traits::SELECTS_DATABASE) {
@@ -366,6 +381,7 @@ fn find_change(ctx: &ServerCtx<'_>, args: &Args<'_>) -> Result<CommandId, String
             ));
         }
     }
+
     if traits.intersects(Traits::RUNS_CACHED_SCRIPT) && ctx.server.scripts.find(detail).is_none() {
         return Err(format!(
             "MASTER runs the script {}, which it has not sent to this replica",
@@ -388,12 +404,14 @@ fn apply_command(
     session.begin_request();
     session.note_command(command);
     let done = replay_change(dispatcher, Source::Primary, command, args);
-    if let Some(word) = dispatcher.ctx.server.scripts.unknown_command.take() {
+
+    if let Some(name) = dispatcher.ctx.server.scripts.unknown_command.take() {
         return Err(format!(
             "MASTER runs a script that calls '{}', which this version does not support",
-            shown(&word)
+            shown(&name)
         ));
     }
+
     let error = match done {
         Ok(()) => return Ok(()),
         Err(ReplayError::Failed(error)) if may_skip(&dispatcher.ctx, command, args, &error) => {
@@ -428,11 +446,14 @@ fn may_skip(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>, error: &Cm
     let text = String::from_utf8_lossy(unquoted).to_ascii_lowercase();
     // Neither does the advice in a second sentence.
     let text = text.split(". ").next().unwrap_or_default();
+
     may_differ
         && settings.propagation_error_behavior == PropagationError::Ignore
         && !ctx.commands.row(command).spec.keys.is_empty()
         && !PARSE_ERRORS.iter().any(|phrase| text.contains(phrase))
-        && !UNSUPPORTED.iter().any(|it| it.line() == line)
+        && !UNSUPPORTED
+            .iter()
+            .any(|unsupported| unsupported.line() == line)
         && opaque::reason_for_error(ctx, command, args, error).is_none()
 }
 
@@ -472,6 +493,7 @@ fn report_failed_command(
             "MASTER has sent the command '{name}', but {reason}"
         ));
     }
+
     let error_line = error.line();
     let error = error_text(&error_line);
     let line = format!(
@@ -482,10 +504,12 @@ fn report_failed_command(
         .ctx
         .host
         .log(log_event::PRIMARY_COMMAND_FAILED, &line);
+
     let behavior = dispatcher.ctx.config.replication.propagation_error_behavior;
     if behavior != PropagationError::Ignore {
         dispatcher.ctx.server.shutdown.fail(line);
     }
+
     let row = dispatcher.ctx.commands.row(command);
     let changes_data = row.flags.intersects(Flags::WRITE)
         || row.spec.group == Group::Scripting
@@ -504,11 +528,14 @@ fn sent_script<'a>(args: &Args<'a>) -> Option<&'a [u8]> {
     if has_arg(args, 0, b"script") && has_arg(args, 1, b"load") {
         return args.try_get(2);
     }
-    args.try_get(1).filter(|_| has_arg(args, 0, b"eval"))
+    if has_arg(args, 0, b"eval") {
+        return args.try_get(1);
+    }
+    None
 }
 
 /// Whether the argument at `index` is `arg`, in upper or lower case.
 pub(crate) fn has_arg(args: &Args<'_>, index: usize, arg: &[u8]) -> bool {
     args.try_get(index)
-        .is_some_and(|it| it.eq_ignore_ascii_case(arg))
+        .is_some_and(|given| given.eq_ignore_ascii_case(arg))
 }

@@ -102,32 +102,35 @@ impl Backlog {
         (self.begin..=self.end()).contains(&offset)
     }
 
-    /// Appends up to about `most` bytes after `offset` to `out`. Returns the offset after them.
+    /// Appends up to about `max_bytes` after `offset` to `out`. Returns the offset after them.
     ///
     /// # Panics
     /// When the backlog does not cover `offset`. [`Replication::trim`](super::state::Replication::trim) keeps what
     /// replicas still need.
-    pub(crate) fn read(&self, offset: u64, most: usize, out: &mut ReplyBuf) -> u64 {
+    pub(crate) fn read(&self, offset: u64, max_bytes: usize, out: &mut ReplyBuf) -> u64 {
         assert!(self.covers(offset), "what a replica lacks is kept");
+
         let before = out.len() as u64;
-        let ends = offset.saturating_add(most as u64);
-        let mut at = usize::try_from(offset - self.begin).unwrap_or(usize::MAX);
+        let limit = offset.saturating_add(max_bytes as u64);
+        let mut position = usize::try_from(offset - self.begin).unwrap_or(usize::MAX);
         let end = loop {
-            let from = at % BLOCK_BYTES;
-            let Some(block) = self.full.get(at / BLOCK_BYTES) else {
+            let from = position % BLOCK_BYTES;
+            let Some(block) = self.full.get(position / BLOCK_BYTES) else {
                 out.tail().extend_from_slice(&self.open[from..]);
                 break self.end();
             };
-            if self.begin + at as u64 >= ends {
-                break self.begin + at as u64;
+            if self.begin + position as u64 >= limit {
+                break self.begin + position as u64;
             }
+            // Sharing a block avoids a copy, but is not worth it for a few bytes.
             if BLOCK_BYTES - from < SPLICED_BYTES_MIN {
                 out.tail().extend_from_slice(&block[from..]);
             } else {
                 out.splice(block.slice(from..));
             }
-            at += BLOCK_BYTES - from;
+            position += BLOCK_BYTES - from;
         };
+
         debug_assert_eq!(
             out.len() as u64 - before,
             end - offset,

@@ -25,7 +25,7 @@ fn check_write_pause(server: &ServerState) {
     let replication = &server.replication;
     let is_promoting = replication
         .primary()
-        .is_some_and(|it| it.promotion != Promotion::NotNeeded);
+        .is_some_and(|primary| primary.promotion != Promotion::NotNeeded);
     assert_eq!(
         server.clients.has_write_pause(WritePause::Failover),
         replication.pending_failover.is_some() || is_promoting,
@@ -44,7 +44,7 @@ fn check_primary_conn(server: &ServerState) {
         server.replication.is_replica(),
         "whether there is a client for the changes of the primary"
     );
-    let connection = server.replication.primary().map(|it| &it.conn);
+    let connection = server.replication.primary().map(|primary| &primary.conn);
     if let Some(ticket) = connection.and_then(|connection| connection.ticket()) {
         assert!(
             server.outbound.get(ticket).is_some(),

@@ -85,16 +85,19 @@ pub(crate) const SPECS: &[ServerSpec] = &[
     .doc("", "Starts replication with a full resync."),
 ];
 
+/// `REPLICAOF host port | NO ONE`: makes this server a replica of that address, or a primary.
 fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.server.cluster.is_some() {
         return refuse("ERR REPLICAOF not allowed in cluster mode.");
     }
+
     let host = args.get(1);
     let port = args.get(2);
     let client = ctx.session().peer_text();
     if ctx.server.replication.failover() != FailoverPhase::None {
         return refuse("ERR REPLICAOF not allowed while failing over.");
     }
+
     if is(host, "no") && is(port, "one") {
         if ctx.server.replication.is_replica() {
             let line = format!("MASTER MODE enabled (user request from '{client}')");
@@ -104,17 +107,19 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.ok();
         return Ok(());
     }
+
     if ctx.session().has(SessionFlags::REPLICA) {
         return refuse("ERR Command is not valid when client is a replica.");
     }
     let number = parse_u64(port).and_then(|port| u16::try_from(port).ok());
     let port = number.ok_or("ERR Invalid master port")?;
+
     let is_same = |primary: &super::primary_state::Primary| {
         primary.port == port && primary.host.as_bytes().eq_ignore_ascii_case(host)
     };
     let is_nominee = ctx.server.replication.is_copying_as_nominee();
-    let known = ctx.server.replication.primary.as_deref_mut();
-    if !is_nominee && let Some(primary) = known.filter(|primary| is_same(primary)) {
+    let current = ctx.server.replication.primary.as_deref_mut();
+    if !is_nominee && let Some(primary) = current.filter(|primary| is_same(primary)) {
         if let Some(refusal) = &primary.refusal {
             return Err(CmdError::text(format!(
                 "ERR The master has lost data: {}. This replica keeps its own. To follow the master in spite of that, \
@@ -129,6 +134,7 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.simple("OK Already connected to specified master");
         return Ok(());
     }
+
     let name = String::from_utf8_lossy(host);
     let line = format!("REPLICAOF {name}:{port} enabled (user request from '{client}')");
     ctx.host.log(log_event::ROLE_CHANGED, &line);
@@ -142,6 +148,8 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// `ROLE`: a replica replies with its primary, the state of the connection and its offset. A
+/// primary replies with its offset, and the address and acknowledged offset of each replica.
 fn role(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let offset = ctx.server.replication.backlog.end();
     if let Some(primary) = &ctx.server.replication.primary {
@@ -155,6 +163,7 @@ fn role(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
         ctx.reply.integer(if has_data { offset } else { -1 });
         return Ok(());
     }
+
     let describe = |replica: &Replica| {
         let port = replica.port.to_string();
         let offset = replica.acked_offset.to_string();
@@ -172,6 +181,7 @@ fn role(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
         .filter(|replica| matches!(replica.stage, Stage::Loading | Stage::Online))
         .filter_map(describe)
         .collect();
+
     ctx.reply.array(3);
     ctx.reply.bulk(b"master");
     ctx.reply.unsigned(offset);
@@ -182,11 +192,13 @@ fn role(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Replies: OK, but nothing to REPLCONF ACK.
+/// `REPLCONF option value [option value ...]`: a replica describes itself, or acknowledges an
+/// offset. Replies OK, but nothing to ACK and GETACK.
 fn replconf(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if args.len().is_multiple_of(2) {
         return Err(CmdError::Syntax);
     }
+
     let argv: Vec<&[u8]> = args.iter_from(1).collect();
     let conn = ctx.conn;
     let now = ctx.now.monotonic;
@@ -204,6 +216,7 @@ fn replconf(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         if is(option, "quorum") && ctx.server.replication.is_linearizable() {
             return take_report(ctx, &argv);
         }
+
         let row = ctx.server.replication.replicas.get_or_insert(conn, now);
         if is(option, "listening-port") {
             row.port = u16::try_from(integer(value)?).unwrap_or(0);
@@ -233,6 +246,7 @@ fn replconf(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             return Err(CmdError::quoting(text, option, ""));
         }
     }
+
     ctx.reply.ok();
     Ok(())
 }
@@ -254,11 +268,13 @@ fn snapshot_parts(names: &[u8]) -> Result<SnapshotParts, CmdError> {
 ///
 /// With it, a replica offers data that this server has lost in a restart.
 fn take_offer(ctx: &mut ServerCtx<'_>, position: &[u8]) -> Outcome {
-    let mut words = position.splitn(2, |byte| *byte == b':');
-    let id = words.next().and_then(ReplicationId::parse);
-    let offset = words.next().and_then(parse_u64);
+    let mut parts = position.splitn(2, |byte| *byte == b':');
+    let id = parts.next().and_then(ReplicationId::parse);
+    let offset = parts.next().and_then(parse_u64);
     let (id, offset) = id.zip(offset).ok_or(CmdError::Syntax)?;
-    // The log compares exact positions, so it knows better: the AOF may be an old backup.
+
+    // A replication log may still offer data: it compares exact positions, and this server's AOF
+    // may be an old backup.
     if ctx.server.replication.is_complete && !ctx.conn.is_link() {
         ctx.reply.simple(&COMPLETE[1..]);
         return Ok(());
@@ -266,6 +282,7 @@ fn take_offer(ctx: &mut ServerCtx<'_>, position: &[u8]) -> Outcome {
     if !ctx.may_run("replicaof") {
         return refuse("NOPERM Only a user who may run REPLICAOF can give data back");
     }
+
     let conn = ctx.conn;
     let now = ctx.now.monotonic;
     let row = ctx.server.replication.replicas.get_or_insert(conn, now);
@@ -273,11 +290,14 @@ fn take_offer(ctx: &mut ServerCtx<'_>, position: &[u8]) -> Outcome {
     let port = row.port;
     let check = ctx.server.replication.restart_check.as_mut();
     let Some((check, address)) = check.zip(address.as_ref()) else {
-        if let Some(address) = address.filter(|_| !conn.is_link()) {
+        if let Some(address) = address
+            && !conn.is_link()
+        {
             restart::report_conflict(ctx, &format!("{address} {port}"));
         }
         return refuse("ERR This server has served clients for too long to take over other data");
     };
+
     let host = Text::from(address.as_str());
     let offer = Offer {
         id,
@@ -346,16 +366,18 @@ fn psync(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 /// Handles PSYNC FAILOVER: the current primary asks this server to take over.
 fn accept_failover(ctx: &mut ServerCtx<'_>, id: Option<ReplicationId>) -> Outcome {
     let client = ctx.session().peer_text();
-    let shown = id.map_or_else(|| "?".to_owned(), |id| id.to_string());
-    let line = format!("Failover request received for replid {shown}.");
+    let id_text = id.map_or_else(|| "?".to_owned(), |id| id.to_string());
+    let line = format!("Failover request received for replid {id_text}.");
     ctx.host
         .log(log_event::FAILOVER_REQUESTED.at(LogLevel::Warning), &line);
+
     if id != Some(ctx.server.replication.history.id) {
         return refuse("ERR PSYNC FAILOVER replid must match my replid.");
     }
     if ctx.server.replication.failover() != FailoverPhase::None {
         return refuse("ERR PSYNC FAILOVER not allowed while failing over.");
     }
+
     let line = format!("MASTER MODE enabled (failover request from '{client}')");
     ctx.host.log(log_event::ROLE_CHANGED, &line);
     roles::become_primary(ctx);
@@ -386,11 +408,14 @@ fn replica_name(ctx: &mut ServerCtx<'_>) -> String {
     }
 }
 
+/// Registers the client as a replica that has sent SYNC or PSYNC, as `stage` says. The reply comes
+/// later in the iteration, when all such requests are answered together.
 fn start_sync(ctx: &mut ServerCtx<'_>, stage: Stage) -> Outcome {
     if ctx.session().has(SessionFlags::REPLICA) {
         // Ignore a repeated SYNC or PSYNC: this client is already a replica.
         return Ok(());
     }
+
     let row = ctx.server.replication.replicas.get_mut(ctx.conn);
     let (port, ballot) = row.map_or((0, None), |row| (row.port, row.ballot));
     let peer = ctx.session().socket_info().peer.clone();
@@ -406,6 +431,7 @@ fn start_sync(ctx: &mut ServerCtx<'_>, stage: Stage) -> Outcome {
             refuse(PRIMARY_IS_DISCONNECTED)
         };
     }
+
     let conn = ctx.conn;
     let now = ctx.now.monotonic;
     let row = ctx.server.replication.replicas.get_or_insert(conn, now);
@@ -414,6 +440,7 @@ fn start_sync(ctx: &mut ServerCtx<'_>, stage: Stage) -> Outcome {
         // a diskless snapshot is not known in advance, so the replica must support the EOF marker.
         return refuse("ERR Filtered replica requires EOF capability");
     }
+
     let line = format!("{} asks for synchronization", replica_name(ctx));
     ctx.host.log(log_event::REPLICA_CONNECTED, &line);
     debug_assert!(

@@ -10,7 +10,7 @@ use super::history::{History, ReplicationId};
 use dovetail_base::number::parse_u64;
 use std::fmt;
 
-/// What a server says about itself in INFO.
+/// A server's description of its role, history and data, from its reply to INFO.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerReport {
     /// The `run_id`, which changes with each start of the server.
@@ -42,11 +42,13 @@ impl ServerReport {
         let mut first_own = None;
         let mut ancestors = Ancestors::default();
         let mut tail_dropped_at = 0;
+
         for line in info.split(|byte| *byte == b'\n') {
             let line = line.strip_suffix(b"\r").unwrap_or(line);
             let Some(colon) = line.iter().position(|byte| *byte == b':') else {
                 continue;
             };
+
             let name = &line[..colon];
             let value = &line[colon + 1..];
             match name {
@@ -68,6 +70,7 @@ impl ServerReport {
                 _ => {}
             }
         }
+
         let previous = previous.filter(|id| *id != ReplicationId::NONE);
         let end = first_own.and_then(|first| first.checked_sub(1));
         let history = History {

@@ -57,13 +57,15 @@ pub(super) fn on_primary_lost(server: &mut ServerState, lost: &PrimaryLost) {
     let Some(primary) = server.replication.primary.as_deref_mut() else {
         return;
     };
+
     // Once the partly loaded snapshot is dropped, there is room again. But the next snapshot will not fit either.
     let lost = match primary.conn {
         PrimaryConn::Receiving(..) if lacks_room => &PrimaryLost::unsupported(NO_ROOM),
         _ => lost,
     };
+
     primary.note_progress(offset);
-    let (connection, is_news) = primary.fail(now.monotonic, lost.kind, &lost.line);
+    let (connection, is_new_error) = primary.fail(now.monotonic, lost.kind, &lost.line);
     close_primary_conn(&mut server.ctx(), connection);
     if !lost.keeps_place {
         // This server's replication history ends here, so its own replicas need a full resync too.
@@ -71,7 +73,9 @@ pub(super) fn on_primary_lost(server: &mut ServerState, lost: &PrimaryLost) {
         let id = ReplicationId::draw(&mut server.rng);
         server.replication.end_stream(id);
     }
-    let event = if is_news {
+
+    // Repetitions of the same error would flood the log.
+    let event = if is_new_error {
         log_event::PRIMARY_LOST
     } else {
         log_event::PRIMARY_LOST.at(LogLevel::Verbose)

@@ -75,6 +75,7 @@ struct FailoverRequest {
 }
 
 impl FailoverRequest {
+    /// Parses the options of FAILOVER. Each may appear once, and ABORT only alone.
     fn parse(args: &Args<'_>) -> Result<Self, CmdError> {
         let mut request = Self::default();
         let mut options = Options::from(args, 1);
@@ -101,13 +102,15 @@ impl FailoverRequest {
     }
 }
 
-/// Replies: OK when the failover has begun or was cancelled.
+/// `FAILOVER [TO host port [FORCE]] [TIMEOUT ms] | ABORT`: hands the role of primary to a replica.
+/// Replies OK when the failover has begun or was cancelled.
 pub(super) fn failover(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.server.cluster.is_some() {
         return refuse(
             "ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.",
         );
     }
+
     let request = FailoverRequest::parse(args)?;
     let state = ctx.server.replication.failover();
     if request.is_abort {
@@ -118,15 +121,18 @@ pub(super) fn failover(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.ok();
         return Ok(());
     }
+
     if let Some(text) = refusal(ctx, &request, state) {
         return refuse(text);
     }
+
     let to = match &request.target {
         Some((host, port)) => format!("{host}:{port}"),
         None => "any replica".to_owned(),
     };
     let line = format!("FAILOVER requested to {to}.");
     ctx.host.log(log_event::FAILOVER_REQUESTED, &line);
+
     debug_assert!(
         ctx.server.replication.pending_failover.is_none(),
         "the writes that the other failover has stopped would never run"
@@ -142,6 +148,7 @@ pub(super) fn failover(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         ctx.server.replication.failover() == FailoverPhase::WaitingForSync,
         "a second FAILOVER or a REPLICAOF would not be refused"
     );
+
     ctx.reply.ok();
     Ok(())
 }
@@ -158,14 +165,15 @@ fn refusal(
         request.target.is_none() || address == request.target
     };
     let target = replication.replicas.servers().find(is_target);
-    let no_time = request.timeout.is_none() || request.target.is_none();
+    let lacks_timeout_or_target = request.timeout.is_none() || request.target.is_none();
+
     if state != FailoverPhase::None {
         Some("ERR FAILOVER already in progress.")
     } else if replication.is_replica() {
         Some("ERR FAILOVER is not valid when server is a replica.")
     } else if replication.replicas.count() == 0 {
         Some("ERR FAILOVER requires connected replicas.")
-    } else if request.is_forced && no_time {
+    } else if request.is_forced && lacks_timeout_or_target {
         Some("ERR FAILOVER with force option requires both a timeout and target HOST and IP.")
     } else if target.is_none() {
         Some("ERR FAILOVER target HOST and PORT is not a replica.")
@@ -200,6 +208,7 @@ pub(super) fn continue_failover(server: &mut ServerState) {
     let Some(pending_failover) = server.replication.pending_failover.clone() else {
         return;
     };
+
     let is_late = pending_failover.deadline <= server.now.monotonic;
     let (state, (address, port)) = match (
         synced_failover_target(&server.replication, &server.clients),
@@ -214,10 +223,12 @@ pub(super) fn continue_failover(server: &mut ServerState) {
         (None, _) if is_late => {
             let line = "FAILOVER aborted: no replica has caught up before the timeout";
             server.host.log(log_event::FAILOVER_ABORTED, line);
-            return abort_failover(&mut server.ctx());
+            abort_failover(&mut server.ctx());
+            return;
         }
         (None, _) => return,
     };
+
     let line = format!("Failover target {address}:{port} {state}, failing over.");
     server.host.log(log_event::FAILOVER_STARTED, &line);
     fail_over_to(server, Text::from(address.as_str()), port);

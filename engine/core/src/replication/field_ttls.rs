@@ -21,7 +21,7 @@ const STEPS_PER_ITERATION: u32 = 64;
 
 /// The position of the scan that sends replicas the expire times of hash fields and set members.
 #[derive(Debug, Default)]
-struct DeadlineWalk {
+struct TtlWalk {
     /// The database where the search for keys continues.
     db: DbIndex,
     /// The position among the keys of the database.
@@ -43,20 +43,19 @@ struct FoundKey {
 /// Sends the expire times of hash fields and set members to replicas whose snapshot has left them out.
 #[derive(Debug, Default)]
 pub(crate) struct FieldTtls {
-    walk: Option<DeadlineWalk>,
+    walk: Option<TtlWalk>,
 }
 
 impl FieldTtls {
     /// Begins to send the expire times of all elements to the replicas.
     pub(crate) fn begin_walk(&mut self) {
-        self.walk = Some(DeadlineWalk::default());
+        self.walk = Some(TtlWalk::default());
     }
 
     /// Whether [`Self::send_some`] has something to do: to send expire times, or to give up because there is no stream.
     pub(crate) fn has_work(&self, server: &ServerState) -> bool {
         self.walk.is_some()
-            && (!has_deadline_stream(server)
-                || !must_deadlines_wait(&server.replication, &server.clients))
+            && (!has_ttl_stream(server) || !must_ttls_wait(&server.replication, &server.clients))
     }
 
     /// Propagates some expire times of elements as commands. It reads their current values, so it can run at any time
@@ -65,29 +64,34 @@ impl FieldTtls {
         let Some(mut walk) = self.walk.take() else {
             return;
         };
-        if !has_deadline_stream(server) {
+        if !has_ttl_stream(server) {
             return;
         }
+
         for _ in 0..STEPS_PER_ITERATION {
-            if must_deadlines_wait(&server.replication, &server.clients) {
+            if must_ttls_wait(&server.replication, &server.clients) {
                 break;
             }
+
+            // Send the keys that the scan has found before scanning further.
             if let Some(mut found) = walk.found.pop() {
                 let reads = blocking_reads(server);
                 found.cursor = record_field_ttls(server, &found);
                 if found.cursor != 0 {
                     walk.found.push(found);
                 }
+                // A read from disk has blocked the executor: leave the rest to the next iteration.
                 if blocking_reads(server) > reads {
                     break;
                 }
                 continue;
             }
+
             let db = walk.db;
             if db.index() >= server.keyspace.count() {
                 return;
             }
-            let mut look = |entry: Entry<'_>| {
+            let mut collect_key = |entry: Entry<'_>| {
                 if is_expiring_tag(entry.tag()) {
                     walk.found.push(FoundKey {
                         db,
@@ -96,11 +100,15 @@ impl FieldTtls {
                     });
                 }
             };
-            walk.cursor = server.keyspace.peek_db(db).scan(walk.cursor, &mut look);
+            walk.cursor = server
+                .keyspace
+                .peek_db(db)
+                .scan(walk.cursor, &mut collect_key);
             if walk.cursor == 0 {
                 walk.db.0 += 1;
             }
         }
+
         self.walk = Some(walk);
     }
 }
@@ -112,14 +120,14 @@ fn blocking_reads(server: &ServerState) -> u64 {
 }
 
 /// Whether this server is a primary with a replication stream, through which the expire times of elements can be sent.
-fn has_deadline_stream(server: &ServerState) -> bool {
+fn has_ttl_stream(server: &ServerState) -> bool {
     let replication = &server.replication;
     replication.streams() && !replication.is_replica() && server.propagation.is_recording()
 }
 
 /// Whether sending the expire times of elements must wait: while no replica is connected (one may come back and resume
 /// from the backlog), and while writes are paused (in a failover the stream must stop growing).
-fn must_deadlines_wait(replication: &Replication, clients: &Clients) -> bool {
+fn must_ttls_wait(replication: &Replication, clients: &Clients) -> bool {
     replication.replicas.is_empty() || clients.are_writes_paused()
 }
 

@@ -23,7 +23,7 @@ const LINE_BYTES_MAX: usize = 64 * 1024;
 /// The maximum length of the reply to INFO.
 const INFO_BYTES_MAX: usize = 4 << 20;
 
-/// What a replica tells its primary about itself.
+/// The facts about a replica that it sends to its primary in the handshake.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicaInfo {
     /// User and password, or the password alone. Empty without authentication.
@@ -123,17 +123,20 @@ impl Handshake {
             replica.auth_args.len() <= 2,
             "AUTH takes a user and a password"
         );
+
         self.send(Request::Ping, &[b"PING"], out);
         if !replica.auth_args.is_empty() {
             let mut argv: Vec<&[u8]> = vec![b"AUTH"];
             argv.extend(replica.auth_args.iter().map(Vec::as_slice));
             self.send(Request::Auth, &argv, out);
         }
+
         let port = replica.port.to_string();
         self.send_replconf(&[b"listening-port", port.as_bytes()], out);
         if !replica.address.is_empty() {
             self.send_replconf(&[b"ip-address", &replica.address], out);
         }
+
         let modules = replica.modules.iter();
         let modules: Vec<String> = modules.map(|name| format!("{MODULE_CAPA}{name}")).collect();
         let capabilities = ["eof", "psync2", "element-deadlines"].into_iter();
@@ -144,6 +147,7 @@ impl Handshake {
         if replica.wants_snapshot_only {
             self.send_replconf(&[b"rdb-only", b"1"], out);
         }
+
         self.send(Request::Info, &[b"INFO"], out);
         if replica.is_in_cluster {
             self.send(Request::NodeId, &[b"CLUSTER", b"MYID"], out);
@@ -158,11 +162,11 @@ impl Handshake {
         self.send(Request::Offer, &words, out);
     }
 
-    /// Writes `REPLCONF` with the `words` of a report. The reply completes the handshake again.
-    pub(super) fn send_report(&mut self, words: &[String], out: &mut Vec<u8>) {
+    /// Writes `REPLCONF` with the `args` of a report. The reply completes the handshake again.
+    pub(super) fn send_report(&mut self, args: &[String], out: &mut Vec<u8>) {
         self.is_voting = true;
         let mut argv = vec![b"REPLCONF".as_slice()];
-        argv.extend(words.iter().map(String::as_bytes));
+        argv.extend(args.iter().map(String::as_bytes));
         self.send(Request::Report, &argv, out);
     }
 
@@ -187,16 +191,17 @@ impl Handshake {
             !promotes || place.is_some(),
             "a server that lacks data must not be promoted"
         );
+
         self.is_voting = false;
         let (id, next) = match &place {
             Some((id, offset)) => (id.as_bytes(), (offset + 1).to_string()),
             None => (b"?".as_slice(), "-1".to_owned()),
         };
-        let words = [b"PSYNC".as_slice(), id, next.as_bytes(), b"FAILOVER"];
+        let argv = [b"PSYNC".as_slice(), id, next.as_bytes(), b"FAILOVER"];
         if promotes {
-            self.send(Request::Promotion, &words, out)
+            self.send(Request::Promotion, &argv, out)
         } else {
-            self.send(Request::Psync, &words[..3], out)
+            self.send(Request::Psync, &argv[..3], out)
         }
     }
 
@@ -215,17 +220,23 @@ impl Handshake {
         if self.missing > 0 {
             return self.read_text(bytes);
         }
+
         // A busy primary sends empty lines to keep the connection alive.
         while self.line.is_empty() && bytes.first().is_some_and(|first| *first == b'\n') {
             *bytes = &bytes[1..];
         }
+
         let Some(end) = memchr::memchr(b'\n', bytes) else {
             self.line.extend_from_slice(bytes);
             *bytes = &[];
-            let is_endless = self.line.len() > LINE_BYTES_MAX;
-            return is_endless
-                .then(|| Step::Failed("The reply line from MASTER is too long".to_owned()));
+            if self.line.len() > LINE_BYTES_MAX {
+                return Some(Step::Failed(
+                    "The reply line from MASTER is too long".to_owned(),
+                ));
+            }
+            return None;
         };
+
         self.line.extend_from_slice(&bytes[..end]);
         *bytes = &bytes[end + 1..];
         let mut line = std::mem::take(&mut self.line);
@@ -261,20 +272,25 @@ impl Handshake {
         }
     }
 
+    /// Handles the reply `line` to the oldest unanswered request, and returns what to do next.
     fn on_reply(&mut self, line: &[u8], out: &mut Vec<u8>) -> Step {
-        let shown = || String::from_utf8_lossy(&line[..line.len().min(256)]).into_owned();
-        let bad = || Step::Failed(format!("Bad protocol from MASTER: '{}'", shown()));
+        let line_text = || String::from_utf8_lossy(&line[..line.len().min(256)]).into_owned();
+        let bad = || Step::Failed(format!("Bad protocol from MASTER: '{}'", line_text()));
         let is_error = line.first() == Some(&b'-');
+
         match self.requests.pop_front() {
             Some(Request::Ping) if is_error && !is_auth_required(line) => {
-                return Step::Failed(format!("Error reply to PING from master: '{}'", shown()));
+                return Step::Failed(format!(
+                    "Error reply to PING from master: '{}'",
+                    line_text()
+                ));
             }
             Some(Request::Auth) if is_error => {
-                return Step::Failed(format!("Unable to AUTH to MASTER: {}", shown()));
+                return Step::Failed(format!("Unable to AUTH to MASTER: {}", line_text()));
             }
-            Some(Request::Promotion) if is_error => return Step::PromotionRejected(shown()),
+            Some(Request::Promotion) if is_error => return Step::PromotionRejected(line_text()),
             Some(Request::Psync | Request::Promotion) => {
-                return self.on_psync_reply(line, &shown(), out);
+                return self.on_psync_reply(line, &line_text(), out);
             }
             Some(Request::Snapshot) | None => {
                 return SnapshotEnd::parse(line).map_or_else(bad, Step::Snapshot);
@@ -286,6 +302,7 @@ impl Handshake {
                 let Some(len) = len.filter(|len| *len <= INFO_BYTES_MAX) else {
                     return bad();
                 };
+                // The reply is a bulk string. Its request stays pending until the text has arrived.
                 self.missing = len + LINE_BREAK.len();
                 self.requests.push_front(request);
                 return Step::Wait;
@@ -295,14 +312,20 @@ impl Handshake {
         self.next_step()
     }
 
-    fn on_psync_reply(&mut self, line: &[u8], shown: &str, out: &mut Vec<u8>) -> Step {
+    /// Handles the reply `line` to PSYNC. `line_text` is the same line, shortened for messages.
+    fn on_psync_reply(&mut self, line: &[u8], line_text: &str, out: &mut Vec<u8>) -> Step {
         debug_assert!(
             self.requests.is_empty(),
             "the stream or a snapshot follows, and no reply to {:?}",
             self.requests
         );
+
         let argv: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
-        let bad = || Step::Failed(format!("Unexpected reply to PSYNC from MASTER: '{shown}'"));
+        let bad = || {
+            Step::Failed(format!(
+                "Unexpected reply to PSYNC from MASTER: '{line_text}'"
+            ))
+        };
         match argv.as_slice() {
             [b"+FULLRESYNC", id, offset] => match (ReplicationId::parse(id), parse_u64(offset)) {
                 (Some(id), Some(offset @ 0..=OFFSET_MAX)) => {
@@ -315,11 +338,12 @@ impl Handshake {
             [b"+CONTINUE", id] => {
                 ReplicationId::parse(id).map_or_else(bad, |id| Step::Continue(Some(id)))
             }
-            [b"-NOMASTERLINK" | b"-LOADING", ..] => Step::RetryLater(shown.to_owned()),
-            [word, ..] if word.starts_with(b"-NOAUTH") || word.starts_with(b"-NOPERM") => {
-                Step::Failed(format!("MASTER refuses replication: '{shown}'"))
+            [b"-NOMASTERLINK" | b"-LOADING", ..] => Step::RetryLater(line_text.to_owned()),
+            [code, ..] if code.starts_with(b"-NOAUTH") || code.starts_with(b"-NOPERM") => {
+                Step::Failed(format!("MASTER refuses replication: '{line_text}'"))
             }
-            [word, ..] if word.starts_with(b"-") => {
+            // Any other error may mean that the primary does not know PSYNC: fall back to SYNC.
+            [code, ..] if code.starts_with(b"-") => {
                 out.extend_from_slice(b"SYNC\r\n");
                 self.requests.push_back(Request::Snapshot);
                 Step::SyncSent

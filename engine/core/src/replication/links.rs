@@ -94,9 +94,11 @@ impl Links {
                         open.reading = reading;
                     }
                 }
-                Action::Close(conn, _) => {
-                    closed.extend(self.open.extract_if(.., |it| it.id == conn).map(|it| it.id))
-                }
+                Action::Close(conn, _) => closed.extend(
+                    self.open
+                        .extract_if(.., |open| open.id == conn)
+                        .map(|open| open.id),
+                ),
                 _ => {}
             }
         }
@@ -115,6 +117,7 @@ impl Links {
                 let event = log_event::REPLICATION_LOG.at(level);
                 server.host.log(event, &notice.text);
             }
+
             // A link needs no password, because it is a part of the process.
             while let Some(connection) = link.accept() {
                 let id = self.add(connection);
@@ -128,7 +131,10 @@ impl Links {
     /// The next input from a link, with its connection. An input without bytes is only a sign of life.
     pub(crate) fn next_input(&mut self) -> Option<(ConnId, Option<Vec<u8>>)> {
         while self.handled < EVENTS_PER_ITERATION {
-            let mut reading = self.open.iter_mut().filter(|it| it.reading == Reading::On);
+            let mut reading = self
+                .open
+                .iter_mut()
+                .filter(|open| open.reading == Reading::On);
             let (id, event) =
                 reading.find_map(|open| Some((open.id, open.connection.next_event()?)))?;
             self.handled += 1;
@@ -197,17 +203,21 @@ impl Links {
     /// Tells the links this server's role. A replica also closes their connections, so that it does not send changes
     /// back to the log that they may have come from.
     fn report_role_to_links(&mut self, server: &mut ServerState) {
-        let role = match server.replication.is_replica() || server.replication.is_nominee() {
-            true => LinkRole::Replica,
-            false if server.replication.must_compare => LinkRole::ReturnedPrimary,
-            false => LinkRole::Primary,
+        let role = if server.replication.is_replica() || server.replication.is_nominee() {
+            LinkRole::Replica
+        } else if server.replication.must_compare {
+            LinkRole::ReturnedPrimary
+        } else {
+            LinkRole::Primary
         };
+
         if self.role.replace(role) == Some(role) {
             return;
         }
         for link in &mut server.replication.added_links {
             link.set_role(role);
         }
+
         let links = server
             .replication
             .replicas

@@ -19,6 +19,7 @@ pub(super) fn warn_of_missing_modules(server: &mut ServerState) {
     if server.replication.replicas.is_empty() {
         return;
     }
+
     let mut types = server.keyspace.stored_module_types();
     if server.config.persistence.rdb_save_module_data {
         let ids = server.modules.block_ids(&server.keyspace);
@@ -27,19 +28,26 @@ pub(super) fn warn_of_missing_modules(server: &mut ServerState) {
             opaque_version: (!server.modules.reads_block(id)).then(|| id.version()),
         }));
     }
+
     let modules = server.commands.modules();
     // An `rdb-format` that has arrays says that the operator has chosen such replicas.
     let configured: Format = server.config.persistence.rdb_format.into();
     let has_arrays = server.keyspace.format_for_types(configured) != configured;
+
     let replicas = server.replication.replicas.iter_mut();
     let mut warnings = Vec::new();
     for row in replicas.filter(|row| !row.conn.is_link() && !row.wants_snapshot_only) {
-        warnings.extend(warning(row, modules, &types).map(|it| (row.conn, it)));
+        if let Some(text) = warning(row, modules, &types) {
+            warnings.push((row.conn, text));
+        }
+        // Only Dovetail replicas announce their modules.
         let is_dovetail = !row.modules.is_empty();
-        if has_arrays && !is_dovetail && !std::mem::replace(&mut row.is_warned_of_arrays, true) {
+        if has_arrays && !is_dovetail && !row.is_warned_of_arrays {
+            row.is_warned_of_arrays = true;
             warnings.push((row.conn, NEEDS_ARRAYS.to_owned()));
         }
     }
+
     for (conn, warning) in warnings {
         let line = format!("Replica {} {warning}", replica_name(server, conn));
         server.host.log(log_event::REPLICA_NEEDS_MODULE, &line);
@@ -57,19 +65,26 @@ fn warning(replica: &mut Replica, modules: &[&Module], types: &[StoredType]) -> 
         if is_harmless || replica.checked_types.contains(&name) {
             continue;
         }
+
         replica.checked_types.push(name);
         let is_announced = module_with_type(modules, name).is_some_and(|module| {
             replica
                 .modules
                 .iter()
-                .any(|it| **it == *module.name.as_bytes())
+                .any(|announced| **announced == *module.name.as_bytes())
         });
-        needed.extend((!is_announced).then(|| match module_name(modules, name) {
-            Some(module) => format!("{name} (module '{module}')"),
-            None => name.to_string(),
-        }));
+        if !is_announced {
+            needed.push(match module_name(modules, name) {
+                Some(module) => format!("{name} (module '{module}')"),
+                None => name.to_string(),
+            });
+        }
     }
-    let needed = (!needed.is_empty()).then(|| needed.join(", "))?;
+
+    if needed.is_empty() {
+        return None;
+    }
+    let needed = needed.join(", ");
     Some(if is_dovetail {
         format!(
             "lacks the modules for these types: {needed}. It keeps their values from a snapshot, but needs a new \

@@ -239,6 +239,7 @@ impl Replicator {
         {
             return AT_ONCE;
         }
+
         let due = next_failover_step(server)
             .min(next_stall_wakeup(&server.replication))
             .min(next_restart_check(server))

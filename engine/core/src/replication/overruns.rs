@@ -28,7 +28,7 @@ pub(crate) struct Overruns(Vec<Overrun>);
 impl Overruns {
     /// Counts a failed full resync of `replica`. Returns the pause before its next snapshot.
     pub(crate) fn add(&mut self, replica: String, now: Micros) -> Micros {
-        let before = self.find(&replica).map_or(0, |it| it.count);
+        let before = self.find(&replica).map_or(0, |overrun| overrun.count);
         let pause = match before {
             0 => Micros(0),
             _ => Micros(PAUSE.0 << (before - 1).min(DOUBLINGS_MAX)),
@@ -48,12 +48,12 @@ impl Overruns {
     /// The earliest time for the next snapshot of `replica`. `None` if its last full resync has not failed.
     #[must_use]
     pub(crate) fn retry_at(&self, replica: &str) -> Option<Micros> {
-        self.find(replica).map(|it| it.retry_at)
+        self.find(replica).map(|overrun| overrun.retry_at)
     }
 
     /// Forgets the failures of a replica that has caught up.
     pub(crate) fn forget(&mut self, replica: &str) {
-        self.0.retain(|it| it.replica != replica);
+        self.0.retain(|overrun| overrun.replica != replica);
     }
 
     /// Forgets all failures, because the limit has changed.
@@ -62,6 +62,6 @@ impl Overruns {
     }
 
     fn find(&self, replica: &str) -> Option<&Overrun> {
-        self.0.iter().find(|it| it.replica == replica)
+        self.0.iter().find(|overrun| overrun.replica == replica)
     }
 }

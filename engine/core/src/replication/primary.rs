@@ -61,10 +61,12 @@ impl Sender {
             self.last_ping = server.now.monotonic;
             return;
         }
+
         self.append_replica_only_commands(server, is_round);
         if is_round {
             begin_round(server);
         }
+
         let end = server.replication.backlog.end();
         let lacking: Vec<_> = server
             .replication
@@ -73,7 +75,7 @@ impl Sender {
             .filter(|row| row.is_follower() && row.sent_offset < end)
             .map(|row| (row.conn, row.sent_offset))
             .collect();
-        for (id, place) in lacking {
+        for (id, sent_before) in lacking {
             if !server.has_output_room(id, WINDOW_BYTES) {
                 continue;
             }
@@ -84,19 +86,22 @@ impl Sender {
             let Some(conn) = server.clients.get_mut(id) else {
                 continue;
             };
-            let read = server
-                .replication
-                .backlog
-                .read(place, WINDOW_BYTES, conn.output_mut());
+
+            let sent_now =
+                server
+                    .replication
+                    .backlog
+                    .read(sent_before, WINDOW_BYTES, conn.output_mut());
             debug_assert!(
-                place < read && read <= end,
-                "{id:?} has the changes up to {place} and was sent those up to {read}"
+                sent_before < sent_now && sent_now <= end,
+                "{id:?} has the changes up to {sent_before} and was sent those up to {sent_now}"
             );
             if let Some(row) = server.replication.replicas.get_mut(id) {
-                row.sent_offset = read;
+                row.sent_offset = sent_now;
             }
-            self.has_more_to_send |= read < end;
+            self.has_more_to_send |= sent_now < end;
         }
+
         update_unsent_bytes(&mut server.replication, &mut server.clients);
     }
 
@@ -116,21 +121,24 @@ impl Sender {
             }
             return;
         }
+
         let mut replica_only = std::mem::take(&mut server.replication.replica_only);
         // During a failover the stream must not grow: a PING would move the offset that replicas must reach.
-        let is_last = server.replication.sealed_offset.is_some();
+        let is_sealed = server.replication.sealed_offset.is_some();
         let period = u64::from(server.config.replication.repl_ping_replica_period_secs);
         let since_ping = server.now.monotonic.minus(self.last_ping);
-        if (self.needs_ping || since_ping >= Micros::from_secs(period)) && !is_last {
+        if (self.needs_ping || since_ping >= Micros::from_secs(period)) && !is_sealed {
             self.last_ping = server.now.monotonic;
             self.needs_ping = false;
             command(&mut replica_only, [b"PING"]);
         }
+
         // Send no GETACK during a cluster failover: the replica waits for exactly the offset that it was told.
-        let is_final = is_last && server.clients.has_write_pause(WritePause::Takeover);
+        let is_final = is_sealed && server.clients.has_write_pause(WritePause::Takeover);
         if (!is_final && std::mem::take(&mut server.replication.wants_acks)) || is_round {
             command(&mut replica_only, GETACK);
         }
+
         if !replica_only.is_empty() {
             debug_assert!(
                 !server.propagation.has_open_records(),
@@ -183,6 +191,7 @@ pub(super) fn check_replicas(server: &mut ServerState) {
     let timeout = server.repl_timeout();
     let used = server.used_memory();
     server.replication.sample_stream(server.now.monotonic, used);
+
     let rows: Vec<_> = server.replication.replicas.iter().cloned().collect();
     for row in rows {
         let Some(conn) = server.clients.get(row.conn) else {
@@ -191,6 +200,7 @@ pub(super) fn check_replicas(server: &mut ServerState) {
         let active = conn.session().last_active().max(row.last_heard);
         let is_silent = server.now.monotonic.minus(active) > timeout;
         let replica = conn.session().peer_text();
+
         match row.stage {
             Stage::WaitingForSnapshot(_) | Stage::WaitingForFile(_) => {
                 server.append_output(row.conn, b"\n");
@@ -208,9 +218,11 @@ pub(super) fn check_replicas(server: &mut ServerState) {
             }
             _ => {}
         }
+
         check_output_limit(server, row.conn);
         end_full_resync(server, &row);
     }
+
     server.update_restriction();
     free_unused_backlog(server);
 }

@@ -98,8 +98,8 @@ const RETRY: Micros = Micros::from_secs(1);
 const TRANSIENT_DOUBLINGS_MAX: u32 = 3;
 const UNSUPPORTED_DOUBLINGS_MAX: u32 = 10;
 
-/// After so many connections in a row that have lasted less than `RETRY` and brought no change, the next attempt no
-/// longer follows at once.
+/// After this many connections in a row that have lasted less than `RETRY` and brought no change,
+/// the next attempt no longer follows at once.
 const SHORT_CONNECTIONS_MAX: u32 = 4;
 /// The first such pause. It doubles up to `RETRY`.
 const SHORT_CONNECTION_PAUSE: Micros = Micros::from_millis(10);
@@ -270,6 +270,7 @@ impl Primary {
         };
         let report = handshake.report.as_ref();
         let promotes = self.promotion != Promotion::NotNeeded;
+
         if !handshake.has_offered && !promotes {
             // If the primary has not reported what data it has, decide later, by the number of keys in its snapshot.
             let is_unknown =
@@ -285,6 +286,7 @@ impl Primary {
         if handshake.is_complete {
             self.refusal = None;
         }
+
         if let Some(refusal) = &self.refusal {
             if !refusal.is_offer || handshake.has_offered {
                 return Err(refusal.reason.clone());
@@ -292,6 +294,7 @@ impl Primary {
             handshake.send_offer(place.0, place.1, out);
             return Ok(false);
         }
+
         self.run_id = report.map(|report| report.run_id.clone());
         self.ancestors = report
             .map(|report| dataset_summary.ancestors_of(report))
@@ -299,6 +302,7 @@ impl Primary {
         if self.promotion == Promotion::Pending {
             self.promotion = Promotion::Requested;
         }
+
         let is_partial = promotes || self.stop_reason.is_none();
         handshake.send_psync(is_partial.then_some(place), promotes, out);
         Ok(is_partial)
@@ -310,7 +314,8 @@ impl Primary {
             return false;
         };
         let report = handshake.report.as_ref();
-        let refusal = report.and_then(|it| dataset_summary.refusal(it, self.data_loss_policy));
+        let refusal =
+            report.and_then(|report| dataset_summary.refusal(report, self.data_loss_policy));
         refusal.is_some() && !handshake.is_complete && self.promotion == Promotion::NotNeeded
     }
 
@@ -496,7 +501,9 @@ impl Primary {
             !error.is_empty(),
             "the log would not say why the connection has ended"
         );
+
         let lifetime = now.minus(self.online_since);
+        // A connection that has outlasted its probation resets the backoff.
         if self.is_online() && lifetime >= self.failures.probation {
             self.failures = SyncFailures {
                 short_connections: self.failures.short_connections,
@@ -504,6 +511,7 @@ impl Primary {
                 ..SyncFailures::default()
             };
         }
+
         let wait = match kind {
             FailureKind::Transient if self.is_online() => self.failures.end_connection(lifetime),
             FailureKind::Transient if !self.is_syncing() => RETRY,
@@ -514,8 +522,10 @@ impl Primary {
                 self.failures.back_off(UNSUPPORTED_DOUBLINGS_MAX)
             }
         };
-        let is_news = std::mem::replace(&mut self.failures.last_error, error.to_owned()) != error;
-        (self.disconnect(now, now.plus(wait)), is_news)
+
+        let is_new_error =
+            std::mem::replace(&mut self.failures.last_error, error.to_owned()) != error;
+        (self.disconnect(now, now.plus(wait)), is_new_error)
     }
 
     /// Whether a connection or an attempt to connect has failed since the backoff was last reset.

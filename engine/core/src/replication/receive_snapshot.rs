@@ -44,6 +44,7 @@ impl Follower {
         else {
             return Ok(());
         };
+
         let disk = server.persistence.disk();
         let Receiving { receiver, file, .. } = &mut **receiving;
         let mut write = |part: &[u8]| {
@@ -60,7 +61,9 @@ impl Follower {
                         and another snapshot is requested";
             return Err(PrimaryLost::new(line));
         }
+
         let is_complete = state == ReceiveState::Complete;
+        // The number of keys is known only for a file, which is checked while it arrives.
         let mut keys = u64::MAX;
         if let Some(file) = file {
             if is_complete {
@@ -72,13 +75,16 @@ impl Follower {
             })?;
             keys = file.keys;
         }
-        if is_complete && keys < server.replication.snapshot_keys_min() {
+
+        if !is_complete {
+            return Ok(());
+        }
+
+        if keys < server.replication.snapshot_keys_min() {
             let reason = format!("it has only {keys} keys");
             return Err(refusal(&reason, server.cluster.is_some()));
         }
-        if is_complete {
-            self.end_snapshot_transfer(server, loader);
-        }
+        self.end_snapshot_transfer(server, loader);
         Ok(())
     }
 
@@ -91,7 +97,8 @@ impl Follower {
         set_reading(server, ticket, Reading::Off);
         disconnect_replicas(&server.replication, &mut server.clients);
         let Some(ReceivedFile { id, path, .. }) = receiving.file else {
-            return loader.add_bytes(&[]);
+            loader.add_bytes(&[]);
+            return;
         };
         server.persistence.disk().borrow_mut().close(id);
         self.received_file = Some((path, receiving.receiver.received));
@@ -124,11 +131,13 @@ impl Follower {
             server.scripts.busy.is_none(),
             "the dataset of a suspended script must not change"
         );
+
         let Some(&PrimaryConn::Loading(_, place)) = server.replication.primary_conn() else {
             // The connection was lost. Discard the file: the next connection continues from the old dataset.
             server.persistence.disk().borrow_mut().start_removal(&path);
             return;
         };
+
         let line = "MASTER <-> REPLICA sync: Flushing old data";
         server.host.log(log_event::PRIMARY_SNAPSHOT, line);
         server.host.log(log_event::PRIMARY_SNAPSHOT, LOADING_BEGINS);
@@ -160,6 +169,7 @@ impl Follower {
         if let Some(conn) = server.clients.get_mut(PRIMARY) {
             conn.session_mut().select(db);
         }
+
         // If the connection was lost while loading, the next one continues from the snapshot's offset.
         if let Some(&PrimaryConn::Loading(ticket, place)) = server.replication.primary_conn() {
             self.adopt_position(server, place);
@@ -168,6 +178,7 @@ impl Follower {
             let line = "MASTER <-> REPLICA sync: Finished with success";
             server.host.log(log_event::PRIMARY_SYNCED, line);
         }
+
         let offset = server.replication.backlog.end();
         if let Some(primary) = server.replication.primary.as_deref_mut() {
             primary.end_loading(offset, server.now.monotonic);
@@ -188,19 +199,21 @@ pub(super) fn receive_snapshot(
     let receiver = SnapshotReceiver::new(ends);
     let file = prepare_snapshot_target(server, loader, receiver.total().unwrap_or(0))?;
     let is_loaded_now = file.is_none();
-    let whereto = if is_loaded_now { "parser" } else { "disk" };
+
+    let destination = if is_loaded_now { "parser" } else { "disk" };
     let line = match receiver.total() {
         Some(bytes) => {
-            format!("MASTER <-> REPLICA sync: receiving {bytes} bytes from master to {whereto}")
+            format!("MASTER <-> REPLICA sync: receiving {bytes} bytes from master to {destination}")
         }
         None => format!(
-            "MASTER <-> REPLICA sync: receiving streamed RDB from master with EOF to {whereto}"
+            "MASTER <-> REPLICA sync: receiving streamed RDB from master with EOF to {destination}"
         ),
     };
     server.host.log(log_event::PRIMARY_SNAPSHOT, &line);
     if is_loaded_now {
         server.host.log(log_event::PRIMARY_SNAPSHOT, LOADING_BEGINS);
     }
+
     if let Some(primary) = server.replication.primary.as_deref_mut() {
         primary.begin_receiving(receiver, file);
     }
@@ -216,16 +229,18 @@ fn prepare_snapshot_target(
 ) -> Result<Option<ReceivedFile>, PrimaryLost> {
     let is_swapped = server.config.replication.repl_diskless_load == DisklessLoad::SwapDb;
     let is_empty = server.keyspace.iter().all(Db::is_empty);
-    let is_direct = is_empty || is_swapped && server.replication.snapshot_keys_min() == 0;
+    let is_direct = is_empty || (is_swapped && server.replication.snapshot_keys_min() == 0);
     if is_direct && loader.begin_async_loading(server, len) {
         server
             .persistence
             .set_async_loading(is_swapped, &server.config);
         return Ok(None);
     }
+
     let check = PushReader::for_check(receiving_options(server));
     let no_memory = || PrimaryLost::new("There is no memory for checking a snapshot");
     let check = check.ok_or_else(no_memory)?;
+
     let path = server.persistence.temporary(server.now, &server.config);
     let id = server
         .persistence

@@ -103,6 +103,7 @@ impl Stream {
              primary's",
             self.pending.len()
         );
+
         let len = usize::try_from(executed).unwrap_or(usize::MAX);
         let len = len.min(self.pending.len());
         backlog.append(&self.pending[..len]);

@@ -68,9 +68,11 @@ impl Follower {
         if is_voter && let Err(lost) = continue_vote(server) {
             on_primary_lost(server, &lost);
         }
+
         match server.replication.primary_conn_mut() {
             Some(PrimaryConn::Down(again)) if *again <= server.now.monotonic => {
-                return connect_to_primary(server, links);
+                connect_to_primary(server, links);
+                return;
             }
             Some(PrimaryConn::Online(_, stream)) => {
                 if let Some(offset) = stream.ack_requested_at.take() {
@@ -88,6 +90,7 @@ impl Follower {
             }
             _ => {}
         }
+
         self.keep_connection_alive(server);
     }
 
@@ -102,6 +105,7 @@ impl Follower {
         let Some(ticket) = primary.conn.ticket() else {
             return;
         };
+
         let is_loading = matches!(primary.conn, PrimaryConn::Loading(..));
         if !is_loading && now.minus(primary.last_heard) > timeout {
             let line = match primary.conn {
@@ -112,14 +116,17 @@ impl Follower {
                 }
                 _ => "Timeout connecting to the MASTER...",
             };
-            return on_primary_lost(server, &PrimaryLost::new(line));
+            on_primary_lost(server, &PrimaryLost::new(line));
+            return;
         }
+
         if now < primary.next_ack {
             return;
         }
         primary.next_ack = now.plus(primary.ack_period(now));
         match primary.conn {
             PrimaryConn::Online(..) => self.send_ack(server, server.replication.backlog.end()),
+            // There is no offset to acknowledge yet. A newline shows that this replica is alive.
             PrimaryConn::Receiving(..) | PrimaryConn::Loading(..) => {
                 send_bytes(server, ticket, b"\n")
             }
@@ -133,22 +140,24 @@ impl Follower {
         let Some(ticket) = conn.and_then(PrimaryConn::ticket) else {
             return;
         };
+
         let durable = server.persistence.progress().durable_offset;
         let durable = server
             .persistence
             .keeps_aof()
             .then(|| self.logged.durable(durable));
         let vote = acknowledged_offset(server, durable);
+
         let [offset, durable, vote] =
-            [Some(offset), durable, vote].map(|it| it.map(Digits::of_u64));
-        let mut words = vec![b"REPLCONF".as_slice()];
+            [Some(offset), durable, vote].map(|number| number.map(Digits::of_u64));
+        let mut argv = vec![b"REPLCONF".as_slice()];
         for (name, value) in [("ACK", &offset), ("FACK", &durable), ("VOTE", &vote)] {
             if let Some(value) = value {
-                words.extend([name.as_bytes(), value.as_bytes()]);
+                argv.extend([name.as_bytes(), value.as_bytes()]);
             }
         }
         if let Some(output) = server.outbound.output(ticket) {
-            command(output.tail(), words);
+            command(output.tail(), argv);
         }
     }
 
@@ -161,13 +170,17 @@ impl Follower {
         event: ConnectionEvent<'_>,
     ) {
         let now = server.now;
-        let known = server.replication.primary.as_deref_mut();
-        let Some(primary) = known.filter(|it| it.conn.ticket() == Some(ticket)) else {
+        let current = server.replication.primary.as_deref_mut();
+        let Some(primary) = current.filter(|primary| primary.conn.ticket() == Some(ticket)) else {
             return;
         };
         primary.last_heard = now.monotonic;
+
         let done = match event {
-            ConnectionEvent::Open => return on_open(server, ticket),
+            ConnectionEvent::Open => {
+                on_open(server, ticket);
+                return;
+            }
             ConnectionEvent::Received(bytes) => {
                 server.stats.add(Counter::ReplBytesIn, bytes.len() as u64);
                 if let Some(conn) = server.clients.get_mut(PRIMARY) {
@@ -187,11 +200,14 @@ impl Follower {
                 }))
             }
         };
+
         if let Err(lost) = done {
             on_primary_lost(server, &lost);
         }
     }
 
+    /// Consumes `bytes` from the primary. One read may span several states of the connection: the
+    /// end of the handshake, the snapshot, and the changes after it.
     fn on_primary_bytes(
         &mut self,
         server: &mut ServerState,
@@ -199,11 +215,14 @@ impl Follower {
         ticket: ConnectTicket,
         mut bytes: &[u8],
     ) -> Result<(), PrimaryLost> {
-        let pending_max = match server.must_stream_wait() {
-            true => PENDING_BYTES_MAX,
-            false if self.has_stopped() => BEHIND_BYTES_MAX,
-            false => usize::MAX,
+        let pending_max = if server.must_stream_wait() {
+            PENDING_BYTES_MAX
+        } else if self.has_stopped() {
+            BEHIND_BYTES_MAX
+        } else {
+            usize::MAX
         };
+
         while !bytes.is_empty() {
             let Some(primary) = server.replication.primary.as_deref_mut() else {
                 return Ok(());
@@ -250,25 +269,31 @@ pub(super) fn next_contact(replication: &Replication) -> Micros {
     }
 }
 
+/// Resolves the primary's address and opens a connection, or schedules another attempt.
 fn connect_to_primary(server: &mut ServerState, links: &mut Links) {
     // The request for a partial resync names the offset after the last executed change.
     if server.is_loading_any() || server.replication.received().is_some() {
         return;
     }
+
     let lacks_room = reason_to_stop_replica(&mut server.ctx()).is_some();
     let Some(primary) = server.replication.primary.as_deref_mut() else {
         return;
     };
     if lacks_room {
-        // The primary might send a snapshot, for which this replica would give up its data in vain.
+        // The primary might send a snapshot. This replica would delete its data, and then fail to
+        // load it.
         primary.conn = PrimaryConn::Down(server.now.monotonic.plus(ROOM_PERIOD));
         return;
     }
+
     let name = primary.host.to_text();
     let port = primary.port;
     if name == LINK_HOST {
-        return follow_link(server, links);
+        follow_link(server, links);
+        return;
     }
+
     match server.host.resolve(&name, port) {
         // The resolver wakes the event loop when it has the address. Check now and then anyway.
         Lookup::Pending => {
@@ -319,7 +344,8 @@ fn follow_link(server: &mut ServerState, links: &mut Links) {
         let line = format!(
             "Unable to follow the log between the servers: the directive {LINK_HOST} names no server"
         );
-        return on_primary_lost(server, &PrimaryLost::new(line));
+        on_primary_lost(server, &PrimaryLost::new(line));
+        return;
     };
     if let Some(primary) = server.replication.primary.as_deref_mut() {
         primary.begin_connecting(ticket, None, server.now.monotonic);
@@ -346,8 +372,14 @@ fn on_open(server: &mut ServerState, ticket: ConnectTicket) {
         version: READABLE_VERSION,
         is_in_cluster: server.cluster.is_some(),
         wants_snapshot_only: false,
-        modules: server.commands.modules().iter().map(|it| it.name).collect(),
+        modules: server
+            .commands
+            .modules()
+            .iter()
+            .map(|module| module.name)
+            .collect(),
     };
+
     let mut handshake = Handshake::default();
     if let Some(output) = server.outbound.output(ticket) {
         handshake.start(&introduction, output.tail());
@@ -359,6 +391,7 @@ fn on_open(server: &mut ServerState, ticket: ConnectTicket) {
         );
         *conn = PrimaryConn::Handshaking(ticket, Box::new(handshake));
     }
+
     let line = "Non blocking connect for SYNC fired the event.";
     server.host.log(log_event::PRIMARY_CONNECTED, line);
 }
@@ -382,6 +415,7 @@ fn apply_handshake_step(
                 // This server's own replicas learn the new id when they reconnect.
                 disconnect_replicas(&server.replication, &mut server.clients);
             }
+
             let line = "MASTER <-> REPLICA sync: Master accepted a Partial Resynchronization.";
             server.host.log(log_event::PRIMARY_SYNCED, line);
             let line = "Successful partial resynchronization with master.";

@@ -46,7 +46,7 @@ pub(crate) enum SyncCommand {
     Sync,
 }
 
-/// What a snapshot contains.
+/// The parts of the dataset that a snapshot contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SnapshotParts {
     /// The libraries of functions.
@@ -358,13 +358,17 @@ impl Replicas {
                 self.rows[..index].iter().all(|other| other.conn != conn),
                 "replica {conn:?} is listed twice"
             );
+
             if let Stage::ReceivingFile(transfer) = row.stage {
                 assert!(
                     transfer.at < transfer.len,
                     "replica {conn:?} has the whole snapshot, but gets no changes"
                 );
             }
-            if let Some(needed) = row.needed_offset().filter(|_| is_open(conn)) {
+
+            if let Some(needed) = row.needed_offset()
+                && is_open(conn)
+            {
                 assert!(
                     backlog.covers(needed),
                     "replica {conn:?} needs the changes from offset {needed}, but the backlog has {} to {}",

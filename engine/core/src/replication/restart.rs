@@ -166,7 +166,8 @@ fn accept_offer(server: &mut ServerState, offer: Offer) {
     } else if has_new_data && !has_arbiter(server) {
         server.replication.restart_check = None;
         report_conflict(&mut server.ctx(), &address);
-        return server.update_restriction();
+        server.update_restriction();
+        return;
     } else {
         borrow_data(server, &offer);
         format!("{address} has data that this server has lost: getting them back")
@@ -240,7 +241,8 @@ fn continue_loan(server: &mut ServerState) {
     if is_online && is_replica && !has_id {
         // Give up copying the data back: the other server has become a primary meanwhile, so stay its replica.
         primary.loan = None;
-        return server.update_restriction();
+        server.update_restriction();
+        return;
     }
     let has_all = is_online && has_id && server.replication.backlog.end() >= loan.offset;
     let is_stuck = if is_replica {
@@ -285,7 +287,8 @@ fn continue_giving_way(server: &mut ServerState, since: Micros) {
 
     let check = server.replication.restart_check.as_ref();
     if let Some(offer) = check.and_then(RestartCheck::offer_of_log).cloned() {
-        return accept_offer(server, offer);
+        accept_offer(server, offer);
+        return;
     }
 
     let line = "No replica has taken over in time: continuing as master without the data that this server has lost. The \
@@ -310,7 +313,11 @@ fn replacement_wait(server: &ServerState) -> Micros {
 pub(super) fn next_restart_check(server: &ServerState) -> Micros {
     let now = server.now.monotonic;
     let check = server.replication.restart_check.as_ref();
-    let loan = server.replication.primary.as_deref().and_then(|it| it.loan);
+    let loan = server
+        .replication
+        .primary
+        .as_deref()
+        .and_then(|primary| primary.loan);
     let loan_end = loan.map(|loan| loan.since.plus(replacement_wait(server)));
     let loan_end = loan_end.filter(|end| *end > now).unwrap_or(NEVER);
     loan_end.min(check.map_or(NEVER, |check| check.next_deadline(now)))
@@ -342,11 +349,13 @@ pub(super) fn begin_role(
         !server.is_loading_any() && !server.replication.is_replica(),
         "the role at the start is chosen once, when the stored dataset is loaded"
     );
+
     let replicaof = if server.cluster.is_some() {
         primary_in_cluster(server)
     } else {
         server.config.replication.replicaof.0.clone()
     };
+
     if let Some(place) = place {
         server.replication.resume(place);
         server.replication.no_replicas_since = Some(server.now.monotonic);
@@ -360,6 +369,7 @@ pub(super) fn begin_role(
     if has_aof && place.is_none() {
         server.replication.ancestors.add_unknown();
     }
+
     // A nominee compares its data with those of its replicas by their markers.
     if replicaof.is_none() && !(has_marker && server.replication.is_linearizable()) {
         // With `appendfsync always` each write is on disk before its reply is sent.
@@ -368,9 +378,11 @@ pub(super) fn begin_role(
         server.replication.must_compare = !has_aof;
         begin_restart_check(server);
     }
+
     update_recording(&mut server.ctx());
     let end = server.propagation.end_offset();
     server.replication.align(end);
+
     if let Some((host, port)) = replicaof {
         roles::become_replica_of(&mut server.ctx(), host, port, DataLossPolicy::Nothing);
         let line = "Before turning into a replica, using my own master parameters to synthesize \

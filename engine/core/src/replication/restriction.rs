@@ -112,10 +112,11 @@ impl Replication {
 
     /// Updates which commands are refused.
     pub(crate) fn update_restriction(&mut self, now: Micros, config: &Config) {
-        let this = &config.replication;
+        let settings = &config.replication;
         let no_quorum = ReplicationRestriction::NoQuorum {
             is_in_cluster: config.cluster.cluster_enabled,
         };
+
         self.restriction = match &self.primary {
             Some(_) if self.is_copying_as_nominee() => no_quorum,
             Some(primary) if primary.loan.is_some() => ReplicationRestriction::BehindReplica,
@@ -124,12 +125,12 @@ impl Replication {
             Some(primary) if primary.promotion != Promotion::NotNeeded && !self.needs_majority => {
                 ReplicationRestriction::None
             }
-            Some(primary) if !primary.is_online() && !this.replica_serve_stale_data => {
+            Some(primary) if !primary.is_online() && !settings.replica_serve_stale_data => {
                 ReplicationRestriction::Stale {
-                    is_read_only: this.replica_read_only,
+                    is_read_only: settings.replica_read_only,
                 }
             }
-            Some(_) if this.replica_read_only => ReplicationRestriction::ReadOnly,
+            Some(_) if settings.replica_read_only => ReplicationRestriction::ReadOnly,
             Some(_) => ReplicationRestriction::None,
             None if self.needs_majority && !self.is_confirmed_primary() => no_quorum,
             None if self.gives_way() => ReplicationRestriction::BehindReplica,

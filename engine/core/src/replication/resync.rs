@@ -60,13 +60,14 @@ impl Snapshots {
         if server.scripts.busy.is_some() || server.replication.delays_replicas() {
             return false;
         }
+
         let mut has_continued = false;
         let asking: Vec<_> = server
             .replication
             .replicas
             .iter()
+            .filter(|row| matches!(row.stage, Stage::PsyncRequested(_) | Stage::SyncRequested))
             .map(|row| (row.conn, row.stage, row.supports_psync2))
-            .filter(|row| matches!(row.1, Stage::PsyncRequested(_) | Stage::SyncRequested))
             .collect();
         for (id, stage, supports_psync2) in asking {
             // A replication link sends PSYNC only after it has compared its data with this server's, if that was
@@ -74,6 +75,7 @@ impl Snapshots {
             server.replication.must_compare &= !id.is_link();
             roles::start_streaming(&mut server.ctx());
             server.replication.repeat_marker();
+
             let (stage, reason) = match stage {
                 Stage::PsyncRequested(place) => match full_resync_reason(server, place) {
                     None => {
@@ -93,6 +95,7 @@ impl Snapshots {
                     "it has asked for a full resync".to_owned(),
                 ),
             };
+
             let replica = replica_name(server, id);
             let line = format!("Full resync requested by replica {replica}: {reason}");
             let fields = [
@@ -102,12 +105,14 @@ impl Snapshots {
             server
                 .host
                 .log_with(log_event::REPLICA_FULL_RESYNC, &line, &fields);
+
             server.replication.resyncs.full += 1;
             server.replication.resyncs.last_reason = reason;
             if let Some(row) = server.replication.replicas.get_mut(id) {
                 row.stage = stage;
             }
         }
+
         self.begin_replica_snapshot(server) || has_continued
     }
 
@@ -120,7 +125,7 @@ impl Snapshots {
             .filter(|row| matches!(row.stage, Stage::WaitingForSnapshot(_)))
             .filter(|row| {
                 retry_after_overrun(&server.clients, &server.replication, row)
-                    .is_none_or(|at| at <= server.now.monotonic)
+                    .is_none_or(|retry_at| retry_at <= server.now.monotonic)
             })
             .cloned()
             .collect();
@@ -130,11 +135,13 @@ impl Snapshots {
         };
         // Serve only replicas that want the same parts of the dataset. The other replicas wait for the next snapshot.
         waiting.retain(|row| row.parts == parts);
+
         let is_early = parts == SnapshotParts::ALL && waits_for_more(server, &waiting, first);
         let is_busy = server.persistence.running_save().is_some() || server.is_loading_any();
         if is_early || is_busy || server.clients.are_writes_paused() {
             return false;
         }
+
         let configured = server.config.persistence.rdb_format.into();
         let file_format = server.keyspace.snapshot_format(configured);
         let format = if parts.keys {
@@ -142,13 +149,15 @@ impl Snapshots {
         } else {
             Format::Redis7
         };
+
         // Prefer diskless if the snapshot omits some data: the server would load such a file at its next start.
         let is_complete = format == file_format && parts == SnapshotParts::ALL;
-        let is_diskless = server.config.replication.repl_diskless_sync;
-        let is_sent = ((is_diskless && !self.prefers_file) || !is_complete)
+        let wants_diskless = server.config.replication.repl_diskless_sync;
+        let is_diskless = ((wants_diskless && !self.prefers_file) || !is_complete)
             && waiting.iter().all(|row| row.supports_eof);
-        self.prefers_file &= is_sent;
-        let done = if is_sent {
+        self.prefers_file &= is_diskless;
+
+        let done = if is_diskless {
             self.start_diskless_snapshot(server, format, parts)
         } else {
             start_save(&mut server.ctx(), SaveKind::Snapshot)
@@ -157,10 +166,12 @@ impl Snapshots {
             done.is_err() || server.persistence.running_save().is_some(),
             "replicas would wait for a snapshot that no process writes"
         );
-        self.file_child = (done.is_ok() && !is_sent).then_some(server.persistence.saves_begun());
+        self.file_child =
+            (done.is_ok() && !is_diskless).then_some(server.persistence.saves_begun());
+
         for row in waiting {
             match &done {
-                Ok(()) => self.promise_snapshot(server, &row, is_sent),
+                Ok(()) => self.promise_snapshot(server, &row, is_diskless),
                 Err(why) => {
                     let line = format!("BGSAVE for replication failed: {why}");
                     drop_replica(&mut *server.host, &mut server.clients, row.conn, &line);
@@ -170,29 +181,36 @@ impl Snapshots {
         done.is_ok()
     }
 
-    /// Tells a replica about the snapshot that has just begun. `is_sent` says that it is sent without a file.
-    fn promise_snapshot(&self, server: &mut ServerState, row: &Replica, is_sent: bool) {
+    /// Tells a replica about the snapshot that has just begun, and records the offset at which it
+    /// is.
+    fn promise_snapshot(&self, server: &mut ServerState, row: &Replica, is_diskless: bool) {
         let offset = server.replication.backlog.end();
         let child = server.persistence.saves_begun();
+
         if row.stage == Stage::WaitingForSnapshot(SyncCommand::Psync) {
             let id = server.replication.history.id;
             let line = format!("+FULLRESYNC {id} {offset}\r\n");
             server.append_output(row.conn, line.as_bytes());
         }
-        if let Some(mark) = self.eof_mark.filter(|_| is_sent) {
+        if is_diskless && let Some(mark) = self.eof_mark {
             let line = format!("$EOF:{mark}\r\n");
             server.append_output(row.conn, line.as_bytes());
         }
-        let allowance =
-            retry_after_overrun(&server.clients, &server.replication, row).map_or(0, |_| {
-                let available = server.host.process_stats().available_memory;
-                available.saturating_sub(server.used_memory()) / FREE_MEMORY_SHARE
-            });
+
+        // If the last full resync has hit the output buffer limit, allow this one more memory.
+        let has_overrun = retry_after_overrun(&server.clients, &server.replication, row).is_some();
+        let allowance = if has_overrun {
+            let available = server.host.process_stats().available_memory;
+            available.saturating_sub(server.used_memory()) / FREE_MEMORY_SHARE
+        } else {
+            0
+        };
+
         server.replication.repeat_marker();
-        if let Some(known) = server.replication.replicas.get_mut(row.conn) {
-            known.sent_offset = offset;
-            known.full_resync = Some(FullResync { offset, allowance });
-            known.stage = if is_sent {
+        if let Some(replica) = server.replication.replicas.get_mut(row.conn) {
+            replica.sent_offset = offset;
+            replica.full_resync = Some(FullResync { offset, allowance });
+            replica.stage = if is_diskless {
                 Stage::ReceivingSnapshot(child)
             } else {
                 Stage::WaitingForFile(child)
@@ -212,15 +230,18 @@ impl Snapshots {
         let mut ctx = server.ctx();
         flush_propagation(&mut ctx);
         ctx.propagation.force_select();
+
         let (persistence, mut context) = save_context(&mut ctx);
         let how = persistence.start_replica_snapshot(&mut context, format, parts)?;
         report_fork(&mut ctx);
         drop(ctx);
+
         self.eof_mark = Some(id);
         self.holds_writes_since = None;
         if server.keyspace.snapshot_format(format) != format {
             self.field_ttls.begin_walk();
         }
+
         let line = format!("Background RDB transfer started {how}");
         server.host.log(log_event::REPLICA_SNAPSHOT_STARTED, &line);
         Ok(())
@@ -232,22 +253,24 @@ impl Snapshots {
         if server.replication.replicas.is_empty() {
             return;
         }
+
         if self.eof_mark.is_some() {
             self.forward_child_output(server);
             self.give_up_if_writes_wait(server);
         }
-        let copying: Vec<_> = server
+
+        let transfers: Vec<_> = server
             .replication
             .replicas
             .iter()
             .filter_map(|row| match row.stage {
-                Stage::ReceivingFile(copying) => Some((row.conn, copying)),
+                Stage::ReceivingFile(transfer) => Some((row.conn, transfer)),
                 _ => None,
             })
             .collect();
-        for (id, copying) in copying {
+        for (id, transfer) in transfers {
             if server.has_output_room(id, WINDOW_BYTES) {
-                self.send_file_piece(server, id, copying);
+                self.send_file_piece(server, id, transfer);
             }
         }
     }
@@ -256,16 +279,18 @@ impl Snapshots {
     /// replica, so that could take any time.
     fn give_up_if_writes_wait(&mut self, server: &mut ServerState) {
         let tier = server.keyspace.tier();
-        let holds_writes = tier.is_some_and(|it| it.waits_for_snapshot())
+        let holds_writes = tier.is_some_and(|tier| tier.waits_for_snapshot())
             && (server.fetching.has_writers() || server.ctx().excess_memory() > 0);
         if !holds_writes {
             self.holds_writes_since = None;
             return;
         }
+
         let now = server.now.monotonic;
         if now.minus(*self.holds_writes_since.get_or_insert(now)) < WRITES_HELD_MAX {
             return;
         }
+
         self.holds_writes_since = None;
         for id in diskless_receivers(&server.persistence, &server.replication) {
             self.prefers_file = true;
@@ -283,6 +308,7 @@ impl Snapshots {
         if self.eof_mark.is_none() && self.file_child.is_none() {
             return;
         }
+
         let child = server.persistence.saves_begun();
         if server
             .replication
@@ -292,6 +318,7 @@ impl Snapshots {
         {
             return;
         }
+
         let was_for_replicas = self.file_child.take() == Some(child);
         self.eof_mark = None;
         let line = match server.persistence.running_save() {
@@ -307,6 +334,7 @@ impl Snapshots {
             }
             _ => return,
         };
+
         server.host.log(log_event::SAVE_KILLED, line);
         let mut ctx = server.ctx();
         let (persistence, mut context) = save_context(&mut ctx);
@@ -320,6 +348,7 @@ impl Snapshots {
             !receivers.is_empty(),
             "the snapshot is read although no replica wants it"
         );
+
         while receivers
             .iter()
             .all(|id| server.has_output_room(*id, WINDOW_BYTES))
@@ -331,6 +360,7 @@ impl Snapshots {
                 }
                 return;
             };
+
             self.has_more_to_send = true;
             for id in &receivers {
                 if let Some(conn) = server.clients.conn_to_write_to(*id) {
@@ -356,10 +386,13 @@ impl Snapshots {
         }
     }
 
+    /// Ends a diskless snapshot: sends the EOF mark to its receivers, or disconnects them on
+    /// `failure`.
     fn end_diskless_transfer(&mut self, server: &mut ServerState, failure: Option<&str>) {
         let Some(mark) = self.eof_mark.take() else {
             return;
         };
+
         let receivers = diskless_receivers(&server.persistence, &server.replication);
         if let Some(why) = failure {
             let line = format!("Background transfer error: {why}");
@@ -369,6 +402,7 @@ impl Snapshots {
             }
             return;
         }
+
         for id in &receivers {
             server.append_output(*id, mark.as_bytes());
             if let Some(row) = server.replication.replicas.get_mut(*id) {
@@ -377,6 +411,7 @@ impl Snapshots {
             }
             close_if_snapshot_only(&mut server.replication, &mut server.clients, *id);
         }
+
         let line = format!(
             "Diskless rdb transfer, done reading from pipe, {} replicas still up.",
             receivers.len()
@@ -384,31 +419,44 @@ impl Snapshots {
         server.host.log(log_event::REPLICA_SNAPSHOT_SENT, &line);
     }
 
-    fn send_file_piece(&mut self, server: &mut ServerState, id: ConnId, mut copying: FileTransfer) {
-        let wanted = PIECE_BYTES.min(copying.len - copying.at);
+    /// Sends the next piece of the RDB file to the replica `id`, and closes the file after the last
+    /// one.
+    fn send_file_piece(
+        &mut self,
+        server: &mut ServerState,
+        id: ConnId,
+        mut transfer: FileTransfer,
+    ) {
+        let wanted = PIECE_BYTES.min(transfer.len - transfer.at);
         let mut piece = vec![0; usize::try_from(wanted).unwrap_or(0)];
         let disk = server.persistence.disk();
-        let read = disk.borrow_mut().read(copying.file, copying.at, &mut piece);
+        let read = disk
+            .borrow_mut()
+            .read(transfer.file, transfer.at, &mut piece);
         let failure = match read {
             Ok(read) => (read != piece.len()).then(|| "the file is shorter than before".to_owned()),
             Err(error) => Some(error.to_string()),
         };
         if let Some(why) = failure {
             let line = format!("Read error sending DB to replica: {why}");
-            return drop_replica(&mut *server.host, &mut server.clients, id, &line);
+            drop_replica(&mut *server.host, &mut server.clients, id, &line);
+            return;
         }
-        copying.at += wanted;
+
+        transfer.at += wanted;
         if let Some(conn) = server.clients.conn_to_write_to(id) {
             conn.output_mut().splice(Bytes::from(piece));
         }
         server
             .replication
-            .note_file_sent(id, copying, server.now.monotonic);
-        if copying.at < copying.len {
+            .note_file_sent(id, transfer, server.now.monotonic);
+
+        if transfer.at < transfer.len {
             self.has_more_to_send = true;
             return;
         }
-        disk.borrow_mut().close(copying.file);
+
+        disk.borrow_mut().close(transfer.file);
         let replica = replica_name(server, id);
         let line = format!("Synchronization with replica {replica} succeeded");
         let fields = [("replica", LogValue::Text(&replica))];
@@ -425,7 +473,8 @@ fn waits_for_more(server: &ServerState, waiting: &[Replica], first: Micros) -> b
     let settings = &server.config.replication;
     let supports_eof = waiting.iter().all(|row| row.supports_eof);
     let delay = u64::from(settings.repl_diskless_sync_delay_secs);
-    let enough = settings.repl_diskless_sync_max_replicas as usize;
+    let max_replicas = settings.repl_diskless_sync_max_replicas as usize;
+
     // Do not delay the snapshot for a restarted primary that copies its data back: it serves no client until
     // then.
     let is_loan = server
@@ -437,11 +486,12 @@ fn waits_for_more(server: &ServerState, waiting: &[Replica], first: Micros) -> b
     let replication = &server.replication;
     let is_serving = replication.is_confirmed_primary() && replication.released() > 0;
     let is_needed = !is_serving && waiting.iter().any(|row| row.ballot.is_some());
+
     settings.repl_diskless_sync
         && !(is_loan || is_needed)
         && supports_eof
         && server.now.monotonic.minus(first).as_secs() < delay
-        && (enough == 0 || waiting.len() < enough)
+        && (max_replicas == 0 || waiting.len() < max_replicas)
 }
 
 /// Disconnects replicas whose snapshot was cancelled, for example by FLUSHALL. They already know its
@@ -484,13 +534,15 @@ fn full_resync_reason(server: &ServerState, place: Option<(ReplicationId, u64)>)
     let Some((id, offset)) = place else {
         return Some("it has no offset to continue from".to_owned());
     };
+
     let replication = &server.replication;
     if !replication.history.continues(id, offset) {
-        let mine = replication.history.id;
+        let own_id = replication.history.id;
         return Some(format!(
-            "its replication id {id} at offset {offset} does not match this server's ({mine})"
+            "its replication id {id} at offset {offset} does not match this server's ({own_id})"
         ));
     }
+
     if replication.backlog.covers(offset) {
         return None;
     }
@@ -545,6 +597,8 @@ fn diskless_receivers(persistence: &PersistenceState, replication: &Replication)
     replication.replicas.conns(&|row| row.stage == stage)
 }
 
+/// Opens the RDB file of `save` for each replica that waits for it, and sends its length. Drops
+/// these replicas if the save has failed.
 fn begin_sending_file(server: &mut ServerState, save: &Save, failure: Option<&str>) {
     let stage = Stage::WaitingForFile(server.persistence.saves_begun());
     for id in server.replication.replicas.conns(&|row| row.stage == stage) {
@@ -554,11 +608,12 @@ fn begin_sending_file(server: &mut ServerState, save: &Save, failure: Option<&st
                 open_snapshot_file(&server.persistence, save).map_err(|error| error.to_string())
             }
         };
+
         match opened {
-            Ok(copying) => {
-                server.append_output(id, format!("${}\r\n", copying.len).as_bytes());
+            Ok(transfer) => {
+                server.append_output(id, format!("${}\r\n", transfer.len).as_bytes());
                 if let Some(row) = server.replication.replicas.get_mut(id) {
-                    row.stage = Stage::ReceivingFile(copying);
+                    row.stage = Stage::ReceivingFile(transfer);
                 }
             }
             Err(why) => {

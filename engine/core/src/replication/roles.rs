@@ -27,14 +27,16 @@ pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
     ctx.server.replication.restart_check = None;
     ctx.config.replication.replicaof = ReplicaOf(None);
     ctx.server.replication.must_compare = false;
-    // What this server has executed as a replica is in its backlog already, so only the AOF may get it.
+    // The changes that this server has executed as a replica are in its backlog already, so only
+    // the AOF may get them.
     flush_propagation(ctx);
     let Some(primary) = ctx.server.replication.primary.take() else {
-        return ctx
-            .server
+        ctx.server
             .replication
             .update_restriction(ctx.now.monotonic, ctx.config);
+        return;
     };
+
     if primary.host.as_bytes() == LINK_HOST.as_bytes() && primary.loan.is_none() {
         // This server followed a shared log instead of a primary, and that log may hold changes that it has not
         // read.
@@ -50,6 +52,7 @@ pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
         // The next request of the same pipeline may be a write.
         pause_writes(ctx, WritePause::RestartCheck);
     }
+
     debug_assert!(
         ctx.server.replication.pending_failover.is_none(),
         "only a primary hands over its role"
@@ -86,6 +89,7 @@ pub(super) fn hand_over_to(ctx: &mut ServerCtx<'_>, host: Text, port: u16) {
     );
 }
 
+/// Makes this server a replica of `host:port`. The connection is opened later.
 fn follow(
     ctx: &mut ServerCtx<'_>,
     host: Text,
@@ -98,30 +102,33 @@ fn follow(
     if ctx.server.replication.is_nominee() {
         ctx.server.replication.return_to_previous_id();
     }
+
     let mut primary = Primary::new(host.clone(), port, ctx.now.monotonic);
     primary.data_loss_policy = data_loss_policy;
     primary.promotion = promotion;
     match ctx.server.replication.primary.as_deref() {
-        Some(known) => {
+        Some(previous) => {
             // If the server returns to the same primary, it still has the data that it received from it.
-            primary.was_online = known.was_online && known.is_at(&host, port);
-            primary.run_id.clone_from(&known.run_id);
+            primary.was_online = previous.was_online && previous.is_at(&host, port);
+            primary.run_id.clone_from(&previous.run_id);
         }
         None if ctx.server.replication.is_streaming => {
             ctx.server.replication.last_change = Some(ctx.server.replication.backlog.end());
         }
         None => ctx.server.replication.last_change = None,
     }
+
     if ctx.propagation.has_open_records() {
         // The changes of the unfinished transaction or script are in the dataset, but not in the replication stream.
         forget_history(ctx);
     }
+
     ctx.config.replication.replicaof = ReplicaOf(Some((host, port)));
     ctx.server.replication.restart_check = None;
     ctx.server.replication.is_complete = false;
     ctx.server.replication.must_compare = false;
-    let left = ctx.server.replication.primary.replace(Box::new(primary));
-    finish_role_change(ctx, left);
+    let old_primary = ctx.server.replication.primary.replace(Box::new(primary));
+    finish_role_change(ctx, old_primary);
 }
 
 /// Switches to a new replication ID, which forces a full resync. Needed when this server has changes that are not in
@@ -148,17 +155,21 @@ pub(crate) fn start_streaming(ctx: &mut ServerCtx<'_>) {
     ctx.server.replication.align(ctx.propagation.start_offset());
 }
 
-fn finish_role_change(ctx: &mut ServerCtx<'_>, left: Option<Box<Primary>>) {
+/// Adapts recording, expiry, refused commands and connections to the new role. `old_primary` is the
+/// primary that this server has followed until now, if any.
+fn finish_role_change(ctx: &mut ServerCtx<'_>, old_primary: Option<Box<Primary>>) {
     debug_assert_eq!(
         ctx.server.replication.is_replica(),
         ctx.config.replication.replicaof.0.is_some(),
         "CONFIG REWRITE would save another role"
     );
+
     let is_replica = ctx.server.replication.is_replica();
     ctx.host.set_replica(is_replica);
     if let Some(quorum) = &mut ctx.server.replication.quorum {
         quorum.on_role_change(is_replica, ctx.now.monotonic);
     }
+
     update_recording(ctx);
     // Records of an open transaction are not in the stream yet.
     ctx.server.replication.align(ctx.propagation.start_offset());
@@ -166,8 +177,9 @@ fn finish_role_change(ctx: &mut ServerCtx<'_>, left: Option<Box<Primary>>) {
         .replication
         .update_restriction(ctx.now.monotonic, ctx.config);
     update_expiry(ctx);
-    if let Some(left) = left {
-        close_primary_conn(ctx, left.conn);
+
+    if let Some(old_primary) = old_primary {
+        close_primary_conn(ctx, old_primary.conn);
     }
     update_connections(ctx);
 }
@@ -192,6 +204,8 @@ fn update_connections(ctx: &mut ServerCtx<'_>) {
             ctx.server.effects.recheck_client();
         }
     }
+
+    // The pseudo-client that executes the primary's changes exists only on a replica.
     match (is_replica, ctx.server.clients.get(PRIMARY).is_some()) {
         (true, false) => {
             let mut conn = Conn::internal(PRIMARY, ctx.now.monotonic);

@@ -88,6 +88,8 @@ impl SnapshotReceiver {
         bytes: &mut &[u8],
         write: &mut dyn FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<ReceiveState, E> {
+        // The last `held` bytes stay in the tail, because they may be the checksum and the end
+        // marker.
         let (held, taken) = match self.ends {
             SnapshotEnd::Length(len) => {
                 debug_assert!(
@@ -100,25 +102,28 @@ impl SnapshotReceiver {
             }
             SnapshotEnd::Marker(_) => (CHECKSUM_BYTES + MARK_BYTES, bytes.len()),
         };
-        let (now, later) = bytes.split_at(taken);
+
+        let (fresh, later) = bytes.split_at(taken);
         *bytes = later;
         self.received += taken as u64;
-        // Of the tail and the new bytes together, the first `known` are surely data. `old` of those are in the tail.
-        let known = (self.tail.len() + now.len()).saturating_sub(held);
-        let old = known.min(self.tail.len());
-        for part in [&self.tail[..old], &now[..known - old]] {
+
+        // Of the tail and the new bytes together, the first `data_len` are surely data.
+        let data_len = (self.tail.len() + fresh.len()).saturating_sub(held);
+        let from_tail = data_len.min(self.tail.len());
+        for part in [&self.tail[..from_tail], &fresh[..data_len - from_tail]] {
             if !part.is_empty() {
                 self.checksum.update(part);
                 write(part)?;
             }
         }
-        self.tail.drain(..old);
-        self.tail.extend_from_slice(&now[known - old..]);
+        self.tail.drain(..from_tail);
+        self.tail.extend_from_slice(&fresh[data_len - from_tail..]);
         debug_assert!(
             self.tail.len() <= held,
             "the tail has {} bytes, but only the last {held} can be the checksum and the end marker",
             self.tail.len()
         );
+
         let is_over = match &self.ends {
             SnapshotEnd::Length(len) => self.received == *len,
             SnapshotEnd::Marker(mark) => self.tail.ends_with(mark),
@@ -126,6 +131,7 @@ impl SnapshotReceiver {
         if !is_over {
             return Ok(ReceiveState::Incomplete);
         }
+
         let checksum = &self.tail[..self.tail.len().min(CHECKSUM_BYTES)];
         write(checksum)?;
         let expected = checksum.try_into().map(u64::from_le_bytes);

@@ -27,8 +27,10 @@ impl Replicator {
     #[inline]
     pub(crate) fn expect_wakeup_at(&mut self, server: &ServerState, due: Micros) {
         let guard = server.replication.stall_guard(&server.config);
-        let guard = guard.filter(|_| server.replication.has_followers());
-        self.stall_deadline = guard.map_or(NEVER, |guard| due.plus(guard));
+        self.stall_deadline = match guard {
+            Some(guard) if server.replication.has_followers() => due.plus(guard),
+            _ => NEVER,
+        };
     }
 
     /// Detects that the process was frozen, as by SIGSTOP. Call it first in an iteration, before any write is accepted.
@@ -73,6 +75,7 @@ pub(super) fn continue_after_stall(server: &mut ServerState, sender: &mut Sender
         since <= server.now.monotonic,
         "the suspension is not over yet"
     );
+
     let Some(offset) = stall.offset else {
         // Old acknowledgements may still be in the sockets. Send a PING: only a new acknowledgement can reach its
         // offset.
@@ -81,10 +84,11 @@ pub(super) fn continue_after_stall(server: &mut ServerState, sender: &mut Sender
         server.replication.wants_acks = true;
         return;
     };
+
     let has_answered = |row: &Replica| row.acked_offset >= offset;
-    let is_known = server.replication.replicas.servers().any(has_answered);
-    let is_known = is_known || has_sentinel_spoken(server, since);
-    if is_known || server.now.monotonic >= since.plus(WAIT) {
+    let is_confirmed = server.replication.replicas.servers().any(has_answered);
+    let is_confirmed = is_confirmed || has_sentinel_spoken(server, since);
+    if is_confirmed || server.now.monotonic >= since.plus(WAIT) {
         server.replication.stalled = None;
         server.update_restriction();
     }

@@ -233,16 +233,17 @@ impl Replication {
             restriction: ReplicationRestriction::None,
             log_to_stream_offset: 0,
         };
+
         new.apply(config);
         new
     }
 
     /// Applies the configuration.
     pub(crate) fn apply(&mut self, config: &Config) {
-        let this = &config.replication;
-        let name = this.replication_mode.as_str();
-        if self.ack_policy.name() != name || self.copies != this.replication_copies {
-            self.copies = this.replication_copies;
+        let settings = &config.replication;
+        let name = settings.replication_mode.as_str();
+        if self.ack_policy.name() != name || self.copies != settings.replication_copies {
+            self.copies = settings.replication_copies;
             debug_assert!(
                 self.copies > 0,
                 "this server itself has one copy of each write"
@@ -252,6 +253,8 @@ impl Replication {
             self.ack_policy = (row.unwrap_or(&ASYNCHRONOUS).open)(self.copies);
             self.policy_waits = self.ack_policy.needs_acks();
             self.needs_majority = self.policy_waits && self.min_acks() >= self.copies / 2;
+
+            // The new policy has seen no acknowledgement yet.
             for replica in self
                 .replicas
                 .servers()
@@ -444,12 +447,14 @@ impl Replication {
             if let Some((ballot, vote)) = row.ballot.as_mut().zip(vote) {
                 ballot.offset = ballot.offset.max(vote.min(sent));
             }
+
             if row.stage == Stage::Loading {
                 row.stage = Stage::Online;
                 self.backlog_sizer.note_sync(now.minus(row.sync_since));
                 // This first ACK predates the changes made during the sync, so request another one.
                 self.wants_acks |= waits;
             }
+
             if row.stage == Stage::Online && !conn.is_link() {
                 debug_assert!(
                     row.acked_offset <= self.backlog.end(),
@@ -549,7 +554,7 @@ impl Replication {
         self.ancestors = self
             .primary
             .as_ref()
-            .map(|it| it.ancestors)
+            .map(|primary| primary.ancestors)
             .unwrap_or_default();
         self.backlog = Backlog::new(offset);
         self.last_change = is_known.then_some(offset);
@@ -642,6 +647,7 @@ impl Replication {
     pub(crate) fn check(&self, is_open: &dyn Fn(ConnId) -> bool) {
         self.backlog.check();
         self.replicas.check(&self.backlog, is_open);
+
         let end = self.backlog.end();
         if let Some(sealed) = self.sealed_offset {
             assert!(
@@ -654,6 +660,7 @@ impl Replication {
             self.ack_policy.needs_acks(),
             "whether replies wait for replicas"
         );
+
         let is_followed = |row: &Replica| row.needed_offset().is_some() && is_open(row.conn);
         assert!(
             self.is_streaming || self.is_replica() || !self.replicas.iter().any(is_followed),
@@ -662,6 +669,7 @@ impl Replication {
         if let Some(primary) = &self.primary {
             primary.check();
         }
+
         if let Some((id, shared)) = self.history.previous {
             assert_ne!(
                 id, self.history.id,

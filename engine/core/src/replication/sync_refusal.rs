@@ -25,6 +25,7 @@ pub(super) fn end_handshake(
     server: &mut ServerState,
     ticket: ConnectTicket,
 ) -> Result<(), PrimaryLost> {
+    // In a cluster, another node may have taken over the address of the primary.
     let expected = server
         .cluster
         .as_deref()
@@ -37,6 +38,7 @@ pub(super) fn end_handshake(
             "The node at the address of MASTER is another one: this replica keeps its own data";
         return Err(PrimaryLost::new(line));
     }
+
     let mut dataset_summary = dataset_summary(server);
     let gate = if has_to_vote(server, &dataset_summary) {
         pass_gate(server)?
@@ -49,6 +51,7 @@ pub(super) fn end_handshake(
         Gate::Safe => dataset_summary.keys = 0,
         Gate::Open => {}
     }
+
     let is_refused = would_refuse(server, &dataset_summary);
     if gate == Gate::Open && !is_refused {
         leave_for_other_mode(server)?;
@@ -56,6 +59,7 @@ pub(super) fn end_handshake(
     if !is_refused {
         accept_dropped_tail(server);
     }
+
     let id = server.replication.history.id;
     let offset = server.replication.backlog.end();
     let mut request = Vec::new();
@@ -102,6 +106,7 @@ fn dataset_summary(server: &ServerState) -> DatasetSummary {
     let keys: usize = server.keyspace.iter().map(|db| db.len()).sum();
     // Leave out expired keys: a replica still stores them, because it does not delete them itself.
     let expired = server.keyspace.overdue().keys;
+
     DatasetSummary {
         source: primary.and_then(|primary| primary.run_id.clone()),
         place: replication

@@ -66,8 +66,8 @@ fn refuse_on_replica(ctx: &ServerCtx<'_>, name: &str) -> Outcome {
     )))
 }
 
-/// Replies: whether the last write is on the local disk (0 or 1), and how many replicas have it on
-/// disk.
+/// `WAITAOF numlocal numreplicas timeout`: blocks until the client's last write is on enough disks.
+/// Replies whether it is on the local disk (0 or 1), and how many replicas have it on disk.
 fn waitaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     refuse_on_replica(ctx, "WAITAOF")?;
     let local = u64::try_from(integer_within(args.get(1), 0, 1)?).unwrap_or(0);
@@ -76,12 +76,14 @@ fn waitaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if local > 0 && !ctx.config.persistence.appendonly {
         return refuse(WAITAOF_NEEDS_AOF);
     }
+
     let offset = ctx.session().last_write_offset();
     let is_durable = ctx.server.persistence.keeps_aof()
         && ctx.server.persistence.progress().durable_offset >= offset;
-    let there = ctx.server.replication.stream_offset(offset);
-    let durable = ctx.server.replication.replicas.count_durable(there);
+    let stream_offset = ctx.server.replication.stream_offset(offset);
+    let durable = ctx.server.replication.replicas.count_durable(stream_offset);
     let is_done = durable as u64 >= replicas && (local == 0 || is_durable);
+
     if !is_done && ctx.may_block() {
         ctx.server.replication.wants_acks |= replicas > 0;
         let on = BlockedOn::Durability {

@@ -272,7 +272,11 @@ impl Observers {
     }
 
     fn followed_changed(&self, key: &[u8]) {
-        if self.followed.as_ref().is_some_and(|it| it.selects(key)) {
+        if self
+            .followed
+            .as_ref()
+            .is_some_and(|followed| followed.selects(key))
+        {
             self.common.changes.add(Change::Followed(key.into()));
         }
     }
@@ -292,14 +296,16 @@ impl Observers {
         let key = old.key();
         let module_type = self.common.modules.borrow().types.type_of(tag, body);
         let has_changed = kind_of_tag(old.tag()) != kind_of_tag(tag)
-            || module::name_of(old) != module_type.map(|it| it.name);
-        for (class, event, is_so) in [
-            (EventClasses::OVERWRITTEN, "overwritten", true),
-            (EventClasses::TYPE_CHANGED, "type_changed", has_changed),
-        ] {
-            if is_so && self.common.notify.get().contains(class) {
-                self.common.add_event(class, event, self.db, key);
-            }
+            || module::name_of(old) != module_type.map(|module_type| module_type.name);
+
+        let classes = self.common.notify.get();
+        if classes.contains(EventClasses::OVERWRITTEN) {
+            self.common
+                .add_event(EventClasses::OVERWRITTEN, "overwritten", self.db, key);
+        }
+        if has_changed && classes.contains(EventClasses::TYPE_CHANGED) {
+            self.common
+                .add_event(EventClasses::TYPE_CHANGED, "type_changed", self.db, key);
         }
     }
 

@@ -54,18 +54,24 @@ impl Keyspace {
             noted.check();
         }
         self.flushed.check();
-        for (conn, it) in watched {
+
+        for (conn, watch) in watched {
             assert!(
-                self.peek_db(it.db).observers.watch.has(&it.key, *conn),
+                self.peek_db(watch.db)
+                    .observers
+                    .watch
+                    .has(&watch.key, *conn),
                 "{conn:?} watches a key, but a change of the key would not abort its transaction"
             );
         }
         let watching: usize = self.dbs.iter().map(|db| db.observers.watch.pairs()).sum();
         assert_eq!(watching, watched.len(), "the number of watched keys");
-        for it in waiters {
+
+        for waiter in waiters {
             assert_eq!(
-                self.peek_db(it.db).next_waiter(it.key, it.ticket),
-                Some((it.ticket, it.conn)),
+                self.peek_db(waiter.db)
+                    .next_waiter(waiter.key, waiter.ticket),
+                Some((waiter.ticket, waiter.conn)),
                 "the client is not in the queue of the key that it waits for"
             );
         }

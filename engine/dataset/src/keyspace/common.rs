@@ -87,6 +87,7 @@ impl Common {
             class.bits().is_power_of_two(),
             "the event {event} belongs to one class"
         );
+
         let key = key.into();
         self.changes.add(Change::Event(KeyEvent {
             class,

@@ -49,6 +49,8 @@ impl Contents {
         let Lookup::Vacant(vacant) = scratch.entry(0, b"") else {
             unreachable!("each record is removed after its use");
         };
+
+        // The record copies a small body, so that one stays here. An object moves in and out again.
         let mut small = None;
         let body = match std::mem::replace(&mut self.body, OwnedBody::Int(0)) {
             OwnedBody::Object(value) => NewBody::Object(value),
@@ -58,6 +60,7 @@ impl Contents {
                 OwnedBody::Object(_) => unreachable!("an object is moved into the record"),
             },
         };
+
         let entry = vacant.insert(self.tag, body, None);
         let result = with(entry.as_ref());
         let body = entry.remove().map(OwnedBody::Object).or(small);

@@ -195,8 +195,8 @@ impl Db {
     /// The handle of the value of `key` if that is cold. `None` also if the key has expired: no command will read it.
     pub fn cold_handle(&self, key: &Key<'_>) -> Option<Handle> {
         let entry = self.store.find(key.hash, key.bytes)?;
-        let stub = entry.stub().filter(|_| is_alive(entry, self.now_ms()))?;
-        Some(Handle(stub.handle))
+        let stub = entry.stub()?;
+        is_alive(entry, self.now_ms()).then_some(Handle(stub.handle))
     }
 
     /// Whether the value of `key` has cold pages. False if the key has expired: no command will read it.
@@ -273,9 +273,11 @@ impl Db {
     pub fn touch(&self, key: &Key<'_>) -> bool {
         let entry = self.inspect(key);
         let report = || report_hit(self.evictor.as_ref(), key.hash);
-        entry
-            .inspect(|it| self.common.access.touch(it, report))
-            .is_some()
+        let Some(entry) = entry else {
+            return false;
+        };
+        self.common.access.touch(&entry, report);
+        true
     }
 
     /// Whether OBJECT IDLETIME works: under some eviction policies, keys store their creation time, not their last
@@ -374,6 +376,7 @@ impl Db {
     #[inline]
     pub fn entry<'a>(&'a mut self, key: &Key<'a>) -> Lookup<'a, Value> {
         self.clear_expired(key);
+
         let access = &self.common.access;
         match self.store.entry(key.hash, key.bytes) {
             Lookup::Occupied(entry) => {
@@ -446,6 +449,7 @@ impl Db {
             value::tag_fits(tag, &body),
             "the tag {tag} names another type than the value has"
         );
+
         let now_ms = self.now_ms();
         let mut stored = Stored::Replaced;
         let may_have_labels = tag == TAG_MODULE && self.note_module_value(&body);
@@ -460,13 +464,15 @@ impl Db {
                 if stored == Stored::Replaced && !self.common.notify.get().is_empty() {
                     self.observers.overwritten(entry.as_ref(), tag, &body);
                 }
+
                 self.common.discard(entry.replace(tag, body));
                 match expire_time {
-                    ExpireTime::At(at) => entry.set_expire_time(Some(at)),
+                    ExpireTime::At(time) => entry.set_expire_time(Some(time)),
                     ExpireTime::Keep if stored == Stored::Replaced => {}
                     _ if old.is_none() => {}
                     _ => entry.set_expire_time(None),
                 }
+
                 if self.common.touching.get() || stored == Stored::Created {
                     self.common.access.touch_written(&entry.as_ref(), || {
                         report_hit(self.evictor.as_ref(), key.hash)
@@ -484,22 +490,23 @@ impl Db {
             }
             Lookup::Vacant(vacant) => {
                 debug_assert_eq!(key.hash, self.hasher.hash(key.bytes), "{LOST}");
-                let at = match expire_time {
-                    ExpireTime::At(at) => Some(at),
+                let time = match expire_time {
+                    ExpireTime::At(time) => Some(time),
                     ExpireTime::Clear | ExpireTime::Keep => None,
                 };
                 let access_bits = self.common.access.initial_bits();
-                vacant.with_access(access_bits).insert(tag, body, at);
+                vacant.with_access(access_bits).insert(tag, body, time);
                 stored = Stored::Created;
             }
         }
+
         if is_expiring_tag(tag) {
             self.note_elements(key);
         } else if may_have_labels {
             self.index_labels(key);
         }
-        if let ExpireTime::At(at) = expire_time {
-            self.common.note_expire_time(self.index, key.bytes, at);
+        if let ExpireTime::At(time) = expire_time {
+            self.common.note_expire_time(self.index, key.bytes, time);
         }
         self.changed(key.bytes);
         stored

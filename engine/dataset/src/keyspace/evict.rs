@@ -187,6 +187,7 @@ impl Eviction {
             }
             None => self.configured,
         };
+
         let wanted = selected.and_then(|(scope, entry)| {
             let is_wanted = memory.maxmemory.bytes > 0 || entry.touch == Touch::Frequency;
             is_wanted.then_some(Policy {
@@ -201,11 +202,12 @@ impl Eviction {
                 log_factor: memory.lfu_log_factor,
             })
         });
-        let goes_on = match (wanted, self.policy) {
+
+        let can_continue = match (wanted, self.policy) {
             (Some(wanted), Some(present)) => wanted.can_continue(&present),
             (wanted, present) => wanted.is_none() && present.is_none(),
         };
-        if goes_on {
+        if can_continue {
             self.policy = wanted;
             self.configure_access_tracker();
         } else {
@@ -337,14 +339,16 @@ impl Eviction {
         let Some((scope, policy)) = self.configured else {
             return Evicted::Nothing;
         };
+
         let ranking = Ranking::of(policy);
         let samples = match ranking {
             Ranking::Random | Ranking::Ttl => 1,
             _ => self
                 .policy
-                .map_or(0, |it| it.settings.samples)
+                .map_or(0, |policy| policy.settings.samples)
                 .clamp(IDLE_SAMPLES_MIN, IDLE_SAMPLES_MAX),
         };
+
         let access = &self.common.access;
         let mut best = None;
         let mut has_keys = false;
@@ -354,6 +358,7 @@ impl Eviction {
             Ranking::Recency => access.rank_by_recency(entry),
             Ranking::Frequency => access.rank_by_frequency(entry),
         };
+
         for (index, db) in (0..).map(DbIndex).zip(dbs.iter_mut()) {
             let store = &mut db.store;
             if store.is_empty() || (scope == Scope::Volatile && store.with_ttl() == 0) {
@@ -369,12 +374,13 @@ impl Eviction {
                 let Some(entry) = entry else { continue };
                 // Of two equal keys the cold one goes, because the policy has preferred the other one before.
                 let rank = (rank_of(&entry), entry.is_cold());
-                if best.is_none_or(|(known, _, _)| rank > known) {
+                if best.is_none_or(|(best_rank, _, _)| rank > best_rank) {
                     best = Some((rank, index, db.hasher.hash(entry.key())));
                 }
             }
             *steps = steps.saturating_sub(samples);
         }
+
         let Some((_, index, hash)) = best else {
             *steps = 0;
             return if has_keys {
@@ -383,6 +389,7 @@ impl Eviction {
                 Evicted::Nothing
             };
         };
+
         let locator = Store::<Value>::locator(hash);
         if dbs[index.index()].evict_at(locator, among(scope), &mut self.evicted_key) {
             on_evicted(index, &self.evicted_key);
@@ -436,6 +443,7 @@ impl Eviction {
                 && self.refresh_cursor.0 < count,
             "the next eviction, tidying or refreshing begins at a database that does not exist"
         );
+
         for db in dbs {
             assert_eq!(
                 db.evictor.is_some(),

@@ -86,10 +86,14 @@ impl Evictor {
             weighs: self.weighs,
             next_samples: &self.next_samples,
         };
+
         let policy = self.policy.get_mut();
         if policy.admit(new, &mut keys) {
-            return keys.set_mark(new.key, policy.enter(new));
+            keys.set_mark(new.key, policy.enter(new));
+            return;
         }
+
+        // If too many refused keys wait for eviction, all of them enter the policy.
         self.refused.push_back(new);
         if self.refused.len() > REFUSED_MAX {
             self.is_full = false;
@@ -205,24 +209,30 @@ impl Candidates for EvictableKeys<'_> {
         self.candidate(entry, locator(self.hasher, entry))
     }
 
+    /// Calls `visit` with up to `count` random keys.
     fn sample_run(&mut self, count: u32, visit: &mut dyn FnMut(Candidate)) {
         if self.among == Among::WithTtl {
             let count = count.min(SAMPLES_MAX);
-            return (0..count).map_while(|_| self.sample()).for_each(visit);
+            (0..count).map_while(|_| self.sample()).for_each(visit);
+            return;
         }
+
         let store = &mut *self.store;
         let access = self.access;
         let weighs = self.weighs;
         if self.among == Among::Movable {
             let mut left = count;
-            return store.sample_movable(access.bits(), &mut |key, entry| {
+            store.sample_movable(access.bits(), &mut |key, entry| {
                 if may_spill(entry) {
                     visit(candidate(access, entry, key, weighs));
                     left -= 1;
                 }
                 left > 0
             });
+            return;
         }
+
+        // The positions of the next two runs are drawn in advance, so that they can be prefetched.
         let [soon, later] = self.next_samples;
         let random = soon.replace(later.replace(access.bits()));
         store.sample_run(random, count as usize, &mut |key, entry| {
@@ -249,20 +259,21 @@ fn next_refused(
     keys: &mut EvictableKeys<'_>,
     steps: &mut u32,
 ) -> Option<Pick> {
-    while let Some(&then) = refused.front() {
-        let key = then.key;
+    while let Some(&queued) = refused.front() {
+        let key = queued.key;
         let found = keys.find(key);
-        if found == Some(then) {
+        if found == Some(queued) {
             let rank = u64::MAX;
             return Some(Pick::Victim(Victim { key, rank }));
         }
+
         if *steps == 0 {
             return Some(Pick::OutOfSteps);
         }
         *steps -= 1;
         refused.pop_front();
-        if let Some(now) = found {
-            keys.set_mark(key, policy.enter(now));
+        if let Some(used) = found {
+            keys.set_mark(key, policy.enter(used));
         }
     }
     None
@@ -278,13 +289,14 @@ impl Db {
     /// Replaces the policy, and returns the old one.
     pub(super) fn set_policy(&mut self, policy: Option<Policy>) -> Option<Box<dyn EvictionPolicy>> {
         debug_assert!(
-            policy.is_none_or(|it| !it.entry.volatile_only || it.scope == Scope::Volatile),
+            policy.is_none_or(|policy| !policy.entry.volatile_only || policy.scope == Scope::Volatile),
             "the policy looks only at keys with a deadline"
         );
         debug_assert!(
-            policy.is_none_or(|it| it.entry.enters || !it.entry.admits),
+            policy.is_none_or(|policy| policy.entry.enters || !policy.entry.admits),
             "the policy would not be asked to admit keys"
         );
+
         let marks = policy.is_some_and(|policy| policy.entry.marks());
         let new_keys = match policy {
             Some(policy) if policy.entry.enters => match policy.among() {
@@ -295,6 +307,7 @@ impl Db {
             _ => NewKeys::Unnamed,
         };
         self.store_mut().set_marks(marks, new_keys);
+
         // An empty store has no keys to register: its records get their eviction data when they are created.
         let has_unregistered_keys = self.store().segments() > 0;
         let evictor = policy.map(|policy| Evictor {
@@ -338,44 +351,47 @@ impl Db {
             // Eviction is off now, so only the keys' eviction data (their marks) has to be removed.
             return !store.update_marks(steps, &mut |_, _| {});
         };
+
         let among = policy.map_or(Among::All, |policy| policy.among());
         let in_scope = |entry: &EntryRef<'_, Value>| match among {
             Among::All => true,
             Among::WithTtl => entry.expire_time().is_some(),
             Among::Movable => !entry.is_cold(),
         };
+
         if evictor.has_unregistered_keys {
             let Evictor { policy, enters, .. } = evictor;
             let weighs = evictor.weighs;
             let is_done = store.update_marks(steps, &mut |key, entry| {
                 entry.set_mark(common.access.initial_bits().mark);
                 if *enters && in_scope(&entry) {
-                    let shown = candidate(&common.access, entry, key, weighs);
-                    entry.set_mark(policy.get_mut().enter(shown));
+                    let new = candidate(&common.access, entry, key, weighs);
+                    entry.set_mark(policy.get_mut().enter(new));
                 }
             });
             evictor.has_unregistered_keys = !is_done;
         }
+
         if store.new_keys() > 0 {
             let mut steps = 0;
-            let reports_hits = policy.is_some_and(|it| it.entry.touch == Touch::Call);
+            let reports_hits = policy.is_some_and(|policy| policy.entry.touch == Touch::Call);
             for _ in 0..new_keys {
                 let Some(key) = store.take_new_key() else {
                     break;
                 };
                 if let Some(entry) = store.find_at(key, among) {
-                    let shown = candidate(&common.access, entry, key, evictor.weighs);
+                    let new = candidate(&common.access, entry, key, evictor.weighs);
                     // Keep the hits that the key got since it was created. The hit that has fetched a value is its first
                     // use in memory, and does not count: otherwise one pass over all keys would look like reuse.
                     let hits = match entry.copy() {
                         Some(_) => 0,
-                        None => common.access.policy_hits(shown.mark),
+                        None => common.access.policy_hits(new.mark),
                     };
                     if evictor.admits && evictor.is_full && hits == 0 {
-                        evictor.admit(shown, store, &common.access, self.hasher.state(), among);
+                        evictor.admit(new, store, &common.access, self.hasher.state(), among);
                     } else {
                         let policy = evictor.policy.get_mut();
-                        entry.set_mark(policy.enter(shown) | hits);
+                        entry.set_mark(policy.enter(new) | hits);
                         if reports_hits && hits > 0 {
                             policy.hit(key);
                         }
@@ -385,6 +401,7 @@ impl Db {
             }
             self.tidy(among, &mut steps);
         }
+
         self.has_unregistered_keys() || self.store.new_keys() > 0
     }
 
@@ -413,6 +430,7 @@ impl Db {
         if policy.spills && self.store.cold_counts().movable == 0 {
             return Pick::Nothing;
         }
+
         let mut keys = EvictableKeys {
             store: &mut self.store,
             access: &self.common.access,
@@ -421,6 +439,8 @@ impl Db {
             weighs: evictor.weighs,
             next_samples: &evictor.next_samples,
         };
+
+        // Keys that the policy has refused go first, then the candidate of the previous call.
         let chooser = evictor.policy.get_mut();
         let refused = next_refused(&mut evictor.refused, &mut **chooser, &mut keys, steps);
         evictor.offers_refused = matches!(refused, Some(Pick::Victim(_)));
@@ -437,6 +457,7 @@ impl Db {
             }
             evictor.candidate = None;
         }
+
         if refused.is_none() && evictor.has_unregistered_keys {
             // The new policy does not know all keys yet. Until it does, evict random keys.
             return match keys.sample() {
@@ -448,10 +469,12 @@ impl Db {
                 None => Pick::Nothing,
             };
         }
+
         let pick = refused.unwrap_or_else(|| chooser.pick(&mut keys, steps));
         if pick == Pick::Nothing && keys.store.new_keys() > 0 {
             return Pick::OutOfSteps;
         }
+
         if let Pick::Victim(victim) = pick
             && let Some(entry) = keys.store.find_at(victim.key, policy.among())
         {

@@ -65,6 +65,7 @@ impl Keyspace {
             self.needs_expired_keys(index),
             "whether the log, the replicas or clients learn that the key has expired"
         );
+
         self.common.discard_expired(object);
         self.stats.expired_actively += 1;
         match key {

@@ -62,12 +62,20 @@ fn is_on_disk(entry: Entry<'_>) -> bool {
 
 /// The earliest expire time of a member, if the value is a set.
 fn earliest_of_set(entry: Entry<'_>) -> Option<u64> {
-    earliest(entry).filter(|_| kind_of(entry) == Kind::Set)
+    if kind_of(entry) == Kind::Set {
+        earliest(entry)
+    } else {
+        None
+    }
 }
 
 /// The earliest expire time of a field, if the value is a hash.
 fn earliest_of_hash(entry: Entry<'_>) -> Option<u64> {
-    earliest(entry).filter(|_| kind_of(entry) == Kind::Hash)
+    if kind_of(entry) == Kind::Hash {
+        earliest(entry)
+    } else {
+        None
+    }
 }
 
 impl Keyspace {
@@ -212,6 +220,7 @@ impl Keyspace {
         if hidden == 0 || (found.is_cold() && !is_hollow(found)) {
             return;
         }
+
         let keeps_expired = self.keeps_expired && !self.expires_by_removal;
         let is_partial = hidden > REMOVED_BEFORE_MAX || keeps_expired || is_on_disk(found);
         let wanted = match used {
@@ -230,6 +239,7 @@ impl Keyspace {
         if names_fields {
             self.fetch_field_names(index, key);
         }
+
         let Some(mut entry) = self.dbs[index.index()].stored_mut(key) else {
             return 0;
         };
@@ -237,6 +247,7 @@ impl Keyspace {
             is_expiring_tag(entry.tag()),
             "elements without a deadline do not expire"
         );
+
         let kind = kind_of(entry.as_ref());
         let mut elements = Vec::new();
         let mut removed = 0;
@@ -252,13 +263,16 @@ impl Keyspace {
         {
             elements.extend(table.due_elements(u64::MAX).map(Box::from));
         }
+
         let mut seen = |element: &[u8]| {
             removed += 1;
-            elements.extend((is_recorded || is_announced).then(|| Box::from(element)));
+            if is_recorded || is_announced {
+                elements.push(Box::from(element));
+            }
         };
         let is_emptied = match wanted {
             _ if is_whole => true,
-            Wanted::Earliest(most) => !expiring::take_due(&mut entry, most, &mut seen),
+            Wanted::Earliest(limit) => !expiring::take_due(&mut entry, limit, &mut seen),
             Wanted::Named(argv) => !expiring::take_due_among(&mut entry, argv, &mut seen),
         };
         self.stats.expired_elements += if is_whole { hidden } else { removed } as u64;
@@ -268,6 +282,7 @@ impl Keyspace {
             let object = entry.remove();
             self.common.discard_expired(object);
         }
+
         if removed == 0 {
             return 0;
         }

@@ -44,13 +44,17 @@ impl Keyspace {
         self.common.set_now_ms(self.wall_ms);
     }
 
-    /// Makes visible again what has expired and was not removed, if expiry is by removal.
+    /// Makes expired keys that were not removed visible again, if expiry is by removal.
     pub fn end_removing_expired(&mut self) {
         if !self.expires_by_removal {
-            return self.update_expired_elements();
+            self.update_expired_elements();
+            return;
         }
+
+        // Set the clock to just before the earliest expire time that is left.
         let stores = self.dbs.iter().map(|db| db.store());
-        let times = stores.flat_map(|it| [it.expire_times_from(), it.inner_expire_times_from()]);
+        let times =
+            stores.flat_map(|store| [store.expire_times_from(), store.inner_expire_times_from()]);
         let last_ms = times.flatten().min().unwrap_or(u64::MAX).saturating_sub(1);
         self.common.set_now_ms(self.wall_ms.min(last_ms));
         let has_expired = self.is_expiry_behind() || self.wall_ms < self.expiry_postponed_until;

@@ -140,7 +140,7 @@ impl FlushedStores {
         discard: &mut dyn FnMut(Box<Value>),
     ) -> u64 {
         let mut freed = 0;
-        while let Some(index) = self.0.iter().rposition(|it| !it.is_needed()) {
+        while let Some(index) = self.0.iter().rposition(|flushed| !flushed.is_needed()) {
             let store = &mut self.0[index].store;
             let before = store.len();
             store.drain(budget, discard);

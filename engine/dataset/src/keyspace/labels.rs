@@ -55,11 +55,13 @@ impl LabelIndex {
 
     /// Adds the labels that the value of `key` has now.
     pub(super) fn add(&mut self, key: &Key<'_>, store: &Store<Value>, hasher: &KeyHasher) {
-        let Some(value) = module_value(store, key).filter(|it| it.label(0).is_some()) else {
+        let Some(value) = module_value(store, key).filter(|value| value.label(0).is_some()) else {
             return;
         };
+
         let name: Rc<[u8]> = key.bytes.into();
-        let labels = (0..u32::MAX).map_while(|at| Some((at, value.label(at as usize)?)));
+        let labels =
+            (0..u32::MAX).map_while(|position| Some((position, value.label(position as usize)?)));
         for (position, label) in labels {
             self.sweep(STEPS_PER_NEW_ENTRY, store, hasher);
             self.entries.insert(Labelled {
@@ -110,6 +112,7 @@ impl LabelIndex {
                 break;
             }
         }
+
         for entry in &stale {
             self.entries.remove(entry);
         }

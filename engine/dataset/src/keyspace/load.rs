@@ -148,6 +148,8 @@ impl Keyspace {
         let now_ms = self.now.unix_ms();
         let common = Rc::clone(&self.common);
         let db = self.load_target(db);
+
+        // Prefetch all buckets first, so that their cache misses overlap.
         let hashes: Vec<u64> = (0..batch.len())
             .map(|index| {
                 let hash = Key::new(batch.key(index), &hasher).hash;
@@ -155,12 +157,14 @@ impl Keyspace {
                 hash
             })
             .collect();
+
         let mut counts = LoadCounts::default();
         let mut has_ttls_inside = false;
         for (index, hash) in hashes.into_iter().enumerate() {
             if counts.skips(batch.key(index), batch.expire_time(index), now_ms, expired) {
                 continue;
             }
+
             let loaded = batch.take(index);
             debug_assert!(
                 tag_fits(loaded.tag, &loaded.body),
@@ -172,12 +176,14 @@ impl Keyspace {
                 Some(0),
                 "no key holds an empty collection"
             );
+
             if loaded.tag == TAG_MODULE {
                 let mut modules = common.modules.borrow_mut();
                 let found = modules.note_value(loaded.tag, &loaded.body);
-                let carried = found.filter(|it| it.opaque_version.is_some());
+                let carried = found.filter(|stored| stored.opaque_version.is_some());
                 counts.carried.extend(carried);
             }
+
             let access_bits = common.access.initial_bits_for(loaded.usage);
             let bytes = loaded.key;
             let tag = loaded.tag;
@@ -192,6 +198,7 @@ impl Keyspace {
                 db.index_labels(&Key { bytes, hash });
             }
         }
+
         if has_ttls_inside && self.common.now_ms.get() > 0 {
             // Some fields or members may have expired since the snapshot was written. (While expiry is suspended,
             // none counts as expired.)

@@ -140,6 +140,7 @@ impl Keyspace {
                     .add_event(EventClasses::EVICTED, "evicted", db, key);
             }
         };
+
         match &self.tier {
             None => self.eviction.evict(&mut self.dbs, steps, on_evicted),
             Some(tier) => {

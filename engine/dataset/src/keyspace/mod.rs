@@ -146,16 +146,16 @@ impl Keyspace {
     /// Creates `count` empty databases. `seed` seeds the hash function for keys.
     #[must_use]
     pub fn new(count: u32, seed: u64, pages: Rc<dyn PageSource>) -> Self {
-        Self::build(count, (seed, false), pages)
+        Self::build(count, seed, false, pages)
     }
 
     /// Like [`Self::new`], for a cluster node: the databases also index their keys by hash slot.
     #[must_use]
     pub fn with_slots(count: u32, seed: u64, pages: Rc<dyn PageSource>) -> Self {
-        Self::build(count, (seed, true), pages)
+        Self::build(count, seed, true, pages)
     }
 
-    fn build(count: u32, (seed, knows_slots): (u64, bool), pages: Rc<dyn PageSource>) -> Self {
+    fn build(count: u32, seed: u64, knows_slots: bool, pages: Rc<dyn PageSource>) -> Self {
         debug_assert!(count > 0, "a server has at least one database");
         let hasher = KeyHasher::new(seed, knows_slots);
         let common = Rc::new(Common::new(seed));
@@ -164,6 +164,7 @@ impl Keyspace {
             Db::new(index, Rc::clone(&pages), hasher.clone(), Rc::clone(&common))
         };
         let dbs = (0..count).map(db).collect();
+
         Self {
             dbs,
             async_load: Vec::new(),
@@ -389,6 +390,7 @@ impl Keyspace {
         if !self.common.changes.has_expired_found() {
             return;
         }
+
         let keys = self.common.changes.take_expired_found();
         // A command may have found the same expired key several times.
         let mut seen: Set<&KeyName> = Set::with_hasher(self.hasher.state().clone());
@@ -401,6 +403,7 @@ impl Keyspace {
                 self.note_expired(*index, key);
             }
         }
+
         debug_assert!(
             !self.common.changes.has_expired_found(),
             "the removal of expired keys has found others, which stay until the next command"

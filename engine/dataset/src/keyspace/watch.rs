@@ -100,7 +100,9 @@ impl Watch {
     /// The clients that watch `key`, and for which it existed at WATCH.
     pub(super) fn witnesses(&self, key: &[u8]) -> impl Iterator<Item = ConnId> {
         let watchers = self.watchers.get(key).into_iter().flatten();
-        watchers.filter(|it| it.was_there).map(|it| it.conn)
+        watchers
+            .filter(|watcher| watcher.was_there)
+            .map(|watcher| watcher.conn)
     }
 
     /// The clients that began to watch `key` before this time, in unix milliseconds.
@@ -115,7 +117,7 @@ impl Watch {
         let keys = self.watchers.iter().filter(|(key, _)| is_meant(key));
         let mut watchers: Vec<_> = keys
             .flat_map(|(_, watchers)| watchers)
-            .map(|it| it.conn)
+            .map(|watcher| watcher.conn)
             .collect();
         // Sort the clients, because the table returns the keys in no defined order.
         watchers.sort_unstable();

@@ -156,13 +156,15 @@ impl PagedDump {
     /// # Errors
     /// When a page cannot be read.
     pub fn advance(&mut self, out: &mut Vec<Bytes>, may_wait: bool) -> ColdResult<Option<Pause>> {
-        /// One step writes so many parts.
+        /// One step writes this many parts.
         const PARTS: usize = 8;
+
         let PartialDump { writer, from } = &mut self.dump;
         for _ in 0..PARTS {
             if may_wait && !self.value.read_ahead(writer.pages_read()) {
                 break;
             }
+
             let entry = self.value.entry();
             let next = writer.encoder().payload_part(entry, *from);
             writer.take_unreadable(entry.key())?;
@@ -480,6 +482,7 @@ impl<S: Source<Error = Infallible>> ValueReader<S> {
         })
     }
 
+    /// Decodes the next part of the payload. Returns the value once it is complete.
     fn decode_part(&mut self) -> StepResult<Option<BuiltValue>> {
         let input: &mut Input<'_> = &mut self.input;
         let context = &mut self.context;
@@ -492,6 +495,7 @@ impl<S: Source<Error = Infallible>> ValueReader<S> {
                 begin_value(kind, input, context, bytes)?
             }
         };
+
         match progress {
             Progress::Parts(partial) => {
                 self.partial = Some(partial);
@@ -500,7 +504,7 @@ impl<S: Source<Error = Infallible>> ValueReader<S> {
             Progress::Done(_) if self.input.offset() != self.len as u64 => {
                 Err(RdbErrorKind::TrailingBytes)
             }
-            Progress::Done(made) => Ok(Some(made)),
+            Progress::Done(value) => Ok(Some(value)),
         }
     }
 

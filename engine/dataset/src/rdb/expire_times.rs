@@ -61,6 +61,8 @@ impl ElementReader {
         }
     }
 
+    /// Reads one element of a collection of type `kind`. Valkey stores the expire time after the
+    /// value. Redis stores it first, as the distance from the earliest one plus 1; 0 means no TTL.
     pub(super) fn add(
         &mut self,
         kind: u8,
@@ -69,15 +71,17 @@ impl ElementReader {
     ) -> StepResult<()> {
         let mut expire_time = None;
         if kind != value_types::HASH_EXPIRE_TIMES_VALKEY
-            && let Some(behind) = input.length()?.checked_sub(1)
+            && let Some(distance) = input.length()?.checked_sub(1)
         {
-            let at = self.earliest.checked_add(behind);
-            expire_time = Some(at.ok_or(InvalidValue::ExpireTime)?);
+            let time = self.earliest.checked_add(distance);
+            expire_time = Some(time.ok_or(InvalidValue::ExpireTime)?);
         }
+
         let Self { loader, limits, .. } = self;
         if kind == value_types::SET_EXPIRE_TIMES {
             return Ok(loader.add(input.string()?, &[], expire_time, limits)?);
         }
+
         with_copied_string(input, out, |input, field| {
             let value = input.string()?;
             if kind != value_types::HASH_EXPIRE_TIMES_VALKEY {
@@ -85,10 +89,10 @@ impl ElementReader {
             }
             // Copy the value: reading the expire time that follows overwrites the input buffer.
             let value = value.to_vec();
-            let at = i64::from_le_bytes(input.array()?);
-            let expire_time = match at {
+            let time = i64::from_le_bytes(input.array()?);
+            let expire_time = match time {
                 -1 => None,
-                _ => Some(u64::try_from(at).map_err(|_| InvalidValue::ExpireTime)?),
+                _ => Some(u64::try_from(time).map_err(|_| InvalidValue::ExpireTime)?),
             };
             Ok(loader.add(field, &value, expire_time, limits)?)
         })
@@ -122,6 +126,7 @@ pub(super) fn from_listpack(
     if !readable.count.is_multiple_of(width) {
         return Err(InvalidValue::Unpaired.into());
     }
+
     let limits = limits_of(collection, limits);
     let mut loader = ElementLoader::new(collection, (readable.count / width) as u64, &limits);
     let mut items = Listpack::new(pack).iter();
@@ -132,7 +137,9 @@ pub(super) fn from_listpack(
         };
         let expire_time = match items.next() {
             Some(Item::Int(0)) => None,
-            Some(Item::Int(at)) => Some(u64::try_from(at).map_err(|_| InvalidValue::ExpireTime)?),
+            Some(Item::Int(time)) => {
+                Some(u64::try_from(time).map_err(|_| InvalidValue::ExpireTime)?)
+            }
             _ => return Err(InvalidValue::ExpireTime.into()),
         };
         with_text(element, |element| {

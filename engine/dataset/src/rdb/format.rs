@@ -52,7 +52,10 @@ impl Format {
     /// The oldest Redis format that can store the whole value of `entry`, ignoring data that has expired.
     pub(super) fn for_value(entry: EntryRef<'_, Value>) -> Self {
         if let Body::Object(Value::Stream(stream)) = entry.body()
-            && stream.groups().iter().any(|(_, it)| it.released() > 0)
+            && stream
+                .groups()
+                .iter()
+                .any(|(_, group)| group.released() > 0)
         {
             return Self::Redis88;
         }
@@ -62,6 +65,7 @@ impl Format {
         if kind_of(entry) == Kind::Array {
             return Self::Redis88;
         }
+
         let has_ttls =
             is_expiring_tag(entry.tag()) && len_and_earliest(entry, entry.now_ms()).1.is_some();
         let is_hash = kind_of(entry) == Kind::Hash;
@@ -150,11 +154,13 @@ impl Format {
             let consumers = groups.flat_map(|(_, group)| group.consumers());
             // When a snapshot lacks a consumer's active time, the loader uses its seen time instead. So data is lost
             // only if the two differ.
-            let changed = consumers.filter(|(_, it)| it.active_ms != Some(it.seen_ms));
+            let changed =
+                consumers.filter(|(_, consumer)| consumer.active_ms != Some(consumer.seen_ms));
             let changed = changed.count() as u64;
             let is_left_out = changed > 0 && !self.has_consumer_activity();
             return is_left_out.then_some((Omission::ConsumerActivity, changed));
         }
+
         let kind = kind_of(entry);
         if kind == Kind::Array && !self.has_arrays() {
             return Some((Omission::Arrays, 1));
@@ -162,9 +168,10 @@ impl Format {
         if !is_expiring_tag(entry.tag()) || self.has_ttls(kind) {
             return None;
         }
+
         let mut elements = 0;
-        each(entry, Expired::Skipped, |_, _, at| {
-            elements += u64::from(at > 0);
+        each(entry, Expired::Skipped, |_, _, expire_time| {
+            elements += u64::from(expire_time > 0);
         });
         let what = match kind {
             Kind::Hash => Omission::FieldExpireTimes,

@@ -192,18 +192,21 @@ impl Input<'_> {
         self.refill(len)
     }
 
+    /// Moves the unread bytes to the front of the buffer, and reads until it has at least `len`.
     #[cold]
     fn refill(&mut self, len: usize) -> StepResult<()> {
         debug_assert!(
             len <= self.buffer.len(),
             "{len} bytes do not fit into the buffer: the data would seem to be truncated"
         );
+
         self.update_checksum();
         self.buffer.copy_within(self.at..self.end, 0);
         self.base += self.at as u64;
         self.end -= self.at;
         self.at = 0;
         self.checksummed = 0;
+
         while self.end < len {
             let Ok(got) = self.source.fill(&mut self.buffer[self.end..]);
             if got == 0 {
@@ -347,6 +350,7 @@ impl Input<'_> {
         Ok(Location::Scratch)
     }
 
+    /// Reads an LZF-compressed string, and expands it into the scratch buffer.
     fn compressed_string(&mut self) -> StepResult<Location> {
         let packed_len = self.length()?;
         let len = self.length()?;
@@ -356,15 +360,16 @@ impl Input<'_> {
                 .checked_sub(len.saturating_sub(packed_len));
             self.expansion_left = left.ok_or(RdbErrorKind::ExpandsTooFar)?;
         }
+
         let len = usize::try_from(len).map_err(|_| RdbErrorKind::Compression)?;
         self.clear_scratch();
-        let fits = match usize::try_from(packed_len) {
+        let is_valid = match usize::try_from(packed_len) {
             Ok(packed_len) if packed_len <= self.buffer.len() => {
                 self.ensure_buffered(packed_len)?;
                 let packed = &self.buffer[self.at..self.at + packed_len];
-                let fits = lzf::expand(packed, len, &mut self.scratch);
+                let is_valid = lzf::expand(packed, len, &mut self.scratch);
                 self.at += packed_len;
-                fits
+                is_valid
             }
             _ => {
                 let mut packed = Vec::new();
@@ -372,30 +377,37 @@ impl Input<'_> {
                 lzf::expand(&packed, len, &mut self.scratch)
             }
         };
+
         debug_assert!(
-            !fits || self.scratch.len() == len,
+            !is_valid || self.scratch.len() == len,
             "the string begins with the bytes of an earlier one"
         );
-        fits.then_some(Location::Scratch)
-            .ok_or(RdbErrorKind::Compression)
+        if is_valid {
+            Ok(Location::Scratch)
+        } else {
+            Err(RdbErrorKind::Compression)
+        }
     }
 
     /// Reads `len` bytes into `out`, which grows as the bytes arrive.
     fn read_long(&mut self, len: u64, out: &mut Vec<u8>) -> StepResult<()> {
         let mut left = len;
-        let here = usize::try_from(left).unwrap_or(usize::MAX);
-        let here = here.min(self.end - self.at);
-        out.extend_from_slice(&self.buffer[self.at..self.at + here]);
-        self.at += here;
-        left -= here as u64;
+        let buffered = usize::try_from(left).unwrap_or(usize::MAX);
+        let buffered = buffered.min(self.end - self.at);
+        out.extend_from_slice(&self.buffer[self.at..self.at + buffered]);
+        self.at += buffered;
+        left -= buffered as u64;
+
         // Either the string is complete or the buffer is empty now, so the rest goes directly to `out`.
         debug_assert!(
             left == 0 || self.at == self.end,
             "buffered bytes would be skipped"
         );
         self.update_checksum();
+
         let mut filled = out.len();
         while left > 0 {
+            // The length is not trusted, so `out` grows in steps.
             if filled == out.len() {
                 let room = usize::try_from(left).unwrap_or(usize::MAX);
                 let room = room.min(filled.max(ROOM_BYTES));
@@ -414,6 +426,7 @@ impl Input<'_> {
             self.base += got as u64;
             left -= got as u64;
         }
+
         debug_assert_eq!(
             filled,
             out.len(),

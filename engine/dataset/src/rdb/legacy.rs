@@ -29,23 +29,29 @@ pub(super) fn ziplist(blob: &[u8], visit: &mut dyn FnMut(Item<'_>)) -> StepResul
     if u32::try_from(blob.len()) != Ok(total) || *end != END_MARK {
         return Err(DAMAGED);
     }
-    let mut previous = 0;
-    let mut last = ZIPLIST_HEAD;
+
+    let mut previous_len = 0;
+    let mut last_offset = ZIPLIST_HEAD;
     let mut seen = 0_usize;
     while !rest.is_empty() {
-        last = blob.len() - 1 - rest.len();
+        last_offset = blob.len() - 1 - rest.len();
         let (stated, after) = read_length(rest).ok_or(DAMAGED)?;
         let (item, after) = ziplist_item(after).ok_or(DAMAGED)?;
-        if stated != previous {
+        if stated != previous_len {
             return Err(DAMAGED);
         }
         visit(item);
-        previous = rest.len() - after.len();
+        previous_len = rest.len() - after.len();
         rest = after;
         seen += 1;
     }
+
     let is_counted = count == ZIPLIST_COUNT_UNKNOWN || usize::from(count) == seen;
-    (is_counted && tail == last).then_some(()).ok_or(DAMAGED)
+    if is_counted && tail == last_offset {
+        Ok(())
+    } else {
+        Err(DAMAGED)
+    }
 }
 
 /// Reads a length of a ziplist or zipmap (one or five bytes). Returns it and the rest of the bytes.
@@ -105,12 +111,14 @@ pub(super) fn pack_of_ziplist(blob: &[u8]) -> Result<Vec<u8>, RdbErrorKind> {
     Ok(pack)
 }
 
+/// Converts a zipmap, the old encoding of small hashes, to a listpack of fields and values.
 pub(super) fn pack_of_zipmap(blob: &[u8]) -> Result<Vec<u8>, RdbErrorKind> {
     let (&count, body) = blob.split_first().ok_or(DAMAGED_MAP)?;
     let (end, mut rest) = body.split_last().ok_or(DAMAGED_MAP)?;
     if *end != END_MARK {
         return Err(DAMAGED_MAP);
     }
+
     let mut pack = EMPTY.to_vec();
     let mut pairs = 0_usize;
     while !rest.is_empty() {
@@ -120,6 +128,7 @@ pub(super) fn pack_of_zipmap(blob: &[u8]) -> Result<Vec<u8>, RdbErrorKind> {
         rest = after;
         pairs += 1;
     }
+
     if count < LONG_LENGTH && usize::from(count) != pairs {
         return Err(DAMAGED_MAP);
     }

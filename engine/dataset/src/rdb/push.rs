@@ -156,6 +156,7 @@ impl PushReader {
             } else {
                 return Ok(None);
             };
+
             let found = match self.routine.resume(given) {
                 CoroutineResult::Yield(found) => found,
                 CoroutineResult::Return(last) => Some(last?),
@@ -187,6 +188,7 @@ fn read(yielder: &Yielder<Given, Option<Found>>, mut decoder: Decoder) -> Result
         is_finished: false,
     };
     let mut input = Buffered::new(source, decoder.new_checksum());
+
     loop {
         let step = decoder.advance(&mut input)?;
         let data = std::mem::take(&mut decoder.data);

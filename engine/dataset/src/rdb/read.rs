@@ -200,6 +200,7 @@ impl Batch {
             !matches!(entry.body, BatchBody::Object(None)),
             "the key was taken before: its value would be empty now"
         );
+
         let body = match &mut entry.body {
             BatchBody::Int(number) => NewBody::Int(*number),
             BatchBody::Bytes(range) => NewBody::Bytes(&self.bytes[range.clone()]),

@@ -47,12 +47,13 @@ pub(super) fn read_hash(
     context: &mut DecodeContext,
     out: &mut Vec<u8>,
 ) -> StepResult<BuiltValue> {
-    let own = match kind {
+    let own_names = match kind {
         value_types::HASH_WITH_NAMES_LISTPACK | value_types::HASH_WITH_NAMES => {
             Some(read_own_names(input)?)
         }
         _ => None,
     };
+
     let limits = &context.limits.hash;
     let hash = match kind {
         value_types::HASH_WITH_NAMES_LISTPACK | value_types::HASH_BY_TEMPLATE_LISTPACK => {
@@ -63,7 +64,10 @@ pub(super) fn read_hash(
                 Some(Item::Int(number)) => number.cast_unsigned(),
                 _ => return Err(InvalidValue::Template.into()),
             };
-            let names = own.map_or_else(|| context.templates.get(number), Ok)?;
+            let names = match own_names {
+                Some(names) => names,
+                None => context.templates.get(number)?,
+            };
             let mut hash = HashLoader::new(names.len() as u64, limits);
             for name in names.iter() {
                 let value = values.next().ok_or(InvalidValue::Unpaired)?;
@@ -75,7 +79,7 @@ pub(super) fn read_hash(
             hash
         }
         _ => {
-            let names = match own {
+            let names = match own_names {
                 Some(names) => names,
                 None => context.templates.get(input.length()?)?,
             };
@@ -86,6 +90,7 @@ pub(super) fn read_hash(
             hash
         }
     };
+
     Ok(hash.finish(limits, &mut context.seen, out)?)
 }
 

@@ -150,6 +150,8 @@ pub(super) fn read_string(input: &mut Input<'_>, out: &mut Vec<u8>) -> StepResul
     })
 }
 
+/// Begins to read a value with the type byte `kind`. A value that is one string is read at once;
+/// for the others, the result has the state for reading their parts.
 pub(super) fn begin_value(
     kind: u8,
     input: &mut Input<'_>,
@@ -166,6 +168,7 @@ pub(super) fn begin_value(
         let parts = Parts::Module(ModuleId(input.length()?), Vec::new());
         return Ok(Progress::Parts(PartialValue::new(parts, kind, 0)));
     }
+
     if kind == value_types::MODULE_OLD {
         return Err(RdbErrorKind::OldModuleValue(
             ModuleId(input.length()?).name(),
@@ -182,6 +185,7 @@ pub(super) fn begin_value(
     if templates::is_template_hash(kind) {
         return templates::read_hash(kind, input, context, out).map(Progress::Done);
     }
+
     let earliest = ElementReader::earliest(kind, input)?;
     let left = input.length()?;
     let mut parts = Parts::new(kind, left, earliest, &context.limits)?;
@@ -217,7 +221,8 @@ fn read_blob(
     let blob = input.string()?;
     let DecodeContext { limits, seen, .. } = context;
     let pack = || foreign::strip(blob);
-    let made = match kind {
+
+    let built = match kind {
         value_types::SET_INTSET => set_from_intset(blob, &limits.set, out),
         value_types::HASH_LISTPACK => hash_from_listpack(pack()?, &limits.hash, seen, out),
         value_types::SET_LISTPACK => set_from_listpack(pack()?, &limits.set, seen, out),
@@ -241,7 +246,7 @@ fn read_blob(
         }
         _ => return Err(RdbErrorKind::UnknownOpcode(kind)),
     };
-    Ok(made?)
+    Ok(built?)
 }
 
 impl PartialValue {
@@ -255,6 +260,8 @@ impl PartialValue {
         }
     }
 
+    /// Reads the next part of the value. Returns the finished value, or the state for the next
+    /// call.
     pub(super) fn read_more(
         mut self,
         input: &mut Input<'_>,
@@ -262,18 +269,20 @@ impl PartialValue {
         out: &mut Vec<u8>,
     ) -> StepResult<Progress> {
         if let Parts::Groups(groups) = &mut self.parts {
-            let made = groups.read_more(input)?;
-            return Ok(made.map_or(Progress::Parts(self), Progress::Done));
+            let built = groups.read_more(input)?;
+            return Ok(built.map_or(Progress::Parts(self), Progress::Done));
         }
+
         if let Parts::Module(id, items) = &mut self.parts {
             self.is_started = true;
             if !read_items(input, items)? {
                 return Ok(Progress::Parts(self));
             }
-            let made = context.limits.modules.load(*id, std::mem::take(items), out);
-            let made = made.map_err(|why| RdbErrorKind::ModuleValue(id.name(), why))?;
-            return Ok(Progress::Done(made));
+            let built = context.limits.modules.load(*id, std::mem::take(items), out);
+            let built = built.map_err(|why| RdbErrorKind::ModuleValue(id.name(), why))?;
+            return Ok(Progress::Done(built));
         }
+
         self.read_elements(input, context, out)
     }
 
@@ -284,10 +293,10 @@ impl PartialValue {
         context: &mut DecodeContext,
         out: &mut Vec<u8>,
     ) -> StepResult<Progress> {
-        let now = self.left.min(STEP_ELEMENTS);
+        let count = self.left.min(STEP_ELEMENTS);
         let until = input.offset() + STEP_BYTES;
         let mut done = 0;
-        while done < now && input.offset() < until {
+        while done < count && input.offset() < until {
             match &mut self.parts {
                 Parts::List(list) => add_to_list(list, self.kind, input, &context.limits)?,
                 Parts::Set(set) => set.add(input.string()?, &context.limits.set)?,
@@ -300,7 +309,7 @@ impl PartialValue {
                         _ => legacy::text_score(input)?,
                     };
                     if let Some(tier) = &context.tier {
-                        pages::page_in_place(zset, (member, score), tier)?;
+                        pages::page_in_place(zset, member, score, tier)?;
                     }
                     Ok(zset.add(member, score, &context.limits.zset)?)
                 })?,
@@ -311,6 +320,7 @@ impl PartialValue {
             }
             done += 1;
         }
+
         debug_assert!(
             done > 0 || self.left == 0,
             "a step reads no element: the value would never be complete"
@@ -322,6 +332,7 @@ impl PartialValue {
         {
             return Ok(Progress::Parts(self));
         }
+
         if self.left > 0 {
             // When the snapshot is only being checked, discard the elements read so far. Keep a stream: its counters
             // must be compared with all its entries.
@@ -330,8 +341,9 @@ impl PartialValue {
             }
             return Ok(Progress::Parts(self));
         }
+
         let DecodeContext { limits, seen, .. } = context;
-        let made = match self.parts {
+        let built = match self.parts {
             Parts::List(list) => list.finish(limits.list, out),
             Parts::Set(set) => set.finish(out),
             Parts::Hash(hash) => hash.finish(&limits.hash, seen, out),
@@ -345,7 +357,7 @@ impl PartialValue {
             Parts::Groups(_) | Parts::Module(..) => unreachable!("`read_more` reads them"),
             Parts::Expiring(elements) => elements.finish(out),
         };
-        Ok(Progress::Done(made?))
+        Ok(Progress::Done(built?))
     }
 }
 

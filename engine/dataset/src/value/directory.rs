@@ -4,13 +4,14 @@ use super::ElementHasher;
 use dovetail_base::varint::try_take_text;
 use dovetail_seam::value_type::{Damaged, Page, PageReader, PageWriter};
 
-/// What a value needs if this program computes other hashes than the one that has saved it. It must then read its pages.
+/// The means to rehash a value, if this program computes other hashes than the one that has saved
+/// it. The value must then read its pages.
 pub(crate) struct Rehashing<'a> {
     /// The new hasher of the value.
     pub(crate) hasher: &'a ElementHasher,
     pub(crate) from: &'a mut dyn PageReader,
     pub(crate) out: &'a mut dyn PageWriter,
-    /// The elements in memory may take so many bytes.
+    /// The elements in memory may take this many bytes.
     pub(crate) run_bytes: usize,
 }
 
@@ -37,5 +38,5 @@ impl Rehashing<'_> {
 pub(super) const IMPOSSIBLE: Damaged = Damaged("its directory contradicts itself");
 
 pub(super) fn ensure(is_possible: bool) -> Result<(), Damaged> {
-    is_possible.then_some(()).ok_or(IMPOSSIBLE)
+    if is_possible { Ok(()) } else { Err(IMPOSSIBLE) }
 }

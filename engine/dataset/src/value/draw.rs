@@ -106,11 +106,8 @@ impl Draw {
             }
             (Places::Ranks(ranks), Value::Zset(zset)) => {
                 let len = zset.len();
-                for rank in ranks
-                    .iter()
-                    .filter(|rank| **rank < len)
-                    .collect::<BTreeSet<_>>()
-                {
+                let existing: BTreeSet<_> = ranks.iter().filter(|rank| **rank < len).collect();
+                for rank in existing {
                     zset.page_in_ranks(*rank..rank + 1, from);
                 }
             }
@@ -125,7 +122,9 @@ impl Draw {
             (Places::Table(places), Value::Hash(table) | Value::Set(table)) => places
                 .iter()
                 .all(|place| table.visit_place(place, &mut |_| {})),
-            (Places::Ranks(ranks), Value::Zset(zset)) => ranks.iter().all(|it| *it < zset.len()),
+            (Places::Ranks(ranks), Value::Zset(zset)) => {
+                ranks.iter().all(|rank| *rank < zset.len())
+            }
             _ => false,
         }
     }
@@ -153,6 +152,6 @@ fn several<T: Copy + Ord>(
     one: impl FnMut() -> Option<T>,
 ) -> Vec<T> {
     let mut seen = BTreeSet::new();
-    let drawn = std::iter::from_fn(one).filter(|it| !is_distinct || seen.insert(*it));
+    let drawn = std::iter::from_fn(one).filter(|place| !is_distinct || seen.insert(*place));
     drawn.take(count).collect()
 }

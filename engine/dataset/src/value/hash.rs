@@ -159,9 +159,9 @@ impl<'a> HashRef<'a> {
     ) {
         match self {
             Self::Small(_) => {
-                let mut passing = SelectionSampler::new(wanted, self.len());
+                let mut sampler = SelectionSampler::new(wanted, self.len());
                 self.for_each(|field, value| {
-                    if passing.selects(random) {
+                    if sampler.selects(random) {
                         visit(field, value);
                     }
                 });
@@ -260,6 +260,7 @@ pub fn set<'w>(
             each_pair(argv, |field, value| hash.set(field, value, kept, limits))
         });
     }
+
     if let Body::Bytes(bytes) = entry.body() {
         if limits.allows_args(argv.clone(), bytes.len()) {
             let added = set_in_pack(entry, argv);
@@ -270,6 +271,7 @@ pub fn set<'w>(
         }
         convert_to_large(entry, limits);
     }
+
     let table = large(entry);
     each_pair(argv, |field, value| table.insert(field, value))
 }

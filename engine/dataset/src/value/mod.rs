@@ -458,6 +458,7 @@ pub fn check(entry: EntryRef<'_, Value>) {
     if entry.is_cold() {
         return;
     }
+
     let kind = match entry.body() {
         Body::Int(_) => Kind::String,
         Body::Bytes(_) => kind_of(entry),
@@ -476,6 +477,7 @@ pub fn check(entry: EntryRef<'_, Value>) {
         Body::Object(value) => ask!(value, value => value.check()),
     }
     expiring::check(entry);
+
     let key = entry.key().escape_ascii();
     assert_eq!(
         kind_of(entry),
@@ -498,8 +500,10 @@ fn check_in_record(tag: u8, bytes: &[u8]) {
         );
         return;
     }
+
     if is_expiring_tag(tag) {
-        return check_in_record(tag_for(kind_of_tag(tag), false), packed(bytes));
+        check_in_record(tag_for(kind_of_tag(tag), false), packed(bytes));
+        return;
     }
     if tag == TAG_SET_INTSET {
         assert!(
@@ -508,6 +512,7 @@ fn check_in_record(tag: u8, bytes: &[u8]) {
         );
         return;
     }
+
     let is_integer = |text: &[u8]| parse_i64(text).is_some();
     let readable = foreign::examine(bytes, &is_integer, &mut |_| {});
     assert!(

@@ -217,6 +217,7 @@ pub fn commands_from(
     if entry.tag() == TAG_MODULE {
         return module_part(entry, start.in_module(), out).map(PartStart::Module);
     }
+
     let from = match start {
         PartStart::Element(number) => number,
         _ => 0,
@@ -262,6 +263,7 @@ pub fn commands_from(
             return None;
         }
     };
+
     (next < end).then_some(PartStart::Element(next))
 }
 
@@ -286,6 +288,7 @@ fn add_piece(
         }
         _ => unreachable!("the other types write their parts themselves"),
     };
+
     let page;
     let bytes = match &piece.content {
         Content::Hot(bytes) => &**bytes,
@@ -294,15 +297,16 @@ fn add_piece(
             &page
         }
     };
+
     if let Value::Hash(table) | Value::Set(table) = value {
         add_elements(entry, table, elements_of_page(bytes), out);
         return next;
     }
 
     begin(entry, piece.len(), out);
-    piece.visit(bytes, &mut |it| match value {
-        Value::Zset(_) => out.element(&[Arg::Score(it.score), Arg::Item(it.name)]),
-        _ => out.element(&[Arg::Item(it.name)]),
+    piece.visit(bytes, &mut |element| match value {
+        Value::Zset(_) => out.element(&[Arg::Score(element.score), Arg::Item(element.name)]),
+        _ => out.element(&[Arg::Item(element.name)]),
     });
     next
 }
@@ -333,6 +337,7 @@ fn add_elements<'a>(
     if elements.is_empty() {
         return;
     }
+
     let kind = kind_of(entry);
     let count = if kind == Kind::Hash { 2 } else { 1 };
     begin(entry, elements.len(), out);
@@ -340,6 +345,7 @@ fn add_elements<'a>(
         let both = [element, value].map(|arg| Arg::Item(Item::Bytes(arg)));
         out.element(&both[..count]);
     }
+
     for (element, _, expire_time) in elements {
         if let Some(at) = expire_time {
             out.expire_time(ExpireTimeCommand::of(kind), at, Item::Bytes(element));

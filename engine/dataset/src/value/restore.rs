@@ -217,7 +217,11 @@ pub(crate) fn array_value(array: array::Array) -> Result<BuiltValue, InvalidValu
 }
 
 pub(super) fn once(is_new: bool) -> Result<(), InvalidValue> {
-    is_new.then_some(()).ok_or(InvalidValue::Duplicate)
+    if is_new {
+        Ok(())
+    } else {
+        Err(InvalidValue::Duplicate)
+    }
 }
 
 /// Finds duplicate elements in a listpack. Reuse it to avoid allocations.
@@ -259,6 +263,9 @@ impl DuplicateFinder {
         if u32::try_from(bytes.len()).is_err() {
             return false;
         }
+
+        // An open-addressing table. A slot has the upper half of a hash and an offset; offset 0 is
+        // free.
         let mask = (2 * count).next_power_of_two() - 1;
         self.slots.clear();
         self.slots.resize(mask + 1, (0, 0));
@@ -266,21 +273,23 @@ impl DuplicateFinder {
             self.slots.len() > count,
             "without a free slot, a search would never end"
         );
+
         let mut at = pack.begin();
         while at < pack.end() {
             let next = pack.next(at);
             let element = &bytes[at..next];
             let hash = hasher.hash_one(element);
-            let [part, pos] = [hash >> 32, hash].map(|bits| (bits & 0xffff_ffff) as u32);
-            let mut slot = pos as usize & mask;
+            let [fingerprint, low_bits] =
+                [hash >> 32, hash].map(|bits| (bits & 0xffff_ffff) as u32);
+            let mut slot = low_bits as usize & mask;
             while self.slots[slot].1 != 0 {
                 let (held, position) = self.slots[slot];
-                if held == part && bytes[position as usize..].starts_with(element) {
+                if held == fingerprint && bytes[position as usize..].starts_with(element) {
                     return false;
                 }
                 slot = (slot + 1) & mask;
             }
-            self.slots[slot] = (part, u32::try_from(at).unwrap_or(u32::MAX));
+            self.slots[slot] = (fingerprint, u32::try_from(at).unwrap_or(u32::MAX));
             at = next;
             for _ in 1..step {
                 at = pack.next(at);
@@ -303,14 +312,15 @@ impl<'a> CanonicalListpack<'a> {
     /// length of an element, as later passed to [`Self::fits`].
     pub(super) fn of(pack: &'a [u8], limit: usize) -> Result<Self, InvalidValue> {
         let mut longest = 0;
-        let spells = |text: &[u8]| text.len() <= INT_TEXT_MAX && parse_i64(text).is_some();
-        let readable = foreign::examine(pack, &spells, &mut |item| match item {
+        let is_integer = |text: &[u8]| text.len() <= INT_TEXT_MAX && parse_i64(text).is_some();
+        let readable = foreign::examine(pack, &is_integer, &mut |item| match item {
             Item::Bytes(text) => longest = longest.max(text.len()),
             Item::Int(_) if limit < INT_TEXT_MAX => {
                 longest = longest.max(with_text(item, <[u8]>::len));
             }
             Item::Int(_) => {}
         })?;
+
         let count = readable.count;
         if count == 0 {
             return Err(InvalidValue::Empty);
@@ -324,6 +334,7 @@ impl<'a> CanonicalListpack<'a> {
             }
             Cow::Owned(ours)
         };
+
         debug_assert_eq!(Listpack::new(&pack).len(), count, "the number of elements");
         Ok(Self {
             pack,
@@ -410,20 +421,24 @@ pub(crate) fn zset_from_listpack(
     if !canonical.count.is_multiple_of(2) {
         return Err(InvalidValue::Unpaired);
     }
+
+    // The listpack is kept as it is if this server would have built the same one.
     let pack = canonical.read();
     let mut items = pack.iter();
-    let mut is_ours = canonical.fits(canonical.count / 2, limits.entries, limits.value_bytes);
+    let mut can_keep = canonical.fits(canonical.count / 2, limits.entries, limits.value_bytes);
     let mut last: Option<(Item<'_>, f64)> = None;
     while let (Some(member), Some(score)) = (items.next(), items.next()) {
         let value = score_in(score)?;
-        is_ours = is_ours
+        can_keep = can_keep
             && is_canonical_score(score, value)
             && last.is_none_or(|last| ordering(last, (member, value)) == Ordering::Less);
         last = Some((member, value));
     }
-    if is_ours {
+
+    if can_keep {
         return seen.accept(TAG_ZSET, pack, &limits.hasher, out);
     }
+
     let mut parts = ZsetLoader::new(canonical.count as u64 / 2, limits);
     let mut items = pack.iter();
     while let (Some(member), Some(score)) = (items.next(), items.next()) {
@@ -487,6 +502,7 @@ impl HashLoader {
             Self::Large(table) => return once(table.insert(field, value)),
             Self::Small(pack, fields) => (pack, fields),
         };
+
         let end = pack.len();
         if !limits.allows(*fields + 1, field.len().max(value.len()))
             || end + field.len() + value.len() > PACK_BYTES_MAX
@@ -494,6 +510,7 @@ impl HashLoader {
             *self = Self::Large(table_from_listpack(Listpack::new(pack), &limits.hasher)?);
             return self.add(field, value, limits);
         }
+
         let pair = [Encoded::new(item_of(field)), Encoded::new(item_of(value))];
         listpack::insert_all(pack, end, &pair);
         *fields += 1;
@@ -551,6 +568,7 @@ impl ZsetLoader {
             Self::Large(zset) => return once(zset.insert(member, score).is_none()),
             Self::Small(texts, pairs) => (texts, pairs),
         };
+
         let start = texts.len();
         let end = texts.len() + member.len();
         if limits.allows(pairs.len() + 1, member.len()) && end <= PACK_BYTES_MAX {
@@ -558,6 +576,8 @@ impl ZsetLoader {
             pairs.push((start, end, score));
             return Ok(());
         }
+
+        // The set has outgrown the listpack.
         let mut zset = Box::new(Zset::new(limits.hasher.clone()));
         for &(start, end, score) in pairs.iter() {
             once(zset.insert(&texts[start..end], score).is_none())?;
@@ -579,10 +599,12 @@ impl ZsetLoader {
             Self::Small(_, pairs) if pairs.is_empty() => return Err(InvalidValue::Empty),
             Self::Small(texts, pairs) => (texts, pairs),
         };
+
         pairs.sort_by(|left, right| {
             let by_score = left.2.partial_cmp(&right.2).unwrap_or(Ordering::Equal);
             by_score.then_with(|| texts[left.0..left.1].cmp(&texts[right.0..right.1]))
         });
+
         let mut pack = EMPTY.to_vec();
         for (from, to, score) in pairs {
             zset::push_pair(&mut pack, &texts[from..to], score);

@@ -7,7 +7,10 @@ pub type Random<'r> = &'r mut dyn FnMut() -> u64;
 #[must_use]
 pub fn random_index(len: usize, random: Random<'_>) -> Option<usize> {
     let wide = u128::from(random()) * len as u128;
-    usize::try_from(wide >> 64).ok().filter(|_| len > 0)
+    if len == 0 {
+        return None;
+    }
+    usize::try_from(wide >> 64).ok()
 }
 
 /// Selects a given number of elements during one pass over all of them. All elements have the same chance.

@@ -264,6 +264,8 @@ impl Form {
                 None => Self::table_of(self.as_ref(), limits),
             },
         };
+
+        // The set has changed to an encoding that can take the member.
         self.add(member, limits)
     }
 
@@ -442,6 +444,7 @@ pub fn add<'w>(
     if is_expiring_tag(entry.tag()) {
         return add_keeping_expire_times(entry, members, limits);
     }
+
     let too_many = match SetRef::of(entry.as_ref()) {
         Some(SetRef::Ints(_)) => members.len() > limits.ints,
         Some(SetRef::Small(_)) => members.len() > limits.entries,
@@ -450,6 +453,7 @@ pub fn add<'w>(
     if too_many {
         convert_to_large(entry, limits);
     }
+
     members
         .map(|member| usize::from(add_one(entry, member, limits)))
         .sum()
@@ -482,6 +486,7 @@ pub fn add_one(entry: &mut EntryMut<'_, Value>, member: &[u8], limits: &Limits) 
     if is_expiring_tag(entry.tag()) {
         return add_keeping_expire_times(entry, std::iter::once(member), limits) > 0;
     }
+
     match SetRef::of(entry.as_ref()) {
         Some(SetRef::Small(_)) => match add_to_pack(entry, item_of(member), limits) {
             Some(is_new) => return is_new,

@@ -136,11 +136,13 @@ pub fn append(entry: &mut EntryMut<'_, Value>, more: &[u8]) {
     debug_assert_eq!(kind_of(entry.as_ref()), Kind::String, "{CHECKED}");
     let old = match entry.body() {
         Body::Object(_) => {
-            return edit_large(entry, more.len(), |bytes| bytes.extend_from_slice(more));
+            edit_large(entry, more.len(), |bytes| bytes.extend_from_slice(more));
+            return;
         }
         Body::Int(number) => StringRef::Number(Digits::of(number)),
         Body::Bytes(bytes) => StringRef::Inline(bytes),
     };
+
     let old_len = old.as_bytes().len();
     let len = old_len + more.len();
     if len > INLINE_BYTES_MAX {
@@ -184,6 +186,7 @@ pub fn edit<R>(
         entry.set(TAG_STRING_EDITED, body_of_shared(bytes.freeze()));
         return result;
     }
+
     let old = match entry.body() {
         Body::Object(Value::String(bytes)) => {
             let more = len.saturating_sub(bytes.len());
@@ -196,6 +199,7 @@ pub fn edit<R>(
         Body::Int(number) => StringRef::Number(Digits::of(number)),
         Body::Bytes(bytes) => StringRef::Inline(bytes),
     };
+
     let len = len.max(old.as_bytes().len());
     if len > INLINE_BYTES_MAX {
         let mut bytes = copy_with_room(old.as_bytes(), len);
@@ -204,6 +208,7 @@ pub fn edit<R>(
         entry.set(TAG_STRING_EDITED, body_of_shared(bytes.freeze()));
         return result;
     }
+
     match old {
         StringRef::Number(digits) => {
             entry.set(TAG_STRING_EDITED, NewBody::Bytes(digits.as_bytes()))
@@ -222,6 +227,7 @@ fn edit_large<R>(
     let Some(Value::String(bytes)) = entry.object_mut() else {
         unreachable!("{CHECKED}")
     };
+
     let len = bytes.len() + more;
     let mut owned = match std::mem::take(bytes).try_into_mut() {
         Ok(owned) if owned.capacity() >= len => owned,
@@ -233,6 +239,7 @@ fn edit_large<R>(
         owned.capacity() >= len,
         "the change would copy the string again"
     );
+
     let result = change(&mut owned);
     debug_assert_eq!(owned.len(), len, "the announced length");
     *bytes = owned.freeze();

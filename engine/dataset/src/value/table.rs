@@ -72,7 +72,7 @@ impl Table {
     #[must_use]
     #[inline]
     pub fn len(&self) -> usize {
-        self.fields.len() + self.pages.as_ref().map_or(0, |it| it.cold_elements)
+        self.fields.len() + self.pages.as_ref().map_or(0, |pages| pages.cold_elements)
     }
 
     /// The seed of the hasher.
@@ -212,15 +212,18 @@ impl Table {
             wanted <= self.len(),
             "there are not {wanted} different fields"
         );
+
+        // For a large share of the fields, one pass is cheaper than repeated draws.
         if wanted.saturating_mul(DRAWS_PER_PASS) >= self.len() {
-            let mut passing = SelectionSampler::new(wanted, self.len());
+            let mut sampler = SelectionSampler::new(wanted, self.len());
             for (field, value) in self.iter() {
-                if passing.selects(random) {
+                if sampler.selects(random) {
                     visit(field, value);
                 }
             }
             return;
         }
+
         let mut seen: Set<&[u8]> = Set::with_hasher(self.hasher.state().clone());
         while seen.len() < wanted
             && let Some((field, value)) = self.sample(random)

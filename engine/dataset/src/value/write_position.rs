@@ -11,8 +11,8 @@ use dovetail_seam::value_type::Position;
 pub enum PartStart {
     /// At this byte of a string, node of a list, bucket of a hash or a set, or member of a sorted set.
     Element(usize),
-    /// In a value with cold pages: at this position of a hash or a set. In commands also at this node of a list, or after so many
-    /// members of a sorted set.
+    /// In a value with cold pages: at this position of a hash or a set. In commands also at this
+    /// node of a list, or after this many members of a sorted set.
     Page(u64),
     /// At the first element of an array that has this index or a higher one.
     Index(u64),

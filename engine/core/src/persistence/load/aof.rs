@@ -38,26 +38,27 @@ pub(super) struct AofPart {
 }
 
 impl AofPart {
-    /// A loader for the commands of `file` from offset `at` on: 0, or the end of the snapshot at its beginning. `rest`
-    /// holds the bytes after that snapshot that were already read from `source`.
+    /// A loader for the commands of `file` from `offset` on: 0, or the end of the snapshot at its
+    /// beginning. `rest` holds the bytes after that snapshot that were already read from `source`.
     pub(super) fn new(
         server: &ServerState,
         file: &StoredFile,
         source: FileSource,
-        at: u64,
+        offset: u64,
         mut rest: &[u8],
     ) -> Self {
-        let reader = Reader::new(at).with_arg_limit(server.config.limits.proto_max_bulk_len);
+        let reader = Reader::new(offset).with_arg_limit(server.config.limits.proto_max_bulk_len);
         let mut reader = reader.with_file_len(file.len);
         while !rest.is_empty() {
             let room = reader.room();
             let len = room.len().min(rest.len());
             debug_assert!(len > 0, "the reader has no room: this loop would not end");
-            let (now, later) = rest.split_at(len);
-            room[..len].copy_from_slice(now);
+            let (chunk, later) = rest.split_at(len);
+            room[..len].copy_from_slice(chunk);
             reader.mark_filled(len);
             rest = later;
         }
+
         Self {
             source,
             reader,
@@ -84,6 +85,7 @@ pub(super) fn load_commands(
     let mut replies = ReplyBuf::new();
     let delay_us = server.config.test_aids.key_load_delay_us;
     let mut dispatcher = server.dispatcher(LOADER, &mut replies);
+
     loop {
         let commands = loading.commands;
         replay_some(&mut dispatcher, &name, loading, part, until)?;
@@ -94,6 +96,7 @@ pub(super) fn load_commands(
         if part.offset() >= until || loading.ahead.has_stopped() {
             return Ok(false);
         }
+
         let room = part.reader.room();
         let read = part.source.fill(room).map_err(|error| error.to_string())?;
         if read == 0 {
@@ -101,6 +104,7 @@ pub(super) fn load_commands(
         }
         part.reader.mark_filled(read);
     }
+
     drop(dispatcher);
     end_aof(server, loading, part).map(|()| true)
 }
@@ -118,6 +122,7 @@ fn end_aof(server: &mut ServerState, loading: &mut Loading, part: &mut AofPart) 
         loading.end = aof_end(part.offset(), &part.reader);
         return Ok(());
     };
+
     let what = match tail {
         Tail::Transaction { .. } => "ends inside a transaction",
         Tail::Zeros { .. } => "ends with zeros",
@@ -138,6 +143,7 @@ fn end_aof(server: &mut ServerState, loading: &mut Loading, part: &mut AofPart) 
                  configuration option to yes and restart the server"
         ));
     }
+
     let lost = file.len.saturating_sub(cut);
     let line = format!(
         "!!! Warning: short read while loading the AOF file {name}!!! It {what}: truncating it at \
@@ -216,6 +222,7 @@ fn replay_some(
         {
             return Ok(());
         }
+
         let item = match part.reader.next_item() {
             Ok(Some(item)) => item,
             Ok(None) => return Ok(()),
@@ -224,6 +231,7 @@ fn replay_some(
                 return Ok(());
             }
         };
+
         if let AofItem::Annotation(text) = item {
             let mark = AofMark::read(text, loading.commands, loading.mark.as_ref());
             loading.mark = mark.or(loading.mark);
@@ -232,6 +240,7 @@ fn replay_some(
         let AofItem::Command { args, start, .. } = item else {
             continue;
         };
+
         let arg = args.get(0);
         if arg.eq_ignore_ascii_case(b"multi") {
             part.queue = Some(Vec::new());
@@ -251,6 +260,7 @@ fn replay_some(
             }
             continue;
         }
+
         let Ok(command) = find_command(&dispatcher.ctx, &args) else {
             let why = unknown_command(arg, name, start);
             let module = opaque::module_of_command(dispatcher.ctx.commands.modules(), arg);
@@ -267,45 +277,47 @@ fn replay_some(
     Ok(())
 }
 
-/// Runs one command. `at` is its offset in the file.
+/// Runs one command, which begins at `offset` in the file.
 fn replay(
     dispatcher: &mut Dispatcher<'_>,
     loading: &mut Loading,
     command: CommandId,
     args: &Args<'_>,
-    at: u64,
+    offset: u64,
 ) -> LoadResult<()> {
     loading.commands += 1;
     let done = replay_aof_command(dispatcher, command, args);
+
     let name = &loading.file().name;
-    if let Some(word) = dispatcher.ctx.server.scripts.unknown_command.take() {
-        let why = unknown_command(&word, name, at);
+    if let Some(called) = dispatcher.ctx.server.scripts.unknown_command.take() {
+        let why = unknown_command(&called, name, offset);
         return Err(format!("{why}, which a script calls"));
     }
     if let Err(ReplayError::Failed(error)) = &done
         && let Some(reason) = opaque::reason_for_error(&dispatcher.ctx, command, args, error)
     {
         return Err(format!(
-            "The append only file {name} has the command '{}' at byte {at}, but {reason}; {}",
+            "The append only file {name} has the command '{}' at byte {offset}, but {reason}; {}",
             shown(args.get(0)),
             opaque::LOG_ADVICE
         ));
     }
+
     match done {
         Ok(()) => Ok(()),
         Err(ReplayError::Failed(error))
             if error != CmdError::Syntax && !UNSUPPORTED.contains(&error) =>
         {
-            report_failure(&mut dispatcher.ctx, loading, args, at, &error.line())
+            report_failure(&mut dispatcher.ctx, loading, args, offset, &error.line())
         }
         Err(ReplayError::Unreadable(error)) => Err(format!(
-            "The command '{}' at byte {at} of the append only file {name} needs a cold value that cannot be read: \
+            "The command '{}' at byte {offset} of the append only file {name} needs a cold value that cannot be read: \
              {error}. Check the disk of tiered-dir. If the AOF begins with a checkpoint, dovetail-check --fix drops the damaged values",
             shown(args.get(0))
         )),
         // Loading fails: the command changed data on the server that logged it, and this server cannot repeat that.
         Err(ReplayError::Refused(error) | ReplayError::Failed(error)) => Err(format!(
-            "The append only file {name} has a command that cannot be executed, '{}' at byte {at}: {error}. \
+            "The append only file {name} has a command that cannot be executed, '{}' at byte {offset}: {error}. \
              Restore the file from a backup, or remove this command from it",
             shown(args.get(0))
         )),
@@ -321,20 +333,22 @@ fn report_failure(
     ctx: &mut ServerCtx<'_>,
     loading: &mut Loading,
     args: &Args<'_>,
-    at: u64,
+    offset: u64,
     error: &[u8],
 ) -> LoadResult<()> {
     loading.failed += 1;
     ctx.server.persistence.resuming.faulty_file = Some(loading.file().path.clone());
+
     let behavior = ctx.config.replication.propagation_error_behavior;
     let stops = behavior == PropagationError::Panic;
     if !stops && loading.failed > FAILURES_LOGGED_MAX {
         return Ok(());
     }
+
     let name = &loading.file().name;
     let line = format!(
         "== CRITICAL == A command in the append only file {name} has ended with an error, '{}' at byte \
-             {at}: {}",
+             {offset}: {}",
         shown(args.get(0)),
         String::from_utf8_lossy(error).trim_end()
     );

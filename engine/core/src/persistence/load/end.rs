@@ -21,6 +21,7 @@ pub(super) fn finish_loading(server: &mut ServerState, mut loading: Loading) -> 
     if loading.reason == LoadReason::Start {
         return continue_storing(server, loading);
     }
+
     if loading.reason == LoadReason::PrimaryStream {
         cancel_obsolete_save(server);
         server.keyspace.finish_async_load();
@@ -30,6 +31,7 @@ pub(super) fn finish_loading(server: &mut ServerState, mut loading: Loading) -> 
         }
         end_loading_beside(server);
     }
+
     Some(Loaded::Snapshot {
         db: DbIndex(loading.place.db.unwrap_or(0)),
         slot_states: loading.slot_states,
@@ -43,9 +45,11 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
         .persistence
         .take_aof_position(&loading.parts, &server.config);
     let databases = server.config.limits.databases;
-    let position_in_aof = position_in_aof
-        .or_else(|| loading.mark?.end_of_aof(loading.commands, databases))
-        .filter(|_| loading.failed == 0);
+    let position_in_aof = if loading.failed == 0 {
+        position_in_aof.or_else(|| loading.mark?.end_of_aof(loading.commands, databases))
+    } else {
+        None
+    };
     if let (None, Some(mark)) = (position_in_aof, &loading.mark) {
         server.replication.descend_from(mark);
     }
@@ -63,7 +67,11 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
     // A snapshot's replication id and offset are valid only if no AOF is loaded after it: the AOF's changes are not
     // counted in that offset.
     let is_alone = matches!(loading.parts.as_slice(), [part] if part.role == FileRole::Snapshot);
-    let place = loading.place.place().filter(|_| is_alone);
+    let place = if is_alone {
+        loading.place.place()
+    } else {
+        None
+    };
 
     // A base that was written after changes is empty because clients have deleted the keys. One of another server or of
     // an older version can show that only by its replication offset.
@@ -77,7 +85,11 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
         may_lack_writes: is_blank || loading.has_dropped_tail,
         expired: loading.expired_names,
         // After a failed command, the data may not be those that the marker describes.
-        marker: loading.marker.filter(|_| loading.failed == 0),
+        marker: if loading.failed == 0 {
+            loading.marker
+        } else {
+            None
+        },
     })
 }
 
@@ -104,6 +116,7 @@ pub(super) fn end_loading(server: &mut ServerState, loading: &Loading) {
         loading.parts.len(),
         "a part of the dataset was not loaded"
     );
+
     if loading.failed > 0 {
         let failed = loading.failed;
         let commands = loading.commands;
@@ -117,6 +130,7 @@ pub(super) fn end_loading(server: &mut ServerState, loading: &Loading) {
         let line = format!("empty keys skipped: {}", loading.skipped);
         server.host.log(log_event::LOAD_PART_SKIPPED, &line);
     }
+
     if let Some(first) = loading.parts.first()
         && loading.reason != LoadReason::PrimaryStream
     {
@@ -128,6 +142,7 @@ pub(super) fn end_loading(server: &mut ServerState, loading: &Loading) {
         let line = format!("DB loaded from {from}: {secs} seconds");
         server.host.log(log_event::LOADED, &line);
     }
+
     server.persistence.last_load = LoadCounts {
         loaded: loading.keys,
         expired: loading.expired,

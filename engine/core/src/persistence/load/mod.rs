@@ -178,7 +178,7 @@ pub(crate) enum Loaded {
     Snapshot {
         /// The database that is selected in the replication stream after the snapshot.
         db: DbIndex,
-        /// What the snapshot says about slot migrations: the open slots, and the running task.
+        /// The slot migrations that the snapshot lists: the open slots, and the running task.
         slot_states: SlotStates,
         /// The marker, if the snapshot is that of a linearizable shard.
         marker: Option<Marker>,
@@ -201,12 +201,17 @@ impl Loader {
     /// Begins to load the stored dataset when the server starts. If nothing is stored, loading ends at once.
     pub(crate) fn begin_loading(&mut self, server: &mut ServerState) -> Option<Loaded> {
         let stored = server.persistence.stored_at_start(&server.config);
-        let stored = stored
-            .map_err(|why| fail_loading(&mut server.shutdown, &why))
-            .ok()?;
+        let stored = match stored {
+            Ok(stored) => stored,
+            Err(why) => {
+                fail_loading(&mut server.shutdown, &why);
+                return None;
+            }
+        };
         for note in &stored.notes {
             server.host.log(log_event::LOAD_NOTE, note);
         }
+
         let mut loading = begin_first_load(server, stored.files);
         if loading.reading.is_some() {
             self.loading = Some(loading);
@@ -233,9 +238,11 @@ impl Loader {
             self.loading.is_none(),
             "the dataset that is being loaded would be lost"
         );
+
         cancel_obsolete_save(server);
         flush_all(server);
         server.set_recording(false);
+
         let part = snapshot_file(path.to_path_buf(), len);
         let mut loading = new_loading(server, vec![part], LoadReason::PrimaryFile);
         // If the file cannot be opened, loading the first slice tries again and reports the error.
@@ -256,6 +263,7 @@ impl Loader {
             self.loading.is_none(),
             "two datasets would be loaded into the same place"
         );
+
         server.keyspace.begin_async_load();
         server.is_loading_beside = true;
         let part = StoredFile {
@@ -285,9 +293,9 @@ impl Loader {
 
     /// When [`Self::tick`] must run next. Not while loading waits for bytes from the primary, or for the cold store.
     pub(crate) fn due(&self, server: &ServerState) -> Micros {
-        let can_go_on = self.loading.as_ref().is_some_and(|it| {
-            let lacks_room = it.needs_room && is_store_refusing(&server.keyspace);
-            !it.needs_input && !lacks_room && !it.ahead.is_waiting(&server.keyspace)
+        let can_go_on = self.loading.as_ref().is_some_and(|loading| {
+            let lacks_room = loading.needs_room && is_store_refusing(&server.keyspace);
+            !loading.needs_input && !lacks_room && !loading.ahead.is_waiting(&server.keyspace)
         });
         if can_go_on || may_reload(&server.persistence, &server.clients) {
             AT_ONCE
@@ -298,7 +306,9 @@ impl Loader {
 
     /// Whether bytes of the primary's snapshot have arrived that are not loaded yet.
     pub(crate) fn is_behind(&self) -> bool {
-        self.loading.as_ref().is_some_and(|it| !it.needs_input)
+        self.loading
+            .as_ref()
+            .is_some_and(|loading| !loading.needs_input)
     }
 
     /// Asserts that the loading flags of the `ServerState` match the state of this loader.
@@ -306,7 +316,7 @@ impl Loader {
         let is_beside = self
             .loading
             .as_ref()
-            .map(|it| it.reason == LoadReason::PrimaryStream);
+            .map(|loading| loading.reason == LoadReason::PrimaryStream);
         assert_eq!(
             server.is_loading(),
             is_beside == Some(false),
@@ -327,6 +337,7 @@ impl Loader {
             drop_second_dataset(server);
             return None;
         }
+
         let why = match load_slice(server, &mut loading) {
             Ok(false) => {
                 self.loading = Some(loading);
@@ -345,6 +356,9 @@ impl Loader {
             }
             Err(why) => why,
         };
+
+        // Loading has failed. A replica can ask for another snapshot, but bad local files end the
+        // process.
         match loading.reason {
             LoadReason::PrimaryStream => drop_second_dataset(server),
             LoadReason::PrimaryFile => {
@@ -393,6 +407,8 @@ fn flush_all(server: &mut ServerState) {
     server.scripts.functions.flush();
 }
 
+/// Puts the server into the loading state for `parts`: suspends expiry and keyspace notifications,
+/// and adds the pseudo-client that replays commands.
 fn new_loading(
     server: &mut ServerState,
     parts: Vec<StoredFile>,
@@ -407,14 +423,17 @@ fn new_loading(
         loaded: 0,
     };
     server.persistence.set_loading(Some(load), &server.config);
+
     server.keyspace.suspend_expiry(true);
     let notify = server.keyspace.set_notify(EventClasses::NONE);
+
     debug_assert!(
         server.clients.get(LOADER).is_none(),
         "one dataset is loaded at a time"
     );
     let loader = Conn::internal(LOADER, now.monotonic);
     server.clients.add_detached(loader);
+
     Box::new(Loading {
         parts,
         begun: now.monotonic,
@@ -433,12 +452,14 @@ fn open_part(server: &mut ServerState, loading: &mut Loading) -> LoadResult<()> 
             part.name
         ));
     }
+
     let mut source = FileSource::open(server.persistence.disk(), &part.path)?;
     let format = match part.role {
         FileRole::Snapshot => BaseFormat::Rdb,
         FileRole::Increment => BaseFormat::Commands,
         FileRole::Base => source.format()?,
     };
+
     // Without tiering, the reader of snapshots refuses a checkpoint, and says why.
     let is_checkpoint = format == BaseFormat::Checkpoint && server.keyspace.tier().is_some();
     loading.reading = Some(if format == BaseFormat::Commands {
@@ -481,6 +502,7 @@ fn load_slice(server: &mut ServerState, loading: &mut Loading) -> LoadResult<boo
             .test_aids
             .loading_process_events_interval_bytes,
     );
+
     if loading.reading.is_none() && loading.index < loading.parts.len() {
         open_part(server, loading)?;
     }
@@ -490,6 +512,7 @@ fn load_slice(server: &mut ServerState, loading: &mut Loading) -> LoadResult<boo
     let Some(mut reading) = loading.reading.take() else {
         return Ok(true);
     };
+
     let (is_done, offset) = match &mut reading {
         OpenPart::Snapshot(part) => (load_keys(server, loading, part, budget)?, part.offset()),
         OpenPart::Log(part) => (load_commands(server, loading, part, budget)?, part.offset()),
@@ -498,6 +521,7 @@ fn load_slice(server: &mut ServerState, loading: &mut Loading) -> LoadResult<boo
         OpenPart::Snapshot(part) if is_done => end_snapshot(server, loading, part),
         reading => (!is_done).then_some(reading),
     };
+
     if let Some(load) = &mut server.persistence.load {
         debug_assert!(
             load.loaded <= loading.before + offset,
@@ -509,6 +533,7 @@ fn load_slice(server: &mut ServerState, loading: &mut Loading) -> LoadResult<boo
             server.host.on_loading(load.loaded, load.total);
         }
     }
+
     if loading.reading.is_none() {
         log_loaded_part(server, loading);
         loading.before += loading.file().len;

@@ -32,11 +32,11 @@ pub(super) fn install_blocks(server: &mut ServerState, loading: &mut Loading) {
     server.keyspace.set_module_blocks(blocks);
     module::dataset_replaced(&mut server.ctx());
     for part in std::mem::take(&mut loading.module_caches) {
-        server
-            .modules
-            .iter()
-            .for_each(|state| state.borrow_mut().load_cache(&part));
+        for state in server.modules.iter() {
+            state.borrow_mut().load_cache(&part);
+        }
     }
+
     let fate = if server.config.persistence.rdb_save_module_data {
         "Snapshots contain them, and other servers need that module to load those (see rdb-save-module-data)"
     } else {

@@ -16,7 +16,7 @@ use dovetail_aof::names::BaseFormat;
 use dovetail_base::ConnId;
 use dovetail_command::{CmdError, Outcome, refuse};
 
-/// What the dataset is loaded from again.
+/// The source from which the dataset is reloaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reload {
     /// DEBUG RELOAD: a snapshot that is saved first.
@@ -48,12 +48,14 @@ impl Loader {
             return None;
         }
         let (reload, conn) = server.persistence.requested_reload.take()?;
+
         announce_own_changes(server);
         flush_aof(server);
         let done = self.try_reload(server, reload);
         if server.shutdown.failure().is_some() {
             return None;
         }
+
         if server.clients.conn_to_write_to(conn).is_some() {
             server.as_client(conn, |dispatcher| match done {
                 Ok(()) => dispatcher.ctx.reply.ok(),
@@ -71,6 +73,7 @@ impl Loader {
         if self.loading.is_some() {
             return Err("the dataset of the master is being loaded".to_owned());
         }
+
         if reload == Reload::NewSnapshot {
             let mut ctx = server.ctx();
             let (persistence, mut context) = save_context(&mut ctx);
@@ -78,6 +81,7 @@ impl Loader {
             persistence.kill_snapshot(&mut context);
             persistence.save_blocking(&mut context)?;
         }
+
         let parts = if reload == Reload::Aof {
             let stored = server.persistence.stored_aof(&server.config);
             let files = stored.map_err(|error| error.to_string())?.files;
@@ -93,11 +97,13 @@ impl Loader {
         } else {
             server.persistence.snapshot_part(&server.config)?
         };
+
         flush_all(server);
         // All clients wait anyway, and the old dataset should not be in memory beside the new one.
         free_all_now(&mut server.keyspace);
         let is_recording = server.propagation.is_recording();
         server.set_recording(false);
+
         let mut loading = new_loading(server, parts, LoadReason::Reload);
         if !loading.parts.is_empty() {
             let mut done = open_part(server, &mut loading).map(|()| false);
@@ -116,6 +122,7 @@ impl Loader {
                 return Err(why);
             }
         }
+
         end_loading(server, &loading);
         server
             .persistence

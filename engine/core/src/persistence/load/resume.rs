@@ -22,15 +22,16 @@ pub(super) struct Resume {
 
 /// Begins the load at the start: of the resume file if it can be used, and else of the files `stored`.
 pub(super) fn begin_first_load(server: &mut ServerState, stored: Vec<StoredFile>) -> Box<Loading> {
-    let found = server.persistence.resuming.found.take();
-    let found = found.and_then(|found| {
-        found
-            .map_err(|why| log_refusal(&mut *server.host, &why))
-            .ok()
-    });
-    let Some(found) = found else {
-        return new_loading(server, stored, LoadReason::Start);
+    let found = match server.persistence.resuming.found.take() {
+        Some(Ok(found)) => found,
+        Some(Err(why)) => {
+            log_refusal(&mut *server.host, &why);
+            return new_loading(server, stored, LoadReason::Start);
+        }
+        None => return new_loading(server, stored, LoadReason::Start),
     };
+
+    // The file is valid for one start only, so it is removed as soon as it is open.
     let file = found.file;
     let source = FileSource::open(server.persistence.disk(), &file.path);
     server
@@ -40,6 +41,7 @@ pub(super) fn begin_first_load(server: &mut ServerState, stored: Vec<StoredFile>
         .start_removal(&file.path);
     let line = format!("Resuming from {}: the cold values stay on disk", file.name);
     server.host.log(log_event::TIERED_NOTE, &line);
+
     let mut loading = new_loading(server, vec![file], LoadReason::Start);
     loading.resume = Some(Resume {
         stored,

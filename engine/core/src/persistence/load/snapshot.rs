@@ -112,6 +112,7 @@ pub(super) fn load_keys(
         if offset >= until || must_pause(server, loading)? {
             return Ok(false);
         }
+
         let event = match &mut part.reader {
             SnapshotReader::File(reader) => {
                 reader.next().map(Some).map_err(|error| error.to_string())
@@ -122,6 +123,7 @@ pub(super) fn load_keys(
             loading.needs_input = true;
             return Ok(false);
         };
+
         let located = |why: String| format!("{} at byte {offset}: {why}", file.name);
         match event {
             Event::Aux {
@@ -197,7 +199,7 @@ fn load_cold_keys(
 ) -> LoadResult<()> {
     let expired = rule_for_expired_keys(server, loading);
     if let Some(checkpoint) = &mut loading.checkpoint {
-        let loaded = checkpoint.load(&mut server.keyspace, (field, value), expired);
+        let loaded = checkpoint.load(&mut server.keyspace, field, value, expired);
         let (db, counts) = loaded.map_err(|error| error.to_string())?;
         for loss in checkpoint.take_losses() {
             server
@@ -230,6 +232,7 @@ fn rule_for_expired_keys(server: &ServerState, loading: &Loading) -> Expired {
         server.replication.is_replica() || server.config.replication.replicaof.0.is_some();
     // In a linearizable shard, a primary that has restarted may first have to copy from a replica.
     let may_follow = is_replica || server.replication.is_linearizable();
+
     // Commands that follow in the AOF or from the primary may need these keys.
     if !loading.is_own() || !is_snapshot || may_follow || server.persistence.keeps_aof() {
         return Expired::Kept;
@@ -238,6 +241,7 @@ fn rule_for_expired_keys(server: &ServerState, loading: &Loading) -> Expired {
     if server.config.replication.import_mode {
         return Expired::Kept;
     }
+
     match loading.place.id {
         // Replicas that resume from the snapshot's offset get a DEL for each expired key.
         Some(_) => Expired::Announced,
@@ -257,7 +261,7 @@ fn read_aux_field(
     match name {
         b"repl-id" => place.id = ReplicationId::parse(value),
         b"repl-ancestors" => place.ancestors = Ancestors::read(value),
-        b"repl-offset" => place.offset = number().filter(|at| *at < STORED_OFFSET_LIMIT),
+        b"repl-offset" => place.offset = number().filter(|offset| *offset < STORED_OFFSET_LIMIT),
         b"repl-stream-db" => {
             let db = number().and_then(|db| u32::try_from(db).ok());
             place.db = db.filter(|db| (*db as usize) < server.keyspace.count());
@@ -265,6 +269,7 @@ fn read_aux_field(
         b"lua" => load_stored_script(&mut server.scripts, &mut *server.host, value),
         _ => {}
     }
+
     if let Some(line) = aux_line(name, value, server.keyspace.now()) {
         server.host.log(log_event::LOAD_PROGRESS, &line);
     }
@@ -289,6 +294,7 @@ pub(super) fn end_snapshot(
         loading.expired_names.len() as u64 <= loading.expired,
         "replicas would delete keys that have not expired"
     );
+
     if let Some(checkpoint) = loading.checkpoint.take() {
         checkpoint.end();
     }
@@ -297,6 +303,7 @@ pub(super) fn end_snapshot(
     if loading.reason != LoadReason::PrimaryStream {
         install_blocks(server, loading);
     }
+
     let skipped = match &part.reader {
         SnapshotReader::File(reader) => reader.empty_keys_skipped(),
         SnapshotReader::Primary(reader) => reader.empty_keys_skipped(),
@@ -310,12 +317,14 @@ pub(super) fn end_snapshot(
         };
         server.host.log(log_event::LOAD_PART_SKIPPED, &line);
     }
+
     let line = format!(
         "Done loading RDB, keys loaded: {}, keys expired: {}.",
         loading.keys, loading.expired
     );
     server.host.log(log_event::LOAD_PROGRESS, &line);
     loading.end.len = part.offset();
+
     let file = loading.file();
     let offset = part.offset();
     match part.reader {
@@ -449,17 +458,17 @@ fn aux_line(name: &[u8], value: &[u8], now: Now) -> Option<String> {
     match name {
         b"redis-ver" | b"valkey-ver" => Some(format!("Loading RDB produced by version {value}")),
         b"ctime" => {
-            let made: u64 = value.parse().ok()?;
-            let age = now.unix_secs().saturating_sub(made);
+            let created: u64 = value.parse().ok()?;
+            let age = now.unix_secs().saturating_sub(created);
             Some(format!("RDB age {age} seconds"))
         }
         b"used-mem" => {
             let bytes: u64 = value.parse().ok()?;
             let hundredths = bytes.saturating_mul(100) >> 20;
             let whole = hundredths / 100;
-            let part = hundredths % 100;
+            let fraction = hundredths % 100;
             Some(format!(
-                "RDB memory usage when created {whole}.{part:02} Mb"
+                "RDB memory usage when created {whole}.{fraction:02} Mb"
             ))
         }
         b"aof-base" if value == "1" => Some("RDB is base AOF".to_owned()),

@@ -78,6 +78,7 @@ impl Spilling {
         let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace) else {
             return Ok(false);
         };
+
         while let Some(&(db, hash)) = self.victims.last() {
             if tiering.spill_loaded(db, hash) == Spilled::Refused(Refusal::Busy) {
                 return Ok(true);
@@ -85,9 +86,11 @@ impl Spilling {
             self.victims.pop();
         }
         eviction.spill_some(ctx);
+
         if is_from_primary && reason_to_stop_replica(ctx).is_some() {
             return Ok(true);
         }
+
         let cause = match ctx.keyspace.tier().and_then(|tier| tier.refusal()) {
             None | Some(Refusal::Busy) => return Ok(is_store_behind(ctx)),
             Some(Refusal::Full) => {
@@ -97,6 +100,7 @@ impl Spilling {
                 "cold values cannot be written: {error}. Free some space in tiered-dir, or repair its disk"
             ),
         };
+
         let tolerated = (ctx.config.memory.maxmemory.bytes / EXCESS_SHARE).max(EXCESS_MIN);
         if ctx.excess_memory() > tolerated {
             Err(format!(

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 
 /// The time between two attempts to write the file.
 const RETRY: Micros = Micros::from_secs(1);
-/// What stands before the checksum.
+/// The text that precedes the checksum in the file.
 const CHECKSUM: &str = " checksum ";
 
 /// The first line of the file.
@@ -77,6 +77,7 @@ impl PromiseFile {
         let name = server.config.replication.quorum_config_file.to_text();
         let path = folder(&server.config).join(name);
         let text = read_text(&mut *server.persistence.disk().borrow_mut(), &path).ok();
+
         let verified = text.as_deref().and_then(without_checksum);
         let mut lines = verified.iter().flat_map(|text| text.lines());
         let stored = lines.next().and_then(Stored::parse);
@@ -87,6 +88,7 @@ impl PromiseFile {
             let line = format!("{} is damaged: this server gets a new ID", path.display());
             server.host.log(log_event::QUORUM_PROBLEM, &line);
         }
+
         let file = Self {
             path,
             stored,
@@ -120,11 +122,14 @@ impl PromiseFile {
 
     /// Notes the last `marker` of a server in `shard`, if the file must have it.
     fn note_marker(&mut self, shard: Option<ShardId>, marker: Option<&Marker>) {
-        let has_left = self.change.take_if(|it| Some(it.shard) != shard).is_some();
+        let has_left = self
+            .change
+            .take_if(|change| Some(change.shard) != shard)
+            .is_some();
         let new = marker.filter(|marker| {
-            self.change.as_ref().is_none_or(|known| {
-                marker.position > known.position
-                    && (marker.members != known.members || marker.state != known.state)
+            self.change.as_ref().is_none_or(|stored| {
+                marker.position > stored.position
+                    && (marker.members != stored.members || marker.state != stored.state)
             })
         });
         if has_left || new.is_some() {
@@ -156,6 +161,7 @@ pub(super) fn save(server: &mut ServerState) -> bool {
         is_durable: quorum.is_durable && quorum.voter.is_complete(),
         lease_ms: quorum.lease.millis,
     };
+
     let file = &mut quorum.file;
     file.note_marker(wanted.shard, quorum.voter.marker());
     if file.stored == Some(wanted) {
@@ -164,6 +170,7 @@ pub(super) fn save(server: &mut ServerState) -> bool {
     if file.failure.as_ref().is_some_and(|(_, again)| now < *again) {
         return false;
     }
+
     let disk = server.persistence.disk();
     let change = file.change.as_ref().map(|marker| format!("{marker}\n"));
     let text = with_checksum(&format!("{wanted}{}", change.unwrap_or_default()));

@@ -41,16 +41,20 @@ enum Reply {
 }
 
 impl Reply {
+    /// Parses the other server's reply to `REPLCONF quorum`.
     fn parse(line: &[u8]) -> Self {
         let line = String::from_utf8_lossy(line);
-        let mut words = line.strip_prefix('+').unwrap_or_default().split(' ');
-        match words.next().and_then(Report::parse) {
+        let mut fields = line.strip_prefix('+').unwrap_or_default().split(' ');
+        match fields.next().and_then(Report::parse) {
             Some(report) => {
-                let id = words
+                let id = fields
                     .next()
                     .map(str::as_bytes)
                     .and_then(ReplicationId::parse);
-                Self::Report(report, id.zip(words.next().and_then(|it| it.parse().ok())))
+                Self::Report(
+                    report,
+                    id.zip(fields.next().and_then(|offset| offset.parse().ok())),
+                )
             }
             None if line == "+OK" || line.starts_with("-ERR Unrecognized REPLCONF") => {
                 Self::OtherMode
@@ -71,6 +75,7 @@ pub(crate) fn pass_gate(server: &mut ServerState) -> Result<Gate, PrimaryLost> {
     let Some(line) = handshake.quorum_reply.take() else {
         return send_report(server).map(|()| Gate::Closed);
     };
+
     let is_promoting = promotion(server) != Promotion::NotNeeded;
     match Reply::parse(&line) {
         Reply::Report(other, former) => {
@@ -93,6 +98,8 @@ fn promotion(server: &ServerState) -> Promotion {
     primary.map_or(Promotion::NotNeeded, |primary| primary.promotion)
 }
 
+/// Decides from the report of the `other` server whether this replica reports again, waits, syncs
+/// or refuses. `former` is that server's previous replication ID, and the offset at which it ends.
 fn answer_report(
     server: &mut ServerState,
     other: &Report,
@@ -103,6 +110,7 @@ fn answer_report(
     let (Some(quorum), Some(primary)) = (&mut replication.quorum, &mut replication.primary) else {
         return Ok(Gate::Open);
     };
+
     if matches!(quorum.stage, Stage::Copying(_)) {
         // This server remains a nominee: it neither votes for the other one, nor waits for it.
         if other.role != Role::Replica || other.position() < quorum.voter.position() {
@@ -115,6 +123,7 @@ fn answer_report(
         // The order of the operator is fulfilled. It must not apply to a server that later comes back without its data.
         primary.data_loss_policy = DataLossPolicy::LastWrites;
     }
+
     let may_leave =
         primary.data_loss_policy == DataLossPolicy::Everything && other.role != Role::Nominee;
     // The shard must not count on a replica that cannot be promoted yet.
@@ -122,16 +131,21 @@ fn answer_report(
         .cluster
         .as_deref()
         .is_none_or(ClusterBus::shares_shard_id);
-    let answer = is_ready.then(|| quorum.voter.answer(other, may_leave));
-    match answer.unwrap_or(Answer::Wait) {
+    let answer = if is_ready {
+        quorum.voter.answer(other, may_leave)
+    } else {
+        Answer::Wait
+    };
+
+    match answer {
         Answer::Report => send_report(server).map(|()| Gate::Closed),
         Answer::Wait => {
-            let [least, most] = REPORT_PERIOD;
-            let pause = Micros(now.minus(primary.down_since).0 / 8).clamp(least, most);
-            quorum.stage = match std::mem::replace(&mut quorum.stage, Stage::Following(NEVER)) {
-                Stage::Following(_) => Stage::Following(now.plus(pause)),
-                stage => stage,
-            };
+            // The longer the connection has been down, the less often this replica reports.
+            let [shortest, longest] = REPORT_PERIOD;
+            let pause = Micros(now.minus(primary.down_since).0 / 8).clamp(shortest, longest);
+            if let Stage::Following(next_report) = &mut quorum.stage {
+                *next_report = now.plus(pause);
+            }
             Ok(Gate::Closed)
         }
         Answer::Sync => {
@@ -189,19 +203,21 @@ fn send_report(server: &mut ServerState) -> Result<(), PrimaryLost> {
     let PrimaryConn::Handshaking(ticket, handshake) = &mut primary.conn else {
         return Ok(());
     };
+
     let report = quorum.report(server.now.monotonic);
-    let mut words = vec!["quorum".to_owned(), report.to_string()];
+    let mut args = vec!["quorum".to_owned(), report.to_string()];
     if let Some(bus) = &server.cluster {
-        words.extend(["node".to_owned(), bus.present_view().me().id.to_string()]);
+        args.extend(["node".to_owned(), bus.present_view().me().id.to_string()]);
     }
     if primary.promotion != Promotion::NotNeeded {
-        words.extend(["failover".to_owned(), replication.history.id.to_string()]);
+        args.extend(["failover".to_owned(), replication.history.id.to_string()]);
     }
     if primary.promotion == Promotion::Pending {
         primary.promotion = Promotion::Requested;
     }
+
     let (ticket, mut request) = (*ticket, Vec::new());
-    handshake.send_report(&words, &mut request);
+    handshake.send_report(&args, &mut request);
     send_bytes(server, ticket, &request);
     Ok(())
 }
@@ -268,7 +284,10 @@ pub(crate) fn acknowledged_offset(server: &mut ServerState, durable: Option<u64>
         return None;
     }
     let offset = if acknowledges_from_disk(server) {
-        durable.filter(|_| !server.persistence.progress().needs_base)?
+        if server.persistence.progress().needs_base {
+            return None;
+        }
+        durable?
     } else {
         server.replication.backlog.end()
     };

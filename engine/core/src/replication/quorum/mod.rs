@@ -57,7 +57,7 @@ pub(crate) struct Quorum {
     has_abandoned_replies: bool,
 }
 
-/// What this server does in its shard.
+/// The role of this server in its shard.
 #[derive(Debug)]
 enum Stage {
     /// It is a replica. The time says when it sends its report again, if it waits in the handshake.
@@ -81,7 +81,7 @@ struct GrantedLease {
 }
 
 impl Quorum {
-    /// What this server tells the others.
+    /// The report that this server sends to the others when they vote.
     fn report(&self, now: Micros) -> Report {
         let (role, lease_ms) = match &self.stage {
             Stage::Following(_) => (Role::Replica, 0),
@@ -124,7 +124,7 @@ impl Quorum {
     }
 }
 
-/// What other features may know and ask.
+/// The interface of the quorum for other features.
 impl Replication {
     /// Whether `replication-mode` makes the shard linearizable.
     #[inline]
@@ -221,7 +221,7 @@ fn open(server: &mut ServerState, mut marker: Option<Marker>, has_aof: bool) {
         && marker
             .as_ref()
             .is_some_and(|marker| !synced.reveals_loss(server, marker));
-    if let Some(marker) = marker.as_mut().filter(|_| !was_durable) {
+    if !was_durable && let Some(marker) = &mut marker {
         file.restore_state(marker);
     }
     let voter = Voter::restarted(stored.id, stored.promise, stored.shard, marker, was_durable);
@@ -308,14 +308,19 @@ pub(super) fn tick(server: &mut ServerState) {
     }
 }
 
+/// Does the quorum's work of one iteration: renews the lease, stores the vote, and takes the next
+/// step as a primary or a nominee.
 fn advance(server: &mut ServerState) {
     synced::record(server);
     if server.scripts.busy.is_some() {
-        return term::count_acknowledgements(server);
+        term::count_acknowledgements(server);
+        return;
     }
     if server.replication.needs_majority != server.replication.quorum.is_some() {
-        return switch_mode(server);
+        switch_mode(server);
+        return;
     }
+
     let now = server.now.monotonic;
     let is_synced = syncs_each_write(server);
     let progress = server.persistence.progress();
@@ -325,12 +330,14 @@ fn advance(server: &mut ServerState) {
     if std::mem::take(&mut quorum.lease.is_renewed) {
         quorum.lease.until = now.plus(Micros::from_millis(quorum.lease.millis.into()));
     }
+
     if !is_synced || !quorum.voter.is_complete() {
         quorum.is_durable = false;
         quorum.durable_at = server.propagation.last_record_end();
     } else if progress.durable_offset >= quorum.durable_at && !progress.needs_base {
         quorum.is_durable = true;
     }
+
     file::save(server);
     term::lead(server);
     nominee::campaign(server);
@@ -345,11 +352,13 @@ fn switch_mode(server: &mut ServerState) {
     if server.is_loading() {
         return;
     }
+
     if server.replication.needs_majority {
         open(server, None, false);
     } else {
         close(server);
     }
+
     let replicas = &server.replication.replicas;
     let rows = replicas.servers().chain(replicas.in_handshake());
     // A client that has sent REPLCONF without a port is no replica.
@@ -357,6 +366,7 @@ fn switch_mode(server: &mut ServerState) {
     for conn in rows.map(|row| row.conn).collect::<Vec<_>>() {
         server.clients.close_now(conn);
     }
+
     super::reconnect_to_primary(&mut server.ctx());
     server.update_restriction();
     update_expiry(&mut server.ctx());
@@ -365,7 +375,12 @@ fn switch_mode(server: &mut ServerState) {
 /// When [`tick`] must run next, if no event comes before.
 #[inline]
 pub(super) fn due(server: &ServerState) -> Micros {
-    match server.replication.quorum.as_deref().map(|it| &it.stage) {
+    match server
+        .replication
+        .quorum
+        .as_deref()
+        .map(|quorum| &quorum.stage)
+    {
         None => NEVER,
         Some(Stage::Following(next_report)) => *next_report,
         Some(Stage::Nominated(_) | Stage::Copying(_)) => nominee::due(server),

@@ -65,7 +65,7 @@ impl Campaign {
     }
 }
 
-/// What a nominee copies from a replica.
+/// The replica from which a nominee copies data, and the position that it must reach.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Loan {
     node: Option<NodeId>,
@@ -77,13 +77,17 @@ pub(crate) fn on_report(ctx: &mut ServerCtx<'_>, report: &[u8], node: Option<&[u
     let now = ctx.now.monotonic;
     let report = str::from_utf8(report).ok().and_then(Report::parse);
     let report = report.ok_or(CmdError::Syntax)?;
+
     let is_loading = ctx.server.persistence.is_loading();
     let replication = &mut *ctx.server.replication;
-    let quorum = replication.quorum.as_deref().filter(|_| !is_loading);
-    let quorum = quorum.ok_or(CmdError::LOADING)?;
+    let quorum = match replication.quorum.as_deref() {
+        Some(quorum) if !is_loading => quorum,
+        _ => return Err(CmdError::LOADING),
+    };
     if let Some(why) = quorum.file.failure() {
         return Err(CmdError::text(format!("MISCONF {why}")));
     }
+
     let own = quorum.report(now);
     let reply = match replication.history.previous {
         Some((id, end)) => format!("{own} {id} {end}"),
@@ -124,6 +128,7 @@ pub(super) fn campaign(server: &mut ServerState) {
     let Stage::Nominated(campaign) = &quorum.stage else {
         return;
     };
+
     let voter = &quorum.voter;
     let rows = waiting_replicas(server).into_iter();
     let rows = rows.filter(|(_, ballot)| ballot.received_at >= campaign.since);
@@ -138,20 +143,27 @@ pub(super) fn campaign(server: &mut ServerState) {
         quorum.report(now).is_leased,
         copies,
     );
+
     // Spare replicas must not found a second shard while a majority of the members may still have the data.
     let is_here = |id| id == voter.id() || reports.iter().any(|report| report.id == id);
     let may_found = quorum
         .file
         .members()
-        .is_none_or(|it| it.has_majority(is_here));
+        .is_none_or(|members| members.has_majority(is_here));
     let may_copy = now >= campaign.next_copy && may_give_up_data(server);
+
     // Replicas that still get the stream of an earlier epoch must vote again.
-    for conn in server.replication.replicas.conns(&|it| it.ballot.is_some()) {
+    for conn in server
+        .replication
+        .replicas
+        .conns(&|row| row.ballot.is_some())
+    {
         server.clients.close_now(conn);
     }
     if server.is_loading_any() || !file::save(server) {
         return;
     }
+
     match step {
         Step::Copy(id) if may_copy => begin_copying(server, id),
         Step::Found(..) if !may_found => {}
@@ -167,6 +179,8 @@ fn may_give_up_data(server: &ServerState) -> bool {
         || server.keyspace.iter().all(Db::is_empty)
 }
 
+/// Carries out a step of the campaign: begins an epoch, or becomes the primary by founding a shard
+/// or by winning a majority.
 fn take_step(server: &mut ServerState, step: Step) {
     let replication = &mut server.replication;
     // A log between the servers may have data that this server has lost: let it say so first.
@@ -174,6 +188,7 @@ fn take_step(server: &mut ServerState, step: Step) {
     let Some(quorum) = replication.quorum.as_deref_mut() else {
         return;
     };
+
     let line = match (step, &mut quorum.stage) {
         (Step::Begin(epoch), Stage::Nominated(campaign)) => {
             quorum.voter.begin_epoch(epoch);
@@ -194,6 +209,7 @@ fn take_step(server: &mut ServerState, step: Step) {
         }
         _ => return,
     };
+
     quorum.enter(Stage::Leading(Term::new(
         server.now.monotonic,
         &server.config,
@@ -203,7 +219,8 @@ fn take_step(server: &mut ServerState, step: Step) {
     server.host.log(log_event::QUORUM_CHANGED, &line);
     file::save(server);
     roles::start_streaming(&mut server.ctx());
-    // The position has moved on. Even if this server is demoted at once, one that copies its stream must get there too.
+    // The position has advanced. Write its marker now: even if this server is demoted at once, a
+    // server that copies its stream must reach that position too.
     write_marker(server);
     flush_propagation(&mut server.ctx());
     server.update_restriction();
@@ -215,6 +232,7 @@ fn begin_copying(server: &mut ServerState, id: ServerId) {
     let Some((row, ballot)) = rows.find(|(_, ballot)| ballot.report.id == id) else {
         return;
     };
+
     // Behind NAT, only the address that the node has announced on the bus leads to it.
     let announced = ballot.node.and_then(|node| address_of_node(server, node));
     let (host, port) = match announced.map(|target| target.peer) {
@@ -224,6 +242,7 @@ fn begin_copying(server: &mut ServerState, id: ServerId) {
             (host.unwrap_or_default(), row.port)
         }
     };
+
     let line = format!("The replica {host}:{port} is ahead: copying from it before serving");
     server.host.log(log_event::QUORUM_CHANGED, &line);
     flush_propagation(&mut server.ctx());
@@ -248,12 +267,14 @@ fn continue_copying(server: &mut ServerState) {
     let Stage::Copying(loan) = quorum.stage else {
         return;
     };
+
     let has_all = primary.is_online() && quorum.voter.position() >= loan.position;
     let is_silent = now.minus(primary.last_heard) > SILENCE_MAX;
     let is_loading = server.is_loading() || matches!(primary.conn, PrimaryConn::Loading(..));
     if is_loading || !(has_all || is_silent || primary.has_failed()) {
         return;
     }
+
     end_copying(server);
     let quorum = server.replication.quorum.as_deref_mut();
     if let Some(Stage::Nominated(campaign)) = quorum.map(|quorum| &mut quorum.stage)

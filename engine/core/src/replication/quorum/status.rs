@@ -20,6 +20,7 @@ pub(crate) fn info(replication: &Replication, out: &mut InfoFields) {
         Stage::Leading(term) if term.is_overdue() => "unconfirmed",
         Stage::Leading(_) => "primary",
     };
+
     out.put("quorum_state", state);
     out.put("quorum_id", quorum.voter.id());
     out.put("quorum_epoch", quorum.voter.promise().number);
@@ -37,23 +38,30 @@ pub(crate) fn info(replication: &Replication, out: &mut InfoFields) {
 /// follows.
 fn has_vote(replication: &Replication, quorum: &Quorum) -> bool {
     let is_connected = match quorum.stage {
-        Stage::Following(_) => replication.primary().is_some_and(|it| it.is_online()),
+        Stage::Following(_) => replication
+            .primary()
+            .is_some_and(|primary| primary.is_online()),
         Stage::Nominated(_) | Stage::Copying(_) => false,
         Stage::Leading(_) => true,
     };
     let members = quorum.voter.marker().map(|marker| &marker.members);
-    let is_member = members.is_some_and(|it| it.is_settled() && it.contains(quorum.voter.id()));
+    let is_member =
+        members.is_some_and(|members| members.is_settled() && members.contains(quorum.voter.id()));
     is_connected && is_member && quorum.voter.is_complete()
 }
 
 /// The members that follow this replica, as after FAILOVER. Their acknowledgements do not reach the primary.
 pub(crate) fn chained_members(replication: &Replication, clients: &Clients) -> Vec<String> {
-    let marker = replication.marker().filter(|_| replication.is_replica());
+    if !replication.is_replica() {
+        return Vec::new();
+    }
+
+    let marker = replication.marker();
     let is_member = |id| marker.is_some_and(|marker| marker.members.contains(id));
     let rows = replication.replicas.servers();
     let rows = rows.filter(|row| {
         row.ballot
-            .is_some_and(|it| !it.is_of_nominee() && is_member(it.report.id))
+            .is_some_and(|ballot| !ballot.is_of_nominee() && is_member(ballot.report.id))
     });
     rows.map(|row| replica_name(row, clients)).collect()
 }
@@ -64,24 +72,26 @@ pub(crate) fn why_unconfirmed(replication: &Replication, config: &Config) -> Opt
     if let Some(why) = quorum.file.failure() {
         return Some(why.to_owned());
     }
+
     let copies = config.replication.replication_copies;
     let ballots = replication.replicas.in_handshake();
     let reports: Vec<_> = ballots.filter_map(|row| Some(row.ballot?.report)).collect();
     let count = reports.len() + 1;
+
     Some(match &quorum.stage {
         Stage::Following(_) => return None,
         Stage::Leading(term) if !term.is_overdue() => return None,
         Stage::Leading(_) => "too few replicas acknowledge within repl-ack-timeout-ms".to_owned(),
         Stage::Copying(_) => "it copies the data of a replica that is ahead".to_owned(),
         Stage::Nominated(_) if quorum.voter.marker().is_some() => {
-            let incomplete = reports.iter().filter(|it| !it.is_complete).count();
+            let incomplete = reports.iter().filter(|report| !report.is_complete).count();
             let incomplete = incomplete + usize::from(!quorum.voter.is_complete());
             format!(
                 "no majority has confirmed it: {count} of {copies} copies are here, of which {incomplete} may have \
                  lost writes in a restart"
             )
         }
-        Stage::Nominated(_) if reports.iter().any(|it| it.data.is_some()) => {
+        Stage::Nominated(_) if reports.iter().any(|report| report.data.is_some()) => {
             "its replicas have the data of a shard, and it has other data".to_owned()
         }
         Stage::Nominated(_) if count >= copies as usize && quorum.file.members().is_some() => {
@@ -96,9 +106,12 @@ pub(crate) fn why_unconfirmed(replication: &Replication, config: &Config) -> Opt
 
 /// The replicas that do not vote. If one of them is promoted, it serves without a majority.
 pub(crate) fn foreign_replicas(replication: &Replication, clients: &Clients) -> Vec<String> {
+    if !replication.is_linearizable() {
+        return Vec::new();
+    }
+
     let rows = replication.replicas.servers();
     let rows = rows.filter(|row| row.ballot.is_none() && row.port != 0 && !row.wants_snapshot_only);
-    let rows = rows.filter(|_| replication.is_linearizable());
     rows.map(|row| replica_name(row, clients)).collect()
 }
 

@@ -135,7 +135,7 @@ fn ack_timeout(server: &ServerState) -> Micros {
     Micros::from_millis(server.config.replication.repl_ack_timeout_ms.into())
 }
 
-/// What other features may ask of the primary.
+/// The interface of the primary for other features.
 impl Replication {
     /// The offset that [`Self::released`] reaches when a majority has all changes so far, and has confirmed this primary
     /// after the requests of this iteration have arrived.
@@ -159,7 +159,7 @@ impl Replication {
         self.term().is_some() && self.released() >= offset
     }
 
-    /// What the shard has agreed on besides its data, or is about to.
+    /// The state that the shard has agreed on besides its data, or is about to agree on.
     pub(crate) fn shard_state(&self) -> Option<&str> {
         self.marker().map(|marker| marker.state.as_str())
     }
@@ -225,6 +225,8 @@ pub(in crate::replication) fn write_last_marker(ctx: &mut ServerCtx<'_>) {
     mark(ctx.server.replication, ctx.propagation, ctx.keyspace);
 }
 
+/// Appends a marker to the stream if this server leads and the stream lacks one, and asks for a
+/// round that confirms it.
 #[inline]
 fn mark(replication: &mut Replication, propagation: &mut Propagation, keyspace: &Keyspace) {
     let Some(quorum) = replication.quorum.as_deref_mut() else {
@@ -233,6 +235,7 @@ fn mark(replication: &mut Replication, propagation: &mut Propagation, keyspace: 
     let Stage::Leading(term) = &mut quorum.stage else {
         return;
     };
+
     term.is_last_fresh = false;
     if !term.lacks_marker(propagation) {
         return;
@@ -240,6 +243,7 @@ fn mark(replication: &mut Replication, propagation: &mut Propagation, keyspace: 
     let Some(marker) = quorum.voter.next_marker() else {
         return;
     };
+
     let text = if std::mem::take(&mut term.wants_full_marker) {
         marker.to_string()
     } else {
@@ -251,6 +255,7 @@ fn mark(replication: &mut Replication, propagation: &mut Propagation, keyspace: 
     term.marker_end = end;
     term.members_end.get_or_insert(end);
     term.wants_round = true;
+
     // A suspended script may have changed the data after the marker.
     let is_last = !propagation.has_open_records();
     let marked = (replication.stream_offset(end), keyspace.change_count());
@@ -295,7 +300,7 @@ pub(crate) fn begin_round(server: &mut ServerState) {
 
 /// The report and the confirmed offset of a replica that has promised `epoch`.
 fn vote_of(row: &Replica, epoch: Epoch) -> Option<(ServerId, u64)> {
-    let ballot = row.ballot.filter(|it| it.report.promise == epoch)?;
+    let ballot = row.ballot.filter(|ballot| ballot.report.promise == epoch)?;
     (row.stage == replicas::Stage::Online).then_some((ballot.report.id, ballot.offset))
 }
 
@@ -305,6 +310,7 @@ pub(super) fn count_acknowledgements(server: &mut ServerState) {
     let (Some(marker), Some(term)) = (replication.marker(), replication.term()) else {
         return;
     };
+
     let epoch = marker.position.epoch;
     let stored = if acknowledges_from_disk(server) {
         let progress = server.persistence.progress();
@@ -312,6 +318,7 @@ pub(super) fn count_acknowledgements(server: &mut ServerState) {
     } else {
         Some(u64::MAX)
     };
+
     let is_confirmed = |round: &&Round| {
         let end = replication.stream_offset(round.end);
         marker.members.has_majority(|id| {
@@ -326,18 +333,28 @@ pub(super) fn count_acknowledgements(server: &mut ServerState) {
     let open = term.pending.iter();
     let open = open.skip_while(|round| round.end <= term.confirmed_end());
     let confirmed = open.take_while(is_confirmed).last().copied();
+
     let are_founders = marker.members.are_founders();
     if let Some(term) = server.replication.term_mut() {
         term.confirmed = confirmed.or(term.confirmed);
         term.is_founding = are_founders || (term.is_founding && !term.has_confirmed_members());
     }
+
     let released = server.replication.released();
     let overdue = server.now.monotonic.minus(ack_timeout(server));
     let Some(term) = server.replication.term_mut() else {
         return;
     };
-    while term.pending.pop_front_if(|it| it.end <= released).is_some() {}
-    let is_overdue = term.pending.front().is_some_and(|it| it.sent <= overdue);
+    while term
+        .pending
+        .pop_front_if(|round| round.end <= released)
+        .is_some()
+    {}
+
+    let is_overdue = term
+        .pending
+        .front()
+        .is_some_and(|round| round.sent <= overdue);
     if std::mem::replace(&mut term.is_overdue, is_overdue) != is_overdue {
         if is_overdue {
             let line = "Too few replicas acknowledge: this primary refuses reads and writes";
@@ -360,23 +377,27 @@ pub(super) fn lead(server: &mut ServerState) {
     let Some(term) = quorum.term() else {
         return;
     };
+
     let is_new = quorum
         .voter
         .marker()
-        .is_some_and(|it| it.members.are_founders());
+        .is_some_and(|marker| marker.members.are_founders());
     let is_check_due = is_new || now >= term.next_members_check.0;
     let is_outbid = |ballot: Ballot| quorum.voter.is_outbid_by(&ballot.report);
     let is_outbid = replication
         .replicas
         .in_handshake()
         .any(|row| row.ballot.is_some_and(is_outbid));
+
     // Replicas learn the lease when they vote.
     if term.lease_ms != server.config.replication.quorum_lease_ms || is_outbid {
         quorum.enter(Stage::Nominated(Campaign::new(now)));
         let line = "This primary asks its replicas to confirm it in a new epoch";
         server.host.log(log_event::QUORUM_CHANGED, line);
-        return server.update_restriction();
+        server.update_restriction();
+        return;
     }
+
     count_acknowledgements(server);
     if is_check_due {
         check_members(server);
@@ -394,8 +415,11 @@ fn check_members(server: &mut ServerState) {
     let (Stage::Leading(term), Some(marker)) = (&mut quorum.stage, quorum.voter.marker()) else {
         return;
     };
+
     let next_check = (now.plus(MEMBERS_PERIOD), stream_end);
     let (_, in_sync_at) = std::mem::replace(&mut term.next_members_check, next_check);
+    // A replica is working if it has voted in this epoch and is not silent. A new member must also
+    // have caught up with the end of the stream at the previous check.
     let epoch = marker.position.epoch;
     let mut working = vec![epoch.primary];
     for row in replication.replicas.iter() {
@@ -414,6 +438,7 @@ fn check_members(server: &mut ServerState) {
             _ => {}
         }
     }
+
     let copies = server.config.replication.replication_copies as usize;
     if term.has_confirmed_members()
         && let Some(members) = marker.members.changed(copies, &working)

@@ -11,7 +11,7 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-/// A batch is full when its values have so many bytes. It takes no more than twice as many.
+/// A batch is full when its values have this many bytes. It takes no more than twice as many.
 const BATCH_BYTES: u64 = 1 << 20;
 /// The cache drops its oldest values when it has more bytes.
 const CACHE_BYTES: usize = 4 << 20;
@@ -61,7 +61,7 @@ pub struct ReadBatch {
 }
 
 impl ReadBatch {
-    /// A batch is full when it has begun so many reads.
+    /// A batch is full when it has begun this many reads.
     pub const VALUES: usize = 128;
 
     /// An empty batch. Create it before the previous one is dropped, so that the cache stays.
@@ -85,9 +85,13 @@ impl ReadBatch {
 
     /// Starts to read the value of `entry`, if it is cold.
     pub fn add(&mut self, entry: Entry<'_>) {
-        let Some(stub) = entry.stub().filter(|_| self.bytes < 2 * BATCH_BYTES) else {
+        let Some(stub) = entry.stub() else {
             return;
         };
+        if self.bytes >= 2 * BATCH_BYTES {
+            return;
+        }
+
         let handle = Handle(stub.handle);
         self.bytes += self.tier.value_bytes(handle);
         if !self.cache.borrow().values.contains_key(&handle) {
@@ -106,7 +110,10 @@ impl ReadBatch {
     #[must_use]
     pub fn awaited(&self) -> Option<Handle> {
         let reads = &mut *self.reads.borrow_mut();
-        while reads.pop_if(|it| !self.tier.is_reading(*it)).is_some() {}
+        while reads
+            .pop_if(|handle| !self.tier.is_reading(*handle))
+            .is_some()
+        {}
         reads.last().copied()
     }
 }

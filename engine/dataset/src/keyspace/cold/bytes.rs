@@ -38,6 +38,7 @@ pub(super) fn encode<R>(entry: Entry<'_>, put: impl FnOnce(&[&[u8]], usize) -> R
         // A packed module value begins with the number of its type, which another server may give to another type.
         Body::Bytes(bytes) if entry.tag() != TAG_MODULE => (IN_RECORD, bytes),
         Body::Object(Value::String(text)) => (LONG_STRING, text),
+        // A stream is its DUMP payload, the output of `pack`, and the length of the payload.
         Body::Object(Value::Stream(stream)) => {
             payload = dump_exactly(entry);
             let len = payload.len() as u64;
@@ -50,6 +51,7 @@ pub(super) fn encode<R>(entry: Entry<'_>, put: impl FnOnce(&[&[u8]], usize) -> R
             (PAYLOAD, &payload)
         }
     };
+
     let key = entry.key();
     let [a, b, c, d] = u32::try_from(key.len()).ok()?.to_le_bytes();
     let head = [form, entry.tag(), a, b, c, d];
@@ -96,23 +98,26 @@ impl<'b> Decoded<'b> {
 pub(super) fn decode<'b>(stored: &'b [u8], limits: &Limits) -> ColdResult<Decoded<'b>> {
     let damaged =
         |why: &dyn std::fmt::Display| ColdError(format!("a stored value is damaged: {why}"));
-    let cut = || damaged(&"it is too short");
-    let (&[form, tag, a, b, c, d], rest) = stored.split_first_chunk().ok_or_else(cut)?;
+    let too_short = || damaged(&"it is too short");
+    let (&[form, tag, a, b, c, d], rest) = stored.split_first_chunk().ok_or_else(too_short)?;
     let key_len = u32::from_le_bytes([a, b, c, d]) as usize;
-    let (key, value) = rest.split_at_checked(key_len).ok_or_else(cut)?;
+    let (key, value) = rest.split_at_checked(key_len).ok_or_else(too_short)?;
+
     let body = match form {
-        INT => NewBody::Int(i64::from_le_bytes(*value.first_chunk().ok_or_else(cut)?)),
+        INT => NewBody::Int(i64::from_le_bytes(
+            *value.first_chunk().ok_or_else(too_short)?,
+        )),
         IN_RECORD => NewBody::Bytes(value),
         LONG_STRING => body_of_shared(Bytes::copy_from_slice(value)),
         PAYLOAD | STREAM => {
             let (payload, packed) = match form {
-                STREAM => split_stream(value).ok_or_else(cut)?,
+                STREAM => split_stream(value).ok_or_else(too_short)?,
                 _ => (value, &[][..]),
             };
             let restored = restore(payload, limits.clone(), NO_CHECKSUM);
             let mut restored = restored.map_err(|why| damaged(&why))?;
             if let Some(stream) = restored.stream_mut() {
-                stream.unpack(packed).ok_or_else(cut)?;
+                stream.unpack(packed).ok_or_else(too_short)?;
             }
             let body = DecodedBody::Restored(restored);
             return Ok(Decoded { key, body });

@@ -1,7 +1,9 @@
 //! Checkpoints: snapshots that have the index of the store and the handles of the cold values, instead of these values.
 //!
-//! Shape: what a snapshot lacks is in auxiliary fields ([`CheckpointField`]). [`CheckpointWriter`] writes them. A start first gives the
-//! index to the store ([`IndexReader`]), and then loads the keys ([`CheckpointLoad`]). `docs/formats/checkpoint.md` has the format.
+//! Shape: the data that an ordinary snapshot lacks are in auxiliary fields ([`CheckpointField`]),
+//! which [`CheckpointWriter`] writes. At startup the server first gives the index to the store
+//! ([`IndexReader`]), and then loads the keys ([`CheckpointLoad`]). `docs/formats/checkpoint.md`
+//! has the format.
 //! Invariant: a checkpoint names only handles that the store had when it began. So while one is written, a record is captured
 //! before it, or any of its pages, is spilled.
 
@@ -17,7 +19,7 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::{fmt, io};
 
-/// A field of cold keys is written when it has so many bytes.
+/// A field of cold keys is written when it has this many bytes.
 const KEYS_BYTES: usize = 32 << 10;
 
 /// An auxiliary field that only checkpoints have.
@@ -122,9 +124,13 @@ impl CheckpointWriter {
             CheckpointField::Types.name(),
             type_names(keyspace).join(" ").as_bytes(),
         )?;
-        let mut filled = (0..).zip(keyspace.iter()).filter(|(_, db)| !db.is_empty());
-        filled
-            .try_for_each(|(index, db)| writer.select(index, db.len() as u64, db.with_ttl() as u64))
+
+        for (index, db) in (0..).zip(keyspace.iter()) {
+            if !db.is_empty() {
+                writer.select(index, db.len() as u64, db.with_ttl() as u64)?;
+            }
+        }
+        Ok(())
     }
 
     /// Writes the next part of the index. Returns false if none was left.
@@ -135,12 +141,12 @@ impl CheckpointWriter {
         if self.retention.is_none() {
             return Ok(false);
         }
+
         let mut part = Vec::new();
-        if self
+        let has_more = self
             .tier
-            .with_checkpoints(|store| store.write_index(&mut part))
-            != Some(true)
-        {
+            .with_checkpoints(|store| store.write_index(&mut part));
+        if has_more != Some(true) {
             self.retention = None;
         }
         writer.plain_aux(CheckpointField::Index.name(), &part)?;
@@ -166,9 +172,12 @@ impl CheckpointWriter {
             }
             return Ok(is_packed);
         }
+
         if !entry.is_cold() && entry.copy().is_none() {
             return Ok(false);
         }
+
+        // Cold keys are collected into fields, each of which has the keys of one database.
         if db != self.keys_db || self.keys.len() >= KEYS_BYTES {
             self.flush(writer)?;
         }
@@ -282,13 +291,14 @@ impl<S: Source<Error: fmt::Display>> io::Read for IndexReader<S> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         loop {
             let read = self.part.read(into)?;
-            let Some(reader) = self
-                .reader
-                .as_mut()
-                .filter(|_| read == 0 && !into.is_empty())
-            else {
+            if read > 0 || into.is_empty() {
                 return Ok(read);
+            }
+            let Some(reader) = &mut self.reader else {
+                return Ok(0);
             };
+
+            // The current part is used up: advance to the next part of the index.
             match reader.next() {
                 Ok(Event::Aux { name, value }) if name == CheckpointField::Index.name() => {
                     self.part = io::Cursor::new(value.to_vec());
@@ -337,7 +347,8 @@ impl CheckpointLoad {
     pub fn load(
         &mut self,
         keyspace: &mut Keyspace,
-        (field, value): (CheckpointField, &[u8]),
+        field: CheckpointField,
+        value: &[u8],
         expired: Expired,
     ) -> Result<(DbIndex, LoadCounts), ColdKeyError> {
         match field {
@@ -345,10 +356,15 @@ impl CheckpointLoad {
             CheckpointField::Lost => self.claims.declare_lost(value)?,
             CheckpointField::Types => {
                 let ours = type_names(keyspace);
-                let number = |name: &str| (0..=u8::MAX).zip(&ours).find(|it| it.1 == name);
+                let number = |name: &str| {
+                    (0..=u8::MAX)
+                        .zip(&ours)
+                        .find(|(_, own)| *own == name)
+                        .map(|(number, _)| number)
+                };
                 let names = String::from_utf8_lossy(value);
                 let names = names.split_whitespace();
-                let types = names.map(|name| (name.to_owned(), number(name).map(|it| it.0)));
+                let types = names.map(|name| (name.to_owned(), number(name)));
                 self.types = types.collect();
             }
             CheckpointField::Keys | CheckpointField::PagedKey => {
@@ -357,13 +373,21 @@ impl CheckpointLoad {
                 if db.index() >= keyspace.count() {
                     return Err(ColdKeyError::NoDatabase(db));
                 }
-                let rules = (expired, keyspace.usage_of_cold());
+
+                let usage = keyspace.usage_of_cold();
                 let tier = Rc::clone(&self.tier);
                 let mut tiering = TieredKeyspace { keyspace, tier };
                 let counts = if field == CheckpointField::Keys {
-                    tiering.load_cold_keys(db, packed, &mut self.claims, &self.types, rules)?
+                    tiering.load_cold_keys(
+                        db,
+                        packed,
+                        &mut self.claims,
+                        &self.types,
+                        expired,
+                        usage,
+                    )?
                 } else {
-                    tiering.load_paged_key(db, packed, &mut self.claims, rules)?
+                    tiering.load_paged_key(db, packed, &mut self.claims, expired, usage)?
                 };
                 return Ok((db, counts));
             }

@@ -32,7 +32,8 @@ impl fmt::Display for Loss {
     }
 }
 
-/// Who has which handle so far. Drop it after the last key: it keeps shared pages alive.
+/// Tracks which handles the loaded keys own. Drop it after the last key: it keeps shared pages
+/// alive.
 #[derive(Debug)]
 pub(super) struct Claims {
     /// The values that no key has so far.
@@ -61,8 +62,11 @@ impl Claims {
         let (handles, []) = handles.as_chunks() else {
             return Err(ColdKeyError::Damaged);
         };
-        self.lost
-            .extend(handles.iter().map(|it| Handle(u32::from_le_bytes(*it))));
+        self.lost.extend(
+            handles
+                .iter()
+                .map(|bytes| Handle(u32::from_le_bytes(*bytes))),
+        );
         Ok(())
     }
 

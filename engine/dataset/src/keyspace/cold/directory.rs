@@ -81,6 +81,7 @@ pub(super) fn pack_paged_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
     let Some(value) = paged_value(entry) else {
         return false;
     };
+
     let mut own = Vec::new();
     match value {
         Value::Module(value) if !module::can_load_directory(entry, value.id()) => return false,
@@ -88,18 +89,23 @@ pub(super) fn pack_paged_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
         Value::Stream(_) => push_text(&mut own, &dump_exactly(entry)),
         _ => {}
     }
-    let (start, expire_time) = (out.len(), entry.expire_time());
+
+    let start = out.len();
+    let expire_time = entry.expire_time();
     // The directory itself tells whether elements have TTLs.
     let tag = match value {
         Value::Hash(_) => TAG_HASH,
         Value::Set(_) => TAG_SET,
         _ => entry.tag(),
     };
-    out.extend([VERSION, tag | expire_time.map_or(0, |_| HAS_TTL)]);
+    let ttl_flag = if expire_time.is_some() { HAS_TTL } else { 0 };
+    out.extend([VERSION, tag | ttl_flag]);
     out.extend(expire_time.into_iter().flat_map(u64::to_le_bytes));
     push_text(out, entry.key());
+
+    // The length of the list of pages precedes it, and is filled in below.
     out.extend(0_u64.to_le_bytes());
-    let list = out.len();
+    let list_start = out.len();
     let mut packer = Packer {
         out,
         own,
@@ -107,7 +113,7 @@ pub(super) fn pack_paged_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
     };
     let is_saved = value
         .pageable()
-        .is_some_and(|it| it.save_directory(&mut packer));
+        .is_some_and(|pageable| pageable.save_directory(&mut packer));
     let Packer {
         own, can_be_loaded, ..
     } = packer;
@@ -115,13 +121,14 @@ pub(super) fn pack_paged_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
         out.truncate(start);
         return false;
     }
-    let list_bytes = (out.len() - list) as u64;
-    out[list - size_of::<u64>()..list].copy_from_slice(&list_bytes.to_le_bytes());
+
+    let list_bytes = (out.len() - list_start) as u64;
+    out[list_start - size_of::<u64>()..list_start].copy_from_slice(&list_bytes.to_le_bytes());
     out.extend_from_slice(&own);
     true
 }
 
-/// What [`pack_paged_key`] has written.
+/// A paged key and its directory, as [`pack_paged_key`] has written them.
 struct PagedKey<'b> {
     name: &'b [u8],
     tag: u8,
@@ -141,6 +148,8 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
 }
 
 impl<'b> PagedKey<'b> {
+    /// Parses the output of [`pack_paged_key`]. `None` if the bytes are damaged or of another
+    /// version.
     fn unpack(mut bytes: &'b [u8]) -> Option<Self> {
         let bytes = &mut bytes;
         let [VERSION, first] = take(bytes)? else {
@@ -150,6 +159,7 @@ impl<'b> PagedKey<'b> {
             0 => None,
             _ => Some(u64::try_from(i64::from_le_bytes(take(bytes)?)).ok()?),
         };
+
         let name = try_take_text(bytes)?;
         let list_bytes = usize::try_from(u64::from_le_bytes(take(bytes)?)).ok()?;
         let mut list = bytes.split_off(..list_bytes)?;
@@ -168,11 +178,13 @@ impl<'b> PagedKey<'b> {
 }
 
 impl<'b> Listed<'b> {
+    /// Takes the first item from `list`. `None` if it is incomplete or impossible.
     fn unpack(list: &mut &'b [u8]) -> Option<Self> {
         let [kind] = take(list)?;
         let kept_bytes = try_take(list)?;
         let bytes =
-            try_take::<u32>(list).filter(|it| (1..=VALUE_BYTES_MAX).contains(&(*it as usize)))?;
+            try_take::<u32>(list).filter(|len| (1..=VALUE_BYTES_MAX).contains(&(*len as usize)))?;
+
         match kind {
             STORED | SHARED => {
                 let handle = Handle(u32::from_le_bytes(take(list)?));
@@ -241,11 +253,14 @@ impl Tier {
             out: &mut PageSpill::waiting(self),
             run_bytes: self.run_bytes().unwrap_or(usize::MAX),
         };
+
         let value = match tag {
-            TAG_LIST => List::load_directory(from).map(|it| Value::List(Box::new(it))),
+            TAG_LIST => List::load_directory(from).map(|list| Value::List(Box::new(list))),
             TAG_HASH => Table::load_directory(Kind::Hash, from, rehashing).map(Value::Hash),
             TAG_SET => Table::load_directory(Kind::Set, from, rehashing).map(Value::Set),
-            TAG_ZSET => Zset::load_directory(from, rehashing).map(|it| Value::Zset(Box::new(it))),
+            TAG_ZSET => {
+                Zset::load_directory(from, rehashing).map(|zset| Value::Zset(Box::new(zset)))
+            }
             TAG_STREAM => {
                 let restored = restore_within(from.text()?, limits.clone(), NO_CHECKSUM, 0);
                 let mut restored = restored.map_err(|_| ColdKeyError::Damaged)?;
@@ -262,6 +277,7 @@ impl Tier {
             }
             _ => return Err(ColdKeyError::Damaged),
         };
+
         match value {
             _ if fetch.failure.is_some() => Err(ColdKeyError::Unreadable),
             Ok(value) if from.is_finished() => Ok(value),
@@ -283,7 +299,8 @@ impl TieredKeyspace<'_> {
         db: DbIndex,
         packed: &[u8],
         claims: &mut Claims,
-        (expired, usage): (Expired, Option<Usage>),
+        expired: Expired,
+        usage: Option<Usage>,
     ) -> Result<LoadCounts, ColdKeyError> {
         let (keyspace, tier) = (&mut *self.keyspace, &*self.tier);
         let saved = PagedKey::unpack(packed).ok_or(ColdKeyError::Damaged)?;
@@ -296,6 +313,7 @@ impl TieredKeyspace<'_> {
         ) {
             return Ok(counts);
         }
+
         let pages = saved.pages.into_iter().map(|page| match page {
             Listed::Stored { info, is_shared } => claims.page(tier, info, is_shared),
             Listed::Inline { bytes, kept_bytes } => tier.put_inline(bytes, kept_bytes).map(Some),
@@ -303,6 +321,8 @@ impl TieredKeyspace<'_> {
         let pages: Vec<_> = pages.collect::<Result<_, _>>()?;
         let lost = pages.iter().filter(|page| page.is_none()).count();
         let value = tier.load_directory(saved.tag, &mut DirectoryReader::new(pages, saved.own))?;
+
+        // Only lost pages can explain an empty collection.
         let is_empty = saved.tag != TAG_STREAM && value.elements() == Some(0);
         if lost > 0 {
             claims.note_loss(db, saved.name, (!is_empty).then_some(lost));
@@ -314,6 +334,7 @@ impl TieredKeyspace<'_> {
                 Err(ColdKeyError::Damaged)
             };
         }
+
         let tag = match &value {
             Value::Hash(table) | Value::Set(table) => tag_for(value.kind(), table.has_ttls()),
             _ => saved.tag,
@@ -326,6 +347,7 @@ impl TieredKeyspace<'_> {
             .note_value(saved.tag, &body);
         let access_bits = keyspace.common.access.initial_bits_for(usage);
         let db = keyspace.load_target(db);
+
         let Lookup::Vacant(vacant) = db.store_mut().entry(key.hash, key.bytes) else {
             return Err(ColdKeyError::Duplicate);
         };

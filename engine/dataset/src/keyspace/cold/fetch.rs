@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use std::collections::hash_map::Entry as MapEntry;
 use std::rc::Rc;
 
-/// A share is `maxmemory` divided by this, but has at least so many bytes.
+/// A share is `maxmemory` divided by this, but at least [`SHARE_BYTES_MIN`].
 const SHARES: u64 = 16;
 const SHARE_BYTES_MIN: u64 = 128 << 10;
 
@@ -95,6 +95,8 @@ impl Tier {
         self.start_read(Destination::Record(db), handle)
     }
 
+    /// Queues a read of `handle` for `destination`. Returns false if the value is being read
+    /// already.
     fn start_read(&self, destination: Destination, handle: Handle) -> bool {
         let mut reads = self.reads.borrow_mut();
         let vacant = match reads.entry(handle) {
@@ -107,6 +109,7 @@ impl Tier {
                 return false;
             }
         };
+
         let bytes = self.value_bytes(handle);
         vacant.insert(Read {
             destination,
@@ -195,8 +198,10 @@ impl TieredKeyspace<'_> {
             tier.read_queue.borrow_mut().running.bytes -= read.bytes;
             clients.extend(read.first.into_iter().chain(read.others));
             if read.is_dropped {
-                return tier.dropped.borrow_mut().push(handle.0);
+                tier.dropped.borrow_mut().push(handle.0);
+                return;
             }
+
             let taken = stored.and_then(|stored| {
                 match read.destination {
                     // After SWAPDB the key is in another database. Its clients then ask for it again.
@@ -232,12 +237,14 @@ impl TieredKeyspace<'_> {
         if let Some(value) = self.paged_value(db, key) {
             return tier.page_in_now(value);
         }
+
         let keyspace = &mut *self.keyspace;
         let tier = &*self.tier;
         let entry = keyspace.peek_db(db).store().find(key.hash, key.bytes);
         let Some(stub) = entry.and_then(|entry| entry.stub()) else {
             return Ok(());
         };
+
         let handle = Handle(stub.handle);
         if tier.read_now(handle, |value| install(keyspace, tier, db, handle, value))? {
             Ok(())

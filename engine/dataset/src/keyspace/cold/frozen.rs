@@ -9,9 +9,10 @@ use dovetail_seam::value_type::{Page, PageReader};
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// So many pages are read ahead.
+/// This many pages are read ahead.
 const PAGES_AHEAD: usize = 128;
-/// The next part is written when so many pages are there. If it needs more, it reads them while all clients wait.
+/// The next part is written when this many pages have arrived. If it needs more, it reads them
+/// while all clients wait.
 const PAGES_PER_PART: usize = 32;
 
 /// A copy of the record of a paged value, which a snapshot writes in parts.
@@ -30,6 +31,7 @@ pub struct FrozenValue {
     memory: usize,
 }
 
+/// A reader that reads nothing, and collects the pages that a value asks for.
 struct Listing(Vec<Page>);
 
 impl PageReader for Listing {
@@ -51,12 +53,14 @@ impl FrozenValue {
         let mut listing = Listing(Vec::new());
         value.page_in(&mut listing);
         let memory = value.memory() + heap_bytes(listing.0.capacity() * size_of::<Page>());
+
         // The clock of the copy stands still, so that all its parts hide the same expired elements.
         let clock = Rc::new(Cell::new(entry.now_ms()));
         let mut store = new_scratch(&tier.limits.borrow(), clock);
         if let Lookup::Vacant(vacant) = store.entry(0, entry.key()) {
             vacant.insert(entry.tag(), value.into_body(), entry.expire_time());
         }
+
         Some(Self {
             tier: Rc::clone(tier),
             memory: memory + store.total_memory(),
@@ -85,20 +89,21 @@ impl FrozenValue {
     /// event loop then.
     pub fn read_ahead(&mut self, written: usize) -> bool {
         // The cache drops the pages while the receiver of the value is slow.
-        let is_lost = |it: Handle| !self.tier.is_cached(it) && !self.tier.is_reading(it);
+        let is_lost =
+            |handle: Handle| !self.tier.is_cached(handle) && !self.tier.is_reading(handle);
         if written < self.started
             && is_lost(self.pages[written].handle())
             && self.repeated.replace(written) != Some(written)
         {
             self.started = written;
         }
-        let until = |count: usize| self.pages.len().min(written + count);
-        for page in
-            &self.pages[self.started.clamp(until(0), until(PAGES_AHEAD))..until(PAGES_AHEAD)]
-        {
+
+        let end = self.pages.len().min(written + PAGES_AHEAD);
+        let first = self.started.clamp(self.pages.len().min(written), end);
+        for page in &self.pages[first..end] {
             self.tier.prefetch_page(page);
         }
-        self.started = until(PAGES_AHEAD);
+        self.started = end;
         self.awaited(written).is_none()
     }
 
@@ -112,7 +117,8 @@ impl FrozenValue {
     #[must_use]
     pub fn awaited(&self, written: usize) -> Option<Handle> {
         let next = self.pages.get(written..)?.iter().take(PAGES_PER_PART);
-        next.map(Page::handle).rfind(|it| self.tier.is_reading(*it))
+        next.map(Page::handle)
+            .rfind(|handle| self.tier.is_reading(*handle))
     }
 
     /// The tier that has the pages.

@@ -10,16 +10,16 @@ use dovetail_base::map::{Map, map};
 use dovetail_seam::cold::{ColdResult, Handle};
 use dovetail_seam::value_type::Page;
 
-/// What is searched.
+/// The parameters of a search.
 #[derive(Clone, Copy, Debug)]
 pub struct ListQuery<'a> {
     /// The wanted element.
     pub element: &'a [u8],
     /// Where the search begins.
     pub end: End,
-    /// It ends after so many matches.
+    /// The search ends after this many matches.
     pub matches_max: usize,
-    /// It ends after so many elements.
+    /// The search ends after this many elements.
     pub elements_max: usize,
 }
 
@@ -32,7 +32,7 @@ pub struct ListMatch {
     pub index: usize,
 }
 
-/// What a walk has passed.
+/// How many nodes, elements and matches a walk has passed.
 #[derive(Clone, Copy, Debug, Default)]
 struct Passed {
     nodes: usize,
@@ -71,13 +71,14 @@ impl ListSearch {
         query: &ListQuery<'_>,
         may_pause: bool,
     ) -> ColdResult<Option<Pause>> {
-        let Some(mut passed) = self.passed.take().filter(|_| may_pause) else {
+        let (Some(mut passed), true) = (self.passed.take(), may_pause) else {
             return Ok(None);
         };
         self.slices.begin(true);
         if self.walk(list, query, &mut passed, &mut |_| {})? {
             return Ok(None);
         }
+
         self.passed = Some(passed);
         // Most searches end early, so the reads ahead grow with the pages that were of no use.
         let next = (passed.nodes..list.nodes()).take(1 + self.known.len());
@@ -92,13 +93,14 @@ impl ListSearch {
     pub fn matches(&mut self, list: &List, query: &ListQuery<'_>) -> ColdResult<Vec<ListMatch>> {
         let mut found = Vec::new();
         self.slices.begin(false);
-        self.walk(list, query, &mut Passed::default(), &mut |it| {
-            found.push(it)
+        self.walk(list, query, &mut Passed::default(), &mut |list_match| {
+            found.push(list_match)
         })?;
         Ok(found)
     }
 
-    /// Returns false if the slice ends before the search.
+    /// Goes on from `passed`, node by node, and calls `found` for each match. Returns false if the
+    /// slice ends before the search.
     fn walk(
         &mut self,
         list: &List,
@@ -114,12 +116,18 @@ impl ListSearch {
             let Some(mut positions) = self.positions(list, node, item_of(query.element))? else {
                 return Ok(false);
             };
+
+            // Turn the positions in the node into distances from the end at which the search began.
             let (len, _) = list.node(node);
             if query.end == End::Tail {
-                positions = positions.iter().rev().map(|it| len - 1 - it).collect();
+                positions = positions
+                    .iter()
+                    .rev()
+                    .map(|position| len - 1 - position)
+                    .collect();
             }
-            let distances = positions.iter().map(|it| passed.elements + it);
-            let distances = distances.filter(|it| *it < query.elements_max);
+            let distances = positions.iter().map(|position| passed.elements + position);
+            let distances = distances.filter(|distance| *distance < query.elements_max);
             for distance in distances.take(query.matches_max - passed.matches) {
                 let index = match query.end {
                     End::Head => distance,
@@ -128,6 +136,7 @@ impl ListSearch {
                 };
                 found(ListMatch { node, index });
             }
+
             passed.nodes += 1;
             passed.elements += len;
             passed.matches += positions.len();
@@ -142,28 +151,33 @@ impl ListSearch {
         node: usize,
         wanted: Item<'_>,
     ) -> ColdResult<Option<Vec<usize>>> {
-        /// Comparing an element in memory takes as long as reading so many bytes.
+        /// Comparing an element in memory takes as long as reading this many bytes.
         const ELEMENT_BYTES: usize = 8;
         let (mut positions, mut next) = (Vec::new(), 0);
         let mut compare = |item: Item<'_>| {
-            positions.extend((item == wanted).then_some(next));
+            if item == wanted {
+                positions.push(next);
+            }
             next += 1;
         };
+
         let (len, page) = list.node(node);
         let Some(page) = page else {
-            let visited = self
-                .slices
-                .spend(len * ELEMENT_BYTES)
-                .then(|| list.visit_node(node, &mut compare));
-            return Ok(visited.map(|()| positions));
+            if !self.slices.spend(len * ELEMENT_BYTES) {
+                return Ok(None);
+            }
+            list.visit_node(node, &mut compare);
+            return Ok(Some(positions));
         };
+
         if let Some((_, known)) = self.known.get(&page.handle()) {
             return Ok(Some(known.clone()));
         }
         let Some(bytes) = self.slices.read(page)? else {
             return Ok(None);
         };
-        list.piece(node).visit(&bytes, &mut |it| compare(it.name));
+        list.piece(node)
+            .visit(&bytes, &mut |element| compare(element.name));
         self.known
             .insert(page.handle(), (page.clone(), positions.clone()));
         Ok(Some(positions))

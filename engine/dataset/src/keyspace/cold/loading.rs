@@ -26,7 +26,7 @@ const KEYS_PER_GROUP: usize = 32;
 /// Why the cold keys of a checkpoint cannot be loaded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ColdKeyError {
-    /// The bytes are no cold key.
+    /// The bytes are not a valid cold key.
     Damaged,
     /// The database has the key already.
     Duplicate,
@@ -80,9 +80,9 @@ impl HandleSet {
     }
 
     pub(super) fn insert(&mut self, handle: u32) {
-        let at = handle as usize / 8;
-        self.0.resize(self.0.len().max(at + 1), 0);
-        self.0[at] |= 1 << (handle % 8);
+        let index = handle as usize / 8;
+        self.0.resize(self.0.len().max(index + 1), 0);
+        self.0[index] |= 1 << (handle % 8);
     }
 
     /// Removes `handle`, and returns whether it was in the set.
@@ -104,8 +104,10 @@ pub(super) fn pack_cold_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
     else {
         return false;
     };
+
     let expire_time = entry.expire_time();
-    out.extend([entry.tag() | expire_time.map_or(0, |_| HAS_TTL), stub.note]);
+    let ttl_flag = if expire_time.is_some() { HAS_TTL } else { 0 };
+    out.extend([entry.tag() | ttl_flag, stub.note]);
     out.extend(stub.handle.to_le_bytes());
     out.extend(len.to_le_bytes());
     if let Some(expire_time) = expire_time {
@@ -216,18 +218,21 @@ impl TieredKeyspace<'_> {
         mut packed: &[u8],
         claims: &mut Claims,
         types: &[(String, Option<u8>)],
-        (expired, usage): (Expired, Option<Usage>),
+        expired: Expired,
+        usage: Option<Usage>,
     ) -> Result<LoadCounts, ColdKeyError> {
         let keyspace = &mut *self.keyspace;
         let mut counts = LoadCounts::default();
         let mut group = Vec::new();
         while !packed.is_empty() {
+            // Prefetch the buckets of a group of keys first, so that their cache misses overlap.
             while !packed.is_empty() && group.len() < KEYS_PER_GROUP {
                 let key = ColdKey::unpack(&mut packed, types.len()).ok_or(ColdKeyError::Damaged)?;
                 let hash = keyspace.key(key.name).hash;
                 keyspace.peek_db(db).prefetch_bucket(hash);
                 group.push((key, hash));
             }
+
             for (mut key, hash) in group.drain(..) {
                 if counts.skips(key.name, key.expire_time, keyspace.now.unix_ms(), expired) {
                     continue;
@@ -236,6 +241,9 @@ impl TieredKeyspace<'_> {
                     claims.note_loss(db, key.name, None);
                     continue;
                 }
+
+                // This program may number the module types differently than the one that wrote the
+                // file.
                 if key.tag == TAG_MODULE {
                     let (name, number) = &types[usize::from(key.stub.note)];
                     key.stub.note = number.ok_or_else(|| ColdKeyError::NoType(name.clone()))?;
@@ -243,6 +251,7 @@ impl TieredKeyspace<'_> {
                     let mut modules = keyspace.common.modules.borrow_mut();
                     modules.note_value(key.tag, &number);
                 }
+
                 let access_bits = keyspace.common.access.initial_bits_for(usage);
                 let db = keyspace.load_target(db);
                 let Lookup::Vacant(vacant) = db.store_mut().entry(hash, key.name) else {
@@ -273,7 +282,9 @@ mod tests {
     #[test]
     fn a_handle_can_be_taken_once_and_only_if_it_is_in_the_set() {
         let mut set = HandleSet::default();
-        [0, 9, 1000].into_iter().for_each(|it| set.insert(it));
+        [0, 9, 1000]
+            .into_iter()
+            .for_each(|handle| set.insert(handle));
         assert_eq!(set.count(), 3);
         assert!(set.take(9) && !set.take(9) && !set.take(8) && !set.take(u32::MAX));
         assert_eq!(set.count(), 2);

@@ -183,6 +183,7 @@ impl Tier {
             stats: RefCell::default(),
             sizes_at_reset: Cell::default(),
         });
+
         for db in &mut keyspace.dbs {
             tier.prepare(db.store_mut());
         }
@@ -243,9 +244,14 @@ impl Tier {
 
     /// The bytes in the buffers of the store and of the tier, which do not count towards `maxmemory`.
     pub fn buffer_memory(&self) -> usize {
-        let scratch = self.scratch.try_borrow().map_or(0, |it| it.total_memory());
+        let scratch = self
+            .scratch
+            .try_borrow()
+            .map_or(0, |scratch| scratch.total_memory());
         let pages = self.paging.borrow().buffer_memory() + self.slices_memory.get();
-        let batches = self.batch_cache().map_or(0, |it| it.borrow().memory());
+        let batches = self
+            .batch_cache()
+            .map_or(0, |cache| cache.borrow().memory());
         self.store.borrow().buffer_memory() + scratch + pages + batches
     }
 
@@ -273,12 +279,13 @@ impl Tier {
     /// Undoes one call of [`Self::pin`].
     pub fn unpin(&self, hash: u64) {
         let mut pins = self.pins.borrow_mut();
-        if let Some(at) = pins.iter().position(|it| *it == hash) {
-            pins.swap_remove(at);
+        if let Some(index) = pins.iter().position(|pinned| *pinned == hash) {
+            pins.swap_remove(index);
         }
     }
 
-    /// Removes dropped values from the store, and gives the store its turn. Returns when it is due again.
+    /// Removes dropped values from the store, and lets the store do its periodic work. Returns when
+    /// it is due again.
     pub fn tick(&self, now: Micros) -> Micros {
         let has_more = self.remove_dropped(REMOVALS_PER_ITERATION);
         let due = self.store().tick(now);
@@ -286,28 +293,31 @@ impl Tier {
         if has_more { now } else { due }
     }
 
-    /// Removes up to `most` values that no record needs from the store, or retains them while a snapshot runs. Returns
-    /// whether more are left.
-    fn remove_dropped(&self, most: usize) -> bool {
+    /// Removes up to `limit` values that no record needs from the store, or retains them while a
+    /// snapshot runs. Returns whether more are left.
+    fn remove_dropped(&self, limit: usize) -> bool {
         let dropped = &self.dropped;
         let has_more_pages = self
             .paging
             .borrow_mut()
-            .take_released(&mut dropped.borrow_mut(), most);
-        self.remove_listed(most) || has_more_pages
+            .take_released(&mut dropped.borrow_mut(), limit);
+        self.remove_listed(limit) || has_more_pages
     }
 
-    fn remove_listed(&self, most: usize) -> bool {
+    /// Like [`Self::remove_dropped`], for the handles that are in `dropped` already. A value that
+    /// is being read is removed after that read.
+    fn remove_listed(&self, limit: usize) -> bool {
         if self.is_scanning() {
-            return self.retain_dropped(most);
+            return self.retain_dropped(limit);
         }
         let dropped = &mut *self.dropped.borrow_mut();
         if dropped.is_empty() {
             return false;
         }
+
         let mut reads = self.reads.borrow_mut();
         let mut store = self.store();
-        let kept = dropped.len().saturating_sub(most);
+        let kept = dropped.len().saturating_sub(limit);
         self.stats.borrow_mut().removed += (dropped.len() - kept) as u64;
         for handle in dropped.drain(kept..).map(Handle) {
             match reads.get_mut(&handle) {
@@ -315,6 +325,7 @@ impl Tier {
                 None => store.remove(handle),
             }
         }
+
         if kept == 0 {
             dropped.shrink_to(REMOVALS_PER_ITERATION);
         }
@@ -325,7 +336,7 @@ impl Tier {
     pub(super) fn check(&self, handles: usize) {
         let reads = self.reads.borrow();
         let dropped =
-            self.dropped.borrow().len() + reads.values().filter(|it| it.is_dropped).count();
+            self.dropped.borrow().len() + reads.values().filter(|read| read.is_dropped).count();
         assert_eq!(
             self.sizes().values,
             (handles + dropped + self.paging.borrow().count()) as u64,
@@ -351,6 +362,7 @@ impl Tier {
             );
             return Ok(self.show(whole, entry.expire_time(), entry.now_ms(), with));
         }
+
         let Some(stub) = entry.stub() else {
             return Ok(with(entry));
         };
@@ -375,6 +387,7 @@ impl Tier {
             Some(_) => return Ok(with(entry)),
             None => return self.with_value(entry, with),
         };
+
         let mut fetch = PageFetch::new(self, ReadMode::Blocking);
         let Some(excerpt) = table.excerpt(fields, &mut fetch) else {
             return Err(fetch
@@ -393,6 +406,7 @@ impl Tier {
         }
     }
 
+    /// Reads the stored bytes of `handle` while all clients wait, and calls `with` with them.
     fn read_bytes_now<R>(
         &self,
         handle: Handle,
@@ -404,9 +418,11 @@ impl Tier {
         let mut buffer = self.buffer.take();
         let read = self.store().read_now(handle, &mut buffer);
         let result = read.and_then(|()| with(&buffer));
+
         let stats = &mut *self.stats.borrow_mut();
         stats.blocking_reads += 1;
         stats.read_errors += u64::from(result.is_err());
+
         buffer.clear();
         buffer.shrink_to(BUFFER_BYTES_KEPT);
         self.buffer.set(buffer);
@@ -432,6 +448,7 @@ impl Tier {
         let Lookup::Vacant(vacant) = scratch.entry(0, key) else {
             unreachable!("each record is removed after its use");
         };
+
         let entry = value.put(|tag, body| vacant.insert(tag, body, expire_time));
         let result = with(entry.as_ref());
         drop(entry.remove());

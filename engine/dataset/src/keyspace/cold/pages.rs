@@ -17,11 +17,12 @@ use dovetail_seam::cold::{ColdError, ColdResult, Handle, Refusal, VALUE_BYTES_MA
 use dovetail_seam::value_type::{Page, PageInfo, PageReader, PageWriter};
 use std::sync::mpsc::{self, Receiver, Sender};
 
-/// A value moves in pages if it has so many.
+/// A value moves in pages if it has at least this many.
 const PAGES_MIN: usize = 32;
 /// The size of pages with `tiered-spill-all`, at which the small values of tests have several.
 const TEST_PAGE_BYTES: usize = 32;
-/// One attempt of a request takes in, and starts to read, at most so many pages. That takes about a millisecond.
+/// One attempt of a request takes in, and starts to read, at most this many pages. That takes about
+/// a millisecond.
 const PAGES_PER_ATTEMPT: usize = 128;
 /// The cache has room for the pages of a few attempts, however small `maxmemory` is.
 const CACHE_BYTES_MIN: u64 = 4 << 20;
@@ -30,7 +31,7 @@ const CACHE_TIME: Micros = Micros::from_millis(500);
 /// A value that is being gathered loses its protection if its request does not run for this long.
 const GATHER_TIME: Micros = Micros::from_millis(200);
 
-/// What the tier knows about all pages.
+/// The tier's state for all pages.
 #[derive(Debug)]
 pub(super) struct Paging {
     /// `tiered-page-size`; 0 if values move only as a whole.
@@ -46,9 +47,16 @@ pub(super) struct Paging {
     cache: [Map<Handle, Vec<u8>>; 2],
     cache_bytes: usize,
     next_period: Micros,
-    /// The hash of the one key whose pages stay in memory while a client waits for more, that client, and until when. Without a hash, no key
-    /// may get this protection until then.
-    gathering: Option<(Option<(u64, ConnId)>, Micros)>,
+    gathering: Option<Gathering>,
+}
+
+/// Protects the pages of one key from spilling, while a client waits for more of them.
+#[derive(Clone, Copy, Debug)]
+struct Gathering {
+    /// The hash of the key, and the client. If it is `None`, no key gets the protection before
+    /// `until`.
+    owner: Option<(u64, ConnId)>,
+    until: Micros,
 }
 
 impl Paging {
@@ -92,7 +100,7 @@ impl Paging {
             self.begin_period();
         }
         self.take_cached(handle);
-        // It asks for the whole size class, so that any allocator takes what is counted here.
+        // Allocate the whole size class, so that the counted bytes are right for any allocator.
         let mut cached = Vec::with_capacity(heap_bytes(bytes.len()));
         cached.extend_from_slice(bytes);
         self.cache_bytes += cached.capacity();
@@ -110,14 +118,18 @@ impl Paging {
     }
 
     fn take_cached(&mut self, handle: Handle) -> Option<Vec<u8>> {
-        let bytes = self.cache.iter_mut().find_map(|it| it.remove(&handle))?;
+        let bytes = self
+            .cache
+            .iter_mut()
+            .find_map(|period| period.remove(&handle))?;
         self.cache_bytes -= bytes.capacity();
         Some(bytes)
     }
 
-    /// Ends what has lasted long enough. Returns when to call it again.
+    /// Expires the protection of a gathered key, and old pages in the cache. Returns when to call
+    /// it again.
     pub(super) fn tick(&mut self, now: Micros) -> Micros {
-        self.gathering.take_if(|(_, until)| *until <= now);
+        self.gathering.take_if(|gathering| gathering.until <= now);
         if now >= self.next_period {
             self.next_period = now.plus(CACHE_TIME);
             self.begin_period();
@@ -139,9 +151,10 @@ impl Paging {
         Page::new(info, self.released.0.clone())
     }
 
-    /// Appends the handles of up to `most` pages that values have dropped to `dropped`. Returns whether more may be left.
-    pub(super) fn take_released(&mut self, dropped: &mut Vec<u32>, most: usize) -> bool {
-        for _ in 0..most.min(self.count) {
+    /// Appends the handles of up to `limit` pages that values have dropped to `dropped`. Returns
+    /// whether more may be left.
+    pub(super) fn take_released(&mut self, dropped: &mut Vec<u32>, limit: usize) -> bool {
+        for _ in 0..limit.min(self.count) {
             let Ok(PageInfo {
                 handle,
                 bytes,
@@ -161,15 +174,16 @@ impl Paging {
     }
 
     pub(super) fn is_gathering(&self, hash: u64) -> bool {
-        self.gathering
-            .is_some_and(|(key, _)| key.is_some_and(|(key, _)| key == hash))
+        let owner = self.gathering.and_then(|gathering| gathering.owner);
+        owner.is_some_and(|(key, _)| key == hash)
     }
 
     /// Ends the protection of a value, because its memory is needed. Returns whether there was one.
     pub(super) fn stop_gathering(&mut self) -> bool {
-        self.gathering
-            .as_mut()
-            .is_some_and(|(key, _)| key.take().is_some())
+        let Some(gathering) = &mut self.gathering else {
+            return false;
+        };
+        gathering.owner.take().is_some()
     }
 }
 
@@ -234,8 +248,11 @@ impl PageWriter for PageSpill<'_> {
     }
 
     fn write(&mut self, bytes: &[u8], kept_bytes: usize) -> Option<Page> {
-        let len = u32::try_from(bytes.len()).ok();
-        let len = len.filter(|_| bytes.len() <= VALUE_BYTES_MAX)?;
+        let len = u32::try_from(bytes.len()).ok()?;
+        if bytes.len() > VALUE_BYTES_MAX {
+            return None;
+        }
+
         if self.waits {
             self.tier.wait_until_ready();
         }
@@ -243,7 +260,14 @@ impl PageWriter for PageSpill<'_> {
             .tier
             .make_room()
             .and_then(|()| self.tier.put(&[bytes], bytes.len()));
-        let handle = put.map_err(|refusal| self.refusal = Some(refusal)).ok()?;
+        let handle = match put {
+            Ok(handle) => handle,
+            Err(refusal) => {
+                self.refusal = Some(refusal);
+                return None;
+            }
+        };
+
         Some(self.tier.paging.borrow_mut().add(PageInfo {
             handle,
             bytes: len,
@@ -254,18 +278,21 @@ impl PageWriter for PageSpill<'_> {
 
 /// Frees the pages of the value at `locator` that `out` wants.
 pub(super) fn page_out(db: &mut Db, locator: Locator, mut out: PageSpill<'_>) -> Spilled {
-    let (tier, pages) = (out.tier, out.pages_left);
+    let tier = out.tier;
+    let wants_all = out.pages_left == usize::MAX;
     let value = db.store_mut().object_to_page(locator, None);
     let mut value = value.and_then(Value::pageable_mut);
+
     let mut has_freed = false;
     while value.as_mut().is_some_and(|value| value.page_out(&mut out)) {
         has_freed = true;
-        if pages < usize::MAX {
+        if !wants_all {
             break;
         }
     }
+
     match out.refusal {
-        Some(refusal) if !has_freed || pages == usize::MAX => tier.outcome_of(refusal),
+        Some(refusal) if !has_freed || wants_all => tier.outcome_of(refusal),
         _ if has_freed => Spilled::Value,
         _ => Spilled::Nothing,
     }
@@ -291,13 +318,13 @@ pub struct PageFetch<'t> {
     mode: ReadMode,
     /// The pages that the value has got.
     pub taken: usize,
-    /// The pages that it has asked for in vain, and their bytes.
+    /// The pages that it has asked for and not got, and their bytes.
     pub missing: usize,
     /// See `missing`.
     pub missing_bytes: u64,
     /// The last of them. A value may ask for a page several times in a row, which counts once.
     last_missing: Option<Handle>,
-    /// The reads that it needs, whoever has begun them.
+    /// The reads that the value needs, including those that another request has begun.
     pub reads: Vec<Handle>,
     /// Whether this attempt has begun a read.
     pub has_started: bool,
@@ -323,26 +350,33 @@ impl<'t> PageFetch<'t> {
 }
 
 impl PageReader for PageFetch<'_> {
+    /// Returns the bytes of `page` if the mode can get them now. Otherwise counts the page as
+    /// missing, and starts to read it if the mode allows.
     fn read(&mut self, page: &Page) -> Option<Vec<u8>> {
         let (tier, handle) = (self.tier, page.handle());
         let bytes = match self.mode {
             ReadMode::Measure | ReadMode::Ahead => None,
             ReadMode::Background => tier.paging.borrow_mut().take_cached(handle),
-            ReadMode::Blocking => tier
-                .read_page(page)
-                .map_err(|error| self.failure = Some(error))
-                .ok(),
+            ReadMode::Blocking => match tier.read_page(page) {
+                Ok(bytes) => Some(bytes),
+                Err(error) => {
+                    self.failure = Some(error);
+                    None
+                }
+            },
         };
         if bytes.is_some() {
             self.taken += 1;
             tier.stats.borrow_mut().fetched += 1;
             return bytes;
         }
+
         if self.last_missing.replace(handle) == Some(handle) {
             return None;
         }
         self.missing += 1;
         self.missing_bytes += page.bytes() as u64;
+
         let may_start = match self.mode {
             ReadMode::Background => true,
             ReadMode::Ahead => {
@@ -397,7 +431,8 @@ impl Tier {
         pageable.has_cold_pages() || (is_large && (has_room || value.memory() >= VALUE_BYTES_MAX))
     }
 
-    /// A value that is being loaded is paged out whenever it has grown by so many bytes. `None` if it never is.
+    /// A value that is being loaded is paged out whenever it has grown by this many bytes. `None`
+    /// if it never is.
     pub(crate) fn run_bytes(&self) -> Option<usize> {
         let limit = usize::try_from(self.maxmemory.get() / 4).ok()?;
         let min_bytes = PAGES_MIN * self.paging.borrow().page_bytes;
@@ -410,10 +445,10 @@ impl Tier {
     /// When it cannot be read.
     pub fn read_page(&self, page: &Page) -> ColdResult<Vec<u8>> {
         let cached = self.paging.borrow_mut().take_cached(page.handle());
-        cached.map_or_else(
-            || self.read_bytes_now(page.handle(), |bytes| Ok(bytes.to_vec())),
-            Ok,
-        )
+        match cached {
+            Some(bytes) => Ok(bytes),
+            None => self.read_bytes_now(page.handle(), |bytes| Ok(bytes.to_vec())),
+        }
     }
 
     pub(super) fn is_cached(&self, handle: Handle) -> bool {
@@ -433,7 +468,10 @@ impl Tier {
         let paging = &mut *self.paging.borrow_mut();
         let is_free = paging.gathering.is_none() || paging.is_gathering(hash);
         if is_free {
-            paging.gathering = Some((Some((hash, conn)), now.plus(GATHER_TIME)));
+            paging.gathering = Some(Gathering {
+                owner: Some((hash, conn)),
+                until: now.plus(GATHER_TIME),
+            });
         }
         is_free
     }
@@ -443,7 +481,7 @@ impl Tier {
         let paging = &mut *self.paging.borrow_mut();
         paging
             .gathering
-            .take_if(|(key, _)| key.is_some_and(|(_, client)| client == conn));
+            .take_if(|gathering| gathering.owner.is_some_and(|(_, client)| client == conn));
     }
 
     /// A copy of the paged `value` with all its elements. All clients wait for the disk.
@@ -462,7 +500,7 @@ impl Tier {
         fetch.failure.map_or(Ok(()), Err)
     }
 
-    /// Checks that cold pages of so many `bytes` may be in memory together.
+    /// Checks that cold pages of this many `bytes` may be in memory together.
     ///
     /// # Errors
     /// When they exceed `maxmemory`, and are more than a value that moves as a whole may have.
@@ -485,10 +523,10 @@ impl Tier {
     }
 }
 
-/// Counts pages, until there are more than `most`.
+/// Counts pages, until there are more than `limit`.
 struct PageCount {
     pages: usize,
-    most: usize,
+    limit: usize,
 }
 
 impl PageReader for PageCount {
@@ -498,13 +536,13 @@ impl PageReader for PageCount {
     }
 
     fn is_full(&self) -> bool {
-        self.pages > self.most
+        self.pages > self.limit
     }
 }
 
-/// Whether `plan` asks for more than `most` pages. Nothing is read.
-pub fn has_more_pages(most: usize, plan: impl FnOnce(&mut dyn PageReader)) -> bool {
-    let mut count = PageCount { pages: 0, most };
+/// Whether `plan` asks for more than `limit` pages. Nothing is read.
+pub fn has_more_pages(limit: usize, plan: impl FnOnce(&mut dyn PageReader)) -> bool {
+    let mut count = PageCount { pages: 0, limit };
     plan(&mut count);
     count.is_full()
 }

@@ -7,7 +7,7 @@
 use super::Tier;
 use dovetail_seam::cold::{Handle, Refusal};
 
-/// What the store retains for the running snapshot.
+/// The values that the store retains for the running snapshot.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Retained {
     /// How many of the dropped values are counted, and their bytes.
@@ -18,11 +18,11 @@ pub(super) struct Retained {
 }
 
 impl Tier {
-    /// Counts up to `most` more dropped values as retained. Returns whether more are left.
-    pub(super) fn retain_dropped(&self, most: usize) -> bool {
+    /// Counts up to `limit` more dropped values as retained. Returns whether more are left.
+    pub(super) fn retain_dropped(&self, limit: usize) -> bool {
         let dropped = self.dropped.borrow();
         let mut retained = self.retained.get();
-        for handle in dropped[retained.values..].iter().take(most) {
+        for handle in dropped[retained.values..].iter().take(limit) {
             retained.values += 1;
             retained.bytes += self.store.borrow().value_bytes(Handle(*handle));
         }
@@ -47,7 +47,7 @@ impl Tier {
         let needed = live.saturating_sub(self.retained.get().bytes);
         let needed = needed.max(live.div_ceil(2));
         let raised = (u128::from(max_disk) * u128::from(live)).checked_div(needed.into());
-        let raised = raised.and_then(|it| u64::try_from(it).ok());
+        let raised = raised.and_then(|limit| u64::try_from(limit).ok());
         self.store().set_limit(raised.unwrap_or(max_disk));
     }
 

@@ -8,15 +8,15 @@ use dovetail_seam::value_type::Page;
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
-/// One slice uses about so many bytes. That takes less than a millisecond.
+/// One slice uses about this many bytes. That takes less than a millisecond.
 const SLICE_BYTES: usize = 256 << 10;
-/// A page counts as at least so many bytes, because each read has a fixed cost.
+/// A page counts as at least this many bytes, because each read has a fixed cost.
 const PAGE_BYTES_MIN: usize = 2 << 10;
 
-/// What work that is not complete needs before its next slice.
+/// The event for which unfinished work waits before its next slice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pause {
-    /// Only that other clients get their turn.
+    /// None: it only yields to other clients.
     Turn,
     /// The end of this read.
     Read(Handle),
@@ -167,24 +167,37 @@ impl FrozenElements {
             return Ok(None);
         };
 
-        let mut shown = 0;
+        let mut visible = 0;
         let visit = &mut |element: Element<'_>| {
             let is_expired = |name: &[u8]| self.expired.contains(name);
             if self.expired.is_empty() || !with_text(element.name, is_expired) {
-                shown += 1;
+                visible += 1;
                 visit(element);
             }
         };
-        let visited = match &piece.content {
-            Content::Hot(bytes) => slices.spend(bytes.len()).then(|| piece.visit(bytes, visit)),
-            Content::Cold(page) => slices.read(page)?.map(|bytes| piece.visit(&bytes, visit)),
+        let is_visited = match &piece.content {
+            Content::Hot(bytes) => {
+                let has_time = slices.spend(bytes.len());
+                if has_time {
+                    piece.visit(bytes, visit);
+                }
+                has_time
+            }
+            Content::Cold(page) => match slices.read(page)? {
+                Some(bytes) => {
+                    piece.visit(&bytes, visit);
+                    true
+                }
+                None => false,
+            },
         };
-        if visited.is_none() {
+        if !is_visited {
             // Pages that lie far ahead would leave the cache before they are used.
             let near = self.pieces.iter().take(2 * SLICE_BYTES / PAGE_BYTES_MIN);
             return Ok(Some(slices.pause(near.filter_map(Piece::page))));
         }
-        self.len -= shown;
+
+        self.len -= visible;
         self.memory -= piece.memory();
         self.pieces.pop_front();
         Ok(None)

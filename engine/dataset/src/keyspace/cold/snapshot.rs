@@ -66,7 +66,7 @@ impl Noted {
         self.count += 1;
         self.dbs.set(index, db.0);
         self.expire_times
-            .set(index, expire_time.map_or(0, |at| at + 1));
+            .set(index, expire_time.map_or(0, |time| time + 1));
     }
 
     fn take(&mut self, handle: Handle) -> Option<(DbIndex, Option<u64>)> {
@@ -115,8 +115,8 @@ impl ColdSnapshot {
     /// The bytes of memory for the cold records that are noted.
     pub fn memory(&self) -> usize {
         let noted = self.noted.as_ref().map(RefCell::borrow);
-        noted.map_or(0, |it| {
-            it.bits.memory() + it.dbs.memory() + it.expire_times.memory()
+        noted.map_or(0, |noted| {
+            noted.bits.memory() + noted.dbs.memory() + noted.expire_times.memory()
         })
     }
 
@@ -178,16 +178,17 @@ impl ColdSnapshot {
     /// When a value cannot be read. The snapshot is then incomplete.
     pub fn scan(
         &self,
-        by: Scanner,
+        scanner: Scanner,
         write: &mut dyn FnMut(DbIndex, Entry<'_>),
     ) -> ColdResult<Scanned> {
         let noted = self.noted.as_ref().map(RefCell::borrow_mut);
         let Some(mut noted) = noted.filter(|noted| noted.count > 0) else {
             return Ok(Scanned::End);
         };
+
         self.begin_scan();
         let mut failure = None;
-        let scanned = self.tier.store().scan(by, &mut |handle, stored| {
+        let scanned = self.tier.store().scan(scanner, &mut |handle, stored| {
             if let Some((db, expire_time)) = noted.take(handle) {
                 match self.tier.decode(stored) {
                     // At time 0 no element has expired. Their removals follow the snapshot.
@@ -198,6 +199,7 @@ impl ColdSnapshot {
                 }
             }
         });
+
         // The store may fail for values that this snapshot does not need, such as the copies of hot ones.
         let scanned = match noted.count {
             0 => Scanned::End,

@@ -1,7 +1,7 @@
 //! Spills values to the cold store: those that the eviction policy chooses, or given ones.
 //!
 //! Shape: a policy may never offer the few values that can be spilled among many that cannot. So when it has searched
-//! in vain for long, a scan of the table follows. Afterwards only the records that change are looked at again.
+//! without success for long, a scan of the table follows. Afterwards only the records that change are looked at again.
 //! Invariant: the result is [`Spilled::Nothing`] only if no value can be spilled.
 
 use super::pages::{PageSpill, page_out};
@@ -51,7 +51,8 @@ pub(in crate::keyspace) fn may_spill(entry: Entry<'_>) -> bool {
     }
 }
 
-/// What the record of the hot `entry` keeps when its value is only in the store, at `handle`.
+/// The stub that the record of the hot `entry` keeps when its value is only in the store, at
+/// `handle`.
 pub(super) fn stub_of(entry: Entry<'_>, handle: u32) -> Stub {
     Stub {
         handle,
@@ -67,6 +68,7 @@ impl TieredKeyspace<'_> {
         if self.tier.is_debug_child.get() {
             return Spilled::Nothing;
         }
+
         let before = *steps;
         let spilled = match self.spill_chosen(steps, is_used) {
             Spilled::Nothing => self.spill_unchecked(steps, is_used),
@@ -76,9 +78,11 @@ impl TieredKeyspace<'_> {
         if spilled == Spilled::Nothing && tier.paging.borrow_mut().stop_gathering() {
             return Spilled::NotYet;
         }
+
         tier.stats.borrow_mut().search_steps += u64::from(before - *steps);
         match spilled {
             Spilled::NotYet => {}
+            // The store still refuses writes, so this value only had a copy already.
             Spilled::Value if tier.is_stuck.get() && tier.refusal().is_some() => {}
             Spilled::Value => {
                 if tier.is_stuck.replace(false) {
@@ -86,6 +90,7 @@ impl TieredKeyspace<'_> {
                 }
             }
             Spilled::Nothing | Spilled::Refused(_) => {
+                // Values that were fetched while stuck still have their copy, and need no write.
                 tier.is_stuck.set(true);
                 while let Some((index, locator)) = tier.borrowed.borrow_mut().pop_front() {
                     let db = self.keyspace.db(index);
@@ -109,15 +114,17 @@ impl TieredKeyspace<'_> {
         } else {
             &mut keyspace.dbs
         };
-        let given = if tier.has_given_up.get() {
+
+        let budget = if tier.has_given_up.get() {
             STEPS_AFTER_GIVING_UP.min(*steps)
         } else {
             STEPS_PER_SEARCH.min(*steps)
         };
-        let mut left = given;
+        let mut left = budget;
         let chosen = keyspace.eviction.choose(dbs, &mut left);
-        let used = (given - left).max(1);
+        let used = (budget - left).max(1);
         *steps = steps.saturating_sub(used);
+
         let spilled = match chosen {
             Ok((index, victim)) => {
                 let db = &mut dbs[index.index()];
@@ -127,9 +134,9 @@ impl TieredKeyspace<'_> {
                     Spilled::Value if db.store().find_at(victim.key, Among::Movable).is_some() => {}
                     Spilled::Value => {
                         // If this was the last value to spill, the policy uses all steps that it gets.
-                        let mut ahead = given;
+                        let mut ahead = budget;
                         keyspace.eviction.choose_ahead(db, &mut ahead);
-                        *steps = steps.saturating_sub(given - ahead);
+                        *steps = steps.saturating_sub(budget - ahead);
                     }
                     Spilled::Nothing => db.pass_over_candidate(),
                     // The policy offers the same value again.
@@ -140,6 +147,7 @@ impl TieredKeyspace<'_> {
             Err(Evicted::OutOfSteps) => Spilled::Nothing,
             Err(_) => return Spilled::Nothing,
         };
+
         let wasted_steps = tier.wasted_steps.get();
         if spilled == Spilled::Value {
             // Lower the count only a little. If one success reset it, another long and fruitless search could follow.
@@ -148,17 +156,20 @@ impl TieredKeyspace<'_> {
             tier.has_given_up.set(false);
             return spilled;
         }
-        let pass = match keyspace.eviction.policy {
+
+        // Estimate the steps in which the policy sees every value once, and give up after several
+        // passes.
+        let steps_per_pass = match keyspace.eviction.policy {
             Some(policy) if !policy.entry.enters => {
                 let segments: usize = dbs.iter().map(|db| db.store().segments()).sum();
                 segments * policy.settings.samples as usize
             }
             _ => dbs.iter().map(|db| db.store().new_keys()).sum::<usize>() + movable(dbs),
         };
-        let most = PASSES_MAX * (pass + STEPS_PER_SEARCH as usize);
+        let wasted_max = PASSES_MAX * (steps_per_pass + STEPS_PER_SEARCH as usize);
         tier.wasted_steps
-            .set(most.min(wasted_steps + used as usize));
-        tier.has_given_up.set(tier.wasted_steps.get() == most);
+            .set(wasted_max.min(wasted_steps + used as usize));
+        tier.has_given_up.set(tier.wasted_steps.get() == wasted_max);
         if tier.has_given_up.get() {
             Spilled::Nothing
         } else {
@@ -211,10 +222,12 @@ fn spill_unchecked_in(
     let Some(unchecked) = db.store_mut().unchecked() else {
         return Spilled::Nothing;
     };
+
     let mut records = std::mem::take(&mut unchecked.records);
     let mut cursor = unchecked.cursor;
     let mut spilled = Spilled::Nothing;
     let mut used = 0;
+
     // Values that are in use stay in the list, because the end of their use is no change of their record.
     let mut in_use = Vec::new();
     let is_in_use = Cell::new(false);
@@ -222,6 +235,7 @@ fn spill_unchecked_in(
         is_in_use.set(is_used(hash) || tier.is_pinned(hash));
         is_in_use.get()
     };
+
     while spilled == Spilled::Nothing {
         if used >= STEPS_PER_SEARCH {
             spilled = Spilled::NotYet;
@@ -232,9 +246,9 @@ fn spill_unchecked_in(
                 records.push_front(locator);
             }
             if is_in_use.take() {
-                in_use.push(locator)
+                in_use.push(locator);
             } else {
-                used += 1
+                used += 1;
             }
             if let Spilled::Refused(_) = spilled {
                 records.push_front(locator);
@@ -252,6 +266,7 @@ fn spill_unchecked_in(
             break;
         }
     }
+
     *steps = steps.saturating_sub(used);
     records.extend(in_use);
     if let Some(unchecked) = db.store_mut().unchecked() {
@@ -270,6 +285,7 @@ pub(super) fn spill_wholly(tier: &Tier, db: &mut Db, locator: Locator) -> Spille
     spill_pages_at(tier, db, locator, &|_| false, usize::MAX)
 }
 
+/// Like [`spill_at`], with a limit of `pages` for a value that moves in pages.
 fn spill_pages_at(
     tier: &Tier,
     db: &mut Db,
@@ -284,10 +300,12 @@ fn spill_pages_at(
     if !may_spill(entry) || is_used(hash) || tier.is_pinned(hash) {
         return Spilled::Nothing;
     }
+
     if tier.is_checkpointing.get() && entry.copy().is_none() {
         // The index of the checkpoint lacks the handles that the value gets now.
         db.store().capture_now(hash);
     }
+
     let handle = match entry.copy() {
         Some(handle) => {
             tier.stats.borrow_mut().unchanged += 1;
@@ -296,7 +314,7 @@ fn spill_pages_at(
         None if object_in_memory(entry).is_some_and(|value| tier.moves_in_pages(value)) => {
             return page_out(db, locator, PageSpill::new(tier, pages));
         }
-        None if object_in_memory(entry).is_some_and(|it| it.memory() >= VALUE_BYTES_MAX) => {
+        None if object_in_memory(entry).is_some_and(|value| value.memory() >= VALUE_BYTES_MAX) => {
             return Spilled::Nothing;
         }
         None => match write(tier, entry) {
@@ -304,6 +322,7 @@ fn spill_pages_at(
             Err(failure) => return failure,
         },
     };
+
     let mut stub = stub_of(entry, handle);
     if let Some(summary) = &mut stub.inner {
         // The index of expire times may already know a later attempt.
@@ -320,7 +339,7 @@ pub(super) fn write(tier: &Tier, entry: Entry<'_>) -> Result<u32, Spilled> {
     let put = bytes::encode(entry, |parts, len| tier.put(parts, len));
     let handle = put
         .ok_or(Spilled::Nothing)?
-        .map_err(|it| tier.outcome_of(it))?;
+        .map_err(|refusal| tier.outcome_of(refusal))?;
     Ok(handle.0)
 }
 
@@ -358,6 +377,7 @@ impl Tier {
         Ok(handle)
     }
 
+    /// The result of an attempt to spill for which the store has given `refusal`.
     pub(super) fn outcome_of(&self, refusal: Refusal) -> Spilled {
         match refusal {
             // The store has room for shorter values, so this one must not keep the policy from offering them.

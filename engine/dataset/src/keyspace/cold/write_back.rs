@@ -18,7 +18,7 @@ const BUCKETS_PER_STEP: usize = 16;
 /// A larger value would take too long for one step. The checkpoint writes it in parts, as it does a collection without a cold page.
 const VALUE_BYTES_MAX: usize = 1 << 20;
 
-/// How far a pass has got.
+/// The progress of a write-back pass.
 #[derive(Debug)]
 pub struct WriteBack {
     db: usize,
@@ -59,6 +59,7 @@ impl WriteBack {
         if counts.movable <= counts.copied {
             self.cursor = None;
         }
+
         for _ in 0..BUCKETS_PER_STEP {
             let Some(cursor) = self.cursor else { break };
             let next = db.store().scan(cursor, &mut |entry| {
@@ -69,6 +70,7 @@ impl WriteBack {
             });
             self.cursor = (next != 0).then_some(next);
         }
+
         if self.cursor.is_none() && self.found.is_empty() {
             self.db += 1;
             self.cursor = Some(0);
@@ -80,6 +82,7 @@ impl WriteBack {
         let Some(entry) = dirty_at(tier, db, locator) else {
             return Spilled::Nothing;
         };
+
         if let Some(value) = paged_value(entry) {
             if self.collections.last() != Some(&(self.db, locator)) {
                 self.collections.push((self.db, locator));
@@ -91,6 +94,7 @@ impl WriteBack {
                 other => other,
             };
         }
+
         let is_large = match entry.body() {
             Body::Object(value) => value.memory() > VALUE_BYTES_MAX || tier.moves_in_pages(value),
             Body::Bytes(bytes) => bytes.len() > VALUE_BYTES_MAX,
@@ -118,6 +122,8 @@ impl TieredKeyspace<'_> {
         scanned
     }
 
+    /// Scans for dirty values, or writes one. After the last database, writes the rest of the paged
+    /// collections, and ends.
     fn write_back_step(&mut self, pass: &mut WriteBack) -> Scanned {
         let tier = &*self.tier;
         // The store is full at two thirds of its limit. The pass must not get there: keys would be evicted for it.
@@ -125,6 +131,7 @@ impl TieredKeyspace<'_> {
         if max_disk > 0 && tier.sizes().live_bytes >= max_disk / 8 * 5 {
             return Scanned::End;
         }
+
         let Some(db) = self.keyspace.dbs.get_mut(pass.db) else {
             for (index, locator) in pass.collections.drain(..) {
                 let db = &mut self.keyspace.dbs[index];
@@ -134,6 +141,7 @@ impl TieredKeyspace<'_> {
             }
             return Scanned::End;
         };
+
         let Some(&locator) = pass.found.last() else {
             pass.search(db);
             return Scanned::More;

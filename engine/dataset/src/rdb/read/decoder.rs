@@ -100,6 +100,8 @@ impl Decoder {
         })
     }
 
+    /// Decodes until there is something to report: a full batch of keys, progress within a long
+    /// value, or the event of another opcode.
     fn next_step(&mut self, input: &mut Input<'_>) -> StepResult<Step> {
         if self.has_ended {
             return Ok(Step::Other(Event::End(ChecksumStatus::Unverified)));
@@ -107,6 +109,7 @@ impl Decoder {
         if self.version == 0 {
             self.read_header(input)?;
         }
+
         loop {
             let batch = &mut self.data.batch;
             // Test before `take`, which would copy the large value of `partial` for every key.
@@ -116,11 +119,16 @@ impl Decoder {
                 debug_assert!(self.current_key.is_some(), "the value belongs to no key");
                 let progress = partial.read_more(input, &mut self.context, &mut batch.bytes);
                 self.handle_progress(progress, input.offset())?;
-                if self.partial.as_ref().is_some_and(|it| it.is_started) {
+                if self
+                    .partial
+                    .as_ref()
+                    .is_some_and(|partial| partial.is_started)
+                {
                     return Ok(Step::Other(Event::Progress));
                 }
                 continue;
             }
+
             if batch.len() >= self.batch_max || batch.bytes.len() >= BATCH_BYTES {
                 return Ok(Step::Keys);
             }
@@ -133,6 +141,7 @@ impl Decoder {
                 | opcodes::EXPIRE_TIME_MS => {
                     self.read_key_attribute(opcode, input)?;
                 }
+                // Deliver the keys that precede this opcode first.
                 _ if !batch.is_empty() => return Ok(Step::Keys),
                 _ => {
                     if let Some(step) = self.read_opcode(opcode, input)? {
@@ -155,10 +164,12 @@ impl Decoder {
                 (false, _) => Err(RdbErrorKind::Checkpoint),
             };
         }
+
         let number = |digits: &[u8]| -> Option<u16> {
-            let is_number = digits.iter().all(u8::is_ascii_digit);
-            let text = std::str::from_utf8(digits).ok()?;
-            text.parse().ok().filter(|_| is_number)
+            if !digits.iter().all(u8::is_ascii_digit) {
+                return None;
+            }
+            std::str::from_utf8(digits).ok()?.parse().ok()
         };
         let (digits, dialect) = if let Some(digits) = magic.strip_prefix(b"REDIS") {
             (digits, Dialect::Redis)
@@ -167,6 +178,7 @@ impl Decoder {
         } else {
             return Err(RdbErrorKind::NotRdb);
         };
+
         self.version = number(digits).ok_or(RdbErrorKind::NotRdb)?;
         self.context.dialect = dialect;
         if self.version == 0 || Dialect::of(self.version, self.versions) != Some(dialect) {
@@ -191,6 +203,7 @@ impl Decoder {
         Ok(())
     }
 
+    /// Reads the name of a key with the type byte `kind`, and begins to read its value.
     #[inline]
     fn begin_key(&mut self, kind: u8, input: &mut Input<'_>) -> StepResult<()> {
         debug_assert!(
@@ -201,15 +214,17 @@ impl Decoder {
         if !value_types::is_known(kind) {
             return Err(unreadable(kind, self.context.dialect));
         }
+
         input.skip_byte();
         let bytes = &mut self.data.batch.bytes;
         let from = bytes.len();
         bytes.extend_from_slice(input.string()?);
         let name = from..bytes.len();
         self.current_key = Some(CurrentKey { name, kind, start });
+
         if kind == value_types::STRING {
-            let made = read_string(input, bytes)?;
-            self.finish_key(made, input.offset());
+            let value = read_string(input, bytes)?;
+            self.finish_key(value, input.offset());
             return Ok(());
         }
         let progress = begin_value(kind, input, &mut self.context, bytes);
@@ -227,28 +242,31 @@ impl Decoder {
         Ok(())
     }
 
-    /// Adds the current key to the batch, with the value `made`, which ends at the file offset `end`.
+    /// Adds the current key to the batch, with the value `built`, which ends at the file offset
+    /// `end`.
     #[inline]
-    fn finish_key(&mut self, mut made: BuiltValue, end: u64) {
+    fn finish_key(&mut self, mut built: BuiltValue, end: u64) {
         let key = self.current_key.take().expect("a value follows its key");
         let batch = &mut self.data.batch;
         debug_assert!(
             key.name.end <= batch.bytes.len(),
             "the bytes of the key were dropped with those of its value"
         );
+
         if let Some(producers) = self.producers.take()
-            && let Some(stream) = made.stream_mut()
+            && let Some(stream) = built.stream_mut()
         {
             stream.set_producers(*producers);
         }
-        let body = match made.body {
+
+        let body = match built.body {
             BuiltBody::Int(number) => BatchBody::Int(number),
             BuiltBody::InBuffer => BatchBody::Bytes(key.name.end..batch.bytes.len()),
             BuiltBody::Object(value) => BatchBody::Object(Some(value)),
         };
         batch.keys.push(BatchKey {
             key: key.name,
-            tag: made.tag,
+            tag: built.tag,
             body,
             expire_time: self.expire_time.take(),
             usage: self.usage.take(),
@@ -281,6 +299,7 @@ impl Decoder {
             data.batch.is_empty(),
             "the keys before a SELECT would get into the wrong database"
         );
+
         input.skip_byte();
         let event = match opcode {
             opcodes::AUX => {
@@ -302,14 +321,19 @@ impl Decoder {
                 with_ttl: input.length()?,
             }),
             opcodes::SLOT_INFO => {
-                (0..3).try_for_each(|_| input.length().map(drop))?;
+                // This server does not need the three numbers of a slot.
+                for _ in 0..3 {
+                    input.length()?;
+                }
                 None
             }
             opcodes::TEMPLATE if self.context.dialect == Dialect::Redis => {
                 self.context.templates.add(input)?;
                 None
             }
-            opcodes::MODULE_AUX => read_block(input)?.map(|it| Event::ModuleBlock(Box::new(it))),
+            opcodes::MODULE_AUX => {
+                read_block(input)?.map(|block| Event::ModuleBlock(Box::new(block)))
+            }
             opcodes::FUNCTION_OLD => {
                 let what = "functions of Redis 7.0's release candidates";
                 return Err(RdbErrorKind::Unsupported(what));

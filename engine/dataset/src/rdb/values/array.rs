@@ -45,5 +45,9 @@ pub(super) fn add_element(
         }
         _ => false,
     };
-    Ok(is_valid.then_some(()).ok_or(InvalidValue::Array)?)
+    if is_valid {
+        Ok(())
+    } else {
+        Err(InvalidValue::Array.into())
+    }
 }

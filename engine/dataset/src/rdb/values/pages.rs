@@ -9,7 +9,7 @@ use dovetail_seam::value_type::{Pageable as _, ValueType};
 
 /// The memory of the collection is measured so often while it may grow by one run.
 const MEASUREMENTS_PER_RUN: u64 = 16;
-/// One step merges so many pages.
+/// One step merges this many pages.
 const PAGES_PER_STEP: usize = 32;
 
 /// The state of a collection that is read in several steps.
@@ -45,7 +45,8 @@ impl Parts {
 /// Pages in the place of the next member of a sorted set. Servers write the members in order, so that is rarely cold.
 pub(super) fn page_in_place(
     zset: &mut ZsetLoader,
-    (member, score): (&[u8], f64),
+    member: &[u8],
+    score: f64,
     tier: &Tier,
 ) -> Result<(), InvalidValue> {
     let mut from = PageFetch::new(tier, ReadMode::Blocking);
@@ -68,16 +69,21 @@ impl PartialValue {
         let Some(run_bytes) = tier.run_bytes() else {
             return Ok(true);
         };
+
         let paging = self.paging.get_or_insert_default();
         if offset < paging.next_measurement {
             return Ok(true);
         }
         paging.next_measurement = offset + run_bytes as u64 / MEASUREMENTS_PER_RUN;
-        let is_large = |it: &&mut dyn ValueType| it.memory() > paging.directory_bytes + run_bytes;
+
+        let is_large =
+            |value: &&mut dyn ValueType| value.memory() > paging.directory_bytes + run_bytes;
         if let Some(value) = self.parts.value_mut().filter(is_large) {
             let mut out = PageSpill::waiting(tier);
             // The last node of a list still grows, and goes only in a second call.
-            value.pageable_mut().map(|it| it.page_out(&mut out));
+            if let Some(pageable) = value.pageable_mut() {
+                pageable.page_out(&mut out);
+            }
             paging.directory_bytes = value.memory();
             if let Some(table) = self.parts.table_mut() {
                 paging.runs.add(table);

@@ -45,6 +45,7 @@ impl GroupsReader {
             counters.entries_added = Some(input.length()?);
         }
         stream.load_counters(counters)?;
+
         Ok(Self {
             stream,
             kind,
@@ -70,6 +71,7 @@ impl GroupsReader {
                 self.group = Some(reader);
                 break;
             }
+
             let mut group = reader.group;
             if !has_counters(self.kind) {
                 // Redis 5 and 6 do not store how many entries a group has read. Derive it, or the lag would stay
@@ -107,6 +109,7 @@ pub(in crate::rdb) fn producers(input: &mut Input<'_>) -> StepResult<Option<Prod
         ids: within(input.length()?, Retention::IDS),
     };
     let mut producers = Producers::new(retention);
+
     for _ in 0..input.length()? {
         let name = input.string()?.to_vec();
         for _ in 0..input.length()? {
@@ -119,9 +122,11 @@ pub(in crate::rdb) fn producers(input: &mut Input<'_>) -> StepResult<Option<Prod
             producers.restore(&name, &text, entry);
         }
     }
+
     producers.added = input.length()?;
     producers.duplicates = input.length()?;
-    Ok(Some(producers).filter(|read| *read != Producers::new(Retention::DEFAULT)))
+    let is_default = producers == Producers::new(Retention::DEFAULT);
+    Ok(if is_default { None } else { Some(producers) })
 }
 
 /// The number in `range` that is closest to `value`.
@@ -196,6 +201,9 @@ impl GroupReader {
                 self.read_delivery(input)?;
                 continue;
             }
+
+            // After the deliveries come the consumers, each followed by the ids of its pending
+            // entries.
             let consumers_left = match self.consumers_left {
                 Some(left) => left,
                 None => input.length()?,
@@ -236,6 +244,7 @@ impl GroupReader {
         Ok(())
     }
 
+    /// Reads a consumer and the number of its pending ids, and makes it the current one.
     fn read_consumer(&mut self, kind: u8, input: &mut Input<'_>) -> StepResult<()> {
         let name = input.string()?.to_vec();
         let seen_ms = time(input)?;
@@ -243,6 +252,7 @@ impl GroupReader {
             value_types::STREAM | value_types::STREAM_2 => seen_ms,
             _ => time(input)?,
         };
+
         // A consumer with an empty name and no seen time is not real: it holds the entries that XNACK has released.
         // See `is_release`.
         self.consumer = None;
@@ -254,6 +264,7 @@ impl GroupReader {
             self.group.consumer_mut(number).active_ms = active_ms;
             self.consumer = Some(number);
         }
+
         self.ids_left = input.length()?;
         Ok(())
     }

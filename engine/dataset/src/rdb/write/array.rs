@@ -21,13 +21,14 @@ impl Encoder<'_> {
                 self.length(last);
             }
         }
+
         for (index, text) in array.range(from, INDEX_MAX) {
             if self.written() >= until {
                 return Some(index);
             }
             self.length(index);
             let text = text.as_bytes();
-            if let Some(number) = parse_i64(text).filter(|it| INTEGERS.contains(it)) {
+            if let Some(number) = parse_i64(text).filter(|number| INTEGERS.contains(number)) {
                 self.length(INTEGER);
                 self.raw(&number.to_le_bytes());
             } else {

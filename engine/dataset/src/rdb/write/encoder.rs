@@ -65,6 +65,7 @@ impl Encoder<'_> {
             Some(Usage::Frequency(count)) => self.buffer.extend([opcodes::FREQUENCY, count]),
             None => {}
         }
+
         self.value_type(entry);
         self.text(entry.key());
     }
@@ -202,6 +203,7 @@ impl Encoder<'_> {
                 return false;
             }
         };
+
         self.packed.clear();
         self.packed.shrink_to(ROOM_BYTES);
         let room = text.len() - SAVED_BYTES_MIN + 1;
@@ -212,6 +214,7 @@ impl Encoder<'_> {
             self.packed.len() + SAVED_BYTES_MIN <= text.len(),
             "compression does not save enough"
         );
+
         push_compressed(&mut self.buffer, self.packed.len(), text.len());
         let packed = std::mem::take(&mut self.packed);
         self.raw(&packed);
@@ -240,10 +243,12 @@ impl Encoder<'_> {
         }
     }
 
+    /// Writes the whole value of `entry`, without its type byte.
     #[inline]
     pub(super) fn write_body(&mut self, entry: EntryRef<'_, Value>) {
         if is_expiring_tag(entry.tag()) {
-            return self.all_parts(entry);
+            self.all_parts(entry);
+            return;
         }
         let bytes = match entry.body() {
             Body::Int(number) => return self.write_item(Item::Int(number)),
@@ -251,6 +256,7 @@ impl Encoder<'_> {
             Body::Bytes(_) if self.format == Format::Redis6 && self.plain(entry) => return,
             Body::Bytes(bytes) => bytes,
         };
+
         match kind_of(entry) {
             Kind::String => self.text(bytes),
             Kind::List => {

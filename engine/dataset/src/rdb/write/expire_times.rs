@@ -36,7 +36,7 @@ impl Encoder<'_> {
     fn summary(&self, entry: EntryRef<'_, Value>) -> (usize, Option<u64>) {
         let (len, earliest) = len_and_earliest(entry, self.hidden_until);
         let has_ttls = self.format.has_ttls(kind_of(entry));
-        (len, earliest.filter(|_| has_ttls))
+        (len, if has_ttls { earliest } else { None })
     }
 
     /// Writes a part of a collection with TTLs: first the elements in memory, then those of cold pages. Returns where the
@@ -106,6 +106,7 @@ impl Encoder<'_> {
             }
             self.length(len as u64);
         }
+
         let is_hash = kind_of(entry) == Kind::Hash;
         let until = self.written() + PART_BYTES;
         let buckets = buckets_of(entry);
@@ -113,9 +114,14 @@ impl Encoder<'_> {
         let end = buckets.min(from + PART_BUCKETS);
         let mut next = from;
         while next < end && self.written() < until {
-            each_in_bucket(entry, next, self.hidden_until, |element, value, at| {
-                self.element(earliest, element, is_hash.then_some(value), at);
-            });
+            each_in_bucket(
+                entry,
+                next,
+                self.hidden_until,
+                |element, value, expire_time| {
+                    self.element(earliest, element, is_hash.then_some(value), expire_time);
+                },
+            );
             next += 1;
         }
         (next < buckets).then_some(next)
@@ -128,21 +134,26 @@ impl Encoder<'_> {
         earliest: Option<u64>,
         element: Item<'_>,
         value: Option<Item<'_>>,
-        at: u64,
+        expire_time: u64,
     ) {
         let is_valkey = self.format == Format::Valkey9;
         if let Some(earliest) = earliest
             && !is_valkey
         {
             // Store the distance from the earliest expire time plus 1, because 0 means no TTL.
-            self.length(if at == 0 { 0 } else { at - earliest + 1 });
+            self.length(if expire_time == 0 {
+                0
+            } else {
+                expire_time - earliest + 1
+            });
         }
+
         self.write_item(element);
         if let Some(value) = value {
             self.write_item(value);
         }
         if earliest.is_some() && is_valkey {
-            self.time((at > 0).then_some(at));
+            self.time((expire_time > 0).then_some(expire_time));
         }
     }
 

@@ -101,12 +101,15 @@ impl Output for Vec<u8> {
 }
 
 impl FilePacker {
+    /// Appends `piece` to the output, and compresses the long strings that the writer has noted in
+    /// it.
     fn add(&mut self, piece: &[u8]) {
         let out: &mut Encoder<'_> = &mut self.state;
         let begin = self.at;
         let end = self.at + piece.len() as u64;
         // Converts a position in the writer's whole output to an offset in `piece`.
         let offset = |at: u64| usize::try_from(at - begin).unwrap_or(usize::MAX);
+
         let mut length = Vec::new();
         while let Some(text) = self.long_texts.pop_front_if(|text| text.at < end) {
             out.raw(&piece[offset(self.at)..offset(text.at)]);
@@ -120,6 +123,7 @@ impl FilePacker {
             out.long_text(&piece[start..start + text.len]);
             self.at = text.at + (length.len() + text.len) as u64;
         }
+
         out.raw(&piece[offset(self.at)..]);
         self.at = end;
     }
@@ -156,9 +160,10 @@ impl Packer for FilePacker {
         let notes = &self.long_texts;
         let piece = raw.pieces.longest();
         let texts = notes.iter().chain(&raw.long_texts);
-        let text = texts.map(|it| it.len).max().unwrap_or(0);
+        let text = texts.map(|text| text.len).max().unwrap_or(0);
         let note_count =
             notes.capacity() + growth(notes.capacity(), notes.len() + raw.long_texts.len());
+
         state.memory()
             + state.output.capacity().max(piece + CHUNK_BYTES)
             + growth(state.buffer.capacity(), piece.min(2 * CHUNK_BYTES))

@@ -46,7 +46,7 @@ impl<S: Sink> Writer<S> {
             .output
             .pages
             .as_mut()
-            .and_then(|it| it.failure.take());
+            .and_then(|pages| pages.failure.take());
         failure.map_or(Ok(()), |error| {
             Err(ColdError(format!(
                 "a page of the key '{}': {error}",
@@ -97,6 +97,7 @@ impl Encoder<'_> {
         if from == 0 {
             self.length(zset.len() as u64);
         }
+
         let until = self.written() + PART_BYTES;
         while self.written() < until {
             let rank = zset.len().checked_sub(from + 1)?;
@@ -137,8 +138,11 @@ impl Encoder<'_> {
             self.length(list.len() as u64);
         }
         self.with_hot_node(list.stored_nodes(from).next()?, |out, node| {
-            let mut write =
-                |pack: &[u8]| Listpack::new(pack).iter().for_each(|it| out.write_item(it));
+            let mut write = |pack: &[u8]| {
+                Listpack::new(pack)
+                    .iter()
+                    .for_each(|item| out.write_item(item))
+            };
             match node {
                 StoredNode::Listpack(pack) => write(pack),
                 StoredNode::Compressed { bytes, len } => {
@@ -150,6 +154,6 @@ impl Encoder<'_> {
                 StoredNode::Cold { .. } => unreachable!("it was read"),
             }
         });
-        Some(from + 1).filter(|next| *next < list.nodes())
+        (from + 1 < list.nodes()).then_some(from + 1)
     }
 }

@@ -20,7 +20,7 @@ use dovetail_seam::value_type::{LONG_STRING_BYTES, Position};
 
 /// The approximate number of bytes of a large collection that are written in one step.
 pub(super) const PART_BYTES: u64 = 16 << 10;
-/// A part of a hash or a set has at most so many buckets.
+/// A part of a hash or a set has at most this many buckets.
 pub(super) const PART_BUCKETS: usize = 1 << 16;
 /// The number of bytes of a long string that are written in one step.
 const STRING_PART_BYTES: usize = 256 << 10;
@@ -102,10 +102,12 @@ impl Encoder<'_> {
                 module::write_items(self, entry.key(), value, from).map(PartStart::Module)
             });
         }
+
         let Body::Object(value) = entry.body() else {
             self.write_body(entry);
             return None;
         };
+
         if value.has_cold_pages() {
             match (value, from) {
                 (Value::Hash(table) | Value::Set(table), PartStart::Page(position)) => {
@@ -133,6 +135,7 @@ impl Encoder<'_> {
         } else if self.format == Format::Redis6 && self.plain(entry) {
             return None;
         }
+
         if let Value::Stream(stream) = value {
             let next = self.stream_part(stream, from.in_stream(), entry.now_ms());
             return next.map(PartStart::Stream);
@@ -198,6 +201,7 @@ impl Encoder<'_> {
                 zset.len()
             }
         };
+
         (next < end).then_some(next)
     }
 
@@ -256,12 +260,16 @@ impl Encoder<'_> {
     fn compressed_listpack(&mut self, bytes: &[u8], len: usize) {
         if matches!(self.long_texts, LongTexts::Plain) {
             let pack = lzf::decompress(bytes, len);
-            return self.pack(&pack.expect("the list itself compressed these bytes"));
+            self.pack(&pack.expect("the list itself compressed these bytes"));
+            return;
         }
+
         let length = file_length(len);
+        // The control byte of a run of literals is its length minus 1.
         let [front, back] = [length.len() - 1, 0].map(|more| u8::try_from(more).unwrap_or(0));
         let packed_len = 1 + length.len() + bytes.len() + 2;
         push_compressed(&mut self.buffer, packed_len, len + FILE_EXTRA_BYTES);
+
         let start = self.written();
         self.buffer.push(front);
         self.buffer.extend_from_slice(&length);

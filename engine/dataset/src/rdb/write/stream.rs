@@ -13,7 +13,9 @@ pub(in crate::rdb) fn producers_to_save(entry: EntryRef<'_, Value>) -> Option<&P
     let Body::Object(Value::Stream(stream)) = entry.body() else {
         return None;
     };
-    stream.producers().filter(|it| it.matter(entry.now_ms()))
+    stream
+        .producers()
+        .filter(|producers| producers.matter(entry.now_ms()))
 }
 
 impl Encoder<'_> {
@@ -67,6 +69,7 @@ impl Encoder<'_> {
             StreamPart::Group(number, position) => (number, position),
             StreamPart::Placeholders(_) => (0, GROUP_BEGINNING),
         };
+
         for (number, (name, group)) in stream.groups().iter().enumerate().skip(first) {
             if self.written() >= until {
                 return Some(StreamPart::Group(number, position));
@@ -76,6 +79,7 @@ impl Encoder<'_> {
             }
             position = GROUP_BEGINNING;
         }
+
         if self.format.has_idempotent_ids() {
             let none = Producers::new(Retention::DEFAULT);
             self.producers(stream.producers().unwrap_or(&none), now_ms);
@@ -146,6 +150,7 @@ impl Encoder<'_> {
                 0
             }
         };
+
         self.consumers(group, first, until)
             .map(GroupPart::Consumers)
     }
@@ -171,6 +176,7 @@ impl Encoder<'_> {
             self.raw(&pending.id.to_bytes());
             self.time(Some(delivery.time_ms));
             self.length(delivery.count);
+
             let Some(consumer) = delivery.consumer else {
                 continue;
             };
@@ -187,9 +193,16 @@ impl Encoder<'_> {
     /// Writes the consumers from number `first` on, with the ids that [`Self::pending`] has noted. Returns the
     /// number of the next consumer.
     fn consumers(&mut self, group: &Group, first: usize, until: u64) -> Option<usize> {
-        let released: Vec<StreamId> = group.pending().released().iter().map(|it| it.id).collect();
+        let released: Vec<StreamId> = group
+            .pending()
+            .released()
+            .iter()
+            .map(|pending| pending.id)
+            .collect();
+        // If the format has no list of released entries, a consumer with an empty name holds them.
         let is_listed = self.format.has_released_entries();
         let unnamed = if is_listed { &[] } else { &released[..] };
+
         if first == 0 {
             let lacks_owner = !unnamed.is_empty() && group.find_consumer(b"").is_none();
             let consumers = group.consumers().len() + usize::from(lacks_owner);
@@ -198,6 +211,7 @@ impl Encoder<'_> {
                 self.consumer(None, [unnamed, &[]]);
             }
         }
+
         for (position, (number, consumer)) in group.consumers().enumerate().skip(first) {
             if self.written() >= until && position > first {
                 return Some(position);
@@ -211,6 +225,7 @@ impl Encoder<'_> {
             };
             self.consumer(Some(consumer), [&ids, more]);
         }
+
         if is_listed {
             self.raw_ids([&released, &[]]);
         }

@@ -67,9 +67,11 @@ fn encode<'a>(text: &'a [u8], buffer: &'a mut [u8; PACKED_TEXT_MAX / 2]) -> (u8,
         return (LONG, &[]);
     };
     let code = |byte: &u8| CODES[usize::from(*byte)];
-    if !(2..=PACKED_TEXT_MAX).contains(&text.len()) || text.iter().any(|it| code(it) == NO_CODE) {
+    if !(2..=PACKED_TEXT_MAX).contains(&text.len()) || text.iter().any(|byte| code(byte) == NO_CODE)
+    {
         return (len, text);
     }
+
     for (byte, pair) in buffer.iter_mut().zip(text.chunks(2)) {
         *byte = code(&pair[0]) << 4 | pair.get(1).map_or(NO_CODE, code);
     }
@@ -176,15 +178,17 @@ impl<const PREFIX: usize> Cells<PREFIX> {
         let mut buffer = [0; _];
         let (head, body) = encode(text, &mut buffer);
         let start = self.start(rank);
-        self.resize_body(start, (0, Self::size(head)), 1, usage);
+        self.resize_body(start, 0, Self::size(head), 1, usage);
+
         let (end, count) = (self.bytes.len(), self.len());
         if rank < count {
             self.bytes
                 .copy_within(end - count..end - rank, end - count - 1);
         }
+
         self.count += 1;
         self.bytes[start..start + PREFIX].copy_from_slice(&prefix);
-        self.write(rank, start, (head, body), text, usage);
+        self.write(rank, start, head, body, text, usage);
     }
 
     /// Replaces the text at `rank`.
@@ -196,12 +200,12 @@ impl<const PREFIX: usize> Cells<PREFIX> {
         if old == LONG {
             self.remove_long(rank, usage);
         }
-        let sizes = (Self::size(old), Self::size(head));
-        if sizes.0 != sizes.1 {
-            self.resize_body(start, sizes, 0, usage);
+        let (old_size, new_size) = (Self::size(old), Self::size(head));
+        if old_size != new_size {
+            self.resize_body(start, old_size, new_size, 0, usage);
             self.shrink(usage);
         }
-        self.write(rank, start, (head, body), text, usage);
+        self.write(rank, start, head, body, text, usage);
     }
 
     pub(super) fn remove(&mut self, rank: usize, usage: &mut Usage) {
@@ -209,7 +213,7 @@ impl<const PREFIX: usize> Cells<PREFIX> {
         if head == LONG {
             self.remove_long(rank, usage);
         }
-        self.resize_body(self.start(rank), (Self::size(head), 0), 0, usage);
+        self.resize_body(self.start(rank), Self::size(head), 0, 0, usage);
         let (end, count) = (self.bytes.len(), self.len());
         self.bytes
             .copy_within(end - count..end - rank - 1, end - count + 1);
@@ -223,7 +227,8 @@ impl<const PREFIX: usize> Cells<PREFIX> {
         &mut self,
         rank: usize,
         start: usize,
-        (head, body): (u8, &[u8]),
+        head: u8,
+        body: &[u8],
         text: &[u8],
         usage: &mut Usage,
     ) {
@@ -268,7 +273,8 @@ impl<const PREFIX: usize> Cells<PREFIX> {
     fn resize_body(
         &mut self,
         start: usize,
-        (old, new): (usize, usize),
+        old: usize,
+        new: usize,
         more_heads: usize,
         usage: &mut Usage,
     ) {

@@ -89,6 +89,7 @@ impl Directory {
         if self.0.is_empty() {
             insert(&mut self.0, 0, Vec::new(), usage);
         }
+
         let mut number = self.chunk_of(slice.id);
         let (Ok(mut at) | Err(mut at)) = search(&self.0[number], slice.id);
         if self.0[number].len() == CHUNK_MAX {
@@ -105,6 +106,7 @@ impl Directory {
                 (number, at) = (number + 1, at - kept);
             }
         }
+
         insert(&mut self.0[number], at, slice, usage);
     }
 
@@ -119,7 +121,9 @@ impl Directory {
             }
             shrink(chunk, usage);
         }
-        self.0.extract_if(chunks, |it| it.is_empty()).for_each(drop);
+        self.0
+            .extract_if(chunks, |chunk| chunk.is_empty())
+            .for_each(drop);
         shrink(&mut self.0, usage);
         elements
     }
@@ -140,7 +144,7 @@ impl Directory {
         let slices = self.0.iter().flatten().map(Slice::usage);
         lists
             .chain(slices)
-            .fold(Usage::of_vec(&self.0), |sum, it| sum + it)
+            .fold(Usage::of_vec(&self.0), |sum, usage| sum + usage)
     }
 
     pub(super) fn check(&self) {

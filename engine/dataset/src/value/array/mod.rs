@@ -34,7 +34,7 @@ pub struct Limits {
     pub slice_bits: u32,
     /// A sparse slice with more elements becomes dense; at most 256.
     pub sparse_max: usize,
-    /// A dense slice that shrinks to so many elements becomes sparse.
+    /// A dense slice that shrinks to this many elements becomes sparse.
     pub dense_min: usize,
 }
 
@@ -360,6 +360,7 @@ impl Array {
         fn arg(text: &[u8]) -> Arg<'_> {
             Arg::Item(Item::Bytes(text))
         }
+
         let mut elements = self.range(from, INDEX_MAX);
         let part: Vec<_> = elements.by_ref().take(PART_ELEMENTS).collect();
         out.begin(AddCommand {
@@ -370,6 +371,7 @@ impl Array {
         for (index, text) in part {
             out.element(&[arg(Digits::of_u64(index).as_bytes()), arg(text.as_bytes())]);
         }
+
         let next = elements.next().map(|(index, _)| index);
         if next.is_none() && self.cursor > 0 {
             let cursor = Digits::of_u64(self.cursor);
@@ -393,7 +395,7 @@ pub fn as_double(text: &[u8]) -> Option<f64> {
     if text.len() > 32 || !text.contains(&b'.') || text.contains(&b'e') {
         return None;
     }
-    parse_double(text).filter(|it| it.to_bits() & 3 == 0 && text_of_double(*it) == text)
+    parse_double(text).filter(|number| number.to_bits() & 3 == 0 && text_of_double(*number) == text)
 }
 
 /// The index that lies `steps` before `index` in an array with this `end`, whose last index comes before 0. `steps` is below `end`.

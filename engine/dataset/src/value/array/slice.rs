@@ -353,7 +353,9 @@ impl Slice {
             Form::Sparse(sparse) => sparse.0.usage(),
             Form::Dense(Dense { groups, .. }) => {
                 let own = Usage::of(size_of_val(&**groups));
-                groups.iter().fold(own, |sum, it| sum + it.cells.usage())
+                groups
+                    .iter()
+                    .fold(own, |sum, group| sum + group.cells.usage())
             }
         }
     }

@@ -26,7 +26,7 @@ fn any_text(rng: &mut Rng) -> Vec<u8> {
 
 fn listed<'a>(elements: impl Iterator<Item = (u64, Text<'a>)>) -> Vec<(u64, Vec<u8>)> {
     elements
-        .map(|(at, it)| (at, it.as_bytes().to_vec()))
+        .map(|(at, text)| (at, text.as_bytes().to_vec()))
         .collect()
 }
 
@@ -54,7 +54,9 @@ fn compare_with_model(limits: Limits, (base, stride, places): (u64, u64, u64)) {
                 model.retain(|at, _| !(index..=high).contains(at));
             }
             _ => {
-                let expected = model.range(index..=high).map(|(at, it)| (*at, it.clone()));
+                let expected = model
+                    .range(index..=high)
+                    .map(|(at, text)| (*at, text.clone()));
                 let mut expected: Vec<_> = expected.collect();
                 assert_eq!(listed(array.between(index, high)), expected);
                 expected.reverse();
@@ -64,10 +66,13 @@ fn compare_with_model(limits: Limits, (base, stride, places): (u64, u64, u64)) {
             }
         }
         (0..4).for_each(|step| array.prefetch(index, step));
-        let found = array.get(index).map(|it| it.as_bytes().to_vec());
+        let found = array.get(index).map(|text| text.as_bytes().to_vec());
         assert_eq!(found.as_ref(), model.get(&index));
         assert_eq!(array.count(), model.len());
-        assert_eq!(array.end(), model.keys().next_back().map_or(0, |it| it + 1));
+        assert_eq!(
+            array.end(),
+            model.keys().next_back().map_or(0, |last| last + 1)
+        );
     }
     assert_eq!(listed(array.range(0, INDEX_MAX)), Vec::from_iter(model));
     array.remove_range(0, INDEX_MAX, limits);
@@ -90,7 +95,7 @@ fn an_array_behaves_like_a_sorted_map() {
         };
         places
             .into_iter()
-            .for_each(|it| compare_with_model(limits, it));
+            .for_each(|shape| compare_with_model(limits, shape));
     }
 }
 
@@ -104,7 +109,7 @@ fn elements_take_little_more_than_their_bytes() {
         array.check();
         array.memory() / array.count()
     };
-    assert_eq!(bytes_each(1, |it| format!("v{it:06}")), 8);
-    assert_eq!(bytes_each(1, |it| format!("1{it:06}.25")), 6);
-    assert_eq!(bytes_each(1 << 40, |it| format!("v{it:06}")), 56);
+    assert_eq!(bytes_each(1, |number| format!("v{number:06}")), 8);
+    assert_eq!(bytes_each(1, |number| format!("1{number:06}.25")), 6);
+    assert_eq!(bytes_each(1 << 40, |number| format!("v{number:06}")), 56);
 }

@@ -186,7 +186,10 @@ impl Small {
 
     /// The hash table for a packed table without TTLs, which a record cannot hold. `None` for other collections.
     pub(super) fn unpacked(&self, kind: Kind) -> Option<Box<Table>> {
-        let seed = self.table_seed.filter(|_| self.expire_times.is_empty())?;
+        let seed = self.table_seed?;
+        if !self.expire_times.is_empty() {
+            return None;
+        }
         Some(self.to_table(kind, &ElementHasher::new(seed)))
     }
 
@@ -291,7 +294,7 @@ impl<'e, 's> Editor<'e, 's> {
     #[must_use]
     pub fn expire_time(&self, element: &[u8]) -> Option<Option<u64>> {
         let stored = self.stored(element);
-        stored.filter(|_| self.is_live(stored))
+        if self.is_live(stored) { stored } else { None }
     }
 
     /// Calls `with` with the value of `element`, if it exists. The value of a member is empty.
@@ -317,6 +320,7 @@ impl<'e, 's> Editor<'e, 's> {
     ) -> bool {
         let stored = self.stored(element);
         let was_there = self.is_live(stored);
+
         if let Some(small) = &mut self.small
             && !small.set(element, value, limits)
         {
@@ -326,6 +330,7 @@ impl<'e, 's> Editor<'e, 's> {
             self.table_mut().insert(element, value);
         }
         self.is_changed = true;
+
         if stored.flatten().is_some() && (kept == KeptExpireTime::No || !was_there) {
             self.write_expire_time(element, None);
         }
@@ -422,6 +427,7 @@ impl<'e, 's> Editor<'e, 's> {
             old if has_ttls && is_expiring_tag(old) => old,
             _ => tag_for(self.kind, has_ttls),
         };
+
         match self.small {
             Some(small) => match small.unpacked(self.kind) {
                 Some(table) => self
@@ -431,6 +437,7 @@ impl<'e, 's> Editor<'e, 's> {
             },
             None => self.entry.set_tag(tag),
         }
+
         // Update the index only if the earliest expire time has moved earlier. An outdated earlier time is harmless:
         // active expiry just checks the value too soon.
         if let Some(at) = earliest(self.entry.as_ref())

@@ -142,6 +142,7 @@ impl<'a> LiveView<'a> {
             });
             return 0;
         };
+
         table.scan(cursor, &mut |element, value| {
             *seen += 1;
             if self.is_live(table.expire_time(element)) {
@@ -170,6 +171,7 @@ impl<'a> LiveView<'a> {
                 true
             });
         }
+
         debug_assert_eq!(all.len(), self.len(), "some elements would never be drawn");
         let index = sampling::random_index(all.len(), random)?;
         all.get(index).copied()
@@ -206,15 +208,16 @@ impl<'a> LiveView<'a> {
                 }
             }
         }
+
         // Choose the remaining elements in one pass over those not chosen yet.
         let mut left = wanted - seen.len();
-        let mut passing = SelectionSampler::new(left, self.len() - seen.len());
+        let mut sampler = SelectionSampler::new(left, self.len() - seen.len());
         if left == 0 {
             return;
         }
         self.visit(|element, value| {
             let is_seen = matches!(element, Item::Bytes(text) if seen.contains(text));
-            if !is_seen && passing.selects(random) {
+            if !is_seen && sampler.selects(random) {
                 visit(element, value);
                 left -= 1;
             }

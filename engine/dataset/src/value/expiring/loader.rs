@@ -52,6 +52,7 @@ impl ElementLoader {
         if expire_time.is_some_and(|at| at > EXPIRE_TIME_MAX) {
             return Err(InvalidValue::ExpireTime);
         }
+
         if let Form::Small(small) = &mut self.form {
             if small.find(element).is_some() {
                 return Err(InvalidValue::Duplicate);
@@ -62,6 +63,7 @@ impl ElementLoader {
             }
             self.form = Form::Large(small.to_table(self.kind, &limits.hasher));
         }
+
         if let Form::Large(table) = &mut self.form {
             if !table.insert(element, value) {
                 return Err(InvalidValue::Duplicate);

@@ -147,7 +147,11 @@ pub(crate) fn tag_for(kind: Kind, has_ttls: bool) -> u8 {
 /// For a set, the caller converts the result to the same variant of `SetRef`.
 #[cold]
 pub(super) fn shown(entry: EntryRef<'_, Value>, kind: Kind) -> Option<HashRef<'_>> {
-    let source = Source::of(entry).filter(|_| kind_of(entry) == kind)?;
+    let source = Source::of(entry)?;
+    if kind_of(entry) != kind {
+        return None;
+    }
+
     let now_ms = entry.now_ms();
     Some(match source {
         _ if source.earliest().is_some_and(|at| at <= now_ms) => {
@@ -179,12 +183,13 @@ pub fn earliest(entry: EntryRef<'_, Value>) -> Option<u64> {
     }
 }
 
-/// What the record knows of its elements if its value is cold as a whole.
+/// The summary of the elements that the record keeps if its value is cold as a whole.
 fn cold_summary(entry: EntryRef<'_, Value>) -> Option<InnerSummary> {
     entry.stub()?.inner
 }
 
-/// What the record of the hot `entry` must remember when its value becomes cold; `None` if no element has a TTL.
+/// The summary that the record of the hot `entry` keeps when its value becomes cold; `None` if no
+/// element has a TTL.
 pub(crate) fn summarize(entry: EntryRef<'_, Value>) -> Option<InnerSummary> {
     let source = Source::of(entry)?;
     let elements = source.stored_len();

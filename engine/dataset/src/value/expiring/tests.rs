@@ -312,7 +312,7 @@ fn an_intset_can_have_expire_times() {
     };
     set::create(
         vacant,
-        [b"1", b"2", b"3"].into_iter().map(|it| &it[..]),
+        [b"1", b"2", b"3"].into_iter().map(|name| &name[..]),
         &limits,
     );
     let mut entry = store.find_mut(1, b"k").unwrap();

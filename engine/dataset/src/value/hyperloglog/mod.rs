@@ -324,6 +324,7 @@ impl<'a> Target<'a> {
                 }
                 Raised::NeedsDenseForm => {}
             }
+
             let sparse = HyperLogLog {
                 bytes: &self.bytes,
                 form: Form::Sparse,
@@ -331,6 +332,7 @@ impl<'a> Target<'a> {
             self.bytes = Cow::Owned(sparse.to_dense()?);
             self.form = Form::Dense;
         }
+
         add_to_dense(self.bytes.to_mut(), std::iter::once(element));
         Ok(())
     }

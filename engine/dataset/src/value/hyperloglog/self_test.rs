@@ -13,6 +13,7 @@ const ERROR_MAX: f64 = 4.0 * 1.04 / 128.0;
 /// The fault that PFSELFTEST reports.
 pub fn self_test() -> Result<(), String> {
     check_registers()?;
+
     let damaged = |Corrupted| "the sparse form is damaged".to_owned();
     let mut sparse = EMPTY.to_vec();
     let mut dense = hyperloglog(EMPTY)?.to_dense().map_err(damaged)?;
@@ -27,6 +28,7 @@ pub fn self_test() -> Result<(), String> {
         } else {
             add_to_dense(&mut sparse, std::iter::once(element));
         }
+
         if number == next_check {
             next_check *= 10;
             let estimate = hyperloglog(&dense)?.estimate().map_err(damaged)?;

@@ -90,6 +90,7 @@ pub(super) fn each_run(
         at += run.bytes;
         register = end;
     }
+
     match register {
         REGISTERS => Ok(()),
         _ => Err(Corrupted),
@@ -129,6 +130,7 @@ fn find(bytes: &[u8], from: Cursor, register: usize) -> Result<(Run, [Cursor; 3]
             }
             return Ok((run, [before_previous, previous, position]));
         }
+
         before_previous = previous;
         previous = position;
         position.at += run.bytes;
@@ -163,6 +165,7 @@ pub(super) fn raise(
     if element.value > VALUE_MAX {
         return Ok(Raised::NeedsDenseForm);
     }
+
     let mut runs = Replacement::default();
     let before = element.register - position.register;
     runs.push(run.value, before);
@@ -173,6 +176,7 @@ pub(super) fn raise(
     if is_longer && bytes.len() - run.bytes + runs.len > bytes_max {
         return Ok(Raised::NeedsDenseForm);
     }
+
     let bytes = bytes.to_mut();
     let new = runs.bytes.into_iter().take(runs.len);
     bytes.splice(position.at..position.at + run.bytes, new);

@@ -128,6 +128,7 @@ impl List {
     /// exist.
     fn locate(&self, index: usize) -> (usize, usize) {
         debug_assert!(index < self.len, "there is no element {index}");
+        // Search from the nearer end.
         if index < self.len / 2 {
             let mut before = 0;
             for (at, node) in self.nodes.iter().enumerate() {
@@ -137,6 +138,7 @@ impl List {
                 before += node.len();
             }
         }
+
         let mut before = self.len;
         for (at, node) in self.nodes.iter().enumerate().rev() {
             before -= node.len();
@@ -192,6 +194,7 @@ impl List {
             self.push(end, text, limits);
             return;
         }
+
         let (at, position) = self.locate(index);
         self.len += 1;
         let node = &mut self.nodes[at];
@@ -203,6 +206,8 @@ impl List {
             self.update_compression(Some(at), limits);
             return;
         }
+
+        // The node has no room: split it at the position, and put a new node in between.
         let mut next = at;
         if position > 0 {
             let mut rest = self.nodes[at].split_off(position);
@@ -214,6 +219,7 @@ impl List {
         }
         self.nodes.insert(next, node_of(text, limits));
         self.update_compression(Some(next), limits);
+
         self.merge_at(next, limits);
         self.merge_at(next - 1, limits);
         self.update_compression(Some(next - 1), limits);
@@ -235,11 +241,13 @@ impl List {
         if range.is_empty() {
             return;
         }
+
         debug_assert!(range.end <= self.len, "there are no elements {range:?}");
         let (first, mut skip) = self.locate(range.start);
         let mut left = range.len();
         let is_inner = range.start > 0 && range.end < self.len;
         self.len -= left;
+
         let mut at = first;
         // The nodes that lose all their elements. They are removed together after the loop.
         let mut whole = 0..0;
@@ -261,6 +269,7 @@ impl List {
             skip = 0;
             at += 1;
         }
+
         for node in self.nodes.drain(whole) {
             self.cold_nodes -= u32::from(node.is_cold());
         }
@@ -293,6 +302,7 @@ impl List {
             } else {
                 count - 1 - step
             };
+
             let node = &mut self.nodes[at];
             if node.is_cold() {
                 continue;
@@ -306,6 +316,7 @@ impl List {
             if matching.is_empty() {
                 continue;
             }
+
             removed += matching.len();
             if matching.len() == node.len() {
                 // The node is empty now and is removed after the loop.
@@ -315,6 +326,7 @@ impl List {
             node.edit(|buffer| remove_at(buffer, &matching));
             self.update_compression(Some(at), limits);
         }
+
         debug_assert!(removed <= most, "more elements were removed than wanted");
         self.len -= removed;
         self.nodes.retain(|node| node.len() > 0);
@@ -356,6 +368,7 @@ pub(super) fn remove_at(buffer: &mut impl Splice, matching: &[usize]) {
         remove_elements(buffer, *index..index + 1);
         return;
     }
+
     let pack = Listpack::new(buffer.bytes());
     let mut kept = EMPTY.to_vec();
     let mut at = pack.begin();
@@ -371,6 +384,7 @@ pub(super) fn remove_at(buffer: &mut impl Splice, matching: &[usize]) {
         at = end;
         index += 1;
     }
+
     debug_assert_eq!(
         next,
         matching.len(),

@@ -118,6 +118,7 @@ impl<'a> ListRef<'a> {
         if range.is_empty() {
             return;
         }
+
         match self {
             Self::Small(pack) => {
                 let elements = pack.between(pack.seek(range.start), pack.end());
@@ -162,6 +163,7 @@ pub fn create<'w>(
         vacant.insert(TAG_LIST, NewBody::Bytes(&pack), None);
         return;
     }
+
     let mut list = List::default();
     for element in elements {
         list.push(end, element, limits);
@@ -209,6 +211,7 @@ pub fn push<'w>(
         }
         convert_to_large(entry);
     }
+
     let list = large(entry);
     for element in elements {
         list.push(end, element, limits);
@@ -229,12 +232,14 @@ pub fn pop(
         (1..=len).contains(&count),
         "{count} of {len} elements cannot be removed"
     );
+
     let mut left = count;
     list.visit_from(end, &mut |item| {
         visit(item);
         left -= 1;
         left > 0
     });
+
     let range = match end {
         End::Head => 0..count,
         End::Tail => len - count..len,
@@ -306,9 +311,10 @@ pub fn remove_equal(
         convert_back_if_short(entry, limits);
         return removed;
     }
+
     let list = of(entry);
-    let matching = positions_equal(element, end, most, list.len(), |it| {
-        list.visit_from(end, it)
+    let matching = positions_equal(element, end, most, list.len(), |visit| {
+        list.visit_from(end, visit)
     });
     if !matching.is_empty() {
         remove_at(entry, &matching);
@@ -339,6 +345,7 @@ fn positions_equal(
         }
         found.len() < most
     });
+
     if end == End::Tail {
         found.reverse();
     }

@@ -96,7 +96,11 @@ impl Node {
                 "the number of elements of a node"
             ),
             Data::Paged { page, bytes, .. } => {
-                assert!(bytes.as_ref().is_none_or(|it| it.len() == page.bytes()));
+                assert!(
+                    bytes
+                        .as_ref()
+                        .is_none_or(|bytes| bytes.len() == page.bytes())
+                );
             }
             Data::Plain(_) => assert_eq!(self.count, 1, "a large element is alone in its node"),
             Data::Compressed { bytes, len } => assert!(
@@ -182,7 +186,7 @@ impl Node {
             Data::Plain(element) => heap_bytes(element.len()),
             Data::Compressed { bytes, .. } => heap_bytes(bytes.len()),
             Data::Paged { bytes, .. } => {
-                Page::MEMORY_BYTES + bytes.as_ref().map_or(0, |it| heap_bytes(it.len()))
+                Page::MEMORY_BYTES + bytes.as_ref().map_or(0, |bytes| heap_bytes(bytes.len()))
             }
         }
     }

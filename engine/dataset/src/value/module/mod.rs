@@ -95,7 +95,7 @@ impl ModuleTypes {
 
     /// The names of the types, in the order of their numbers.
     pub fn names(&self) -> impl Iterator<Item = TypeName> {
-        self.0.iter().map(|it| it.name)
+        self.0.iter().map(|module_type| module_type.name)
     }
 
     /// The list as the context of a store, through which each record reaches it.
@@ -132,17 +132,19 @@ impl ModuleTypes {
         let name = id.name();
         let version = id.version();
         let mut types = self.0.iter();
-        let value = match types.find(|it| it.name == name && it.versions.contains(&version)) {
-            None => Box::new(Opaque::new(id, items)),
-            Some(known) => {
-                let mut items = ItemReader::new(items);
-                let value = (known.load)(version, &mut items)?;
-                if items.left() > 0 {
-                    return Err(Damaged("there are items after its end"));
+        let value =
+            match types.find(|known| known.name == name && known.versions.contains(&version)) {
+                None => Box::new(Opaque::new(id, items)),
+                Some(known) => {
+                    let mut items = ItemReader::new(items);
+                    let value = (known.load)(version, &mut items)?;
+                    if items.left() > 0 {
+                        return Err(Damaged("there are items after its end"));
+                    }
+                    value
                 }
-                value
-            }
-        };
+            };
+
         let Some(bytes) = value.packed() else {
             return Ok(BuiltValue::object(TAG_MODULE, Value::Module(value)));
         };
@@ -173,7 +175,10 @@ impl ModuleTypes {
     /// The first byte of a record in which a value of the type `name` is packed as `bytes`.
     pub(crate) fn number(&self, name: TypeName, bytes: &[u8]) -> u8 {
         debug_assert!(bytes.len() <= PACKED_BYTES_MAX, "a packed value is small");
-        let number = self.0.iter().position(|it| it.name == name);
+        let number = self
+            .0
+            .iter()
+            .position(|module_type| module_type.name == name);
         let number = number.and_then(|number| u8::try_from(number).ok());
         number.expect("the type of a packed value is in the list of its module")
     }
@@ -181,7 +186,8 @@ impl ModuleTypes {
 
 fn directory_loader_in(types: &TypeList, id: ModuleId) -> Option<LoadDirectory> {
     let mut types = types.iter();
-    let found = types.find(|it| it.name == id.name() && it.versions.contains(&id.version()));
+    let found =
+        types.find(|known| known.name == id.name() && known.versions.contains(&id.version()));
     found?.load_directory
 }
 
@@ -268,7 +274,7 @@ pub(crate) fn number_of(entry: EntryRef<'_, Value>) -> Option<u8> {
             let is_known = stored.opaque_version.is_none();
             let number = types
                 .iter()
-                .position(|it| is_known && it.name == stored.name);
+                .position(|module_type| is_known && module_type.name == stored.name);
             u8::try_from(number?).ok()
         }
         _ => None,

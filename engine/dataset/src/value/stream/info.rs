@@ -12,18 +12,21 @@ impl Stream {
         let added = self.entries_added();
         let first = self.first_id();
         let deleted = self.max_deleted_id();
+
         if added == 0 {
             return Some(0);
         }
         if self.is_empty() && id <= self.last_id() {
             return Some(added);
         }
-        if id != StreamId::MIN && id < deleted || id > self.last_id() {
+        if (id != StreamId::MIN && id < deleted) || id > self.last_id() {
             return None;
         }
         if id == self.last_id() {
             return Some(added);
         }
+
+        // With a deleted entry among the remaining ones, nothing can be counted.
         if deleted != StreamId::MIN && deleted >= first {
             return None;
         }

@@ -204,6 +204,7 @@ impl Stream {
             self.extra().last_added = Some(last);
             self.last_id = last_id;
         }
+
         if let Some(added) = entries_added {
             debug_assert!(added >= self.len, "{added} of {} entries", self.len);
             self.extra().entries_added = added.min(ENTRIES_MAX);
@@ -250,6 +251,7 @@ impl Stream {
             }
             None => self.tail.delete(id),
         };
+
         if self.tail.is_empty() {
             self.tail = Node::default();
         }
@@ -267,26 +269,29 @@ impl Stream {
         if self.is_within(threshold) {
             return 0;
         }
+
         self.extra();
         let before = self.len;
         while let Some((last, node)) = self.front() {
             let first = node.first;
             let live = node.len();
-            let whole = match threshold {
-                Threshold::MaxLen(most) => self.len - live >= most,
+            let removes_node = match threshold {
+                Threshold::MaxLen(max_len) => self.len - live >= max_len,
                 Threshold::MinId(lowest) => last < lowest,
             };
             if let Accuracy::Nodes { most } = accuracy
-                && (!whole || most > 0 && before - self.len + live > most)
+                && (!removes_node || (most > 0 && before - self.len + live > most))
             {
                 break;
             }
-            if whole {
+
+            if removes_node {
                 self.remove_first_node();
                 continue;
             }
+
             let surplus = match threshold {
-                Threshold::MaxLen(most) => self.len.saturating_sub(most),
+                Threshold::MaxLen(max_len) => self.len.saturating_sub(max_len),
                 Threshold::MinId(lowest) if first >= lowest => 0,
                 Threshold::MinId(lowest) => {
                     let below = node.entries().take_while(|entry| entry.id < lowest);
@@ -361,7 +366,10 @@ const TREE_ENTRY_BYTES: usize = (size_of::<StreamId>() + size_of::<Node>()) * 3 
 impl ValueType for Stream {
     /// Cost: O(number of nodes, groups, consumers and remembered idempotent ids).
     fn memory(&self) -> usize {
-        let nodes = self.full.values().map(|it| it.memory() + TREE_ENTRY_BYTES);
+        let nodes = self
+            .full
+            .values()
+            .map(|node| node.memory() + TREE_ENTRY_BYTES);
         let extra = self.extra.as_ref();
         let extra = extra.map_or(0, |extra| {
             let producers = extra.producers.as_ref();
@@ -424,6 +432,7 @@ impl ValueType for Stream {
             self.tail.check(self.last_added());
             assert!(before < self.tail.first, "the last node begins too early");
         }
+
         assert!(
             before <= self.last_id,
             "an entry has a higher id than the last one"
@@ -434,6 +443,7 @@ impl ValueType for Stream {
             self.entries_added() >= self.len,
             "more entries than were ever added"
         );
+
         self.groups().check();
         self.check_pages();
         if let Some(producers) = self.producers() {

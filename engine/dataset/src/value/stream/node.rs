@@ -144,6 +144,7 @@ impl Node {
         if is_first {
             self.first = id;
         }
+
         let shared = self.shared_with(texts.clone());
         let step = if is_first {
             IdStep::NONE
@@ -152,6 +153,7 @@ impl Node {
         };
         let fields = texts.len() as u64 / 2;
         let values = texts.clone().skip(1).step_by(2);
+
         let mut data = std::mem::take(&mut self.data).into_vec();
         // Reserve the exact size, because many streams have only one entry. The allocator extends most blocks in
         // place.
@@ -176,6 +178,7 @@ impl Node {
                 push_texts(&mut data, texts.clone());
             }
         }
+
         self.data = data.into_boxed_slice();
         self.live += 1;
         self.count_listpack_bytes(id, texts, shared != Shared::Nothing);
@@ -189,6 +192,7 @@ impl Node {
         let values = strings.skip(1).step_by(2);
         let texts: usize = names.clone().map(text_len).sum();
         let bytes = BEGIN_BYTES + number::len(fields) + texts + length_bytes(values.clone());
+
         let mut data = Vec::with_capacity(bytes);
         data.extend_from_slice(&offset(bytes).to_le_bytes());
         push(&mut data, fields);
@@ -199,6 +203,7 @@ impl Node {
             bytes,
             "the first entry begins after the shared parts"
         );
+
         let listpack_names: usize = names.map(|name| item_bytes(item_of(name))).sum();
         let counts = item_bytes(int(fields)) + item_bytes(Item::Int(0));
         *self = Self {
@@ -218,11 +223,14 @@ impl Node {
         has_shared_names: bool,
     ) {
         let fields = texts.len() as u64 / 2;
+        // Besides its texts, an entry has flags, two numbers for its id, and (unless it shares the
+        // names) its field count. It ends with the number of these `elements`.
         let (skipped, count, elements) = if has_shared_names {
             (1, 0, fields + 3)
         } else {
             (0, item_bytes(int(fields)), 2 * fields + 4)
         };
+
         let texts = texts.skip(skipped).step_by(1 + skipped);
         let texts: usize = texts.map(|text| item_bytes(item_of(text))).sum();
         let flags = item_bytes(Item::Int(0));
@@ -269,12 +277,14 @@ impl Node {
         if self.is_empty() {
             return StoredEntries::default();
         }
+
         let mut names = &self.data[BEGIN_BYTES..];
         let fields = take(&mut names);
         let mut lengths = names;
         for _ in 0..fields {
             take_text(&mut lengths);
         }
+
         StoredEntries {
             fields,
             names,
@@ -306,6 +316,7 @@ impl Node {
         if found.entry.id != id || found.is_deleted {
             return false;
         }
+
         let at = found.at;
         if id == self.first {
             self.remove_front(1);
@@ -322,16 +333,19 @@ impl Node {
         debug_assert!(count <= self.live, "{count} of {} entries", self.live);
         self.live -= count;
         self.deleted = self.deleted.saturating_add(count);
+
         let mut stored = self.stored().filter(|stored| !stored.is_deleted);
         let Some(next) = stored.nth(count.into()) else {
             // The node is empty now, and the stream drops it.
             debug_assert_eq!(self.live, 0, "an entry was lost");
             return;
         };
+
         let first = next.entry.id;
         let begin = next.at;
         let shared_end = self.shared_end();
         self.first = first;
+
         // Free the memory when half of it is unused, so that each byte is moved once on average.
         let begin = if begin - shared_end > (self.data.len() - shared_end) / 2 {
             let mut data = std::mem::take(&mut self.data).into_vec();
@@ -644,6 +658,7 @@ impl<'a> Iterator for StoredEntries<'a> {
         let (head, mut rest) = self.rest.split_first()?;
         let id = take_id(*head, self.id, &mut rest);
         self.id = self.first.take().unwrap_or(id);
+
         let mut entry = Entry {
             id: self.id,
             fields: self.fields,
@@ -664,6 +679,7 @@ impl<'a> Iterator for StoredEntries<'a> {
                 sum_of_lengths(&mut rest, 2 * entry.fields)
             }
         };
+
         (entry.texts, self.rest) = rest.split_at(bytes);
         Some(StoredEntry {
             entry,

@@ -121,9 +121,13 @@ impl Stream {
         } else {
             0
         };
-        let Some((nodes, pages)) = self.nodes_and_pages().filter(|_| first <= last) else {
+        let Some((nodes, pages)) = self.nodes_and_pages() else {
             return;
         };
+        if first > last {
+            return;
+        }
+
         let end = nodes.range(last..).next().map_or(last, |(key, _)| *key);
         for (key, node) in nodes.range_mut(first..=end).rev() {
             if entries > count as u64 || (node.first <= last && !pages.page_in(*key, node, from)) {
@@ -160,6 +164,7 @@ impl Stream {
                 kept.map(|node| node.first)
             }
         };
+
         if let Some(lowest) = lowest {
             self.page_in_entry(lowest, from);
         }
@@ -169,6 +174,7 @@ impl Stream {
     pub(crate) fn load_directory(&mut self, from: &mut DirectoryReader<'_>) -> Result<(), Damaged> {
         ensure(self.nodes() == 0)?;
         self.unpack_head(&mut from.bytes).ok_or(IMPOSSIBLE)?;
+
         let mut pages = Box::<Pages>::default();
         let mut before = StreamId::MIN;
         while let Some(page) = from.next_page() {
@@ -186,6 +192,7 @@ impl Stream {
             pages.by_node.insert(key, page);
             pages.cold_nodes += 1;
         }
+
         self.extra().pages = Some(pages);
         ensure(self.tail.is_empty() || before < self.tail.first)?;
         ensure(before.max(self.last_added()) <= self.last_id && self.len <= self.entries_added())
@@ -213,11 +220,14 @@ impl Pageable for Stream {
         self.pages().is_some_and(|pages| pages.cold_nodes > 0)
     }
 
+    /// Frees nodes from the hand on, and then from the first node. Returns whether it has freed
+    /// any.
     fn page_out(&mut self, out: &mut dyn PageWriter) -> bool {
         self.extra().pages.get_or_insert_default();
         let Some((nodes, pages)) = self.nodes_and_pages() else {
             return false;
         };
+
         let before = pages.cold_nodes;
         for start in [pages.hand, StreamId::MIN] {
             if pages.cold_nodes == nodes.len() {
@@ -234,6 +244,7 @@ impl Pageable for Stream {
                 break;
             }
         }
+
         pages.cold_nodes > before
     }
 

@@ -197,6 +197,7 @@ impl PendingList {
             self.start_page(entry);
             return None;
         };
+
         match page.position(entry.id) {
             Ok(at) => {
                 page.note(entry);
@@ -212,6 +213,7 @@ impl PendingList {
                 self.start_page(entry);
                 None
             }
+            // The page is full: split it in half, and try again.
             Err(_) => {
                 let upper = page.entries.split_off(PAGE_ENTRIES / 2);
                 page.refresh();
@@ -311,6 +313,7 @@ impl PendingList {
         if self.earliest > latest {
             return Vec::new();
         }
+
         let mut found: BinaryHeap<Stored> = BinaryHeap::new();
         self.earliest = u64::MAX;
         for page in self.pages.values_mut() {
@@ -331,6 +334,7 @@ impl PendingList {
             }
             self.earliest = self.earliest.min(page.earliest);
         }
+
         let sorted = found.into_sorted_vec();
         sorted.into_iter().map(Stored::get).collect()
     }
@@ -414,6 +418,7 @@ impl PendingList {
                 ids.push(entry.id);
             }
         }
+
         assert!(
             ids.is_sorted_by(|a, b| a < b),
             "the order of pending entries"

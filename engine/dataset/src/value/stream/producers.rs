@@ -86,11 +86,16 @@ impl Producer {
     /// Drops the producer's idempotent ids that are too old or too many for `retention`. Ids with a timestamp in the
     /// future count their age from now on.
     fn shrink(&mut self, retention: Retention, now_ms: u64) {
-        while let Some((newest, id)) = self.by_age.last().filter(|(it, _)| it.ms > now_ms).cloned()
+        while let Some((newest, id)) = self
+            .by_age
+            .last()
+            .filter(|(added, _)| added.ms > now_ms)
+            .cloned()
         {
             let ms = now_ms;
             self.remember(id, Added { ms, ..newest });
         }
+
         while let Some((oldest, _)) = self.by_age.first()
             && (self.by_age.len() > retention.ids as usize
                 || retention.has_expired(*oldest, now_ms))
@@ -204,9 +209,15 @@ impl Producers {
 
     /// Removes the producers whose idempotent ids have all expired. Other producers drop old ids at their next XADD.
     fn forget_expired(&mut self, now_ms: u64) {
-        while let Some((_, name)) = self.by_age.last().filter(|(it, _)| it.ms > now_ms).cloned() {
+        while let Some((_, name)) = self
+            .by_age
+            .last()
+            .filter(|(added, _)| added.ms > now_ms)
+            .cloned()
+        {
             self.shrink(&name, now_ms);
         }
+
         while let Some((newest, _)) = self.by_age.first()
             && self.retention.has_expired(*newest, now_ms)
         {
@@ -261,12 +272,15 @@ impl Producers {
         let mut all = Self::new(Retention { secs, ids });
         all.added = try_take(packed)?;
         all.duplicates = try_take(packed)?;
+
         for _ in 0..try_take::<u64>(packed)? {
             let name = try_take_text(packed)?;
             for _ in 0..try_take::<u64>(packed)? {
                 let id = try_take_text(packed)?;
                 let (ms, entry) = (try_take(packed)?, take_id(packed)?);
-                all.edit(name, |it| it.remember(id.into(), Added { ms, entry }));
+                all.edit(name, |producer| {
+                    producer.remember(id.into(), Added { ms, entry })
+                });
             }
         }
         Some(all)
@@ -330,6 +344,7 @@ impl Producers {
                 name.escape_ascii()
             );
         }
+
         assert_eq!(self.by_age.len(), self.by_name.len(), "a lost producer");
         assert_eq!(ids, self.ids, "the number of idempotent ids");
     }

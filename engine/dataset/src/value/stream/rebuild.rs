@@ -80,7 +80,7 @@ fn create_empty(out: &mut dyn CommandSink) {
 /// Writes the commands that restore the stream's idempotent ids.
 fn add_producers(producers: &Producers, now_ms: u64, out: &mut dyn CommandSink) {
     let retention = producers.retention();
-    let [secs, ids] = [retention.secs, retention.ids].map(|it| digits(it.into()));
+    let [secs, ids] = [retention.secs, retention.ids].map(|limit| digits(limit.into()));
     let limits = [
         b"IDMP-DURATION",
         secs.as_bytes(),
@@ -88,6 +88,7 @@ fn add_producers(producers: &Producers, now_ms: u64, out: &mut dyn CommandSink) 
         ids.as_bytes(),
     ];
     out.optional(&argv("XCFGSET", &limits));
+
     for (producer, ids) in producers.remembered(now_ms) {
         for (id, entry) in ids {
             out.optional(&argv(
@@ -133,13 +134,16 @@ fn add_entries(stream: &Stream, from: StreamId, out: &mut dyn CommandSink) -> Op
     };
     let last = stream.full.range(from..).nth(nodes - 1);
     let end = last.map_or(StreamId::MAX, |(id, _)| *id);
+
     if let Some((_, node)) = last.filter(|(_, node)| node.is_cold()) {
         let mut node = node.clone();
         node.replace_data(out.read_page(stream.page_of(end))?.into());
-        let entries = node.stored().filter(|it| !it.is_deleted);
-        entries.for_each(|it| add_entry(&it.entry, out));
+        let entries = node.stored().filter(|stored| !stored.is_deleted);
+        entries.for_each(|stored| add_entry(&stored.entry, out));
     } else {
-        stream.range(from, end).for_each(|it| add_entry(&it, out));
+        stream
+            .range(from, end)
+            .for_each(|entry| add_entry(&entry, out));
     }
     end.next()
 }
@@ -170,6 +174,7 @@ fn add_groups(
         position = GroupPart::Consumers(0);
         left = left.saturating_sub(1);
     }
+
     out.command(&argv("XTRIM", &[b"MAXLEN", b"0"]));
     out.command(&argv("XSETID", &[b"0-0"]));
     // Not 0-0, which means the beginning of the stream's commands. No entry has that id.
@@ -201,6 +206,7 @@ fn add_to_group(
             }
         }
     }
+
     let pending = group.pending().range(first..=StreamId::MAX);
     for pending in pending.filter(|pending| pending.delivery.consumer.is_some()) {
         if *left == 0 {
@@ -209,6 +215,7 @@ fn add_to_group(
         *left -= 1;
         claim(name, group, pending, out);
     }
+
     for pending in group.pending().released() {
         release(name, pending, out);
     }

@@ -49,6 +49,7 @@ impl Stream {
                 return last.next();
             }
         }
+
         if !self.tail.is_empty() {
             write_listpack(&self.tail, &mut pack);
             visit(out, self.tail.first, &pack);
@@ -66,12 +67,15 @@ fn write_listpack(node: &Node, out: &mut Vec<u8>) {
         push_item(out, item);
         count += 1;
     };
+
+    // The master entry: the counts of live and deleted entries, the shared names, and a closing 0.
     let names = node.shared_names();
     for head in [node.len(), 0, names.len() as u64] {
         push(int(head));
     }
     names.iter().for_each(|name| push(item_of(name)));
     push(Item::Int(0));
+
     for entry in node.entries() {
         let fields = entry.len() as u64;
         let (flags, elements) = if entry.has_shared_names() {
@@ -93,6 +97,7 @@ fn write_listpack(node: &Node, out: &mut Vec<u8>) {
         }
         push(int(elements));
     }
+
     listpack::set_count(out, count);
 }
 
@@ -177,6 +182,7 @@ impl Stream {
     pub(crate) fn load_node(&mut self, first: StreamId, pack: &[u8]) -> Result<(), InvalidValue> {
         foreign::examine(pack, &|_| false, &mut |_| {})?;
         self.finish_tail();
+
         let mut elements = Elements(Listpack::new(pack).iter());
         let live = elements.count()?;
         let deleted = elements.count()?;
@@ -188,6 +194,7 @@ impl Stream {
         if elements.int()? != 0 {
             return Err(InvalidValue::StreamNode);
         }
+
         let before = self.len;
         let all = live.checked_add(deleted).ok_or(InvalidValue::StreamNode)?;
         let mut texts = Vec::new();
@@ -200,6 +207,8 @@ impl Stream {
         Ok(())
     }
 
+    /// Reads one entry of a listpack node whose first id is `first` and whose shared names are
+    /// `names`, and appends it unless it is deleted. `texts` is a reusable buffer.
     fn load_entry<'a>(
         &mut self,
         first: StreamId,
@@ -212,6 +221,7 @@ impl Stream {
             ms: first.ms.wrapping_add_signed(elements.int()?),
             seq: first.seq.wrapping_add_signed(elements.int()?),
         };
+
         texts.clear();
         if flags & SHARED_NAMES != 0 {
             for name in names {
@@ -223,12 +233,14 @@ impl Stream {
             }
         }
         let _elements = elements.count()?;
+
         if flags & DELETED != 0 {
             return Ok(());
         }
         if id <= self.last_id || texts.is_empty() {
             return Err(InvalidValue::StreamNode);
         }
+
         if self.tail.is_empty() && flags & SHARED_NAMES == 0 {
             // Start the node with the listpack's shared names, so that later entries with these names need not store
             // them.
@@ -274,6 +286,7 @@ impl Group {
         if self.pending().get(id).is_some() {
             return Err(InvalidValue::StreamGroup);
         }
+
         let LoadedDelivery { time_ms, count, .. } = delivery;
         let consumer = consumer.filter(|number| !is_release(&self.consumer(*number).name, time_ms));
         let delivery = Delivery {

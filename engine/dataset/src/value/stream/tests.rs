@@ -220,7 +220,7 @@ proptest! {
     ) {
         let mut stream = Stream::default();
         let mut model = BTreeMap::new();
-        let nodes = |it: &Stream| format!("{:?}", (&it.full, &it.tail, it.last_added()));
+        let nodes = |stream: &Stream| format!("{:?}", (&stream.full, &stream.tail, stream.last_added()));
         for step in steps {
             run(&mut stream, &mut model, step, Limits { bytes, entries });
             let copy = repacked(&stream);

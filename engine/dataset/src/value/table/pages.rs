@@ -94,7 +94,7 @@ impl Pages {
     }
 }
 
-/// The memory that stays for a cold page with so many elements.
+/// The memory that stays for a cold page with this many elements.
 const fn kept_bytes(elements: usize) -> usize {
     DIRECTORY_BYTES + elements * BUCKET_SHARE_BYTES
 }
@@ -201,6 +201,7 @@ impl Table {
             Some((first, _)) => first - 1,
             None => u64::MAX,
         };
+
         self.visit_bucket(position, last, visit)
             .wrapping_add(1)
             .reverse_bits()
@@ -226,18 +227,22 @@ impl Table {
         self.page_in_positions(first, first.saturating_add(span), from);
     }
 
+    /// Pages in the cold ranges that overlap the positions from `first` to `last`.
     fn page_in_positions(&mut self, first: u64, last: u64, from: &mut dyn PageReader) {
         // A table from a directory with very large pages gets its remaining buckets now.
         while self.pages.is_some() && self.fit_buckets() {}
         let Some(mut pages) = self.pages.take() else {
             return;
         };
+
         let start = pages.containing(first).map_or(first, |(start, _)| start);
         for (_, range) in pages.ranges.range_mut(start..=last) {
             if from.is_full() {
                 break;
             }
-            if let Some(page) = range.is_cold.then(|| from.read(&range.page)).flatten() {
+            if range.is_cold
+                && let Some(page) = from.read(&range.page)
+            {
                 for (field, value) in elements_of_page(&page) {
                     self.take_in(field, value);
                 }
@@ -292,21 +297,28 @@ impl Table {
         if let Some((start, _)) = pages.containing(first) {
             let range = pages.ranges.get_mut(&start)?;
             if !range.is_cold && out.wants_kind(true) {
-                out.wants_page().then_some(())?;
+                if !out.wants_page() {
+                    return None;
+                }
                 let (page, _) = self.encode(start, range.last, usize::MAX);
                 pages.cold_elements += self.free_elements_of(&page);
                 range.is_cold = true;
             }
             return Some(range.last);
         }
+
+        // `first` is in a gap between ranges: its elements have no page yet.
         let next = pages.ranges.range(first..).next();
         let limit = next.map_or(limit, |(start, _)| limit.min(start - 1));
         if !out.wants_kind(false) {
             return Some(limit);
         }
+
         let (bytes, last) = self.encode(first, limit, out.page_bytes());
         if !bytes.is_empty() {
-            out.wants_page().then_some(())?;
+            if !out.wants_page() {
+                return None;
+            }
             let kept_bytes = kept_bytes(elements_of_page(&bytes).count());
             if let Some(page) = out.write(&bytes, kept_bytes) {
                 let elements = self.free_elements_of(&bytes);
@@ -340,6 +352,7 @@ impl Table {
                 }
                 first = range.last + 1;
             }
+
             pages.hand = first;
             let Some(last) = self.page_out_at(&mut pages, first, limit, out) else {
                 break;
@@ -361,6 +374,7 @@ impl Table {
                 "ranges overlap"
             );
             before = Some(range.last);
+
             let (page, _) = self.encode(first, range.last, usize::MAX);
             let (hot, elements) = (elements_of_page(&page).count(), range.elements as usize);
             assert_eq!(
@@ -381,7 +395,9 @@ impl Pageable for Table {
 
     #[inline]
     fn has_cold_pages(&self) -> bool {
-        self.pages.as_ref().is_some_and(|it| it.cold_elements > 0)
+        self.pages
+            .as_ref()
+            .is_some_and(|pages| pages.cold_elements > 0)
     }
 
     fn page_out(&mut self, out: &mut dyn PageWriter) -> bool {
@@ -448,6 +464,7 @@ impl SortedRuns {
         let Some((_, range)) = run.and_then(BTreeMap::pop_first) else {
             return Ok(());
         };
+
         self.runs.retain(|run| !run.is_empty());
         while table.fit_buckets_to(table.len() + self.elements) {}
         self.elements -= range.elements as usize;
@@ -455,6 +472,7 @@ impl SortedRuns {
         for (field, value) in elements_of_page(&page) {
             once(table.take_in(field, value))?;
         }
+
         // The span of 16 pages: each call of `page_out_until` ends with a short page.
         let span = (u64::MAX / (table.len() + self.elements) as u64)
             .saturating_mul(16 * u64::from(range.elements));

@@ -76,6 +76,7 @@ impl Zset {
                 batch[count] = (self.hash(member), member);
                 count += 1;
             }
+
             for step in 0..RankTree::PREFETCH_STEPS {
                 for &(hash, _) in &batch[..count] {
                     self.ranked.prefetch(hash, step);

@@ -138,6 +138,7 @@ impl<'a> ZsetRef<'a> {
         if count == 0 {
             return;
         }
+
         let mut visit = |(member, score): (Item<'a>, f64)| visit(member, score);
         let item = |(member, score)| (Item::Bytes(member), score);
         match (self, direction) {
@@ -221,12 +222,14 @@ pub fn create<'a>(
         "the first member is one of the expected ones"
     );
     debug_assert!(!score.is_nan(), "the caller has checked the score");
+
     if limits.allows(expected.count, expected.longest_bytes) {
         let mut pack = Vec::with_capacity(EMPTY.len() + member.len() + 40);
         pack.extend_from_slice(&EMPTY);
         small::push(&mut pack, member, score);
         return vacant.insert(TAG_ZSET, NewBody::Bytes(&pack), None);
     }
+
     let mut zset = Zset::new(limits.hasher.clone());
     zset.insert(member, score);
     vacant.insert(TAG_ZSET, Value::Zset(Box::new(zset)).into_body(), None)

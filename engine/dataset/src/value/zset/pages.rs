@@ -15,7 +15,7 @@ use std::ops::Range;
 /// The memory that stays for each cold member, in the index, and for each cold leaf, in the tree and the directory.
 const INDEX_BYTES: usize = 12;
 const LEAF_BYTES: usize = 80 + Page::MEMORY_BYTES;
-/// A split leaves so many members in each leaf.
+/// A split leaves this many members in each leaf.
 const HALF_LEAF: usize = 32;
 
 /// The directory of a sorted set.
@@ -87,7 +87,8 @@ pub(crate) fn members_of_page(mut page: &[u8]) -> Vec<(&[u8], f64)> {
 impl Zset {
     /// The directory, for a change. Without a cold leaf it is dropped, because a change may then join any leaves.
     fn pages_to_change(&mut self) -> Option<Box<Pages>> {
-        self.pages.take().filter(|_| self.has_cold_pages())
+        let pages = self.pages.take()?;
+        self.has_cold_pages().then_some(pages)
     }
 
     /// Drops the pages that change if `member` gets this score, or is removed.
@@ -119,7 +120,10 @@ impl Zset {
         let first = last.map(|(leaf, before)| (leaf, ranks.end - 1 - before));
         let leaves = std::iter::successors(first, move |(leaf, start)| {
             let [previous, _] = self.ranked.neighbours(*leaf);
-            let previous = previous.filter(|_| *start > ranks.start)?;
+            if *start <= ranks.start {
+                return None;
+            }
+            let previous = previous?;
             Some((previous, start - previous.len))
         });
         leaves.map(|(leaf, _)| leaf)
@@ -155,6 +159,7 @@ impl Zset {
                 Direction::Ascending => ranks.start = end,
                 Direction::Descending => ranks.end = start,
             }
+
             let content = if leaf.is_cold {
                 Content::Cold(self.page_of(leaf).clone())
             } else {
@@ -190,16 +195,18 @@ impl Zset {
     }
 
     fn page_in_leaves(&mut self, leaves: Vec<LeafRef>, from: &mut dyn PageReader) -> bool {
-        let missing = leaves
-            .into_iter()
-            .filter(|it| !self.page_in_leaf(*it, from));
-        missing.count() == 0
+        // Ask for every leaf, even after one is missing, so that all their reads begin together.
+        let mut has_all = true;
+        for leaf in leaves {
+            has_all &= self.page_in_leaf(leaf, from);
+        }
+        has_all
     }
 
     /// Pages in `member`, whether it exists or not. Returns whether it can be looked up now.
     pub fn page_in_member(&mut self, member: &[u8], from: &mut dyn PageReader) -> bool {
         let leaves = self.ranked.leaves_of(self.hash(member));
-        self.page_in_leaves(leaves.filter(|it| it.is_cold).collect(), from)
+        self.page_in_leaves(leaves.filter(|leaf| leaf.is_cold).collect(), from)
     }
 
     /// Pages in what it takes to give `member` a score, as one of `count` members that a command sets.
@@ -227,7 +234,7 @@ impl Zset {
         while end > ranks.start && !from.is_full() {
             let start = ranks.start.max(end.saturating_sub(64 * HALF_LEAF));
             let start = start - self.ranked.leaf_at(start).1;
-            let leaves = self.leaves_down(start..end).filter(|it| it.is_cold);
+            let leaves = self.leaves_down(start..end).filter(|leaf| leaf.is_cold);
             self.page_in_leaves(leaves.collect(), from);
             end = start;
         }
@@ -287,6 +294,7 @@ impl Zset {
         if !out.wants_page() {
             return false;
         }
+
         if !has_page {
             let Some(page) = out.write(&self.encode(leaf), kept_bytes(leaf)) else {
                 return true;

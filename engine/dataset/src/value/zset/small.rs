@@ -195,10 +195,12 @@ pub(super) fn insert(buffer: &mut impl Splice, member: &[u8], score: f64) -> Opt
         add(buffer, member, score);
         return None;
     };
+
     let ((_, before), end) = pairs.pair(at);
     if before == score {
         return Some(before);
     }
+
     if pairs.keeps_order(at, end, score, member) {
         let at = pairs.0.next(at);
         with_score(score, |item| {

@@ -137,7 +137,7 @@ fn element(number: u64) -> Vec<u8> {
 
 /// The elements that occur in `bytes`, sorted.
 fn elements_in(bytes: &[u8]) -> Vec<Vec<u8>> {
-    let is_element = |it: &&[u8]| matches!(it, [b'<', digits @ .., b'>'] if digits.iter().all(u8::is_ascii_digit));
+    let is_element = |text: &&[u8]| matches!(text, [b'<', digits @ .., b'>'] if digits.iter().all(u8::is_ascii_digit));
     let mut found: Vec<_> = bytes.windows(7).filter(is_element).map(Vec::from).collect();
     found.sort();
     found
@@ -287,7 +287,7 @@ impl Process {
 
     fn load(&mut self, packed: &[u8]) -> Result<u64, ColdKeyError> {
         let mut tiering = TieredKeyspace::of(&mut self.keyspace).expect("it has a tier");
-        let counts = tiering.load_paged_key(DB, packed, &mut self.claims, (Expired::Kept, None));
+        let counts = tiering.load_paged_key(DB, packed, &mut self.claims, Expired::Kept, None);
         counts.map(|counts| counts.loaded)
     }
 
@@ -398,7 +398,10 @@ fn a_lost_page_costs_only_its_elements() {
             assert_eq!(elements_in(&new.contents()), expected, "{tag}");
         }
         let mut new = Process::new(2, Values::new());
-        let all: Vec<u8> = handles.iter().flat_map(|it| it.0.to_le_bytes()).collect();
+        let all: Vec<u8> = handles
+            .iter()
+            .flat_map(|handle| handle.0.to_le_bytes())
+            .collect();
         assert_eq!(new.claims.declare_lost(&all), Ok(()));
         assert_eq!(new.load(&packed), Ok((tag == TAG_STREAM).into()));
         assert_eq!(new.claims.losses[0].pages.is_some(), tag == TAG_STREAM);
@@ -469,7 +472,10 @@ fn the_formats_are_fixed() {
         let mut packed = process.packed();
         // The probe and the hash of a member depend on the CPU.
         let hasher = process.keyspace.hasher().to_bytes();
-        if let Some(at) = packed.windows(hasher.len()).position(|it| it == hasher) {
+        if let Some(at) = packed
+            .windows(hasher.len())
+            .position(|window| window == hasher)
+        {
             packed[at + 8..at + 16].fill(b'?');
         }
         if let (TAG_ZSET, Some(slot)) = (tag, packed.last_chunk_mut::<8>()) {
@@ -480,7 +486,7 @@ fn the_formats_are_fixed() {
     }
     let lines: Vec<_> = lines
         .iter()
-        .map(|it| it.escape_ascii().to_string())
+        .map(|text| text.escape_ascii().to_string())
         .collect();
     assert_eq!(lines, include_str!("fixed.txt").lines().collect::<Vec<_>>());
 }

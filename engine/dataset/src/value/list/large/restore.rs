@@ -66,6 +66,7 @@ impl ListLoader {
             Err(InvalidValue::Empty) => return Ok(()),
             other => other?,
         };
+
         let pack = canonical.read();
         let count = canonical.count;
         if !limits.allows(pack.file_bytes(), count) {
@@ -74,6 +75,7 @@ impl ListLoader {
             }
             return Ok(());
         }
+
         let list = &mut self.0;
         let node = Node::packed(pack.as_bytes());
         debug_assert_eq!(node.len(), count, "the number of elements of the listpack");

@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 
 /// Elements that have no page are saved in pages of about this size.
 const NEW_PAGE_BYTES: usize = 4 << 10;
-/// Loading allocates buckets for at most so many elements of each page, because the counts are not trusted yet.
+/// Loading allocates buckets for at most this many elements of each page, because the counts are
+/// not trusted yet.
 const TRUSTED_ELEMENTS: usize = 4096;
 
 fn push_range(out: &mut Vec<u8>, first: u64, last: u64, elements: usize) {
@@ -133,7 +134,8 @@ impl Table {
     ) -> Result<Box<Self>, Damaged> {
         let mut table = Self::new(kind, with.hasher);
         let mut runs = SortedRuns::default();
-        let mut kept = 0;
+        let mut directory_bytes = 0;
+
         for range in old.ranges.into_values() {
             let page = with.read(&range.page, |rest| varint::try_take_text(rest).is_some())?;
             for (field, value) in elements_of_page(&page) {
@@ -142,12 +144,13 @@ impl Table {
                     table.set_expire_time(field, Some(*at));
                 }
             }
-            if table.memory().saturating_sub(kept) > with.run_bytes {
+            if table.memory().saturating_sub(directory_bytes) > with.run_bytes {
                 table.page_out(with.out);
                 runs.add(&mut table);
-                kept = table.memory();
+                directory_bytes = table.memory();
             }
         }
+
         while !runs.is_empty() {
             let merged = runs.merge_page(&mut table, with.from, with.out);
             merged.map_err(|_| IMPOSSIBLE)?;

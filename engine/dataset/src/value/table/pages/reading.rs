@@ -36,6 +36,7 @@ impl Table {
             .flat_map(move |pages| pages.from(position));
         let mut ranges = ranges.peekable();
         let mut next = Some(position);
+
         std::iter::from_fn(move || {
             let first = next?;
             let (content, len, last) = match ranges.next_if(|(start, _)| *start <= first) {
@@ -77,7 +78,10 @@ impl Table {
         let mut excerpt = Self::new(Kind::Hash, &self.hasher);
         for field in fields.iter().map(AsRef::as_ref) {
             let position = self.hash(field).reverse_bits();
-            let range = self.pages.as_ref().and_then(|it| it.containing(position));
+            let range = self
+                .pages
+                .as_ref()
+                .and_then(|pages| pages.containing(position));
             let page;
             let value = match range.filter(|(_, range)| range.is_cold) {
                 Some((_, range)) => {
@@ -87,6 +91,7 @@ impl Table {
                 }
                 None => self.get(field),
             };
+
             if let Some(value) = value {
                 excerpt.insert(field, value);
                 excerpt.set_expire_time(field, self.expire_time(field));
@@ -109,6 +114,8 @@ impl Table {
     pub(in crate::value) fn places(&self, drawn: Vec<Drawn>) -> Vec<Place> {
         let mut sorted: Vec<(Drawn, usize)> = drawn.into_iter().zip(0..).collect();
         sorted.sort_unstable();
+
+        // In sorted order, one pass over the cold ranges finds all places.
         let ranges = self.pages.iter().flat_map(|pages| &pages.ranges);
         let mut ranges = ranges.filter(|(_, range)| range.is_cold).peekable();
         let mut before = 0;
@@ -134,11 +141,12 @@ impl Table {
                 ranges.next();
             },
         };
+
         let mut places: Vec<_> = sorted
             .into_iter()
-            .map(|(it, at)| (at, place_of(it)))
+            .map(|(drawn, order)| (order, place_of(drawn)))
             .collect();
-        places.sort_unstable_by_key(|(at, _)| *at);
+        places.sort_unstable_by_key(|(order, _)| *order);
         places.into_iter().map(|(_, place)| place).collect()
     }
 

@@ -15,8 +15,10 @@ const fn low_half(number: u64) -> u32 {
 }
 
 impl Zset {
+    /// Writes the hasher, each leaf with its separator, and then the index by member.
     pub(super) fn save_leaves(&self, pages: &Pages, out: &mut dyn DirectoryWriter) {
         out.bytes().extend(self.hasher.to_bytes());
+
         // The position of each leaf in the list, by its id.
         let (mut numbers, mut next) = (Vec::new(), 0_u32);
         self.ranked.each_leaf(&mut |leaf, (score, prefix)| {
@@ -32,6 +34,7 @@ impl Zset {
             numbers[leaf.id as usize] = next;
             next += 1;
         });
+
         let out = out.bytes();
         out.reserve(self.len() * SLOT_BYTES);
         self.ranked.each_slot(|hash, leaf| {
@@ -63,6 +66,7 @@ impl Zset {
                 None => None,
             });
         }
+
         let slots = from.bytes.split_off(..members * SLOT_BYTES);
         let slots = slots.ok_or(IMPOSSIBLE)?.as_chunks().0.iter();
         let ranked = if hasher.is_some() {
@@ -75,6 +79,7 @@ impl Zset {
             let slots = rehashed(&pages, leaves.into_iter().flatten(), rehashing)?;
             tree.finish(slots.iter().copied())
         };
+
         Ok(Self {
             ranked: ranked.ok_or(IMPOSSIBLE)?,
             hasher: hasher.unwrap_or_else(|| rehashing.hasher.clone()),
