@@ -252,21 +252,27 @@ impl Engine {
             self.serve_links();
             ensure_aof_mark(&mut self.server);
         }
+
         let server = &mut self.server;
         self.replicator.detect_stall(server);
         self.requests.run_cross_client_batch(server);
+
         if server.shutdown.is_requested() {
-            return finish_shutdown(server);
+            finish_shutdown(server);
+            return;
         }
         if server.scripts.busy.is_some() {
             self.continue_slow_script();
         }
+
+        // A suspended script must see the same time when it continues.
         let server = &mut self.server;
         if server.scripts.busy.is_none() {
             server.keyspace.set_now(server.now);
             server.stats.count_iteration(out);
             self.requests.count_iteration(server.now.monotonic);
         }
+
         server.budget.renew();
         for_each_hook!(|hook| {
             // Check before each hook: an earlier one may have suspended a script, and then some hooks must wait.
@@ -344,6 +350,7 @@ impl Engine {
         {
             return;
         }
+
         let begun = (server.clock_ns)();
         alerts::on_cron(server);
         stats::on_cron(server);
@@ -352,6 +359,7 @@ impl Engine {
         self.expiry.on_cron(server);
         self.defrag.on_cron(server);
         self.trimmer.on_cron(server);
+
         if !server.is_loading() {
             check_memory_limit(server);
             if let Some(ended) = check_save(server) {
@@ -359,6 +367,7 @@ impl Engine {
             }
             begin_due_save(&mut server.ctx());
         }
+
         server.stats.add(
             Counter::CronNanos,
             (server.clock_ns)().saturating_sub(begun),

@@ -18,9 +18,11 @@ pub(crate) fn check_server(server: &ServerState) {
     replication::check(server);
     expire::check(server);
     shutdown::check(server);
+
     server.eviction.check();
     server.scripts.check();
     server.stats.check();
+
     assert_eq!(
         server.stats.commands().len(),
         server.commands.len(),

@@ -176,9 +176,9 @@ impl Embedded {
     /// Runs one request made of `argv` and returns the bytes of its reply.
     pub fn call(&mut self, now: Now, argv: &[&[u8]]) -> Vec<u8> {
         let mut wire = format!("*{}\r\n", argv.len()).into_bytes();
-        for word in argv {
-            wire.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-            wire.extend_from_slice(word);
+        for arg in argv {
+            wire.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
+            wire.extend_from_slice(arg);
             wire.extend_from_slice(b"\r\n");
         }
         self.raw(now, &mut wire)
@@ -224,6 +224,8 @@ impl Embedded {
         answer
     }
 
+    /// Gives the bytes of requests to the engine, as a poller would. If the engine has asked for a buffer
+    /// to be filled with a large argument, the bytes go there first.
     fn receive(&mut self, now: Now, wire: &mut [u8]) {
         let mut rest = wire;
         while !rest.is_empty() {
@@ -233,8 +235,10 @@ impl Embedded {
                     bytes: rest,
                 };
                 self.engine.on_event(now, event, &mut self.out);
-                return self.act(now);
+                self.act(now);
+                return;
             };
+
             let (part, after) = rest.split_at_mut((wanted - buffer.len()).min(rest.len()));
             buffer.extend_from_slice(part);
             rest = after;
@@ -257,7 +261,7 @@ impl Embedded {
         for action in std::mem::take(&mut self.out.actions) {
             match action {
                 Action::Fill { buffer, wanted, .. } => {
-                    debug_assert!(self.filling.is_none(), "one word at a time is filled");
+                    debug_assert!(self.filling.is_none(), "one argument at a time is filled");
                     self.filling = Some((buffer, wanted));
                 }
                 Action::Close(conn, _) => {

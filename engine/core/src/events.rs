@@ -43,10 +43,12 @@ impl Engine {
             }
             return;
         }
+
         self.replicator.detect_stall(server);
         if server.scripts.busy.is_none() {
             server.keyspace.set_now(server.now);
         }
+
         if let Event::Received { conn, bytes } = event {
             return match self.requests.on_received(server, conn, bytes) {
                 Origin::Client => {}
@@ -54,6 +56,8 @@ impl Engine {
                 Origin::Other => self.pass_on(&Event::Received { conn, bytes }),
             };
         }
+
+        // Collected requests arrived before this event, so they run first.
         self.requests.run_cross_client_batch(server);
         match event {
             Event::Filled { conn, buffer } => return self.requests.on_filled(server, conn, buffer),
@@ -78,9 +82,11 @@ impl Engine {
             Event::Closed { conn, .. } => self.on_closed(conn),
             Event::Connected { .. } | Event::Received { .. } => {}
         }
+
         self.pass_on(&event);
     }
 
+    /// Gives a new connection to the feature that its listener is for.
     fn on_accepted(
         &mut self,
         conn: ConnId,
@@ -169,6 +175,7 @@ impl Engine {
                 result: Ok(()),
             });
         }
+
         self.links.accept_new(&mut self.server);
         while let Some((conn, input)) = self.links.next_input() {
             match input {
@@ -179,6 +186,7 @@ impl Engine {
                 None => self.handle_event(Event::Drained { conn }),
             }
         }
+
         while let Some(event) = self.links.next_unsent() {
             self.handle_event(event);
         }

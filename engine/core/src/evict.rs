@@ -129,18 +129,21 @@ impl Eviction {
         ctx: &mut ServerCtx<'_>,
         flags: Flags,
     ) -> Option<CmdError> {
-        let asks = flags.intersects(Flags::DENYOOM.union(Flags::MAY_REPLICATE));
-        let room = if asks {
+        let may_need_memory = flags.intersects(Flags::DENYOOM.union(Flags::MAY_REPLICATE));
+        let room = if may_need_memory {
             self.make_room(ctx)
         } else {
             Room::Enough
         };
+
         let grows = flags.intersects(Flags::DENYOOM);
         self.is_out_of_memory = room == Room::NothingToEvict && !ctx.ignores_maxmemory();
+
         // A running script can wait for the disk, but not for the end of a snapshot. Only scripts have SKIP_MONITOR.
         let must_wait_now = || {
             let tier = ctx.keyspace.tier();
-            flags.intersects(Flags::SKIP_MONITOR) && tier.is_some_and(|it| it.waits_for_snapshot())
+            flags.intersects(Flags::SKIP_MONITOR)
+                && tier.is_some_and(|tier| tier.waits_for_snapshot())
         };
         self.waits_for_store = room == Room::StoreIsBusy && (grows || must_wait_now());
         (self.is_out_of_memory && grows).then(|| out_of_memory(ctx))
@@ -181,6 +184,7 @@ impl Eviction {
             self.note_below_limit(ctx);
             return Room::Enough;
         }
+
         if ctx.server.persistence.restriction() == PersistenceRestriction::Loading {
             // SUBSCRIBE and PUBLISH run while the dataset is loaded, and the rest of the AOF may need any key.
             return Room::Pending;
@@ -190,6 +194,7 @@ impl Eviction {
             // allocated already.
             return Room::Pending;
         }
+
         let tenacity = ctx.config.memory.maxmemory_eviction_tenacity;
         let room = self.evict_and_measure(ctx, steps_per_command(tenacity), excess);
         // The command that waits is not the slow one: the latency monitor has an event for eviction.
@@ -313,6 +318,7 @@ impl Eviction {
         } else {
             self.note_over_limit(ctx, excess);
         }
+
         if limit > 0 && limit < LIMIT_SMALL {
             let line = format!(
                 "WARNING: You specified a maxmemory value that is less than 1MB (current value is \
@@ -342,9 +348,9 @@ fn free_one(
     if let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace) {
         // A long computation would have to begin again if one of its strings were spilled.
         let computation = ctx.server.clients.computation();
-        match tiering.spill(steps, &|db, hash| {
-            computation.is_some_and(|it| it.reads(db, hash))
-        }) {
+        let is_in_use =
+            |db, hash| computation.is_some_and(|computation| computation.reads(db, hash));
+        match tiering.spill(steps, &is_in_use) {
             Spilled::Value => {
                 *steps = steps.saturating_sub(STEPS_PER_KEY);
                 return None;
@@ -354,6 +360,8 @@ fn free_one(
             Spilled::Refused(Refusal::Failed(_)) => return Some(Room::NothingToEvict),
             Spilled::Refused(Refusal::Full) | Spilled::Nothing => {}
         }
+
+        // Nothing can be spilled, so evicting a key is the last resort.
         // A failure of the disk must not cost any data, even if the policy has found no value to offer to it.
         if let Some(Refusal::Failed(_)) = ctx.keyspace.tier().and_then(|tier| tier.refusal()) {
             return Some(Room::NothingToEvict);
@@ -365,6 +373,7 @@ fn free_one(
             return Some(Room::NothingToEvict);
         }
     }
+
     if !ctx.may_evict() {
         return Some(Room::NothingToEvict);
     }
@@ -427,10 +436,12 @@ pub(crate) fn evict_in_background(server: &mut ServerState) {
             .eviction
             .apply_new_limit(&mut dispatcher.ctx, limit);
     }
+
     server.keyspace.register_keys(ANNOUNCED_PER_ITERATION);
     if !server.eviction.is_pending || server.is_loading() {
         return;
     }
+
     let mut slice = TimeSlice::begin(server, Job::Eviction);
     let dispatcher = server.own_dispatcher();
     let eviction = dispatcher.eviction;

@@ -76,6 +76,7 @@ impl Expiry {
         }
         self.checked_ms = now_ms;
         self.has_more_due = false;
+
         if is_active_expiry_on(server) && server.config.memory.expiry_cycle == ExpiryCycle::Ordered
         {
             if server.keyspace.has_expire_times() {
@@ -116,6 +117,7 @@ impl Expiry {
             !server.clients.is_paused(),
             "a key expires that a paused client must still find"
         );
+
         let mut slice = TimeSlice::begin(server, Job::Expiry);
         let begun = slice.reading();
         server.keyspace.begin_removing_expired();
@@ -129,6 +131,7 @@ impl Expiry {
             }
             ExpiryCycle::Sampled => self.expire_sampled(server, begun),
         }
+
         server.keyspace.end_removing_expired();
         let taken = slice.finish(server);
         server
@@ -143,6 +146,8 @@ impl Expiry {
         databases(server).cycle().skip(first).take(count)
     }
 
+    /// Removes expired keys and elements in the order of their expire times, database by database, until
+    /// none is left or the slice is used up.
     fn expire_ordered(&mut self, server: &mut ServerState, slice: &mut TimeSlice) {
         'slice: for index in self.in_turn(server) {
             loop {
@@ -150,6 +155,8 @@ impl Expiry {
                 server.keyspace.expire_due(index, &mut steps);
                 server.keyspace.expire_elements(index, &mut steps);
                 tell_modules(server);
+
+                // Steps are left over only if nothing more is due in this database.
                 if steps > 0 {
                     break;
                 }
@@ -163,6 +170,7 @@ impl Expiry {
                 }
             }
         }
+
         server
             .stats
             .add(Counter::ExpireTimeCapReached, u64::from(self.has_more_due));
@@ -182,28 +190,33 @@ impl Expiry {
         share_ns.clamp(SLICE_NS_MIN, SLICE_NS_MAX) * effort
     }
 
+    /// The cycle of Redis: samples keys with a TTL and removes the expired ones. It stays with a database
+    /// while a large share of the sample has expired and time is left.
     fn expire_sampled(&mut self, server: &mut ServerState, begun: u64) {
         let effort = u64::from(effort(server)) - 1;
         let percent = SAMPLING_PERCENT + EFFORT_PERCENT * effort;
         let period_ns = cron_period(&server.config).0 * 1000;
         let budget_ns = period_ns * percent / 100;
+
         // Expired elements get at most half of the time; the rest is for expired keys.
         self.expire_elements_in_order(server, begun + budget_ns / 2);
         let ends = begun + budget_ns;
         let mut looked = 0;
         let mut stale = 0;
+
         for index in self.in_turn(server) {
             loop {
-                let drawn = draw_keys(server, index);
-                looked += drawn.0;
-                stale += drawn.1;
-                if (server.clock_ns)() >= ends && drawn.1 > 0 {
+                let (sampled, expired) = draw_keys(server, index);
+                looked += sampled;
+                stale += expired;
+
+                if (server.clock_ns)() >= ends && expired > 0 {
                     server.stats.add(Counter::ExpireTimeCapReached, 1);
                     self.from = index.index() + 1;
                     end_sampling(&mut server.stats, looked, stale);
                     return;
                 }
-                if drawn.1 * STALE_SHARE <= drawn.0 {
+                if expired * STALE_SHARE <= sampled {
                     break;
                 }
             }
@@ -242,20 +255,25 @@ pub(crate) fn expire_keys_of(ctx: &mut ServerCtx<'_>, command: CommandId, args: 
     let Ok(keys) = keys_of(ctx.commands.row(command).spec, args) else {
         return;
     };
+
     // A watched key must abort the transaction, and not disappear inside of it.
-    let session = ctx.server.clients.session(ctx.conn);
-    let session = session.filter(|_| runs_queue(ctx, command));
     ctx.keyspace.begin_removing_expired();
-    for watched in session.iter().flat_map(|it| it.transaction().watched()) {
-        let key = ctx.keyspace.key(&watched.key);
-        ctx.keyspace
-            .expire_before_command(watched.db, &key, &mut std::iter::empty());
+    if runs_queue(ctx, command)
+        && let Some(session) = ctx.server.clients.session(ctx.conn)
+    {
+        for watched in session.transaction().watched() {
+            let key = ctx.keyspace.key(&watched.key);
+            ctx.keyspace
+                .expire_before_command(watched.db, &key, &mut std::iter::empty());
+        }
     }
-    for word in keys {
-        let key = ctx.keyspace.key(args.get(word.index));
+
+    for key_arg in keys {
+        let key = ctx.keyspace.key(args.get(key_arg.index));
         ctx.keyspace
             .expire_before_command(ctx.db, &key, &mut args.iter_from(1));
     }
+
     ctx.keyspace.end_removing_expired();
     if ctx.keyspace.has_changes() {
         pass_on_changes(ctx);

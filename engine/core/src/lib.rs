@@ -330,6 +330,8 @@ impl Machine for Engine {
         }
     }
 
+    /// Ends the statistics of an iteration, and tells the poller how long it may sleep: until the next
+    /// hook is due, or not at all if a script or a shutdown is ready to continue.
     fn wait_options(&mut self, now: Now) -> WaitOptions {
         let server = &mut self.server;
         if server.stats.iterations() > 0 && server.scripts.busy.is_none() {
@@ -340,9 +342,11 @@ impl Machine for Engine {
                 log_slow_replies(server, now);
             }
         }
+
         if server.replication.waits_for_acks() {
             client::start_reply_timeouts(server, now.monotonic);
         }
+
         let sleep = if is_script_ready(server) || server.shutdown.is_requested() {
             Micros(0)
         } else {
@@ -350,6 +354,7 @@ impl Machine for Engine {
         };
         self.replicator
             .expect_wakeup_at(&self.server, now.monotonic.plus(sleep));
+
         let (min_events, max_delay) = self.requests.batch_options(&self.server.config);
         WaitOptions {
             timeout: Some(sleep),

@@ -21,12 +21,13 @@ pub(crate) fn next_module_work(server: &ServerState) -> Micros {
     }
 }
 
-/// Gives a slice to the states that are due.
+/// Gives a time slice to the modules whose background work is due.
 pub(crate) fn work_for_modules(server: &mut ServerState) {
     let now = server.now.monotonic;
     if next_module_work(server) > now {
         return;
     }
+
     let mut slice = TimeSlice::begin(server, Job::Modules).limited(SLICE_NANOS, STEPS_MAX);
     let mut ctx = server.ctx();
     let states = ctx.modules;
@@ -42,5 +43,6 @@ pub(crate) fn work_for_modules(server: &mut ServerState) {
             break;
         }
     }
+
     slice.finish(server);
 }

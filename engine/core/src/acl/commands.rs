@@ -115,11 +115,13 @@ fn deluser(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Replies: OK, or the reason why the user may not run the command.
+/// `ACL DRYRUN username command [arg ...]`: replies with OK, or with the reason why the user may not
+/// run the command.
 fn dryrun(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let name = args.get(2);
     let missing = || CmdError::quoting("ERR User '", name, "' not found");
     let user = Rc::clone(ctx.acl.find(name).ok_or_else(missing)?);
+
     let argv: Vec<&[u8]> = args.iter_from(3).collect();
     let request = OwnedArgs::from_argv(&argv);
     let request = request.args();
@@ -129,6 +131,7 @@ fn dryrun(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if !row.spec.accepts(&request) {
         return Err(CmdError::Arity(row.full_name.clone()));
     }
+
     let request = Request {
         command,
         row,

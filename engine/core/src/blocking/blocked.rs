@@ -165,11 +165,14 @@ impl Blocked {
         }
     }
 
+    /// Registers a blocked client with its keys, its timeout and whatever else can wake it.
     fn add(&mut self, conn: ConnId, mut waiting: BlockedClient, keyspace: &mut Keyspace) {
         debug_assert!(
             waiting.wake().is_none() || waiting.keys().next().is_some(),
             "{conn:?} waits for keys but names none: it would wait forever"
         );
+
+        // The ticket is the order of arrival, in which clients are served.
         self.tickets += 1;
         waiting.ticket = self.tickets;
         for key in waiting.keys() {
@@ -177,15 +180,18 @@ impl Blocked {
                 .db(waiting.db)
                 .wait_for(key, waiting.ticket, conn, waiting.group());
         }
+
         self.deadlines
             .insert((waiting.deadline, waiting.ticket, conn));
-        self.retry_at
-            .extend(waiting.retry_at().map(|at| (at, waiting.ticket, conn)));
+        if let Some(at) = waiting.retry_at() {
+            self.retry_at.insert((at, waiting.ticket, conn));
+        }
         self.ack_waits.add(&waiting.on, waiting.ticket, conn);
         if waiting.on == BlockedOn::Flush {
             self.flush_waits.add(conn);
         }
         self.group_waits += usize::from(waiting.waits_for_group());
+
         let former = self.waiting.insert(conn, waiting);
         debug_assert!(
             former.is_none(),
@@ -201,23 +207,26 @@ impl Blocked {
     ) -> Option<BlockedClient> {
         let waiting = self.waiting.remove(&conn)?;
         shrink_map(&mut self.waiting);
+
         self.ack_waits.remove(&waiting.on, waiting.ticket);
         if waiting.on == BlockedOn::Flush {
             self.flush_waits.remove(conn);
         }
         self.group_waits -= usize::from(waiting.waits_for_group());
-        let had_ttl = self
+        let had_deadline = self
             .deadlines
             .remove(&(waiting.deadline, waiting.ticket, conn));
-        debug_assert!(had_ttl, "{conn:?} would time out again");
+        debug_assert!(had_deadline, "{conn:?} would time out again");
         if let Some(at) = waiting.retry_at() {
             self.retry_at.remove(&(at, waiting.ticket, conn));
         }
+
         for key in waiting.keys() {
             keyspace
                 .db(waiting.db)
                 .stop_waiting_for(key, waiting.ticket);
         }
+
         Some(waiting)
     }
 
@@ -263,8 +272,13 @@ impl Blocked {
 
     /// The blocked clients that wait for something that passes `is_wanted`, in the order of arrival.
     pub(crate) fn waiting_for(&self, is_wanted: &dyn Fn(&BlockedOn) -> bool) -> Vec<ConnId> {
-        let waiting = self.waiting.iter().filter(|(_, it)| is_wanted(&it.on));
-        let mut found: Vec<_> = waiting.map(|(conn, it)| (it.ticket, *conn)).collect();
+        let waiting = self
+            .waiting
+            .iter()
+            .filter(|(_, client)| is_wanted(&client.on));
+        let mut found: Vec<_> = waiting
+            .map(|(conn, client)| (client.ticket, *conn))
+            .collect();
         found.sort_unstable();
         found.into_iter().map(|(_, conn)| conn).collect()
     }
@@ -352,6 +366,7 @@ impl Blocked {
             self.waiting.len(),
             "a blocked client has no deadline"
         );
+
         let retry_at = self.waiting.iter().filter_map(|(conn, client)| {
             let at = client.retry_at()?;
             Some((at, client.ticket, *conn))
@@ -361,6 +376,7 @@ impl Blocked {
             retry_at.collect::<BTreeSet<_>>(),
             "the times when commands run again"
         );
+
         let mut ack_waits = AckWaits::default();
         for (_, ticket, conn) in &self.deadlines {
             ack_waits.add(&self.waiting[conn].on, *ticket, *conn);
@@ -369,6 +385,7 @@ impl Blocked {
             self.ack_waits, ack_waits,
             "the clients that wait until replicas or the disk have their writes"
         );
+
         let group_waits = self
             .waiting
             .values()
@@ -391,6 +408,7 @@ impl Blocked {
                     WakeOn::Value(Kind::Stream) | WakeOn::Batch { .. } | WakeOn::Group { .. }
                 )
             });
+
             let key = keyspace.key(waiter.key);
             // A lookup through the database would note expired keys, and so change it.
             let entry = keyspace
@@ -399,14 +417,17 @@ impl Blocked {
                 .find(key.hash, key.bytes);
             let is_alive = |at: Option<u64>| at.is_none_or(|at| !keyspace.is_past(at));
             let found = entry.filter(|entry| is_alive(entry.expire_time()));
+
+            // The number of elements of a cold value is not known.
             let is_uncounted = |wake: &WakeOn| {
-                matches!(wake, WakeOn::Elements(..)) && found.is_some_and(|it| it.is_cold())
+                matches!(wake, WakeOn::Elements(..)) && found.is_some_and(|entry| entry.is_cold())
             };
             let is_served = wake.is_some_and(|wake| !is_uncounted(&wake) && wake.accepts(found));
+
             let flags = clients.get(waiter.conn).map(|conn| conn.session().flags());
-            let over = SessionFlags::UNBLOCKED | SessionFlags::CLOSING;
+            let ending = SessionFlags::UNBLOCKED | SessionFlags::CLOSING;
             assert!(
-                !is_served || flags.is_none_or(|flags| flags.intersects(over)),
+                !is_served || flags.is_none_or(|flags| flags.intersects(ending)),
                 "{:?} waits for a key that has enough elements: {}",
                 waiter.conn,
                 waiter.key.escape_ascii()
@@ -421,21 +442,24 @@ impl Blocked {
         now: Now,
         keyspace: &mut Keyspace,
     ) -> Vec<(ConnId, BlockedClient, UnblockReason)> {
-        let mut over = Vec::new();
-        for (conn, how) in std::mem::take(&mut self.to_unblock) {
-            over.extend(
-                self.remove(conn, keyspace)
-                    .map(|waiting| (conn, waiting, how)),
-            );
+        let mut unblocked = Vec::new();
+        for (conn, reason) in std::mem::take(&mut self.to_unblock) {
+            if let Some(waiting) = self.remove(conn, keyspace) {
+                unblocked.push((conn, waiting, reason));
+            }
         }
+
         while let Some((deadline, _, conn)) = self.deadlines.first().copied()
             && deadline <= now.monotonic
         {
             let waiting = self.remove(conn, keyspace);
             debug_assert!(waiting.is_some(), "this loop would find {conn:?} forever");
-            over.extend(waiting.map(|waiting| (conn, waiting, UnblockReason::Timeout)));
+            if let Some(waiting) = waiting {
+                unblocked.push((conn, waiting, UnblockReason::Timeout));
+            }
         }
-        over
+
+        unblocked
     }
 }
 

@@ -26,6 +26,7 @@ use computation::check_computation;
 pub(crate) fn check(server: &ServerState) {
     server.blocked.check(&server.clients);
     check_computation(server);
+
     if let Some(script) = &server.suspended_script {
         assert!(
             server
@@ -35,7 +36,8 @@ pub(crate) fn check(server: &ServerState) {
             script.conn()
         );
     }
-    let by_script = server.suspended_script.is_some();
+
+    let has_suspended_script = server.suspended_script.is_some();
     let reloading = server
         .persistence
         .reloading_client()
@@ -44,21 +46,23 @@ pub(crate) fn check(server: &ServerState) {
         server.clients.count_flagged(SessionFlags::BLOCKED),
         server.blocked.len()
             + server.debug_children.len()
-            + usize::from(by_script)
+            + usize::from(has_suspended_script)
             + usize::from(reloading.is_some()),
         "a client is blocked, but nothing will unblock it"
     );
-    if !by_script && !server.is_loading_any() && !server.clients.is_paused() {
+
+    if !has_suspended_script && !server.is_loading_any() && !server.clients.is_paused() {
         server
             .blocked
             .check_served(&server.clients, &server.keyspace);
     }
+
     let suspended = server.suspended_script.as_deref();
     assert_eq!(
         (server.scripts.is_running, server.scripts.busy.is_some()),
         (
             suspended.is_some_and(SuspendedScript::has_script),
-            by_script
+            has_suspended_script
         ),
         "whether a script is running, and whether it blocks the server"
     );

@@ -59,6 +59,8 @@ pub(crate) fn classify_reply(
     }
 }
 
+/// Tells the client's queue of delayed replies what the reply from `start` on must wait for: the
+/// disk and the replicas after a write, a majority after a linearizable read, or nothing.
 fn classify_noted_reply(ctx: &mut ServerCtx<'_>, command: CommandId, start: ReplyStart) {
     if ctx
         .server
@@ -68,6 +70,7 @@ fn classify_noted_reply(ctx: &mut ServerCtx<'_>, command: CommandId, start: Repl
         // The command's script is suspended. The reply is classified when it is complete.
         return;
     }
+
     let end = ctx.reply.buf.len();
     let Some(conn) = ctx.server.clients.get_mut(ctx.conn) else {
         return;
@@ -76,6 +79,7 @@ fn classify_noted_reply(ctx: &mut ServerCtx<'_>, command: CommandId, start: Repl
         // Nothing to classify: this client's reply is suppressed.
         return;
     }
+
     debug_assert!(
         start.reply_bytes <= end,
         "replies before this one were taken back"
@@ -84,24 +88,29 @@ fn classify_noted_reply(ctx: &mut ServerCtx<'_>, command: CommandId, start: Repl
         start.last_write <= conn.session().last_write_offset(),
         "the client's last write has moved back"
     );
+
     if ctx.server.replication.is_without_shard() {
-        // No round would ever confirm the commands that set up a new node.
-        return conn.delayed_mut().note_unrelated(end - start.reply_bytes);
+        // A new node has no shard yet, so no majority could confirm the commands that set it up.
+        conn.delayed_mut().note_unrelated(end - start.reply_bytes);
+        return;
     }
+
     if conn.session().last_write_offset() != start.last_write {
         // A command that has written and then blocks, such as FLUSHALL, has no reply yet.
         if start.reply_bytes < end {
-            let place = start.reply_bytes..end;
-            ctx.server.clients.note_write_reply(ctx.conn, place);
+            let range = start.reply_bytes..end;
+            ctx.server.clients.note_write_reply(ctx.conn, range);
         }
         return;
     }
+
     let replication = &ctx.server.replication;
     if !replication.would_wait_for_acks() {
         return;
     }
+
     let row = ctx.commands.row(command);
-    // Its replies show the slot record, which a majority must confirm like data.
+    // The replies of SYNCSLOTS show the slot record, which a majority must confirm like data.
     let is_handover = replication.is_linearizable() && row.spec.name == "syncslots";
     if start.is_exec_without_data || (shows_nothing(row) && !is_handover) {
         conn.delayed_mut().note_unrelated(end - start.reply_bytes);
@@ -111,22 +120,22 @@ fn classify_noted_reply(ctx: &mut ServerCtx<'_>, command: CommandId, start: Repl
             || row.flags.intersects(USES_DATA)
             || row.spec.traits.intersects(Traits::RUNS_QUEUE))
     {
-        let place = start.reply_bytes..end;
-        ctx.server.clients.note_read_reply(ctx.conn, place);
+        let range = start.reply_bytes..end;
+        ctx.server.clients.note_read_reply(ctx.conn, range);
     }
 }
 
 /// Whether the reply to EXEC shows no data: no queued command shows any, and no key is watched. Sentinel promotes a
 /// replica with such a transaction, so its reply must not be delayed.
 fn queue_shows_nothing(ctx: &ServerCtx<'_>) -> bool {
-    let watches = ctx
-        .server
-        .clients
-        .session(ctx.conn)
-        .is_some_and(|it| !it.transaction().watched().is_empty());
-    ctx.multi().filter(|_| !watches).is_some_and(|multi| {
-        let mut rows = multi.queue().iter().map(|it| ctx.commands.row(it.command));
-        rows.all(shows_nothing)
+    let session = ctx.server.clients.session(ctx.conn);
+    if session.is_some_and(|session| !session.transaction().watched().is_empty()) {
+        return false;
+    }
+
+    ctx.multi().is_some_and(|multi| {
+        let mut queue = multi.queue().iter();
+        queue.all(|queued| shows_nothing(ctx.commands.row(queued.command)))
     })
 }
 

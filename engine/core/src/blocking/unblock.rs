@@ -67,6 +67,7 @@ pub(crate) fn answer_unblocked_clients(server: &mut ServerState) -> bool {
     ends_migration
 }
 
+/// Sends a blocked client the reply for the way its wait has ended, and lets its next requests run.
 fn answer_blocked_command(
     server: &mut ServerState,
     id: ConnId,
@@ -76,6 +77,7 @@ fn answer_blocked_command(
     if server.clients.conn_to_write_to(id).is_some() {
         server.as_client(id, |dispatcher| match (waiting.wake(), how) {
             (Some(WakeOn::Batch { plain_args }), WaitEnd::Unblocked(UnblockReason::Timeout)) => {
+                // At the timeout, a smaller batch will do: run the command without its blocking options.
                 let args = waiting.args.args();
                 let argv: Vec<_> = args.iter_from(0).take(plain_args).collect();
                 let has_replied =
@@ -85,6 +87,7 @@ fn answer_blocked_command(
             (_, how) => end_blocked_command(&mut dispatcher.ctx, waiting, how),
         });
     }
+
     server
         .blocked
         .resume_later(id, &mut server.clients, server.now);
@@ -134,6 +137,7 @@ fn end_blocked_command(ctx: &mut ServerCtx<'_>, waiting: &BlockedClient, how: Wa
         // The write was made before the wait. Its reply must still become an error if the AOF or the replicas fail.
         reply_start = reply_start.map(|start| start.with_last_write(0));
     }
+
     if let WaitEnd::Finished {
         written_to: Some(end),
         ..
@@ -141,6 +145,7 @@ fn end_blocked_command(ctx: &mut ServerCtx<'_>, waiting: &BlockedClient, how: Wa
     {
         ctx.session().note_write(end);
     }
+
     let flags = ctx.session().flags();
     let is_demoted = matches!(how, WaitEnd::Unblocked(UnblockReason::RoleChange));
     let outcome = if is_demoted
@@ -151,6 +156,7 @@ fn end_blocked_command(ctx: &mut ServerCtx<'_>, waiting: &BlockedClient, how: Wa
     } else {
         reply_to_waiting(ctx, &waiting.on, how)
     };
+
     let args = waiting.args.args();
     finish_command(ctx, waiting.command, &args, outcome, start);
     debug_assert!(
@@ -171,6 +177,7 @@ fn reply_to_waiting(ctx: &mut ServerCtx<'_>, on: &BlockedOn, how: WaitEnd) -> Ou
     if on.completes_import() && !is_satisfied {
         ctx.server.migrations.note_abandoned_import();
     }
+
     match (how, on) {
         (
             WaitEnd::Finished {
@@ -229,10 +236,15 @@ fn reply_to_waiting(ctx: &mut ServerCtx<'_>, on: &BlockedOn, how: WaitEnd) -> Ou
             let progress = ctx.server.persistence.progress();
             let is_durable =
                 ctx.server.persistence.keeps_aof() && progress.durable_offset >= *offset;
-            let there = ctx.server.replication.stream_offset(*offset);
+            let stream_offset = ctx.server.replication.stream_offset(*offset);
             reply.array(2);
             reply.integer(i64::from(is_durable));
-            reply.count(ctx.server.replication.replicas().count_durable(there));
+            reply.count(
+                ctx.server
+                    .replication
+                    .replicas()
+                    .count_durable(stream_offset),
+            );
         }
     }
     outcome

@@ -32,7 +32,7 @@ pub(crate) struct Acceptor {
 }
 
 impl Acceptor {
-    /// Handles a new client connection.
+    /// Adds a new client, or refuses it with an error because of `maxclients` or protected mode.
     pub(crate) fn on_accepted(
         &mut self,
         server: &mut ServerState,
@@ -50,20 +50,25 @@ impl Acceptor {
         conn.session
             .flags
             .put(SessionFlags::IN_CLUSTER, server.cluster.is_some());
-        let most = server.clients.places(server.config.limits.maxclients);
-        close_abandoned(&mut server.clients, &mut server.out, most);
-        let mut is_full = server.clients.counted() >= most;
+
+        // Clients that have disconnected, and whose requests still wait, make room for new ones.
+        let max_clients = server.clients.places(server.config.limits.maxclients);
+        close_abandoned(&mut server.clients, &mut server.out, max_clients);
+        let mut is_full = server.clients.counted() >= max_clients;
         if is_full {
             self.warn_of_maxclients(server);
-            let with_operators = most + server.config.limits.maxclients_reserved as usize;
+            // A few more places are reserved for local operators, so that they can still inspect a full server.
+            let with_operators = max_clients + server.config.limits.maxclients_reserved as usize;
             if conn.session.is_local() && server.clients.counted() < with_operators {
                 conn.session.flags.set(SessionFlags::OPERATOR);
                 is_full = false;
             }
         }
-        let is_stranger = is_refused_by_protected_mode(&server.config, &server.acl, &conn);
+
+        // A refused client is added too: it needs a connection on which to get the error.
+        let is_protected = is_refused_by_protected_mode(&server.config, &server.acl, &conn);
         server.clients.add(conn);
-        if is_full || is_stranger {
+        if is_full || is_protected {
             let text = if is_full {
                 "ERR max number of clients reached"
             } else {
@@ -99,14 +104,17 @@ impl Acceptor {
 /// Authenticates the client as the first user named in its TLS certificate who may log in. If there is none, the
 /// client stays the default user, and may send AUTH.
 fn log_in_by_certificate(server: &mut ServerState, id: ConnId, users: &CertificateUsers) {
-    let known = users.names.iter().filter_map(|name| server.acl.find(name));
-    let user = known.into_iter().find(|user| user.is_on()).cloned();
+    let existing = users.names.iter().filter_map(|name| server.acl.find(name));
+    let user = existing.into_iter().find(|user| user.is_on()).cloned();
     let Some(conn) = server.clients.get_mut(id) else {
         return;
     };
+
     if let Some(user) = user {
-        return conn.session.log_in(&user);
+        conn.session.log_in(&user);
+        return;
     }
+
     let peer = conn.session.peer_text();
     let reason = match users.names.last() {
         None => "has no field with a user name",

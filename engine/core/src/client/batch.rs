@@ -22,7 +22,7 @@ pub(super) struct Frame {
     start: usize,
     end: usize,
     /// Indexes of its arguments in the parser's list.
-    words: Range<usize>,
+    arg_range: Range<usize>,
     command: Result<CommandId, LookupError>,
     /// Address and hash of its first key.
     hashed: Option<(*const u8, u64)>,
@@ -37,13 +37,13 @@ impl Frame {
     #[inline]
     fn args_in<'a>(&self, parser: &'a Parser, bytes: &'a [u8]) -> Args<'a> {
         let (spans, large) = parser.argv();
-        Args::new(bytes, &spans[self.words.clone()], large)
+        Args::new(bytes, &spans[self.arg_range.clone()], large)
     }
 }
 
 /// An argument of an incomplete request that is so large that it is received into a buffer of its own.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct LargeWord {
+pub(super) struct LargeArg {
     /// The offset at which the request of this argument begins.
     pub(super) request: usize,
     /// The offset at which the argument begins.
@@ -57,13 +57,13 @@ pub(super) enum RunEnd {
     /// All complete requests were run. At this offset the buffer ends or an incomplete request begins.
     Continuations(usize),
     /// The poller must receive a large argument into a buffer of its own.
-    Large(LargeWord),
+    Large(LargeArg),
     /// The connection is blocked; everything from this offset on was not run.
     Halted(usize),
     /// The complete request from `start` to `end` is postponed. Its parsed arguments are kept because it cannot be
     /// parsed again: a large argument is in another buffer, and an inline request was unquoted in place.
     Postponed {
-        words: Range<usize>,
+        arg_range: Range<usize>,
         start: usize,
         end: usize,
     },
@@ -71,40 +71,45 @@ pub(super) enum RunEnd {
     Over,
 }
 
-/// Parses up to [`BATCH_MAX`] requests. Stops earlier if a request could change how the next is parsed: AUTH, for
-/// example, raises the client's limits on the size of requests.
+/// Parses up to [`BATCH_MAX`] requests into `frames`, and returns why it has stopped. `request_start`
+/// is the offset in `bytes` at which the next request begins, and moves on with each one.
 pub(super) fn frame_batch(
     server: &ServerState,
     id: ConnId,
     bytes: &mut [u8],
     parser: &mut Parser,
-    begun: &mut usize,
+    request_start: &mut usize,
     frames: &mut Vec<Frame>,
 ) -> Stop {
     let session = server.clients.session(id);
     let authenticated =
-        session.is_some_and(|it| !it.flags.intersects(SessionFlags::UNAUTHENTICATED));
+        session.is_some_and(|session| !session.flags.intersects(SessionFlags::UNAUTHENTICATED));
     let limits = Limits {
         arg_bytes_max: server.config.limits.proto_max_bulk_len,
         authenticated,
     };
-    let most = if authenticated { BATCH_MAX } else { 1 };
+    // AUTH raises the limits on the size of requests, so it must run before the next one is parsed.
+    let max_requests = if authenticated { BATCH_MAX } else { 1 };
+
+    // A request that was postponed is still in the parser.
     if parser.is_complete() {
-        frames.push(finish_frame(parser, begun));
+        frames.push(finish_frame(parser, request_start));
         return Stop::Request;
     }
+
     loop {
         match parser.advance(bytes, &limits) {
             Stop::Request => {
-                frames.push(finish_frame(parser, begun));
-                let may_continue = bytes.get(*begun) == Some(&b'*');
-                if frames.len() == most || !may_continue || parser.has_large() {
+                frames.push(finish_frame(parser, request_start));
+                // Inline commands and large arguments end the batch.
+                let may_continue = bytes.get(*request_start) == Some(&b'*');
+                if frames.len() == max_requests || !may_continue || parser.has_large() {
                     return Stop::Request;
                 }
             }
             stop => {
                 if parser.is_idle() {
-                    *begun = parser.position();
+                    *request_start = parser.position();
                 }
                 return stop;
             }
@@ -137,8 +142,8 @@ fn db_of(server: &ServerState, id: ConnId) -> &Db {
     server.keyspace.peek_db(db_index(server, id))
 }
 
-/// Looks up commands and hashes their first keys. If there are `many`, prefetches the hash table's
-/// buckets as well.
+/// Looks up commands and hashes their first keys. With `prefetch`, which pays only if there are
+/// several requests, also prefetches their buckets of the hash table.
 #[inline]
 pub(super) fn hash_keys(
     server: &ServerState,
@@ -146,10 +151,10 @@ pub(super) fn hash_keys(
     bytes: &[u8],
     parser: &Parser,
     frames: &mut [Frame],
-    many: bool,
+    prefetch: bool,
 ) {
     let db = db_of(server, id);
-    let mut last = None;
+    let mut previous_hash = None;
     for frame in frames {
         let args = frame.args_in(parser, bytes);
         frame.command = server.commands.resolve(&args);
@@ -159,7 +164,7 @@ pub(super) fn hash_keys(
             let key = args.get(first_key);
             let hash = server.keyspace.key(key).hash;
             frame.hashed = Some((key.as_ptr(), hash));
-            if many && last.replace(hash) != Some(hash) {
+            if prefetch && previous_hash.replace(hash) != Some(hash) {
                 db.prefetch_bucket(hash);
             }
         }
@@ -216,6 +221,7 @@ fn prefetch_elements_of_one_key(
         let names_one = element > 0 && element < args.len();
         names_one.then(|| (args.get(first_key), args.get(element)))
     });
+
     let mut elements = elements.peekable();
     let Some(&(key, _)) = elements.peek() else {
         return;
@@ -223,6 +229,8 @@ fn prefetch_elements_of_one_key(
     let Some(value) = db_of(server, id).large(&server.keyspace.key(key)) else {
         return;
     };
+
+    // Each step loads what the next one needs. Doing a step for all elements overlaps their cache misses.
     let mut hashes = [0; BATCH_MAX];
     let mut count = 0;
     let found = elements.filter_map(|(_, element)| value.element_hash(element));
@@ -230,6 +238,7 @@ fn prefetch_elements_of_one_key(
         *to = hash;
         count += 1;
     }
+
     for step in 0..Value::PREFETCH_STEPS {
         for &hash in &hashes[..count] {
             value.prefetch_element(hash, step);
@@ -241,7 +250,7 @@ fn prefetch_elements_of_one_key(
 /// becomes that of the next one.
 #[inline]
 pub(super) fn finish_frame(parser: &mut Parser, begun: &mut usize) -> Frame {
-    let words = parser.finish();
+    let arg_range = parser.finish();
     let start = *begun;
     let end = parser.position();
     debug_assert!(
@@ -252,7 +261,7 @@ pub(super) fn finish_frame(parser: &mut Parser, begun: &mut usize) -> Frame {
     Frame {
         start,
         end,
-        words,
+        arg_range,
         command: Err(LookupError::Command),
         hashed: None,
     }
@@ -269,35 +278,43 @@ pub(super) fn run_batch(
     while let Some(frame) = frames.next() {
         let args = frame.args_in(parser, bytes);
         dispatcher.ctx.first_key_hash = frame.hashed;
-        let before = dispatcher.ctx.reply.buf.len();
+        let reply_start = dispatcher.ctx.reply.buf.len();
         match dispatcher.handle_request(frame.command, &args) {
             Flow::Continue => debug_assert!(
-                are_replies_whole(dispatcher.ctx.reply.buf, before),
+                are_replies_whole(dispatcher.ctx.reply.buf, reply_start),
                 "a reply to '{}' announces another number of elements than it has",
                 args.get(0).escape_ascii()
             ),
             Flow::Postponed => {
-                let has_tier = dispatcher.ctx.keyspace.tier().is_some();
-                for later in frames.filter(|_| has_tier) {
-                    if let Ok(command) = later.command {
-                        fetch_ahead(&mut dispatcher.ctx, command, &later.args_in(parser, bytes));
+                // While this request waits, start to read the cold values of those behind it.
+                if dispatcher.ctx.keyspace.tier().is_some() {
+                    for later in frames {
+                        if let Ok(command) = later.command {
+                            fetch_ahead(
+                                &mut dispatcher.ctx,
+                                command,
+                                &later.args_in(parser, bytes),
+                            );
+                        }
                     }
                 }
-                let words = frame.words.clone();
+
+                let arg_range = frame.arg_range.clone();
                 let start = frame.start;
                 let end = frame.end;
-                return Some(RunEnd::Postponed { words, start, end });
+                return Some(RunEnd::Postponed {
+                    arg_range,
+                    start,
+                    end,
+                });
             }
-            Flow::Blocked | Flow::Halt
-                if dispatcher
-                    .ctx
-                    .server
-                    .clients
-                    .is_closing(dispatcher.ctx.conn) =>
-            {
-                return Some(RunEnd::Over);
+            Flow::Blocked | Flow::Halt => {
+                let ctx = &dispatcher.ctx;
+                if ctx.server.clients.is_closing(ctx.conn) {
+                    return Some(RunEnd::Over);
+                }
+                return Some(RunEnd::Halted(frame.end));
             }
-            Flow::Blocked | Flow::Halt => return Some(RunEnd::Halted(frame.end)),
         }
     }
     None

@@ -22,13 +22,16 @@ impl Clients {
                 assert_eq!(self.find(id), Some(conn.id), "the index of client {id}");
             }
         }
+
         let indexed = |conn: &&Conn| self.find(conn.session.client_id) == Some(conn.id);
         assert_eq!(
             self.len(),
             self.all().filter(indexed).count(),
             "the index of CLIENT IDs has a client that does not exist"
         );
+
         self.check_waits();
+
         for id in &self.monitors {
             let flags = self.get(*id).map(|conn| conn.session.flags);
             assert!(
@@ -41,11 +44,13 @@ impl Clients {
             self.count_flagged(SessionFlags::MONITOR),
             "the number of clients that use MONITOR"
         );
+
         assert_eq!(
             self.with_replies.len(),
             self.all().filter(|conn| conn.has_replies).count(),
             "a connection has replies that will never be sent"
         );
+
         for conn in &self.detached {
             assert!(
                 conn.session.flags.intersects(EXEMPT | SessionFlags::GONE),
@@ -53,6 +58,7 @@ impl Clients {
                 conn.id
             );
         }
+
         for conn in self.all() {
             conn.session.check_modes();
             conn.input.check();
@@ -80,6 +86,7 @@ impl Session {
     fn check_modes(&self) {
         let id = self.client_id;
         let has = |flags| self.flags.intersects(flags);
+
         let of_unit = SessionFlags::MAY_WRITE | SessionFlags::DATA_IS_STALE;
         assert!(
             !has(of_unit) || has(SessionFlags::EXECUTING),
@@ -89,6 +96,7 @@ impl Session {
             !has(SessionFlags::PRIMARY) || has(SessionFlags::EXECUTING),
             "a command of the primary could block"
         );
+
         assert!(
             !has(SessionFlags::UNBLOCKED)
                 || has(SessionFlags::WAITING)
@@ -130,7 +138,7 @@ fn check_postponed_clients(server: &ServerState) {
         .scripts
         .busy
         .as_ref()
-        .is_some_and(|it| it.is_debugged);
+        .is_some_and(|script| script.is_debugged);
     let has_reason = clients.postponed.is_woken() || clients.may_delay() || is_debugged;
     assert!(
         has_reason || clients.awaiting(Awaited::EndOfPause).next().is_none(),

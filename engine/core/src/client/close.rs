@@ -26,26 +26,32 @@ pub(crate) fn remove_client(server: &mut ServerState, id: ConnId) -> Option<Sess
     let runs_script = server
         .suspended_script
         .as_ref()
-        .is_some_and(|it| it.conn() == id);
+        .is_some_and(|script| script.conn() == id);
     let is_server = id.is_link() || server.clients.has_flag(id, SessionFlags::REPLICA);
-    let goes_on = !is_server && !server.clients.is_closing(id) && has_requests_left(server, id);
-    if runs_script || goes_on {
+    let keeps_running =
+        !is_server && !server.clients.is_closing(id) && has_requests_left(server, id);
+    // The requests that a client has sent still run. Its state stays, detached from the connection,
+    // until they have ended.
+    if runs_script || keeps_running {
         server.clients.detach(id);
         end_wait_for_acks(&mut server.blocked, id);
         return None;
     }
+
     cancel_waits_and_subscriptions(server, id);
     let conn = server.clients.remove(id)?;
     debug_assert!(
         !conn.session.flags.intersects(SessionFlags::EXECUTING),
         "{id:?} is removed in the middle of its transaction or script"
     );
+
     for watched in conn.session.transaction().watched() {
         server.keyspace.db(watched.db).unwatch(&watched.key, id);
     }
     if conn.session.flags.intersects(SessionFlags::TRACKING) {
         forget_caching_client(&mut server.ctx(), id);
     }
+
     if server.is_level_logged(LogLevel::Verbose) {
         let peer = &conn.session.socket_info.peer;
         server.host.log(
@@ -142,6 +148,7 @@ pub(crate) fn close_marked_connections(server: &mut ServerState) -> Vec<ConnId> 
         let Some(conn) = server.clients.get(id) else {
             continue;
         };
+
         let how = if conn.session.flags.intersects(SessionFlags::CLOSE_ASAP) {
             Close::Now
         } else if conn
@@ -157,6 +164,7 @@ pub(crate) fn close_marked_connections(server: &mut ServerState) -> Vec<ConnId> 
         } else {
             continue;
         };
+
         let Some(conn) = server.clients.get_mut(id) else {
             continue;
         };

@@ -49,7 +49,7 @@ impl Clients {
     #[must_use]
     pub(crate) fn has_result_for(&self, client: ConnId) -> bool {
         let running = self.computation();
-        running.is_some_and(|it| it.client == client && it.is_complete)
+        running.is_some_and(|computation| computation.client == client && computation.is_complete)
     }
 
     /// Ends the complete computation of `client` and returns it. During the turn of another client, returns a copy if possible.

@@ -71,6 +71,7 @@ pub(crate) const SPECS: &[ServerSpec] = &[
         .doc("index", "Selects another database."),
 ];
 
+/// `AUTH [username] password`
 fn auth(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let (user, password) = match args.len() {
         2 => (DEFAULT_USER, args.get(1)),
@@ -83,11 +84,14 @@ fn auth(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
              you sure your configuration is correct?",
         );
     }
+
+    // Nodes of a Redis cluster log in with a shared secret, which is no ACL user.
     let is_internal = user == INTERNAL_USER
         && log_in_internal(ctx, password).inspect_err(|_| log_failed_login(ctx, user, args))?;
     if !is_internal {
         authenticate(ctx, user, password, args)?;
     }
+
     ctx.reply.ok();
     Ok(())
 }
@@ -130,7 +134,8 @@ fn echo(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Runs HELLO. If one option is invalid, none of them takes effect.
+/// `HELLO [protover [AUTH username password] [SETNAME name]]`. If one option is invalid, none of them
+/// takes effect.
 fn hello(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let protocol = match args.try_get(1).map(parse_i64) {
         None => None,
@@ -139,6 +144,7 @@ fn hello(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         Some(Some(3)) => Some(Protocol::Resp3),
         Some(Some(_)) => return refuse("NOPROTO unsupported protocol version"),
     };
+
     let mut login = None;
     let mut name = None;
     let mut options = Options::from(args, 2);
@@ -152,6 +158,7 @@ fn hello(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             return Err(CmdError::quoting(before, arg, "'"));
         }
     }
+
     if let Some((user, password)) = login {
         authenticate(ctx, user, password, args)?;
     }
@@ -163,6 +170,7 @@ fn hello(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
              the RESP protocol version at the same time",
         );
     }
+
     if let Some(name) = name {
         ctx.session().name = name;
         ctx.server.clients.update_memory(ctx.conn);
@@ -171,6 +179,7 @@ fn hello(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         ctx.session().protocol = protocol;
         ctx.reply.protocol = protocol;
     }
+
     describe_server(ctx);
     Ok(())
 }
@@ -212,10 +221,13 @@ fn describe_server(ctx: &mut ServerCtx<'_>) {
     }
 }
 
+/// `PING [message]`
 fn ping(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 2 {
         return Err(CmdError::Arity("ping".into()));
     }
+
+    // An error makes Sentinel treat this primary as down, and start a failover.
     if ctx.server.replication.is_linearizable()
         && ctx.session().is_sentinel()
         && ctx
@@ -225,6 +237,7 @@ fn ping(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     {
         return Err(CmdError::fixed("NOQUORUM No majority confirms this master"));
     }
+
     let message = args.try_get(1);
     let is_subscribed = ctx.session().flags.intersects(SessionFlags::PUBSUB);
     if is_subscribed && !ctx.reply.is_resp3() {
@@ -245,6 +258,7 @@ fn quit(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// `RESET`: returns the connection to the state of a new one.
 fn reset(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let conn = ctx.conn;
     let session = ctx.session();
@@ -258,16 +272,19 @@ fn reset(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     session.flags.clear(SessionFlags::ASKING_STATE);
     session.name = Bytes::new();
     session.protocol = Protocol::Resp2;
+
     ctx.server.clients.remove_monitor(conn);
     discard_transaction(ctx);
     drop_subscriptions(ctx.server.clients, ctx.server.pubsub, conn);
     stop_tracking(ctx, conn);
     ctx.server.clients.update_memory(conn);
     ctx.keyspace.set_touching(true);
+
     ctx.reply.protocol = Protocol::Resp2;
     ctx.select(DbIndex(0));
     let default = Rc::clone(ctx.acl.default_user());
     ctx.session().log_out(&default);
+
     ctx.reply.simple("RESET");
     Ok(())
 }

@@ -57,23 +57,30 @@ impl CrossClientBatch {
             !self.has_chunk_of(conn),
             "requests of {conn:?} could run in the wrong order"
         );
-        let first = self.frames.len();
-        let mut begun = self.bytes.len();
+
+        let first_frame = self.frames.len();
+        let mut request_start = self.bytes.len();
         self.bytes.extend_from_slice(bytes);
-        while begun < self.bytes.len() {
-            let is_array =
-                self.bytes[begun] == b'*' && matches!(self.bytes.get(begun + 1), Some(b'1'..=b'9'));
+
+        while request_start < self.bytes.len() {
+            let is_array = self.bytes[request_start] == b'*'
+                && matches!(self.bytes.get(request_start + 1), Some(b'1'..=b'9'));
             if !is_array || self.parser.advance(&mut self.bytes, limits) != Stop::Request {
-                self.frames.truncate(first);
+                self.frames.truncate(first_frame);
                 return false;
             }
-            self.frames.push(finish_frame(&mut self.parser, &mut begun));
+            self.frames
+                .push(finish_frame(&mut self.parser, &mut request_start));
         }
-        debug_assert!(first < self.frames.len(), "{conn:?} has sent no request");
+
+        debug_assert!(
+            first_frame < self.frames.len(),
+            "{conn:?} has sent no request"
+        );
         self.chunks.push(Chunk {
             conn,
-            end: begun,
-            frames: first..self.frames.len(),
+            end: request_start,
+            frames: first_frame..self.frames.len(),
         });
         true
     }
@@ -124,13 +131,16 @@ impl CrossClientBatch {
         if self.bytes.is_empty() {
             return;
         }
-        let many = self.frames.len() > 1;
+
+        let has_several = self.frames.len() > 1;
         let Self {
             bytes,
             parser,
             frames,
             chunks,
         } = self;
+
+        // Prefetch in three stages, each of which needs the one before: buckets, records, elements.
         for chunk in &*chunks {
             hash_keys(
                 server,
@@ -138,10 +148,11 @@ impl CrossClientBatch {
                 bytes,
                 parser,
                 &mut frames[chunk.frames.clone()],
-                many,
+                has_several,
             );
         }
-        if many {
+
+        if has_several {
             for chunk in &*chunks {
                 prefetch_records(server, chunk.conn, &frames[chunk.frames.clone()]);
             }
@@ -152,6 +163,7 @@ impl CrossClientBatch {
                 prefetch_elements(server, first.conn, bytes, parser, frames);
             }
         }
+
         let mut measured_ns = (server.clock_ns)();
         for chunk in &self.chunks {
             server.stats.count_pipeline(chunk.frames.len());
@@ -173,6 +185,7 @@ fn run_chunk(
     if server.clients.is_closing(id) || server.shutdown.is_requested() {
         return measured_ns;
     }
+
     debug_assert!(
         server
             .clients
@@ -180,6 +193,7 @@ fn run_chunk(
             .is_some_and(|conn| conn.input.is_empty()),
         "{id:?} has sent other requests before these"
     );
+
     let mut output = server.take_output(id);
     let mut dispatcher = server.lend(id, Some(&mut output), measured_ns);
     let frames = &coalesced.frames[chunk.frames.clone()];
@@ -187,19 +201,21 @@ fn run_chunk(
     let measured_ns = dispatcher.ctx.measured_ns;
     drop(dispatcher);
     server.return_output(id, output);
-    let from = match end {
-        Some(RunEnd::Halted(from)) => from,
+
+    let not_run_from = match end {
+        Some(RunEnd::Halted(not_run_from)) => not_run_from,
         Some(RunEnd::Postponed { start, .. }) => start,
         _ => chunk.end,
     };
-    if from < chunk.end {
+    if not_run_from < chunk.end {
         keep_input(
             &mut server.stats,
             &mut server.clients,
             id,
-            &coalesced.bytes[from..chunk.end],
+            &coalesced.bytes[not_run_from..chunk.end],
         );
     }
+
     check_input_limit(server, id);
     measured_ns
 }

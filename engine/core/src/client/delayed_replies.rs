@@ -113,7 +113,9 @@ impl DelayedReplies {
     pub(crate) fn note_write_reply(&mut self, place: Range<usize>) {
         let before = self.places_of(Access::Write).next_back();
         debug_assert!(
-            before.as_ref().is_none_or(|it| it.end <= place.start),
+            before
+                .as_ref()
+                .is_none_or(|previous| previous.end <= place.start),
             "the reply at {place:?} begins inside the one at {before:?}"
         );
         self.iteration_replies.push((place, Access::Write));
@@ -124,13 +126,13 @@ impl DelayedReplies {
         let wanted = self
             .iteration_replies
             .iter()
-            .filter(move |it| it.1 == access);
+            .filter(move |(_, kind)| *kind == access);
         wanted.map(|(place, _)| place.clone())
     }
 
     /// Removes the positions of this iteration's replies to writes and to reads.
     fn take_places(&mut self) -> [Vec<Range<usize>>; 2] {
-        let places = [Access::Write, Access::Read].map(|it| self.places_of(it).collect());
+        let places = [Access::Write, Access::Read].map(|access| self.places_of(access).collect());
         self.iteration_replies = Vec::new();
         places
     }
@@ -221,6 +223,7 @@ impl DelayedReplies {
         self.bytes += replies.len();
         self.spliced += replies.spliced();
         let [write_replies, read_replies] = self.take_places();
+
         debug_assert!(
             write_replies
                 .last()
@@ -237,6 +240,7 @@ impl DelayedReplies {
             self.batches.back().is_none_or(|last| last.since <= now),
             "a timeout looks at the oldest replies first"
         );
+
         self.unrelated_bytes = 0;
         let cluster_version = std::mem::take(&mut self.cluster_version);
         let waits_no_longer = |last: &Batch| {
@@ -244,12 +248,13 @@ impl DelayedReplies {
                 && until.replicated <= last.until.replicated
                 && cluster_version <= last.cluster_version
         };
+
         match self.batches.back_mut() {
             // The new replies need not wait longer than the last batch, so append them to it.
             Some(last) if waits_no_longer(last) && own_offset == last.own_offset => {
                 self.memory -= last.replies.memory();
                 let before = last.replies.len();
-                let moved = |at: Range<usize>| at.start + before..at.end + before;
+                let moved = |range: Range<usize>| range.start + before..range.end + before;
                 last.write_replies
                     .extend(write_replies.into_iter().map(moved));
                 last.read_replies
@@ -302,10 +307,11 @@ impl DelayedReplies {
                 && batch.until.replicated > reached.replicated
         };
         let count = self.batches.iter().take_while(overdue).count();
+
         let has_writes = self
             .batches
             .range(..count)
-            .any(|it| !it.write_replies.is_empty());
+            .any(|batch| !batch.write_replies.is_empty());
         self.refuse(0..count, errors);
         has_writes
     }
@@ -357,6 +363,7 @@ impl DelayedReplies {
             ready.append(&mut first.replies);
             self.batches.pop_front();
         }
+
         self.bytes -= ready.len();
         debug_assert!(
             !self.batches.is_empty() || (self.bytes, self.memory, self.spliced) == (0, 0, 0),
@@ -379,10 +386,12 @@ impl DelayedReplies {
             ),
             "length, memory and shared part of the delayed replies"
         );
+
         assert!(
             self.batches.iter().is_sorted_by_key(|batch| batch.since),
             "replies would time out in another order than they were delayed"
         );
+
         for batch in &self.batches {
             assert!(
                 !batch.replies.is_empty(),

@@ -29,6 +29,7 @@ pub(crate) fn describe(
     let redirects = session.flags.intersects(SessionFlags::CAPA_REDIRECT);
     let is_resp3 = session.protocol == Protocol::Resp3;
     let text = String::from_utf8_lossy;
+
     format!(
         "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={}{} db={} sub={channels} psub={patterns} \
          ssub={shards} multi={queued} watch={} qbuf={} qbuf-free={} argv-mem={} multi-mem={} rbs={} rbp={} obl={} \

@@ -43,22 +43,24 @@ impl ClientLimit {
     ) -> (usize, &'static str) {
         let conn = clients.get(id);
         let class = conn.map_or(ClientClass::Normal, |conn| conn.session.class());
-        let own = match config.limits.output_limit(class).hard_bytes {
+        let own_limit = match config.limits.output_limit(class).hard_bytes {
             0 => usize::MAX,
             bytes => usize::try_from(bytes).unwrap_or(usize::MAX),
         };
+
         let used = limited_memory(clients, config) + clients.replies();
-        let of_all = self.bytes.saturating_sub(used);
-        let of_all = if is_chosen(config) {
+        let shared_room = self.bytes.saturating_sub(used);
+        let shared_room = if is_chosen(config) {
             // Allow only half: while a buffer grows, its contents are in memory twice.
-            of_all / 2
+            shared_room / 2
         } else {
-            of_all
+            shared_room
         };
-        if own <= of_all {
-            (own.max(REPLIES_MIN), "client-output-buffer-limit")
+
+        if own_limit <= shared_room {
+            (own_limit.max(REPLIES_MIN), "client-output-buffer-limit")
         } else {
-            (of_all.max(REPLIES_MIN), "maxmemory-clients")
+            (shared_room.max(REPLIES_MIN), "maxmemory-clients")
         }
     }
 
@@ -84,6 +86,7 @@ fn is_exceeded(server: &ServerState) -> bool {
     limited_memory(&server.clients, &server.config) > server.outputs.limit.bytes
 }
 
+/// Closes clients, those with the most memory first, until the rest fit into `maxmemory-clients`.
 #[cold]
 fn evict_clients(server: &mut ServerState) {
     for id in server.clients.heaviest(is_chosen(&server.config)) {
@@ -98,12 +101,14 @@ fn evict_clients(server: &mut ServerState) {
             let text = format!("Evicting client: {client}");
             server.host.log(log_event::CLIENT_EVICTED, &text);
         }
+
         server.stats.add(Counter::EvictedClients, 1);
         server.clients.close_now(id);
         if !is_exceeded(server) {
             return;
         }
     }
+
     if !std::mem::replace(&mut server.outputs.limit.has_warned, true) {
         let line = "Over client maxmemory after evicting all evictable clients";
         server.host.log(log_event::CLIENTS_MEMORY_LIMIT, line);

@@ -72,6 +72,7 @@ impl Input {
         let Some(mut partial) = self.partial.take() else {
             return Ok(None);
         };
+
         let Partial { bytes, parser, .. } = &mut *partial;
         let request = match parser.advance(bytes, limits) {
             Stop::Request => {
@@ -86,6 +87,7 @@ impl Input {
             Stop::NeedMore => None,
             other => return Err(other),
         };
+
         self.partial = Some(partial).filter(|partial| !partial.bytes.is_empty());
         Ok(request)
     }

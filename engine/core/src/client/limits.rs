@@ -90,19 +90,22 @@ pub(crate) fn check_output_limit(server: &mut ServerState, id: ConnId) {
     let used = server
         .replication
         .unshared_output_bytes(id, unsent as u64, &server.config);
+
     let Some(conn) = server.clients.get_mut(id) else {
         return;
     };
     if conn.session.flags.intersects(SessionFlags::CLOSE_ASAP) {
         return;
     }
-    let unknown = conn.session.has(SessionFlags::UNAUTHENTICATED)
+
+    let is_anonymous = conn.session.has(SessionFlags::UNAUTHENTICATED)
         && !conn.session.has(SessionFlags::INTERNAL);
-    if unknown && used > UNAUTHENTICATED_OUTPUT_BYTES {
+    if is_anonymous && used > UNAUTHENTICATED_OUTPUT_BYTES {
         let reason = "an unauthenticated client does not read its output";
         server.log_and_close(id, log_event::CLIENT_DROPPED, reason);
         return;
     }
+
     let limit = server.config.limits.output_limit(conn.session.class());
     let over_hard = limit.hard_bytes > 0 && used >= limit.hard_bytes;
     let over_soft = limit.soft_bytes > 0 && used >= limit.soft_bytes;
@@ -112,8 +115,9 @@ pub(crate) fn check_output_limit(server: &mut ServerState, id: ConnId) {
         Micros::NEVER
     };
     let soft_time = Micros::from_secs(limit.soft_secs);
-    let too_long = server.now.monotonic.minus(conn.over_soft_limit_since) > soft_time;
-    if over_hard || too_long {
+    let soft_time_is_up = server.now.monotonic.minus(conn.over_soft_limit_since) > soft_time;
+
+    if over_hard || soft_time_is_up {
         server.stats.add(Counter::OutputLimitCloses, 1);
         let reason = format!("output of {used} bytes is over client-output-buffer-limit");
         server.log_and_close(id, log_event::CLIENT_DROPPED, &reason);

@@ -248,12 +248,11 @@ impl Clients {
             shared += conn.counted_memory.shared;
             as_data += conn.counted_memory.as_data;
             beyond_data += conn.counted_memory.beyond_data();
-            closing += if conn.counted_memory.closing {
-                conn.counted_memory.kept
-            } else {
-                0
-            };
+            if conn.counted_memory.closing {
+                closing += conn.counted_memory.kept;
+            }
         }
+
         let totals = &self.totals;
         let sums = (totals.kept, totals.shared, totals.as_data, totals.closing);
         assert_eq!(sums, (kept, shared, as_data, closing), "the totals");

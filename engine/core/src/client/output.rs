@@ -97,12 +97,15 @@ impl ServerState {
         output
     }
 
+    /// The buffer for a client's next replies: its own if it has replies in this iteration already, else
+    /// the spare one or a new one.
     #[inline]
     fn take_unlimited_output(&mut self, id: ConnId) -> ReplyBuf {
         let own = self
             .clients
             .get_mut(id)
             .map(|conn| std::mem::take(&mut conn.output));
+
         match own {
             Some(output) if !output.is_empty() => {
                 self.clients.note_replies(output.capacity(), 0);

@@ -211,10 +211,12 @@ impl Clients {
             self.awaiting(Awaited::Store).count(),
         ];
         assert_eq!(counted, found, "the numbers of waiting clients");
+
         for conn in self.all() {
             let is_postponed = conn.session.flags.intersects(SessionFlags::PAUSED);
             assert_eq!(is_postponed, conn.session.awaited.is_some(), "{conn:?}");
         }
+
         let Postponed { paused, slices, .. } = &self.postponed;
         let slices = Vec::from(slices.clone());
         let turns = Vec::from(self.postponed.turns.clone());
@@ -231,6 +233,7 @@ impl Clients {
                 "{queue:?} are not the clients that wait for {awaited:?}"
             );
         }
+
         let waits_or_ends = |id| self.has_flag(id, SessionFlags::PAUSED) || self.is_closing(id);
         assert!(
             self.continuations.clients().all(waits_or_ends),

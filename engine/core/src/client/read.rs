@@ -4,7 +4,7 @@
 //! connection and continued with the next bytes. So is all input of a client that waits.
 
 use super::activity::Activity;
-use super::batch::{Frame, LargeWord, RunEnd, frame_batch, prefetch_keys, run_batch};
+use super::batch::{Frame, LargeArg, RunEnd, frame_batch, prefetch_keys, run_batch};
 use super::cross_client_batch::CrossClientBatch;
 use super::input::Partial;
 use super::limits::{check_input_limit, keep_input, pace_input, store_partial};
@@ -80,7 +80,8 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    /// Handles received bytes, if they are requests of a client.
+    /// Runs or buffers the bytes that a client has sent. If they are no requests, the result says which
+    /// feature they are for.
     pub(crate) fn on_received(
         &mut self,
         server: &mut ServerState,
@@ -90,10 +91,13 @@ impl Requests {
         let now = server.now;
         server.stats.add(Counter::BytesIn, bytes.len() as u64);
         server.stats.add(Counter::Reads, 1);
+
+        // Requests that were collected from other clients arrived first, so they run first.
         let may_batch = self.coalesced.may_take(server, id, bytes);
         if !may_batch {
             self.run_cross_client_batch(server);
         }
+
         let Some(conn) = server.clients.get_mut(id) else {
             return Origin::Other;
         };
@@ -101,6 +105,7 @@ impl Requests {
         session.last_active = now.monotonic;
         session.bytes_in += bytes.len() as u64;
         self.activity.note_activity(&mut session.last_iteration);
+
         let sends_none = session.flags.intersects(SessionFlags::NO_REQUESTS) || conn.closing;
         if sends_none || server.shutdown.is_requested() {
             let is_over = session.flags.intersects(SessionFlags::CLOSING) || conn.closing;
@@ -110,9 +115,11 @@ impl Requests {
                 Origin::SlotPeer
             };
         }
-        let waits = session.flags.intersects(SessionFlags::WAITING);
+
+        // A client that is blocked or postponed only collects input.
+        let is_waiting = session.flags.intersects(SessionFlags::WAITING);
         match conn.input.partial.take() {
-            None if waits => {
+            None if is_waiting => {
                 keep_input(&mut server.stats, &mut server.clients, id, bytes);
                 check_input_limit(server, id);
             }
@@ -127,10 +134,10 @@ impl Requests {
             Some(mut partial) => {
                 debug_assert_eq!(
                     partial.filling, 0,
-                    "the poller has not put these bytes into the buffer of the large word"
+                    "the poller has not put these bytes into the buffer of the large argument"
                 );
                 partial.bytes.extend_from_slice(bytes);
-                if waits {
+                if is_waiting {
                     store_partial(&mut server.stats, &mut server.clients, id, partial);
                     check_input_limit(server, id);
                     pace_input(&mut server.clients, &mut server.out, id);
@@ -139,6 +146,7 @@ impl Requests {
                 }
             }
         }
+
         Origin::Client
     }
 
@@ -326,7 +334,10 @@ impl Requests {
         server.clients.unblock(conn, server.now.monotonic);
         self.resume_client(server, conn);
         end_late_requests(&mut server.stats, &mut server.clients, conn);
-        let ended = server.clients.get(conn).map(|it| it.session.commands);
+        let ended = server
+            .clients
+            .get(conn)
+            .map(|client| client.session.commands);
         let unfinished = &mut server.clients.continuations;
         unfinished.drop_ended(conn, ended.unwrap_or(u64::MAX));
     }
@@ -338,9 +349,12 @@ impl Requests {
             return;
         };
         conn.session.last_active = server.now.monotonic;
+
         let Some(mut partial) = conn.input.partial.take() else {
             return;
         };
+
+        // The first bytes of the argument arrived with the request, and were counted then.
         let new_bytes = buffer.len().saturating_sub(partial.early) as u64;
         server.stats.add(Counter::BytesIn, new_bytes);
         conn.session.bytes_in += new_bytes;
@@ -350,9 +364,11 @@ impl Requests {
             len + 2,
             "the poller has received another number of bytes than it was asked for"
         );
-        let mut word = buffer;
-        word.truncate(len);
-        partial.parser.supply(Bytes::from(word));
+
+        // The buffer ends with CRLF, which is no part of the argument.
+        let mut arg = buffer;
+        arg.truncate(len);
+        partial.parser.supply(Bytes::from(arg));
         self.run_partial(server, id, *partial);
     }
 
@@ -375,7 +391,10 @@ impl Requests {
         if server.shutdown.is_requested() {
             return;
         }
-        debug_assert_eq!(partial.filling, 0, "a large word is still being received");
+        debug_assert_eq!(
+            partial.filling, 0,
+            "a large argument is still being received"
+        );
         let Partial {
             mut bytes,
             mut parser,
@@ -411,18 +430,23 @@ impl Requests {
                 }
                 (from, parser)
             }
-            RunEnd::Postponed { words, start, end } => {
-                parser.hold(words, start, end);
+            RunEnd::Postponed {
+                arg_range,
+                start,
+                end,
+            } => {
+                parser.hold(arg_range, start, end);
                 (start, parser)
             }
             RunEnd::Halted(from) if from < len => (from, Parser::default()),
             // The rest of the argument will never arrive.
             RunEnd::Large(_) if server.clients.has_flag(id, SessionFlags::HALF_CLOSED) => return,
-            RunEnd::Large(word) => {
-                return receive_large_word(server, id, chunk.contents(), word, parser);
+            RunEnd::Large(arg) => {
+                return receive_large_arg(server, id, chunk.contents(), arg, parser);
             }
             RunEnd::Halted(_) | RunEnd::Over => return,
         };
+
         let bytes = chunk.rest(from);
         let partial = Partial {
             bytes,
@@ -448,15 +472,16 @@ impl Requests {
         let mut output = server.take_output(id);
         let mut frames = std::mem::take(&mut self.frames);
         // If the parser is in the middle of a request, that request begins at offset 0 of the stored input.
-        let mut begun = if parser.is_idle() {
+        let mut request_start = if parser.is_idle() {
             parser.position()
         } else {
             0
         };
         let mut requests = 0;
+
         let end = loop {
             frames.clear();
-            let stop = frame_batch(server, id, bytes, parser, &mut begun, &mut frames);
+            let stop = frame_batch(server, id, bytes, parser, &mut request_start, &mut frames);
             requests += frames.len();
             if !frames.is_empty() {
                 prefetch_keys(server, id, bytes, parser, &mut frames);
@@ -475,10 +500,10 @@ impl Requests {
             }
             match stop {
                 Stop::Request | Stop::Inline => {}
-                Stop::NeedMore => break RunEnd::Continuations(begun),
+                Stop::NeedMore => break RunEnd::Continuations(request_start),
                 Stop::Large { start, len } => {
-                    break RunEnd::Large(LargeWord {
-                        request: begun,
+                    break RunEnd::Large(LargeArg {
+                        request: request_start,
                         start,
                         len,
                     });
@@ -489,6 +514,7 @@ impl Requests {
                 }
             }
         };
+
         server.stats.count_pipeline(requests);
         self.frames = frames;
         server.return_output(id, output);
@@ -510,6 +536,7 @@ impl Requests {
             };
             reply.error(&error.line());
         }
+
         server.stats.count_error("ERR");
         if error == ProtocolError::Encrypted {
             self.log_tls_client(server, id);
@@ -535,18 +562,20 @@ impl Requests {
 }
 
 /// Asks the poller to receive a large argument directly into its final buffer.
-fn receive_large_word(
+fn receive_large_arg(
     server: &mut ServerState,
     id: ConnId,
     bytes: &[u8],
-    word: LargeWord,
+    arg: LargeArg,
     mut parser: Parser,
 ) {
-    let LargeWord {
+    let LargeArg {
         request,
         start,
         len,
-    } = word;
+    } = arg;
+
+    // Two more bytes for the CRLF. The client chooses the length, so the allocation may fail.
     let mut buffer = Vec::new();
     if buffer.try_reserve_exact(len + 2).is_err() {
         server.log_and_close(
@@ -559,11 +588,13 @@ fn receive_large_word(
     buffer.extend_from_slice(&bytes[start..]);
     debug_assert!(
         buffer.len() < len + 2,
-        "the word is complete: what follows it would become a part of it"
+        "the argument is complete: what follows it would become a part of it"
     );
+
     let kept = bytes[request..start].to_vec();
     let early = buffer.len();
     parser.cut(request);
+
     server.out.actions.push(Action::Fill {
         conn: id,
         buffer,

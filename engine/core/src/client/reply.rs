@@ -45,7 +45,7 @@ fn send_delayed_replies(
     send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize,
 ) {
     let progress = server.persistence.progress();
-    let has_trouble = progress.failure.is_some();
+    let has_write_error = progress.failure.is_some();
     let reached = Offsets {
         logged: progress.released,
         replicated: server.replication.released(),
@@ -54,11 +54,14 @@ fn send_delayed_replies(
     let overdue = server.now.monotonic.minus(Micros::from_millis(timeout));
     let unlogged = server.persistence.error_for_unlogged_writes();
     let saved = server.saved_cluster_version();
+
+    // A connection stays in the list while it has delayed replies.
     let mut delayed_conns = std::mem::take(&mut server.outputs.delayed);
     delayed_conns.retain(|id| {
         let Some(conn) = server.clients.get_mut(*id) else {
             return false;
         };
+        // Replies that have waited too long for replicas, or whose write the AOF has lost, become errors.
         if unlogged.is_some() || conn.delayed.is_older_than(overdue) {
             let read = unconfirmed_read(server.cluster.is_some());
             let errors = Errors {
@@ -74,20 +77,22 @@ fn send_delayed_replies(
                     .refuse_unlogged(reached.logged, Errors { write, ..errors });
             }
         }
-        let ready = conn.delayed.release(reached, has_trouble, saved);
-        let is_over = conn.delayed.is_empty();
+
+        let ready = conn.delayed.release(reached, has_write_error, saved);
+        let is_empty = conn.delayed.is_empty();
         let flags = conn.session.flags;
         server.clients.update_memory(*id);
+
         if flags.intersects(SessionFlags::CLOSE_ASAP) {
             return false;
         }
         if !ready.is_empty() {
             send_replies(server, *id, ready, send);
         }
-        if is_over && flags.intersects(SessionFlags::CLOSE_AFTER_REPLY) {
+        if is_empty && flags.intersects(SessionFlags::CLOSE_AFTER_REPLY) {
             server.clients.to_close.push(*id);
         }
-        !is_over
+        !is_empty
     });
     server.outputs.delayed = delayed_conns;
 }
@@ -147,6 +152,7 @@ fn required_offsets(server: &ServerState, conn: &Conn, round: u64) -> Offsets {
     } else {
         conn.session.last_write_offset
     };
+
     // Changes that no replica has would be lost in a crash, so replies that show data wait for replicas. Other
     // replies must not wait: the handshake of a new replica would then wait for that same replica.
     let replication = &server.replication;
@@ -154,16 +160,17 @@ fn required_offsets(server: &ServerState, conn: &Conn, round: u64) -> Offsets {
     // These sessions are sent what other clients have changed.
     let observers = SessionFlags::PUBSUB | SessionFlags::TRACKING | SessionFlags::SLOT_PEER;
     let may_show_data = !replication.is_linearizable() || conn.session.has(observers);
-    let is_alone = replication.waits_for_acks()
+    let waits_for_replicas = replication.waits_for_acks()
         && replication.released() < end
         && (has_data || (may_show_data && !conn.delayed.is_unrelated(conn.output.len())));
+
     let confirmed_at = if has_data { round } else { 0 };
     Offsets {
         logged: server
             .persistence
             .delays_until(end, last_write)
             .unwrap_or(0),
-        replicated: confirmed_at.max(if is_alone { end } else { 0 }),
+        replicated: confirmed_at.max(if waits_for_replicas { end } else { 0 }),
     }
 }
 
@@ -193,20 +200,23 @@ fn prepare_delays(server: &mut ServerState) -> Option<u64> {
         && server.replication.is_linearizable()
         && !has_lease(server)
         && Rule::ReadsWaitForRound.holds();
+
     if !(is_abandoned || needs_round || may_delay_replies(server)) {
         server.clients.forget_write_replies();
         return None;
     }
+
     server.clients.assign_write_replies();
     server.clients.assign_read_replies();
     if is_abandoned {
         abandon_replies(server);
     }
-    Some(if needs_round {
-        server.replication.confirm(&server.propagation)
+
+    if needs_round {
+        Some(server.replication.confirm(&server.propagation))
     } else {
-        0
-    })
+        Some(0)
+    }
 }
 
 /// Whether this connection has delayed replies, which must be sent before it is closed.
@@ -290,6 +300,7 @@ fn send_replies(
     let Some(conn) = server.clients.get_mut(id) else {
         return;
     };
+
     let bytes = output.len();
     conn.session.bytes_out += bytes as u64;
     let is_replica = conn.session.flags.intersects(SessionFlags::REPLICA);
@@ -299,6 +310,7 @@ fn send_replies(
     server.stats.add(Counter::BytesOut, bytes as u64);
     server.stats.add(Counter::Writes, 1);
     server.stats.raise(Gauge::RecentMaxOutput, bytes as u64);
+
     let was_unsent = conn.unsent;
     let shared = output.spliced();
     conn.unsent = send(id, &mut output);
@@ -306,6 +318,7 @@ fn send_replies(
         conn.unsent <= was_unsent + bytes,
         "the poller has more unsent bytes of {id:?} than it was given"
     );
+
     if conn.unsent == 0 {
         if was_unsent > 0 || bytes > OUTPUT_UNCHECKED_BYTES {
             // All output is sent: reset the timer of the soft output limit. Short output never starts that timer.
@@ -315,12 +328,13 @@ fn send_replies(
             server.clients.update_memory(id);
         }
     } else {
-        let before = if was_unsent > 0 {
+        // The poller has kept a part. Track how much of that shares its memory with the dataset.
+        let shared_before = if was_unsent > 0 {
             conn.unsent_shared
         } else {
             0
         };
-        conn.unsent_shared = before + shared;
+        conn.unsent_shared = shared_before + shared;
         if is_replica
             && is_sending_snapshot_to(&server.replication, id)
             && let Some(conn) = server.clients.get_mut(id)
@@ -331,5 +345,6 @@ fn send_replies(
         server.clients.update_memory(id);
         check_output_limit(server, id);
     }
+
     server.keep_spare_buffer(output);
 }

@@ -536,7 +536,8 @@ impl Session {
     /// The `flags` field of CLIENT LIST.
     #[must_use]
     pub(super) fn flag_letters(&self) -> String {
-        let table = [
+        // The order is that of Redis, in which `U` (a Unix socket) stands between these two groups.
+        let before_unix = [
             (SessionFlags::REPLICA, 'S'),
             (SessionFlags::PRIMARY, 'M'),
             (SessionFlags::MONITOR, 'O'),
@@ -551,21 +552,25 @@ impl Session {
             (SessionFlags::UNBLOCKED, 'u'),
             (SessionFlags::CLOSE_ASAP, 'A'),
         ];
-        let rest = [
+        let after_unix = [
             (SessionFlags::READS_REPLICA, 'r'),
             (SessionFlags::NO_EVICT, 'e'),
             (SessionFlags::NO_TOUCH, 'T'),
             (SessionFlags::IMPORT_SOURCE, 'I'),
         ];
+
         let unix = self.is_unix().then_some('U');
         let mut flags = self.flags;
         // A client that only waits for the disk is not shown as blocked.
         if self.awaited == Some(Awaited::Store) {
             flags.clear(SessionFlags::PAUSED);
         }
+
         let has = |(flag, letter): (SessionFlags, char)| flags.intersects(flag).then_some(letter);
-        let letters = table.into_iter().filter_map(has).chain(unix);
-        let mut letters: String = letters.chain(rest.into_iter().filter_map(has)).collect();
+        let letters = before_unix.into_iter().filter_map(has).chain(unix);
+        let mut letters: String = letters
+            .chain(after_unix.into_iter().filter_map(has))
+            .collect();
         if letters.is_empty() {
             letters.push('N');
         }

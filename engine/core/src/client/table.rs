@@ -282,21 +282,25 @@ impl Clients {
 
     /// Removes a connection.
     pub(crate) fn remove(&mut self, id: ConnId) -> Option<Box<Conn>> {
-        if let Some(at) = self.detached.iter().position(|conn| conn.id == id) {
-            let conn = self.detached.remove(at);
+        // A client that has disconnected, but still had requests to run, has no row any more.
+        if let Some(index) = self.detached.iter().position(|conn| conn.id == id) {
+            let conn = self.detached.remove(index);
             self.gone -= usize::from(conn.session.flags.intersects(SessionFlags::GONE));
             self.by_client_id.remove(&conn.session.client_id);
             self.totals.remove_conn(&conn);
             return Some(conn);
         }
+
         let row = self.rows.get_mut(id.index())?;
         if row.as_ref().is_none_or(|conn| conn.id != id) {
             return None;
         }
         let conn = row.take()?;
+
         if conn.session.flags.intersects(SessionFlags::ABANDONED) {
             self.abandoned.retain(|other| *other != id);
         }
+
         let indexed = self.by_client_id.remove(&conn.session.client_id);
         debug_assert_eq!(
             indexed,

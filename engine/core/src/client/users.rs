@@ -15,7 +15,7 @@ impl Clients {
     /// stream.
     #[must_use]
     pub(crate) fn update_users(&mut self, acl: &Acl) -> Vec<ConnId> {
-        let mut lost = Vec::new();
+        let mut to_close = Vec::new();
         let needs_login = acl.default_user().needs_login();
         let rows = self.rows.iter_mut().flatten().chain(&mut self.detached);
         for conn in rows.filter(|conn| !conn.session.flags.intersects(SessionFlags::CLOSING)) {
@@ -23,21 +23,23 @@ impl Clients {
             if !needs_login {
                 session.flags.clear(SessionFlags::UNAUTHENTICATED);
             }
-            let Some(before) = &session.user else {
+
+            let Some(old_user) = &session.user else {
                 continue;
             };
-            match acl.find(before.name()) {
-                Some(now) if Rc::ptr_eq(before, now) => {}
-                Some(now) => {
-                    session.follow_rules_of(now);
+            match acl.find(old_user.name()) {
+                Some(new_user) if Rc::ptr_eq(old_user, new_user) => {}
+                Some(new_user) => {
+                    session.follow_rules_of(new_user);
                     if !session.may_go_on(acl) {
-                        lost.push(conn.id);
+                        to_close.push(conn.id);
                     }
                 }
-                None => lost.push(conn.id),
+                None => to_close.push(conn.id),
             }
         }
-        lost
+
+        to_close
     }
 
     /// Asserts that each client has the current ACL rules of its user.
@@ -51,9 +53,10 @@ impl Clients {
             };
             let flags = conn.session.flags;
             let is_closing = flags.intersects(SessionFlags::CLOSING);
+
             assert!(
                 acl.find(user.name())
-                    .is_some_and(|now| Rc::ptr_eq(user, now))
+                    .is_some_and(|current| Rc::ptr_eq(user, current))
                     || is_closing,
                 "{:?} follows old rules",
                 conn.id
@@ -83,8 +86,9 @@ impl Session {
         };
         let may_run = |name: &str| {
             acl.command(name.as_bytes())
-                .is_some_and(|it| user.may_run(it))
+                .is_some_and(|command| user.may_run(command))
         };
+
         let names = |topic| self.subscriptions.names(topic);
         let channels = names(Topic::Channel).chain(names(Topic::Shard));
         user.may_listen(channels, names(Topic::Pattern))
@@ -100,6 +104,6 @@ impl Session {
     pub(crate) fn may_read(&self, db: DbIndex, key: &[u8]) -> bool {
         let user = self.user.as_ref();
         !self.flags.intersects(SessionFlags::RESTRICTED)
-            || user.is_none_or(|it| it.may_read(db, key))
+            || user.is_none_or(|user| user.may_read(db, key))
     }
 }

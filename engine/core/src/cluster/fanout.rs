@@ -52,7 +52,7 @@ struct Call {
     /// The client, and the index of the request in its fanout. `None` for a handover.
     asker: Option<(ConnId, usize)>,
     node: NodeId,
-    words: Vec<Vec<u8>>,
+    argv: Vec<Vec<u8>>,
     setup: Setup,
     awaited: Awaited,
     /// The connection was idle, and nothing has arrived on it since. If it ends now, the node has probably closed it
@@ -67,7 +67,7 @@ impl Call {
     fn send_request(&mut self, server: &mut ServerState, ticket: ConnectTicket) {
         self.awaited = Awaited::Reply;
         if let Some(output) = server.outbound.output(ticket) {
-            command(output.tail(), &self.words);
+            command(output.tail(), &self.argv);
         }
     }
 
@@ -132,6 +132,7 @@ impl Call {
         {
             return Some("the node does not answer");
         }
+
         let patience = Micros::from_millis(server.config.cluster.cluster_node_timeout_ms);
         if server.now.monotonic < self.since.plus(patience.max(PATIENCE_MIN)) {
             return None;
@@ -139,6 +140,7 @@ impl Call {
         if self.awaited == Awaited::Connection {
             return Some("no connection in time");
         }
+
         // Servers ignore an empty line. It ends a connection that a restarted machine or a firewall has forgotten.
         self.since = server.now.monotonic;
         send_bytes(server, ticket, b"\r\n");
@@ -190,13 +192,18 @@ impl Fanouts {
         for (client, request, fanout) in std::mem::take(&mut server.fanouts.requests) {
             self.begin_fanout(server, client, request, *fanout);
         }
+
+        // Shards that have received slots from this node get the definitions of its modules.
         for node in std::mem::take(&mut server.fanouts.new_owners) {
             let states = server.modules.iter();
-            let requests: Vec<_> = states.filter_map(|it| it.borrow().copy_request()).collect();
-            for words in requests {
-                self.begin_call(server, None, (node, words), HANDOVER_ANSWER_BYTES);
+            let requests: Vec<_> = states
+                .filter_map(|state| state.borrow().copy_request())
+                .collect();
+            for argv in requests {
+                self.begin_call(server, None, node, argv, HANDOVER_ANSWER_BYTES);
             }
         }
+
         if !self.calls.is_empty() && self.next_tick <= now {
             self.next_tick = now.plus(TICK);
             let calls = self.calls.iter_mut();
@@ -207,17 +214,20 @@ impl Fanouts {
                 self.end_call(server, ticket, Err(why.to_owned()));
             }
         }
-        self.collections.retain(|client, it| {
-            let is_over = it.missing == 0 && it.not_before <= now;
+
+        self.collections.retain(|client, collection| {
+            let is_over = collection.missing == 0 && collection.not_before <= now;
             if is_over && server.clients.end_wait_for_nodes(*client) {
-                let answers = std::mem::take(&mut it.answers);
-                server
-                    .clients
-                    .continuations_mut()
-                    .keep_answers(*client, it.request, answers);
+                let answers = std::mem::take(&mut collection.answers);
+                server.clients.continuations_mut().keep_answers(
+                    *client,
+                    collection.request,
+                    answers,
+                );
             }
             !is_over
         });
+
         self.idle.close_overdue(server, IDLE_CONNECTIONS_MAX);
     }
 
@@ -226,12 +236,16 @@ impl Fanouts {
         if !server.fanouts.requests.is_empty() || !server.fanouts.new_owners.is_empty() {
             return AT_ONCE;
         }
-        let complete = self.collections.values().filter(|it| it.missing == 0);
+        let complete = self
+            .collections
+            .values()
+            .filter(|collection| collection.missing == 0);
         let tick = (!self.calls.is_empty()).then_some(self.next_tick);
-        let times = complete.map(|it| it.not_before).chain(tick);
+        let times = complete.map(|collection| collection.not_before).chain(tick);
         times.min().unwrap_or(NEVER).min(self.idle.deadline())
     }
 
+    /// Sends each request of a client's fanout to its node, and prepares a place for each answer.
     fn begin_fanout(
         &mut self,
         server: &mut ServerState,
@@ -245,39 +259,45 @@ impl Fanouts {
             answers: asked
                 .requests
                 .iter()
-                .map(|it| (it.0, Ok(Value::Null)))
+                .map(|(node, _)| (*node, Ok(Value::Null)))
                 .collect(),
             missing: asked.requests.len(),
             not_before: asked.not_before,
         };
         self.collections.insert(client, collection);
-        for (place, request) in asked.requests.into_iter().enumerate() {
-            self.begin_call(server, Some((client, place)), request, room);
+
+        for (index, (node, argv)) in asked.requests.into_iter().enumerate() {
+            self.begin_call(server, Some((client, index)), node, argv, room);
         }
     }
 
-    /// Sends `words` to `node`. The answer may have `room` bytes.
+    /// Sends the request `argv` to `node`. The answer may have `room` bytes. `asker` is the client that
+    /// waits for it, with the index of the answer in its collection.
     fn begin_call(
         &mut self,
         server: &mut ServerState,
         asker: Option<(ConnId, usize)>,
-        (node, words): (NodeId, Vec<Vec<u8>>),
+        node: NodeId,
+        argv: Vec<Vec<u8>>,
         room: usize,
     ) {
         let Some(target) = address_of_node(server, node) else {
             let end = Err("its address is unknown".to_owned());
-            return self.note_end(server, asker, (node, end));
+            self.note_end(server, asker, (node, end));
+            return;
         };
+
         let mut call = Call {
             asker,
             node,
-            words,
+            argv,
             setup: (target, server_login(&server.config)),
             awaited: Awaited::Connection,
             may_reconnect: true,
             reader: ValueReader::new(room),
             since: server.now.monotonic,
         };
+
         match self.idle.reuse(&call.setup) {
             Some(ticket) => {
                 call.send_request(server, ticket);
@@ -340,9 +360,9 @@ impl Fanouts {
         answer: Answer,
     ) {
         let (node, why) = match (asker, answer) {
-            (Some((client, place)), answer) => {
+            (Some((client, index)), answer) => {
                 if let Some(collection) = self.collections.get_mut(&client) {
-                    collection.answers[place] = answer;
+                    collection.answers[index] = answer;
                     collection.missing -= 1;
                 }
                 return;
@@ -351,6 +371,7 @@ impl Fanouts {
             (None, (node, Ok(Value::Error(line)))) => (node, line.escape_ascii().to_string()),
             (None, (_, Ok(_))) => return,
         };
+
         let line = format!(
             "Node {node} has got slots from this node, but not the definitions of search: {why}. \
              Query each index once while another primary has it"
@@ -363,16 +384,27 @@ impl Fanouts {
         for client in server.clients.awaiting(crate::client::Awaited::Nodes) {
             let mut queued = server.fanouts.requests.iter();
             assert!(
-                self.collections.contains_key(&client) || queued.any(|it| it.0 == client),
+                self.collections.contains_key(&client)
+                    || queued.any(|(asker, ..)| *asker == client),
                 "{client:?} waits for answers that nobody collects"
             );
         }
-        let missing: usize = self.collections.values().map(|it| it.missing).sum();
-        let asked = self.calls.values().filter(|it| it.asker.is_some());
+
+        let missing: usize = self
+            .collections
+            .values()
+            .map(|collection| collection.missing)
+            .sum();
+        let asked = self.calls.values().filter(|call| call.asker.is_some());
         assert_eq!(missing, asked.count(), "the answers that are missing");
-        let purposes = server.outbound.iter().map(|(_, it)| it.purpose());
+        let purposes = server
+            .outbound
+            .iter()
+            .map(|(_, connection)| connection.purpose());
         assert_eq!(
-            purposes.filter(|it| *it == Purpose::Fanout).count(),
+            purposes
+                .filter(|purpose| *purpose == Purpose::Fanout)
+                .count(),
             self.calls.len() + self.idle.len(),
             "the connections for inquiries"
         );

@@ -123,15 +123,20 @@ impl Node {
         for text in texts {
             pass_on(server, text);
         }
+
         self.handovers.follow_record(server);
         show_adopted_slots(server, &view);
+        // There is no new view to apply now.
         if self.next_view(server) == NEVER {
-            return self.slot_cleanup.release_superseded(server);
+            self.slot_cleanup.release_superseded(server);
+            return;
         }
+
         let before = self.view.replace(Rc::clone(&view));
         if let Some(before) = &before {
             server.fanouts.new_owners.extend(new_shards(before, &view));
         }
+
         self.follow_slot_owners(server);
         self.follow_role(server, before.as_deref(), &view);
         server.set_write_pause(WritePause::Takeover, view.must_pause_writes);
@@ -149,25 +154,33 @@ impl Node {
         before: Option<&ClusterView>,
         view: &ClusterView,
     ) {
-        let primary = primary_in_cluster(server);
-        let present = server.replication.primary();
-        let was_online = present.is_some_and(|present| present.was_online());
-        let id = view.me().primary;
+        let wanted_primary = primary_in_cluster(server);
+        let current = server.replication.primary();
+        let was_online = current.is_some_and(|current| current.was_online());
+
+        let primary_id = view.me().primary;
+        // Whether the new primary was a sibling of this node: both followed the same primary before.
         let is_successor = before.is_some_and(|before| {
             before
                 .nodes
                 .iter()
-                .any(|node| Some(node.id) == id && node.primary == before.me().primary)
+                .any(|node| Some(node.id) == primary_id && node.primary == before.me().primary)
         });
-        let contact = present.filter(|_| is_successor || self.primary == id);
-        let contact = contact.and_then(|present| present.last_contact(server.now.monotonic));
-        let is_known = self.primary.is_none_or(|known| id == Some(known));
+
+        let contact = match current {
+            Some(current) if is_successor || self.primary == primary_id => {
+                current.last_contact(server.now.monotonic)
+            }
+            _ => None,
+        };
+        let is_known = self.primary.is_none_or(|known| primary_id == Some(known));
         // For the cluster, a node that only copies data is a primary.
         let is_copying =
             server.replication.is_copying_as_nominee() || server.replication.is_copying_lost_data();
-        let line = match (&primary, present.filter(|_| !is_copying)) {
-            (Some((host, port)), Some(present)) if is_known && present.is_at(host, *port) => {
-                self.primary = id;
+
+        let line = match (&wanted_primary, current.filter(|_| !is_copying)) {
+            (Some((host, port)), Some(current)) if is_known && current.is_at(host, *port) => {
+                self.primary = primary_id;
                 return;
             }
             (Some((host, port)), _) => {
@@ -179,18 +192,26 @@ impl Node {
             (None, None) => return,
             (None, Some(_)) => "The cluster makes this node a primary".to_owned(),
         };
+
         execute_received(server);
         server.host.log(log_event::ROLE_CHANGED, &line);
-        let has_moved = std::mem::replace(&mut self.primary, id) == id;
+        // The same node at another address.
+        let has_moved = std::mem::replace(&mut self.primary, primary_id) == primary_id;
         let had_data = has_moved && was_online;
-        if !has_moved && id.is_some() {
+        if !has_moved && primary_id.is_some() {
             server.migrations.leave_imports(server.now.unix_ms());
         }
+
         let must_stay = server.replication.marker().is_some()
-            && before
-                .is_some_and(|it| !it.slots_of_shard().common(view.slots_of_shard()).is_empty());
+            && before.is_some_and(|before| {
+                !before
+                    .slots_of_shard()
+                    .common(view.slots_of_shard())
+                    .is_empty()
+            });
+
         let ctx = &mut server.ctx();
-        match primary {
+        match wanted_primary {
             Some((host, port)) => {
                 // A primary with a new address may have restarted and lost data, so do not discard data to follow
                 // it.
@@ -206,6 +227,7 @@ impl Node {
             }
             None => roles::become_primary(ctx),
         }
+
         server.replication.inherit_primary(had_data, contact);
     }
 }

@@ -34,6 +34,7 @@ pub(super) fn end_shard_subscriptions(server: &mut ServerState) {
     let Some(bus) = server.cluster.as_deref() else {
         return;
     };
+
     let view = bus.view();
     let names = server.pubsub.names(Topic::Shard).into_iter();
     let lost = names.filter(|name| !view.is_in_my_shard(slot_of(name)));

@@ -50,31 +50,39 @@ impl SlotCleanup {
             end_shard_subscriptions(server);
         }
         release_orphaned(server, view);
+
         let lost_by = |slots: fn(&ClusterView) -> &SlotSet| {
-            before.map_or_else(SlotSet::default, |it| slots(it).without(slots(view)))
+            before.map_or_else(SlotSet::default, |before| {
+                slots(before).without(slots(view))
+            })
         };
-        let former = before.map(|before| before.me().primary);
+        // `None` at the start, and `Some(None)` if this node was a primary.
+        let former_primary = before.map(|before| before.me().primary);
         // A primary that has become a replica still has the keys of its slots, but does not serve them.
         let is_unserved = !lost_by(ClusterView::slots_of_me).is_empty();
-        if former == Some(None) && (is_unserved || !view.is_ok) {
+        if former_primary == Some(None) && (is_unserved || !view.is_ok) {
             redirect_blocked_clients(server);
         }
+
         if server.replication.is_linearizable() {
             // The slot record says which keys belong to other nodes. But the view may have ended an import.
-            return hide_arriving_keys(server);
+            hide_arriving_keys(server);
+            return;
         }
+
         let is_primary = view.me().primary.is_none();
         if is_primary && loses_writes(server, &lost_by(ClusterView::slots_of_me)) {
             close_unconfirmed_writers(&mut server.clients);
         }
-        if is_primary || former == Some(view.me().primary) {
+        if is_primary || former_primary == Some(view.me().primary) {
             let lost = lost_by(ClusterView::slots_of_shard);
             let lost = lost.iter().filter(|slot| view.owner(*slot).is_some());
             server.migrations.slots.apply(SlotEvent::Lost, lost);
         }
-        let was_replica = former.is_some_and(|primary| primary.is_some());
+
+        let was_replica = former_primary.is_some_and(|primary| primary.is_some());
         empty_returning_slots(server, was_replica, view);
-        let is_new_primary = is_primary && former != Some(None);
+        let is_new_primary = is_primary && former_primary != Some(None);
         if is_new_primary {
             self.orphaned_since = server.now.monotonic;
             note_interrupted_migrations(server, view, before.is_none());
@@ -200,9 +208,11 @@ fn note_interrupted_migrations(server: &mut ServerState, view: &ClusterView, is_
     let copied = copied.iter();
     let copied = copied.filter(|slot| !view.is_mine(*slot) && view.owner(*slot).is_some());
     let copied: SlotSet = copied.filter(|slot| server.has_keys_in(*slot)).collect();
+
     if copied.is_empty() {
         return;
     }
+
     let (plan, event) = if is_start {
         ("deletes", SlotEvent::Lost)
     } else {
@@ -240,17 +250,19 @@ fn keep_foreign_keys(server: &mut ServerState, view: &ClusterView) {
     let foreign: Vec<_> = foreign
         .filter_map(|slot| Some((slot, view.owner(slot)?.id)))
         .collect();
-    let Some(bus) = server
-        .cluster
-        .as_deref_mut()
-        .filter(|_| !foreign.is_empty())
-    else {
+
+    if foreign.is_empty() {
+        return;
+    }
+    let Some(bus) = server.cluster.as_deref_mut() else {
         return;
     };
+
     for (slot, owner) in &foreign {
         // Ignore the result: the owner comes from the bus's own view, so the bus knows that node.
         let _ignored = bus.set_slot(*slot, SlotChange::Importing(*owner), true);
     }
+
     let line = format!(
         "This node has keys in {} hash slots that belong to other nodes. It keeps them, and marks the slots as \
              arriving. redis-cli --cluster fix moves the keys to their owners",
@@ -277,23 +289,22 @@ fn forget_emptied_slots(server: &mut ServerState) {
 fn delete_some_lost_keys(server: &mut ServerState, slice: &mut TimeSlice) {
     let mut budget = slice.share_of(KEYS_PER_ITERATION) as usize;
     server.migrations.trims.begin();
-    for slot in server
-        .migrations
-        .slots
-        .emptying()
-        .iter()
-        .collect::<Vec<_>>()
-    {
+
+    let slots: Vec<_> = server.migrations.slots.emptying().iter().collect();
+    for slot in slots {
         if server.has_keys_in(slot) && may_delete(server, slot) {
             let deleted = delete_slot(server, slot, budget);
             server.migrations.trims.count_deleted(deleted);
             budget -= deleted;
         }
+
         if budget == 0 {
-            return slice.use_up();
+            slice.use_up();
+            return;
         }
         server.migrations.slots.apply(SlotEvent::Emptied, [slot]);
     }
+
     server.migrations.trims.complete();
     hide_arriving_keys(server);
 }
@@ -314,6 +325,7 @@ pub(super) fn continue_slot_flush(server: &mut ServerState) {
         // The FLUSHSLOT callers already got an error when this node became a replica.
         server.migrations.flushes.clear();
     }
+
     if let Some(slot) = server.migrations.flushes.front().copied() {
         let mut slice = TimeSlice::begin(server, Job::SlotDeletion);
         delete_slot(server, slot, slice.share_of(KEYS_PER_ITERATION) as usize);
@@ -322,6 +334,7 @@ pub(super) fn continue_slot_flush(server: &mut ServerState) {
             slice.use_up();
         }
         slice.finish(server);
+
         if is_empty {
             server.migrations.flushes.pop_front();
             let end = server.propagation.last_record_end();

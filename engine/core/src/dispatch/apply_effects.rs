@@ -24,6 +24,8 @@ impl Dispatcher<'_> {
         if effects.run_transaction {
             self.run_transaction(command, args);
         }
+
+        // At most one wait is requested. It decides whether the client's next request may run.
         let ctx = &mut self.ctx;
         let flow = match effects.wait {
             Some(Wait::Computation(computation)) => wait_for_computation(ctx, computation),
@@ -42,9 +44,9 @@ impl Dispatcher<'_> {
             // The caller suspends its transaction or script.
             Some(Wait::Event(BlockedOn::Migration, _)) => Flow::Blocked,
             Some(Wait::Event(..)) | None => {
-                let halting = SessionFlags::CLOSING | SessionFlags::BLOCKED;
+                let halting_flags = SessionFlags::CLOSING | SessionFlags::BLOCKED;
                 let session = ctx.server.clients.session(ctx.conn);
-                let is_halted = session.is_none_or(|session| session.has(halting));
+                let is_halted = session.is_none_or(|session| session.has(halting_flags));
                 if is_halted || ctx.server.shutdown.is_requested() {
                     Flow::Halt
                 } else {
@@ -52,10 +54,12 @@ impl Dispatcher<'_> {
                 }
             }
         };
+
         debug_assert!(
             !self.ctx.server.effects.any,
             "an effect has effects of its own, which belong to no command"
         );
+
         // No other command may run inside a transaction or a script, even if the script is suspended.
         let is_outermost = matches!(source, Source::Client | Source::Primary | Source::Import);
         if is_outermost && self.ctx.server.scripts.busy.is_none() {

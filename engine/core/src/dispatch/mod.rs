@@ -133,13 +133,14 @@ impl Dispatcher<'_> {
         self.run_admitted(Source::Blocked, command, args);
     }
 
-    /// Runs a command that has passed `checks`.
+    /// Runs a command that has passed `checks`, with the extra steps for MONITOR and client-side caching.
     fn run_admitted(&mut self, source: Source<'_>, command: CommandId, args: &Args<'_>) -> Flow {
-        let is_shown = !self.ctx.server.clients.monitors().is_empty()
+        let is_monitored = !self.ctx.server.clients.monitors().is_empty()
             && !matches!(source, Source::Blocked | Source::Import);
-        if is_shown {
+        if is_monitored {
             show_script_to_monitors(&mut self.ctx, command, args);
         }
+
         let is_tracked = self.ctx.server.tracking.is_on()
             && self
                 .ctx
@@ -149,6 +150,7 @@ impl Dispatcher<'_> {
         if is_tracked {
             prefetch_read_key(&self.ctx, command, args);
         }
+
         let mut flow = if self.ctx.config.replication.import_mode && self.is_imported(command) {
             self.execute_imported(command, args)
         } else {
@@ -158,10 +160,12 @@ impl Dispatcher<'_> {
             // Do this before the effects: they may run commands of blocked clients, which change the keys again.
             note_read_keys(&mut self.ctx, command, args);
         }
+
         if self.ctx.server.effects.any {
             flow = self.apply_effects(source, command, args);
         }
-        if is_shown && flow != Flow::Postponed {
+
+        if is_monitored && flow != Flow::Postponed {
             let origin = matches!(source, Source::Script(_)).then_some("lua");
             feed_monitors(&mut self.ctx, command, args, origin);
             restart_timing(&mut self.ctx);
@@ -186,17 +190,20 @@ impl Dispatcher<'_> {
             "{} would carry out the effects of the command before it",
             spec.name
         );
+
         ctx.command = command;
         let mut start = CommandStart::now(ctx);
-        let changes = begin_record(ctx);
+        let changes_before = begin_record(ctx);
         if ctx.keyspace.has_expired_elements() {
             expire_elements_before(ctx, command, args);
         }
+
         let mut result = if row.limits_reply {
             run_with_reply_limit(ctx, row.run, args)
         } else {
             call_handler(ctx, row.run, args)
         };
+        // The handler of EVAL only prepares the script, because running it needs the whole dispatcher.
         if ctx.server.effects.run_script {
             ctx.server.effects.run_script = false;
             match self.run_script(command, args, start.began_ns) {
@@ -204,29 +211,30 @@ impl Dispatcher<'_> {
                 ScriptEnd::Suspended => return Flow::Halt,
             }
         }
+
         let ctx = &mut self.ctx;
         if ctx.server.effects.any && ctx.server.effects.continues_command() {
             // A command that blocks, and EXEC, are counted in the statistics only when they end.
             restart_timing(ctx);
         } else {
             if ctx.server.effects.any {
-                start.began_ns = start
-                    .began_ns
-                    .saturating_sub(ctx.server.effects.computed_ns);
-                ctx.server
-                    .stats
-                    .count_earlier(ctx.server.effects.computed_ns);
+                // A long computation has run before this call, and its time belongs to the command.
+                let computed_ns = ctx.server.effects.computed_ns;
+                start.began_ns = start.began_ns.saturating_sub(computed_ns);
+                ctx.server.stats.count_earlier(computed_ns);
             }
             finish_command(ctx, command, args, result, start);
         }
+
         if ctx.keyspace.has_changes() {
             pass_on_changes(ctx);
             restart_timing(ctx);
             // Blocked clients must wait until the whole transaction or script has ended.
             ctx.server.effects.any |= ctx.keyspace.has_ready();
         }
-        if let Some(changes) = changes {
-            end_record(ctx, command, args, changes, start.db);
+
+        if let Some(changes_before) = changes_before {
+            end_record(ctx, command, args, changes_before, start.db);
         }
         Flow::Continue
     }

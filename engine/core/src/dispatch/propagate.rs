@@ -23,14 +23,14 @@ pub(super) fn begin_record(ctx: &mut ServerCtx<'_>) -> Option<u64> {
     })
 }
 
-/// Propagates a command if it has changed something. `changes` is the number of changes before the command,
-/// `db` the database that was selected then.
+/// Propagates a command if it has changed something. `changes_before` is the keyspace's count of
+/// changes before the command, and `db` the database that was selected then.
 #[inline(never)]
 pub(crate) fn end_record(
     ctx: &mut ServerCtx<'_>,
     command: CommandId,
     args: &Args<'_>,
-    changes: u64,
+    changes_before: u64,
     db: DbIndex,
 ) {
     let commands = ctx.commands;
@@ -39,20 +39,24 @@ pub(crate) fn end_record(
     debug_assert!(
         !row.flags.intersects(Flags::READONLY)
             || ctx.propagation.is_forced()
-            || ctx.keyspace.change_count() == changes,
+            || ctx.keyspace.change_count() == changes_before,
         "{} has changed data, but neither the log nor a replica will know",
         row.full_name
     );
-    let has_changed = writes && ctx.keyspace.change_count() != changes;
+
+    let has_changed = writes && ctx.keyspace.change_count() != changes_before;
     let is_needed = has_changed || ctx.propagation.is_forced();
+    // A replica or an older server would not understand a renamed or newer command as it was sent.
     if is_needed && (row.is_renamed || row.is_newer) && ctx.propagation.is_as_sent() {
         choose_record(ctx, command, args);
     }
     ctx.propagation.end_command(db, args, is_needed);
+
     if is_needed {
         let end = ctx.propagation.end_offset();
         ctx.session().note_write(end);
     }
+
     if !writes && row.spec.keys.is_empty() {
         ctx.propagation.end_unit_of_removals();
     } else {
@@ -68,12 +72,12 @@ fn choose_record(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
     if !row.is_newer {
         return ctx.propagation.rename_command(row.spec.name, args);
     }
-    let words = keys_of(row.spec, args).unwrap_or_default();
-    for word in words
+    let keys = keys_of(row.spec, args).unwrap_or_default();
+    for key_arg in keys
         .iter()
-        .filter(|word| !word.flags.intersects(KeyFlags::RO))
+        .filter(|key_arg| !key_arg.flags.intersects(KeyFlags::RO))
     {
-        let key = ctx.keyspace.key(args.get(word.index));
+        let key = ctx.keyspace.key(args.get(key_arg.index));
         let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
         // A value that the command has changed is hot.
         if !entry.is_some_and(|entry| entry.is_cold()) {
@@ -86,8 +90,10 @@ fn choose_record(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
 #[cold]
 pub(super) fn expire_elements_before(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
     if ctx.keyspace.expires_by_removal() {
-        return crate::expire::expire_keys_of(ctx, command, args);
+        crate::expire::expire_keys_of(ctx, command, args);
+        return;
     }
+
     let row = ctx.commands.row(command);
     if !row.flags.intersects(Flags::WRITE) {
         return;
@@ -95,18 +101,19 @@ pub(super) fn expire_elements_before(ctx: &mut ServerCtx<'_>, command: CommandId
     let Ok(keys) = keys_of(row.spec, args) else {
         return;
     };
-    for word in keys {
+
+    for key_arg in keys {
         // A write command may copy any element of a key that it only reads, so remove all expired elements of that
         // key.
-        let used = if word.flags.intersects(KeyFlags::RO) {
+        let used = if key_arg.flags.intersects(KeyFlags::RO) {
             ElementUse::Any
         } else {
             ElementUse::Named
         };
-        let key = ctx.keyspace.key(args.get(word.index));
-        let words = &mut args.iter_from(1);
+        let key = ctx.keyspace.key(args.get(key_arg.index));
+        let named_elements = &mut args.iter_from(1);
         ctx.keyspace
-            .expire_elements_before(ctx.db, &key, used, words);
+            .expire_elements_before(ctx.db, &key, used, named_elements);
     }
 }
 
@@ -145,6 +152,7 @@ pub(crate) fn flush_units(
         propagation.is_recording(),
         "changes were recorded before a reader could get all of them"
     );
+
     if persistence.keeps_aof() {
         let mut records = propagation.for_aof(batch.bytes);
         if replication.marks_aof() {
@@ -154,6 +162,7 @@ pub(crate) fn flush_units(
         }
         persistence.append(now, &records, batch.end_offset);
     }
+
     replication.send_changes(batch);
     propagation.clear();
 }
@@ -166,12 +175,14 @@ pub(crate) fn check(server: &ServerState) {
     if server.is_loading() || server.scripts.busy.is_some() {
         return;
     }
+
     server.propagation.check();
     assert_eq!(
         server.propagation.targets,
         ChangeTargets::ALL,
         "the log or the replicas would miss the next changes"
     );
+
     if server.replication.streams() {
         let end = server.propagation.end_offset();
         assert_eq!(
@@ -180,6 +191,7 @@ pub(crate) fn check(server: &ServerState) {
             "replies would wait for the wrong offset of the replication stream"
         );
     }
+
     let has_reader = server.persistence.keeps_aof() || server.replication.has_active_link();
     assert!(
         !has_reader || (server.propagation.is_recording() && server.keyspace.records_removed),

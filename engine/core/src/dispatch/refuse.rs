@@ -14,7 +14,7 @@ use dovetail_resp::{Args, HTTP_WARNING, is_http};
 use dovetail_seam::log_event;
 
 /// The error for an unknown command repeats at most this much of its arguments.
-const UNKNOWN_WORDS_BYTES: usize = 128;
+const QUOTED_ARGS_BYTES: usize = 128;
 
 /// Disconnects a replica that sent a command with a reply. The reply would be mixed into the replica's stream of
 /// changes, and the replica would execute it as a change.
@@ -28,6 +28,7 @@ pub(super) fn disconnect_replica(
     let line =
         format!("Replica generated a reply to command '{name}', disconnecting it: {replica}");
     ctx.host.log(log_event::REPLICA_REPLIED, &line);
+
     if let Some(error) = reply.strip_prefix(b"-").map(error_text) {
         let line = format!(
             "== CRITICAL == This master is sending an error to its replica: '{error}' after processing \
@@ -35,6 +36,7 @@ pub(super) fn disconnect_replica(
         );
         ctx.host.log(log_event::REPLICA_REPLIED, &line);
     }
+
     ctx.server.clients.close_now(ctx.conn);
     Flow::Halt
 }
@@ -94,6 +96,7 @@ pub(super) fn refuse_malformed(
     if flags.intersects(SessionFlags::TRACKING) {
         begin_tracked_request(ctx, None);
     }
+
     match command {
         Ok(command) => {
             let name = ctx.commands.row(command).full_name.clone();
@@ -103,7 +106,7 @@ pub(super) fn refuse_malformed(
             let container = ctx.commands.row(container).full_name.to_uppercase();
             let hint = format!("'. Try {container} HELP.");
             let sub = args.get(1);
-            let sub = &sub[..sub.len().min(UNKNOWN_WORDS_BYTES)];
+            let sub = &sub[..sub.len().min(QUOTED_ARGS_BYTES)];
             ctx.session().transaction_mut().abort();
             send_refusal(
                 ctx,
@@ -148,16 +151,18 @@ fn hint_for(ctx: &ServerCtx<'_>, args: &Args<'_>) -> Option<String> {
 /// The error for an unknown command. It repeats the arguments up to a length, and ends with the `hint`.
 fn unknown_command(args: &Args<'_>, hint: Option<String>) -> Box<[u8]> {
     let name = args.get(0);
-    let mut words = Vec::new();
-    for word in args.iter_from(1) {
-        if words.len() >= UNKNOWN_WORDS_BYTES {
+
+    let mut quoted_args = Vec::new();
+    for arg in args.iter_from(1) {
+        if quoted_args.len() >= QUOTED_ARGS_BYTES {
             break;
         }
-        let room = UNKNOWN_WORDS_BYTES - words.len();
-        words.push(b'\'');
-        words.extend_from_slice(&word[..word.len().min(room)]);
-        words.extend_from_slice(b"' ");
+        let room = QUOTED_ARGS_BYTES - quoted_args.len();
+        quoted_args.push(b'\'');
+        quoted_args.extend_from_slice(&arg[..arg.len().min(room)]);
+        quoted_args.extend_from_slice(b"' ");
     }
+
     let name = &name[..name.len().min(128)];
     let hint = hint.map_or_else(String::new, |hint| format!("({hint})"));
     let separator: &[u8] = if args.len() > 1 {
@@ -167,11 +172,12 @@ fn unknown_command(args: &Args<'_>, hint: Option<String>) -> Box<[u8]> {
     } else {
         b"' "
     };
+
     let parts: [&[u8]; 5] = [
         b"ERR unknown command '",
         name,
         separator,
-        &words,
+        &quoted_args,
         hint.as_bytes(),
     ];
     parts.concat().into()

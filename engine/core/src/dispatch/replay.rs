@@ -14,7 +14,7 @@ use dovetail_resp::Args;
 /// Replayed commands write their replies to a scratch buffer, which is freed if it grows larger than this.
 const REPLY_BYTES_MAX: usize = 16 << 10;
 /// Log lines show at most this many bytes of an argument.
-const WORD_LOGGED_MAX: usize = 64;
+const ARG_LOGGED_MAX: usize = 64;
 
 /// Why a propagated change was not made.
 #[derive(Debug)]
@@ -54,11 +54,13 @@ fn blaming_store(
     let read_errors =
         |ctx: &ServerCtx<'_>| ctx.keyspace.tier().map(|tier| tier.stats().read_errors);
     let before = read_errors(&dispatcher.ctx);
-    let done = replay(dispatcher);
+    let outcome = replay(dispatcher);
+
     if before.is_none() || read_errors(&dispatcher.ctx) == before {
-        return done;
+        return outcome;
     }
-    Err(ReplayError::Unreadable(match done {
+
+    Err(ReplayError::Unreadable(match outcome {
         Err(
             ReplayError::Refused(error)
             | ReplayError::Failed(error)
@@ -79,6 +81,7 @@ pub(crate) fn replay_aof_command(
     })
 }
 
+/// Runs one command of the AOF, without statistics or propagation, and discards its reply.
 fn run_logged(
     dispatcher: &mut Dispatcher<'_>,
     command: CommandId,
@@ -91,6 +94,7 @@ fn run_logged(
     if ctx.keyspace.tier().is_some() {
         fetch_now(ctx, dispatcher.eviction, command, args).map_err(ReplayError::Refused)?;
     }
+
     let spec = ctx.commands.row(command).spec;
     let mut outcome =
         call_handler(ctx, ctx.commands.row(command).run, args).map_err(|error| match spec.group {
@@ -98,6 +102,7 @@ fn run_logged(
             Group::Scripting => ReplayError::Refused(error),
             _ => ReplayError::Failed(error),
         });
+
     let mut has_script_failed = false;
     // Redis 6 and older propagate a script itself, not its changes.
     if ctx.server.effects.run_script {
@@ -111,6 +116,8 @@ fn run_logged(
         }
         has_script_failed = dispatcher.ctx.reply.buf.to_vec().starts_with(b"-");
     }
+
+    // A replayed command never waits, so its other effects are dropped.
     let ctx = &mut dispatcher.ctx;
     if ctx.server.effects.any {
         *ctx.server.effects = Effects::default();
@@ -118,6 +125,7 @@ fn run_logged(
     if ctx.keyspace.has_changes() {
         pass_on_changes(ctx);
     }
+
     outcome.and(discard_reply(ctx, has_script_failed))
 }
 
@@ -136,8 +144,8 @@ fn discard_reply(ctx: &mut ServerCtx<'_>, has_failed: bool) -> Result<(), Replay
 }
 
 /// An argument of a propagated command, for a log line.
-pub(crate) fn shown(word: &[u8]) -> String {
-    word[..word.len().min(WORD_LOGGED_MAX)]
+pub(crate) fn shown(arg: &[u8]) -> String {
+    arg[..arg.len().min(ARG_LOGGED_MAX)]
         .escape_ascii()
         .to_string()
 }

@@ -34,7 +34,8 @@ fn run_again(ctx: &mut ServerCtx<'_>, run: Run, args: &Args<'_>, tried: u64) -> 
     Err(OverBudget::Memory.into())
 }
 
-/// Runs a handler that may write `bytes` bytes. `None` if it needs more; its reply is taken back then.
+/// Runs a handler whose reply may have `bytes` bytes. Returns `None`, and takes the reply back, if
+/// it needs more.
 #[inline]
 fn attempt(ctx: &mut ServerCtx<'_>, run: Run, args: &Args<'_>, bytes: u64) -> Option<Outcome> {
     let start = ctx.reply.buf.mark();
@@ -42,16 +43,19 @@ fn attempt(ctx: &mut ServerCtx<'_>, run: Run, args: &Args<'_>, bytes: u64) -> Op
     let limit = start
         .copied_bytes()
         .saturating_add(usize::try_from(bytes).unwrap_or(usize::MAX));
+    // The client's own output limit may be lower than the budget. It stays in force then.
     let is_tighter = limit < client_limit;
     if is_tighter {
         ctx.reply.buf.limit(limit);
     }
+
     let outcome = call_handler(ctx, run, args);
-    let is_foreseen = matches!(&outcome, Err(error) if *error == CmdError::RESULT_TOO_LARGE);
-    if is_tighter && (is_foreseen || ctx.reply.buf.is_cut()) {
+    let has_refused = matches!(&outcome, Err(error) if *error == CmdError::RESULT_TOO_LARGE);
+    if is_tighter && (has_refused || ctx.reply.buf.is_cut()) {
         ctx.reply.buf.take_back(start, client_limit);
         return None;
     }
+
     if outcome.is_err() {
         // A handler may run out of budget after it has begun its reply.
         ctx.reply.buf.take_back(start, client_limit);

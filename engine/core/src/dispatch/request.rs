@@ -38,12 +38,15 @@ impl Dispatcher<'_> {
             !flags.intersects(SessionFlags::WAITING),
             "a request overtakes the one before it"
         );
+
         conn.session_mut().begin_request();
         let command = match command {
             Ok(command) if self.ctx.commands.row(command).spec.accepts(args) => command,
             faulty => return refuse_malformed(&mut self.ctx, faulty, args),
         };
         conn.session_mut().note_command(command);
+
+        // Most requests need none of these checks. The others take one of two slower paths.
         if flags.intersects(SessionFlags::MODES) || has_special_mode(&self.ctx, command) {
             return self.handle_with_all_checks(flags, command, args);
         }
@@ -54,9 +57,11 @@ impl Dispatcher<'_> {
         {
             return self.handle_with_few_checks(flags, command, args);
         }
+
         if let Some(flow) = self.make_room_and_fetch(command, args) {
             return flow;
         }
+
         // This is `run_admitted` without the steps for MONITOR and for tracking.
         let reply_start = note_reply_start(&mut self.ctx);
         let mut flow = self.execute(command, args);
@@ -79,9 +84,11 @@ impl Dispatcher<'_> {
         if flags.intersects(SessionFlags::TRACKING) {
             begin_tracked_request(ctx, Some(command));
         }
-        let admitted = check_rules(ctx, flags, command, args);
-        let admitted = admitted.and_then(|()| check_slots(ctx, flags, command, args));
-        let admitted = admitted.and_then(|()| check_redirect(ctx, flags, command, args));
+
+        let admitted = check_rules(ctx, flags, command, args)
+            .and_then(|()| check_slots(ctx, flags, command, args))
+            .and_then(|()| check_redirect(ctx, flags, command, args));
+
         let flow = match admitted {
             Ok(()) => self.make_room_and_fetch(command, args).unwrap_or_else(|| {
                 let reply_start = note_reply_start(&mut self.ctx);
@@ -91,6 +98,7 @@ impl Dispatcher<'_> {
             }),
             Err(error) => refuse(ctx, command, &error),
         };
+
         send_own_messages(&mut self.ctx);
         flow
     }
@@ -108,6 +116,7 @@ impl Dispatcher<'_> {
         if flags.intersects(SessionFlags::TRACKING) {
             begin_tracked_request(ctx, Some(command));
         }
+
         match admit_client(ctx, self.eviction, flags, command, args) {
             Ok(()) => {}
             Err(Refusal::Error(error)) => {
@@ -119,17 +128,19 @@ impl Dispatcher<'_> {
             Err(Refusal::Postponed(awaited)) => return postpone(ctx, awaited),
             Err(Refusal::Closing) => return Flow::Halt,
         }
+
         let traits = ctx.commands.row(command).spec.traits;
         if flags.intersects(SessionFlags::MULTI) && !traits.intersects(Traits::RUNS_INSIDE_MULTI) {
-            let before = ctx.reply.buf.len();
+            let reply_len_before = ctx.reply.buf.len();
             let flow = queue_command(ctx, command, args);
             send_own_messages(ctx);
             if let Some(conn) = ctx.server.clients.get_mut(ctx.conn) {
                 conn.delayed_mut()
-                    .note_unrelated(ctx.reply.buf.len() - before);
+                    .note_unrelated(ctx.reply.buf.len() - reply_len_before);
             }
             return flow;
         }
+
         if let Some(flow) = self.wait_for_values(command, args) {
             send_own_messages(&mut self.ctx);
             return flow;
@@ -172,21 +183,26 @@ impl Dispatcher<'_> {
     ) -> Flow {
         let ctx = &mut self.ctx;
         let mark = ctx.reply.buf.mark();
-        let before = ctx.reply.buf.len();
+        let reply_len_before = ctx.reply.buf.len();
+
+        // CLIENT REPLY SKIP applies to the command after it, which is this one.
         if flags.intersects(SessionFlags::REPLY_SKIP_NEXT) {
             let session = ctx.session();
             session.clear_flags(SessionFlags::REPLY_SKIP_NEXT);
             session.set_flags(SessionFlags::REPLY_SKIP);
         }
+
         let mut reply_start = note_reply_start(ctx);
         if let Some(start) = &mut reply_start
             && runs_queue(ctx, command)
         {
             start.note_exec(ctx, args);
         }
+
         let flow = self.run_admitted(Source::Client, command, args);
         let ctx = &mut self.ctx;
         if flow == Flow::Postponed {
+            // The request will run again, and must be the skipped one then.
             let session = ctx.session();
             if session.take_flags(SessionFlags::REPLY_SKIP) {
                 session.set_flags(SessionFlags::REPLY_SKIP_NEXT);
@@ -195,6 +211,7 @@ impl Dispatcher<'_> {
             return flow;
         }
         classify_reply(ctx, command, reply_start);
+
         let flags = ctx.session().flags();
         if flags.intersects(SessionFlags::SILENT) {
             // Replies to SUBSCRIBE and the like are messages, which CLIENT REPLY OFF does not suppress.
@@ -206,9 +223,10 @@ impl Dispatcher<'_> {
                 ctx.session().clear_flags(SessionFlags::REPLY_SKIP);
             }
         }
+
         send_own_messages(ctx);
         if flags.intersects(SessionFlags::REPLICA) && ctx.reply.buf.mark() != mark {
-            let reply = ctx.reply.buf.to_vec().split_off(before);
+            let reply = ctx.reply.buf.to_vec().split_off(reply_len_before);
             return disconnect_replica(ctx, Some(command), &reply);
         }
         flow

@@ -80,7 +80,7 @@ pub(crate) fn flags_of_all(ctx: &ServerCtx<'_>, queue: &[QueuedCommand]) -> Requ
 pub(crate) fn runs_script(ctx: &ServerCtx<'_>, command: CommandId) -> bool {
     let is_script = |id| ctx.commands.row(id).spec.group == Group::Scripting;
     let queue = commands_of_exec(ctx, command);
-    is_script(command) || queue.iter().any(|it| is_script(it.command))
+    is_script(command) || queue.iter().any(|queued| is_script(queued.command))
 }
 
 /// The queued commands that a request will run: those of the client's transaction if `command` is EXEC, otherwise none.
@@ -111,10 +111,12 @@ pub(crate) fn effective_flags(ctx: &ServerCtx<'_>, command: CommandId, args: &Ar
     }
 }
 
+/// The flags of EVAL, EVALSHA or FCALL, adjusted by those that the script or function declares.
 #[cold]
 fn declared_flags(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> Flags {
     let row = ctx.commands.row(command);
     let arg = args.get(1);
+
     let declared = if row.spec.traits.intersects(Traits::RUNS_FUNCTION) {
         let Some(function) = ctx.server.scripts.functions.find(arg) else {
             // FCALL itself reports that there is no such function.
@@ -128,10 +130,12 @@ fn declared_flags(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> F
         // EVAL itself reports errors in the declaration.
         shebang::read(arg).ok().map(|(declared, _)| declared)
     };
+
     let Some(declared) = declared.filter(|declared| declared.any) else {
         // A script without a `#!` line may call any command, so it must not run on stale data.
         return row.flags.without(Flags::STALE);
     };
+
     let mut flags = row.flags.without(DECLARED);
     if !declared.no_writes {
         flags = flags | Flags::WRITE | Flags::MAY_REPLICATE;
@@ -168,11 +172,11 @@ pub(crate) fn each_key(
     args: &Args<'_>,
     visit: &mut dyn FnMut(&[u8]),
 ) {
-    each_word_with_slot(ctx, command, args, &mut |word, _| visit(word));
+    each_arg_with_slot(ctx, command, args, &mut |arg, _| visit(arg));
 }
 
 /// Like [`each_key`], but also passes the flags of each key. Shard channels have [`KeyFlags::NOT_KEY`].
-pub(crate) fn each_word_with_slot(
+pub(crate) fn each_arg_with_slot(
     ctx: &ServerCtx<'_>,
     command: CommandId,
     args: &Args<'_>,

@@ -50,8 +50,10 @@ fn unsent_snapshot_bytes(clients: &Clients, replication: &Replication) -> usize 
     let syncing = replication
         .replicas()
         .iter()
-        .filter(|it| it.stage() != Stage::Online);
-    let sent = syncing.map(|it| clients.shared_memory_of(it.conn())).max();
+        .filter(|replica| replica.stage() != Stage::Online);
+    let sent = syncing
+        .map(|replica| clients.shared_memory_of(replica.conn()))
+        .max();
     sent.unwrap_or(0)
 }
 
@@ -61,11 +63,11 @@ fn unsent_snapshot_bytes(clients: &Clients, replication: &Replication) -> usize 
 #[must_use]
 pub(crate) fn memory_of_keys(ctx: &ServerCtx<'_>) -> u64 {
     let stores = ctx.keyspace.iter().map(|db| db.store());
-    let bytes = stores.map(|it| {
-        let tables = it.table_memory() + it.groups_memory() + it.expire_times_memory();
-        let counts = it.cold_counts();
+    let bytes = stores.map(|store| {
+        let tables = store.table_memory() + store.groups_memory() + store.expire_times_memory();
+        let counts = store.cold_counts();
         let average = counts.cold_bytes.checked_div(counts.cold).unwrap_or(0);
-        (tables + counts.cold_bytes + average * (it.len() - counts.cold)) as u64
+        (tables + counts.cold_bytes + average * (store.len() - counts.cold)) as u64
     });
     let tier = ctx.keyspace.tier();
     bytes.sum::<u64>() + tier.map_or(0, |tier| tier.sizes().index_memory)

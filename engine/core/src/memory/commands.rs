@@ -86,26 +86,34 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
+    /// Splits the memory that the process uses by purpose.
     pub(crate) fn of(ctx: &ServerCtx<'_>, facts: &ProcessStats) -> Self {
         let stats = &ctx.server.stats;
-        let sum = |of: fn(&Db) -> usize| ctx.keyspace.iter().map(of).sum::<usize>() as u64;
+        let sum =
+            |measure: fn(&Db) -> usize| ctx.keyspace.iter().map(measure).sum::<usize>() as u64;
         let [allocated, active, resident, muzzy] = facts.allocator;
+
         // The keyspace allocates whole pages. Only the used part of them counts as allocated.
         let idle = sum(|db| db.store().idle_memory());
         let allocated = allocated.saturating_sub(idle);
-        let log = ctx.server.persistence.progress().buffer_memory + ctx.propagation.memory();
+
+        let aof_buffers =
+            ctx.server.persistence.progress().buffer_memory + ctx.propagation.memory();
         let functions = &ctx.server.scripts.functions;
         let functions = functions.vm_memory() + functions.memory();
         let scripts =
             ctx.server.scripts.vm_memory() + ctx.server.scripts.cache_memory() + functions;
+
+        // Changes beyond the backlog's size are kept only because replicas still need them.
         let changes = ctx.server.replication.backlog().memory() as u64;
         let backlog = changes.min(ctx.server.replication.backlog_bytes(ctx.config));
         let transient = ctx.transient_memory();
         let tier = ctx.keyspace.tier();
         debug_assert!(
-            log as u64 + changes <= transient,
+            aof_buffers as u64 + changes <= transient,
             "the log and the backlog are a part of the transient memory"
         );
+
         Self {
             used: facts.used_memory,
             startup: stats.gauge(Gauge::StartupMemory),
@@ -117,7 +125,7 @@ impl Usage {
                 .as_deref()
                 .map_or(0, |bus| bus.links_memory() as u64),
             transient,
-            log: log as u64,
+            log: aof_buffers as u64,
             backlog,
             replicas: changes - backlog,
             tiered_index: tier.map_or(0, |tier| tier.sizes().index_memory),
@@ -195,8 +203,8 @@ fn doctor(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let facts = facts(ctx);
     let usage = Usage::of(ctx, &facts);
     let problems = ctx.server.stats.alerts().present().iter();
-    let problems = problems.filter(|it| it.name.starts_with("tiered-"));
-    let problems = problems.map(|it| format!("* Tiering: {}.\n", it.text));
+    let problems = problems.filter(|alert| alert.name.starts_with("tiered-"));
+    let problems = problems.map(|alert| format!("* Tiering: {}.\n", alert.text));
     let text = diagnosis(ctx, &usage, facts.rss, problems.collect()) + &where_values_are(ctx);
     ctx.reply.verbatim("txt", text.as_bytes());
     Ok(())
@@ -237,6 +245,7 @@ fn diagnosis(ctx: &ServerCtx<'_>, usage: &Usage, rss: u64, mut lines: String) ->
     if usage.used < SMALL_BYTES && lines.is_empty() {
         return "Too little memory is in use for a diagnosis.\n".to_owned();
     }
+
     let [allocated, active, resident, _] = usage.allocator;
     let exceeds = |large: u64, small: u64, most: f64| {
         ratio(large, small) > most && large.saturating_sub(small) > WASTE_BYTES
@@ -276,6 +285,7 @@ fn diagnosis(ctx: &ServerCtx<'_>, usage: &Usage, rss: u64, mut lines: String) ->
              Pass the changing parts as KEYS and ARGV instead.",
         ),
     ];
+
     let remarks = remarks.iter().filter(|(applies, _)| *applies);
     lines.extend(remarks.map(|(_, remark)| format!("* {remark}\n")));
     if lines.is_empty() {
@@ -337,10 +347,11 @@ impl<'r> Figures<'_, 'r> {
     }
 }
 
-/// Replies: a map from names to values.
+/// `MEMORY STATS`: replies with a map from names to values, with the names of Redis.
 fn stats(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let facts = facts(ctx);
     let usage = Usage::of(ctx, &facts);
+
     let start = ctx.reply.position();
     let names = Vec::new();
     let reply = &mut ctx.reply;
@@ -359,16 +370,19 @@ fn stats(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let machines = ctx.server.scripts.vm_memory() + functions.vm_memory();
     out.put("script.VMs", machines as u64);
     out.put("tracked.keys", usage.tracked_keys);
+
     if let Some(tier) = ctx.keyspace.tier() {
         out.put("tiered.index", usage.tiered_index);
         out.put("tiered.buffers", usage.tiered_buffers);
         out.put("tiered.cold-keys", ctx.keyspace.cold_counts().cold as u64);
         out.put("tiered.disk-bytes", tier.sizes().disk_bytes);
     }
+
     let all = ctx.keyspace.iter().enumerate();
     for (index, db) in all.filter(|(_, db)| !db.is_empty()) {
         out.put_tables(index, db);
     }
+
     out.put("pages.idle", usage.idle);
     out.put("overhead.total", usage.overhead());
     out.put("keys.count", usage.keys);
@@ -379,6 +393,7 @@ fn stats(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     out.field("dataset.percentage").double(100.0 * of_dataset);
     let of_peak = ratio(usage.used, usage.peak);
     out.field("peak.percentage").double(100.0 * of_peak);
+
     let [allocated, active, resident, muzzy] = usage.allocator;
     out.put("allocator.allocated", allocated);
     out.put("allocator.active", active);
@@ -394,11 +409,13 @@ fn stats(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
         out.field(&format!("{name}{suffix}")).double(ratio);
         out.field(&format!("{name}.bytes")).integer(bytes);
     }
+
     out.reply.map_since(start, out.names.len());
     Ok(())
 }
 
-/// Replies: bytes, or null when the key does not exist. The size is exact, so SAMPLES has no effect.
+/// `MEMORY USAGE key [SAMPLES count]`: replies with bytes, or null when the key does not exist. The
+/// size is exact, so SAMPLES has no effect.
 fn usage(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let mut options = Options::from(args, 3);
     while let Some(arg) = options.next() {
@@ -406,11 +423,13 @@ fn usage(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             return Err(CmdError::Syntax);
         }
     }
+
     let key = ctx.key(args.get(2));
     let Some(entry) = ctx.keyspace.peek_db(ctx.db).peek(&key) else {
         ctx.reply.null();
         return Ok(());
     };
+
     let bytes = bytes_of(ctx.keyspace.peek_db(ctx.db), entry);
     let spare = match object_in_memory(entry) {
         Some(Value::String(text)) => {

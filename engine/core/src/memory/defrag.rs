@@ -103,31 +103,35 @@ impl Defrag {
         if !config.activedefrag || (server.is_loading() && !is_tiered(server)) {
             return;
         }
+
         let idle = server.keyspace.idle_memory();
         if let Some(pass) = &mut self.pass {
             pass.is_urgent =
                 is_tiered(server) && idle >= config.maxmemory.bytes / 100 * URGENT_PERCENT;
             return;
         }
+
+        // After a pass that has freed little, wait for a while or for more waste.
         let failure = self.failure;
         if idle < config.active_defrag_ignore_bytes
             || failure.is_some_and(|failure| failure.is_current(now, idle))
         {
             return;
         }
+
         let percent = idle * 100 / server.used_memory().max(1);
         let config = &server.config.memory;
         let is_tiered = is_tiered(server);
         let lower = config.active_defrag_threshold_lower;
-        if percent
-            < u64::from(if is_tiered {
-                lower.min(TIERED_PERCENT)
-            } else {
-                lower
-            })
-        {
+        let threshold = if is_tiered {
+            lower.min(TIERED_PERCENT)
+        } else {
+            lower
+        };
+        if percent < u64::from(threshold) {
             return;
         }
+
         let cpu_percent = cpu_percent(config, if is_tiered { u64::MAX } else { percent });
         server
             .stats
@@ -149,8 +153,9 @@ impl Defrag {
         if server.now.monotonic < pass.next_slice {
             return;
         }
+
         let save = server.persistence.running_save();
-        if save.is_some_and(|it| !it.is_in_slices())
+        if save.is_some_and(|save| !save.is_in_slices())
             || (!is_tiered(server) && (save.is_some() || server.is_loading()))
         {
             // Put off the slice while a child saves: copy-on-write would copy every page that it changes.
@@ -158,11 +163,13 @@ impl Defrag {
             self.pass = Some(pass);
             return;
         }
+
         if !server.config.memory.activedefrag {
             server.stats.set(Gauge::DefragCpuPercent, 0);
             *self = Self::default();
             return;
         }
+
         let is_over = run_slice(server, &mut pass);
         self.pass = (!is_over).then_some(pass);
         if is_over {
@@ -193,20 +200,23 @@ fn run_slice(server: &mut ServerState, pass: &mut Pass) -> bool {
         pass.db.index() < server.keyspace.count(),
         "the pass has ended already"
     );
+
     let slice = Micros(u64::from(
         server.config.memory.active_defrag_cycle_us.max(1),
     ));
-    let mut work = TimeSlice::begin(server, Job::Defrag).limited(slice.0 * 1000, BATCHES_MAX);
+    let mut time_slice = TimeSlice::begin(server, Job::Defrag).limited(slice.0 * 1000, BATCHES_MAX);
     while pass.db.index() < server.keyspace.count() {
         let mut steps = STEPS_PER_BATCH;
         let (moved, is_done) = server.keyspace.compact(pass.db, &mut steps);
         server.stats.add(Counter::DefragHits, moved as u64);
         pass.db.0 += u32::from(is_done);
-        if !work.goes_on() {
+        if !time_slice.goes_on() {
             break;
         }
     }
-    let taken = work.finish(server);
+
+    // Pause for long enough that the slices take only `cpu_percent` of the time.
+    let taken = time_slice.finish(server);
     let pause = if pass.is_urgent {
         0
     } else {

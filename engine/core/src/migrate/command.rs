@@ -54,26 +54,29 @@ struct MigrateOptions {
 }
 
 impl MigrateOptions {
+    /// Parses the options of `MIGRATE host port key db timeout`, which begin at argument 6. Without KEYS,
+    /// the only key is argument 3.
     fn read(args: &Args<'_>) -> Result<Self, CmdError> {
-        let mut found = Self {
+        let mut parsed = Self {
             source_keys: SourceKeys::Remove,
             on_conflict: OnConflict::Refuse,
             auth_args: Vec::new(),
             keys: 3..4,
         };
+
         let mut options = Options::from(args, 6);
         while options.left() > 0 {
-            let at = options.position();
+            let index = options.position();
             if options.take("copy") {
-                found.source_keys = SourceKeys::Keep;
+                parsed.source_keys = SourceKeys::Keep;
             } else if options.take("replace") {
-                found.on_conflict = OnConflict::Replace;
+                parsed.on_conflict = OnConflict::Replace;
             } else if options.left() > 1 && options.take("auth") {
                 options.skip(1);
-                found.auth_args = vec![args.keep(at + 1)];
+                parsed.auth_args = vec![args.keep(index + 1)];
             } else if options.left() > 2 && options.take("auth2") {
                 options.skip(2);
-                found.auth_args = vec![args.keep(at + 1), args.keep(at + 2)];
+                parsed.auth_args = vec![args.keep(index + 1), args.keep(index + 2)];
             } else if options.take("keys") {
                 if !args.get(3).is_empty() {
                     return refuse(
@@ -81,13 +84,14 @@ impl MigrateOptions {
                          empty string",
                     );
                 }
-                found.keys = options.position()..args.len();
+                parsed.keys = options.position()..args.len();
                 break;
             } else {
                 return Err(CmdError::Syntax);
             }
         }
-        Ok(found)
+
+        Ok(parsed)
     }
 }
 
@@ -132,7 +136,7 @@ fn migrate(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     }
 
-    let [host, port] = [1, 2].map(|word| str::from_utf8(args.get(word)));
+    let [host, port] = [1, 2].map(|index| str::from_utf8(args.get(index)));
     let (Ok(host), Ok(Ok(port))) = (host, port.map(str::parse::<u16>)) else {
         return refuse("IOERR error or timeout connecting to the client");
     };

@@ -122,6 +122,8 @@ struct Migrating {
 }
 
 impl Migrating {
+    /// The state of a migration that has sent nothing yet. `conn` is its client, and `ticket` its
+    /// connection to the target.
     fn new(
         server: &mut ServerState,
         asked: Migration,
@@ -204,7 +206,11 @@ impl Migrating {
     }
 
     fn waits_for_store(&self) -> bool {
-        self.value.is_awaited() || self.paged.as_ref().is_some_and(|(it, _)| it.is_awaited())
+        self.value.is_awaited()
+            || self
+                .paged
+                .as_ref()
+                .is_some_and(|(restore, _)| restore.is_awaited())
     }
 
     /// Whether keys may be sent before the replies to AUTH and SELECT. They may if the target is database 0,
@@ -231,11 +237,14 @@ impl Migrating {
         }
     }
 
+    /// Handles the target's next reply. The replies to AUTH and SELECT come first, then one for each key.
+    /// The first error is kept for the client.
     fn take_reply(&mut self, value: Value) {
         let error = match value {
             Value::Error(line) => Some(line),
             _ => None,
         };
+
         if self.missing_login_replies > 0 {
             self.missing_login_replies -= 1;
             if error.is_some() {
@@ -251,6 +260,7 @@ impl Migrating {
             self.lost = Some(CANNOT_READ);
             return;
         }
+
         if self.refusal.is_none() {
             self.refusal = error;
         }
@@ -327,8 +337,10 @@ impl Migrator {
     ) {
         let migrating = self.running.as_deref_mut();
         let Some(migrating) = migrating.filter(|migrating| migrating.ticket == ticket) else {
-            return self.idle.on_idle_event(server, ticket, &event);
+            self.idle.on_idle_event(server, ticket, &event);
+            return;
         };
+
         migrating.restart_timeout(server.now);
         match event {
             ConnectionEvent::Open => migrating.greet(server),
@@ -338,6 +350,7 @@ impl Migrator {
             }
             ConnectionEvent::Drained => {}
             ConnectionEvent::Ended(_) if migrating.may_reconnect => {
+                // The target has closed a cached connection before its first reply. Start again with a new one.
                 let ticket = open_connection(server, Purpose::Migration, target(&migrating.asked));
                 *migrating =
                     Migrating::new(server, migrating.asked.clone(), migrating.conn, ticket);
@@ -392,10 +405,12 @@ impl Migrator {
         let Some(mut migrating) = self.running.take() else {
             return;
         };
+
         // Waiting for the disk does not count for the target's timeout.
         if migrating.deadline.is_none() || migrating.waits_for_store() {
             migrating.restart_timeout(server.now);
         }
+
         let is_late = migrating
             .deadline
             .is_some_and(|deadline| deadline <= server.now.monotonic);
@@ -406,28 +421,35 @@ impl Migrator {
                 true => CANNOT_READ,
             });
         }
+
         if may_send(server, &migrating) && migrating.lost.is_none() {
             send_keys(server, &mut migrating);
             // Serializing a large value takes time, which must not count for the target's timeout: start it
             // in the next iteration.
             migrating.deadline = None;
         }
+
         if !migrating.is_over() {
             self.running = Some(migrating);
             return;
         }
+
         let conn = migrating.conn;
+        // This server is no confirmed primary any more, so it must not remove the keys.
         let is_deposed = server.replication.is_nominee() && !migrating.arrived.is_empty();
         if is_deposed {
             migrating.lost = Some(DEPOSED);
         }
         let outcome = migrating.outcome();
+
+        // Inside a transaction or a script, the keys are removed when that continues.
         if server.migrate.holds_unit() {
             self.release_connection(server, &migrating);
             let moved = moved_keys(server, &migrating);
             server.migrate.in_unit = UnitMigration::Ended(Box::new(Transfer { moved, outcome }));
             return;
         }
+
         let written_to = self.end_migration(server, &migrating);
         finish_blocked_command(server, conn, outcome, written_to);
     }
@@ -501,6 +523,7 @@ fn remove_migrated(server: &mut ServerState, db: DbIndex, moved: &[Bytes]) -> Op
         server.clients.are_writes_paused(),
         "a client may have changed the keys after they were sent"
     );
+
     let is_recorded = server.propagation.is_recording();
     if is_recorded {
         server.propagation.begin_unit();
@@ -514,6 +537,7 @@ fn remove_migrated(server: &mut ServerState, db: DbIndex, moved: &[Bytes]) -> Op
     if is_recorded {
         server.propagation.end_unit();
     }
+
     pass_on_changes(&mut server.ctx());
     is_recorded.then(|| server.propagation.end_offset())
 }
@@ -562,6 +586,7 @@ fn dump_next(server: &mut ServerState, migrating: &mut Migrating) -> bool {
     if migrating.paged.is_some() {
         return dump_paged(server, migrating);
     }
+
     let asked = &migrating.asked;
     let compression = if server.config.persistence.rdbcompression {
         Compression::On
@@ -569,11 +594,13 @@ fn dump_next(server: &mut ServerState, migrating: &mut Migrating) -> bool {
         Compression::Off
     };
     while let Some(name) = asked.keys.get(migrating.next) {
+        // Start to read the cold values of the next keys, so that their reads overlap.
         let ahead = asked.keys.len().min(migrating.next + KEYS_AHEAD);
         for name in &asked.keys[migrating.fetched..ahead] {
             fetch_soon(&server.keyspace, asked.db, name);
         }
         migrating.fetched = ahead;
+
         match migrating.value.hold(&mut server.keyspace, asked.db, name) {
             Ok(true) => {}
             Ok(false) => return false,
@@ -583,7 +610,9 @@ fn dump_next(server: &mut ServerState, migrating: &mut Migrating) -> bool {
                 return false;
             }
         }
+
         let key = server.keyspace.key(name);
+        // A large value takes several calls. This is its progress, if it has begun.
         let dump = migrating.dump.take();
         let Some(entry) = server.keyspace.peek_db(asked.db).peek(&key) else {
             // The key has expired since MIGRATE was called.
@@ -591,10 +620,12 @@ fn dump_next(server: &mut ServerState, migrating: &mut Migrating) -> bool {
             continue;
         };
         let expire_time = entry.expire_time();
+
+        // A value with cold pages is sent piece by piece from a frozen copy.
         if let Some(value) = server
             .keyspace
             .tier()
-            .and_then(|it| FrozenValue::of(it, entry))
+            .and_then(|tier| FrozenValue::of(tier, entry))
         {
             migrating.value.release();
             migrating.paged = Some((
@@ -603,12 +634,13 @@ fn dump_next(server: &mut ServerState, migrating: &mut Migrating) -> bool {
             ));
             return false;
         }
+
         let mut dump = dump.unwrap_or_else(|| PartialDump::new(compression));
         if !dump.advance(entry) {
             migrating.dump = Some(dump);
             return false;
         }
-        let request = restore_request(server, asked, (name, expire_time), dump.finish());
+        let request = restore_request(server, asked, name, expire_time, dump.finish());
         migrating.outgoing.extend(request);
         debug_assert!(
             migrating
@@ -624,11 +656,13 @@ fn dump_next(server: &mut ServerState, migrating: &mut Migrating) -> bool {
     false
 }
 
-/// Does a step for a value with cold pages. Returns whether there are bytes to send.
+/// Advances the RESTORE of a value with cold pages. The pages are read twice: to count the bytes of the
+/// payload, and then to send them. Returns whether there are bytes to send.
 fn dump_paged(server: &ServerState, migrating: &mut Migrating) -> bool {
     let Some((restore, expire_time)) = migrating.paged.take() else {
         return false;
     };
+
     let (asked, has_begun) = (&migrating.asked, restore.has_begun());
     let (step, rest) = match restore.advance() {
         Ok(done) => done,
@@ -642,21 +676,19 @@ fn dump_paged(server: &ServerState, migrating: &mut Migrating) -> bool {
             return false;
         }
     };
+
     match step {
         Step::Counting => {}
         Step::Counted(len) => {
-            let head = restore_head(
-                server,
-                asked,
-                (&asked.keys[migrating.next], expire_time),
-                len,
-            );
+            let name = &asked.keys[migrating.next];
+            let head = restore_head(server, asked, name, expire_time, len);
             migrating.outgoing.push_back(head.into());
             migrating.awaited.push_back(migrating.next);
             migrating.next += 1;
         }
         Step::Pieces(pieces) => migrating.outgoing.extend(pieces),
     }
+
     if rest.is_none() {
         let mut end = Vec::new();
         end_restore(asked, &mut end);
@@ -670,10 +702,12 @@ fn dump_paged(server: &ServerState, migrating: &mut Migrating) -> bool {
 fn restore_head(
     server: &ServerState,
     asked: &Migration,
-    (name, expire_time): (&[u8], Option<u64>),
+    name: &[u8],
+    expire_time: Option<u64>,
     len: usize,
 ) -> Vec<u8> {
     let now_ms = server.keyspace.now().unix_ms();
+    // A TTL of 0 means none, so a key that is about to expire gets 1 ms.
     let ttl = expire_time.map_or(0, |at| at.saturating_sub(now_ms).max(1));
     // In a cluster, ASKING is needed: the target owns the slot only after all its keys have arrived.
     let command: &[u8] = if server.cluster.is_some() {
@@ -681,11 +715,12 @@ fn restore_head(
     } else {
         b"RESTORE"
     };
+
     let replaces = asked.on_conflict == OnConflict::Replace;
     let mut request = Vec::new();
     write::header(&mut request, 4 + usize::from(replaces));
-    for word in [command, name, Digits::of_u64(ttl).as_bytes()] {
-        write::bulk(&mut request, word);
+    for arg in [command, name, Digits::of_u64(ttl).as_bytes()] {
+        write::bulk(&mut request, arg);
     }
     write::bulk_header(&mut request, len);
     request
@@ -703,10 +738,17 @@ fn end_restore(asked: &Migration, request: &mut Vec<u8>) {
 fn restore_request(
     server: &ServerState,
     asked: &Migration,
-    key: (&[u8], Option<u64>),
+    name: &[u8],
+    expire_time: Option<u64>,
     payload: Vec<Bytes>,
 ) -> VecDeque<Bytes> {
-    let mut request = restore_head(server, asked, key, payload.iter().map(Bytes::len).sum());
+    let mut request = restore_head(
+        server,
+        asked,
+        name,
+        expire_time,
+        payload.iter().map(Bytes::len).sum(),
+    );
     let mut pieces = VecDeque::new();
     for piece in payload {
         if piece.len() < COPIED_BYTES {

@@ -83,7 +83,10 @@ pub(crate) fn outbound_event<'a>(
         Event::Received { conn, ref bytes } => {
             (outbound.ticket_of(conn)?, ConnectionEvent::Received(bytes))
         }
-        Event::Stalled { conn, unsent } => return outbound.on_unsent(conn, unsent).and(None),
+        Event::Stalled { conn, unsent } => {
+            outbound.on_unsent(conn, unsent);
+            return None;
+        }
         Event::Drained { conn } => (outbound.on_unsent(conn, 0)?.0, ConnectionEvent::Drained),
         Event::EndOfInput { conn } => {
             outbound.ticket_of(conn)?;
@@ -100,6 +103,7 @@ pub(crate) fn outbound_event<'a>(
         }
         _ => return None,
     };
+
     let purpose = outbound.get(ticket)?.purpose;
     Some((purpose, ticket, after_proof(server, ticket, event)?))
 }

@@ -86,6 +86,7 @@ impl Proof {
         Ok(false)
     }
 
+    /// Sends NODEAUTH with a random nonce, and holds back all other output until the node has answered.
     fn send_challenge(
         &mut self,
         server: &mut ServerState,
@@ -95,16 +96,18 @@ impl Proof {
             .host
             .secure_random(&mut self.nonce)
             .map_err(|HostError(why)| why)?;
+
         let mut request = Vec::new();
         self.with_challenge(&server.config, |challenge, password| {
             let proof = challenge.prove(password);
-            let words = [
+            let argv = [
                 &[b"NODEAUTH".as_slice()][..],
                 &challenge.fields(),
                 &[&proof],
             ];
-            command(&mut request, words.concat());
+            command(&mut request, argv.concat());
         });
+
         send_bytes(server, ticket, &request);
         server.outbound.set_held(ticket, true);
         Ok(())
@@ -112,7 +115,9 @@ impl Proof {
 
     fn check_reply(&self, config: &Config, reply: &Value) -> Result<(), String> {
         let is_right = |response: &[u8]| {
-            self.with_challenge(config, |it, password| it.is_answered_by(response, password))
+            self.with_challenge(config, |challenge, password| {
+                challenge.is_answered_by(response, password)
+            })
         };
         match reply {
             Value::Bulk(response) if is_right(response) && self.reader.is_empty() => Ok(()),
@@ -127,7 +132,8 @@ impl Proof {
     }
 }
 
-/// The event that the feature gets for `event`. While a proof is owed, it gets none; then `Open` or `Ended`.
+/// Filters the events of a connection. While the other node still owes its proof, the feature that
+/// opened it gets no event. After that it gets `Open`, or `Ended` if the proof was wrong.
 pub(super) fn after_proof<'a>(
     server: &mut ServerState,
     ticket: ConnectTicket,
@@ -136,6 +142,7 @@ pub(super) fn after_proof<'a>(
     let Some(mut proof) = server.outbound.get_mut(ticket)?.proof.take() else {
         return Some(event);
     };
+
     match proof.advance(server, ticket, &event) {
         Ok(false) => {
             server.outbound.get_mut(ticket)?.proof = Some(proof);

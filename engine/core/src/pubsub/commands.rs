@@ -183,6 +183,7 @@ fn send(ctx: &mut ServerCtx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
         Topic::Pattern,
         "a pattern receives, it is not a channel"
     );
+
     let receivers = ctx
         .server
         .pubsub
@@ -195,6 +196,7 @@ fn send(ctx: &mut ServerCtx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
         };
         deliver(ctx, &publication);
     }
+
     if let Some(bus) = ctx.server.cluster.as_deref_mut() {
         // The cluster bus also delivers the message to the replicas.
         bus.publish(&Published {
@@ -210,6 +212,7 @@ fn send(ctx: &mut ServerCtx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
         let argv = [name, args.get(1), args.get(2)];
         write_command(ctx.server.replication.for_replicas_only(), argv);
     }
+
     ctx.reply.count(receivers);
     Ok(())
 }
@@ -231,10 +234,10 @@ fn confirm(ctx: &mut ServerCtx<'_>, topic: Topic, subscribes: bool, name: Option
         Topic::Pattern => ("psubscribe", "punsubscribe"),
         Topic::Shard => ("ssubscribe", "sunsubscribe"),
     };
-    let word = if subscribes { added } else { removed };
+    let kind = if subscribes { added } else { removed };
     let total = total(ctx, topic);
     ctx.reply.push(3);
-    ctx.reply.bulk(word.as_bytes());
+    ctx.reply.bulk(kind.as_bytes());
     ctx.reply.bulk_or_null(name);
     ctx.reply.count(total);
 }

@@ -60,6 +60,7 @@ fn deliver_about(
         channel,
         message,
     } = publication;
+
     let kind = match topic {
         Topic::Shard => Bytes::from_static(b"smessage"),
         Topic::Channel | Topic::Pattern => Bytes::from_static(b"message"),
@@ -69,6 +70,8 @@ fn deliver_about(
     if *topic == Topic::Shard {
         ctx.server.stats.count_shard_message(channel, sent_bytes);
     }
+
+    // Patterns match only ordinary channels, not shard channels.
     if *topic != Topic::Channel {
         return;
     }
@@ -89,7 +92,8 @@ fn deliver_about(
     }
 }
 
-/// Returns how many bytes the subscribers have got together.
+/// Sends a push message with `elements` to each subscriber, and returns the total bytes. It is encoded
+/// once for each protocol.
 fn send_to_all(
     ctx: &mut ServerCtx<'_>,
     subscribers: &[ConnId],
@@ -102,6 +106,7 @@ fn send_to_all(
             reply.bulk_shared(element);
         }
     };
+
     let mut encoded = EncodedMessage::default();
     let mut sent_bytes = 0;
     for subscriber in subscribers {
@@ -115,6 +120,7 @@ fn send_to_all(
         if about.is_some_and(|(db, key)| !conn.session().may_read(db, key)) {
             continue;
         }
+
         // Use the session's protocol, not that of the running reply: a script may have chosen another one.
         let protocol = conn.session().protocol();
         let message = encoded.in_protocol(protocol, &write);
@@ -148,10 +154,12 @@ pub(super) fn publish_event(ctx: &mut ServerCtx<'_>, event: &KeyEvent) {
         event.event,
         event.db.0
     );
+
     let wanted = ctx.keyspace.notifies();
     if !wanted.contains(event.class) {
         return;
     }
+
     let (key, name) = (&*event.key, event.event.as_bytes());
     if wanted.contains(EventClasses::KEYSPACE) {
         publish_about(ctx, event, "keyspace", &[key], &[name]);
@@ -170,6 +178,7 @@ fn publish_fields(ctx: &mut ServerCtx<'_>, event: &KeyEvent, wanted: EventClasse
     let fields: Vec<_> = event.fields.iter().map(|field| with_len(field)).collect();
     let fields = &*fields.join(&b',');
     let (key, name) = (&*event.key, event.event.as_bytes());
+
     if wanted.contains(EventClasses::SUBKEYSPACE) {
         publish_about(ctx, event, "subkeyspace", &[key], &[name, b"|", fields]);
     }
@@ -182,6 +191,7 @@ fn publish_fields(ctx: &mut ServerCtx<'_>, event: &KeyEvent, wanted: EventClasse
             &[&with_len(key), b"|", fields],
         );
     }
+
     // With a newline in the key, the channel would also be that of a field of another key.
     if wanted.contains(EventClasses::SUBKEYSPACE_ITEM) && !key.contains(&b'\n') {
         for field in &event.fields {

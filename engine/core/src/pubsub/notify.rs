@@ -48,6 +48,7 @@ pub(crate) fn pass_on_changes(ctx: &mut ServerCtx<'_>) {
             }
         }
     }
+
     if !replaced.is_empty() {
         announce_replaced(ctx, &replaced);
     }

@@ -137,6 +137,7 @@ pub(crate) fn check(pubsub: &Pubsub, clients: &Clients) {
             );
         }
     }
+
     for topic in TOPICS {
         let subscriptions = clients.all().flat_map(|conn| {
             let names = conn.session().subscriptions().names(topic);
@@ -144,6 +145,7 @@ pub(crate) fn check(pubsub: &Pubsub, clients: &Clients) {
         });
         pubsub.check(topic, &subscriptions.collect::<Vec<_>>());
     }
+
     assert_eq!(
         pubsub.clients,
         clients.count_flagged(SessionFlags::PUBSUB),

@@ -88,6 +88,8 @@ impl Pubsub {
             subscribers_of_name.conns.push(conn);
             return;
         }
+
+        // The first subscriber. Patterns are also kept in the order of their creation, in which they match.
         let sequence = self.next_sequence;
         let conns = vec![conn];
         self.next_sequence += 1;
@@ -105,6 +107,7 @@ impl Pubsub {
         let Some(subscribers_of_name) = table.get_mut(name) else {
             return;
         };
+
         let before = subscribers_of_name.conns.len();
         subscribers_of_name
             .conns
@@ -113,6 +116,7 @@ impl Pubsub {
             before - subscribers_of_name.conns.len() <= 1,
             "{conn:?} was subscribed more than once"
         );
+
         if subscribers_of_name.conns.is_empty() {
             let sequence = subscribers_of_name.sequence;
             table.remove(name);
@@ -190,6 +194,7 @@ impl Pubsub {
                 "{conn:?} does not get the messages of {topic:?} {name:?}"
             );
         }
+
         let listed = self.table(topic).values().map(|name| name.conns.len());
         assert!(
             listed.clone().all(|count| count > 0),
@@ -200,6 +205,7 @@ impl Pubsub {
             subscriptions.len(),
             "a client gets messages of a {topic:?} that it is not subscribed to"
         );
+
         if topic == Topic::Pattern {
             assert!(
                 self.order
@@ -213,7 +219,7 @@ impl Pubsub {
                     && self
                         .order
                         .iter()
-                        .all(|(at, name)| sequence(name) == Some(*at)),
+                        .all(|(position, name)| sequence(name) == Some(*position)),
                 "the order of the patterns differs from their table"
             );
         }

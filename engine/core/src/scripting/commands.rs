@@ -181,7 +181,8 @@ pub(super) fn key_count(args: &Args<'_>, no_number: CmdError) -> Result<usize, C
     Ok(count)
 }
 
-/// Prepares the script or function with its keys and arguments; the executor then runs it.
+/// Prepares a script or function for the dispatcher, which runs it after the handler has returned.
+/// `keys` is the number of arguments that are keys.
 pub(super) fn prepare_run(
     ctx: &mut ServerCtx<'_>,
     args: &Args<'_>,
@@ -191,8 +192,9 @@ pub(super) fn prepare_run(
 ) -> Outcome {
     debug_assert!(
         keys + 3 <= args.len(),
-        "the request has fewer words than {keys} keys"
+        "the request has fewer arguments than {keys} keys"
     );
+
     let declared = ctx.server.scripts.declared_by(&callee);
     if access == Access::ReadOnly && declared.any && !declared.no_writes {
         return refuse("ERR Can not execute a script with write flag using *_ro command.");
@@ -203,21 +205,24 @@ pub(super) fn prepare_run(
         }
         ctx.server.stats.count_incompatible();
     }
+
     let read_only = access == Access::ReadOnly || declared.no_writes;
     let vm = ctx.server.scripts.vm_of(&callee);
     debug_assert!(
         vm.is_some(),
         "a script is in the cache, but no VM has compiled it"
     );
+    // KEYS and ARGV follow the command, the script and the number of keys.
     if let Some(vm) = vm {
-        let mut words = vm.buffers().argv.borrow_mut();
-        words.clear();
+        let mut argv = vm.buffers().argv.borrow_mut();
+        argv.clear();
         for arg in args.iter_from(3) {
-            if !words.push(arg) {
+            if !argv.push(arg) {
                 return refuse("ERR the request is too long");
             }
         }
     }
+
     debug_assert!(
         ctx.server.scripts.next.is_none(),
         "the script of another client would not run"
@@ -235,6 +240,7 @@ pub(super) fn error_line(line: Vec<u8>) -> CmdError {
     CmdError::Bytes(line.into())
 }
 
+/// `SCRIPT DEBUG YES|SYNC|NO`: chooses whether the client's next scripts run in the debugger.
 fn debug(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let conn = ctx.server.clients.get(ctx.conn);
     let has_unsent = conn.is_some_and(|conn| conn.unsent() > 0);
@@ -242,15 +248,17 @@ fn debug(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         // The client could mistake a pending reply for output of the debugger.
         return refuse("ERR SCRIPT DEBUG must be called outside a pipeline");
     }
+
     let mode = match args.get(2) {
-        word if is(word, "no") => SessionFlags::default(),
-        word if is(word, "yes") => SessionFlags::DEBUGS_COPY,
-        word if is(word, "sync") => SessionFlags::DEBUGS_SYNC,
+        arg if is(arg, "no") => SessionFlags::default(),
+        arg if is(arg, "yes") => SessionFlags::DEBUGS_COPY,
+        arg if is(arg, "sync") => SessionFlags::DEBUGS_SYNC,
         _ => return refuse("ERR Use SCRIPT DEBUG YES/SYNC/NO"),
     };
     if mode != SessionFlags::default() && !ctx.server.scripts.has_debugger() {
         return refuse("ERR The Lua debugger is not available");
     }
+
     let session = ctx.session();
     session.clear_flags(SessionFlags::DEBUGGER);
     session.set_flags(mode);

@@ -77,20 +77,24 @@ pub(super) fn next_debugger_step(
     let is_gone = ctx.session().has(SessionFlags::GONE);
     let debugging = running.debugging.as_mut()?;
     debugging.waits = false;
+
+    // The script is running: it goes on until it reaches a breakpoint or the time limit.
     if !debugging.is_stopped {
         let limit = match ctx.config.limits.busy_reply_threshold_ms {
             0 => DEFAULT_LIMIT_MS,
             limit => limit,
         };
-        let is_over = debugging.ran >= limit.saturating_mul(1_000_000);
+        let is_time_up = debugging.ran >= limit.saturating_mul(1_000_000);
         // In a process forked for SCRIPT DEBUG whose client has gone, nobody could kill the script.
         let is_abandoned = debugging.is_detached && ctx.server.persistence.is_debug_child();
-        return Some(match (is_over, is_abandoned) {
+        return Some(match (is_time_up, is_abandoned) {
             (true, true) => Resume::Kill(KillReason::ByUser),
             (true, false) => Resume::TimeUp,
             (false, _) => Resume::Continue,
         });
     }
+
+    // The script has stopped, and waits for a command of the debugger.
     let step = match take_debugger_command(ctx, &mut running.vm.buffers().argv.borrow_mut()) {
         _ if debugging.is_detached || is_gone => Resume::Detach,
         Ok(true) => Resume::Command,
@@ -101,12 +105,14 @@ pub(super) fn next_debugger_step(
             return None;
         }
     };
+
     if step == Resume::Detach && !debugging.is_detached && !ctx.server.persistence.is_debug_child()
     {
         let line = "The client that has debugged a script is gone. All other clients wait until the script ends. \
                         SCRIPT KILL ends it at once.";
         ctx.host.log(log_event::SCRIPT_BLOCKS, line);
     }
+
     debugging.is_detached |= step == Resume::Detach;
     debugging.is_stopped = false;
     debugging.ran = 0;
@@ -125,10 +131,12 @@ fn take_debugger_command(ctx: &mut ServerCtx<'_>, argv: &mut ArgBuffer) -> Resul
     let Some(conn) = ctx.server.clients.get_mut(ctx.conn) else {
         return Ok(false);
     };
+
     let limits = Limits {
         arg_bytes_max: LARGE_ARG_BYTES as u64 - 1,
         authenticated: true,
     };
+
     let fits = conn.input_mut().take_request(&limits, |args| {
         argv.clear();
         args.iter_from(0).all(|arg| argv.push(arg))
@@ -141,6 +149,7 @@ fn take_debugger_command(ctx: &mut ServerCtx<'_>, argv: &mut ArgBuffer) -> Resul
             return Err(());
         }
     };
+
     ctx.server.clients.update_memory(ctx.conn);
     Ok(is_complete)
 }

@@ -159,12 +159,14 @@ impl Dispatcher<'_> {
             let text = "ERR A script cannot be debugged inside a transaction";
             return ScriptEnd::Over(Err(CmdError::fixed(text)));
         }
+
         let peer = self.ctx.server.clients.peer_text(self.ctx.conn);
         if flags.intersects(SessionFlags::DEBUGS_SYNC) {
             let line = format!("Debugging a script of client {peer}. All other clients wait");
             self.ctx.host.log(log_event::SCRIPT_BLOCKS, &line);
             return self.begin_debugging(command, args, run, begun);
         }
+
         // Copy the arguments: the poller's buffers may not be mapped in the forked child.
         let owned = OwnedArgs::copy_of(args);
         match self.ctx.host.fork_debug_child(self.ctx.conn) {
@@ -220,6 +222,7 @@ impl Dispatcher<'_> {
             .server
             .persistence
             .become_debug_child(self.ctx.keyspace);
+
         // Discard the earlier replies in the child: the parent process sends them.
         self.ctx.reply.buf.clear(0);
         let start = CommandStart {
@@ -227,10 +230,13 @@ impl Dispatcher<'_> {
             reply_bytes: 0,
             db: self.ctx.db,
         };
+
         let end = self.begin_debugging(command, args, run, start.began_ns);
         if let ScriptEnd::Over(outcome) = end {
             finish_command(&mut self.ctx, command, args, outcome, start);
         }
+
+        // The child has no event loop. It alternates between sending output and running the next step.
         loop {
             conversation.send(&self.ctx.reply.buf.to_vec());
             self.ctx.reply.buf.clear(0);
@@ -240,9 +246,9 @@ impl Dispatcher<'_> {
             if suspended.waits_for_client() {
                 let mut input = Vec::new();
                 if conversation.receive(&mut input) {
-                    add_input(&mut self.ctx, &input)
+                    add_input(&mut self.ctx, &input);
                 } else {
-                    suspended.detach_debugger()
+                    suspended.detach_debugger();
                 }
             }
             self.ctx.now = conversation.now();
@@ -262,7 +268,8 @@ impl Dispatcher<'_> {
             self.ctx.server.scripts.busy.is_none() && !self.ctx.server.scripts.is_running,
             "only one script runs at a time"
         );
-        let nothing = || ScriptEnd::Over(Err(CmdError::fixed("ERR there is no script to run")));
+
+        let no_script = || ScriptEnd::Over(Err(CmdError::fixed("ERR there is no script to run")));
         let Some(run) = self.ctx.server.scripts.next.take() else {
             return nothing();
         };
@@ -272,6 +279,7 @@ impl Dispatcher<'_> {
         let Some(vm) = self.ctx.server.scripts.vm_of(&run.callee).take() else {
             return nothing();
         };
+
         let script = BegunScript {
             run,
             vm,
@@ -291,6 +299,7 @@ impl Dispatcher<'_> {
         let BegunScript { run, vm, debugging } = script;
         self.ctx.server.scripts.is_running = true;
         let db = self.ctx.db;
+
         let declared = self.ctx.server.scripts.declared_by(&run.callee);
         let is_limited = self.ctx.config.memory.maxmemory.bytes != 0 && !declared.allow_oom;
         let slots = if declared.any && !declared.allow_cross_slot_keys {
@@ -298,6 +307,7 @@ impl Dispatcher<'_> {
         } else {
             ScriptSlots::default()
         };
+
         let session = self.ctx.session();
         let last_write = session.last_write_offset();
         let is_inside_unit = session.has(SessionFlags::EXECUTING);
@@ -305,10 +315,13 @@ impl Dispatcher<'_> {
             // Pass no flags: the script might never write, so the checks for writing are made at its first write.
             begin_unit(&mut self.ctx, Flags::none());
         }
+
+        // The script's result is limited like any reply of this client.
         let room = self.ctx.reply.buf.most().max(REPLY_KEPT_BYTES);
         vm.buffers().result.borrow_mut().limit(room);
         give_budget(&mut self.ctx, &vm, args);
-        let with = run.begin(self.ctx.reply.protocol, self.ctx.replays_records());
+
+        let first_step = run.begin(self.ctx.reply.protocol, self.ctx.replays_records());
         let mut running = RunningScript {
             vm,
             debugging,
@@ -324,8 +337,9 @@ impl Dispatcher<'_> {
             after_tick: Resume::Continue,
             begun,
         };
+
         let limit = time_limit(&self.ctx);
-        match self.run_vm(&mut running, with, limit) {
+        match self.run_vm(&mut running, first_step, limit) {
             end @ (VmEnd::TimeUp | VmEnd::Stopped | VmEnd::Migrating) => {
                 if matches!(end, VmEnd::Stopped) {
                     show_stop(&mut self.ctx, &mut running);
@@ -333,18 +347,19 @@ impl Dispatcher<'_> {
                 self.suspend_script(running, &end, command, args);
                 ScriptEnd::Suspended
             }
-            driven => ScriptEnd::Over(self.finish_script(command, running, &driven)),
+            end => ScriptEnd::Over(self.finish_script(command, running, &end)),
         }
     }
 
-    /// Runs the Lua VM until the script ends or `limit` nanoseconds have passed.
-    fn run_vm(&mut self, running: &mut RunningScript, mut with: Resume, limit: u64) -> VmEnd {
+    /// Runs the Lua VM, and serves what it asks for, until the script ends or `limit` nanoseconds have
+    /// passed.
+    fn run_vm(&mut self, running: &mut RunningScript, mut next_step: Resume, limit: u64) -> VmEnd {
         let mut last_tick = 0;
         loop {
-            let Some(step) = running.vm.resume(with) else {
+            let Some(step) = running.vm.resume(next_step) else {
                 return VmEnd::Failed;
             };
-            with = match step {
+            next_step = match step {
                 Yield::Call => {
                     self.run_script_command(running);
                     if self.ctx.server.migrate.holds_unit() {
@@ -354,15 +369,15 @@ impl Dispatcher<'_> {
                 }
                 Yield::Tick => {
                     running.ticks += 1;
-                    let used = time_of_slice(&self.ctx, running);
-                    let is_late = used.saturating_sub(last_tick) >= SLICE_NANOS;
-                    last_tick = used;
+                    let elapsed = time_of_slice(&self.ctx, running);
+                    let is_late = elapsed.saturating_sub(last_tick) >= SLICE_NANOS;
+                    last_tick = elapsed;
                     running.after_tick = if is_late {
                         Resume::Hurry
                     } else {
                         Resume::Continue
                     };
-                    if used >= limit {
+                    if elapsed >= limit {
                         return VmEnd::TimeUp;
                     }
                     running.after_tick.clone()
@@ -374,8 +389,8 @@ impl Dispatcher<'_> {
                     Resume::Continue
                 }
                 Yield::AclCheck => {
-                    let words = running.vm.buffers().argv.borrow();
-                    let args = words.args();
+                    let argv = running.vm.buffers().argv.borrow();
+                    let args = argv.args();
                     let command = self.ctx.commands.resolve(&args).ok();
                     Resume::Permission(
                         command.map(|command| is_allowed_by_rules(&self.ctx, command, &args)),
@@ -392,33 +407,40 @@ impl Dispatcher<'_> {
     /// Runs one command that the script calls. The reply goes back to the script.
     fn run_script_command(&mut self, running: &mut RunningScript) {
         let buffers = running.vm.buffers();
-        let words = buffers.argv.take();
+        let argv = buffers.argv.take();
         let mut buf = buffers.reply.take();
         buf.clear(REPLY_KEPT_BYTES);
         buf.limit(self.ctx.reply.buf.most().max(REPLY_KEPT_BYTES));
+
+        // The command runs like one of the client, but writes its reply into the VM's buffer.
         let reply = Reply {
             buf: &mut buf,
             protocol: buffers.protocol.get(),
         };
         let mut nested = self.nested(self.ctx.conn, self.ctx.db, reply);
         nested.ctx.propagation.targets = buffers.change_targets.get();
+
         // Do not count hot keys here: the request that has called the script counts its keys.
-        let counting = nested.ctx.server.stats.hot_keys_mut().pause();
+        let was_counting = nested.ctx.server.stats.hot_keys_mut().pause();
         // The Lua code before the call belongs to the script's time, and the script's time includes the command.
         restart_timing(&mut nested.ctx);
         let command_nanos = nested.ctx.server.stats.counter(Counter::CommandNanos);
-        let called = nested.call_from_script(running.script_limits(), &words.args());
+
+        let called = nested.call_from_script(running.script_limits(), &argv.args());
         if let Err(error) = &called {
             reply_with_error(&mut nested.ctx, error);
             buffers.is_refused.set(true);
         }
+
         if called.is_ok() && nested.ctx.reply.buf.len() > REPLY_KEPT_BYTES {
             // The script may hold the largest value that it reads.
-            let input = usize::try_from(nested.ctx.input(&words.args())).unwrap_or(usize::MAX);
+            let input = usize::try_from(nested.ctx.input(&argv.args())).unwrap_or(usize::MAX);
             buffers
                 .budget_bytes
                 .update(|bytes| bytes.map(|bytes| bytes.max(input)));
         }
+
+        // Take over what the nested context has changed, and restore what was paused.
         let ServerCtx {
             db,
             measured_ns,
@@ -433,13 +455,14 @@ impl Dispatcher<'_> {
         if !own_messages.is_empty() {
             ctx.server.own_messages.append(&mut own_messages);
         }
-        ctx.server.stats.hot_keys_mut().resume(counting);
+        ctx.server.stats.hot_keys_mut().resume(was_counting);
         ctx.server
             .stats
             .restore(Counter::CommandNanos, command_nanos);
         ctx.propagation.targets = ChangeTargets::ALL;
+
         buffers.reply.replace(buf);
-        buffers.argv.replace(words);
+        buffers.argv.replace(argv);
         running.has_written |= called.is_ok_and(|flags| flags.intersects(Flags::WRITE));
     }
 
@@ -461,6 +484,8 @@ impl Dispatcher<'_> {
                 "ERR Unknown Redis command called from script",
             ));
         };
+
+        // A MIGRATE that has suspended the script is called again once its target has replied.
         let ran = if self.ctx.server.migrate.has_result() {
             self.complete_migration(command, args);
             Ok(Flow::Continue)
@@ -469,10 +494,12 @@ impl Dispatcher<'_> {
         };
         let ctx = &mut self.ctx;
         ran.inspect_err(|_| ctx.server.stats.count_rejected(command))?;
+
         if ctx.reply.buf.is_cut() {
             ctx.reply.buf.clear(REPLY_KEPT_BYTES);
             reply_with_error(ctx, &CmdError::RESULT_TOO_LARGE);
         }
+
         let row = ctx.commands.row(command);
         // Sort unordered replies during replay. Redis 6 and older may propagate a script instead of its changes, and it
         // makes the same changes only if it gets the same replies.
@@ -518,7 +545,7 @@ impl Dispatcher<'_> {
         &mut self,
         command: CommandId,
         running: RunningScript,
-        driven: &VmEnd,
+        vm_end: &VmEnd,
     ) -> Outcome {
         self.ctx.command = command;
         self.ctx.server.scripts.busy = None;
@@ -529,10 +556,12 @@ impl Dispatcher<'_> {
         if !running.is_inside_unit {
             end_unit(&mut self.ctx);
         }
+
         if running.debugging.is_some() {
             end_debugging(&mut self.ctx, &running);
         }
-        let VmEnd::Finished(end) = driven else {
+
+        let VmEnd::Finished(end) = vm_end else {
             if running.debugging.is_none() {
                 self.ctx
                     .server
@@ -541,6 +570,7 @@ impl Dispatcher<'_> {
             }
             return Err(CmdError::fixed("ERR the Lua VM has failed"));
         };
+
         let buffers = running.vm.buffers();
         let outcome = pass_on_result(
             &mut self.ctx,
@@ -552,13 +582,15 @@ impl Dispatcher<'_> {
         if running.debugging.is_some() {
             return outcome;
         }
+
+        // Return the VM for the next script. A debugged script has one of its own, which is dropped.
         buffers.clear_and_shrink();
-        let home = self.ctx.server.scripts.vm_of(&running.run.callee);
+        let slot = self.ctx.server.scripts.vm_of(&running.run.callee);
         debug_assert!(
-            home.is_none(),
+            slot.is_none(),
             "scripts that were compiled meanwhile would be lost"
         );
-        *home = Some(running.vm);
+        *slot = Some(running.vm);
         outcome
     }
 

@@ -137,25 +137,30 @@ fn flush(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// `FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]`
 fn list(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let mut pattern = None;
     let mut has_code = false;
-    let mut words = args.iter_from(2);
-    while let Some(arg) = words.next() {
+    let mut options = args.iter_from(2);
+    while let Some(arg) = options.next() {
         if is(arg, "withcode") && !has_code {
             has_code = true;
         } else if is(arg, "libraryname") && pattern.is_none() {
             let missing = "ERR library name argument was not given";
-            pattern = Some(words.next().ok_or(missing)?);
+            pattern = Some(options.next().ok_or(missing)?);
         } else {
             return Err(CmdError::quoting("ERR Unknown argument ", arg, ""));
         }
     }
+
     let budget = ctx.budget(args);
     let filter = NameFilter::new(pattern, CaseFold::Insensitive, &budget);
     let libraries = ctx.server.scripts.functions.libraries();
-    let libraries: Vec<&Library> = libraries.filter(|it| filter.accepts(&it.name)).collect();
+    let libraries: Vec<&Library> = libraries
+        .filter(|library| filter.accepts(&library.name))
+        .collect();
     filter.finish()?;
+
     let reply = &mut ctx.reply;
     reply.array(libraries.len());
     for library in libraries {
@@ -205,7 +210,7 @@ fn change<T>(
 fn load(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let code = args.len() - 1;
     let mut options = (2..code).map(|index| args.get(index));
-    if let Some(unknown) = options.find(|&word| !is(word, "replace")) {
+    if let Some(unknown) = options.find(|&arg| !is(arg, "replace")) {
         return Err(CmdError::quoting("ERR Unknown option given: ", unknown, ""));
     }
     let name = change(ctx, |functions, loader| {
@@ -215,27 +220,32 @@ fn load(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// `FUNCTION RESTORE payload [FLUSH|APPEND|REPLACE]`: loads the libraries of a FUNCTION DUMP.
 fn restore(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let policy = match args.try_get(3).unwrap_or(b"append") {
         _ if args.len() > 4 => return Err(ctx.usage_error(args)),
-        word if is(word, "append") => RestorePolicy::Append,
-        word if is(word, "replace") => RestorePolicy::Replace,
-        word if is(word, "flush") => RestorePolicy::Flush,
+        arg if is(arg, "append") => RestorePolicy::Append,
+        arg if is(arg, "replace") => RestorePolicy::Replace,
+        arg if is(arg, "flush") => RestorePolicy::Flush,
         _ => {
             return refuse(
                 "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
             );
         }
     };
+
     let sources = restore_functions(args.get(2), ctx.footer_check());
     let sources = sources.map_err(|error| match error {
         FunctionPayloadError::Footer => UNREADABLE_FOOTER,
         FunctionPayloadError::OtherType => CmdError::fixed("ERR given type is not a function"),
         FunctionPayloadError::Damaged => CmdError::fixed("ERR Failed loading library payload"),
     })?;
+
     change(ctx, |functions, loader| {
         functions.restore(&sources, policy, loader)
     })?;
+
+    // Replicas and the AOF get the payload in a version that older servers can read.
     if let Some(Cow::Owned(payload)) = for_older_servers(args.get(2)) {
         propagate_list(ctx, &[b"FUNCTION", b"RESTORE", &payload], args.iter_from(3));
     }
@@ -243,11 +253,14 @@ fn restore(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// `FUNCTION STATS`: the running function, if any, and the number of libraries. It fails while an
+/// EVAL is running.
 fn stats(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let busy = ctx.server.scripts.busy.as_ref();
     if let Some(script) = busy.filter(|busy| busy.function.is_none()) {
         return Err(CmdError::fixed(script.error()));
     }
+
     let reply = &mut ctx.reply;
     reply.map(2);
     reply.bulk(b"running_script");
@@ -261,6 +274,7 @@ fn stats(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
             reply.field("duration_ms").unsigned(duration.as_millis());
         }
     }
+
     let functions = &ctx.server.scripts.functions;
     reply.field("engines").map(1);
     reply.field("LUA").map(2);

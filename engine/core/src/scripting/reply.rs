@@ -30,9 +30,11 @@ pub(super) fn pass_on_result(
         }
         ScriptOutcome::Failed { counted } => {
             let mut line = buffers.text.borrow().clone();
-            if let Some((name, at)) = buffers.location.borrow_mut().take() {
+            if let Some((name, line_number)) = buffers.location.borrow_mut().take() {
                 let script = ctx.server.scripts.name_of(callee);
-                line.extend_from_slice(format!(" script: {script}, on {name}:{at}.").as_bytes());
+                line.extend_from_slice(
+                    format!(" script: {script}, on {name}:{line_number}.").as_bytes(),
+                );
             }
             reply_with_script_error(ctx, command, line, *counted)
         }
@@ -47,8 +49,8 @@ fn count_nested(ctx: &mut ServerCtx<'_>, command: CommandId, nested: &NestedErro
         command,
         nested.counted + u64::from(!nested.uncounted.is_empty()),
     );
-    for word in &nested.uncounted {
-        stats.count_error(&String::from_utf8_lossy(word));
+    for code in &nested.uncounted {
+        stats.count_error(&String::from_utf8_lossy(code));
     }
 }
 
@@ -80,6 +82,7 @@ pub(super) fn sort_elements(reply: &mut ReplyBuf) {
     else {
         return;
     };
+
     let mut rest = &text[header..];
     // Each element is a bulk string: `$<length>`, and the bytes in a line of their own.
     while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
@@ -92,6 +95,7 @@ pub(super) fn sort_elements(reply: &mut ReplyBuf) {
         elements.push((&element[end + 1..element.len() - 2], element));
         rest = after;
     }
+
     elements.sort_unstable();
     reply.clear(REPLY_KEPT_BYTES);
     reply.tail().extend_from_slice(&text[..header]);

@@ -111,12 +111,14 @@ impl ServerState {
         let mut host = options.host;
         let seed = options.seed;
         let acl = users(&commands, &config, &mut *host)?;
+
         let mut rng = Rng::new(seed);
         let tracking = Tracking::new(seed, Rc::clone(&options.pages));
         let is_node = options.cluster.is_some();
         let pages = options.pages;
         let mut keyspace = empty_keyspace(&config, is_node, rng.bits(), pages, options.policies);
         keyspace.set_module_types(module::types_of(options.modules).map_err(StartError::Modules)?);
+
         let mut persistence = PersistenceState::new(
             options.persistence,
             options.disk,
@@ -129,10 +131,12 @@ impl ServerState {
             let start = (program, rng.bits());
             attach_cold_store(store, &mut keyspace, &mut persistence, &config, start)?;
         }
+
         let stats = Stats::new(commands.len());
         let id = ReplicationId::draw(&mut rng);
         let mut replication = Replication::new(id, options.ack_policies, &config);
         replication.add_links(options.replication_links);
+
         Ok(Self {
             now: keyspace.now(),
             clock_ns: options.clock_ns,
@@ -204,7 +208,8 @@ impl ServerState {
         result
     }
 
-    /// Like [`Self::dispatcher`], for a caller that has just read the monotonic clock.
+    /// Borrows all features as a [`Dispatcher`] that runs commands for `conn`. Replies go to `replies`, or
+    /// nowhere. `measured_ns` is a reading of the monotonic clock that the caller has just taken.
     #[inline]
     pub(crate) fn lend<'a>(
         &'a mut self,
@@ -213,18 +218,24 @@ impl ServerState {
         measured_ns: u64,
     ) -> Dispatcher<'a> {
         let (db, protocol, touching) = match self.clients.get(conn) {
-            Some(row) => {
-                let no_touch = row.session().has(SessionFlags::NO_TOUCH);
-                (row.session().db(), row.session().protocol(), !no_touch)
+            Some(client) => {
+                let no_touch = client.session().has(SessionFlags::NO_TOUCH);
+                (
+                    client.session().db(),
+                    client.session().protocol(),
+                    !no_touch,
+                )
             }
             None => Default::default(),
         };
+
         debug_assert!(
             db.index() < self.keyspace.count(),
             "{conn:?} has selected a database that does not exist"
         );
         self.keyspace.set_touching(touching);
         let buf = replies.unwrap_or(&mut self.no_replies);
+
         Dispatcher {
             ctx: ServerCtx {
                 reply: Reply { buf, protocol },

@@ -22,8 +22,10 @@ pub(crate) const SPECS: &[ServerSpec] = &[server_spec("shutdown", -1, shutdown)
         "Ends the server; ABORT cancels a shutdown in progress.",
     )];
 
-/// Replies: nothing when the server exits. Errors: ABORT finds no shutdown in progress; the dataset cannot be saved;
-/// SAFE forbids the shutdown. FORCE overrides the last two.
+/// `SHUTDOWN [NOSAVE|SAVE] [NOW] [FORCE] [SAFE] [ABORT]`: sends no reply if the server exits.
+///
+/// It fails if ABORT finds no shutdown in progress. Unless FORCE is given, it also fails if the dataset
+/// cannot be saved, or if SAFE forbids the shutdown.
 fn shutdown(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let mut options = ShutdownOptions::default();
     let mut abort = false;
@@ -34,10 +36,12 @@ fn shutdown(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             None => return Err(CmdError::Syntax),
         }
     }
+
     let contradicts = abort && options != ShutdownOptions::default();
     if contradicts || (options.save && options.nosave) {
         return Err(CmdError::Syntax);
     }
+
     if abort {
         let waits_for_aof = ctx.server.shutdown.after_rewrite.take().is_some();
         if ctx.server.shutdown.pending().is_none() && !waits_for_aof {

@@ -35,6 +35,7 @@ pub(crate) fn handle_signals(server: &mut ServerState) {
         };
         let line = format!("Received {name} scheduling shutdown...");
         server.host.log(log_event::STOP_REQUESTED, &line);
+
         if let Some(script) = &mut server.suspended_script
             && !options.nosave
         {
@@ -43,6 +44,7 @@ pub(crate) fn handle_signals(server: &mut ServerState) {
             // The script has made only some of its changes: a snapshot now would be inconsistent.
             server.shutdown.deferred = Some(options);
         } else if server.scripts.busy.is_none() && server.replication.has_unexecuted_changes() {
+            // A replica executes all changes that it has received before it ends.
             server.shutdown.deferred = Some(options);
         } else if server.shutdown.is_running() {
             shut_down_by_signal(server, options);
@@ -129,6 +131,7 @@ fn shut_down_by_signal(server: &mut ServerState, options: ShutdownOptions) {
 fn wait_for_replicas(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> bool {
     let timeout = u64::from(ctx.config.process.shutdown_timeout_secs);
     flush_propagation(ctx);
+
     // While a slow script blocks the server, nothing is sent to replicas: waiting would be useless.
     if options.now
         || timeout == 0
@@ -137,6 +140,7 @@ fn wait_for_replicas(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> bool 
     {
         return false;
     }
+
     let end = ctx.server.replication.backlog().end();
     // A replica that is still loading a snapshot could not take over in time.
     let has_follower = ctx
@@ -145,11 +149,16 @@ fn wait_for_replicas(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> bool 
         .replicas()
         .servers()
         .any(Replica::is_follower);
-    let bus = ctx.server.cluster.as_mut().filter(|_| has_follower);
-    let hands_over = bus.is_some_and(|bus| bus.offer_takeover());
+    let hands_over = has_follower
+        && ctx
+            .server
+            .cluster
+            .as_mut()
+            .is_some_and(|bus| bus.offer_takeover());
     if !hands_over && ctx.server.replication.lagging(end).next().is_none() {
         return false;
     }
+
     if ctx.server.shutdown.pending.is_none() {
         let line = "Waiting for replicas before shutting down.";
         ctx.host.log(log_event::STOP_WAITS, line);
@@ -205,22 +214,24 @@ fn has_handed_over(server: &ServerState) -> bool {
 /// that wait ends. Containers, for example, are killed after ten seconds.
 pub(crate) fn begin_last_save(server: &mut ServerState) {
     let is_sealed = server.replication.sealed_offset().is_some();
-    let Some(ending) = server.shutdown.pending() else {
+    let Some(pending) = server.shutdown.pending() else {
         return;
     };
+
     let is_wanted = server
         .persistence
-        .saves_at_end(ending.options, &server.config);
-    if !is_wanted || !is_sealed || ending.saved_at.is_some() || server.cron.is_paused() {
+        .saves_at_end(pending.options, &server.config);
+    if !is_wanted || !is_sealed || pending.saved_at.is_some() || server.cron.is_paused() {
         return;
     }
     // Do not cancel an AOF rewrite for the snapshot: the AOF may need the new base file, and has all changes anyway.
     if server.persistence.is_rewriting() {
         return;
     }
+
     server.shutdown.pending = Some(PendingShutdown {
         saved_at: Some(server.replication.backlog().end()),
-        ..ending
+        ..pending
     });
     cancel_running_save(&mut server.ctx());
     // `start_save` logs any error. The save is then tried again just before the process ends.
@@ -248,12 +259,15 @@ pub(crate) fn continue_shutdown(server: &mut ServerState, requests: &mut Request
     if server.shutdown.pending().is_none() || server.cron.is_paused() {
         return;
     }
+
     if has_handed_over(server) {
-        return end_after_takeover(server, requests);
+        end_after_takeover(server, requests);
+        return;
     }
+
     let bus = server.cluster.as_deref();
     let is_handing_over = bus.is_some_and(ClusterBus::is_handing_over);
-    let Some((ending, offset)) = server
+    let Some((pending, offset)) = server
         .shutdown
         .pending
         .zip(server.replication.sealed_offset())
@@ -264,15 +278,18 @@ pub(crate) fn continue_shutdown(server: &mut ServerState, requests: &mut Request
         offset <= server.replication.backlog().end(),
         "replicas cannot reach offset {offset}"
     );
-    if is_handing_over && now.monotonic < ending.deadline {
+    if is_handing_over && now.monotonic < pending.deadline {
         return;
     }
+
     let followers = server.replication.replicas().iter();
     let count = followers.filter(|row| row.is_follower()).count();
     let lagging: Vec<_> = server.replication.lagging(offset).collect();
-    if !lagging.is_empty() && now.monotonic < ending.deadline || is_saving_for_shutdown(server) {
+    let waits_for_replicas = !lagging.is_empty() && now.monotonic < pending.deadline;
+    if waits_for_replicas || is_saving_for_shutdown(server) {
         return;
     }
+
     for row in &lagging {
         let address = replica_address(row, &server.clients).unwrap_or_default();
         let port = row.port();
@@ -284,10 +301,12 @@ pub(crate) fn continue_shutdown(server: &mut ServerState, requests: &mut Request
         );
         server.host.log(log_event::STOP_WAITS, &line);
     }
-    let good = count - lagging.len();
-    let line = format!("{good} of {count} replicas are in sync when shutting down.");
+    let in_sync = count - lagging.len();
+    let line = format!("{in_sync} of {count} replicas are in sync when shutting down.");
     server.host.log(log_event::STOP_WAITS, &line);
-    let mut options = ending.options;
+
+    // A snapshot that was taken during the wait is still current, so no second one is needed.
+    let mut options = pending.options;
     if has_last_save(server) && server.persistence.has_saved(server.keyspace.change_count()) {
         options.save = false;
         options.nosave = true;

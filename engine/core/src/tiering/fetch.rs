@@ -54,9 +54,10 @@ pub(crate) enum Values {
 /// The reads that one attempt of a request needs.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Reads {
-    /// The request waits for this one. `None` if it has all that it needs.
+    /// The read that the request waits for. `None` if it has everything that it needs.
     pub(super) last: Option<Handle>,
-    /// Whether the wait counts towards [`WAITS_MAX`]: the attempt has started a read, and may never get all it needs at once.
+    /// Whether this wait counts towards [`WAITS_MAX`], which keeps a request from starving when its
+    /// values are spilled again as fast as they are read.
     pub(super) counts: bool,
 }
 
@@ -83,21 +84,24 @@ impl Fetching {
         args: &Args<'_>,
     ) -> Values {
         let is_plain = !ctx.config.tiered.spill_all && !eviction.waits_for_store();
+
         // Most requests have one key, whose value is hot.
         if is_plain
-            && let word @ 1.. = usize::from(ctx.commands.row(command).only_key)
-            && let key = ctx.key(args.get(word))
+            && let key_index @ 1.. = usize::from(ctx.commands.row(command).only_key)
+            && let key = ctx.key(args.get(key_index))
             && let store = ctx.keyspace.peek_db(ctx.db).store()
             && !store
                 .find(key.hash, key.bytes)
-                .is_some_and(|it| it.is_cold() || paged_value(it).is_some())
+                .is_some_and(|entry| entry.is_cold() || paged_value(entry).is_some())
         {
             ctx.server.stats.tiered_mut().begin_request(true);
             return Values::Hot;
         }
+
         self.ask_for_all(ctx, eviction, command, args)
     }
 
+    /// The general case of [`Self::ask`]: several keys, cold values, or memory that is full.
     #[inline(never)]
     fn ask_for_all(
         &mut self,
@@ -109,51 +113,57 @@ impl Fetching {
         let Some(tier) = ctx.keyspace.tier().map(Rc::clone) else {
             return Values::Hot;
         };
+
+        // Memory is full and the disk is behind, so this write waits until values can be spilled again.
         if eviction.end_wait_for_store() {
             self.writers.push_back(ctx.conn);
-            ctx.server
-                .stats
-                .tiered_mut()
-                .writers
-                .begin(ctx.now.monotonic);
+            let stats = ctx.server.stats.tiered_mut();
+            stats.writers.begin(ctx.now.monotonic);
             return Values::Awaited;
         }
+
         // The result of a long computation would be lost if its request waited again.
         let waits = if ctx.server.clients.has_result_for(ctx.conn) {
             WAITS_MAX
         } else {
             ctx.session().cold_waits()
         };
+
         if ctx.config.tiered.spill_all && waits == 0 {
             spill_keys(ctx, command, args);
         }
-        let reads = match self.start_reads(ctx, &tier, (command, args), waits < WAITS_MAX) {
+
+        let may_wait = waits < WAITS_MAX;
+        let reads = match self.start_reads(ctx, &tier, command, args, may_wait) {
             Ok(reads) => reads,
             Err(error) => return Values::Unreadable(error),
         };
-        ctx.server.stats.tiered_mut().misses += u64::from(reads.counts && waits == 0);
-        if let Some(handle) = reads.last.filter(|_| waits < WAITS_MAX) {
+        if reads.counts && waits == 0 {
+            ctx.server.stats.tiered_mut().misses += 1;
+        }
+
+        if may_wait && let Some(handle) = reads.last {
             tier.wait_for(handle, ctx.conn);
-            ctx.server
-                .stats
-                .tiered_mut()
-                .readers
-                .begin(ctx.now.monotonic);
+            let stats = ctx.server.stats.tiered_mut();
+            stats.readers.begin(ctx.now.monotonic);
             ctx.session().note_cold_wait(reads.counts);
             return Values::Awaited;
         }
+
+        // The request runs now. Values that are still cold are read while all clients wait.
         tier.end_gathering(ctx.conn);
         let has_keys = !ctx.commands.row(command).spec.keys.is_empty() || runs_queue(ctx, command);
         ctx.server.stats.tiered_mut().begin_request(has_keys);
         let fetched = match reads.last {
             Some(_) => fetch_now(ctx, eviction, command, args),
             // A request that may not wait has not asked for its pages yet.
-            None if waits >= WAITS_MAX && tier.has_pages() => {
-                pages::read_now(ctx, &tier, command, args)
-            }
+            None if !may_wait && tier.has_pages() => pages::read_now(ctx, &tier, command, args),
             None => Ok(()),
         };
-        fetched.map_or_else(Values::Unreadable, |()| Values::Hot)
+        match fetched {
+            Ok(()) => Values::Hot,
+            Err(error) => Values::Unreadable(error),
+        }
     }
 
     /// Starts to read the cold values and pages of a request, if it `may_wait`.
@@ -164,7 +174,8 @@ impl Fetching {
         &self,
         ctx: &mut ServerCtx<'_>,
         tier: &Tier,
-        (command, args): (CommandId, &Args<'_>),
+        command: CommandId,
+        args: &Args<'_>,
         may_wait: bool,
     ) -> Result<Reads, CmdError> {
         let needed = needed_values(ctx, command, args)?;
@@ -172,6 +183,7 @@ impl Fetching {
         if may_wait && tier.has_pages() {
             reads = pages::start_reads(ctx, tier, command, args)?;
         }
+
         let mut failure = None;
         let mut fetch = |db, key: &[u8], handle| {
             if let Some((_, error)) = self.failures.iter().find(|(failed, _)| *failed == handle) {
@@ -181,39 +193,49 @@ impl Fetching {
             }
             reads.last = Some(handle);
         };
-        for (word, handle) in needed {
-            fetch(ctx.db, args.get(word), handle);
+        for (key_index, handle) in needed {
+            fetch(ctx.db, args.get(key_index), handle);
         }
+
+        // A script or a transaction may not need all its keys, so it fetches only a share in advance.
         let mut share = Share::default();
         each_cold_of_unit(ctx, command, args, &mut |db, key, handle| {
             if share.take(tier, handle) {
                 fetch(db, key.bytes, handle);
             }
         });
-        failure.map_or(Ok(reads), Err)
+
+        match failure {
+            Some(error) => Err(error),
+            None => Ok(reads),
+        }
     }
 
     /// Makes the values hot whose reads have ended. Returns the clients whose request can run again; some may have
     /// disconnected.
     #[inline]
     pub(crate) fn take_ready(server: &mut ServerState) -> Vec<ConnId> {
-        let this = &mut server.fetching;
+        let fetching = &mut server.fetching;
         let mut ready = Vec::new();
-        this.failures.clear();
+        fetching.failures.clear();
+
         let Some(mut tiering) = TieredKeyspace::of(&mut server.keyspace) else {
             return ready;
         };
-        tiering.finish_fetches(&mut ready, &mut this.failures);
+
+        tiering.finish_fetches(&mut ready, &mut fetching.failures);
         let counts = server.stats.tiered_mut();
         let now = server.now.monotonic;
         counts.readers.end(ready.len(), now);
-        if let Some((_, error)) = this.failures.first()
-            && server.now.monotonic >= this.next_log
+
+        if let Some((_, error)) = fetching.failures.first()
+            && server.now.monotonic >= fetching.next_log
         {
-            this.next_log = server.now.monotonic.plus(LOG_PAUSE);
+            fetching.next_log = server.now.monotonic.plus(LOG_PAUSE);
             let line = format!("Can't read a cold value: {error}. Check the disk. {REMEDY}");
             server.host.log(log_event::TIERED_READ_FAILED, &line);
         }
+
         ready
     }
 
@@ -244,7 +266,7 @@ impl Fetching {
 
     /// Whether clients wait until the store takes values again, and it no longer asks them to wait.
     pub(super) fn can_resume_writers(&self, tier: Option<&Rc<Tier>>) -> bool {
-        self.has_writers() && tier.is_some_and(|it| it.refusal() != Some(Refusal::Busy))
+        self.has_writers() && tier.is_some_and(|tier| tier.refusal() != Some(Refusal::Busy))
     }
 
     /// The number of connected clients that wait for the store.
@@ -275,19 +297,21 @@ pub(crate) fn fetch_now(
     if ctx.config.tiered.spill_all {
         spill_keys(ctx, command, args);
     }
+
     // A decoded collection may take several times the bytes that it has in the store.
     let mut demand = Demand::default();
-    for (word, _) in needed_values(ctx, command, args)? {
+    for (key_index, _) in needed_values(ctx, command, args)? {
         let begun = (ctx.clock_ns)();
         let used = ctx.host.used_memory();
-        let fetched = make_hot(ctx, args.get(word));
+        let fetched = make_hot(ctx, args.get(key_index));
         let nanos = note_time(ctx, Job::BlockingRead, "tiered-blocking-read", begun);
         ctx.server.stats.tiered_mut().add_blocking_read(nanos);
         fetched?;
         let bytes = ctx.host.used_memory().saturating_sub(used);
         demand.add(ctx, bytes)?;
     }
-    if let Some(tier) = ctx.keyspace.tier().filter(|it| it.has_pages()).cloned() {
+
+    if let Some(tier) = ctx.keyspace.tier().filter(|tier| tier.has_pages()).cloned() {
         pages::read_now(ctx, &tier, command, args)?;
     }
     Ok(())
@@ -329,13 +353,16 @@ fn needed_values(
 ) -> Result<Vec<(usize, Handle)>, CmdError> {
     let mut needed = Vec::new();
     if !is_script(ctx, command) {
-        each_cold(ctx, ctx.db, command, args, &mut |word, _, handle| {
-            needed.push((word, handle));
+        each_cold(ctx, ctx.db, command, args, &mut |key_index, _, handle| {
+            needed.push((key_index, handle));
         });
     }
-    if let Some(tier) = ctx.keyspace.tier().filter(|_| needed.len() > 1) {
+
+    if needed.len() > 1
+        && let Some(tier) = ctx.keyspace.tier()
+    {
         // A key may be named more than once.
-        needed.sort_unstable_by_key(|(word, handle)| (*handle, *word));
+        needed.sort_unstable_by_key(|(key_index, handle)| (*handle, *key_index));
         needed.dedup_by_key(|(_, handle)| *handle);
         needed.sort_unstable();
         let mut demand = Demand::default();
@@ -356,7 +383,7 @@ pub(crate) fn fetch_ahead(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Ar
         && tier.pending_reads() < READS_AHEAD_MAX
         && ctx.commands.row(command).spec.accepts(args)
     {
-        let mut has_started = pages::read_ahead(ctx, &tier, ctx.db, (command, args)).has_started;
+        let mut has_started = pages::read_ahead(ctx, &tier, ctx.db, command, args).has_started;
         each_cold(ctx, ctx.db, command, args, &mut |_, _, handle| {
             has_started |= tier.fetch_ahead(ctx.db, handle);
         });
@@ -364,8 +391,8 @@ pub(crate) fn fetch_ahead(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Ar
     }
 }
 
-/// Calls `visit` for each cold value that the commands inside a request may need, with the database and the key: for
-/// those of the declared keys of a script, and of the commands that EXEC runs.
+/// Calls `visit` with the database, key and handle of each cold value that a script or a
+/// transaction may need: those of the script's declared keys, or of the commands that EXEC runs.
 fn each_cold_of_unit(
     ctx: &ServerCtx<'_>,
     command: CommandId,
@@ -378,6 +405,7 @@ fn each_cold_of_unit(
             visit(db, key, handle)
         });
     }
+
     for queued in commands_of_exec(ctx, command) {
         let spec = ctx.commands.row(queued.command).spec;
         let args = queued.args.args();
@@ -404,13 +432,14 @@ pub(super) fn each_cold(
     if db.store().cold_counts().cold == 0 || spec.traits.intersects(Traits::IGNORES_VALUES) {
         return;
     }
+
     // With an invalid number of keys, the command replies with an error before it looks at any value.
-    let _invalid = find_key(spec, args, |word| {
-        let key = ctx.keyspace.key(args.get(word.index));
+    let _invalid = find_key(spec, args, |key_arg| {
+        let key = ctx.keyspace.key(args.get(key_arg.index));
         if let Some(handle) = db.cold_handle(&key)
-            && needs_value(row, word.flags, args)
+            && needs_value(row, key_arg.flags, args)
         {
-            visit(word.index, &key, handle);
+            visit(key_arg.index, &key, handle);
         }
         false
     });
@@ -434,15 +463,17 @@ fn spill_keys(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
     if ctx.server.clients.computation().is_some() {
         return;
     }
-    let _invalid = find_key(ctx.commands.row(command).spec, args, |word| {
-        let key = ctx.keyspace.key(args.get(word.index));
+
+    let _invalid = find_key(ctx.commands.row(command).spec, args, |key_arg| {
+        let key = ctx.keyspace.key(args.get(key_arg.index));
         let value = ctx.keyspace.peek_db(ctx.db).large(&key);
         // Of a value that has cold pages, few are in memory.
         let is_long = value.is_some_and(|value| {
             !value.has_cold_pages()
                 && (value.is_long() || value.elements() > Some(SPILLED_ELEMENTS_MAX))
         });
-        if let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace).filter(|_| !is_long) {
+
+        if !is_long && let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace) {
             tiering.spill_key(ctx.db, &key);
         }
         false

@@ -24,26 +24,32 @@ struct Hold {
 }
 
 impl Hold {
-    /// Takes in the pages that have been read, and starts to read the next ones. Returns whether the value is whole.
+    /// Installs the pages that have arrived, and starts to read the next ones. Returns whether the
+    /// whole value is in memory.
     fn page_in(&mut self, keyspace: &mut Keyspace, db: DbIndex, key: &Key<'_>) -> ColdResult<bool> {
         let tier = &*self.tier;
         if self.read.is_some_and(|read| tier.is_reading(read)) {
             return Ok(false);
         }
+
         let Some(mut tiering) = TieredKeyspace::of(keyspace) else {
             return Ok(true);
         };
-        let mut ask = |mode| {
+        let mut request_pages = |mode| {
             let mut fetch = PageFetch::new(tier, mode);
             if let Some(value) = tiering.paged_value(db, key) {
                 value.page_in(&mut fetch);
             }
             fetch
         };
+
+        // Before the first read, make sure that all pages fit into memory together.
         if self.read.is_none() {
-            tier.ensure_fits(ask(ReadMode::Measure).missing_bytes)?;
+            tier.ensure_fits(request_pages(ReadMode::Measure).missing_bytes)?;
         }
-        let fetch = ask(ReadMode::Background);
+
+        let fetch = request_pages(ReadMode::Background);
+
         if self.read.is_some() && fetch.taken == 0 {
             // The reads have failed. A second attempt gets the reason.
             return tiering.fetch_now(db, key).map(|()| true);
@@ -75,6 +81,8 @@ impl HeldValue {
         let Some(tier) = keyspace.tier().map(Rc::clone) else {
             return Ok(true);
         };
+
+        // Pinning the key keeps its value from being spilled. Dropping the previous hold unpins that one.
         let key = keyspace.key(name);
         self.0.take_if(|hold| hold.hash != key.hash);
         let hold = self.0.get_or_insert_with(|| {
@@ -85,11 +93,13 @@ impl HeldValue {
                 read: None,
             }
         });
+
         if let Some(Value::Module(_)) = keyspace.peek_db(db).peek(&key).and_then(paged_value) {
             return hold
                 .page_in(keyspace, db, &key)
                 .map_err(|error| unreadable(name, &error));
         }
+
         let Some(handle) = keyspace.peek_db(db).cold_handle(&key) else {
             return Ok(true);
         };
@@ -99,10 +109,14 @@ impl HeldValue {
         if tier.is_reading(handle) {
             return Ok(false);
         }
+
         // The read has ended and the value is still cold, so the read has failed. A second attempt gets the reason.
-        let fetched = TieredKeyspace::of(keyspace).map(|mut tiering| tiering.fetch_now(db, &key));
-        let fetched = fetched.unwrap_or(Ok(())).map(|()| true);
-        fetched.map_err(|error| unreadable(name, &error))
+        if let Some(mut tiering) = TieredKeyspace::of(keyspace) {
+            tiering
+                .fetch_now(db, &key)
+                .map_err(|error| unreadable(name, &error))?;
+        }
+        Ok(true)
     }
 
     /// Whether the value is being fetched. The store wakes the event loop when that has ended.
@@ -147,15 +161,23 @@ impl ColdPageReader {
     /// The bytes of `page`. All clients wait unless it was read ahead.
     pub(crate) fn read(&mut self, page: &Page) -> Option<Vec<u8>> {
         self.read += 1;
-        let read = self.tier.read_page(page);
-        read.map_err(|error| self.failure = Some(error)).ok()
+        match self.tier.read_page(page) {
+            Ok(bytes) => Some(bytes),
+            Err(error) => {
+                self.failure = Some(error);
+                None
+            }
+        }
     }
 
+    /// Reports a read that has failed.
+    ///
     /// # Errors
     /// When a page of the key `name` could not be read.
     pub(crate) fn outcome(&self, name: &[u8]) -> Result<(), CmdError> {
-        self.failure
-            .as_ref()
-            .map_or(Ok(()), |error| Err(unreadable(name, error)))
+        match &self.failure {
+            Some(error) => Err(unreadable(name, error)),
+            None => Ok(()),
+        }
     }
 }

@@ -1,4 +1,6 @@
-//! The pages that an intersection or a difference needs. It goes through one set, and looks up those members in the others.
+//! Finds the pages that a set intersection or difference needs.
+//!
+//! Such a command iterates over one set, the *probe set*, and looks up its members in the others.
 
 use crate::ctx::ServerCtx;
 use dovetail_base::DbIndex;
@@ -14,81 +16,91 @@ use dovetail_seam::value_type::PageReader;
 /// A command that looks up more members needs all pages.
 const PROBES_MAX: usize = 16_384;
 
-/// The set that a command goes through.
+/// The set whose members a command looks up in its other sets.
 #[derive(Debug)]
 pub(super) struct Probes {
     /// The index of its key among the arguments; `None` while that is not known.
-    pub(super) word: Option<usize>,
+    pub(super) key_index: Option<usize>,
     len: usize,
     /// Its members; `None` until all of them are in memory.
     members: Option<Vec<Vec<u8>>>,
 }
 
 impl Probes {
-    /// `None` if the command needs all pages of all its keys.
+    /// Finds the probe set of a command. `None` if the command needs all pages of all its keys.
     pub(super) fn of(
         ctx: &ServerCtx<'_>,
         db: DbIndex,
-        (command, args): (CommandId, &Args<'_>),
+        command: CommandId,
+        args: &Args<'_>,
     ) -> Option<Self> {
         let spec = ctx.commands.row(command).spec;
-        if !spec
-            .traits
-            .intersects(Traits::INTERSECTS.union(Traits::SUBTRACTS))
-        {
+        let intersects = spec.traits.intersects(Traits::INTERSECTS);
+        if !intersects && !spec.traits.intersects(Traits::SUBTRACTS) {
             return None;
         }
-        let entry_at = |word| {
-            ctx.keyspace
-                .peek_db(db)
-                .peek(&ctx.keyspace.key(args.get(word)))
+
+        // The inputs are all keys but the destination, which is only overwritten.
+        let entry_at = |key_index| {
+            let key = ctx.keyspace.key(args.get(key_index));
+            ctx.keyspace.peek_db(db).peek(&key)
         };
-        let words = keys_of(spec, args).unwrap_or_default();
-        let words = words.iter().filter(|it| !it.flags.intersects(KeyFlags::OW));
-        let entries: Vec<_> = words.map(|it| (it.index, entry_at(it.index))).collect();
-        let first = entries.first()?.0;
-        if entries
+        let keys = keys_of(spec, args).unwrap_or_default();
+        let inputs: Vec<_> = keys
             .iter()
-            .any(|(_, entry)| entry.is_some_and(|it| it.is_cold()))
-        {
+            .filter(|key| !key.flags.intersects(KeyFlags::OW))
+            .map(|key| (key.index, entry_at(key.index)))
+            .collect();
+
+        let mut entries = inputs.iter().filter_map(|(_, entry)| *entry);
+        if entries.clone().any(|entry| entry.is_cold()) {
             // The sizes are not known before these values are fetched. The request asks again then.
             return Some(Self {
-                word: None,
+                key_index: None,
                 len: 0,
                 members: None,
             });
         }
-        entries
-            .iter()
-            .find_map(|(_, entry)| paged_value((*entry)?))?;
-        let sets = entries
-            .iter()
-            .map(|(word, entry)| (*word, entry.and_then(ScoredMembers::of)));
-        let sizes = sets.map(|(word, set)| (word, set.map_or(0, ScoredMembers::len)));
-        let sizes: Vec<_> = sizes.collect();
-        let (word, len) = if spec.traits.intersects(Traits::INTERSECTS) {
+        if !entries.any(|entry| paged_value(entry).is_some()) {
+            return None;
+        }
+
+        let mut sizes = Vec::new();
+        for (key_index, entry) in &inputs {
+            let set = entry.and_then(ScoredMembers::of);
+            sizes.push((*key_index, set.map_or(0, ScoredMembers::len)));
+        }
+
+        // This must be the set that the handler chooses: the smallest one for an intersection, and the
+        // first one for a difference, unless reading all the others is cheaper than the lookups.
+        let (key_index, len) = if intersects {
             *sizes.iter().min_by_key(|(_, len)| *len)?
         } else {
-            // The rule by which the handlers choose.
-            let (len, others) = (sizes[0].1, sizes[1..].iter().filter(|(_, len)| *len > 0));
-            let all: usize = others.clone().map(|(_, len)| len).sum();
-            (len.saturating_mul(others.count()) <= len + all).then_some((first, len))?
+            let (first_index, first_len) = sizes[0];
+            let others = sizes[1..].iter().filter(|(_, len)| *len > 0);
+            let others_len: usize = others.clone().map(|(_, len)| len).sum();
+            if first_len.saturating_mul(others.count()) > first_len + others_len {
+                return None;
+            }
+            (first_index, first_len)
         };
         if len > PROBES_MAX {
             return None;
         }
-        let entry = entry_at(word);
+
+        let entry = entry_at(key_index);
         let mut members = Vec::new();
         // With a key of another type, the command fails before it looks at any member.
         let is_whole = len == 0 || entry.and_then(paged_value).is_none();
-        if let Some(set) = entry.filter(|_| is_whole).and_then(ScoredMembers::of) {
+        if is_whole && let Some(set) = entry.and_then(ScoredMembers::of) {
             set.visit(&mut |member, _| {
                 members.push(with_text(member, <[u8]>::to_vec));
                 true
             });
         }
+
         Some(Self {
-            word: Some(word),
+            key_index: Some(key_index),
             len,
             members: is_whole.then_some(members),
         })
@@ -102,10 +114,14 @@ impl Probes {
     /// Pages in what the command needs of another of its sets, which still stores this many `expired` members.
     pub(super) fn page_in(&self, value: &mut Value, expired: usize, from: &mut dyn PageReader) {
         let Some(members) = &self.members else { return };
-        // This includes each set that is not the larger one: a handler may go through that instead.
+
+        // If the lookups outnumber the pages, read them all. That includes every set that is no larger
+        // than the probe set, which the handler may iterate over instead.
         if !has_more_pages(self.len + expired, |count| value.page_in(count)) {
-            return value.page_in(from);
+            value.page_in(from);
+            return;
         }
+
         for member in members {
             match value {
                 Value::Set(table) => table.page_in_field(member, from),

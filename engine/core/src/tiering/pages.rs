@@ -33,11 +33,13 @@ const fn is_wrong_type(group: Group, value: &Value) -> bool {
     }
 }
 
-/// Lets each paged value among the keys of a command in `db` ask `fetch` for its pages. Returns the index of the last key that lacks some.
-fn ask_values(
+/// Requests the pages that a command needs in `db`, through `fetch`. Returns the argument index of
+/// the last key that still lacks pages.
+fn request_pages(
     ctx: &mut ServerCtx<'_>,
     db: DbIndex,
-    (command, args): (CommandId, &Args<'_>),
+    command: CommandId,
+    args: &Args<'_>,
     fetch: &mut PageFetch<'_>,
 ) -> Option<usize> {
     let row = ctx.commands.row(command);
@@ -45,35 +47,36 @@ fn ask_values(
     if row.spec.traits.intersects(Traits::IGNORES_VALUES) || row.spec.group == Group::Scripting {
         return None;
     }
+
     let mut lacking = None;
-    let mut probes = Probes::of(ctx, db, (command, args));
-    // The set that is gone through comes first, because its members name the pages of the others.
-    if let Some(word) = probes
-        .as_ref()
-        .filter(|it| it.is_paged())
-        .and_then(|it| it.word)
+    let mut probes = Probes::of(ctx, db, command, args);
+    // The probe set comes first, because its members name the pages of the other sets.
+    if let Some(probe_set) = &probes
+        && probe_set.is_paged()
+        && let Some(key_index) = probe_set.key_index
     {
-        let key = ctx.keyspace.key(args.get(word));
+        let key = ctx.keyspace.key(args.get(key_index));
         let mut tiering = TieredKeyspace::of(ctx.keyspace)?;
         let value = tiering.paged_value(db, &key)?;
         value.page_in(fetch);
         if value.has_cold_pages() {
-            return Some(word);
+            return Some(key_index);
         }
-        probes = Probes::of(ctx, db, (command, args));
+        probes = Probes::of(ctx, db, command, args);
     }
-    let _invalid = find_key(row.spec, args, |word| {
-        let key = ctx.keyspace.key(args.get(word.index));
-        let missing = fetch.missing;
+
+    let _invalid = find_key(row.spec, args, |key_arg| {
+        let key = ctx.keyspace.key(args.get(key_arg.index));
+        let missing_before = fetch.missing;
         // No command reads a key that has expired.
         if ctx.keyspace.peek_db(db).has_cold_pages(&key)
-            && needs_value(row, word.flags, args)
+            && needs_value(row, key_arg.flags, args)
             && let expired = ctx.keyspace.peek_db(db).peek(&key).map_or(0, hidden_len)
             && let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace)
             && let Some(value) = tiering.paged_value(db, &key)
         {
             match row.spec.pages {
-                Some(plan) => plan(args, word.index, value, fetch),
+                Some(plan) => plan(args, key_arg.index, value, fetch),
                 None if is_wrong_type(row.spec.group, value) => {}
                 None => match &probes {
                     Some(probes) => probes.page_in(value, expired, fetch),
@@ -81,7 +84,10 @@ fn ask_values(
                 },
             }
         }
-        lacking = (fetch.missing > missing).then_some(word.index).or(lacking);
+        if fetch.missing > missing_before {
+            lacking = Some(key_arg.index);
+        }
+        // The first failure ends the search.
         fetch.failure.is_some()
     });
     lacking
@@ -94,10 +100,11 @@ fn ask_values(
 fn measure(
     ctx: &mut ServerCtx<'_>,
     tier: &Tier,
-    request: (CommandId, &Args<'_>),
+    command: CommandId,
+    args: &Args<'_>,
 ) -> Result<Option<u64>, CmdError> {
     let mut fetch = PageFetch::new(tier, ReadMode::Measure);
-    if ask_values(ctx, ctx.db, request, &mut fetch).is_none() {
+    if request_pages(ctx, ctx.db, command, args, &mut fetch).is_none() {
         return Ok(None);
     }
     if tier.ensure_fits(fetch.missing_bytes).is_err() && !ctx.replays_records() {
@@ -106,7 +113,7 @@ fn measure(
     Ok(Some(fetch.missing_bytes))
 }
 
-/// Takes in the pages of a client's request that have been read, and starts to read the others. For
+/// Installs the pages of a client's request that have arrived, and starts to read the others. For
 /// EXEC, that includes the pages which its commands would need now.
 ///
 /// # Errors
@@ -118,32 +125,36 @@ pub(super) fn start_reads(
     args: &Args<'_>,
 ) -> Result<Reads, CmdError> {
     let mut fetch = PageFetch::new(tier, ReadMode::Background);
-    let lacking = ask_values(ctx, ctx.db, (command, args), &mut fetch);
+    let lacking = request_pages(ctx, ctx.db, command, args, &mut fetch);
     let mut counts = fetch.has_started;
-    // A request that needs many pages takes many turns. The first pages must stay meanwhile.
-    if let Some(word) = lacking.filter(|_| fetch.is_full()) {
-        let bytes = measure(ctx, tier, (command, args))?.unwrap_or(0);
+
+    // A request that needs many pages gets them in several batches. Its key is protected from
+    // spilling meanwhile, and then a wait that has made progress does not count as an attempt.
+    if fetch.is_full()
+        && let Some(key_index) = lacking
+    {
+        let bytes = measure(ctx, tier, command, args)?.unwrap_or(0);
         let limit = ctx.config.memory.maxmemory.bytes;
-        let hash = ctx.keyspace.key(args.get(word)).hash;
+        let hash = ctx.keyspace.key(args.get(key_index)).hash;
         let is_protected =
             (limit == 0 || bytes <= limit / 2) && tier.gather(hash, ctx.conn, ctx.now.monotonic);
         counts &= !is_protected || fetch.taken == 0;
     }
+
     let queue = commands_of_exec(ctx, command).iter();
-    let queue: Vec<_> = queue.map(|it| (it.command, it.args.clone())).collect();
+    let queue: Vec<_> = queue
+        .map(|queued| (queued.command, queued.args.clone()))
+        .collect();
     for (command, args) in &queue {
-        let selects = ctx
-            .commands
-            .row(*command)
-            .spec
-            .traits
-            .intersects(Traits::SELECTS_DATABASE);
-        if selects {
+        let spec = ctx.commands.row(*command).spec;
+        // The commands after a SELECT use another database. They read their pages when they run.
+        if spec.traits.intersects(Traits::SELECTS_DATABASE) {
             break;
         }
-        ask_values(ctx, ctx.db, (*command, &args.args()), &mut fetch);
+        request_pages(ctx, ctx.db, *command, &args.args(), &mut fetch);
         counts |= fetch.has_started;
     }
+
     let last = fetch.reads.last().copied();
     Ok(Reads { last, counts })
 }
@@ -153,11 +164,12 @@ pub(super) fn read_ahead<'t>(
     ctx: &mut ServerCtx<'_>,
     tier: &'t Tier,
     db: DbIndex,
-    request: (CommandId, &Args<'_>),
+    command: CommandId,
+    args: &Args<'_>,
 ) -> PageFetch<'t> {
     let mut fetch = PageFetch::new(tier, ReadMode::Ahead);
     if tier.has_pages() {
-        ask_values(ctx, db, request, &mut fetch);
+        request_pages(ctx, db, command, args, &mut fetch);
     }
     fetch
 }
@@ -172,18 +184,21 @@ pub(super) fn read_now(
     command: CommandId,
     args: &Args<'_>,
 ) -> Result<(), CmdError> {
-    if measure(ctx, tier, (command, args))?.is_none() {
+    if measure(ctx, tier, command, args)?.is_none() {
         return Ok(());
     }
-    let (begun, reads) = ((ctx.clock_ns)(), tier.stats().blocking_reads);
+
+    let begun = (ctx.clock_ns)();
+    let reads_before = tier.stats().blocking_reads;
     let mut fetch = PageFetch::new(tier, ReadMode::Blocking);
-    let lacking = ask_values(ctx, ctx.db, (command, args), &mut fetch);
-    if tier.stats().blocking_reads > reads {
+    let lacking = request_pages(ctx, ctx.db, command, args, &mut fetch);
+    if tier.stats().blocking_reads > reads_before {
         let nanos = note_time(ctx, Job::BlockingRead, "tiered-blocking-read", begun);
         ctx.server.stats.tiered_mut().add_blocking_read(nanos);
     }
+
     match lacking.zip(fetch.failure) {
-        Some((word, error)) => Err(unreadable(args.get(word), &error)),
+        Some((key_index, error)) => Err(unreadable(args.get(key_index), &error)),
         None => Ok(()),
     }
 }

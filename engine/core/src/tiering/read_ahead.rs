@@ -19,7 +19,7 @@ use std::rc::Rc;
 /// A window ends after the change with which it has this many cold values, or with the value that exceeds a [`Share`].
 const READS_PER_WINDOW: usize = 128;
 /// A window has at most this many arguments, so that their keys are still in the CPU cache when they run.
-const WORDS_PER_WINDOW: usize = 2048;
+const ARGS_PER_WINDOW: usize = 2048;
 
 /// Reads ahead in one stream of changes.
 #[derive(Debug, Default)]
@@ -43,7 +43,9 @@ struct Pins {
 
 impl Drop for Pins {
     fn drop(&mut self) {
-        self.hashes.iter().for_each(|hash| self.tier.unpin(*hash));
+        for hash in &self.hashes {
+            self.tier.unpin(*hash);
+        }
     }
 }
 
@@ -63,6 +65,7 @@ impl ReadAhead {
                 self.start_window(ctx, reader);
             }
         }
+
         if let Some(tier) = ctx.keyspace.tier() {
             self.reads.retain(|handle| tier.is_reading(*handle));
         }
@@ -79,7 +82,10 @@ impl ReadAhead {
         let mut has_room = true;
         let mut db = ctx.db;
         let mut hashes = Vec::new();
-        let end = reader.peek_commands(WORDS_PER_WINDOW, &mut |args| {
+
+        // The closure returns whether the window takes another change. Invalid changes are skipped here,
+        // and reported when they run.
+        let end = reader.peek_commands(ARGS_PER_WINDOW, &mut |args| {
             let Ok(command) = ctx.commands.resolve_record(args) else {
                 return true;
             };
@@ -87,9 +93,11 @@ impl ReadAhead {
             if !spec.accepts(args) {
                 return true;
             }
+
             if spec.traits.intersects(Traits::SELECTS_DATABASE) {
                 db = db_index(ctx, args.get(1)).unwrap_or(db);
             }
+
             each_cold(ctx, db, command, args, &mut |_, key, handle| {
                 if has_room && (tier.start_fetch(db, handle) || !self.reads.contains(&handle)) {
                     self.reads.push(handle);
@@ -98,10 +106,11 @@ impl ReadAhead {
                     has_room = share.take(tier, handle);
                 }
             });
-            self.reads
-                .extend(pages::read_ahead(ctx, tier, db, (command, args)).reads);
+            let page_fetch = pages::read_ahead(ctx, tier, db, command, args);
+            self.reads.extend(page_fetch.reads);
             has_room && self.reads.len() < READS_PER_WINDOW
         });
+
         let tier = Rc::clone(tier);
         self.pins = Some(Pins { tier, hashes });
         self.window = reader.offset()..end;

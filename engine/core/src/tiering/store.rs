@@ -13,7 +13,7 @@ use dovetail_seam::log_event;
 /// With `tiered-spill-all`, each iteration looks at this many buckets of the table of each database.
 const BUCKETS_PER_ITERATION: usize = 256;
 /// With `tiered-spill-all`, a database whose hot values cannot be spilled is left alone for this many iterations.
-const ITERATIONS_OF_REST: u8 = 16;
+const PAUSE_ITERATIONS: u8 = 16;
 
 /// Applies CONFIG SET to the store: its codec.
 pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, _changes: &Changes) -> Result<(), SetError> {
@@ -44,17 +44,20 @@ struct Search {
     hot_at_start: Option<usize>,
     /// The number of hot values after a scan that has spilled none.
     unspillable: usize,
-    /// For how many more iterations no scan begins, unless the number of hot values differs from `unspillable`.
-    iterations_of_rest: u8,
+    /// The number of iterations until the next scan, unless the number of hot values changes.
+    paused_iterations: u8,
 }
 
 impl StoreDriver {
-    /// Runs after all hooks that spill or fetch values.
+    /// Spills values, lets the store start its I/O, and logs when it fails or recovers. It runs after
+    /// all other hooks that spill or fetch values.
     #[inline]
     pub(crate) fn tick(&mut self, server: &mut ServerState) {
         if server.keyspace.tier().is_none() {
             return;
         }
+
+        // No value may move while a script is suspended in the middle of its run.
         if server.scripts.busy.is_none() {
             let mut dispatcher = server.own_dispatcher();
             dispatcher.eviction.spill_some(&mut dispatcher.ctx);
@@ -63,10 +66,12 @@ impl StoreDriver {
                 self.spill_all(server);
             }
         }
+
         let Some(tier) = server.keyspace.tier() else {
             return;
         };
         self.due = Some(tier.tick(server.now.monotonic));
+
         match (tier.refusal(), self.has_failed) {
             (Some(Refusal::Failed(error)), false) => {
                 self.has_failed = true;
@@ -85,7 +90,9 @@ impl StoreDriver {
             }
             _ => {}
         }
-        // It comes before the writers that wait for the store, or they could postpone a checkpoint for ever.
+
+        // The write-back runs before the writers that wait for the store, or they could postpone a
+        // checkpoint forever.
         if server.scripts.busy.is_none() && write_back_slice(server) {
             self.due = Some(AT_ONCE);
         }
@@ -107,7 +114,7 @@ impl StoreDriver {
         let is_reading = server
             .keyspace
             .tier()
-            .is_some_and(|it| it.pending_reads() > 0);
+            .is_some_and(|tier| tier.pending_reads() > 0);
         if is_reading || server.clients.computation().is_some() {
             return;
         }
@@ -125,33 +132,39 @@ impl Search {
         let store = server.keyspace.peek_db(index).store();
         let mut names = Vec::new();
         let hot = store.cold_counts().movable;
-        self.iterations_of_rest = self.iterations_of_rest.saturating_sub(1);
-        if hot == 0 || (hot == self.unspillable && self.iterations_of_rest > 0) {
+        self.paused_iterations = self.paused_iterations.saturating_sub(1);
+        if hot == 0 || (hot == self.unspillable && self.paused_iterations > 0) {
             return;
         }
+
         if self.cursor == 0 {
             self.hot_at_start = Some(hot);
-            self.iterations_of_rest = 0;
+            self.paused_iterations = 0;
         }
         for _ in 0..BUCKETS_PER_ITERATION {
             self.cursor = store.scan(self.cursor, &mut |entry| {
-                names.extend((!entry.is_cold()).then(|| entry.key().to_vec()));
+                if !entry.is_cold() {
+                    names.push(entry.key().to_vec());
+                }
             });
             if self.cursor == 0 {
                 break;
             }
         }
+
         for name in names {
             let key = server.keyspace.key(&name);
-            let spilled =
-                TieredKeyspace::of(&mut server.keyspace).map(|mut it| it.spill_key(index, &key));
+            let spilled = TieredKeyspace::of(&mut server.keyspace)
+                .map(|mut tiering| tiering.spill_key(index, &key));
             if spilled != Some(Spilled::Nothing) {
                 self.hot_at_start = None;
             }
         }
+
+        // A whole scan has spilled nothing, so the remaining values must stay in memory. Pause the scans.
         if self.cursor == 0 && self.hot_at_start == Some(hot) {
             self.unspillable = hot;
-            self.iterations_of_rest = ITERATIONS_OF_REST;
+            self.paused_iterations = PAUSE_ITERATIONS;
         }
     }
 }

@@ -27,6 +27,7 @@ struct TrackingOptions<'a> {
 }
 
 impl<'a> TrackingOptions<'a> {
+    /// Parses the options after `CLIENT TRACKING ON|OFF`.
     fn parse(ctx: &ServerCtx<'_>, args: &Args<'a>) -> Result<Self, CmdError> {
         let mut request = Self::default();
         let mut options = Options::from(args, 3);
@@ -53,6 +54,7 @@ impl<'a> TrackingOptions<'a> {
                 return Err(CmdError::Syntax);
             }
         }
+
         Ok(request)
     }
 
@@ -84,14 +86,15 @@ impl<'a> TrackingOptions<'a> {
             let after = "'. Prefixes for a single client must not overlap.";
             Err(CmdError::quoting("ERR Prefix '", &quoted.concat(), after))
         };
+
         let client = ctx.server.tracking.get(ctx.conn);
-        for (at, prefix) in self.prefixes.iter().enumerate() {
+        for (index, prefix) in self.prefixes.iter().enumerate() {
             let overlaps = |other: &&[u8]| other.starts_with(prefix) || prefix.starts_with(other);
             let mut existing = client.into_iter().flat_map(|client| client.prefixes());
             if let Some(other) = existing.find(overlaps) {
                 return overlap(prefix, "an existing", other);
             }
-            let mut provided = self.prefixes[at + 1..].iter().copied();
+            let mut provided = self.prefixes[index + 1..].iter().copied();
             if let Some(other) = provided.find(overlaps) {
                 return overlap(prefix, "another provided", other);
             }
@@ -100,12 +103,13 @@ impl<'a> TrackingOptions<'a> {
     }
 }
 
+/// `CLIENT TRACKING ON|OFF [REDIRECT id] [PREFIX prefix ...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]`
 pub(crate) fn tracking(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let request = TrackingOptions::parse(ctx, args)?;
     let conn = ctx.conn;
     match args.get(2) {
-        word if is(word, "off") => stop_tracking(ctx, conn),
-        word if is(word, "on") => {
+        arg if is(arg, "off") => stop_tracking(ctx, conn),
+        arg if is(arg, "on") => {
             let current = ctx
                 .server
                 .tracking
@@ -121,16 +125,19 @@ pub(crate) fn tracking(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// Turns tracking on for this client, or changes its options.
 fn start(ctx: &mut ServerCtx<'_>, mode: Mode, request: &TrackingOptions<'_>) {
     let options = table::Options {
         mode,
         no_loop: request.no_loop,
         redirect: request.redirect,
     };
+
     let prefixes = match request.prefixes.as_slice() {
         [] if mode == Mode::Broadcast => ANY_KEY,
         prefixes => prefixes,
     };
+
     let conn = ctx.conn;
     let client_id = ctx.session().client_id();
     let memory = ctx
@@ -143,15 +150,18 @@ fn start(ctx: &mut ServerCtx<'_>, mode: Mode, request: &TrackingOptions<'_>) {
     update_tracking(ctx);
 }
 
+/// `CLIENT CACHING YES|NO`: makes an exception from OPTIN or OPTOUT for the client's next command.
 pub(crate) fn caching(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let conn = ctx.conn;
     let flags = ctx.session().flags();
+
     let Some(client) = ctx.server.tracking.get_mut(conn) else {
         return refuse(
             "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode \
              enabled",
         );
     };
+
     let mode = client.options.mode;
     let is_yes = choice(args.get(2), &[("yes", true), ("no", false)]).ok_or(CmdError::Syntax)?;
     if is_yes && mode != Mode::OptIn {
@@ -164,6 +174,8 @@ pub(crate) fn caching(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             "ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.",
         );
     }
+
+    // Inside a transaction, the exception applies to the rest of it.
     client.exception = if flags.intersects(SessionFlags::EXECUTING) {
         Exception::Now
     } else {
@@ -179,12 +191,14 @@ pub(crate) fn getredir(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// `CLIENT TRACKINGINFO`
 pub(crate) fn trackinginfo(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let flags = ctx.session().flags();
     let is_broken = flags.intersects(SessionFlags::TRACKING_REDIRECT_LOST);
     let client = ctx.server.tracking.get(ctx.conn);
     let mode = client.map(|client| client.options.mode);
     let is_exception = client.is_some_and(|client| client.has_exception());
+
     let table = [
         ("off", client.is_none()),
         ("on", client.is_some()),
@@ -193,15 +207,21 @@ pub(crate) fn trackinginfo(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome
         ("caching-yes", mode == Some(Mode::OptIn) && is_exception),
         ("optout", mode == Some(Mode::OptOut)),
         ("caching-no", mode == Some(Mode::OptOut) && is_exception),
-        ("noloop", client.is_some_and(|it| it.options.no_loop)),
+        (
+            "noloop",
+            client.is_some_and(|client| client.options.no_loop),
+        ),
         ("broken_redirect", is_broken),
     ];
     let flags = table.iter().filter(|(_, is_set)| *is_set);
+
     let reply = &mut ctx.reply;
     let redirect = ctx.server.tracking.redirect(ctx.conn);
     reply.map(3);
     reply.field("flags").set(flags.clone().count());
-    flags.for_each(|(name, _)| reply.bulk(name.as_bytes()));
+    for (name, _) in flags {
+        reply.bulk(name.as_bytes());
+    }
     reply.field("redirect").integer(redirect);
     match client {
         Some(client) => reply.field("prefixes").bulks(client.prefixes()),

@@ -63,33 +63,38 @@ pub(crate) fn note_read_keys(ctx: &mut ServerCtx<'_>, command: CommandId, args: 
         return;
     };
     let no_loop = client.options.no_loop;
+
     let row = ctx.commands.row(command);
     if row.flags.intersects(Flags::SKIP_MONITOR) {
         // The command ran a script. The keys were already tracked for each command that the script called.
         return;
     }
+
     let only_reads = row.flags.intersects(Flags::READONLY);
     // With NOLOOP, a client may also cache the keys that it has written itself.
-    let has_all = only_reads || (no_loop && row.flags.intersects(Flags::WRITE));
-    if !has_all && !row.spec.traits.intersects(Traits::MAY_ONLY_READ) {
+    let caches_all_keys = only_reads || (no_loop && row.flags.intersects(Flags::WRITE));
+    if !caches_all_keys && !row.spec.traits.intersects(Traits::MAY_ONLY_READ) {
         return;
     }
+
     if row.only_key > 0 {
-        return note_read_key(ctx, args.get(usize::from(row.only_key)));
+        note_read_key(ctx, args.get(usize::from(row.only_key)));
+        return;
     }
+
     let reads_others = reads_unnamed_keys(row.spec, args);
-    for word in keys_of(row.spec, args).unwrap_or_default() {
-        let shows_data = word.flags.intersects(KeyFlags::ACCESS);
-        if !(has_all || shows_data) || word.flags.intersects(KeyFlags::NOT_KEY) {
+    for key_arg in keys_of(row.spec, args).unwrap_or_default() {
+        let shows_data = key_arg.flags.intersects(KeyFlags::ACCESS);
+        if !(caches_all_keys || shows_data) || key_arg.flags.intersects(KeyFlags::NOT_KEY) {
             continue;
         }
-        let name = args.get(word.index);
+        let name = args.get(key_arg.index);
         if reads_others {
             // The reply depends on untracked keys (SORT with BY or GET): invalidate it at once, so it is not cached.
             let key = ChangedKey { db: ctx.db, name };
             send_changed_keys(ctx, &[ctx.conn], Some(&[key]));
         } else {
-            note_read_key(ctx, name)
+            note_read_key(ctx, name);
         }
     }
 }
@@ -175,7 +180,7 @@ pub(crate) fn forget_caching_client(ctx: &mut ServerCtx<'_>, conn: ConnId) {
         .server
         .tracking
         .get(conn)
-        .is_some_and(|it| it.has_cached_keys())
+        .is_some_and(|client| client.has_cached_keys())
     {
         send_changed_keys(ctx, &[conn], None);
     }
@@ -185,8 +190,10 @@ pub(crate) fn forget_caching_client(ctx: &mut ServerCtx<'_>, conn: ConnId) {
 /// Tells the clients in broadcast mode which keys have changed in this iteration.
 pub(crate) fn send_broadcasts(ctx: &mut ServerCtx<'_>) {
     for Broadcast { clients, changed } in ctx.server.tracking.broadcasts.take() {
-        let mut all_told = Vec::new();
-        let mut others = Vec::new();
+        // Most clients get the same message. Those with ACL rules, and those that use NOLOOP and have
+        // changed one of the keys themselves, get a filtered list.
+        let mut unfiltered = Vec::new();
+        let mut filtered = Vec::new();
         for client in clients {
             let caching = ctx.server.tracking.get(client);
             let writer = caching.filter(|caching| caching.options.no_loop);
@@ -199,30 +206,34 @@ pub(crate) fn send_broadcasts(ctx: &mut ServerCtx<'_>) {
                     .clients
                     .has_flag(client, SessionFlags::RESTRICTED)
             {
-                others.push((client, writer))
+                filtered.push((client, writer));
             } else {
-                all_told.push(client)
+                unfiltered.push(client);
             }
         }
+
         let keys = list_changed(&changed, |_, _| true);
-        send_changed_keys(ctx, &all_told, Some(&keys));
-        for (client, writer) in others {
+        send_changed_keys(ctx, &unfiltered, Some(&keys));
+        for (client, writer) in filtered {
             let session = ctx.server.clients.session(client);
             let keys = list_changed(&changed, |key, by| {
-                Some(by) != writer && session.is_some_and(|it| it.may_read(key.db, key.name))
+                Some(by) != writer
+                    && session.is_some_and(|session| session.may_read(key.db, key.name))
             });
             if !keys.is_empty() {
                 send_changed_keys(ctx, &[client], Some(&keys));
             }
         }
     }
+
     ctx.keyspace.collect_until_end_of_iteration(false);
 }
 
 /// Whether the ACL rules allow a client to learn the names of these keys.
 fn may_be_told(ctx: &ServerCtx<'_>, conn: ConnId, keys: &[ChangedKey<'_>]) -> bool {
     let session = ctx.server.clients.session(conn);
-    let may_read = |key: &ChangedKey<'_>| session.is_some_and(|it| it.may_read(key.db, key.name));
+    let may_read =
+        |key: &ChangedKey<'_>| session.is_some_and(|session| session.may_read(key.db, key.name));
     !ctx.server.clients.has_flag(conn, SessionFlags::RESTRICTED) || keys.iter().all(may_read)
 }
 
@@ -237,12 +248,15 @@ fn send_changed_keys(ctx: &mut ServerCtx<'_>, clients: &[ConnId], keys: Option<&
         let Some(conn) = ctx.server.clients.get(receiver) else {
             continue;
         };
+
         let protocol = conn.session().protocol();
         let is_subscribed = conn.session().has(SessionFlags::PUBSUB);
         // In RESP2, only a subscribed connection can distinguish an invalidation message from a reply.
         if protocol != Protocol::Resp3 && !(is_redirected && is_subscribed) {
             continue;
         }
+
+        // A client that may not learn the names is told to drop all keys.
         let keys = keys.filter(|keys| {
             may_be_told(ctx, receiver, keys) && (!is_redirected || may_be_told(ctx, *client, keys))
         });
@@ -261,6 +275,7 @@ fn receiver_for(ctx: &mut ServerCtx<'_>, client: ConnId) -> Option<(ConnId, bool
     let Some(redirect) = ctx.server.tracking.get(client)?.options.redirect else {
         return Some((client, false));
     };
+
     if let Some(receiver) = ctx
         .server
         .clients
@@ -269,6 +284,7 @@ fn receiver_for(ctx: &mut ServerCtx<'_>, client: ConnId) -> Option<(ConnId, bool
     {
         return Some((receiver, true));
     }
+
     let session = ctx.server.clients.session_mut(client)?;
     session.set_flags(SessionFlags::TRACKING_REDIRECT_LOST);
     let protocol = session.protocol();
@@ -316,6 +332,7 @@ fn write_message(reply: &mut Reply<'_>, keys: Option<&[ChangedKey<'_>]>) {
             reply.bulk(CHANNEL.as_bytes());
         }
     }
+
     let Some(keys) = keys else {
         reply.null();
         return;

@@ -154,6 +154,7 @@ impl ReadKeys {
         if self.dbs.len() <= db.index() {
             self.dbs.resize_with(db.index() + 1, || None);
         }
+
         let pages = &self.pages;
         let DbKeys {
             store,
@@ -164,6 +165,7 @@ impl ReadKeys {
             pairs: 0,
             name_bytes: 0,
         });
+
         let number = reader.to_le_bytes();
         let mut entry = match store.entry(key.hash, key.bytes) {
             Lookup::Occupied(entry) => entry,
@@ -174,10 +176,13 @@ impl ReadKeys {
                 return;
             }
         };
+
         let count = readers(entry.body()).len();
         if readers(entry.body()).any(|known| known == reader) {
             return;
         }
+
+        // Disconnected clients leave their numbers behind. Drop those each time the list has doubled.
         if count >= READERS_CHECKED_MIN && count.is_power_of_two() {
             let connected = readers(entry.body()).filter(|known| is_connected(*known));
             let mut kept: Vec<u8> = connected.flat_map(ReaderNumber::to_le_bytes).collect();
@@ -203,10 +208,12 @@ impl ReadKeys {
         let Some(mut entry) = db.store.find_mut(key.hash, key.bytes) else {
             return Vec::new();
         };
+
         let mut taken: Vec<ReaderNumber> = readers(entry.body()).collect();
         let before = taken.len();
         taken.retain(|reader| Some(*reader) != staying);
         db.pairs -= taken.len();
+
         match staying {
             Some(staying) if taken.len() < before => {
                 entry.set(0, NewBody::Bytes(&staying.to_le_bytes()));

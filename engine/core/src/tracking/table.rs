@@ -216,6 +216,7 @@ impl Tracking {
             "keys that the client has read would stay in the table"
         );
         client.options = options;
+
         let mut memory = 0;
         for prefix in prefixes {
             if client.prefixes.insert((*prefix).into()) {
@@ -292,9 +293,11 @@ impl Tracking {
         let staying = by.filter(|client| client.options.no_loop);
         let staying = staying.map(|client| client.number);
         let readers = self.read_keys.take(db, key, staying);
-        let conns = readers.iter().filter_map(|it| self.by_number.get(it));
+        let conns = readers
+            .iter()
+            .filter_map(|number| self.by_number.get(number));
         // A client that has switched to broadcast mode is no longer told about the keys that it read before.
-        let reads = |conn: &ConnId| self.get(*conn).is_some_and(|it| !it.is_broadcast());
+        let reads = |conn: &ConnId| self.get(*conn).is_some_and(|client| !client.is_broadcast());
         conns.copied().filter(reads).collect()
     }
 

@@ -76,8 +76,8 @@ fn discard(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Replies: an array with the reply of each command; null when a watched key has changed, or a condition does not
-/// hold.
+/// `EXEC [condition ...]`: asks the dispatcher to run the queued commands. Replies with an array of
+/// their replies, or null when a watched key has changed or a condition does not hold.
 fn exec(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if !has_valid_conditions(args) {
         discard_transaction(ctx);
@@ -86,6 +86,7 @@ fn exec(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command",
         );
     }
+
     let session = ctx.session();
     let Some(multi) = session.transaction().multi() else {
         return refuse("ERR EXEC without MULTI");
@@ -99,6 +100,7 @@ fn exec(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         discard_transaction(ctx);
         return refuse("EXECABORT Transaction discarded because of previous errors.");
     }
+
     let is_dirty = session.has(SessionFlags::DIRTY_WATCH) || watched_key_expired(ctx);
     if !is_dirty && conditions_hold(ctx, args).inspect_err(|_| discard_transaction(ctx))? {
         unwatch_all(ctx);
@@ -114,7 +116,7 @@ fn exec(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 fn has_valid_conditions(args: &Args<'_>) -> bool {
     let lengths = [("nx", 2), ("xx", 2), ("ifeq", 3), ("ifne", 3)];
     let mut at = 1;
-    while let Some(length) = args.try_get(at).and_then(|word| choice(word, &lengths)) {
+    while let Some(length) = args.try_get(at).and_then(|arg| choice(arg, &lengths)) {
         at += length;
     }
     at == args.len()
@@ -162,14 +164,17 @@ fn unwatch(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// `WATCH key [key ...]`: makes the next EXEC fail if one of the keys changes.
 fn watch(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.session().transaction().multi().is_some() {
         return refuse("ERR WATCH inside MULTI is not allowed");
     }
+
     for arg in args.iter_from(1) {
         let db = ctx.db;
         let conn = ctx.conn;
         let key = ctx.key(arg);
+        // `None` if the client watches this key already.
         if let Some(was_there) = ctx.keyspace.watch(db, &key, conn) {
             let session = ctx.session();
             session.transaction_mut().watch(Watched {
@@ -179,6 +184,7 @@ fn watch(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             });
         }
     }
+
     debug_assert!(
         !ctx.session().transaction().watched().is_empty(),
         "EXEC would not notice changes of the keys"
@@ -191,7 +197,9 @@ fn watch(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 /// Whether a key that existed at the time of WATCH has since expired, and is not removed yet.
 fn watched_key_expired(ctx: &ServerCtx<'_>) -> bool {
     let session = ctx.server.clients.session(ctx.conn);
-    let mut watched = session.iter().flat_map(|it| it.transaction().watched());
+    let mut watched = session
+        .iter()
+        .flat_map(|session| session.transaction().watched());
     watched.any(|watched| {
         let key = ctx.keyspace.key(&watched.key);
         watched.was_there && ctx.keyspace.peek_db(watched.db).peek(&key).is_none()

@@ -99,15 +99,19 @@ impl Dispatcher<'_> {
         for (index, queued) in multi.queue.iter().enumerate().skip(next) {
             let args = queued.args.args();
             self.ctx.session().note_command(queued.command);
-            let followed = followed_primary(&self.ctx, queued.command);
+
+            let primary_before = followed_primary(&self.ctx, queued.command);
             match self.run(Source::Transaction, queued.command, &args) {
                 Ok(Flow::Blocked) => self.suspend_for_migration(queued.command, &args),
                 Ok(_) => {}
                 Err(error) => reply_with_error(&mut self.ctx, &error),
             }
-            if followed_primary(&self.ctx, queued.command) != followed {
+            // The command was REPLICAOF or the like.
+            if followed_primary(&self.ctx, queued.command) != primary_before {
                 forget_history_before(&mut self.ctx, &multi.queue[index + 1..]);
             }
+
+            // A slow script or MIGRATE has suspended the transaction. The rest runs when it continues.
             if let Some(suspended) = self.suspended_script {
                 suspended.interrupt(InterruptedTransaction {
                     exec: start.exec,
@@ -119,6 +123,7 @@ impl Dispatcher<'_> {
                 return;
             }
         }
+
         end_unit(&mut self.ctx);
         self.ctx.server.clients.update_memory(self.ctx.conn);
         self.ctx.propagation.end_unit();
@@ -163,11 +168,14 @@ pub(crate) fn queue_command(ctx: &mut ServerCtx<'_>, command: CommandId, args: &
     {
         return refuse(ctx, command, &error);
     }
+
+    // The ACL checks of later queued commands need the database in which they will run.
     let selected = if row.spec.traits.intersects(Traits::SELECTS_DATABASE) {
         db_index(ctx, args.get(1)).ok()
     } else {
         None
     };
+
     let session = ctx.session();
     debug_assert!(
         session.transaction().multi().is_some(),
@@ -183,6 +191,7 @@ pub(crate) fn queue_command(ctx: &mut ServerCtx<'_>, command: CommandId, args: &
         });
         ctx.server.clients.update_memory(ctx.conn);
     }
+
     let session = ctx.session();
     let silent = SessionFlags::REPLY_OFF | SessionFlags::REPLY_SKIP_NEXT;
     if session.has(silent) {

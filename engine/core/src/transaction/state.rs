@@ -147,7 +147,7 @@ pub(crate) fn check(clients: &Clients) {
             transaction
                 .watched
                 .iter()
-                .map(|it| it.key.len())
+                .map(|watched| watched.key.len())
                 .sum::<usize>(),
             "the size of the keys that {id:?} watches"
         );

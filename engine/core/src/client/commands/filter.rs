@@ -102,7 +102,7 @@ impl<'a> Filter<'a> {
             } else {
                 let value = options.value()?;
                 let is_odd = !options.left().is_multiple_of(2);
-                let test = parse_condition(ctx, (name, negated), value)
+                let test = parse_condition(ctx, name, negated, value)
                     .map_err(|error| if is_odd { CmdError::Syntax } else { error })?;
                 replace_test(&mut tests, test, negated);
             }
@@ -139,10 +139,11 @@ fn replace_test<'a>(tests: &mut Vec<(Test<'a>, bool)>, test: Test<'a>, negated: 
 /// The letters that the filter FLAGS accepts: all client flags of Redis and Valkey.
 const FLAG_LETTERS: &[u8] = b"bcdeirtuxABEIMNOPRSTU";
 
-/// Parses a condition with one value.
+/// Parses the filter `name` with its value. `negated` says that it had the prefix `NOT-`.
 fn parse_condition<'a>(
     ctx: &ServerCtx<'_>,
-    (name, negated): (&[u8], bool),
+    name: &[u8],
+    negated: bool,
     value: &'a [u8],
 ) -> Result<Test<'a>, CmdError> {
     Ok(match name {
@@ -224,6 +225,7 @@ fn kind_of(flags: SessionFlags) -> Kind {
 }
 
 impl Test<'_> {
+    /// Whether a connection passes this filter.
     fn holds(&self, conn: &Conn, now: Micros) -> bool {
         let session = &conn.session;
         match self {
@@ -244,7 +246,9 @@ impl Test<'_> {
             Self::IdleAtLeast(secs) => now.minus(session.last_active).as_secs() >= *secs,
             Self::Flags(wanted) => {
                 let letters = session.flag_letters();
-                wanted.iter().all(|it| letters.as_bytes().contains(it))
+                wanted
+                    .iter()
+                    .all(|letter| letters.as_bytes().contains(letter))
             }
             Self::LibName(name) => session.lib_name == *name,
             Self::LibVer(version) => session.lib_ver == *version,

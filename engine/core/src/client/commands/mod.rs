@@ -204,6 +204,7 @@ fn list(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     describe(ctx, &matching(ctx, &filter))
 }
 
+/// `CLIENT PAUSE timeout [WRITE|ALL]`
 fn pause(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let scopes = [("all", PauseScope::All), ("write", PauseScope::Writes)];
     let scope = choice(args.try_get(3).unwrap_or(b"all"), &scopes);
@@ -211,6 +212,7 @@ fn pause(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 4 {
         return Err(CmdError::Syntax);
     }
+
     let millis = timeout_millis(args.get(2))?;
     let mut until = ctx.now.monotonic.plus(Micros::from_millis(millis));
     if let Some(running) = ctx.server.clients.pause
@@ -222,26 +224,30 @@ fn pause(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             scope = PauseScope::All;
         }
     }
+
     set_client_pause(ctx, Some(Pause { until, scope }));
     ctx.reply.ok();
     Ok(())
 }
 
+/// `CLIENT UNBLOCK client-id [TIMEOUT|ERROR]`: replies with 1 if the client was blocked, else 0.
 fn unblock(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let reason = match args.try_get(3).unwrap_or(b"timeout") {
-        word if is(word, "timeout") => UnblockReason::Timeout,
-        word if is(word, "error") => UnblockReason::Error,
+        arg if is(arg, "timeout") => UnblockReason::Timeout,
+        arg if is(arg, "error") => UnblockReason::Error,
         _ => return refuse("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR"),
     };
+
     let id = u64::try_from(integer(args.get(2))?).ok();
     let found = id.and_then(|id| ctx.server.clients.find(id));
     // A flush has happened already, so neither a timeout nor an error would be true.
     let found =
         found.filter(|conn| ctx.server.blocked.awaited_by(*conn) != Some(&BlockedOn::Flush));
-    let over = SessionFlags(SessionFlags::UNBLOCKED.0 | SessionFlags::CLOSE_ASAP.0);
+
+    let ending = SessionFlags(SessionFlags::UNBLOCKED.0 | SessionFlags::CLOSE_ASAP.0);
     if let Some(conn) = found.and_then(|conn| ctx.server.clients.get_mut(conn))
         && conn.session.flags.intersects(SessionFlags::BLOCKED)
-        && !conn.session.flags.intersects(over)
+        && !conn.session.flags.intersects(ending)
     {
         // The client gets its reply at the end of the iteration. Until then, the flag makes a second CLIENT UNBLOCK
         // return 0.

@@ -13,7 +13,7 @@ fn switch(arg: &[u8]) -> Result<bool, CmdError> {
 }
 
 pub(super) fn capa(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    if args.iter_from(2).any(|word| is(word, "redirect")) {
+    if args.iter_from(2).any(|arg| is(arg, "redirect")) {
         ctx.session().flags.set(SessionFlags::CAPA_REDIRECT);
     }
     ctx.reply.ok();
@@ -49,9 +49,9 @@ pub(super) fn no_touch(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: OK for ON, nothing otherwise.
 pub(super) fn reply(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let mode = match args.get(2) {
-        word if is(word, "on") => ReplyMode::On,
-        word if is(word, "off") => ReplyMode::Off,
-        word if is(word, "skip") => ReplyMode::Skip,
+        arg if is(arg, "on") => ReplyMode::On,
+        arg if is(arg, "off") => ReplyMode::Off,
+        arg if is(arg, "skip") => ReplyMode::Skip,
         _ => return Err(CmdError::Syntax),
     };
     let session = ctx.session();
@@ -65,6 +65,7 @@ pub(super) fn reply(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// `CLIENT SETINFO LIB-NAME|LIB-VER value`
 pub(super) fn setinfo(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let attribute = args.get(2);
     let value = args.get(3);
@@ -77,6 +78,7 @@ pub(super) fn setinfo(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         let after = " cannot contain spaces, newlines or special characters.";
         return Err(CmdError::quoting("ERR ", attribute, after));
     }
+
     let value = Bytes::copy_from_slice(value);
     let session = ctx.session();
     if is_name {

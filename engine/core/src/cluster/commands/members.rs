@@ -15,8 +15,8 @@ const BUS_PORT_DISTANCE: u16 = 10_000;
 
 pub(super) fn bump_epoch(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let (epoch, is_new) = bus(ctx)?.bump_epoch();
-    let word = if is_new { "BUMPED" } else { "STILL" };
-    ctx.reply.simple(&format!("{word} {epoch}"));
+    let status = if is_new { "BUMPED" } else { "STILL" };
+    ctx.reply.simple(&format!("{status} {epoch}"));
     Ok(())
 }
 
@@ -34,8 +34,8 @@ pub(super) fn failover(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let mode = match (args.try_get(2), args.len()) {
         (_, 4..) => return Err(ctx.usage_error(args)),
         (None, _) => FailoverMode::Complete,
-        (Some(word), _) if is(word, "force") => FailoverMode::Force,
-        (Some(word), _) if is(word, "takeover") => FailoverMode::Takeover,
+        (Some(arg), _) if is(arg, "force") => FailoverMode::Force,
+        (Some(arg), _) if is(arg, "takeover") => FailoverMode::Takeover,
         (Some(_), _) => return Err(CmdError::Syntax),
     };
     let result = bus(ctx)?.failover(mode);
@@ -47,12 +47,14 @@ pub(super) fn forget(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     finish(ctx, result)
 }
 
-/// Replies: OK at once. CLUSTER NODES shows whether the other node has answered.
+/// `CLUSTER MEET ip port [bus-port]`: replies with OK at once. CLUSTER NODES shows whether the other
+/// node has answered.
 pub(super) fn meet(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     bus(ctx)?;
     if args.len() > 5 {
         return Err(ctx.usage_error(args));
     }
+
     let number = |index: usize, what: &str| {
         let arg = args.get(index);
         let text = format!("ERR Invalid {what} port specified: ");
@@ -63,6 +65,7 @@ pub(super) fn meet(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         4 => port.saturating_add(i64::from(BUS_PORT_DISTANCE)),
         _ => number(4, "bus")?,
     };
+
     let ip = str::from_utf8(args.get(2)).ok();
     let ip = ip.and_then(|ip| ip.parse::<IpAddr>().ok());
     let usable = |port: i64| u16::try_from(port).ok().filter(|port| *port > 0);
@@ -71,6 +74,7 @@ pub(super) fn meet(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         let text = "ERR Invalid node address specified: ";
         return Err(CmdError::quoting(text, &address, ""));
     };
+
     bus(ctx)?.meet(NodeAddress {
         ip: Some(ip),
         name: None,
@@ -82,6 +86,7 @@ pub(super) fn meet(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// `CLUSTER REPLICATE node-id | NO ONE`: makes this node a replica, or an empty primary again.
 pub(super) fn replicate(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let has_keys = has_keys(ctx);
     let bus = bus(ctx)?;
@@ -112,8 +117,8 @@ pub(super) fn reset(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let is_hard = match (args.try_get(2), args.len()) {
         (_, 4..) => return Err(ctx.usage_error(args)),
         (None, _) => false,
-        (Some(word), _) if is(word, "soft") => false,
-        (Some(word), _) if is(word, "hard") => true,
+        (Some(arg), _) if is(arg, "soft") => false,
+        (Some(arg), _) if is(arg, "hard") => true,
         (Some(_), _) => return Err(CmdError::Syntax),
     };
     let was_replica = bus(ctx)?.reset(is_hard, has_keys).map_err(refusal)?;

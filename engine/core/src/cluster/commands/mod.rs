@@ -357,17 +357,18 @@ fn valid_slot(number: impl TryInto<u16>) -> Option<u16> {
 
 /// Reads pairs of a first and a last slot, with the errors of Redis.
 pub(super) fn slot_pairs<'w>(
-    words: impl IntoIterator<Item = &'w [u8]>,
+    args: impl IntoIterator<Item = &'w [u8]>,
 ) -> Result<SlotSet, CmdError> {
     let mut slots = SlotSet::default();
-    let mut words = words.into_iter();
-    while let Some(first) = words.next() {
-        let (first, last) = (slot(first)?, slot(words.next().ok_or(CmdError::Syntax)?)?);
+    let mut args = args.into_iter();
+    while let Some(first) = args.next() {
+        let (first, last) = (slot(first)?, slot(args.next().ok_or(CmdError::Syntax)?)?);
         if first > last {
             return Err(CmdError::text(format!(
                 "ERR start slot number {first} is greater than end slot number {last}"
             )));
         }
+
         if let Some(twice) = (first..=last).find(|slot| slots.has(*slot)) {
             let text = format!("ERR Slot {twice} specified multiple times");
             return Err(CmdError::text(text));

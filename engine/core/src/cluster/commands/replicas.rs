@@ -63,11 +63,13 @@ fn follow_task(ctx: &mut ServerCtx<'_>, task: &[u8]) -> Outcome {
         .zip(NodeId::parse(source))
         .ok_or(CmdError::Syntax)?;
     let slots = slot_pairs(ranges.split(|byte| matches!(byte, b' ' | b'-')))?;
+
     // Redis runs one migration at a time.
     let former = ctx.server.migrations.running().find(|job| job.name != name);
     if let Some(former) = former.map(|job| job.name) {
         fail_copy(ctx, former);
     }
+
     match (operation, state) {
         (b"import", b"completed") => end_copy(ctx, name, Stage::Succeeded, ""),
         (b"import", b"failed" | b"canceled") => fail_copy(ctx, name),
@@ -145,18 +147,21 @@ fn note_moves(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let mut open = Vec::new();
     let mut deleted = SlotSet::default();
     let mut copied = SlotSet::default();
-    let slot = |at| {
-        let number = args.try_get(at).and_then(parse_u64);
+    let slot = |index| {
+        let number = args.try_get(index).and_then(parse_u64);
         number.and_then(valid_slot).ok_or(CmdError::Syntax)
     };
-    for at in (3..args.len()).step_by(3) {
-        let first = slot(at + 1)?;
-        if is_option(args, at, "deleted") {
-            deleted.extend(first..=slot(at + 2)?);
-        } else if is_option(args, at, "copied") {
-            copied.extend(first..=slot(at + 2)?);
+
+    // The arguments are triples: DELETED or COPIED with a range of slots, or IMPORTING or MIGRATING
+    // with a slot and the other node.
+    for index in (3..args.len()).step_by(3) {
+        let first = slot(index + 1)?;
+        if is_option(args, index, "deleted") {
+            deleted.extend(first..=slot(index + 2)?);
+        } else if is_option(args, index, "copied") {
+            copied.extend(first..=slot(index + 2)?);
         } else {
-            let other = args.try_get(at + 2).and_then(NodeId::parse);
+            let other = args.try_get(index + 2).and_then(NodeId::parse);
             open.push(OpenSlot {
                 slot: first,
                 other: other.ok_or(CmdError::Syntax)?,
@@ -164,11 +169,13 @@ fn note_moves(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             });
         }
     }
+
     let view = view(ctx)?;
     bus(ctx)?.follow_open_slots(&open);
     // Skip the slots that this shard seems to own. If the primary has lost some of them, this node learns that later
     // from their new owner.
     let own = view.slots_of_shard();
+
     let slots = &mut ctx.server.migrations.slots;
     slots.forget_foreign();
     slots.apply(SlotEvent::Interrupted, copied.without(own).iter());

@@ -52,13 +52,15 @@ fn next_slot(view: &ClusterView, from: u16) -> Option<u16> {
     (from..SLOTS).find(|slot| view.owner(*slot).is_some())
 }
 
-/// Replies: the next cursor, "0" at the end, and an array of keys.
+/// `CLUSTERSCAN cursor [MATCH pattern] [COUNT count] [TYPE type] [SLOT slot]`: replies with the next
+/// cursor, "0" at the end, and an array of keys.
 pub(super) fn cluster_scan(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let view = bus(ctx)?.newest_view();
     let options = ScanOptions::read(args, 2, ScanCommand::Slots)?;
     let budget = ctx.budget(args);
     let filter = options.filter(&budget);
-    let only = options.slot.map(slot).transpose()?;
+    let only_slot = options.slot.map(slot).transpose()?;
+
     let start = ctx.reply.position();
     let name = ctx
         .server
@@ -66,9 +68,10 @@ pub(super) fn cluster_scan(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome 
         .run_id
         .get(..NAME_LETTERS)
         .unwrap_or("here");
+
     if args.get(1) == b"0" {
         // For cursor 0, return no keys, only a cursor for the first slot. The client sends that to the slot's owner.
-        let slot = only.or_else(|| next_slot(&view, 0)).unwrap_or(0);
+        let slot = only_slot.or_else(|| next_slot(&view, 0)).unwrap_or(0);
         let place = Place {
             node: name,
             slot,
@@ -77,19 +80,23 @@ pub(super) fn cluster_scan(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome 
         reply_scan_at(&mut ctx.reply, start, place.write().as_bytes(), 0);
         return Ok(());
     }
+
     let mut place = Place::parse(args.get(1)).ok_or(CmdError::InvalidCursor)?;
-    if only.is_some_and(|only| only != place.slot) {
+    if only_slot.is_some_and(|only_slot| only_slot != place.slot) {
         return refuse("ERR Cursor slot mismatch with SLOT argument");
     }
+    // A position means nothing on another node, so the slot is scanned from its start.
     if place.node != name {
         place.node = name;
         place.position = 0;
     }
+
+    // Continue with the following slots as long as the same node serves them.
     let owner = |slot| view.owner(slot).map(|owner| owner.id);
-    let served = owner(place.slot);
+    let first_owner = owner(place.slot);
     let db = ctx.keyspace.peek_db(ctx.db);
     let mut seen = 0;
-    let mut shown = 0;
+    let mut returned = 0;
     let is_at_end = loop {
         let most = usize::try_from(options.count - seen).unwrap_or(usize::MAX);
         place.position = db.scan_slot(place.slot, place.position, most, &mut |entry| {
@@ -99,24 +106,30 @@ pub(super) fn cluster_scan(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome 
             // The index of the slot still lists expired keys; `peek` filters them out.
             if is_wanted && db.peek(&ctx.keyspace.key(entry.key())).is_some() {
                 ctx.reply.bulk(entry.key());
-                shown += 1;
+                returned += 1;
             }
         });
+
         if place.position == 0 {
-            let next = next_slot(&view, place.slot + 1).filter(|_| only.is_none());
-            let Some(next) = next else { break true };
+            if only_slot.is_some() {
+                break true;
+            }
+            let Some(next) = next_slot(&view, place.slot + 1) else {
+                break true;
+            };
             place.slot = next;
         }
-        if seen >= options.count || owner(place.slot) != served {
+        if seen >= options.count || owner(place.slot) != first_owner {
             break false;
         }
     };
+
     let cursor = if is_at_end {
         "0".to_owned()
     } else {
         place.write()
     };
     filter.finish()?;
-    reply_scan_at(&mut ctx.reply, start, cursor.as_bytes(), shown);
+    reply_scan_at(&mut ctx.reply, start, cursor.as_bytes(), returned);
     Ok(())
 }

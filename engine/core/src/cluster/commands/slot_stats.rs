@@ -216,6 +216,7 @@ fn read_order(args: &Args<'_>) -> Result<(usize, bool), CmdError> {
     let mut limit = None;
     let mut is_ascending = None;
     let all = usize::from(SLOTS);
+
     let mut options = Options::from(args, 4);
     while let Some(arg) = options.next() {
         let is_repeated = if is(arg, "limit") {
@@ -230,5 +231,6 @@ fn read_order(args: &Args<'_>) -> Result<(usize, bool), CmdError> {
             return refuse("ERR Multiple filters of the same type are disallowed.");
         }
     }
+
     Ok((limit.unwrap_or(all), is_ascending.unwrap_or(false)))
 }

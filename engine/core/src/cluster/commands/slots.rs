@@ -22,7 +22,7 @@ pub(super) fn remove(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let slots = listed(ctx, args)?;
     ctx.server
         .migrations
-        .refuse_if_granted(|it| slots.has(it))?;
+        .refuse_if_granted(|slot| slots.has(slot))?;
     let result = bus(ctx)?.remove_slots(&slots);
     if result.is_ok() {
         handover::disown(ctx, &slots);
@@ -37,6 +37,7 @@ fn listed(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Result<SlotSet, CmdError>
     if has_ranges && !args.len().is_multiple_of(2) {
         return Err(ctx.arity_error());
     }
+
     let mut slots = SlotSet::default();
     let distance = usize::from(has_ranges);
     for index in (2..args.len()).step_by(1 + distance) {
@@ -52,6 +53,7 @@ fn listed(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Result<SlotSet, CmdError>
             return Err(CmdError::text(text));
         }
     }
+
     Ok(slots)
 }
 
@@ -66,25 +68,31 @@ pub(super) fn count_keys(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 /// CLUSTER FLUSHSLOT empties a slot with up to this many keys at once. A larger slot is emptied over several iterations.
 pub(super) const REMOVED_AT_ONCE: usize = 1000;
 
-/// Replies: OK when the keys are gone from all databases. Effects: notifies `del` for each.
+/// `CLUSTER FLUSHSLOT slot [ASYNC|SYNC]`: replies with OK when the keys are gone from all databases.
+/// Each key gets a `del` notification.
 pub(super) fn flush_keys(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     require_cluster(ctx)?;
     match (args.try_get(3), args.len()) {
         (_, 5..) => return Err(ctx.usage_error(args)),
         // ASYNC and SYNC are both accepted, and make no difference: large values are always freed in the background.
-        (Some(word), _) if !is_flush_mode(word) => return Err(CmdError::Syntax),
+        (Some(arg), _) if !is_flush_mode(arg) => return Err(CmdError::Syntax),
         _ => {}
     }
+
     let slot = slot(args.get(2))?;
-    ctx.server.migrations.refuse_if_granted(|it| it == slot)?;
+    ctx.server
+        .migrations
+        .refuse_if_granted(|granted| granted == slot)?;
     let counts = ctx.keyspace.iter().map(|db| db.count_in_slot(slot));
     let is_large = counts.sum::<usize>() > REMOVED_AT_ONCE;
+    // Many keys are deleted in slices, while only this client waits.
     if is_large && ctx.may_block() && !ctx.server.replication.is_replica() {
         ctx.server.migrations.flushes.push_back(slot);
         ctx.server
             .wait(Wait::Event(BlockedOn::SlotFlush { slot }, None));
         return Ok(());
     }
+
     for index in db_indexes(ctx.keyspace) {
         while ctx.keyspace.remove_in_slot(index, slot, REMOVED_AT_ONCE) > 0 {}
     }
@@ -152,13 +160,16 @@ fn read_change(options: &mut Options<'_>) -> Result<SlotChange, CmdError> {
     }
 }
 
+/// `CLUSTER SETSLOT slot IMPORTING node|MIGRATING node|NODE node|STABLE [TIMEOUT ms]`. If all replicas
+/// understand it, it is propagated to them, and the reply waits until they have it.
 pub(super) fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     bus(ctx)?;
     let slot = slot(args.get(2))?;
     let mut options = Options::from(args, 3);
     let change = read_change(&mut options)?;
-    let words = options.position();
+    let args_before_timeout = options.position();
     let deadline = read_timeout(ctx, &mut options)?;
+
     if ctx.replays_records() {
         // A replica records its primary's change, so that it can continue the migration if it is promoted.
         bus(ctx)?.follow_slot_change(slot, change);
@@ -168,37 +179,45 @@ pub(super) fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.ok();
         return Ok(());
     }
-    ctx.server.migrations.refuse_if_granted(|it| it == slot)?;
+
+    ctx.server
+        .migrations
+        .refuse_if_granted(|granted| granted == slot)?;
     if handover::replaces_setslot(ctx, slot) {
         return handover::set_slot(ctx, slot, change);
     }
+
     let can_follow = ctx
         .server
         .replication
         .replicas()
         .servers()
-        .all(|it| it.follows_slot_changes());
+        .all(|replica| replica.follows_slot_changes());
     let waits = can_follow && ctx.server.replication.has_followers() && ctx.may_block();
     // Complete an import only after the replicas know of it. Otherwise a failure of this node could leave the slot
     // without an owner.
-    let is_late = waits && bus(ctx)?.completes_import(slot, change);
-    if !is_late {
+    let is_deferred = waits && bus(ctx)?.completes_import(slot, change);
+    if !is_deferred {
         let is_here = |db: &Db| db.count_in_slot(slot) > 0;
         let has_keys = matches!(change, SlotChange::Owner(_)) && ctx.keyspace.iter().any(is_here);
         let result = bus(ctx)?.set_slot(slot, change, has_keys);
         result.map_err(refusal)?;
     }
+
     if can_follow && !ctx.server.replication.is_replica() {
-        let words: Vec<&[u8]> = (0..words).map(|index| args.get(index)).collect();
-        ctx.propagation.force_for_replicas(&words);
+        let argv: Vec<&[u8]> = (0..args_before_timeout)
+            .map(|index| args.get(index))
+            .collect();
+        ctx.propagation.force_for_replicas(&argv);
         if waits {
             ctx.server.replication.request_acks();
-            let arrived = is_late.then_some(slot);
+            let arrived = is_deferred.then_some(slot);
             let on = BlockedOn::SlotChange { offset: 0, arrived };
             ctx.server.wait(Wait::Event(on, deadline));
             return Ok(());
         }
     }
+
     ctx.reply.ok();
     Ok(())
 }

@@ -68,20 +68,23 @@ pub(super) fn replicas(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Replies: for each shard its slots, and all its nodes, also those that have failed.
+/// `CLUSTER SHARDS`: replies with the slots of each shard, and all its nodes, also those that have failed.
 pub(super) fn shards(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let client = client_side(ctx);
     let shards = bus(ctx)?.shards();
     let version = ctx.config.process.redis_version;
+
     let reply = &mut ctx.reply;
     reply.array(shards.len());
     for shard in shards {
         let id = shard.id.filter(|_| version.has(9, 0));
         reply.map(2 + usize::from(id.is_some()));
+
         reply.field("slots").array(2 * shard.slots.len());
         for slot in shard.slots.iter().flat_map(|(first, last)| [first, last]) {
             reply.integer((*slot).into());
         }
+
         reply.field("nodes").array(shard.nodes.len());
         for node in &shard.nodes {
             write_shard_node(reply, node, client);
@@ -93,6 +96,7 @@ pub(super) fn shards(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// Writes one node of CLUSTER SHARDS as a map. Its addresses are those that suit `client`.
 fn write_shard_node(reply: &mut Reply<'_>, member: &ShardNode, client: ClientSide) {
     let ShardNode { node, offset } = member;
     let with_tls = |uses_tls| node.client_port(ClientSide { uses_tls, ..client });
@@ -104,6 +108,7 @@ fn write_shard_node(reply: &mut Reply<'_>, member: &ShardNode, client: ClientSid
     ];
     let optional = optional.iter().filter(|(_, text)| !text.is_empty());
     reply.map(7 + usize::from(has_both) + optional.clone().count());
+
     text_field(reply, "id", node.id);
     for (name, uses_tls) in [("port", false), ("tls-port", true)] {
         if has_both || uses_tls == node.has_tls_first {
@@ -117,6 +122,7 @@ fn write_shard_node(reply: &mut Reply<'_>, member: &ShardNode, client: ClientSid
     for (name, text) in optional {
         text_field(reply, name, text);
     }
+
     let is_replica = node.primary.is_some();
     text_field(reply, "role", if is_replica { "replica" } else { "master" });
     reply.field("replication-offset").unsigned(*offset);
@@ -128,7 +134,8 @@ fn write_shard_node(reply: &mut Reply<'_>, member: &ShardNode, client: ClientSid
     text_field(reply, "health", health);
 }
 
-/// Replies: for each range its first and last slot, the primary, and the replicas that can answer reads.
+/// `CLUSTER SLOTS`: replies with each range's first and last slot, its primary, and the replicas that can
+/// answer reads.
 pub(super) fn slots(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let client = client_side(ctx);
     let bus = bus(ctx)?;
@@ -142,6 +149,7 @@ pub(super) fn slots(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
             replicas.entry(primary).or_default().push(node);
         }
     }
+
     let reply = &mut ctx.reply;
     let start = reply.position();
     let mut count = 0;
@@ -166,11 +174,13 @@ fn write_slot_node(reply: &mut Reply<'_>, node: &NodeView, client: ClientSide) {
     reply.bulk_or_null(node.client_host(client));
     reply.integer(node.client_port(client).into());
     reply.bulk(&node.id.digits());
+
     let ip = node.client_ip(client);
     let hostname = &node.announced.hostname;
     let zone = &node.announced.zone;
     let has_ip = client.preferred != EndpointType::Ip;
     let has_name = client.preferred != EndpointType::Hostname && !hostname.is_empty();
+
     reply.map(usize::from(has_ip) + usize::from(has_name) + usize::from(!zone.is_empty()));
     if has_ip {
         text_field(reply, "ip", ip);

@@ -16,16 +16,18 @@ use dovetail_command::options::{integer, is};
 use dovetail_command::{CmdError, Outcome, refuse};
 use dovetail_resp::Args;
 
-/// Replies: OK. For a client, the keys are deleted in the background.
+/// `TRIMSLOTS RANGES count first last ...`: replies with OK. If a client sends it, the keys are deleted
+/// in the background.
 pub(super) fn trim_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if !is(args.get(1), "ranges") {
         return refuse("ERR missing ranges argument");
     }
     let ranges = usize::try_from(integer(args.get(2))?).ok();
-    if ranges.and_then(|it| it.checked_mul(2)) != Some(args.len() - 3) {
+    if ranges.and_then(|count| count.checked_mul(2)) != Some(args.len() - 3) {
         return refuse("ERR invalid number of ranges");
     }
     let slots = slot_pairs(args.iter_from(3))?;
+
     if [PRIMARY, LOADER].contains(&ctx.conn) {
         replay(ctx, &slots);
     } else {
@@ -47,6 +49,7 @@ fn leave_to_cleanup(ctx: &mut ServerCtx<'_>, slots: &SlotSet) -> Outcome {
             "ERR With replication-mode quorum or all, a shard deletes the keys of other shards by itself",
         );
     }
+
     let bus = ctx.server.cluster.as_deref();
     let is_served = |slot: &u16| {
         view.is_mine(*slot)
@@ -57,6 +60,7 @@ fn leave_to_cleanup(ctx: &mut ServerCtx<'_>, slots: &SlotSet) -> Outcome {
         let text = format!("ERR the slot {slot} is served by this node");
         return Err(CmdError::text(text));
     }
+
     let migrations = &mut *ctx.server.migrations;
     if migrations.overlapping(slots).is_some() {
         return refuse("ERR Some of the slots are being migrated to this node");
@@ -77,9 +81,12 @@ fn replay(ctx: &mut ServerCtx<'_>, slots: &SlotSet) {
     } else {
         usize::MAX
     };
+
     if !ctx.config.cluster.cluster_enabled {
-        return scan_and_remove(ctx, slots, budget);
+        scan_and_remove(ctx, slots, budget);
+        return;
     }
+
     for db in (0..).map(DbIndex).take(ctx.keyspace.count()) {
         if ctx.keyspace.peek_db(db).is_empty() {
             continue;
@@ -87,10 +94,12 @@ fn replay(ctx: &mut ServerCtx<'_>, slots: &SlotSet) {
         for slot in slots.iter() {
             budget -= ctx.keyspace.remove_in_slot(db, slot, budget);
             if budget == 0 {
-                return ctx.session().set_flags(SessionFlags::UNFINISHED_CHANGE);
+                ctx.session().set_flags(SessionFlags::UNFINISHED_CHANGE);
+                return;
             }
         }
     }
+
     // A primary that has restarted during an import does not say that the import has failed.
     if let Some(name) = ctx.server.migrations.overlapping(slots).map(|job| job.name) {
         replicas::fail_copy(ctx, name);
@@ -103,26 +112,30 @@ fn scan_and_remove(ctx: &mut ServerCtx<'_>, slots: &SlotSet, mut budget: usize) 
         .server
         .clients
         .has_flag(ctx.conn, SessionFlags::REPEATED_CHANGE);
-    let (first, mut cursor) = if is_repeated {
+    // A repeated command continues where the last one ran out of budget.
+    let (first_db, mut cursor) = if is_repeated {
         ctx.server.migrations.trimmed_to
     } else {
         (0, 0)
     };
+
     for (index, db) in (0..)
         .map(DbIndex)
         .enumerate()
         .take(ctx.keyspace.count())
-        .skip(first)
+        .skip(first_db)
     {
         loop {
             if budget == 0 {
                 ctx.server.migrations.trimmed_to = (index, cursor);
-                return ctx.session().set_flags(SessionFlags::UNFINISHED_CHANGE);
+                ctx.session().set_flags(SessionFlags::UNFINISHED_CHANGE);
+                return;
             }
             let (next, seen) = ctx
                 .keyspace
                 .remove_by_slot(db, cursor, |slot| slots.has(slot));
-            (cursor, budget) = (next, budget.saturating_sub(seen.max(1)));
+            cursor = next;
+            budget = budget.saturating_sub(seen.max(1));
             if cursor == 0 {
                 break;
             }

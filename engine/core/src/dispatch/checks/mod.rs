@@ -184,6 +184,7 @@ pub(crate) fn admit_client(
         ctx.server.clients.close_after_reply(ctx.conn);
         return Err(Refusal::Closing);
     }
+
     let needs_login = !ctx.commands.row(command).flags.intersects(Flags::NO_AUTH);
     if needs_login && flags.intersects(SessionFlags::UNAUTHENTICATED) {
         return Err(CmdError::NoAuth.into());
@@ -191,16 +192,19 @@ pub(crate) fn admit_client(
     if flags.intersects(SessionFlags::OPERATOR) {
         check_operator(ctx, command)?;
     }
+
     check_rules(ctx, flags, command, args)?;
     check_slots(ctx, flags, command, args)?;
     check_redirect(ctx, flags, command, args)?;
     check_modes(ctx, flags, command, args)?;
+
     let request = request_flags(ctx, command, args);
     check_persistence(ctx, command, request)?;
     check_role(ctx, request)?;
     if ctx.server.replication.is_linearizable() && uses_data(ctx, command, args, request) {
         check_linearizable(ctx, flags, command)?;
     }
+
     // A replica's commands are postponed only if they write: it must still acknowledge earlier changes during a
     // pause.
     if !flags.intersects(SessionFlags::REPLICA) || request.any.intersects(Flags::WRITE) {
@@ -214,6 +218,7 @@ pub(crate) fn admit_client(
     if overtakes_changes(ctx, command, args) {
         return Err(Refusal::Postponed(Awaited::Changes));
     }
+
     // Check the memory last, because this evicts keys: a command that is refused must not cause
     // that.
     Ok(check_memory(ctx, eviction, request)?)
@@ -258,6 +263,7 @@ fn check_modes(
         let text = "ERR Replica can't interact with the keyspace";
         return Err(CmdError::fixed(text).into());
     }
+
     if flags.intersects(SessionFlags::PUBSUB)
         && ctx.reply.protocol == Protocol::Resp2
         && !row.spec.traits.intersects(Traits::FOR_SUBSCRIBERS)
@@ -269,6 +275,7 @@ fn check_modes(
         );
         return Err(CmdError::text(text).into());
     }
+
     match &ctx.server.scripts.busy {
         // SCRIPT KILL and FUNCTION STATS wait too: for them, no script is busy yet.
         Some(unit) if unit.is_within_limit => {
@@ -278,11 +285,13 @@ fn check_modes(
                 Err(Refusal::Postponed(Awaited::EndOfPause))
             }
         }
-        Some(script) if !may_run_during_script(ctx, command, args) => Err(if script.is_debugged {
-            Refusal::Postponed(Awaited::EndOfPause)
-        } else {
-            CmdError::fixed(script.error()).into()
-        }),
+        Some(script) if !may_run_during_script(ctx, command, args) => {
+            if script.is_debugged {
+                Err(Refusal::Postponed(Awaited::EndOfPause))
+            } else {
+                Err(CmdError::fixed(script.error()).into())
+            }
+        }
         _ => Ok(()),
     }
 }
@@ -291,9 +300,9 @@ fn check_modes(
 /// keys must not be saved, so SHUTDOWN needs NOSAVE.
 fn may_run_during_script(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> bool {
     let row = ctx.commands.row(command);
-    let mut words = args.iter_from(1);
+    let mut options = args.iter_from(1);
     let saves = row.spec.traits.intersects(Traits::SAVES_UNLESS_NOSAVE)
-        && !words.any(|word| word.eq_ignore_ascii_case(b"nosave"));
+        && !options.any(|arg| arg.eq_ignore_ascii_case(b"nosave"));
     row.flags.intersects(Flags::ALLOW_BUSY) && !saves
 }
 
@@ -318,6 +327,7 @@ fn check_persistence(
             false
         }
     };
+
     if is_refused {
         Err(CmdError::LOADING)
     } else {
@@ -330,7 +340,7 @@ fn check_persistence(
 fn check_role(ctx: &ServerCtx<'_>, request: RequestFlags) -> Result<(), CmdError> {
     let writes = request.any.intersects(Flags::WRITE);
     let is_refused = match ctx.server.replication.restriction() {
-        // `check_linearizable` decides about the second.
+        // `check_linearizable` decides what may run without a quorum.
         ReplicationRestriction::None | ReplicationRestriction::NoQuorum { .. } => false,
         ReplicationRestriction::Stale { .. } | ReplicationRestriction::BehindReplica => {
             !request.all.intersects(Flags::STALE)
@@ -340,6 +350,7 @@ fn check_role(ctx: &ServerCtx<'_>, request: RequestFlags) -> Result<(), CmdError
             .intersects(USES_DATA.union(Flags::MAY_REPLICATE)),
         _ => writes,
     };
+
     if is_refused {
         let error = ctx.server.replication.restriction_error(writes);
         Err(CmdError::fixed(error))
@@ -356,7 +367,7 @@ fn uses_data(
     request: RequestFlags,
 ) -> bool {
     let session = ctx.server.clients.session(ctx.conn);
-    let watches = || session.is_some_and(|it| !it.transaction().watched().is_empty());
+    let watches = || session.is_some_and(|session| !session.transaction().watched().is_empty());
     request.any.intersects(USES_DATA) || (runs_queue(ctx, command) && (args.len() > 1 || watches()))
 }
 
@@ -375,6 +386,7 @@ fn check_linearizable(
         }
         return Err(CmdError::fixed(no_quorum_error(is_in_cluster)));
     }
+
     // A client of a deposed primary does not know that it talks to a replica.
     let accepts_old_data = flags.intersects(SessionFlags::READS_REPLICA)
         || ctx.config.replication.quorum_replica_reads;
@@ -383,9 +395,10 @@ fn check_linearizable(
             "READONLY This server is a replica, and its data may be old. Ask the master, or send READONLY first.",
         ));
     }
+
     let traits = |id| ctx.commands.row(id).spec.traits;
     let mut queue = commands_of_exec(ctx, command).iter();
-    if queue.any(|it| traits(it.command).intersects(Traits::LEAVES_PRIMARY)) {
+    if queue.any(|queued| traits(queued.command).intersects(Traits::LEAVES_PRIMARY)) {
         return Err(CmdError::fixed(
             "ERR In this replication-mode, a transaction cannot both use data and change the role of the server",
         ));
@@ -431,10 +444,11 @@ fn overtakes_changes(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -
     if !ctx.server.replication.has_unexecuted_changes() || ctx.server.scripts.busy.is_some() {
         return false;
     }
+
     let mut queue = commands_of_exec(ctx, command).iter();
     match ctx.multi() {
         None => leaves_primary(ctx, command, args),
-        Some(_) => queue.any(|it| leaves_primary(ctx, it.command, &it.args.args())),
+        Some(_) => queue.any(|queued| leaves_primary(ctx, queued.command, &queued.args.args())),
     }
 }
 
@@ -445,6 +459,7 @@ fn leaves_primary(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> b
     if !spec.traits.intersects(Traits::LEAVES_PRIMARY) {
         return false;
     }
+
     let replication = &ctx.server.replication;
     let primary = replication.primary();
     let arg = |index| args.try_get(index).unwrap_or_default();
@@ -452,8 +467,8 @@ fn leaves_primary(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> b
         "replicaof" | "slaveof" | "failover" if ctx.server.cluster.is_some() => false,
         "replicaof" | "slaveof" => match parse_u64(arg(2)).map(u16::try_from) {
             Some(Ok(port)) => {
-                let is_same = primary.is_some_and(|it| {
-                    it.port() == port && it.host().as_bytes().eq_ignore_ascii_case(arg(1))
+                let is_same = primary.is_some_and(|primary| {
+                    primary.port() == port && primary.host().as_bytes().eq_ignore_ascii_case(arg(1))
                 });
                 !is_same || replication.is_copying_as_nominee()
             }
@@ -464,7 +479,7 @@ fn leaves_primary(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> b
         "shutdown" => {
             let mut options = ShutdownOptions::default();
             for arg in args.iter_from(1) {
-                // ABORT is no such option.
+                // SHUTDOWN ABORT, or a syntax error: the server does not shut down.
                 let Some(option) = options.named(arg) else {
                     return false;
                 };
@@ -483,27 +498,35 @@ fn uses_held_slot(
     command: CommandId,
     args: &Args<'_>,
 ) -> bool {
-    let writes = Flags::WRITE.union(Flags::MAY_REPLICATE);
-    let writes = request.any.intersects(writes);
-    let held = ctx.server.clients.held_slots();
-    let Some(held) = held.filter(|held| writes || !held.with_reads.is_empty()) else {
+    let writes = request
+        .any
+        .intersects(Flags::WRITE.union(Flags::MAY_REPLICATE));
+    let Some(held) = ctx.server.clients.held_slots() else {
         return false;
     };
+    if !writes && held.with_reads.is_empty() {
+        return false;
+    }
+
     let slots = if writes {
         &held.slots
     } else {
         &held.with_reads
     };
+
     let mut has_keys = false;
     let mut is_held = false;
     each_key(ctx, command, args, &mut |key| {
         has_keys = true;
         is_held |= slots.has(slot_of(key));
     });
+
+    // A write without keys, such as FLUSHALL, and a script can change keys that they do not name.
     let writes_all = !has_keys && request.any.intersects(Flags::WRITE);
     is_held || (writes && held.with_unnamed_keys && (writes_all || runs_script(ctx, command)))
 }
 
+/// Checks a command that a script calls. The first write also decides whether the script may write.
 fn admit_script(
     ctx: &mut ServerCtx<'_>,
     script: ScriptLimits<'_>,
@@ -516,6 +539,7 @@ fn admit_script(
             "ERR Wrong number of args calling Redis command from script",
         ));
     }
+
     let flags = row.flags;
     let is_debug = || ctx.server.scripts.may_call_debug && row.spec.name == "debug";
     if flags.intersects(Flags::NOSCRIPT) && !is_debug() {
@@ -529,26 +553,31 @@ fn admit_script(
             "ERR Write commands are not allowed from read-only scripts.",
         ));
     }
+
     if ctx.replays_records() {
         // The script is being replayed. This command was allowed in the original run, so it must run now too.
         return Ok(());
     }
-    let unit = ctx.session().flags();
+
+    let session_flags = ctx.session().flags();
     debug_assert!(
-        unit.intersects(SessionFlags::EXECUTING),
+        session_flags.intersects(SessionFlags::EXECUTING),
         "outside of a unit, each command of a script would be admitted on its own"
     );
-    if let Some((request, denial, user)) = denial(ctx, unit, command, args, DeniedIn::Script) {
+    if let Some((request, denial, user)) =
+        denial(ctx, session_flags, command, args, DeniedIn::Script)
+    {
         return Err(request.script_error(denial, &user));
     }
     check_slots_in_script(ctx, script.slots, command, args)?;
-    if writes && !unit.intersects(SessionFlags::MAY_WRITE) {
+    if writes && !session_flags.intersects(SessionFlags::MAY_WRITE) {
         check_first_write(ctx)?;
     }
     if script.lacks_memory && flags.intersects(Flags::DENYOOM) {
         return Err(OUT_OF_MEMORY);
     }
-    if unit.intersects(SessionFlags::DATA_IS_STALE) && !flags.intersects(Flags::STALE) {
+
+    if session_flags.intersects(SessionFlags::DATA_IS_STALE) && !flags.intersects(Flags::STALE) {
         let error = if ctx.server.replication.is_replica() {
             "ERR Can not execute the command on a stale replica"
         } else {
@@ -556,6 +585,7 @@ fn admit_script(
         };
         return Err(CmdError::fixed(error));
     }
+
     if writes {
         ctx.session().set_flags(SessionFlags::MAY_WRITE);
     }
@@ -591,6 +621,7 @@ fn check_is_change(
     if !row.spec.accepts(args) {
         return Err(CmdError::Arity(row.full_name.clone()));
     }
+
     // Allow admin commands that write or are replicated, such as PFDEBUG and CLUSTER SETSLOT.
     let changes = Flags::WRITE.union(Flags::MAY_REPLICATE);
     let refused = if row.flags.intersects(changes) {
@@ -598,10 +629,11 @@ fn check_is_change(
     } else {
         refused
     };
+
     // Old Redis versions replicate and log a script itself, not its changes.
-    let is_sent =
+    let is_propagated =
         row.spec.group == Group::Scripting || row.spec.traits.intersects(Traits::CONCERNS_REPLICAS);
-    if row.flags.intersects(refused) && !is_sent {
+    if row.flags.intersects(refused) && !is_propagated {
         return Err(CmdError::fixed("ERR this command does not change data"));
     }
     if runs_queue(ctx, command) {
@@ -619,6 +651,7 @@ fn changes_computed_string(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<
     if computation.client == ctx.conn {
         return false;
     }
+
     let changes = |command, args: &Args<'_>| {
         let spec = ctx.commands.row(command).spec;
         let flags = effective_flags(ctx, command, args);
@@ -629,10 +662,11 @@ fn changes_computed_string(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<
         flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE))
             && find_key(spec, args, |key| is_used(key.index)).is_ok_and(|key| key.is_some())
     };
+
     // Inside MULTI only EXEC can change the string: other commands are just queued.
     let mut queue = commands_of_exec(ctx, command).iter();
     match ctx.multi() {
         None => changes(command, args),
-        Some(_) => queue.any(|it| changes(it.command, &it.args.args())),
+        Some(_) => queue.any(|queued| changes(queued.command, &queued.args.args())),
     }
 }

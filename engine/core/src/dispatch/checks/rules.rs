@@ -56,15 +56,21 @@ pub(super) fn denial<'r, 'c: 'r>(
     let conn = ctx.server.clients.get(ctx.conn)?;
     let user = conn.session().user()?;
     let row = ctx.commands.row(command);
+
     // A queued SELECT applies to the commands queued after it, but not to EXEC itself: the SELECT has not run yet.
     let is_queued = !row.spec.traits.intersects(Traits::RUNS_INSIDE_MULTI);
-    let multi = conn.session().transaction().multi().filter(|_| is_queued);
+    let multi = if is_queued {
+        conn.session().transaction().multi()
+    } else {
+        None
+    };
     let request = Request {
         command,
         row,
         args,
         db: multi.and_then(|multi| multi.db()).unwrap_or(ctx.db),
     };
+
     let denial = request.denial(user)?;
     let user = Rc::clone(user);
     note_denial(ctx, &request, denial, context);

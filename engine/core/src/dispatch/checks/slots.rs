@@ -6,7 +6,7 @@ use crate::client::SessionFlags;
 use crate::cluster::client_side;
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::request_info::{
-    commands_of_exec, each_key, each_word_with_slot, first_slot, request_flags,
+    commands_of_exec, each_arg_with_slot, each_key, first_slot, request_flags,
 };
 use dovetail_base::hash_slot::slot_of;
 use dovetail_cluster::NodeView;
@@ -114,23 +114,26 @@ pub(super) fn check_slots_in_script(
         count_incompatible_script(ctx, slots, command, args);
         return Ok(());
     };
+
     let view = bus.present_view();
-    let mut first = None;
+    let mut first_slot = None;
     let mut are_here = true;
     each_key(ctx, command, args, &mut |key| {
         let slot = slot_of(key);
-        are_here &= *first.get_or_insert(slot) == slot
+        are_here &= *first_slot.get_or_insert(slot) == slot
             && !ctx.server.migrations.withholds(slot)
             && (view.is_in_my_shard(slot) || view.importing.contains_key(&slot));
     });
+
     let traits = ctx.commands.row(command).spec.traits;
     if !traits.intersects(Traits::MOVES_KEYS)
-        && first.is_some_and(|slot| view.migrating.contains_key(&slot))
+        && first_slot.is_some_and(|slot| view.migrating.contains_key(&slot))
     {
         // If the slot is migrating, a key that is missing here may be on the target node already.
         are_here &= presence(ctx, command, args).missing == 0;
     }
-    match first {
+
+    match first_slot {
         _ if !are_here => Err(CmdError::fixed(
             "ERR Script attempted to access a non local key in a cluster node",
         )),
@@ -186,6 +189,10 @@ fn take_asking(ctx: &mut ServerCtx<'_>, flags: SessionFlags) -> bool {
     applies
 }
 
+/// Decides whether this node serves a request. `is_asking` says that the client has sent ASKING.
+///
+/// # Errors
+/// The redirection (MOVED, ASK), or why no node serves it now (CROSSSLOT, TRYAGAIN, CLUSTERDOWN).
 #[cold]
 pub(crate) fn judge_slots(
     ctx: &ServerCtx<'_>,
@@ -197,15 +204,17 @@ pub(crate) fn judge_slots(
     let Some(bus) = ctx.server.cluster.as_deref() else {
         return Ok(());
     };
+
     let view = bus.present_view();
-    let (first, crosses) = first_slot(ctx, command, args);
+    let (first, crosses_slots) = first_slot(ctx, command, args);
     let Some(slot) = first else {
         return Ok(());
     };
     let owner = view.owner(slot).ok_or(UNASSIGNED)?;
-    if crosses {
+    if crosses_slots {
         return Err(CROSSES_SLOTS);
     }
+
     let row = ctx.commands.row(command);
     let writes = request_flags(ctx, command, args)
         .any
@@ -217,6 +226,7 @@ pub(crate) fn judge_slots(
     let presence = || presence(ctx, command, args);
     let follows_owner = view.me().primary == Some(owner.id);
     let may_read = flags.intersects(SessionFlags::READS_REPLICA) && !writes;
+
     if is_for_channels {
         // A slot's owner serves its shard channels until the whole slot has moved to another node.
         return if view.is_in_my_shard(slot) {
@@ -225,20 +235,27 @@ pub(crate) fn judge_slots(
             Err(redirection(ctx, "MOVED", slot, owner))
         };
     }
+
     let moves_keys = row.spec.traits.intersects(Traits::MOVES_KEYS);
     if view.is_mine(slot) || follows_owner && may_read {
         check_open(ctx, slot)?;
         let target = view.migrating.get(&slot);
         let target = target.and_then(|id| view.nodes.iter().find(|node| node.id == *id));
-        let Some(target) = target.filter(|_| !moves_keys) else {
+        let Some(target) = target else {
             return Ok(());
         };
+        if moves_keys {
+            return Ok(());
+        }
+
+        // The slot is migrating key by key. Keys that are missing here may be on the target.
         return match presence() {
             Presence { missing: 0, .. } => Ok(()),
             Presence { here: 0, .. } => Err(redirection(ctx, "ASK", slot, target)),
             _ => Err(TRY_AGAIN),
         };
     }
+
     let is_arriving = view.importing.contains_key(&slot);
     if is_arriving && moves_keys {
         // Allow MIGRATE on an importing slot: `redis-cli --cluster fix` uses it to return keys to the owner.
@@ -250,6 +267,7 @@ pub(crate) fn judge_slots(
             _ => Ok(()),
         };
     }
+
     Err(redirection(ctx, "MOVED", slot, owner))
 }
 
@@ -257,7 +275,8 @@ pub(crate) fn judge_slots(
 /// handover, the request is postponed instead.
 fn check_open(ctx: &ServerCtx<'_>, slot: u16) -> Result<(), CmdError> {
     let held = ctx.server.clients.held_slots();
-    if ctx.server.migrations.withholds(slot) && !held.is_some_and(|it| it.with_reads.has(slot)) {
+    if ctx.server.migrations.withholds(slot) && !held.is_some_and(|held| held.with_reads.has(slot))
+    {
         Err(HANDED_OVER)
     } else {
         Ok(())
@@ -299,21 +318,23 @@ fn check_when_down(
     }
 }
 
+/// Counts the distinct keys of a request that exist on this node, and those that do not.
 fn presence(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> Presence {
     let mut here = BTreeSet::new();
     let mut missing = BTreeSet::new();
     let db = ctx.keyspace.peek_db(ctx.db);
-    each_word_with_slot(ctx, command, args, &mut |word, flags| {
-        let key = ctx.keyspace.key(word);
+    each_arg_with_slot(ctx, command, args, &mut |arg, flags| {
+        let key = ctx.keyspace.key(arg);
         let keys = if db.peek(&key).is_some() {
             &mut here
         } else {
             &mut missing
         };
         if !flags.intersects(KeyFlags::NOT_KEY) {
-            keys.insert(word.to_vec());
+            keys.insert(arg.to_vec());
         }
     });
+
     Presence {
         here: here.len(),
         missing: missing.len(),
