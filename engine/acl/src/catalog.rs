@@ -107,6 +107,7 @@ impl Catalog {
             without_login: empty.clone(),
             is_missing: Box::new(is_missing),
         };
+
         for (id, command) in (0..).zip(commands) {
             catalog.by_name.insert(command.name.as_bytes().into(), id);
             catalog.all.put(id, true);
@@ -115,6 +116,7 @@ impl Catalog {
                 catalog.subcommands[usize::from(container)].push(id);
             }
         }
+
         for (category, name) in Categories::NAMES {
             let mut members = empty.clone();
             for (id, command) in (0..).zip(commands) {
@@ -122,6 +124,7 @@ impl Catalog {
             }
             catalog.categories.push((name, members));
         }
+
         catalog
     }
 
@@ -151,18 +154,21 @@ impl Catalog {
         if (self.is_missing)(name) {
             return Ok(Target::Missing);
         }
+
+        // The name is no command, so it can only have the form `command|argument`.
         let mut parts = name.splitn(2, |byte| *byte == b'|');
         let name = parts.next().unwrap_or(name);
         let argument = parts.next();
         let Some((command, argument)) = self.command(name).zip(argument) else {
             let is_subcommand =
-                !name.starts_with(b"@") && argument.is_some_and(|it| !it.is_empty());
+                !name.starts_with(b"@") && argument.is_some_and(|argument| !argument.is_empty());
             return if is_subcommand && (self.is_missing)(name) {
                 Ok(Target::Missing)
             } else {
                 Err(rules::UNKNOWN_COMMAND)
             };
         };
+
         let is_container = !self.subcommands(command).is_empty();
         match argument {
             _ if !allows => Err(rules::UNKNOWN_COMMAND),

@@ -52,6 +52,7 @@ impl CommandRules {
         catalog: &Catalog,
     ) -> Result<(), RuleError> {
         let name = name.to_ascii_lowercase();
+
         if name == b"@all" {
             *self = if allows {
                 Self::all(catalog)
@@ -60,7 +61,11 @@ impl CommandRules {
             };
             return Ok(());
         }
-        if let Some(members) = name.strip_prefix(b"@").and_then(|it| catalog.category(it)) {
+
+        if let Some(members) = name
+            .strip_prefix(b"@")
+            .and_then(|category| catalog.category(category))
+        {
             self.allowed.put_all(members, allows);
             let arguments = &mut self.first_arguments;
             arguments.retain(|(command, _)| !members.contains(*command));
@@ -75,6 +80,8 @@ impl CommandRules {
                 Target::Missing => {}
             }
         }
+
+        // No rule can forbid the commands that a client needs to log in.
         self.allowed.put_all(&catalog.without_login, true);
         self.note(allows, name.into());
         Ok(())

@@ -38,7 +38,8 @@ impl User {
     #[must_use]
     pub fn delegated_rules(&self, command: u16, db: DbIndex) -> Option<Vec<u8>> {
         let selectors = self.selectors_for(command, db);
-        let lines = selectors.map(|it| (!it.allows_all_keys()).then(|| it.keys_text()));
+        let lines =
+            selectors.map(|selector| (!selector.allows_all_keys()).then(|| selector.keys_text()));
         Some(lines.collect::<Option<Vec<_>>>()?.join(&b'\n'))
     }
 }

@@ -17,7 +17,8 @@ pub(super) fn read(
     channels: PubsubDefault,
 ) -> Result<Users, AclError> {
     let mut users = Users::new();
-    let mut lines = Vec::new();
+    let mut wrong_lines = Vec::new();
+
     for (number, line) in (1..).zip(text.split(|byte| *byte == b'\n')) {
         let argv = line.split(|byte| is_space_or_nul(*byte));
         let argv: Vec<&[u8]> = argv.filter(|arg| !arg.is_empty()).collect();
@@ -30,6 +31,7 @@ pub(super) fn read(
                 }),
             _ => Err(LineError::NoUser),
         };
+
         let added = user.and_then(|user| {
             let name = String::from_utf8_lossy(user.name()).into_owned();
             match users.insert(user.name().into(), Rc::new(user)) {
@@ -38,14 +40,18 @@ pub(super) fn read(
             }
         });
         if let Err(why) = added {
-            lines.push((number, why));
+            wrong_lines.push((number, why));
         }
     }
-    if lines.is_empty() {
+
+    if wrong_lines.is_empty() {
         Ok(users)
     } else {
         let path = path.to_owned();
-        Err(AclError::Lines { path, lines })
+        Err(AclError::Lines {
+            path,
+            lines: wrong_lines,
+        })
     }
 }
 

@@ -107,8 +107,9 @@ pub struct AclLog {
 }
 
 impl AclLog {
-    /// Adds a denial. The log keeps at most `most` entries.
-    pub fn note(&mut self, mut denied: Denied, mut client: String, now: Now, most: u64) {
+    /// Adds a denial. The log keeps at most `max_entries` entries.
+    pub fn note(&mut self, mut denied: Denied, mut client: String, now: Now, max_entries: u64) {
+        // The client chooses these texts, so their length is limited.
         if client.len() > CLIENT_BYTES_MAX {
             client.truncate(client.floor_char_boundary(CLIENT_BYTES_MAX));
             client.shrink_to_fit();
@@ -118,11 +119,13 @@ impl AclLog {
                 *text = text[..TEXT_MAX].into();
             }
         }
+
+        // An equal denial shortly before is counted in its entry, which moves to the front.
         let is_recent = |entry: &LogEntry| {
             now.monotonic.minus(entry.updated.monotonic) <= GROUPED_FOR && entry.denied == denied
         };
-        let known = self.entries.iter().position(is_recent);
-        let entry = match known.and_then(|at| self.entries.remove(at)) {
+        let position = self.entries.iter().position(is_recent);
+        let entry = match position.and_then(|at| self.entries.remove(at)) {
             Some(entry) => LogEntry {
                 count: entry.count + 1,
                 client,
@@ -141,8 +144,9 @@ impl AclLog {
                 }
             }
         };
+
         self.entries.push_front(entry);
-        self.limit(most);
+        self.limit(max_entries);
     }
 
     /// Removes the oldest entries, so that at most `most` are left.

@@ -73,7 +73,7 @@ impl<'a> Challenge<'a> {
     ) -> Option<[u8; 32]> {
         let is_right = |key: &Hash| self.mac(Role::Initiator, key).verify_slice(proof).is_ok();
         let own = [hash(own_password)];
-        let keys = match user.filter(|it| it.is_on()) {
+        let keys = match user.filter(|user| user.is_on()) {
             Some(user) if !user.password_digests().is_empty() => user.password_digests(),
             Some(user) if user.has_no_password() && !own_password.is_empty() => &own,
             _ => {
@@ -82,6 +82,7 @@ impl<'a> Challenge<'a> {
                 return None;
             }
         };
+
         let key = keys.iter().find(|key| is_right(key))?;
         Some(
             self.mac(Role::Responder, key)

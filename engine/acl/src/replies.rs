@@ -110,6 +110,7 @@ pub fn write_user(reply: &mut Reply<'_>, user: &User) {
         reply.null();
         return;
     };
+
     // The map has three fields (`flags`, `passwords`, `selectors`) plus the fields of the root selector.
     reply.map(3 + fields_of(root).len());
     let flags = user.flags();
@@ -119,6 +120,7 @@ pub fn write_user(reply: &mut Reply<'_>, user: &User) {
     }
     reply.field("passwords").bulks(user.password_hashes());
     write_fields(reply, root);
+
     reply.field("selectors").array(others.len());
     for selector in others {
         reply.map(fields_of(selector).len());
@@ -153,6 +155,7 @@ impl AclLog {
         let count = usize::try_from(count.unwrap_or(10)).unwrap_or(0);
         let entries = self.iter().take(count);
         reply.array(entries.len());
+
         for entry in entries {
             reply.map(10);
             reply.field("count").unsigned(entry.count);

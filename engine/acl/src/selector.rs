@@ -158,15 +158,17 @@ impl Selector {
         if glob::is_costly(pattern) {
             return Err(glob::TOO_COSTLY);
         }
-        let known = rules.iter().position(|rule| rule.pattern.text() == pattern);
-        let at = known.unwrap_or_else(|| {
+
+        let existing = rules.iter().position(|rule| rule.pattern.text() == pattern);
+        let index = existing.unwrap_or_else(|| {
             let pattern = Pattern::new(pattern);
             rules.push(KeyRule { pattern, access });
             rules.len() - 1
         });
-        let total = &mut rules[at].access;
+        let total = &mut rules[index].access;
         total.reads |= access.reads;
         total.writes |= access.writes;
+
         if pattern == b"*" && *total == KeyAccess::BOTH {
             self.keys = Names::All;
         }

@@ -106,8 +106,9 @@ impl User {
         mut patterns: impl Iterator<Item = impl AsRef<[u8]>>,
     ) -> bool {
         let allowed = |test: &dyn Fn(&Selector) -> bool| self.selectors.iter().any(test);
-        channels.all(|name| allowed(&|it| it.allows_channel(name.as_ref())))
-            && patterns.all(|name| allowed(&|it| it.allows_channel_pattern(name.as_ref())))
+        channels.all(|name| allowed(&|selector| selector.allows_channel(name.as_ref())))
+            && patterns
+                .all(|name| allowed(&|selector| selector.allows_channel_pattern(name.as_ref())))
     }
 
     /// Whether this user may read `key` in `db`, and so may be told about changes to it.
@@ -122,7 +123,9 @@ impl User {
     /// The selectors that allow `command` in `db`.
     pub fn selectors_for(&self, command: u16, db: DbIndex) -> impl Iterator<Item = &Selector> {
         let selectors = self.selectors.iter();
-        selectors.filter(move |it| it.allows_command(command, None) && it.allows_database(db))
+        selectors.filter(move |selector| {
+            selector.allows_command(command, None) && selector.allows_database(db)
+        })
     }
 
     /// Whether the user may run a command, whatever its arguments are.
@@ -162,6 +165,7 @@ impl User {
         Ok(())
     }
 
+    /// Applies one rule of ACL SETUSER. Rules for commands, keys and channels go to the root selector.
     fn apply_one(
         &mut self,
         rule: &[u8],

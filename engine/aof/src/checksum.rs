@@ -217,6 +217,7 @@ impl ChecksumVerifier {
             "the line is after the last one: {}, {at}, {end}",
             self.since
         );
+
         let covered = match Line::parse(line).ok_or(ChecksumError::Line)? {
             Line::Open { crc } if crc != self.previous => return Err(ChecksumError::Chain),
             Line::Open { .. } => 0,
@@ -232,6 +233,7 @@ impl ChecksumVerifier {
                 len
             }
         };
+
         self.digest = begin(self.previous);
         self.since = end;
         Ok(covered)
@@ -246,7 +248,9 @@ impl ChecksumVerifier {
             "the record at {at} is before the last seal, which ends at {}",
             self.since
         );
-        let mut before: Option<(u64, usize)> = None;
+
+        // The checksum of the previous candidate line, and the position after that line.
+        let mut previous_line: Option<(u64, usize)> = None;
         for start in memchr::memmem::find_iter(bytes, CHECKSUM_PREFIX) {
             let line = &bytes[start..];
             let Some(end) = memchr::memchr(b'\n', &line[..line.len().min(128)]) else {
@@ -256,16 +260,18 @@ impl ChecksumVerifier {
             let Some(Line::Checksum { crc: found, len }) = Line::parse(line) else {
                 continue;
             };
+
             if at + start as u64 == self.since.saturating_add(len) {
                 return true;
             }
-            let follows = before.is_some_and(|(previous, from)| {
+            let follows = previous_line.is_some_and(|(previous, from)| {
                 len == (start - from) as u64 && crc(previous, &bytes[from..start]) == found
             });
             if follows {
                 return true;
             }
-            before = Some((found, start + end + 1));
+
+            previous_line = Some((found, start + end + 1));
         }
         false
     }

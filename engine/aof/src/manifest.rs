@@ -228,10 +228,12 @@ impl Manifest {
         let past = self.history.iter().filter(|file| is_alike(&file.name));
         let seqs = present.iter().chain(past).map(|file| file.seq);
         let mut seq = seqs.max().unwrap_or(0) + 1;
+
         let listed = || self.loaded().chain(&self.history);
         while listed().any(|file| file.name == name(seq)) {
             seq += 1;
         }
+
         debug_assert!(
             is_alike(&name(seq)),
             "the server would not recognize its file {}",
@@ -257,10 +259,12 @@ impl Manifest {
     }
 }
 
+/// Parses a line of `key value` pairs. Unknown keys are ignored.
 fn parse_line(line: &[u8]) -> Result<(ManifestEntry, Kind), ManifestErrorKind> {
     use ManifestErrorKind::{Format, UnknownType};
     let argv = split_args::split(line).map_err(|_| Format)?;
     let (pairs, rest) = argv.as_chunks::<2>();
+
     // A repeated key means that the newline between two lines was lost.
     let is_repeated = |known: &[u8]| {
         let mut found = pairs
@@ -271,6 +275,7 @@ fn parse_line(line: &[u8]) -> Result<(ManifestEntry, Kind), ManifestErrorKind> {
     if argv.len() < ARGS_MIN || !rest.is_empty() || REQUIRED_KEYS.into_iter().any(is_repeated) {
         return Err(Format);
     }
+
     let mut listed = ManifestEntry::new(String::new(), 0);
     let mut kind = None;
     for [key, value] in pairs {
@@ -287,8 +292,11 @@ fn parse_line(line: &[u8]) -> Result<(ManifestEntry, Kind), ManifestErrorKind> {
             _ => {}
         }
     }
-    let kind = kind.filter(|_| !listed.name.is_empty() && listed.seq > 0);
-    Ok((listed, kind.ok_or(Format)?))
+
+    match kind {
+        Some(kind) if !listed.name.is_empty() && listed.seq > 0 => Ok((listed, kind)),
+        _ => Err(Format),
+    }
 }
 
 /// Parses a sequence number. The limit makes sure that the next number cannot overflow.
@@ -309,6 +317,7 @@ fn file_name(arg: &[u8]) -> Result<String, ManifestErrorKind> {
     Ok(name.to_owned())
 }
 
+/// Appends the line of `file`. `kind` is the letter of its type: `b`, `h` or `i`.
 fn write_line(out: &mut Vec<u8>, file: &ManifestEntry, kind: char) {
     debug_assert_ne!(file.seq, 0, "a server refuses the number 0");
     debug_assert!(
@@ -316,9 +325,11 @@ fn write_line(out: &mut Vec<u8>, file: &ManifestEntry, kind: char) {
         "a server refuses the name '{}'",
         file.name
     );
+
     out.extend_from_slice(b"file ");
     out.extend_from_slice(&text::quote_if_needed(file.name.as_bytes()));
     out.extend_from_slice(format!(" seq {} type {kind}", file.seq).as_bytes());
+
     let offsets = [
         ("startoffset", file.start_offset),
         ("endoffset", file.end_offset),
@@ -331,6 +342,7 @@ fn write_line(out: &mut Vec<u8>, file: &ManifestEntry, kind: char) {
     if let Some(bytes) = file.bytes {
         out.extend_from_slice(format!(" bytes {bytes}").as_bytes());
     }
+
     out.push(b'\n');
 }
 

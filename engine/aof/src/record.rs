@@ -317,6 +317,7 @@ impl Reader {
         &mut self.buf[self.filled..]
     }
 
+    /// Moves the incomplete record to the front of the buffer, and makes sure that more bytes fit behind it.
     fn make_room(&mut self) {
         debug_assert!(
             self.start <= self.at && self.at <= self.filled,
@@ -325,11 +326,14 @@ impl Reader {
             self.at,
             self.filled
         );
+
         self.buf.copy_within(self.start..self.filled, 0);
         self.base += self.start as u64;
         self.filled -= self.start;
         self.at -= self.start;
         self.start = 0;
+
+        // A large record has ended: give its memory back.
         if self.buf.len() > 8 * BUFFER_BYTES && self.filled < ROOM_BYTES {
             self.buf.truncate(BUFFER_BYTES);
             self.buf.shrink_to_fit();
@@ -409,6 +413,7 @@ impl Reader {
             self.large.clear();
             self.longest = 0;
         }
+
         let from = self.start;
         let start = self.offset();
         let found = match self.advance() {
@@ -419,16 +424,19 @@ impl Reader {
                 return Err(error);
             }
         };
+
         debug_assert!(
             self.at > from && self.at <= self.filled,
             "an item has no bytes, or bytes that have not arrived"
         );
+
         self.start = self.at;
         self.stage = Stage::Record;
         self.update_boundary(&found, from, start);
         if matches!(found, Found::Command) {
             self.unwrap_optional(from);
         }
+
         let bytes = &self.buf[from..self.at];
         Ok(Some(match found {
             Found::Command => AofItem::Command {
@@ -484,6 +492,7 @@ impl Reader {
                 self.multi = None;
             }
         }
+
         debug_assert!(
             self.cut <= self.offset(),
             "the valid part of a file grows while it is read"
@@ -492,6 +501,8 @@ impl Reader {
             self.multi.is_none_or(|multi| multi >= self.cut),
             "the file would be cut inside a transaction"
         );
+
+        // The file may be truncated after any item that is outside a transaction.
         if self.multi.is_none() {
             self.cut = self.offset();
             self.last_checksum = self.checker.previous;
@@ -509,6 +520,7 @@ impl Reader {
             cut <= self.offset(),
             "the file would get longer, not shorter"
         );
+
         match self.stage {
             Stage::Failed(error) => return Err(error),
             Stage::Record if self.start == self.filled => {
@@ -519,10 +531,12 @@ impl Reader {
             }
             _ => {}
         }
+
         let rest = &self.buf[self.start..self.filled];
         if self.checker.contains_checksum(rest, self.offset()) {
             return Err(self.swallowed_checksum(self.offset() + rest.len() as u64));
         }
+
         Ok(match self.stage {
             Stage::Zeros(_) => Tail::Zeros {
                 cut,
@@ -593,6 +607,7 @@ impl Reader {
         }
     }
 
+    /// Parses until a record is complete. If bytes are missing, `stage` and `at` say where to continue.
     fn advance(&mut self) -> Result<Found, Stop> {
         loop {
             (self.at, self.stage) = match self.stage {
@@ -612,9 +627,13 @@ impl Reader {
                 Stage::Arguments(left) => {
                     self.expect(self.at, b'$', FormatError::Argument)?;
                     let (len, end) = self.number(self.at + 1)?;
+                    // A file may have an argument above the usual limit, but none that is longer than the file.
                     let left_in_file = self.file_len.saturating_sub(self.base + end as u64);
                     let limit = self.arg_bytes_max.max(left_in_file);
-                    let Some(len) = usize::try_from(len).ok().filter(|_| len <= limit) else {
+                    if len > limit {
+                        return Err(self.out_of_range(self.at + 1));
+                    }
+                    let Ok(len) = usize::try_from(len) else {
                         return Err(self.out_of_range(self.at + 1));
                     };
                     (end, Stage::Argument(len, left - 1))
@@ -640,6 +659,7 @@ impl Reader {
             from <= self.filled,
             "bytes of an earlier record would be read"
         );
+
         let mut at = from;
         let mut value = 0;
         while let digit @ b'0'..=b'9' = self.byte(at)? {
@@ -649,6 +669,7 @@ impl Reader {
             at += 1;
             value = value * 10 + u64::from(digit - b'0');
         }
+
         if at == from {
             return Err(self.invalid_byte(at, FormatError::Number));
         }
@@ -693,8 +714,8 @@ impl Reader {
 
     /// Reads an annotation, which is a line that begins with `#`.
     fn annotation(&mut self) -> Result<Found, Stop> {
-        let most = self.filled.min(self.start + ANNOTATION_BYTES_MAX);
-        let line = &self.buf[self.start..most];
+        let search_end = self.filled.min(self.start + ANNOTATION_BYTES_MAX);
+        let line = &self.buf[self.start..search_end];
         let end = match memchr::memchr2(b'\n', 0, line) {
             Some(len) => self.start + len,
             None if line.len() < ANNOTATION_BYTES_MAX => return Err(Stop::NeedsBytes),
@@ -702,6 +723,7 @@ impl Reader {
         };
         self.expect(end, b'\n', FormatError::Annotation)?;
         self.at = end + 1;
+
         let line = &self.buf[self.start..self.at];
         let at = self.offset();
         if line.starts_with(CHECKSUM_PREFIX) {
@@ -710,6 +732,7 @@ impl Reader {
             let covered = covered.map_err(|reason| Stop::Failed(self.corrupt(at, reason)))?;
             return Ok(Found::Verified(covered));
         }
+
         self.checker.cover(line);
         let time = annotation_text(line).strip_prefix(b"TS:");
         let time = time.and_then(parse_i64);
@@ -739,18 +762,20 @@ fn peek_record(bytes: &[u8], at: usize, args_max: usize, spans: &mut Vec<Span>) 
         let number = usize::try_from(parse_u64(&rest[..digits])?).ok()?;
         Some((number, at + digits + 3))
     };
+
     spans.clear();
     if *bytes.get(at)? == b'#' {
         let mut line = bytes[at..].iter().take(ANNOTATION_BYTES_MAX);
         return line.position(|byte| *byte == b'\n').map(|len| at + len + 1);
     }
-    let (argv, mut at) = number(at, b'*').filter(|(argv, _)| *argv <= args_max)?;
-    for _ in 0..argv {
+
+    let (arg_count, mut at) = number(at, b'*').filter(|(arg_count, _)| *arg_count <= args_max)?;
+    for _ in 0..arg_count {
         let (len, start) = number(at, b'$')?;
         at = len
             .checked_add(start + 2)
             .filter(|end| *end <= bytes.len())?;
         spans.push(Span::inline(start, len));
     }
-    (argv > 0).then_some(at)
+    (arg_count > 0).then_some(at)
 }

@@ -101,15 +101,19 @@ impl DoubleText {
         if !value.is_finite() || (value.abs() < 1e17 && integral(value).is_some()) {
             return Self::of(value);
         }
+
+        // The buffer first holds the scientific form, from which the digits are taken.
         let _written = write!(text, "{:.16e}", value.abs());
         let (digits, len, exponent) = text.digits_and_exponent();
-        let is_needed = digits[..len].iter().rposition(|digit| *digit != b'0');
-        let digits = &digits[..is_needed.map_or(1, |last| last + 1)];
+        let last_nonzero = digits[..len].iter().rposition(|digit| *digit != b'0');
+        let digits = &digits[..last_nonzero.map_or(1, |last| last + 1)];
+
         text.len = 0;
         if value < 0.0 {
             text.push(b"-");
         }
         let count = i32::try_from(digits.len()).unwrap_or(0);
+
         match exponent {
             -4..17 if exponent + 1 >= count => {
                 text.push(digits);
@@ -146,16 +150,20 @@ impl DoubleText {
         if !PLAIN.contains(&value.abs()) {
             return false;
         }
+
         let mut buffer = zmij::Buffer::new();
         let text = buffer.format_finite(value).as_bytes();
         // A value with few binary places can lie exactly between two shortest texts. `zmij` then takes the even one.
         if text.len() > EXACT_DIGITS + 1 && is_whole(value * TIE_FACTOR) {
             return false;
         }
+
         let sign = usize::from(value < 0.0);
         let point = text.iter().position(|byte| *byte == b'.');
         let point = point.expect("a number in this range has no exponent");
         let (whole, fraction) = (&text[sign..point], &text[point + 1..]);
+
+        // Redis writes an exponent if there are many digits on both sides of the point.
         if whole.len() <= 4 || fraction.len() < 7 {
             self.push(text);
         } else {
@@ -269,6 +277,7 @@ pub fn parse_score(text: &[u8]) -> Option<f64> {
     if let Some(value) = parse_simple(text) {
         return Some(value);
     }
+
     let value = parse_any(text)?;
     if value.is_infinite() || value == 0.0 {
         // Reject overflow and underflow: a result of infinity or zero is valid only if the text spells out that
@@ -278,13 +287,14 @@ pub fn parse_score(text: &[u8]) -> Option<f64> {
             let marker = if is_hex(digits) { b'p' } else { b'e' };
             let mut mantissa = digits
                 .iter()
-                .take_while(|it| !it.eq_ignore_ascii_case(&marker));
+                .take_while(|byte| !byte.eq_ignore_ascii_case(&marker));
             mantissa.all(|byte| matches!(byte, b'0' | b'x' | b'X' | b'.'))
         } else {
             digits[0].is_ascii_alphabetic()
         };
         return is_exact.then_some(value);
     }
+
     Some(value)
 }
 
@@ -338,6 +348,7 @@ fn parse_simple(text: &[u8]) -> Option<f64> {
     if text.len() > EXACT_DIGITS + 1 {
         return None;
     }
+
     let mut digits = 0_i64;
     let mut point = None;
     for (at, &byte) in text.iter().enumerate() {
@@ -347,6 +358,7 @@ fn parse_simple(text: &[u8]) -> Option<f64> {
             _ => return None,
         }
     }
+
     let count = text.len() - usize::from(point.is_some());
     if !(1..=EXACT_DIGITS).contains(&count) {
         return None;
@@ -377,6 +389,7 @@ fn parse_any(text: &[u8]) -> Option<f64> {
 /// Parses hexadecimal digits with an optional point, and an optional power of two after `p`.
 fn hexadecimal(text: &[u8]) -> Option<f64> {
     let (mantissa, power) = split_exponent(text, b'p', 1 << 40)?;
+
     // Keep as many digits as fit. Of the remaining digits, note only whether any is not zero.
     let mut bits = 0_u64;
     let mut exponent = 0_i64;
@@ -397,11 +410,14 @@ fn hexadecimal(text: &[u8]) -> Option<f64> {
             exponent += if behind_point { 0 } else { 4 };
         }
     }
+
     if count == 0 {
         return None;
     }
+
     #[expect(clippy::cast_precision_loss, reason = "rounded to what a double holds")]
     let mut value = bits as f64;
+    // Scale in steps, because the power of two alone may overflow although the product does not.
     let mut exponent = exponent.saturating_add(power).clamp(-4000, 4000);
     while exponent != 0 && value != 0.0 && value.is_finite() {
         let step = i32::try_from(exponent.clamp(-1000, 1000)).unwrap_or(0);

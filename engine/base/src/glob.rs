@@ -81,42 +81,47 @@ fn matches_paying<E>(
         // As in Redis, even `*` does not match an empty text.
         return Ok(pattern.is_empty());
     }
-    let mut p = 0;
-    let mut t = 0;
+
+    let mut pattern_pos = 0;
+    let mut text_pos = 0;
     // After a mismatch, matching resumes at these offsets: in the pattern after the last `*`, and in the text.
     let mut retry: Option<(usize, usize)> = None;
     loop {
-        if pattern.get(p) == Some(&b'*') {
+        if pattern.get(pattern_pos) == Some(&b'*') {
             pay(1)?;
-            p += 1;
-            if p == pattern.len() {
+            pattern_pos += 1;
+            if pattern_pos == pattern.len() {
                 return Ok(true);
             }
-            retry = Some((p, t));
+            retry = Some((pattern_pos, text_pos));
             continue;
         }
-        let step = match text.get(t) {
-            None if p == pattern.len() => return Ok(true),
+
+        // The number of pattern bytes that have matched the next byte of the text, or `None` for a mismatch.
+        let step = match text.get(text_pos) {
+            None if pattern_pos == pattern.len() => return Ok(true),
             // The text has ended before the pattern. Letting an earlier `*` match more bytes cannot help.
             None => return Ok(false),
-            Some(_) if p == pattern.len() => None,
+            Some(_) if pattern_pos == pattern.len() => None,
             Some(&byte) => {
-                let (is_match, used) = match_one(&pattern[p..], byte, fold);
+                let (is_match, used) = match_one(&pattern[pattern_pos..], byte, fold);
                 pay(used)?;
                 is_match.then_some(used)
             }
         };
+
         if let Some(used) = step {
             debug_assert!(
-                (1..=pattern.len() - p).contains(&used),
+                (1..=pattern.len() - pattern_pos).contains(&used),
                 "an element is a part of the pattern"
             );
-            p += used;
-            t += 1;
+            pattern_pos += used;
+            text_pos += 1;
         } else if let Some((behind_star, tried)) = retry {
+            // Let the last `*` match one more byte.
             retry = Some((behind_star, tried + 1));
-            p = behind_star;
-            t = tried + 1;
+            pattern_pos = behind_star;
+            text_pos = tried + 1;
         } else {
             return Ok(false);
         }
@@ -177,6 +182,7 @@ fn match_class(class: &[u8], byte: u8, fold: CaseFold) -> (bool, usize) {
     let negated = class.first() == Some(&b'^');
     let mut at = usize::from(negated);
     let mut found = false;
+
     loop {
         match &class[at..] {
             [b'\\', literal, ..] => {
@@ -200,6 +206,7 @@ fn match_class(class: &[u8], byte: u8, fold: CaseFold) -> (bool, usize) {
             }
         }
     }
+
     (found != negated, at)
 }
 

@@ -49,6 +49,7 @@ pub(crate) fn digits(value: f64) -> (u64, i32) {
     let scaled = |quarters: u64| {
         (u128::from(quarters << shift) * u128::from(scale.mantissa) + (1 << 63)) >> 64
     };
+
     // Any number from `low` to `high` is read as `value`, whatever the scaling has lost.
     let (low, high) = (
         scaled(4 * mantissa - below) + 1,
@@ -56,6 +57,7 @@ pub(crate) fn digits(value: f64) -> (u64, i32) {
     );
     let (mut high, mut width, mut to_value) = (high, high - low, high - scaled(4 * mantissa));
     let one = 1_u128 << (exponent + scale.exponent + 64).unsigned_abs();
+
     // Cuts `high` behind more and more digits, until what is cut off lies within the interval.
     let (mut place, mut unit) = (9, one * 1_000_000_000);
     while high % unit > width || (place < 0 && high % unit == width) {
@@ -66,12 +68,14 @@ pub(crate) fn digits(value: f64) -> (u64, i32) {
         }
         place -= 1;
     }
+
     let (mut digits, mut rest) = (high / unit, high % unit);
     // Lowers the last digit while that comes nearer to the value.
     while rest < to_value && width - rest >= unit && 2 * rest + unit < 2 * to_value {
         digits -= 1;
         rest += unit;
     }
+
     let digits = u64::try_from(digits).expect("there are at most 18 digits");
     (digits, place - scale.power)
 }

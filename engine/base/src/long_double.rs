@@ -83,6 +83,7 @@ impl LongDouble {
         if text.len() >= TEXT_BYTES_END {
             return None;
         }
+
         let (is_negative, body) = split_sign(text);
         let magnitude = match body {
             [b'0', b'x' | b'X', digits @ ..] => hexadecimal(digits)?,
@@ -98,6 +99,7 @@ impl LongDouble {
             }
             _ => decimal(body)?,
         };
+
         // `rounded` also returns zero for a number that is too small. Only a text that is zero may give zero.
         let number = Self::rounded(is_negative, magnitude)?;
         (number.mantissa != 0 || magnitude.bits == 0).then_some(number)
@@ -115,11 +117,13 @@ impl LongDouble {
         if self.mantissa == 0 {
             return Some(other);
         }
+
         let (high, low) = if self.exponent >= other.exponent {
             (self, other)
         } else {
             (other, self)
         };
+
         // Shift both mantissas up as far as possible, leaving room for a carry. The smaller number may then lose low
         // bits; it matters only whether any of them is set.
         let room = 62;
@@ -130,9 +134,11 @@ impl LongDouble {
         let has_rest = kept.checked_shl(distance).unwrap_or(0) != b;
         b = kept;
         let exponent = high.exponent - room;
+
         if self.is_negative == other.is_negative {
             return Self::rounded(self.is_negative, Exact::new(a + b, exponent, has_rest));
         }
+
         let mut is_negative = high.is_negative;
         if a < b {
             std::mem::swap(&mut a, &mut b);
@@ -141,6 +147,7 @@ impl LongDouble {
         if a == b && !has_rest {
             return Some(Self::ZERO);
         }
+
         // With `has_rest`, the exact `b` is a little larger than `b`. Subtract one more unit then, so that the exact
         // difference is a little larger than `bits`, as rounding expects.
         let bits = a - b - u128::from(has_rest);
@@ -164,7 +171,7 @@ impl LongDouble {
     #[must_use]
     pub fn sum(self, other: Self) -> Option<Self> {
         let has_one_sign = self.is_negative == other.is_negative;
-        match [self, other].map(|it| it.exponent == Self::INFINITE) {
+        match [self, other].map(|number| number.exponent == Self::INFINITE) {
             [true, true] => has_one_sign.then_some(self),
             [true, false] => Some(self),
             [false, true] => Some(other),
@@ -215,12 +222,16 @@ impl LongDouble {
     fn significant_digits(self) -> (String, isize) {
         /// The highest power of 5 that has 64 bits.
         const FIVES: u32 = 27;
+
         // Dividing by 2 is multiplying by 5, and moving the point.
         let places = self.exponent.min(0).unsigned_abs();
         let shift = self.exponent.max(0).unsigned_abs();
         let mut exact = BigInteger::from(self.mantissa).shifted_left(shift);
-        (0..places / FIVES).for_each(|_| exact.multiply_add(5_u64.pow(FIVES), 0));
+        for _ in 0..places / FIVES {
+            exact.multiply_add(5_u64.pow(FIVES), 0);
+        }
         exact.multiply_add(5_u64.pow(places % FIVES), 0);
+
         let all = exact.to_decimal();
         let padded = format!("{all:0<18}");
         let (kept, rest) = padded.split_at(17);
@@ -229,6 +240,7 @@ impl LongDouble {
             "5" => number % 2 == 1,
             rest => rest > "5",
         };
+
         let digits = (number + u64::from(is_up)).to_string();
         let len = all.len() + digits.len() - 17;
         (
@@ -341,6 +353,7 @@ impl LongDouble {
                 ..Self::ZERO
             });
         }
+
         let used = i32::try_from(128 - exact.bits.leading_zeros()).expect("at most 128");
         let exponent = (exact.exponent + used - 64).max(EXPONENT_MIN);
         let shift = exponent - exact.exponent;
@@ -348,10 +361,13 @@ impl LongDouble {
             Ok(shift) => shift_rounding(exact.bits, shift, exact.has_rest),
             Err(_) => exact.bits << shift.unsigned_abs(),
         };
+
+        // Rounding up may carry into a 65th bit.
         let (mantissa, exponent) = match u64::try_from(kept) {
             Ok(mantissa) => (mantissa, exponent),
             Err(_) => (1 << 63, exponent + 1),
         };
+
         debug_assert!(
             mantissa >> 63 == 1 || exponent == EXPONENT_MIN,
             "the top bit of the mantissa is set"
@@ -410,6 +426,7 @@ impl Digits<'_> {
 /// it has another format.
 fn parse_digits(text: &[u8], is_digit: fn(&u8) -> bool, marker: u8) -> Option<(Digits<'_>, i64)> {
     let (digits, exponent) = split_exponent(text, marker, EXPONENT_CLAMP)?;
+
     let point = digits.iter().position(|byte| *byte == b'.');
     let mut seen = 0;
     for (at, byte) in digits.iter().enumerate() {
@@ -422,6 +439,7 @@ fn parse_digits(text: &[u8], is_digit: fn(&u8) -> bool, marker: u8) -> Option<(D
     if seen == 0 {
         return None;
     }
+
     let start = digits.iter().position(|byte| !matches!(byte, b'0' | b'.'));
     let significant = &digits[start.unwrap_or(digits.len())..];
     let count = significant.iter().filter(|byte| **byte != b'.').count();
@@ -456,6 +474,7 @@ fn small_decimal(digits: &Digits<'_>, scale: i32) -> Option<Exact> {
     if digits.count > DIGITS_MAX {
         return None;
     }
+
     let value = digits
         .bytes()
         .fold(0_u64, |value, byte| value * 10 + u64::from(byte - b'0'));
@@ -464,6 +483,7 @@ fn small_decimal(digits: &Digits<'_>, scale: i32) -> Option<Exact> {
         let bits = u128::from(value) * u128::from(power);
         return Some(Exact::new(bits, 0, false));
     }
+
     // Shift the dividend until its top bit is set. The divisor has at most 64 bits, so the quotient, extended by two
     // bits, has at least 66.
     let up = value.leading_zeros() + 64;
@@ -495,11 +515,14 @@ fn long_decimal(digits: &Digits<'_>, scale: i32) -> Exact {
     big_integer::quotient(value, divisor)
 }
 
+/// The absolute value of a hexadecimal number without its `0x`. Of digits beyond 128 bits, it notes only
+/// whether any is not zero.
 fn hexadecimal(text: &[u8]) -> Option<Exact> {
     let (digits, exponent) = parse_digits(text, u8::is_ascii_hexdigit, b'p')?;
     if digits.count == 0 {
         return Some(Exact::new(0, 0, false));
     }
+
     let mut bits = 0_u128;
     let mut dropped = 0_i64;
     let mut has_rest = false;
@@ -512,6 +535,7 @@ fn hexadecimal(text: &[u8]) -> Option<Exact> {
             has_rest |= digit != 0;
         }
     }
+
     let exponent = exponent + (digits.scale + dropped) * 4;
     let exponent = i32::try_from(exponent).ok()?;
     Some(Exact::new(bits, exponent, has_rest))

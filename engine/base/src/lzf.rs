@@ -57,6 +57,8 @@ impl Compressor {
         if input.len() < INPUT_MIN {
             return false;
         }
+
+        // Positions in the table continue from the last input, so that it is cleared only when they overflow.
         let base = match self.base.checked_add(len) {
             Some(_) => self.base,
             None => {
@@ -65,6 +67,7 @@ impl Compressor {
             }
         };
         self.base = base + len;
+
         let start = out.len();
         let fits = self.run(input, base, start + room, out);
         if !fits {
@@ -73,10 +76,13 @@ impl Compressor {
         fits
     }
 
+    /// Compresses greedily: each match that the hash table finds becomes a copy. Returns false as soon as
+    /// `out` would reach the length `room`. Table entries up to `base` are from earlier inputs.
     fn run(&mut self, input: &[u8], base: u32, room: usize, out: &mut Vec<u8>) -> bool {
         // The start of the literals that are not written yet, and the present position.
         let mut literals = 0;
         let mut at = 0;
+
         while let Some(&[a, b, c]) = input.get(at..).and_then(<[u8]>::first_chunk) {
             // Plus one, because 0 in the table means no position. `append` has checked that the length fits.
             let position = base + u32::try_from(at).unwrap_or(0) + 1;
@@ -87,6 +93,7 @@ impl Compressor {
             let is_match = candidate > base
                 && distance <= DISTANCE_MAX
                 && input[at - distance..].starts_with(&[a, b, c]);
+
             if is_match {
                 let len = match_length(input, at - distance, at);
                 push_literals(out, &input[literals..at]);
@@ -102,6 +109,7 @@ impl Compressor {
                 return false;
             }
         }
+
         push_literals(out, &input[literals..]);
         out.len() < room
     }
@@ -123,9 +131,11 @@ fn match_length(input: &[u8], from: usize, at: usize) -> usize {
         input[at..at + 3],
         "the first three bytes are equal"
     );
+
     let most = MATCH_MAX.min(input.len() - at);
     let here = &input[at..at + most];
     let there = &input[from..from + most];
+    // Compare eight bytes at a time. The lowest differing bit shows the first differing byte.
     let mut len = 3;
     while let (Some(left), Some(right)) = (
         here[len..].first_chunk::<8>(),
@@ -137,6 +147,7 @@ fn match_length(input: &[u8], from: usize, at: usize) -> usize {
         }
         len += 8;
     }
+
     let rest = here[len..].iter().zip(&there[len..]);
     len + rest.take_while(|(left, right)| left == right).count()
 }
@@ -202,21 +213,24 @@ pub const fn longest_expansion(packed_len: u64) -> u64 {
 /// pass `end`.
 fn decompress_runs(input: &[u8], start: usize, end: usize, out: &mut Vec<u8>) -> Option<()> {
     let mut rest = input;
-    while let Some((control, behind)) = rest.split_first() {
-        rest = behind;
+    while let Some((control, after)) = rest.split_first() {
+        rest = after;
+
+        // The top three bits of the control byte are 0 for literals, and else the length of a copy minus 2.
+        // The length 7 is extended by the next byte.
         if usize::from(*control) < LITERALS_MAX {
-            let (literals, behind) = rest.split_at_checked(usize::from(*control) + 1)?;
+            let (literals, after) = rest.split_at_checked(usize::from(*control) + 1)?;
             out.extend_from_slice(literals);
-            rest = behind;
+            rest = after;
         } else {
             let mut run = usize::from(control >> 5);
             if run == 7 {
-                let (more, behind) = rest.split_first()?;
+                let (more, after) = rest.split_first()?;
                 run += usize::from(*more);
-                rest = behind;
+                rest = after;
             }
-            let (low, behind) = rest.split_first()?;
-            rest = behind;
+            let (low, after) = rest.split_first()?;
+            rest = after;
             let distance = (usize::from(control & 0x1f) << 8 | usize::from(*low)) + 1;
             let from = out
                 .len()
@@ -231,10 +245,12 @@ fn decompress_runs(input: &[u8], start: usize, end: usize, out: &mut Vec<u8>) ->
                 }
             }
         }
+
         if out.len() > end {
             return None;
         }
     }
+
     Some(())
 }
 

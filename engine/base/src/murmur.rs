@@ -16,6 +16,7 @@ pub fn murmur64(bytes: &[u8], seed: u64) -> u64 {
         let word = (word ^ word >> 47).wrapping_mul(MULTIPLIER_64);
         hash = (hash ^ word).wrapping_mul(MULTIPLIER_64);
     }
+
     if !rest.is_empty() {
         let word = match bytes.last_chunk() {
             // One load and a shift are faster than a loop over the last bytes.
@@ -26,6 +27,7 @@ pub fn murmur64(bytes: &[u8], seed: u64) -> u64 {
         };
         hash = (hash ^ word).wrapping_mul(MULTIPLIER_64);
     }
+
     hash = (hash ^ hash >> 47).wrapping_mul(MULTIPLIER_64);
     hash ^ hash >> 47
 }
@@ -45,12 +47,14 @@ pub fn murmur32(bytes: &[u8], seed: u32) -> u32 {
         let word = (word ^ word >> 24).wrapping_mul(MULTIPLIER_32);
         hash = hash.wrapping_mul(MULTIPLIER_32) ^ word;
     }
+
     if !rest.is_empty() {
         let word = rest
             .iter()
             .rfold(0, |word, byte| word << 8 | u32::from(*byte));
         hash = (hash ^ word).wrapping_mul(MULTIPLIER_32);
     }
+
     hash = (hash ^ hash >> 13).wrapping_mul(MULTIPLIER_32);
     hash ^ hash >> 15
 }

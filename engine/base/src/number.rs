@@ -19,6 +19,7 @@ pub fn parse_i64(text: &[u8]) -> Option<i64> {
         [b'1'..=b'9', ..] if digits.len() <= 19 => {}
         _ => return None,
     }
+
     let mut value = 0_u64;
     for byte in digits {
         let digit = byte.wrapping_sub(b'0');
@@ -28,6 +29,7 @@ pub fn parse_i64(text: &[u8]) -> Option<i64> {
         // This cannot overflow: nineteen digits are less than 2^64.
         value = value * 10 + u64::from(digit);
     }
+
     if negative {
         0_i64.checked_sub_unsigned(value)
     } else {
@@ -81,6 +83,8 @@ impl Digits {
     pub fn of_u64(mut value: u64) -> Self {
         let mut buffer = [0; I64_TEXT_MAX];
         let mut at = I64_TEXT_MAX;
+
+        // Write two digits at a time, from the end.
         while value >= 100 {
             let pair = usize::try_from(value % 100).unwrap_or(0) * 2;
             value /= 100;
@@ -88,6 +92,7 @@ impl Digits {
             buffer[at] = PAIRS[pair];
             buffer[at + 1] = PAIRS[pair + 1];
         }
+
         let pair = usize::try_from(value).unwrap_or(0) * 2;
         at -= 1;
         buffer[at] = PAIRS[pair + 1];
@@ -95,6 +100,7 @@ impl Digits {
             at -= 1;
             buffer[at] = PAIRS[pair];
         }
+
         Self {
             buffer,
             start: u8::try_from(at).unwrap_or(0),
@@ -137,9 +143,13 @@ pub(crate) fn split_sign(text: &[u8]) -> (bool, &[u8]) {
 /// Splits a floating-point number at the letter `marker`, in any case. Returns the text before it, and the decimal
 /// exponent after it, whose absolute value is capped at `cap`. Without the letter, the exponent is 0.
 pub(crate) fn split_exponent(text: &[u8], marker: u8, cap: i64) -> Option<(&[u8], i64)> {
-    let Some(end) = text.iter().position(|it| it.eq_ignore_ascii_case(&marker)) else {
+    let Some(end) = text
+        .iter()
+        .position(|byte| byte.eq_ignore_ascii_case(&marker))
+    else {
         return Some((text, 0));
     };
+
     let (is_negative, digits) = split_sign(&text[end + 1..]);
     if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
         return None;

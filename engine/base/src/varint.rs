@@ -73,7 +73,10 @@ pub fn try_take<T: TryFrom<u64>>(bytes: &mut &[u8]) -> Option<T> {
     for shift in (0..u64::BITS).step_by(7) {
         let byte = *bytes.split_off_first()?;
         let bits = u64::from(byte & 0x7f);
-        number |= Some(bits << shift).filter(|it| it >> shift == bits)?;
+        if (bits << shift) >> shift != bits {
+            return None;
+        }
+        number |= bits << shift;
         if byte < 0x80 {
             return number.try_into().ok();
         }

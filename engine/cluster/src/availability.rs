@@ -45,6 +45,7 @@ impl Availability {
             reachable += usize::from(!node.is_down());
             is_covered &= !(needs_all && node.has_failed());
         }
+
         let is_cut_off = reachable < state.table.majority();
         if is_cut_off && state.table.voters() > 0 {
             let pause = state
@@ -53,9 +54,11 @@ impl Availability {
                 .clamp(REJOIN_PAUSE[0], REJOIN_PAUSE[1]);
             self.pause_until = self.pause_until.max(now.plus(pause));
         }
+
         let must_wait = now < self.pause_until || state.replication.may_lack_data;
         let is_pausing = state.table.me().is_primary() && must_wait;
         let is_ok = is_covered && !is_cut_off && !is_pausing;
+
         if is_ok != state.is_ok {
             state.is_ok = is_ok;
             state.is_changed = true;
@@ -83,11 +86,13 @@ pub(crate) fn suspect(state: &mut NodeState, key: NodeKey) {
     else {
         return;
     };
+
     let id = node.id;
     state.table.set_suspected(key, true);
     state.is_changed = true;
     state.log_node(log_event::CLUSTER_REACHABLE, key, "does not answer");
     fail_if_agreed(state, key);
+
     if state.table.me().has_slots() {
         // Send a heartbeat, which lists all suspected nodes, to the node's replicas: they must learn soon that a
         // majority agrees.
@@ -103,6 +108,7 @@ fn fail_if_agreed(state: &mut NodeState, key: NodeKey) {
     let majority = state.table.majority();
     let valid_for = state.settings.report_lifetime();
     let own_vote = usize::from(state.table.me().has_slots());
+
     let Some(node) = state
         .table
         .get_mut(key)
@@ -110,10 +116,12 @@ fn fail_if_agreed(state: &mut NodeState, key: NodeKey) {
     else {
         return;
     };
+
     node.reports.retain(|_, at| now.minus(*at) <= valid_for);
     if node.reports.len() + own_vote < majority {
         return;
     }
+
     let id = node.id;
     set_failed(state, key);
     state.broadcast(&Body::Fail(id), MessageFlags::none());
@@ -174,13 +182,15 @@ pub(crate) fn on_report(
     let now = state.time();
     let unix_ms = state.now.unix_ms();
     on_sibling_report(state, sender, key, entry.flags.intersects(NodeFlags::DOWN));
+
     let Some(node) = state.table.get_mut(key) else {
         return;
     };
     if entry.flags.intersects(NodeFlags::DOWN) {
         if node.has_failed() && !entry.flags.intersects(NodeFlags::FAILED) {
             // The sender has missed the FAIL message. A replica needs that message to start an election.
-            return state.send_to(sender, &Body::Fail(entry.node));
+            state.send_to(sender, &Body::Fail(entry.node));
+            return;
         }
         if is_voter && sender != key {
             node.reports.insert(sender, now);
@@ -188,6 +198,7 @@ pub(crate) fn on_report(
         }
         return;
     }
+
     node.reports.remove(&sender);
     // If the gossip entry has a more recent PONG time for the node than this node has, adopt it. That postpones this
     // node's next PING.

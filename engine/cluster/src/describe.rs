@@ -44,6 +44,7 @@ pub(crate) fn make_record(state: &NodeState, ownership: &Ownership) -> ClusterRe
     }
 }
 
+/// Describes one node as its line in `nodes.conf` and CLUSTER NODES does.
 pub(crate) fn record_of(
     state: &NodeState,
     ownership: &Ownership,
@@ -57,6 +58,7 @@ pub(crate) fn record_of(
     } else {
         Vec::new()
     };
+
     NodeRecord {
         id: node.id,
         address: node.address,

@@ -65,7 +65,10 @@ pub(crate) struct Failover {
 impl Failover {
     /// When this replica must ask for votes. `NEVER` if it has asked already, or has no election.
     pub(crate) fn election_due(&self) -> Micros {
-        let waiting = self.election.as_ref().filter(|it| it.epoch.is_none());
+        let waiting = self
+            .election
+            .as_ref()
+            .filter(|election| election.epoch.is_none());
         waiting.map_or(Micros::NEVER, |election| election.stands_at)
     }
 
@@ -110,6 +113,7 @@ pub(crate) fn advance_election(state: &mut NodeState) {
         state.failover.election = None;
         return;
     }
+
     let now = state.time();
     match state
         .failover
@@ -121,11 +125,14 @@ pub(crate) fn advance_election(state: &mut NodeState) {
         Some(election) if election.epoch.is_some() => {}
         Some(_) => update_rank(state, is_manual),
     }
+
     if state.failover.election_due() <= now {
         request_votes(state, is_manual);
     }
 }
 
+/// Sets the time at which this replica asks for votes. Replicas with more data ask first, and a random
+/// part keeps them from asking together. A manual failover does not wait.
 fn schedule_election(state: &mut NodeState, is_manual: bool) {
     let now = state.time();
     let rank = rank(state);
@@ -135,6 +142,7 @@ fn schedule_election(state: &mut NodeState, is_manual: bool) {
         let random = Micros(state.rng.below(unit.0));
         delay = unit.plus(random).plus(Micros(unit.0 * 2 * rank));
     }
+
     state.failover.election = Some(Election {
         stands_at: now.plus(delay),
         rank,
@@ -142,6 +150,7 @@ fn schedule_election(state: &mut NodeState, is_manual: bool) {
         votes: BTreeSet::new(),
         ends_at: now.plus(delay).plus(election_duration(state)),
     });
+
     if !is_manual {
         let line = format!(
             "The primary of this node has failed. This node asks for votes within {} ms; {rank} replicas have more data",
@@ -200,13 +209,15 @@ pub(crate) fn on_vote(state: &mut NodeState, sender: NodeKey, header: &Header<'_
         .failover
         .election
         .as_mut()
-        .filter(|it| it.epoch == Some(epoch))
+        .filter(|election| election.epoch == Some(epoch))
     else {
         return false;
     };
+
     if state.table.is(sender, Node::has_slots) {
         election.votes.insert(sender);
     }
+
     let has_won = election.votes.len() >= state.table.majority();
     if has_won {
         let line = format!("This node was elected to replace its primary, in epoch {epoch}");
@@ -261,6 +272,7 @@ pub(crate) fn ask_best_replica(state: &mut NodeState) -> bool {
     if !is_serving || !me.has_slots() {
         return false;
     }
+
     let replicas = state.table.replicas_of(me.id);
     let replicas = replicas.filter(|(_, node)| !node.has(NodeFlags::NO_FAILOVER));
     // Consider every replica with an open connection in either direction: one that has just come back may still
@@ -273,6 +285,7 @@ pub(crate) fn ask_best_replica(state: &mut NodeState) -> bool {
     let Some((_, _, replica, link)) = best else {
         return false;
     };
+
     state.failover.offered_until = Some(state.time().plus(OFFER_MAX));
     let line = "is asked to take over from this primary";
     state.log_node(log_event::CLUSTER_FAILOVER, replica, line);
@@ -323,6 +336,8 @@ pub(crate) fn shares_shard_id(state: &NodeState) -> bool {
     !state.replication.is_linearizable || !state.table.my_primary().is_some_and(is_in_doubt)
 }
 
+/// Whether this replica may be a candidate: its primary has slots, and either an operator has asked for the
+/// failover, or the primary has failed and this replica's data are recent enough.
 fn may_stand(state: &NodeState, is_manual: bool) -> bool {
     let primary = state.table.my_primary();
     // A linearizable shard may have taken slots that its primary has not claimed yet.
@@ -331,9 +346,11 @@ fn may_stand(state: &NodeState, is_manual: bool) -> bool {
     let Some(primary) = primary.filter(is_needed).filter(|_| shares_shard_id(state)) else {
         return false;
     };
+
     if is_manual {
         return true;
     }
+
     let factor = u64::from(state.settings.validity_factor);
     // Allow one extra node timeout: the time that the cluster needs to notice the failure.
     let age_max = state.settings.node_timeouts(factor + 1);
@@ -345,6 +362,7 @@ fn may_stand(state: &NodeState, is_manual: bool) -> bool {
         // allowed and it has keys.
         None => factor == 0 && state.replication.has_keys,
     };
+
     (primary.has_failed() || has_lost_shard(state)) && !state.settings.never_fails_over && is_fresh
 }
 
@@ -439,11 +457,13 @@ pub(crate) fn on_vote_request(state: &mut NodeState, sender: NodeKey, header: &H
     state.send_to(sender, &Body::Vote);
 }
 
+/// Why this primary refuses its vote to `sender`, for the log. `None` if it grants the vote.
 fn why_no_vote(state: &NodeState, sender: NodeKey, header: &Header<'_>) -> Option<&'static str> {
     let primary = state
         .table
         .primary_of(sender)
         .and_then(|key| state.table.get(key));
+
     let is_forced = header.message_flags.intersects(MessageFlags::FORCED_VOTE);
     let is_outdated = |slot| {
         let owner = state.table.owner(slot).and_then(|key| state.table.get(key));
@@ -455,11 +475,13 @@ fn why_no_vote(state: &NodeState, sender: NodeKey, header: &Header<'_>) -> Optio
             .filter(counts)
             .is_some_and(|owner| owner.config_epoch > header.config_epoch)
     };
+
     let shard = state.table.get(sender).and_then(|node| node.shard);
     let has_left = |primary: &Node| {
         let shards = primary.shard.zip(shard);
         state.replication.is_linearizable && shards.is_some_and(|(one, other)| one != other)
     };
+
     Some(match primary {
         _ if header.current_epoch < state.current_epoch => "this node knows a newer epoch",
         _ if header.current_epoch <= state.last_vote_epoch => "this node has voted in it",

@@ -122,11 +122,13 @@ impl Journal {
             checksum: checksum(file),
         };
         let number = last.as_ref().map_or(0, |record| record.id.number);
+
         // If `nodes.conf` is missing or empty, this is a new node: ignore the journal.
         let newer = last.filter(|record| {
             !file.is_empty() && !record.text.is_empty() && record.former.contains(&present.checksum)
         });
         let text = newer.as_ref().map(|record| record.text.clone());
+
         let journal = Self {
             number,
             present,

@@ -105,6 +105,7 @@ impl Links {
                 self.close(LinkId::Inbound(silent));
             }
         }
+
         let link = Inbound {
             node: None,
             reader: FrameReader::default(),
@@ -215,8 +216,8 @@ impl Links {
     /// Puts back the reader from [`Self::take_reader`], unless the connection was closed meanwhile.
     pub(crate) fn put_reader(&mut self, link: LinkId, reader: FrameReader) {
         let position = match link {
-            LinkId::Outbound(ticket) => self.outbound.get_mut(ticket).map(|it| &mut it.reader),
-            LinkId::Inbound(conn) => self.inbound.get_mut(&conn).map(|it| &mut it.reader),
+            LinkId::Outbound(ticket) => self.outbound.get_mut(ticket).map(|link| &mut link.reader),
+            LinkId::Inbound(conn) => self.inbound.get_mut(&conn).map(|link| &mut link.reader),
         };
         if let Some(position) = position {
             *position = reader;

@@ -81,9 +81,12 @@ impl Members {
         let Some(node) = state.table.get_mut(key) else {
             return;
         };
+
         if !node.is_member() {
-            return self.finish_handshake(state, key, header);
+            self.finish_handshake(state, key, header);
+            return;
         }
+
         if node.id != header.sender {
             node.set(NodeFlags::NO_ADDRESS, true);
             node.address.ip = None;
@@ -92,8 +95,10 @@ impl Members {
             let other = header.sender;
             let line = format!("has another address now: node {other} answers at the former one");
             state.log_node(log_event::CLUSTER_ADDRESS, key, &line);
-            return state.close_link(link);
+            state.close_link(link);
+            return;
         }
+
         if kind == Heartbeat::Pong {
             node.answered_ping = node.ping_sent_at.take().or(node.answered_ping);
             node.pong_received_at = Some(now);
@@ -108,8 +113,11 @@ impl Members {
         let now = state.time();
         let expected = state.table.get(key).and_then(|node| node.expected);
         if expected.is_some_and(|expected| expected != header.sender) {
-            return state.remove_node(key);
+            state.remove_node(key);
+            return;
         }
+
+        // A known node has answered at a new address.
         if let Some(known) = state.table.find_member(header.sender) {
             let address = state.table.get(key).map(|node| node.address);
             state.remove_node(key);
@@ -118,6 +126,7 @@ impl Members {
             }
             return;
         }
+
         state.table.rename(key, header.sender);
         if let Some(node) = state.table.get_mut(key) {
             node.set(NodeFlags::HANDSHAKE, false);
@@ -127,6 +136,7 @@ impl Members {
             node.address.port = header.address.port;
             node.address.secondary_port = header.address.secondary_port;
         }
+
         state.note_change();
         state.log_node(log_event::CLUSTER_MEMBERS, key, "has joined the cluster");
     }
@@ -144,6 +154,7 @@ impl Members {
         if entry.flags.intersects(NodeFlags::NO_ADDRESS) || !address.is_known() {
             return;
         }
+
         match key {
             None if !self.forgotten.contains_key(&entry.node) => {
                 self.start_handshake(state, address, Some(entry.node));
@@ -223,9 +234,11 @@ fn move_node(state: &mut NodeState, key: NodeKey, mut address: NodeAddress) {
         // The name is resolved for each new connection. Where a message came from says less, because of NAT.
         address.ip = node.address.ip.or(address.ip);
     }
+
     if !address.is_known() || node.address == address {
         return;
     }
+
     node.address = address;
     node.set(NodeFlags::NO_ADDRESS, false);
     let link = node.link;

@@ -152,6 +152,7 @@ impl NodeRecord {
             let written = out.write_fmt(text);
             debug_assert!(written.is_ok(), "a string takes everything");
         };
+
         put(format_args!("{} {host}:{port}@{bus_port}", self.id));
         if is_for_file || !self.hostname.is_empty() {
             put(format_args!(",{}", self.hostname));
@@ -162,6 +163,7 @@ impl NodeRecord {
                 put(format_args!(",shard-id={shard}"));
             }
         }
+
         let names = self.flags.names().collect::<Vec<_>>().join(",");
         let names = if names.is_empty() { "noflags" } else { &names };
         let primary = self
@@ -176,20 +178,23 @@ impl NodeRecord {
             " {names} {primary} {} {} {} {state}",
             self.ping_sent_ms, self.pong_received_ms, self.config_epoch
         ));
+
         for (first, last) in self.slots.ranges() {
             if first == last {
-                put(format_args!(" {first}"))
+                put(format_args!(" {first}"));
             } else {
-                put(format_args!(" {first}-{last}"))
+                put(format_args!(" {first}-{last}"));
             }
         }
         for open in &self.open_slots {
             let arrow = if open.is_importing { "-<-" } else { "->-" };
             put(format_args!(" [{}{arrow}{}]", open.slot, open.other));
         }
+
         out.push('\n');
     }
 
+    /// Parses the line of one node. The error says what is wrong with it.
     fn read(line: &str) -> Result<Self, String> {
         let mut fields = line.split(' ').filter(|field| !field.is_empty());
         let mut next = |what: &str| fields.next().ok_or(format!("it ends before the {what}"));
@@ -200,6 +205,7 @@ impl NodeRecord {
             "-" => None,
             id => Some(read_id(id)?),
         };
+
         let mut record = Self {
             id,
             address,
@@ -214,6 +220,7 @@ impl NodeRecord {
             slots: SlotSet::default(),
             open_slots: Vec::new(),
         };
+
         for field in fields {
             record.read_slots(field)?;
         }
@@ -228,7 +235,11 @@ impl NodeRecord {
             let slot = text.parse().ok().filter(|slot: &u16| *slot < SLOTS);
             slot.ok_or_else(wrong)
         };
-        if let Some(open) = field.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
+
+        if let Some(open) = field
+            .strip_prefix('[')
+            .and_then(|rest| rest.strip_suffix(']'))
+        {
             let importing = open.split_once("-<-").map(|parts| (parts, true));
             let leaving = || open.split_once("->-").map(|parts| (parts, false));
             let ((number, other), is_importing) = importing.or_else(leaving).ok_or_else(wrong)?;
@@ -239,6 +250,7 @@ impl NodeRecord {
             });
             return Ok(());
         }
+
         let (first, last) = field.split_once('-').unwrap_or((field, field));
         let mut range = slot(first)?..=slot(last)?;
         if range.is_empty() || !range.all(|slot| self.slots.insert(slot)) {
@@ -303,6 +315,7 @@ fn read_address(text: &str) -> Result<(NodeAddress, String, Option<NodeId>), Str
     let mut parts = text.split(',');
     let endpoint = parts.next().unwrap_or_default();
     let (host, ports) = endpoint.rsplit_once(':').ok_or_else(wrong)?;
+
     // Files from Redis 3 have no `@bus_port`.
     let (port, bus_port) = ports.split_once('@').unwrap_or((ports, ""));
     let port: u16 = port.parse().map_err(|_| wrong())?;
@@ -310,11 +323,13 @@ fn read_address(text: &str) -> Result<(NodeAddress, String, Option<NodeId>), Str
         "" => port.checked_add(10_000).ok_or_else(wrong)?,
         bus_port => bus_port.parse().map_err(|_| wrong())?,
     };
+
     let mut address = NodeAddress {
         port,
         bus_port,
         ..NodeAddress::of_host(host)
     };
+
     let hostname = parts.next().unwrap_or_default().to_owned();
     let mut shard = None;
     for part in parts {
@@ -372,7 +387,8 @@ impl ClusterRecord {
         let mut has_vars = false;
         let mut assigned = SlotSet::default();
         let mut names = BTreeSet::new();
-        let mut last = 0;
+        let mut last_line = 0;
+
         for (number, line) in (1..).zip(text.split(|byte| *byte == b'\n')) {
             let refuse = |why: String| DamagedFile { line: number, why };
             let line = std::str::from_utf8(line).map_err(|_| refuse("it is no text".to_owned()))?;
@@ -380,12 +396,14 @@ impl ClusterRecord {
             if line.is_empty() {
                 continue;
             }
-            last = number;
+            last_line = number;
+
             if let Some(vars) = line.strip_prefix("vars ") {
                 record.read_vars(vars).map_err(refuse)?;
                 has_vars = true;
                 continue;
             }
+
             let node = NodeRecord::read(line).map_err(refuse)?;
             if !names.insert(node.id) {
                 return Err(refuse(format!("a line before it has the name {}", node.id)));
@@ -398,12 +416,17 @@ impl ClusterRecord {
                 record.nodes.push(node);
             }
         }
+
         let own = |node: &&NodeRecord| node.flags.intersects(NodeFlags::MYSELF);
         let own = record.nodes.iter().filter(own).count();
-        if own != 1 && last > 0 {
+        if own != 1 && last_line > 0 {
             let why = format!("{own} lines have the flag 'myself' instead of one");
-            return Err(DamagedFile { line: last, why });
+            return Err(DamagedFile {
+                line: last_line,
+                why,
+            });
         }
+
         if !has_vars {
             // The file has no `vars` line, so the last vote is unknown. Assume the highest config epoch in the file.
             let newest = record.nodes.iter().map(|node| node.config_epoch).max();

@@ -56,6 +56,8 @@ impl Pings {
     pub(crate) fn maintain_links(&mut self, state: &mut NodeState, members: &mut Members) -> bool {
         self.next_tick_at = state.time().plus(TICK);
         self.ticks += 1;
+
+        // In a large cluster, each tick looks at only a part of the nodes.
         let now = state.time();
         let pause = ping_pause(state);
         let parts = tick_parts(state);
@@ -67,6 +69,7 @@ impl Pings {
         for key in nodes.map(|(key, _)| key).collect::<Vec<_>>() {
             maintain_link(state, members, key);
         }
+
         let is_slow_tick = self.ticks.is_multiple_of(TICKS_PER_RANDOM_PING);
         if is_slow_tick {
             ping_random_node(state);
@@ -101,12 +104,16 @@ fn maintain_link(state: &mut NodeState, members: &mut Members, key: NodeKey) {
     let Some(node) = state.table.get(key) else {
         return;
     };
+
     if !node.is_member() && now.minus(node.known_since) > timeout.max(HANDSHAKE_MIN) {
-        return members.give_up_handshake(state, key);
+        members.give_up_handshake(state, key);
+        return;
     }
     let Some(link) = node.link else {
-        return connect(state, key);
+        connect(state, key);
+        return;
     };
+
     let silence = node.silence(now);
     // Also replace a connection that is not established yet: after a partition, connecting may hang although the
     // node's messages arrive.
@@ -117,6 +124,7 @@ fn maintain_link(state: &mut NodeState, members: &mut Members, key: NodeKey) {
     } else if node.needs_ping(now, ping_pause(state)) {
         state.send_heartbeat(link, Heartbeat::Ping);
     }
+
     if silence > timeout {
         availability::suspect(state, key);
     }

@@ -28,6 +28,7 @@ impl ReplicaMigration {
             }
         }
         self.note_orphans(state, &replicas);
+
         let me = state.table.me();
         let own = replicas.get(&me.primary?)?;
         let barrier = usize::try_from(state.settings.migration_barrier).unwrap_or(usize::MAX);
@@ -36,12 +37,14 @@ impl ReplicaMigration {
         if !may_leave || !state.is_ok || own.len() <= barrier {
             return None;
         }
+
         // One replica moves at a time: among the replicas of the largest shards, the one with the smallest name.
         let largest = replicas.values().map(Vec::len).max().unwrap_or(0);
         let candidates = replicas.values().filter(|shard| shard.len() == largest);
         if candidates.flatten().min() != Some(&me.id) {
             return None;
         }
+
         let mut orphans = self.orphaned_since.iter();
         let (key, _) = orphans.find(|(_, since)| state.time().minus(**since) >= ORPHANED_FOR)?;
         Some(state.table.get(*key)?.id)

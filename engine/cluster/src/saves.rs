@@ -146,6 +146,7 @@ impl Saves {
     ) -> Option<(String, RunningSave)> {
         state.is_unsaved = false;
         self.save_announced_at = None;
+
         let record = describe::make_record(state, ownership);
         let lasting = record.lasting_text();
         if lasting == self.lasting {
@@ -153,6 +154,7 @@ impl Saves {
             // syncs.
             return None;
         }
+
         self.begun += 1;
         let save = RunningSave {
             lasting,
@@ -185,12 +187,14 @@ impl Saves {
         state.is_unsaved |= self
             .save_announced_at
             .is_some_and(|due| due <= state.time());
+
         if has_news {
             self.pending_view = Some(Rc::new(describe::make_view(state, ownership)));
         }
         // Give the server the new view of the cluster now if possible: once the next save starts, the view must wait
         // for it.
         self.show_newest_view(state, has_news);
+
         let may_try =
             self.error.is_none() || state.time() >= self.retry_at || state.held.has_votes();
         if state.is_unsaved
@@ -203,6 +207,7 @@ impl Saves {
                 None => self.running = Some(save),
             }
         }
+
         self.show_newest_view(state, has_news);
         self.release_messages(state);
     }
@@ -227,21 +232,25 @@ impl Saves {
         }
     }
 
+    /// Logs a failed write of `nodes.conf`, schedules the next attempt, and takes back the votes that it would
+    /// have recorded.
     fn on_save_failed(&mut self, state: &mut NodeState, why: HostError) {
         self.lasting.clear();
         state.is_unsaved = true;
         self.retry_at = state.time().plus(RETRY_PAUSE);
-        let follows = if state.settings.ends_without_file {
+
+        let consequence = if state.settings.ends_without_file {
             "This node ends, because after a restart it could vote twice"
         } else {
             "It goes on, but does not vote until the file can be written"
         };
         if self.error.as_ref() != Some(&why) {
-            let line = format!("Cannot write the cluster configuration file: {why}. {follows}");
+            let line = format!("Cannot write the cluster configuration file: {why}. {consequence}");
             state.host.log(log_event::CLUSTER_FILE_FAILED, &line);
         }
         self.error = Some(why);
         self.is_finished |= state.settings.ends_without_file;
+
         if state.held.drop_votes() {
             state.failover.cancel_election();
         }
@@ -290,15 +299,18 @@ impl Saves {
         let Some(view) = self.pending_view.take() else {
             return;
         };
+
         let is_safe =
             self.has_everything(state) || (is_new && view.allows_no_more_than(&self.view));
         let shown = if is_safe {
             Some(view)
         } else {
-            let less = is_new.then(|| self.view.without_lost_slots(&view));
+            // Show the lost slots at once, and keep the rest pending.
+            let reduced = is_new.then(|| self.view.without_lost_slots(&view));
             self.pending_view = Some(view);
-            less.flatten().map(Rc::new)
+            reduced.flatten().map(Rc::new)
         };
+
         if let Some(shown) = shown {
             if let Some(running) = &mut self.running {
                 // Discard the older view that waits for the running save: it would give lost slots back to this node.

@@ -109,6 +109,7 @@ impl NodeAddress {
         } else {
             (plain, tls)
         };
+
         // `bus_port` cannot fail here: with an invalid bus port, the server does not start, and CONFIG SET fails.
         let bus_port = config.bus_port().unwrap_or_default();
         Self {

@@ -275,6 +275,7 @@ impl NodeTable {
     /// Asserts the invariants of the table.
     pub(crate) fn check(&self) {
         assert_eq!(self.by_id.len(), self.nodes.len(), "each node has one name");
+
         let mut voters = 0;
         let mut assigned = 0;
         for (key, node) in self.iter() {
@@ -294,6 +295,7 @@ impl NodeTable {
                 node.slots.is_empty() || node.is_primary(),
                 "a replica owns slots"
             );
+
             voters += usize::from(node.has_slots());
             assigned += node.slots.len();
             // Simulations run this check after each iteration, so it compares whole ranges for speed.
@@ -305,6 +307,7 @@ impl NodeTable {
                 );
             }
         }
+
         let owned = self.owners.iter().flatten().count();
         assert_eq!(
             (voters, usize::from(assigned), assigned),

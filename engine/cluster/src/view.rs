@@ -85,11 +85,13 @@ impl ClusterView {
             ..Self::default()
         };
         for (node, slots) in nodes {
+            // The first node is this one.
             match view.nodes.first() {
                 None => view.mine.clone_from(slots),
                 Some(me) if me.primary == Some(node.id) => view.copied.clone_from(slots),
                 Some(_) => {}
             }
+
             let index = u16::try_from(view.nodes.len()).unwrap_or(NOBODY);
             let mut checksum = 0_u64;
             for (first, last) in slots.ranges() {
@@ -197,6 +199,7 @@ impl ClusterView {
         if lost.is_empty() {
             return None;
         }
+
         let mut view = self.clone();
         view.mine = self.mine.without(&lost);
         for slot in lost.iter() {
@@ -211,6 +214,7 @@ impl ClusterView {
             view.owners[usize::from(slot)] = index.unwrap_or(NOBODY);
             view.migrating.remove(&slot);
         }
+
         view.served = SlotSet::default();
         view.note_served_slots();
         Some(view)

@@ -169,6 +169,7 @@ impl Directive {
             let name = config.registered_name(selector, name)?;
             return (self.field_mut)(config).assign(&self.kind, &[&name], source);
         }
+
         let field = (self.field_mut)(config);
         match argv {
             [several] if self.kind.takes_many() => {
@@ -219,10 +220,10 @@ pub(super) const fn assert_row(names: &[&str], kind: &Kind) {
             assert!(*low <= *high, "the range has no number");
         }
         Kind::Memory { low, high } => assert!(*low <= *high, "the range has no size"),
-        Kind::Choice(argv) | Kind::Choices(argv) => {
-            assert!(!argv.is_empty(), "there is nothing to choose from");
+        Kind::Choice(keywords) | Kind::Choices(keywords) => {
+            assert!(!keywords.is_empty(), "there is nothing to choose from");
             assert!(
-                are_unique(argv),
+                are_unique(keywords),
                 "the second of two equal words has no effect"
             );
         }

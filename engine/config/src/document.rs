@@ -77,6 +77,7 @@ pub fn render_default_conf(default: &Config) -> String {
             default_lines(&mut out, row, default, "");
         }
     }
+
     for (head, is_later) in [(LATER_HEAD, true), (MISSING_HEAD, false)] {
         out += head;
         let is_listed = |row: &Directive| match row.effect {
@@ -91,6 +92,7 @@ pub fn render_default_conf(default: &Config) -> String {
             }
         }
     }
+
     out
 }
 
@@ -145,6 +147,7 @@ fn describe(out: &mut String, row: &Directive, default: &Config) {
     *out += &format!("# ({}{when}{aliases})\n", row.syntax(default));
 }
 
+/// Appends the lines that set a directive to its default. `mark` begins each line, such as `# `.
 fn default_lines(out: &mut String, row: &Directive, default: &Config, mark: &str) {
     if row.visibility == Visibility::FileOnly {
         if row.effect == Effect::Live {
@@ -152,12 +155,14 @@ fn default_lines(out: &mut String, row: &Directive, default: &Config, mark: &str
         }
         return;
     }
+
     let lines = row.lines(default, default);
     debug_assert!(
         lines.iter().all(|line| line.needed != Need::Always),
         "{}",
         row.name
     );
+
     if lines.is_empty() {
         // An empty string is written as "". An empty list has no valid line, so a comment shows the syntax.
         let (mark, value) = match row.kind {
@@ -172,6 +177,7 @@ fn default_lines(out: &mut String, row: &Directive, default: &Config, mark: &str
     }
 }
 
+/// The row of a directive in the table of `docs/config.md`.
 fn markdown_row(row: &Directive, default: &Config) -> String {
     let names: Vec<_> = row.names().map(|name| format!("`{name}`")).collect();
     let set = match row.mutability {
@@ -184,14 +190,17 @@ fn markdown_row(row: &Directive, default: &Config) -> String {
         Effect::Later(reason) => ("later", Some(format!("Meanwhile, {reason}."))),
         Effect::Missing(advice) => ("refused", Some(advice.to_owned())),
     };
+
     let lines = row.lines(default, default).into_iter();
     let values = lines.map(|line| format!("`{}`", String::from_utf8_lossy(&line.value)));
     let value = values.reduce(|all, value| format!("{all}, {value}"));
     let value = value.as_deref().unwrap_or("none");
+
     let doc = row.doc.iter().map(|line| line.trim());
     let doc: Vec<_> = doc.chain(advice.as_deref()).collect();
     let names = names.join(", ");
     let doc = doc.join(" ").replace('|', "\\|");
+
     format!(
         "| {names} | {} | {value} | {set} | {effect} | {doc} |\n",
         row.syntax(default)

@@ -95,7 +95,10 @@ impl Config {
                 registered.push(name);
             }
         }
-        for row in all().filter(|row| matches!(row.kind, Kind::Backend(it) if it == selector)) {
+
+        // Setting each affected directive to its own value checks that against the new names.
+        for row in all().filter(|row| matches!(row.kind, Kind::Backend(other) if other == selector))
+        {
             let value = row.value(self);
             let checked = row.set(self, &[&value], Source::FirstLine);
             checked.map_err(|reason| UnknownBackend {
@@ -150,6 +153,7 @@ impl Config {
         pairs: &[(&[u8], &[u8])],
         locality: Locality,
     ) -> Result<Changes, SetError> {
+        // Check the names first.
         let mut rows: Vec<(&'static str, &'static Directive)> = Vec::with_capacity(pairs.len());
         for (name, _) in pairs {
             let (name, row) = settable(name).ok_or_else(|| SetError::Unknown(name.to_vec()))?;
@@ -157,8 +161,8 @@ impl Config {
             if row.mutability == Mutability::StartOnly {
                 return refuse(ConfigError::Invalid("can't set immutable config"));
             }
-            let open = self.security.enable_protected_configs.allows(locality);
-            if row.mutability == Mutability::Protected && !open {
+            let allows_protected = self.security.enable_protected_configs.allows(locality);
+            if row.mutability == Mutability::Protected && !allows_protected {
                 return refuse(ConfigError::Invalid("can't set protected config"));
             }
             if rows.iter().any(|(other, _)| *other == name) {
@@ -166,12 +170,15 @@ impl Config {
             }
             rows.push((name, row));
         }
+
+        // Set the values in a copy, so that an invalid one changes nothing.
         let mut next = self.clone();
         for ((name, row), (_, value)) in rows.iter().zip(pairs) {
             row.set(&mut next, &[value], Source::Client)
                 .and_then(|()| row.check_feature(&next))
                 .map_err(|reason| SetError::Failed { name, reason })?;
         }
+
         let given = rows.clone();
         rows.retain(|(_, row)| !row.has_same_value(self, &next));
         let before = Box::new(std::mem::replace(self, next));
@@ -201,18 +208,22 @@ pub fn matching(patterns: &[&[u8]]) -> Vec<(Vec<u8>, &'static Directive)> {
             found.push((known, shown.to_vec(), row));
         }
     };
+
     for pattern in patterns {
         if glob::is_pattern(pattern) {
             for row in all().filter(|row| row.visibility == Visibility::Shown) {
                 let matching = row
                     .names()
                     .filter(|name| glob::matches(pattern, name.as_bytes(), CaseFold::Insensitive));
-                matching.for_each(|name| add(name, name.as_bytes(), row));
+                for name in matching {
+                    add(name, name.as_bytes(), row);
+                }
             }
         } else if let Some((known, row)) = settable(pattern) {
             add(known, pattern, row);
         }
     }
+
     found.sort_by_key(|(known, ..)| *known);
     found
         .into_iter()

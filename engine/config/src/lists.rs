@@ -481,7 +481,7 @@ impl Setting for SlotStats {
     fn parse(&self, _: &Kind, argv: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
         let bit = |arg: &&[u8]| {
             let mut known = Self::KEYWORDS.iter();
-            let index = known.position(|it| arg.eq_ignore_ascii_case(it.as_bytes()))?;
+            let index = known.position(|keyword| arg.eq_ignore_ascii_case(keyword.as_bytes()))?;
             Some(1_u8 << index)
         };
         let bits = argv.iter().try_fold(0, |all, arg| Some(all | bit(arg)?));

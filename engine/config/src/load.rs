@@ -167,7 +167,8 @@ fn advice(line: &[u8], reason: &ConfigError) -> Option<String> {
             None => format!("{unknown} Remove the line, or correct the name."),
         });
     };
-    let fixed = match (row.name, reason) {
+
+    let advice = match (row.name, reason) {
         (
             _,
             ConfigError::Missing(_)
@@ -198,7 +199,7 @@ fn advice(line: &[u8], reason: &ConfigError) -> Option<String> {
             ));
         }
     };
-    Some(fixed.to_owned())
+    Some(advice.to_owned())
 }
 
 impl Config {
@@ -217,6 +218,7 @@ impl Config {
             depth: 0,
         };
         loader.apply_text(text)?;
+
         debug_assert_eq!(loader.depth, 0, "no included file is open");
         let Loader {
             already_set,
@@ -224,27 +226,37 @@ impl Config {
             missing,
             ..
         } = loader;
+
+        // These defaults depend on other directives.
         if !already_set.contains(&"bind") {
             self.network.bind = self.default_bind();
         }
         if !already_set.contains(&"snapshot-method") {
             self.persistence.snapshot_method = self.default_snapshot_method();
         }
+
+        // CONFIG REWRITE needs to know which values come from included files.
         self.included.clear();
         for row in included {
             let value = row.value(self).into();
             self.included.insert(row.name, value);
         }
+
         if let Some((_, why)) = self.conflict() {
             return Err(LoadError::Conflict(why));
         }
         if self.cluster.cluster_enabled {
             self.bus_port().map_err(LoadError::BusPort)?;
         }
+
+        // A line that needs a missing feature is an error only if its value is still in force.
         let missing = missing.into_iter();
         let missing = missing.filter(|(row, _)| row.check_feature(self).is_err());
         let first = missing.min_by_key(|(row, _)| row.name);
-        first.map_or(Ok(()), |(_, error)| Err(error))
+        match first {
+            Some((_, error)) => Err(error),
+            None => Ok(()),
+        }
     }
 
     /// A directive that contradicts another one, and why.
@@ -283,17 +295,20 @@ impl Loader<'_> {
         lines.try_for_each(|(number, line)| self.apply_line(number, line))
     }
 
+    /// Sets the directive of one line, and carries out those that act at once: `include`, `loadmodule` and `dir`.
     fn apply_line(&mut self, number: usize, line: &[u8]) -> Result<(), LoadError> {
         let refuse = |reason| LoadError::Line {
             number,
             line: line.to_vec(),
             reason,
         };
+
         let argv = text::split(line).map_err(refuse)?;
         let Some((name, values)) = argv.split_first() else {
             return Ok(());
         };
         let values: Vec<&[u8]> = values.iter().map(Vec::as_slice).collect();
+
         let (_, row) = find(name).ok_or_else(|| refuse(ConfigError::BadDirective))?;
         self.check_declaration(row, &values).map_err(refuse)?;
         let origin = if self.already_set.contains(&row.name) {
@@ -302,6 +317,7 @@ impl Loader<'_> {
             Source::FirstLine
         };
         row.set(self.config, &values, origin).map_err(refuse)?;
+
         self.already_set.push(row.name);
         if self.depth > 0 && row.visibility != Visibility::FileOnly {
             self.included.push(row);
@@ -309,6 +325,7 @@ impl Loader<'_> {
         if let Err(reason) = row.check_feature(self.config) {
             self.missing.push((row, refuse(reason)));
         }
+
         let done = match (row.name, values.as_slice()) {
             ("include", [_]) if self.depth == MAX_INCLUDE_DEPTH => {
                 Err(ConfigError::Invalid("too many levels of include"))

@@ -93,6 +93,7 @@ impl Config {
             config.replication.replicaof = ReplicaOf(None);
             return config.rewrite_lines(old, users, adjust);
         }
+
         let includes = text::lines(old).filter(|(_, line)| is_include(line));
         let last_include = includes.last().map(|(number, _)| number);
         let old: Vec<OldLine> = text::lines(old)
@@ -103,9 +104,11 @@ impl Config {
                 other => other,
             })
             .collect();
+
         let mut new = self.new_lines(users, last_include.is_some());
-        let lines = new.iter_mut().flat_map(|new| &mut new.lines);
-        lines.for_each(|line| adjust(&mut line.needed));
+        for line in new.iter_mut().flat_map(|new| &mut new.lines) {
+            adjust(&mut line.needed);
+        }
         assemble(old, new)
     }
 
@@ -136,17 +139,25 @@ impl Config {
         new.map_or_else(|| old.to_vec(), |new| replace_lines_of(old, new))
     }
 
+    /// The lines for the present value of each directive, and for the users. Each says whether it must be
+    /// written, or only replaces a line that the file has already.
     fn new_lines(&self, users: Option<&[Vec<u8>]>, has_includes: bool) -> Vec<NewLines> {
         let mut default = self.defaults();
         default.persistence.snapshot_method = self.default_snapshot_method();
         default.network.bind = self.default_bind();
+
         let mut new = Vec::new();
         for row in all().filter(|row| row.visibility != Visibility::FileOnly) {
             let replacing = |needed| {
                 let values = row.replacing_lines(self).into_iter();
                 values.map(|value| Line { value, needed }).collect()
             };
-            let lines = match self.has_included_changed(row.name).filter(|_| has_includes) {
+            let included_has_changed = if has_includes {
+                self.has_included_changed(row.name)
+            } else {
+                None
+            };
+            let lines = match included_has_changed {
                 None => row.lines(self, &default),
                 Some(true) => replacing(Need::Always),
                 // Replace existing lines anyway: an earlier CONFIG REWRITE may have written another value.
@@ -158,6 +169,7 @@ impl Config {
                 lines,
             ));
         }
+
         new.push(user_lines(users.unwrap_or_default()));
         new
     }
@@ -235,15 +247,19 @@ fn replace(old: Vec<OldLine>, new: &mut [NewLines]) -> Vec<Vec<u8>> {
     for line in old {
         let line = match line {
             OldLine::Unchanged(line) => line,
-            OldLine::Replaceable(owner) => new
-                .iter_mut()
-                .find(|new| new.owner == owner)
-                .and_then(|new| {
+            OldLine::Replaceable(owner) => match new.iter_mut().find(|new| new.owner == owner) {
+                Some(new) => {
                     new.is_present = true;
-                    (!new.lines.is_empty()).then(|| new.lines.remove(0).value)
-                })
-                .unwrap_or_default(),
+                    if new.lines.is_empty() {
+                        Vec::new()
+                    } else {
+                        new.lines.remove(0).value
+                    }
+                }
+                None => Vec::new(),
+            },
         };
+
         if !line.is_empty() || out.last().is_none_or(|last| !last.is_empty()) {
             out.push(line);
         }

@@ -93,6 +93,7 @@ impl fmt::Display for Kind {
             -2_147_483_648 => "-2^31".to_owned(),
             other => other.to_string(),
         };
+
         match self {
             Self::Bool => f.write_str("yes or no"),
             Self::Int { low, high } => write!(f, "integer {} to {}", bound(*low), bound(*high)),
@@ -105,8 +106,8 @@ impl fmt::Display for Kind {
             Self::SignedMemory => f.write_str("memory, or -1 for no limit"),
             Self::MemoryOrPercent => f.write_str("memory, a percentage of maxmemory, or auto"),
             Self::OrAuto(value) => write!(f, "{value}, or auto"),
-            Self::Choice(argv) => write!(f, "one of {}", argv.join(", ")),
-            Self::Choices(argv) => write!(f, "one or more of {}", argv.join(", ")),
+            Self::Choice(keywords) => write!(f, "one of {}", keywords.join(", ")),
+            Self::Choices(keywords) => write!(f, "one or more of {}", keywords.join(", ")),
             Self::Backend(_) => f.write_str("the name of a backend"),
             Self::Text | Self::PlainText => f.write_str("string"),
             Self::Checked { shape, .. } | Self::List { shape } => f.write_str(shape),
@@ -432,11 +433,13 @@ impl Setting for MemoryOrPercent {
         if arg.eq_ignore_ascii_case(AUTO) {
             return Ok(Self::Auto(0));
         }
+
         let Some((b'%', digits)) = arg.split_last() else {
             return number::parse_memory(arg)
                 .map(Self::Bytes)
                 .ok_or(NOT_MEMORY_OR_PERCENT);
         };
+
         let percent = dovetail_base::number::parse_i64(digits)
             .filter(|percent| *percent >= 0)
             .ok_or(NOT_MEMORY_OR_PERCENT)?;

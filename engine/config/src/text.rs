@@ -8,6 +8,7 @@ use dovetail_resp::split_args;
 pub fn quote(bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(bytes.len() + 2);
     out.push(b'"');
+
     for &byte in bytes {
         match byte {
             b'"' | b'\\' => out.extend_from_slice(&[b'\\', byte]),
@@ -20,6 +21,7 @@ pub fn quote(bytes: &[u8]) -> Vec<u8> {
             _ => out.extend_from_slice(format!("\\x{byte:02x}").as_bytes()),
         }
     }
+
     out.push(b'"');
     debug_assert_eq!(
         split(&out),
@@ -81,6 +83,7 @@ fn options_to_lines(arguments: &[Vec<u8>]) -> Vec<u8> {
             text.push(b' ');
             continue;
         };
+
         if !text.is_empty() {
             text.push(b'\n');
         }
@@ -89,6 +92,7 @@ fn options_to_lines(arguments: &[Vec<u8>]) -> Vec<u8> {
         if split(name).is_ok_and(|argv| argv.len() > 1) {
             continue;
         }
+
         let lone_save = name.eq_ignore_ascii_case(b"save")
             && rest.peek().is_none_or(|next| next.starts_with(b"--"));
         if lone_save {

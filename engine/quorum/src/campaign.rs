@@ -32,19 +32,29 @@ impl Voter {
             is_leased,
             ..self.report(Role::Nominee)
         };
-        let replicas: Vec<_> = replicas.iter().filter(|it| self.may_count(it)).collect();
-        let ahead = replicas.iter().filter(|it| it.position() > own.position());
-        if let Some(best) = ahead.max_by_key(|it| it.position())
+
+        // A nominee must have the newest data before it can win.
+        let replicas: Vec<_> = replicas
+            .iter()
+            .filter(|report| self.may_count(report))
+            .collect();
+        let ahead = replicas
+            .iter()
+            .filter(|report| report.position() > own.position());
+        if let Some(best) = ahead.max_by_key(|report| report.position())
             && Rule::NomineeCatchesUp.holds()
         {
             return Step::Copy(best.id);
         }
+
         let all = || std::iter::once(&own).chain(replicas.iter().copied());
         let highest = all().map(Report::highest_epoch).max().unwrap_or_default();
         let next = Epoch {
             number: highest.number + 1,
             primary: self.id(),
         };
+
+        // Without a marker there is no shard yet, so this nominee founds one.
         let Some(marker) = self.marker() else {
             let needed = if Rule::AllCopiesFound.holds() {
                 copies
@@ -52,11 +62,15 @@ impl Voter {
                 copies / 2 + 1
             };
             return if all().count() >= needed {
-                Step::Found(next, Members::founders(all().take(copies).map(|it| it.id)))
+                Step::Found(
+                    next,
+                    Members::founders(all().take(copies).map(|report| report.id)),
+                )
             } else {
                 Step::Wait
             };
         };
+
         if begun != Some(highest) {
             // A server that nobody follows takes no epoch: it would depose the primary when it becomes a replica again.
             return if replicas.is_empty() {
@@ -65,9 +79,14 @@ impl Voter {
                 Step::Begin(next)
             };
         }
-        let is_free = |it: &Report| !it.is_leased || !Rule::LeasesEndFirst.holds();
-        let vote = |id| all().find(|it| it.id == id && it.promise == highest && is_free(it));
-        let counts = |it: &Report| it.is_complete || !Rule::ForgetfulHaveNoVote.holds();
+
+        // A vote is a promise for this epoch from a server whose lease has ended. A server that may have lost
+        // data has no vote, unless all members have answered.
+        let is_free = |report: &Report| !report.is_leased || !Rule::LeasesEndFirst.holds();
+        let vote = |id| {
+            all().find(|report| report.id == id && report.promise == highest && is_free(report))
+        };
+        let counts = |report: &Report| report.is_complete || !Rule::ForgetfulHaveNoVote.holds();
         let members = &marker.members;
         let has_majority = members.has_majority(|id| vote(id).is_some_and(counts))
             || !Rule::NomineeNeedsMajority.holds();

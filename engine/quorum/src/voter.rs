@@ -113,7 +113,10 @@ impl Voter {
             id: self.id,
             role,
             promise: self.promise,
-            data: self.marker.as_ref().map(|it| (it.shard, it.position)),
+            data: self
+                .marker
+                .as_ref()
+                .map(|marker| (marker.shard, marker.position)),
             is_complete: self.is_complete,
             is_leased: false,
             lease_ms: 0,
@@ -126,6 +129,8 @@ impl Voter {
         if other.id == self.id {
             return Answer::Refuse(Refusal::SameId);
         }
+
+        // First settle which shard this server is in.
         let other_shard = other.data.map(|(shard, _)| shard);
         if self.marker.is_some() && other_shard != self.shard {
             if other_shard.is_none() {
@@ -138,16 +143,20 @@ impl Voter {
             self.leave_shard();
             return Answer::Report;
         }
+
         if other_shard.is_some() && other_shard != self.shard {
             self.leave_shard();
             self.shard = other_shard;
             return Answer::Report;
         }
+
+        // A newer epoch gets this server's promise, which must be on disk before the next report.
         let is_candidate = other.role != Role::Replica && other.promise.primary == other.id;
         if is_candidate && other.data.is_some() && other.promise > self.promise {
             self.promise = other.promise;
             return Answer::Report;
         }
+
         match other.role {
             _ if other.position() < self.position() && Rule::PositionNeverFalls.holds() => {
                 Answer::Wait

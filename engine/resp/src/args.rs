@@ -122,7 +122,7 @@ impl<'a> Args<'a> {
     /// The arguments from `from` on, as a request that is nested in this one. `None` if there are none.
     #[must_use]
     pub fn nested(self, from: usize) -> Option<Self> {
-        let spans = self.spans.get(from..).filter(|it| !it.is_empty())?;
+        let spans = self.spans.get(from..).filter(|spans| !spans.is_empty())?;
         Some(Self { spans, ..self })
     }
 
@@ -143,6 +143,7 @@ impl<'a> Args<'a> {
         if count > 9 || name.len > 9 || u64::from_le_bytes(*head) != usual {
             return None;
         }
+
         let mut end = from + name.len as usize;
         for span in &self.spans[1..] {
             // Check the bytes between two arguments. The parser has checked the length, but not the line ends; an inline
@@ -154,6 +155,7 @@ impl<'a> Args<'a> {
             };
             end = span.start as usize + span.len as usize;
         }
+
         let framed = self.bytes.get(from - 8..end + 2)?;
         framed.ends_with(b"\r\n").then_some(framed)
     }

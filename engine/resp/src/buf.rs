@@ -183,22 +183,27 @@ impl ReplyBuf {
     pub fn append(&mut self, other: &mut Self) {
         self.most = self.most.min(other.most);
         if self.bytes.len() + other.bytes.len() > self.most {
+            // The output is over its limit. A limit of 0 marks the buffer as cut.
             self.most = 0;
-            return other.clear(0);
+            other.clear(0);
+            return;
         }
+
         if self.is_empty() {
             other.most = self.most;
             std::mem::swap(self, other);
             return;
         }
+
         self.check_end();
         let base = self.bytes.len();
         self.bytes.append(&mut other.bytes);
         self.spliced += std::mem::take(&mut other.spliced);
-        self.splices.extend(other.splices.drain(..).map(|s| Splice {
-            at: s.at + base,
-            piece: s.piece,
-        }));
+        self.splices
+            .extend(other.splices.drain(..).map(|splice| Splice {
+                at: splice.at + base,
+                piece: splice.piece,
+            }));
     }
 
     /// Appends all of `other`, and leaves it unchanged.

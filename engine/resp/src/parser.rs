@@ -201,8 +201,9 @@ impl Parser {
     pub fn forget(&mut self) {
         debug_assert!(
             self.first <= self.spans.len(),
-            "the words of complete requests are known"
+            "the arguments of complete requests are known"
         );
+
         if self.first == self.spans.len() {
             self.spans.clear();
             self.large.clear();
@@ -213,10 +214,11 @@ impl Parser {
         } else {
             debug_assert!(
                 self.first == 0 || self.large.is_empty(),
-                "large words end a batch"
+                "large arguments end a batch"
             );
             self.spans.drain(..self.first);
         }
+
         self.first = 0;
     }
 
@@ -272,6 +274,8 @@ impl Parser {
     #[inline]
     pub fn advance(&mut self, bytes: &mut [u8], limits: &Limits) -> Stop {
         debug_assert!(self.pos <= bytes.len(), "no parsed bytes were removed");
+
+        // Find the start of a request. Empty arrays and empty lines are skipped.
         while self.missing == 0 {
             match bytes.get(self.pos) {
                 None => return Stop::NeedMore,
@@ -280,6 +284,7 @@ impl Parser {
                     Ok(None) => return Stop::NeedMore,
                     Err(error) => return Stop::Bad(error),
                 },
+                // An inline request changes the buffer in place, so the requests before it run first.
                 Some(_) if self.first > 0 => return Stop::Inline,
                 Some(_) => match self.inline_line(bytes) {
                     Ok(Some(())) if self.spans.len() == self.first => {}
@@ -289,15 +294,18 @@ impl Parser {
                 },
             }
         }
-        self.rest_of_words(bytes, limits)
+
+        self.remaining_args(bytes, limits)
     }
 
+    /// Parses the arguments that the present request still lacks.
     #[inline]
-    fn rest_of_words(&mut self, bytes: &[u8], limits: &Limits) -> Stop {
+    fn remaining_args(&mut self, bytes: &[u8], limits: &Limits) -> Stop {
         while self.missing > 0 {
-            if self.awaiting.is_none() && self.short_words(bytes) {
+            if self.awaiting.is_none() && self.short_args(bytes) {
                 break;
             }
+
             let len = match self.awaiting {
                 Some(len) => len,
                 None => match self.length_line(bytes, limits) {
@@ -306,6 +314,8 @@ impl Parser {
                     Err(error) => return Stop::Bad(error),
                 },
             };
+
+            // The caller receives a large argument into a buffer of its own, to avoid a copy.
             if bytes.len() - self.pos < len + 2 {
                 self.awaiting = Some(len);
                 if len >= LARGE_ARG_BYTES {
@@ -316,6 +326,7 @@ impl Parser {
                 }
                 return Stop::NeedMore;
             }
+
             self.awaiting = None;
             self.spans.push(Span::inline(self.pos, len));
             self.pos += len + 2;
@@ -327,7 +338,7 @@ impl Parser {
     /// Fast path: parses arguments as long as they are short and fully received. Returns whether the request is
     /// complete.
     #[inline]
-    fn short_words(&mut self, bytes: &[u8]) -> bool {
+    fn short_args(&mut self, bytes: &[u8]) -> bool {
         let mut pos = self.pos;
         let mut missing = self.missing;
         while missing > 0
@@ -374,6 +385,7 @@ impl Parser {
         let Some(first) = bytes.get(self.pos) else {
             return Ok(None);
         };
+
         if *first != b'$' {
             // As Redis does, report the wrong byte only when its line is complete.
             let line_end = memchr(b'\r', &bytes[self.pos..]);
@@ -382,6 +394,7 @@ impl Parser {
             }
             return Err(ProtocolError::ExpectedDollar(*first));
         }
+
         let Some((number, after)) = number_line(&bytes[self.pos + 1..]) else {
             return incomplete(&bytes[self.pos..], ProtocolError::LengthLineTooBig);
         };
@@ -391,6 +404,7 @@ impl Parser {
         if !limits.authenticated && len > UNAUTHENTICATED_ARG_BYTES_MAX as u64 {
             return Err(ProtocolError::UnauthenticatedLength);
         }
+
         self.pos += 1 + after;
         usize::try_from(len)
             .map(Some)
@@ -404,15 +418,17 @@ impl Parser {
             // Fail now: otherwise the server would wait for a line end, and the TLS client for a handshake.
             return Err(ProtocolError::Encrypted);
         }
+
         let Some(end) = memchr(b'\n', rest) else {
             return incomplete(rest, ProtocolError::InlineTooBig);
         };
         if end > LINE_BYTES_MAX {
             return Err(ProtocolError::InlineTooBig);
         }
-        let line = end - usize::from(rest[..end].ends_with(b"\r"));
+
+        let line_len = end - usize::from(rest[..end].ends_with(b"\r"));
         let pos = self.pos;
-        super::split_args::split_in_place(&mut rest[..line], &mut |start, len| {
+        super::split_args::split_in_place(&mut rest[..line_len], &mut |start, len| {
             self.spans.push(Span::inline(pos + start, len));
         })
         .map_err(|_| ProtocolError::UnbalancedQuotes)?;

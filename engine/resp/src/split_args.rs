@@ -24,11 +24,12 @@ pub(super) fn split_in_place(
         if read == line.len() {
             return Ok(());
         }
+
         let start = read;
-        let (next, len) = one_word(line, start)?;
+        let (next, len) = one_arg(line, start)?;
         debug_assert!(
             next > start && len <= next - start,
-            "a word is not longer than its text"
+            "an argument is not longer than its text"
         );
         arg(start, len);
         read = next;
@@ -53,14 +54,14 @@ const fn is_space(byte: u8) -> bool {
 
 /// Removes quotes and escapes from the argument at `start`, in place. Returns the position after it, and the
 /// length of the result.
-fn one_word(line: &mut [u8], start: usize) -> Result<(usize, usize), UnbalancedQuotes> {
+fn one_arg(line: &mut [u8], start: usize) -> Result<(usize, usize), UnbalancedQuotes> {
     let mut read = start;
     let mut write = start;
     // The quote that is open at `read`.
     let mut quote = None;
     loop {
         let rest = &line[read..];
-        let (out, used) = match (quote, rest) {
+        let (byte, used) = match (quote, rest) {
             (None, []) => return Ok((read, write - start)),
             (Some(_), []) => return Err(UnbalancedQuotes),
             (None, [byte, ..]) if is_space(*byte) => return Ok((read, write - start)),
@@ -79,9 +80,10 @@ fn one_word(line: &mut [u8], start: usize) -> Result<(usize, usize), UnbalancedQ
             (Some(b'\''), [b'\\', b'\'', ..]) => (b'\'', 2),
             (_, [byte, ..]) => (*byte, 1),
         };
+
         read += used;
         debug_assert!(write < read, "no byte is overwritten before it was read");
-        line[write] = out;
+        line[write] = byte;
         write += 1;
     }
 }

@@ -165,6 +165,8 @@ impl ValueReader {
                 }
                 return Ok(None);
             };
+
+            // An element may complete the aggregates around it. Only a complete outermost value is returned.
             let value = match element {
                 Element::Leaf(value) => self.position(Some(value)),
                 Element::Open(shape, 0) => self.position(shape.map(|close| close(Vec::new()))),
@@ -177,6 +179,7 @@ impl ValueReader {
                     None
                 }
             };
+
             if value.is_some() {
                 debug_assert!(
                     self.open.is_empty() && self.awaited.is_none(),
@@ -233,10 +236,12 @@ impl ValueReader {
                 _ => Ok(None),
             };
         };
+
         let end = self.searched + end;
         let line = unread[..end].strip_suffix(b"\r").ok_or(BadReply::Ending)?;
         let (&kind, rest) = line.split_first().ok_or(BadReply::Ending)?;
         let element = element(kind, rest)?;
+
         self.at += end + 1;
         self.taken += end + 1;
         self.searched = 0;
@@ -251,6 +256,7 @@ impl ValueReader {
         if whole > self.bytes_max {
             return Err(BadReply::Size);
         }
+
         let Some(body) = unread.get(..whole) else {
             return Ok(None);
         };
@@ -261,6 +267,7 @@ impl ValueReader {
             // Skip the prefix of a verbatim string, such as `txt:`.
             Text::Verbatim => Value::Bulk(body.get(4..).ok_or(BadReply::Ending)?.to_vec()),
         };
+
         self.at += whole;
         self.taken += whole;
         self.awaited = None;
@@ -277,15 +284,18 @@ fn element(kind: u8, rest: &[u8]) -> Result<Element, BadReply> {
             None => Element::Leaf(Value::Null),
         })
     };
-    let open = |shape: Shape, of_each: u64| {
+    let open = |shape: Shape, values_per_entry: u64| {
         Ok(match length(rest)? {
             Some(count) => {
-                let values = count.checked_mul(of_each).ok_or(BadReply::Number)?;
+                let values = count
+                    .checked_mul(values_per_entry)
+                    .ok_or(BadReply::Number)?;
                 Element::Open(shape, values)
             }
             None => Element::Leaf(Value::Null),
         })
     };
+
     match kind {
         b'+' => leaf(Value::Status(rest.to_vec())),
         b'-' => leaf(Value::Error(rest.to_vec())),

@@ -38,10 +38,12 @@ impl BigInteger {
         if self.0.is_empty() {
             return self.clone();
         }
+
         let limbs = (by / 64) as usize;
         let bits = by % 64;
         let mut shifted = vec![0; limbs];
         let mut carry = 0;
+
         for limb in &self.0 {
             let (low, high) = halves(u128::from(*limb) << bits);
             shifted.push(low | carry);
@@ -50,6 +52,7 @@ impl BigInteger {
         if carry > 0 {
             shifted.push(carry);
         }
+
         let shifted = Self(shifted);
         debug_assert_eq!(
             shifted.bit_count(),
@@ -73,6 +76,7 @@ impl BigInteger {
             let limb = |at: usize| u128::from(self.0.get(at).copied().unwrap_or(0));
             return Exact::new(limb(1) << 64 | limb(0), 0, false);
         };
+
         let limbs = (below / 64) as usize;
         let shift = below % 64;
         let limb = |at: usize| u128::from(self.0.get(limbs + at).copied().unwrap_or(0));
@@ -83,6 +87,7 @@ impl BigInteger {
             low >> shift | limb(2) << (128 - shift)
         };
         debug_assert!(top >> 127 == 1, "the upper bits begin with the first one");
+
         let has_rest = self.0[..limbs].iter().any(|limb| *limb != 0)
             || self.0[limbs] & ((1 << shift) - 1) != 0;
         Exact::new(top, exponent_of(below), has_rest)
@@ -93,6 +98,8 @@ impl BigInteger {
         const CHUNK: u64 = 10_u64.pow(19);
         let mut rest = self.clone();
         let mut chunks = Vec::new();
+
+        // Divide by 10^19 repeatedly. The remainders are groups of 19 digits, the lowest first.
         while !rest.0.is_empty() {
             let mut remainder = 0;
             for limb in rest.0.iter_mut().rev() {
@@ -103,6 +110,7 @@ impl BigInteger {
             rest.trim();
             chunks.push(remainder);
         }
+
         let mut text = chunks.pop().unwrap_or(0).to_string();
         for chunk in chunks.iter().rev() {
             text.push_str(&format!("{chunk:019}"));
@@ -144,10 +152,13 @@ pub(super) fn quotient(dividend: BigInteger, divisor: BigInteger) -> Exact {
         !dividend.0.is_empty() && !divisor.0.is_empty(),
         "both integers are positive"
     );
-    let above = dividend.bit_count();
-    let below = divisor.bit_count();
-    let mut rest = dividend.shifted_left(below.saturating_sub(above));
-    let divisor = divisor.shifted_left(above.saturating_sub(below));
+
+    // Align the top bits, and then divide bit by bit.
+    let dividend_bits = dividend.bit_count();
+    let divisor_bits = divisor.bit_count();
+    let mut rest = dividend.shifted_left(divisor_bits.saturating_sub(dividend_bits));
+    let divisor = divisor.shifted_left(dividend_bits.saturating_sub(divisor_bits));
+
     let mut bits = 0_u128;
     for step in 0..STEPS {
         if step > 0 {
@@ -159,8 +170,9 @@ pub(super) fn quotient(dividend: BigInteger, divisor: BigInteger) -> Exact {
             bits |= 1;
         }
     }
+
     debug_assert!(bits >> 66 != 0, "the quotient has at least 67 bits");
-    let exponent = exponent_of(above) - exponent_of(below) - exponent_of(STEPS - 1);
+    let exponent = exponent_of(dividend_bits) - exponent_of(divisor_bits) - exponent_of(STEPS - 1);
     Exact::new(bits, exponent, !rest.0.is_empty())
 }
 

@@ -54,19 +54,24 @@ impl ClusterBus {
         if id == self.state.table.me().id {
             return refuse("I tried hard but I can't forget myself...");
         }
-        let is_greeted = |(_, node): &(NodeKey, &Node)| node.id == id && !node.is_member();
-        let greeted = self.state.table.others().find(is_greeted);
-        if let Some((key, _)) = greeted {
+
+        // A node in a handshake is only removed: its ID is a placeholder, which a ban would not affect.
+        let is_in_handshake = |(_, node): &(NodeKey, &Node)| node.id == id && !node.is_member();
+        let in_handshake = self.state.table.others().find(is_in_handshake);
+        if let Some((key, _)) = in_handshake {
             self.state.remove_node(key);
             return Ok(());
         }
+
         let is_member = self.state.table.find_member(id).is_some();
         if !self.members.has_heard_of(&self.state, id) {
+            // This returns the error for an unknown node.
             self.known(id)?;
         }
         if is_member && self.state.table.me().primary == Some(id) {
             return refuse("Can't forget my master!");
         }
+
         let span = self.state.settings.forgotten_for;
         self.members.ban(&mut self.state, id, span);
         if is_member {
@@ -85,6 +90,7 @@ impl ClusterBus {
         if self.state.table.me().is_primary() && has_keys {
             return refuse("CLUSTER RESET can't be called with master nodes containing keys");
         }
+
         for key in self.state.table.keys() {
             self.state.remove_node(key);
         }
@@ -93,6 +99,7 @@ impl ClusterBus {
         self.ownership = Ownership::default();
         self.members = Members::default();
         self.state.failover.cancel();
+
         if is_hard {
             let [id, shard] = [(); 2].map(|()| NodeId::random(&mut self.state.rng));
             self.state.table.rename(ME, id);
@@ -137,6 +144,7 @@ impl ClusterBus {
         if me.is_primary() && (me.has_slots() || has_keys) {
             return refuse("To set a master the node must be empty and without assigned slots.");
         }
+
         let is_new = me.primary != Some(id);
         let node = self.state.table.get_mut(key);
         let moved = node.filter(|node| node.moved_to.is_some());
@@ -145,6 +153,7 @@ impl ClusterBus {
             // The operator wants this node in the new shard of its primary.
             node.shard = node.moved_to.take();
         }
+
         if is_new || has_moved {
             self.ownership.follow(&mut self.state, id);
         }
@@ -180,6 +189,7 @@ impl ClusterBus {
         let Some(primary) = self.state.table.my_primary() else {
             return refuse("I'm a replica but my master is unknown to me");
         };
+
         let is_lost = primary.has_failed() || primary.link.is_none();
         match mode {
             FailoverMode::Takeover if !self.shares_shard_id() => {
@@ -289,9 +299,11 @@ impl ClusterBus {
                 _ => refuse("Please use SETSLOT only with masters."),
             };
         }
+
         if slot >= SLOTS {
             return refuse("Invalid or out of range slot");
         }
+
         let is_mine = self.owns(slot);
         match change {
             SlotChange::Migrating(_) if !is_mine => {
@@ -324,6 +336,7 @@ impl ClusterBus {
                 self.ownership.assign_slot(&mut self.state, slot, owner);
             }
         }
+
         self.state.note_change();
         Ok(())
     }

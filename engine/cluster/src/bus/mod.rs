@@ -107,8 +107,10 @@ impl ClusterBus {
             received_texts: Vec::new(),
             next_bad_line_at: now.monotonic,
         };
+
         bus.state.current_epoch = record.current_epoch;
         bus.state.last_vote_epoch = record.last_vote_epoch;
+
         bus.apply_own_settings();
         bus.saves.save(&mut bus.state, &bus.ownership);
         let view = describe::make_view(&bus.state, &bus.ownership);
@@ -325,10 +327,11 @@ impl ClusterBus {
 
 /// Builds the table of nodes from `nodes.conf`, including this node.
 fn build_table(parts: &BusOptions, rng: &mut Rng, now: Micros) -> NodeTable {
-    let kept = NodeFlags::FAILED | NodeFlags::NO_ADDRESS | NodeFlags::NO_FAILOVER;
+    let lasting_flags = NodeFlags::FAILED | NodeFlags::NO_ADDRESS | NodeFlags::NO_FAILOVER;
     let own = |record: &&NodeRecord| record.flags.intersects(NodeFlags::MYSELF);
     let own = parts.record.nodes.iter().find(own);
     let id = own.map_or_else(|| NodeId::random(rng), |own| own.id);
+
     // Ignore the address in the file: the machine may have a new one. This node learns it from the other nodes.
     let mut me = Node::new(id, parts.address, NodeFlags::PRIMARY, now);
     me.shard = own.and_then(|own| own.shard);
@@ -337,12 +340,18 @@ fn build_table(parts: &BusOptions, rng: &mut Rng, now: Micros) -> NodeTable {
         me.set_role(own.primary);
         me.config_epoch = own.config_epoch;
     }
+
     let mut table = NodeTable::new(me);
     for record in &parts.record.nodes {
         let key = if record.flags.intersects(NodeFlags::MYSELF) {
             ME
         } else {
-            let mut node = Node::new(record.id, record.address, record.flags.common(kept), now);
+            let mut node = Node::new(
+                record.id,
+                record.address,
+                record.flags.common(lasting_flags),
+                now,
+            );
             node.set_role(record.primary);
             // Allow replica migration to every primary: its former replicas may have gone while this node was
             // down.
@@ -400,6 +409,7 @@ impl Machine for ClusterBus {
             }
             Event::Filled { .. } | Event::Woken => {}
         }
+
         self.state.links.move_actions(&mut out.actions);
     }
 
@@ -407,14 +417,18 @@ impl Machine for ClusterBus {
         self.state.links.on_connect_started(ticket, result);
     }
 
+    /// Runs the timers and elections that are due, saves `nodes.conf`, and passes on the messages that may
+    /// be sent.
     fn end_iteration(&mut self, now: Now, out: &mut Outbox) {
         self.state.now = now;
         self.saves.take_finished_save(&mut self.state);
+
         while let Some(key) = self.state.links.next_failed() {
             if let Some(node) = self.state.table.get_mut(key) {
                 node.link = None;
             }
         }
+
         if self.state.time() >= self.pings.tick_due() {
             self.tick();
         }
@@ -424,6 +438,7 @@ impl Machine for ClusterBus {
             self.availability.judge(&mut self.state);
             self.maintain_failover();
         }
+
         self.saves
             .end_iteration(&mut self.state, &self.ownership, has_news);
         self.state.links.move_actions(&mut out.actions);

@@ -31,6 +31,7 @@ impl ClusterBus {
         let Some(mut reader) = self.state.links.take_reader(link, now) else {
             return;
         };
+
         loop {
             let is_member = self.state.links.node_of(link).is_some();
             let limit = if is_member {
@@ -38,6 +39,7 @@ impl ClusterBus {
             } else {
                 self.state.stranger_bytes_max()
             };
+
             match reader.next_frame(&mut bytes, limit) {
                 Ok(Some(frame)) => {
                     self.received.note(frame);
@@ -56,10 +58,12 @@ impl ClusterBus {
                     self.state.close_bad_link(link, &why);
                 }
             }
+
             if !self.state.links.is_open(link) {
                 return;
             }
         }
+
         self.state.links.put_reader(link, reader);
     }
 
@@ -104,20 +108,25 @@ impl ClusterBus {
         });
     }
 
+    /// Processes a message with a full header: first what the header says about its sender, then the body.
     fn on_message(&mut self, link: LinkId, header: &Header<'_>, body: &Body<'_>) {
         if header.sender == self.state.table.me().id {
-            return self.on_own_name(link);
+            self.on_own_name(link);
+            return;
         }
+
         if let Body::Heartbeat(kind, ..) = body {
             self.greet(link, header, *kind);
             if !self.state.links.is_open(link) {
                 return;
             }
         }
+
         // Ignore messages from unknown nodes and from former members.
         let Some(sender) = self.state.table.find_member(header.sender) else {
             return;
         };
+
         self.on_header(link, sender, header);
         match body {
             Body::Heartbeat(_, gossip, extensions) => {
@@ -175,6 +184,7 @@ impl ClusterBus {
         self.identify(link, sender);
         self.state
             .learn_epoch(header.current_epoch.max(header.config_epoch));
+
         let Some(node) = self.state.table.get_mut(sender) else {
             return;
         };
@@ -183,10 +193,12 @@ impl ClusterBus {
         // one.
         let is_late = header.current_epoch < node.current_epoch;
         node.current_epoch = node.current_epoch.max(header.current_epoch);
+
         let announced =
             NodeFlags::NO_FAILOVER | NodeFlags::LIGHT_PUBLISH | NodeFlags::PRIMARY_FAILED;
         let flags = node.flags.without(announced) | header.flags.common(announced);
         let has_new_flags = std::mem::replace(&mut node.flags, flags) != flags;
+
         if !is_late {
             node.offset = header.offset;
             self.ownership.on_role(&mut self.state, sender, header);
@@ -215,6 +227,8 @@ impl ClusterBus {
         }
     }
 
+    /// Applies the extensions of a heartbeat: the sender's names and addresses, its shard, and a node that it
+    /// has removed. Extension 4 is the internal secret in Redis, and an IPv4 address in Valkey.
     fn on_extensions(&mut self, sender: NodeKey, header: &Header<'_>, extensions: Extensions<'_>) {
         let is_redis = !header.flags.intersects(NodeFlags::LIGHT_PUBLISH);
         // Redis leaves all extensions out on a connection whose other end it does not know yet.
@@ -226,6 +240,7 @@ impl ClusterBus {
                 _ => None,
             });
         }
+
         if extensions.is_empty() {
             return;
         }
@@ -234,6 +249,7 @@ impl ClusterBus {
             let is_usable = text.len() <= NAME_BYTES_MAX && !text.contains([' ', ',', '\n', '\r']);
             String::from(if is_usable { text } else { "" })
         };
+
         let mut announced = Announced::default();
         let mut shard = None;
         let mut removed = None;
@@ -251,6 +267,7 @@ impl ClusterBus {
                 Extension::Zone(zone) => announced.zone = text(zone),
             }
         }
+
         if let Some(node) = self.state.table.get_mut(sender)
             && node.announced != announced
         {
@@ -258,6 +275,7 @@ impl ClusterBus {
             node.announced = announced;
             self.saves.save_soon(&self.state);
         }
+
         if let Some(shard) = shard {
             self.on_shard_id(sender, header, shard);
         }
@@ -275,7 +293,9 @@ impl ClusterBus {
         let Some(node) = node.filter(|node| header.current_epoch >= node.current_epoch) else {
             return;
         };
+
         node.shard_confirmed_in = header.config_epoch;
+        // This node's primary has moved to another shard. Its replicas do not follow it there by themselves.
         let has_left = decides_my_shard && node.shard.is_some_and(|known| known != shard);
         node.moved_to = has_left.then_some(shard);
         if !has_left && node.shard.replace(shard) != Some(shard) {
@@ -285,6 +305,7 @@ impl ClusterBus {
                 state.announce();
             }
         }
+
         if state.table.me().shard == Some(shard) {
             self.ownership.on_shard_mate(state, sender, header);
         }
@@ -314,12 +335,14 @@ impl ClusterBus {
                 self.members.on_meet(&mut self.state, link, header);
             }
         }
+
         if kind != Heartbeat::Pong {
             if self.state.table.me().address.ip.is_none() {
                 self.learn_own_ip(link);
             }
             self.state.send_heartbeat(link, Heartbeat::Pong);
         }
+
         match (link, sender) {
             (LinkId::Outbound(_), _) => self.members.on_answer(&mut self.state, link, header, kind),
             (LinkId::Inbound(_), Some(sender)) => on_address(&mut self.state, link, sender, header),

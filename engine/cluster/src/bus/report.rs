@@ -151,6 +151,7 @@ impl ClusterBus {
             voters: self.state.table.voters(),
             ..ClusterStats::default()
         };
+
         for (_, node) in self.state.table.iter() {
             let slots = node.slots.len();
             let votes = node.has_slots();
@@ -164,6 +165,7 @@ impl ClusterBus {
                 stats.voters_suspected += usize::from(votes);
             }
         }
+
         stats
     }
 
@@ -174,6 +176,7 @@ impl ClusterBus {
         let state = if stats.is_ok { "ok" } else { "fail" };
         let mut fields = vec![("cluster_state".to_owned(), state.to_owned())];
         let mut put = |name: &str, value: u64| fields.push((name.to_owned(), value.to_string()));
+
         for (name, count) in [
             ("cluster_slots_assigned", stats.slots_assigned),
             ("cluster_slots_ok", stats.slots_served()),
@@ -190,6 +193,7 @@ impl ClusterBus {
         }
         put("cluster_current_epoch", self.state.current_epoch);
         put("cluster_my_epoch", self.state.table.shard_epoch(ME));
+
         let directions = [("sent", &self.state.sent), ("received", &self.received)];
         for (direction, traffic) in directions {
             let mut total = 0;
@@ -200,6 +204,7 @@ impl ClusterBus {
             }
             put(&format!("cluster_stats_messages_{direction}"), total);
         }
+
         for (part, kinds) in BYTES_OF {
             for (direction, traffic) in directions {
                 let counts = traffic.by_type().filter(|(kind, _)| kinds.contains(kind));
@@ -207,6 +212,7 @@ impl ClusterBus {
                 put(&format!("cluster_stats_{part}bytes_{direction}"), bytes);
             }
         }
+
         let overfull = "total_cluster_links_buffer_limit_exceeded";
         put(overfull, self.state.overfull_links);
         fields

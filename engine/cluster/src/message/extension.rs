@@ -97,10 +97,12 @@ impl<'a> Extensions<'a> {
 }
 
 impl<'a> Extension<'a> {
+    /// Parses the value of an extension of type `kind`. `None` if the type is unknown or the value invalid.
     fn read(kind: u16, value: &'a [u8]) -> Option<Self> {
         // Most texts end with NUL, but some have a fixed length without it.
         let text = value.split(|byte| *byte == 0).next().unwrap_or_default();
         let port = || value.first_chunk().copied().map(u16::from_be_bytes);
+
         match kind {
             0 => Some(Self::Hostname(text)),
             1 => Some(Self::HumanName(text)),
@@ -131,6 +133,7 @@ impl<'a> Extension<'a> {
             out.extend_from_slice(end);
             out.resize(start + length, 0);
         };
+
         match self {
             Self::Hostname(name) => put(0, name, b"\0"),
             Self::HumanName(name) => put(1, name, b"\0"),

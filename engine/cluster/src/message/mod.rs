@@ -189,15 +189,18 @@ pub fn decode(frame: &[u8]) -> Result<Message<'_>, Malformed> {
     if number_u16(frame, at::VERSION) != VERSION {
         return Err(Malformed("its version of the protocol is unknown"));
     }
+
     let kind = number_u16(frame, at::KIND);
     if kind & LIGHT != 0 {
         return match kind & !LIGHT {
+            // Only PUBLISH, MODULE and PUBLISHSHARD have a form with the short header.
             kind @ (4 | 9 | 10) => {
                 decode_body(kind, [0, 0], &frame[LIGHT_HEADER_BYTES..]).map(Message::Light)
             }
             _ => Err(Malformed("there is no light message of its type")),
         };
     }
+
     let (header, body) = frame
         .split_first_chunk::<HEADER_BYTES>()
         .ok_or(Malformed("it is shorter than a header"))?;
@@ -209,18 +212,21 @@ pub fn decode(frame: &[u8]) -> Result<Message<'_>, Malformed> {
     Ok(Message::Full(header, decode_body(kind, counts, body)?))
 }
 
+/// Reads the fields of a full header from their offsets, which are in the module `at`.
 fn decode_header(bytes: &[u8; HEADER_BYTES]) -> Result<Header<'_>, Malformed> {
-    let long = |at: usize| number_u64(&bytes[at..]).map_or(0, |(number, _)| number);
+    let u64_at = |at: usize| number_u64(&bytes[at..]).map_or(0, |(number, _)| number);
     let slots = bytes[at::SLOTS..].first_chunk();
     let id = |at: usize| &bytes[at..at + dovetail_base::node_id::ID_DIGITS];
     let primary = match id(at::PRIMARY) {
         none if none.iter().all(|byte| *byte == 0) => None,
         some => Some(NodeId::parse(some).ok_or(Malformed("the name of the primary is invalid"))?),
     };
-    let epochs = [at::CURRENT_EPOCH, at::CONFIG_EPOCH].map(long);
+
+    let epochs = [at::CURRENT_EPOCH, at::CONFIG_EPOCH].map(u64_at);
     if epochs.iter().any(|epoch| *epoch > EPOCH_MAX) {
         return Err(Malformed("its epoch is impossible"));
     }
+
     Ok(Header {
         address: NodeAddress {
             port: number_u16(bytes, at::PORT),
@@ -230,7 +236,7 @@ fn decode_header(bytes: &[u8; HEADER_BYTES]) -> Result<Header<'_>, Malformed> {
         },
         current_epoch: epochs[0],
         config_epoch: epochs[1],
-        offset: long(at::OFFSET),
+        offset: u64_at(at::OFFSET),
         sender: NodeId::parse(id(at::SENDER))
             .ok_or(Malformed("the name of the sender is invalid"))?,
         slots: slots.ok_or(Malformed("it is shorter than a header"))?,
@@ -250,6 +256,7 @@ fn decode_body(kind: u16, counts: [u16; 2], body: &[u8]) -> Result<Body<'_>, Mal
         Extensions::check(counts[1], rest).map(|all| Body::Heartbeat(kind, gossip, all))
     };
     let without_body = |empty: Body<'static>| body.is_empty().then_some(empty).ok_or(CONTENTS);
+
     match kind {
         0 => heartbeat(Heartbeat::Ping),
         1 => heartbeat(Heartbeat::Pong),

@@ -35,6 +35,8 @@ impl FrameReader {
             // An idle connection needs no buffer.
             self.partial = Vec::new();
         }
+
+        // The usual case needs no copy: the whole frame is in the input.
         if self.partial.is_empty() {
             let length = length_of(input, bytes_max)?;
             if let Some((frame, rest)) = length.and_then(|length| input.split_at_checked(length)) {
@@ -42,6 +44,8 @@ impl FrameReader {
                 return Ok(Some(frame));
             }
         }
+
+        // Collect the bytes up to the version, which include the length, and then the rest.
         self.fill(input, at::VERSION);
         let Some(length) = length_of(&self.partial, bytes_max)? else {
             return Ok(None);

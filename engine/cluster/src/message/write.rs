@@ -9,10 +9,12 @@ use dovetail_base::node_id::ID_DIGITS;
 
 /// Appends a message to `out`.
 pub fn write(out: &mut Vec<u8>, header: &Header<'_>, body: &Body<'_>) {
+    // The header is filled in after the body, whose type and length it contains.
     let start = out.len();
     out.resize(start + HEADER_BYTES, 0);
     let (kind, gossip, extensions) = write_body(out, body);
     let length = length_field(out.len() - start);
+
     let bytes = &mut out[start..start + HEADER_BYTES];
     let mut put = |at: usize, field: &[u8]| bytes[at..at + field.len()].copy_from_slice(field);
     put(0, SIGNATURE);
@@ -36,6 +38,7 @@ pub fn write(out: &mut Vec<u8>, header: &Header<'_>, body: &Body<'_>) {
     ] {
         put(at, &number.to_be_bytes());
     }
+
     put(at::SENDER, &header.sender.digits());
     put(at::SLOTS, header.slots);
     let primary = header.primary.map_or([0; ID_DIGITS], |id| id.digits());
@@ -45,6 +48,7 @@ pub fn write(out: &mut Vec<u8>, header: &Header<'_>, body: &Body<'_>) {
         write_host(&mut ip, &header.address);
         put(at::IP, &ip);
     }
+
     put(at::STATE, &[u8::from(!header.is_cluster_ok)]);
     put(at::MESSAGE_FLAGS, &[header.message_flags.0]);
 }

@@ -18,15 +18,19 @@ impl Ownership {
         if !state.replication.is_linearizable || shard.is_none() {
             return;
         }
+
         if let Some(primary) = state.table.primary_of(ME)
             && state.table.is(primary, Node::owes_shard_id)
         {
-            return state.send_heartbeat_to(primary, Heartbeat::Ping);
+            state.send_heartbeat_to(primary, Heartbeat::Ping);
+            return;
         }
+
         let present = state.table.my_shard_primary();
         let has_left = present.is_some_and(|node| node.moved_to.is_some());
         let has_slots = !has_left && present.is_some_and(Node::has_slots);
         let epoch = state.table.shard_epoch(ME);
+
         let is_rival = |(_, node): &(NodeKey, &Node)| {
             // A node of whose new epoch only others have told may have moved to another shard before it won.
             let is_mate = node.shard == shard && node.shard_confirmed_in >= node.config_epoch;
@@ -37,6 +41,7 @@ impl Ownership {
         let Some((key, rival)) = rivals.max_by_key(|(_, node)| node.config_epoch) else {
             return;
         };
+
         let is_primary = state.table.me().is_primary();
         if !has_slots || (!is_primary && rival.has_slots()) {
             self.follow(state, rival.id);
@@ -57,9 +62,13 @@ impl Ownership {
         let me = state.table.me();
         let is_older = header.primary.is_none() && header.config_epoch < me.config_epoch;
         let is_successor = state.replication.is_linearizable && me.is_primary() && is_older;
-        let Some(node) = state.table.get(sender).filter(|_| is_successor) else {
+        if !is_successor {
+            return;
+        }
+        let Some(node) = state.table.get(sender) else {
             return;
         };
+
         let slots = node.slots.common(&SlotSet::from_bits(header.slots));
         if !slots.is_empty() {
             self.give_slots(state, &slots, Some(ME));

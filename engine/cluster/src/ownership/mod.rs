@@ -42,6 +42,7 @@ impl Ownership {
             granted_slots: record.granted_slots.clone(),
             ..Self::default()
         };
+
         let own = record
             .nodes
             .iter()
@@ -66,13 +67,16 @@ impl Ownership {
         if node.primary == header.primary || header.primary == Some(header.sender) {
             return;
         }
+
         if let Some(primary) = header.primary {
             // First give the sender's new primary its slots, so that no slot is without an owner meanwhile.
             if let Some(key) = state.table.find_member(primary) {
                 let has_slots = slots_in(header.slots).next().is_some();
                 let is_newer = header.config_epoch > state.table.shard_epoch(key);
-                if let Some(node) = state.table.get_mut(key).filter(|_| has_slots && is_newer)
+                if has_slots
+                    && is_newer
                     && key != ME
+                    && let Some(node) = state.table.get_mut(key)
                 {
                     node.set_role(None);
                 }
@@ -81,6 +85,7 @@ impl Ownership {
                     node.set(NodeFlags::TAKES_REPLICAS, true);
                 }
             }
+
             state.table.take_slots(sender);
             let former = state.table.get(sender).map(|node| node.id);
             let me = state.table.me();
@@ -97,11 +102,13 @@ impl Ownership {
                 });
             }
         }
+
         // In a linearizable shard it does not matter which of two primaries wins. If the message is a delayed one, each
         // would become the replica of the other.
         if !state.replication.is_linearizable {
             yield_epoch(state, sender, header);
         }
+
         if let Some(node) = state.table.get_mut(sender) {
             node.set_role(header.primary);
             state.note_change();
@@ -130,20 +137,23 @@ impl Ownership {
         let Some(node) = state.table.get_mut(claimant) else {
             return;
         };
+
         let is_known =
             node.config_epoch >= header.config_epoch && node.slots.bits() == header.slots;
         if claimant == sender && node.config_epoch <= header.config_epoch {
             // The sender claims these slots, so they no longer count as unclaimed.
             self.unclaimed.remove_all(header.slots);
         }
+
         if !is_known && (claimant == sender || header.config_epoch > node.config_epoch) {
             self.apply_claim(state, claimant, header.config_epoch, header.slots);
             if claimant == sender {
                 self.note_unclaimed(state, claimant, header.slots);
             }
         }
+
         if !is_known {
-            correct(state, sender, claimant, header);
+            send_updates(state, sender, claimant, header);
         }
         if claimant == sender {
             resolve_collision(state, sender, header.config_epoch);
@@ -183,6 +193,7 @@ impl Ownership {
         else {
             return;
         };
+
         if node.is_replica() {
             node.set_role(None);
             state.log_node(log_event::CLUSTER_ROLE, key, "is a primary now");
@@ -207,10 +218,12 @@ impl Ownership {
         else {
             return;
         };
+
         if epoch > node.config_epoch {
             node.config_epoch = epoch;
             state.is_unsaved = true;
         }
+
         let mut taken = 0;
         let mut taken_from_mine = 0;
         for slot in slots_in(slots) {
@@ -222,10 +235,12 @@ impl Ownership {
             if !is_open {
                 continue;
             }
+
             self.unclaimed.remove(slot);
             if owner == Some(claimant) {
                 continue;
             }
+
             state.table.set_owner(slot, Some(claimant));
             if Some(claimant) == mine {
                 // Do not clear `migrating`: this replica may already know that its primary is moving the slot to
@@ -240,21 +255,22 @@ impl Ownership {
                 }
                 self.migrating.remove(&slot);
             }
+
             taken += 1;
             taken_from_mine += u16::from(owner.is_some() && owner == mine);
         }
+
         if taken > 0 {
             state.note_change();
             let line = format!("owns {taken} more slots");
             state.log_node(log_event::CLUSTER_SLOTS, claimant, &line);
         }
-        if let Some(node) = state
-            .table
-            .get_mut(claimant)
-            .filter(|_| taken_from_mine > 0)
+        if taken_from_mine > 0
+            && let Some(node) = state.table.get_mut(claimant)
         {
             node.shard_confirmed_in = epoch;
         }
+
         // The claim may be outdated, so a linearizable shard keeps its nodes and their data.
         if taken_from_mine > 0 && !state.replication.is_linearizable {
             self.on_lost_slots(state, claimant, taken_from_mine);
@@ -269,6 +285,7 @@ impl Ownership {
         let Some(new) = state.table.get(to) else {
             return;
         };
+
         // Assume a failover if the new owner has exactly the slots that this shard has lost.
         let is_failover = new.slots.len() == lost;
         // Choose the primary to replicate. Prefer a primary of this shard to `to`: after a failover, the last slot
@@ -280,6 +297,7 @@ impl Ownership {
         };
         let successor = state.table.others().find(is_successor);
         let successor = successor.map(|(_, node)| node.id);
+
         let may_follow = successor.is_some() || is_failover || state.settings.allows_migration;
         if !has_slots && may_follow {
             self.follow(state, successor.unwrap_or(new));
@@ -328,6 +346,7 @@ impl Ownership {
         let former = state.table.primary_of(ME);
         let slots = former.map(|former| state.table.take_slots(former));
         let mut slots = slots.unwrap_or_default();
+
         // Also claim the slots whose import the former primary had finished; it may have told only its replicas.
         // Skip them if the last contact was long ago, because they may have moved back since.
         let longest = state.settings.node_timeouts(3);
@@ -336,11 +355,13 @@ impl Ownership {
             let open = self.importing.keys();
             slots.extend(open.copied().filter(|slot| self.has_arrived(state, *slot)));
         }
+
         // The shard keeps its name when its primary changes.
         let shard = state.table.my_shard();
         let me = state.table.me_mut();
         me.shard = shard;
         me.set_role(None);
+
         for slot in slots.iter() {
             state.table.set_owner(slot, Some(ME));
             self.unclaimed.remove(slot);
@@ -348,6 +369,7 @@ impl Ownership {
         }
         self.migrating
             .retain(|slot, _| state.table.owner(*slot) == Some(ME));
+
         state.failover.cancel();
         state.note_change();
         let line = format!(
@@ -378,13 +400,14 @@ fn yield_epoch(state: &mut NodeState, replica: NodeKey, header: &Header<'_>) {
 }
 
 /// Sends UPDATE messages to `sender` if it claims slots that belong to nodes with a newer config epoch.
-fn correct(state: &mut NodeState, sender: NodeKey, claimant: NodeKey, header: &Header<'_>) {
+fn send_updates(state: &mut NodeState, sender: NodeKey, claimant: NodeKey, header: &Header<'_>) {
     let mut owners = BTreeSet::new();
     for slot in slots_in(header.slots) {
         let owner = state.table.owner(slot).filter(|owner| *owner != claimant);
         let owner = owner.filter(|owner| state.table.shard_epoch(*owner) > header.config_epoch);
         owners.extend(owner);
     }
+
     for owner in owners {
         let Some(node) = state.table.get(owner) else {
             continue;

@@ -88,6 +88,7 @@ impl Ownership {
         let was_mine = state.table.set_owner(slot, Some(owner)) == Some(ME);
         self.unclaimed.remove(slot);
         let is_import = self.importing.remove(&slot).is_some();
+
         if owner == ME {
             if is_import {
                 // The other nodes accept the claim only if its epoch is newer than that of the former owner.
@@ -96,6 +97,7 @@ impl Ownership {
             }
             return;
         }
+
         self.migrating.remove(&slot);
         let is_emptied = was_mine && state.table.me().slots.is_empty();
         if let Some(id) = state.table.get(owner).map(|node| node.id)
@@ -117,6 +119,7 @@ impl Ownership {
         if primary.is_none() || slot >= SLOTS {
             return;
         }
+
         match change {
             SlotChange::Migrating(to) => {
                 self.migrating.insert(slot, to);
@@ -139,6 +142,7 @@ impl Ownership {
             }
             _ => self.close_slot(slot),
         }
+
         state.note_change();
     }
 

@@ -21,12 +21,14 @@ impl NodeState {
     fn header(&self) -> Header<'_> {
         let shown = NodeFlags::PRIMARY | NodeFlags::REPLICA | NodeFlags::NO_FAILOVER;
         let always = NodeFlags::MYSELF | NodeFlags::EXTENSIONS | NodeFlags::LIGHT_PUBLISH;
+
         let me = self.table.me();
         let primary = self.table.my_shard_primary();
         let has_failed = me.is_replica() && primary.is_some_and(Node::has_failed);
         let primary = primary.unwrap_or(me);
         // Report the pause only when writes have really stopped: the replica then takes this offset as final.
         let has_paused = self.failover.must_pause_writes() && self.replication.has_paused_writes;
+
         Header {
             address: NodeAddress {
                 ip: self.settings.announced_ip,
@@ -90,6 +92,7 @@ impl NodeState {
         let shard = self.table.shard_primary(ME);
         let mut light = Vec::new();
         message::write_light_publish(&mut light, published);
+
         for key in self.table.keys() {
             let is_wanted = !published.is_sharded || self.table.shard_primary(key) == shard;
             if let Some(node) = self
@@ -99,9 +102,9 @@ impl NodeState {
                 && let Some(link) = node.link
             {
                 if node.has(NodeFlags::LIGHT_PUBLISH) {
-                    self.send_in_order(link, &light)
+                    self.send_in_order(link, &light);
                 } else {
-                    self.send_on(link, &Body::Publish(*published), MessageFlags::none())
+                    self.send_on(link, &Body::Publish(*published), MessageFlags::none());
                 }
             }
         }
@@ -143,6 +146,7 @@ impl NodeState {
             let is_known = node.is_member() && node.address.is_known();
             has_news && is_known && !node.has(NodeFlags::SUSPECTED) && Some(*key) != receiver
         };
+
         let first = self.random_key();
         let part = self.table.others_from(first).take(wanted * 3);
         for (_, node) in part.filter(is_wanted).take(wanted) {

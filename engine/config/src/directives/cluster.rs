@@ -82,7 +82,7 @@ impl Subnet {
 }
 
 fn check_subnets(text: &[u8]) -> Result<(), ConfigError> {
-    let are_valid = Subnet::all_in(&String::from_utf8_lossy(text)).all(|it| it.is_some());
+    let are_valid = Subnet::all_in(&String::from_utf8_lossy(text)).all(|subnet| subnet.is_some());
     ConfigError::unless(are_valid, "Invalid IP address or prefix length")
 }
 
@@ -255,7 +255,9 @@ impl Cluster {
     #[must_use]
     pub fn trusts(&self, ip: IpAddr) -> bool {
         let text = self.cluster_trusted_networks.to_text();
-        Subnet::all_in(&text).flatten().any(|it| it.contains(ip))
+        Subnet::all_in(&text)
+            .flatten()
+            .any(|subnet| subnet.contains(ip))
     }
 }
 

@@ -24,25 +24,32 @@ const TITLE_VARIABLES: [&[u8]; 7] = [
 /// Refuses a process title that uses an unknown `{name}`, or that has nothing but `{title}`.
 fn check_title(template: &[u8]) -> Result<(), ConfigError> {
     let mut rest = template;
-    let mut shows = false;
+    let mut has_content = false;
+
     while let Some((&byte, following)) = rest.split_first() {
         rest = following;
         if byte != b'{' {
-            shows = true;
+            has_content = true;
         } else if following.first() == Some(&b'{') {
+            // `{{` is a literal brace.
             rest = &following[1..];
-            shows = true;
+            has_content = true;
         } else {
             let end = following.iter().position(|byte| *byte == b'}');
             let (name, after) = following.split_at(end.ok_or(WRONG_TITLE)?);
             if !TITLE_VARIABLES.contains(&name) {
                 return Err(WRONG_TITLE);
             }
-            shows |= name != b"title";
+            has_content |= name != b"title";
             rest = &after[1..];
         }
     }
-    if shows { Ok(()) } else { Err(WRONG_TITLE) }
+
+    if has_content {
+        Ok(())
+    } else {
+        Err(WRONG_TITLE)
+    }
 }
 
 /// Accepts only the locales that order text by its bytes.

@@ -49,7 +49,7 @@ impl Scorer {
     #[must_use]
     pub fn named(name: &[u8]) -> Option<Self> {
         let mut all = Self::VALUES.iter().copied();
-        all.find(|it| it.keyword().as_bytes() == name)
+        all.find(|scorer| scorer.keyword().as_bytes() == name)
     }
 
     /// Whether it is BM25STD, or derived from it.

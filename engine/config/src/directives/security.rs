@@ -50,9 +50,11 @@ fn is_unrestricted_default_user(argv: &[&[u8]]) -> bool {
         "skip-sanitize-payload",
         "alldbs",
     ];
+
     let [b"default", rules @ ..] = argv else {
         return false;
     };
+
     let is_one_of = |rule: &[u8], known: &[&str]| {
         let mut known = known.iter();
         known.any(|arg| rule.eq_ignore_ascii_case(arg.as_bytes()))
@@ -61,6 +63,7 @@ fn is_unrestricted_default_user(argv: &[&[u8]]) -> bool {
     let restricts_nothing = |rule: &&[u8]| {
         is_one_of(rule, HARMLESS) || NEEDED.iter().any(|known| is_one_of(rule, known))
     };
+
     NEEDED.iter().all(is_granted) && rules.iter().all(restricts_nothing)
 }
 

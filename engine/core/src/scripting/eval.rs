@@ -271,13 +271,13 @@ impl Dispatcher<'_> {
 
         let no_script = || ScriptEnd::Over(Err(CmdError::fixed("ERR there is no script to run")));
         let Some(run) = self.ctx.server.scripts.next.take() else {
-            return nothing();
+            return no_script();
         };
         if is_debugged(&mut self.ctx, &run) {
             return self.debug_script(command, args, run, begun);
         }
         let Some(vm) = self.ctx.server.scripts.vm_of(&run.callee).take() else {
-            return nothing();
+            return no_script();
         };
 
         let script = BegunScript {

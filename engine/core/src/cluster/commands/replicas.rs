@@ -165,7 +165,7 @@ fn note_moves(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             open.push(OpenSlot {
                 slot: first,
                 other: other.ok_or(CmdError::Syntax)?,
-                is_importing: is_option(args, at, "importing"),
+                is_importing: is_option(args, index, "importing"),
             });
         }
     }
