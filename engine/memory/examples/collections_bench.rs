@@ -141,6 +141,7 @@ fn filled<C>(
         let mut collection = new();
         (0..size).for_each(|n| insert(&mut collection, n));
     });
+
     let mut least = vec![u32::MAX; size];
     for _ in 0..3 {
         let mut collection = new();
@@ -154,16 +155,18 @@ fn filled<C>(
     least.sort_unstable();
     let worst = |part: usize| f64::from(least[size - 1 - size / part]) / 1e3;
     let worst = [usize::MAX, 1_000_000, 10_000, 100].map(worst);
+
     let before = USED.load(Ordering::Relaxed);
     let mut collection = new();
     (0..size).for_each(|n| insert(&mut collection, n));
     let seen = (USED.load(Ordering::Relaxed) - before) as f64 / size as f64;
-    let told = format!(
+
+    let report = format!(
         "seen {seen:.1} B each; insert {fill_ns:.0} ns, worst {:.1} us, one in 1M {:.1}, \
          in 10k {:.1}, in 100 {:.1}",
         worst[0], worst[1], worst[2], worst[3],
     );
-    (collection, told)
+    (collection, report)
 }
 
 fn count_of(fields: &PackedTable, members: &[[u8; 13]]) -> usize {
@@ -180,12 +183,15 @@ fn measure_fields(size: usize, shape: Shape) {
         let member = member(n);
         fields.insert(hash(&member), &member, value, &hash);
     };
-    let (mut fields, told) = filled(size, || PackedTable::new(shape), insert);
+
+    let (mut fields, report) = filled(size, || PackedTable::new(shape), insert);
     let counted = fields.memory() as f64 / size as f64;
-    println!("{shape:?} {size}: counted {counted:.1}, {told}");
+    println!("{shape:?} {size}: counted {counted:.1}, {report}");
+
     let mut random = Random(1);
     let probes: Vec<_> = (0..PROBES).map(|_| member(random.below(size))).collect();
     let absent: Vec<_> = (0..PROBES).map(|n| member(size + n)).collect();
+
     let get = best(PROBES, || {
         black_box(count_of(&fields, &probes));
     });
@@ -209,6 +215,7 @@ fn measure_fields(size: usize, shape: Shape) {
         let last = fields.iter().map(|(field, _)| usize::from(field[12]));
         black_box(last.sum::<usize>());
     });
+
     println!(
         "    get {get:.0} ns, of 16 {ahead:.0}, absent {miss:.0}, sample {sample:.0}, walk {walk:.1}"
     );
@@ -221,12 +228,14 @@ fn change_fields(fields: &mut PackedTable, probes: &[[u8; 13]], value: &[u8]) {
             fields.insert(hash(member), member, value, &hash);
         }
     });
+
     let churn = best(PROBES, || {
         for member in probes {
             fields.remove(hash(member), member);
             fields.insert(hash(member), member, value, &hash);
         }
     });
+
     let size = fields.len();
     let start = cpu_ns();
     while !fields.is_empty() {
@@ -237,15 +246,17 @@ fn change_fields(fields: &mut PackedTable, probes: &[[u8; 13]], value: &[u8]) {
 }
 
 fn measure_ranked(size: usize, order: &str, score: impl Fn(usize) -> f64) {
-    let (mut ranked, told) = filled(size, RankTree::new, |ranked, n| {
+    let (mut ranked, report) = filled(size, RankTree::new, |ranked, n| {
         let member = member(n);
         ranked.insert(hash(&member), &member, score(n), &hash);
     });
     let counted = ranked.memory() as f64 / size as f64;
-    println!("RankTree, {order} {size}: counted {counted:.1}, {told}");
+    println!("RankTree, {order} {size}: counted {counted:.1}, {report}");
+
     let mut random = Random(1);
     let probes: Vec<_> = (0..PROBES).map(|_| member(random.below(size))).collect();
     let scores: Vec<f64> = (0..PROBES).map(|_| score(random.below(size))).collect();
+
     let get = best(PROBES, || {
         let scores = probes.iter().filter_map(|m| ranked.score(hash(m), m));
         black_box(scores.sum::<f64>());
@@ -271,6 +282,7 @@ fn measure_ranked(size: usize, order: &str, score: impl Fn(usize) -> f64) {
             .map(|pair| usize::from(pair.0[12]));
         black_box(last.sum::<usize>());
     });
+
     println!(
         "    score {get:.0} ns, rank {rank:.0}, 10 by score {range:.0}, walk {walk:.1}, back \
          {back:.1}"
@@ -287,6 +299,7 @@ fn change_ranked(ranked: &mut RankTree, probes: &[[u8; 13]], scores: &[f64]) {
             ranked.insert(hash_of, member, old + 1.0, &hash);
         }
     });
+
     let mut round = 0;
     let rescore = best(PROBES, || {
         round += 1;
@@ -294,6 +307,7 @@ fn change_ranked(ranked: &mut RankTree, probes: &[[u8; 13]], scores: &[f64]) {
             ranked.insert(hash(member), member, *score, &hash);
         }
     });
+
     let churn = best(PROBES, || {
         for (member, score) in probes.iter().zip(scores) {
             ranked.remove(hash(member), member, &hash);
@@ -301,16 +315,19 @@ fn change_ranked(ranked: &mut RankTree, probes: &[[u8; 13]], scores: &[f64]) {
         }
     });
     let after = ranked.memory() as f64 / size as f64;
+
     let ranks = size / 4..size / 2;
     let start = cpu_ns();
     ranked.remove_range(ranks.clone(), &hash, &mut |_, _| {});
     let cut = (cpu_ns() - start) as f64 / ranks.len() as f64;
+
     let left = ranked.len();
     let start = cpu_ns();
     while !ranked.is_empty() {
         ranked.drain(&mut 1000);
     }
     let drain = (cpu_ns() - start) as f64 / left as f64;
+
     println!(
         "    nudge {nudge:.0} ns, new score {rescore:.0}, remove and insert {churn:.0} (then \
          {after:.1} B), remove range {cut:.0}, drain {drain:.1}"
@@ -326,9 +343,11 @@ fn main() {
             Err(_) => names.push(argument),
         }
     }
+
     if sizes.is_empty() {
         sizes = vec![1_000, 1_000_000, 5_000_000];
     }
+
     let is_wanted = |name: &str| names.is_empty() || names.iter().any(|wanted| wanted == name);
     for size in sizes {
         if is_wanted("members") {

@@ -58,6 +58,7 @@ fn fill(keys: u64) -> (Bytes16, u64, u64) {
     let mut least = vec![u64::MAX; usize::try_from(keys).unwrap_or(0)];
     let mut total = u64::MAX;
     let mut store = Store::new(Rc::new(HeapPages));
+
     for _ in 0..3 {
         store = Store::new(Rc::new(HeapPages));
         let begin = cpu_ns();
@@ -73,6 +74,7 @@ fn fill(keys: u64) -> (Bytes16, u64, u64) {
         }
         total = total.min(cpu_ns() - begin);
     }
+
     for _ in 0..3 {
         store = Store::new(Rc::new(HeapPages));
         for (number, least) in (0..keys).zip(&mut least) {
@@ -88,6 +90,7 @@ fn fill(keys: u64) -> (Bytes16, u64, u64) {
             *least = (*least).min(u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX));
         }
     }
+
     (store, total, least.into_iter().max().unwrap_or(0))
 }
 
@@ -153,6 +156,7 @@ fn measure(keys: u64) {
     let (mut store, filled, worst) = fill(keys);
     let stats = store.stats();
     let per_key = |bytes: usize| bytes as f64 / keys as f64;
+
     let mut random = Random(0x1234_5678_9abc_def1);
     let count = 400_000_usize;
     let probes: Vec<([u8; 16], u64)> = (0..count)
@@ -161,6 +165,7 @@ fn measure(keys: u64) {
             (key, hash(&key))
         })
         .collect();
+
     let one_by_one = best(count, || {
         let sum: u64 = probes
             .iter()
@@ -179,6 +184,7 @@ fn measure(keys: u64) {
         }
     });
     let overwrite_batched = best(count, || overwrite_batches(&mut store, &probes));
+
     println!(
         "{keys:>8} keys: {:.1} bytes/key ({:.1} records, {:.1} table; held {:.1}), fill {:.2}",
         per_key(store.memory() + stats.directory_bytes),

@@ -85,12 +85,15 @@ impl<T> Arena<T> {
         let Cell::Held(item) = std::mem::replace(cell, Cell::Free { next, prev }) else {
             unreachable!("an index in use has an item");
         };
+
         if let Some(Cell::Free { prev, .. }) = self.cell_mut(next) {
             *prev = index;
         }
         self.free = index;
         self.held -= 1;
         debug_assert!(self.held < self.cells.len(), "the freed cell exists");
+
+        // Give back a few free cells at the end, so that the arena shrinks without a pause.
         for _ in 0..TRIMMED {
             let Some(last) = self.cells.len().checked_sub(1) else {
                 break;
@@ -101,6 +104,7 @@ impl<T> Arena<T> {
             self.unchain(u32::try_from(last).expect("the index fits into 32 bits"));
             self.cells.pop();
         }
+
         item
     }
 

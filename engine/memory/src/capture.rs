@@ -148,6 +148,7 @@ impl<T> Capturing<T> {
                 self.to.take(entry);
             }
         });
+
         let shown = segment.captured(self.number) | 1 << home;
         segment.set_captured(self.number, shown);
     }
@@ -233,7 +234,7 @@ impl<T> Captures<T> {
     /// Whether the receiver has got some parts of a long record, but not yet the last one.
     pub(crate) fn has_begun_record(&self) -> bool {
         let capturing = self.running.as_ref();
-        capturing.is_some_and(|it| it.long.borrow().begun.is_some())
+        capturing.is_some_and(|capturing| capturing.long.borrow().begun.is_some())
     }
 
     pub(crate) fn end(&mut self) {
@@ -251,11 +252,18 @@ impl<T> Captures<T> {
                 capturing.show_part(locator, long_record(table, locator));
                 continue;
             }
+
             let next = capturing.next;
-            let found = table.directory().at(next).filter(|_| next < PREFIX_END);
-            let Some((segment, end)) = found else {
-                return self.end();
+            let found = if next < PREFIX_END {
+                table.directory().at(next)
+            } else {
+                None
             };
+            let Some((segment, end)) = found else {
+                self.end();
+                return;
+            };
+
             for home in 0..HOME_BUCKETS {
                 if capturing.has_shown(segment, home) {
                     continue;
@@ -266,6 +274,7 @@ impl<T> Captures<T> {
                 prefetch_home(table, segment, home + HOMES_AHEAD);
                 capturing.show_home(table, segment, home, None);
             }
+
             if let Some(capturing) = &mut self.running {
                 capturing.next = end;
             }
@@ -284,7 +293,11 @@ impl<T> Captures<T> {
     /// Captures the rest of the record at `locator` if it is a long one that waits. Call it before the record becomes
     /// cold.
     pub(crate) fn before_spill(&self, table: &Table<T>, locator: Locator) {
-        if let Some(capturing) = self.running.as_ref().filter(|it| it.is_waiting(locator)) {
+        if let Some(capturing) = self
+            .running
+            .as_ref()
+            .filter(|capturing| capturing.is_waiting(locator))
+        {
             capturing.show_rest(locator, long_record(table, locator));
         }
     }

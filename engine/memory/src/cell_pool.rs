@@ -109,6 +109,7 @@ impl CellPool {
             Some(&open) => open,
             None => self.acquire(),
         };
+
         let chunk = self.chunks.get_mut(&address).expect("an open chunk exists");
         let cell = chunk.free.pop().unwrap_or_else(|| {
             chunk.fresh += 1;
@@ -116,12 +117,14 @@ impl CellPool {
         });
         chunk.used += 1;
         self.used += 1;
+
         if chunk.used * self.cell_bytes + self.cell_bytes > chunk.bytes {
             self.open.remove(&(age, address));
         }
         if self.spare == Some(address) {
             self.spare = None;
         }
+
         debug_assert!(
             (cell + 1) * self.cell_bytes <= chunk.bytes,
             "a cell lies inside its chunk"
@@ -130,6 +133,8 @@ impl CellPool {
         unsafe { chunk.base.add(cell * self.cell_bytes) }
     }
 
+    /// Opens a chunk when none has a free cell, and returns its age and address. It prefers a chunk that a
+    /// compaction is emptying to new memory.
     fn acquire(&mut self) -> (u64, usize) {
         if let Some(kept) = self.leaving.pop_first() {
             let chunk = self.chunks.get_mut(&kept.1);
@@ -137,6 +142,8 @@ impl CellPool {
             self.open.insert(kept);
             return kept;
         }
+
+        // Chunks grow with the pool, so that a small pool wastes little.
         let wanted = (self.chunk_bytes / 4).next_power_of_two();
         let bytes = wanted.clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX);
         let base = self
@@ -149,6 +156,7 @@ impl CellPool {
             address.is_multiple_of(PAGE_BYTES),
             "a chunk starts at a page"
         );
+
         self.acquired += 1;
         self.chunk_bytes += bytes;
         let chunk = Chunk {
@@ -178,6 +186,7 @@ impl CellPool {
             at < address + chunk.bytes,
             "the cell belongs to a chunk of this pool"
         );
+
         let number = (at - address) / self.cell_bytes;
         debug_assert_eq!(
             number * self.cell_bytes,
@@ -190,6 +199,7 @@ impl CellPool {
             Some(&number),
             "the cell was freed before"
         );
+
         chunk.free.push(number);
         chunk.used -= 1;
         self.used -= 1;
@@ -198,6 +208,8 @@ impl CellPool {
         if !is_leaving {
             self.open.insert((chunk.age, address));
         }
+
+        // One empty chunk is kept as a spare, so that a pool at the border does not acquire and release all the time.
         match self.spare {
             _ if !is_empty => {}
             // SAFETY: no cell of the chunk is handed out.
@@ -214,6 +226,7 @@ impl CellPool {
         let mut free = self.chunk_bytes / self.cell_bytes - self.used;
         let newest: Vec<_> = self.open.iter().rev().take(LEAVING_MAX).copied().collect();
         let mut has_some = false;
+
         for (age, address) in newest {
             let chunk = self.chunks.get_mut(&address).expect("an open chunk exists");
             let cells = chunk.bytes / self.cell_bytes;
@@ -223,12 +236,14 @@ impl CellPool {
             if free < cells {
                 break;
             }
+
             free -= cells;
             chunk.is_leaving = true;
             self.open.remove(&(age, address));
             self.leaving.insert((age, address));
             has_some = true;
         }
+
         has_some
     }
 
@@ -316,14 +331,15 @@ impl CellPool {
                 "only the spare chunk is empty"
             );
         }
+
         assert!(self.open.len() <= self.chunks.len(), "open chunks exist");
         assert_eq!(
             self.used,
-            self.chunks.values().map(|c| c.used).sum::<usize>()
+            self.chunks.values().map(|chunk| chunk.used).sum::<usize>()
         );
         assert_eq!(
             self.chunk_bytes,
-            self.chunks.values().map(|c| c.bytes).sum::<usize>()
+            self.chunks.values().map(|chunk| chunk.bytes).sum::<usize>()
         );
     }
 }

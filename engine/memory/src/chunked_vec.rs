@@ -67,6 +67,7 @@ impl<T> ChunkedVec<T> {
         &mut self.chunks[index / CHUNK][index % CHUNK]
     }
 
+    /// Appends an item. `bytes` follows each change of a capacity.
     pub(crate) fn push(&mut self, item: T) {
         if self.len.is_multiple_of(CHUNK) {
             let before = room_bytes(&self.chunks);
@@ -75,12 +76,14 @@ impl<T> ChunkedVec<T> {
             self.chunks.push(Vec::new());
             self.bytes = self.bytes - before + room_bytes(&self.chunks);
         }
+
         let chunk = self.chunks.last_mut().expect("there is a chunk");
         if chunk.len() == chunk.capacity() {
             self.bytes -= room_bytes(chunk);
             chunk.reserve_exact(room::<T>(chunk.len() + 1) - chunk.len());
             self.bytes += room_bytes(chunk);
         }
+
         chunk.push(item);
         debug_assert_eq!(
             chunk.len(),
@@ -90,10 +93,12 @@ impl<T> ChunkedVec<T> {
         self.len += 1;
     }
 
+    /// Removes the last item, and gives memory back when a chunk, or the list of chunks, is mostly unused.
     pub(crate) fn pop(&mut self) -> Option<T> {
         let chunk = self.chunks.last_mut()?;
         let item = chunk.pop();
         self.len -= 1;
+
         self.bytes -= room_bytes(chunk);
         if chunk.is_empty() {
             *chunk = Vec::new();
@@ -101,6 +106,7 @@ impl<T> ChunkedVec<T> {
             chunk.shrink_to(room::<T>(chunk.len() + 1));
         }
         self.bytes += room_bytes(chunk);
+
         if chunk.is_empty() {
             self.bytes -= room_bytes(&self.chunks);
             self.chunks.pop();

@@ -42,6 +42,7 @@ fn checksum(
         None => short_word(bytes),
     };
     let mut found = find(sum, stop);
+
     let (words, _) = bytes.get(len..).unwrap_or_default().as_chunks::<8>();
     for word in words {
         let word = u64::from_be_bytes(*word);
@@ -131,17 +132,20 @@ mod x86 {
         if !(9..=16).contains(&bytes.len()) {
             return in_words(bytes, stop);
         }
+
         let (Some(first), Some(last)) = (bytes.first_chunk(), bytes.last_chunk()) else {
             return None;
         };
         let [first, last] = [u64::from_be_bytes(*first), u64::from_be_bytes(*last)];
         let high = first >> (8 * (16 - bytes.len()));
         let [first, last, high] = [word(first), word(last), word(high)];
+
         // Modulo P, x^64 equals `REMAINDER`. Two multiplications replace all bits above bit 64 by lower ones.
         let factor = word(REMAINDER);
         let product = _mm_clmulepi64_si128::<0>(high, factor);
         let rest = _mm_clmulepi64_si128::<1>(product, factor);
         let sum = _mm_xor_si128(last, _mm_xor_si128(product, rest));
+
         let both = _mm_unpacklo_epi64(first, last);
         let stops = _mm_cmpeq_epi8(both, _mm_set1_epi8(stop.cast_signed()));
         super::unless_found(reduce(sum), _mm_movemask_epi8(stops) != 0)

@@ -172,7 +172,9 @@ impl Directory {
             (1..=PREFIX_BITS).contains(&depth),
             "the segments of a split have a bit of their own"
         );
+
         let bits = probe.bits();
+        // Grow the node until its slots can tell the two halves apart.
         let at = loop {
             let at = self.root_index(bits);
             let node = self.root[at];
@@ -180,12 +182,18 @@ impl Directory {
                 break at;
             }
             if node.len() < NODE_SLOTS_MAX {
-                let slots = self.slots(at).iter().flat_map(|&s| [s, s]).collect();
+                let slots = self
+                    .slots(at)
+                    .iter()
+                    .flat_map(|&slot| [slot, slot])
+                    .collect();
                 self.replace(at, Node::new(slots, node.shift - 1));
             } else {
                 self.halve_node(at);
             }
         };
+
+        // The upper half of the old segment's slots now points to the buddy.
         let node = self.root[at];
         let span = 1 << (node.depth() - depth);
         let middle = (node.index(bits) & !(2 * span - 1)) + span;
@@ -202,12 +210,14 @@ impl Directory {
     /// Splits a node in two. The root uses one more bit to find the right one.
     fn halve_node(&mut self, at: usize) {
         let mut at = at;
+        // The node has only one root entry, so the root doubles first.
         if self.root_range(at).1 == 1 {
             self.root = self.root.iter().flat_map(|&node| [node, node]).collect();
             self.shift -= 1;
             self.mask = 2 * self.mask + 1;
             at *= 2;
         }
+
         let (first, span) = self.root_range(at);
         let old = self.root[at];
         debug_assert_eq!(old.len(), NODE_SLOTS_MAX, "only a full node is split");
@@ -216,6 +226,7 @@ impl Directory {
         let high = Node::new(high.to_vec(), old.shift);
         self.root[first..first + span / 2].fill(low);
         self.root[first + span / 2..first + span].fill(high);
+
         // SAFETY: no root entry points to the old node any longer.
         unsafe { free_node(old) }
         self.trim_node(first);
@@ -243,6 +254,7 @@ impl Directory {
         let node = self.root[at];
         let span = 1 << (node.depth() - depth);
         let first = node.index(bits) & !(2 * span - 1);
+
         let slots = self.slots_mut(at);
         debug_assert_ne!(
             slots[first],
@@ -253,8 +265,10 @@ impl Directory {
             [slots[first], slots[first + span]].contains(&survivor),
             "the surviving segment is one of the buddies"
         );
+
         slots[first..first + 2 * span].fill(survivor);
         self.segments -= 1;
+
         self.trim_node(at);
         while self.join_nodes(bits) {}
         self.trim_root();
@@ -280,11 +294,13 @@ impl Directory {
         let Some(&buddy) = self.root.get(other) else {
             return false;
         };
+
         let node = self.root[first];
         let is_small = node.len().max(buddy.len()) <= JOIN_SLOTS_MAX;
         if buddy.root_depth() != node.root_depth() || !is_small {
             return false;
         }
+
         let low = first.min(other);
         let high = first.max(other);
         let shift = node.shift.min(buddy.shift);
@@ -292,7 +308,7 @@ impl Directory {
             let times = 1_usize << (self.root[at].shift - shift);
             self.slots(at)
                 .iter()
-                .flat_map(move |&s| std::iter::repeat_n(s, times))
+                .flat_map(move |&slot| std::iter::repeat_n(slot, times))
         };
         let slots: Vec<SegmentPtr> = spread(low).chain(spread(high)).collect();
         debug_assert_eq!(
@@ -300,6 +316,7 @@ impl Directory {
             2 * node.len().max(buddy.len()),
             "both halves of the new node have the same number of slots"
         );
+
         self.root[low..low + 2 * span].fill(Node::new(slots, shift));
         // SAFETY: no root entry points to either node any longer.
         unsafe { free_node(node) }
@@ -358,6 +375,7 @@ impl Directory {
             self.root.is_empty() || self.root.len() == self.mask + 1,
             "the root's size"
         );
+
         let mut segments = 0;
         for (at, node) in self.nodes() {
             let (first, span) = self.root_range(at);
@@ -365,6 +383,7 @@ impl Directory {
                 .iter()
                 .all(|n| n.slots == node.slots);
             assert!(same, "a node's root entries agree");
+
             let mut deepest = node.root_depth();
             let mut slot = 0;
             while slot < node.len() {
@@ -380,7 +399,7 @@ impl Directory {
                 assert!(
                     self.slots(at)[slot..slot + span]
                         .iter()
-                        .all(|&s| s == pointer)
+                        .all(|&other| other == pointer)
                 );
                 deepest = deepest.max(depth);
                 segments += 1;
@@ -388,6 +407,7 @@ impl Directory {
             }
             assert_eq!(deepest, node.depth(), "a node is as large as needed");
         }
+
         assert_eq!(segments, self.segments, "the number of segments");
     }
 }

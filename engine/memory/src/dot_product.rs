@@ -15,11 +15,15 @@ pub fn of_bytes(left: &[u8], right: &[u8]) -> i32 {
 #[inline]
 fn portable(left: &[u8], right: &[u8]) -> i32 {
     let widen = |byte: &u8| i32::from(byte.cast_signed());
-    let products = left.iter().zip(right).map(|it| widen(it.0) * widen(it.1));
+    let products = left
+        .iter()
+        .zip(right)
+        .map(|(left, right)| widen(left) * widen(right));
     products.fold(0, i32::wrapping_add)
 }
 
-/// It multiplies 32 bytes at once. What the compiler makes of [`portable`] takes several times as long.
+/// The dot product with AVX2, 32 bytes at once. What the compiler makes of [`portable`] takes several
+/// times as long.
 #[cfg(target_arch = "x86_64")]
 #[target_feature(enable = "avx2")]
 fn with_avx2(mut left: &[u8], mut right: &[u8]) -> i32 {
@@ -28,8 +32,10 @@ fn with_avx2(mut left: &[u8], mut right: &[u8]) -> i32 {
         _mm256_loadu_si256, _mm256_madd_epi16, _mm256_maddubs_epi16, _mm256_set1_epi16,
         _mm256_setzero_si256, _mm256_sign_epi8,
     };
+
     // SAFETY: the reference has the 32 bytes that are read, and the load needs no alignment.
     let load = |block: &[u8; 32]| unsafe { _mm256_loadu_si256(block.as_ptr().cast()) };
+
     let mut sums = _mm256_setzero_si256();
     while let (Some(one), Some(other)) = (left.split_first_chunk(), right.split_first_chunk()) {
         (left, right) = (one.1, other.1);
@@ -38,6 +44,7 @@ fn with_avx2(mut left: &[u8], mut right: &[u8]) -> i32 {
         let pairs = _mm256_maddubs_epi16(_mm256_abs_epi8(one), _mm256_sign_epi8(other, one));
         sums = _mm256_add_epi32(sums, _mm256_madd_epi16(pairs, _mm256_set1_epi16(1)));
     }
+
     let sums = _mm256_hadd_epi32(sums, sums);
     let sums = _mm256_hadd_epi32(sums, sums);
     let sum = _mm256_extract_epi32::<0>(sums).wrapping_add(_mm256_extract_epi32::<4>(sums));

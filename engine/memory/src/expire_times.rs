@@ -107,6 +107,7 @@ impl ExpireTimes {
                 self.word(new)
             }
         };
+
         self.limit_outdated(table);
         Some(word)
     }
@@ -175,6 +176,7 @@ impl ExpireTimes {
             if self.prefetched.is_empty() {
                 self.prefetch_due(table, now_ms, steps);
             }
+
             let Some(locator) = self.prefetched.pop() else {
                 if *steps == 0 {
                     return Search::OutOfSteps;
@@ -182,6 +184,7 @@ impl ExpireTimes {
                 self.continue_rebuild(table, steps);
                 return Search::Nothing;
             };
+
             *steps = steps.saturating_sub(STEPS_PER_LOOK);
             if let Some(position) = self.due_at(table, locator, now_ms) {
                 return Search::Found(position);
@@ -337,6 +340,7 @@ impl ExpireTimes {
                 }
                 continue;
             };
+
             if let Some(position) = self.due_at(table, locator, now_ms) {
                 return Drawn::Expired(position);
             }
@@ -352,6 +356,7 @@ impl ExpireTimes {
     pub(crate) fn check<T>(&self, table: &Table<T>) {
         let mut earliest = self.queues.check();
         earliest.extend(self.prefetched.iter().map(|&locator| (locator, 0)));
+
         let mut count = 0;
         table.each_pos(|segment, pos| {
             let Some(word) = table.record(segment.slot(pos).id()).expire_time_word() else {

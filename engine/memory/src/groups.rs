@@ -157,6 +157,8 @@ impl Groups {
             (self.group_of)(key),
             "the hash has the group of the key"
         );
+
+        // Descend by the bits of the trace, and divide a full leaf on the way.
         let mut below = TRACE_BITS;
         let mut node = make_group(&mut self.blocks, &mut self.bytes, group);
         loop {
@@ -180,6 +182,8 @@ impl Groups {
     pub(crate) fn remove<T>(&mut self, table: &Table<T>, segment: &Segment, pos: SlotPos) {
         let group = (self.group_of)(table.record(segment.slot(pos).id()).key());
         let trace = Trace::new(segment.locator(pos));
+
+        // Descend by the bits of the trace, and turn a branch with few entries into a leaf on the way.
         let mut below = TRACE_BITS;
         let mut node = make_group(&mut self.blocks, &mut self.bytes, group);
         loop {
@@ -193,7 +197,7 @@ impl Groups {
                     node = &mut branch.children[trace.child(below)];
                 }
                 Node::Leaf(traces) => {
-                    let pos = traces.iter().position(|it| *it == trace);
+                    let pos = traces.iter().position(|other| *other == trace);
                     debug_assert!(pos.is_some(), "the group does not have the entry");
                     if let Some(pos) = pos {
                         traces.swap_remove(pos);
@@ -253,6 +257,7 @@ impl Groups {
         let (leaf, mut next) = self.leaf(group, from);
         let ahead = leaf.iter().copied().filter(|trace| trace.0 >= from);
         let mut traces: Vec<Trace> = ahead.collect();
+
         // Sort the traces into table order. Entries with the same trace are visited together.
         traces.sort_unstable();
         traces.dedup();
@@ -260,12 +265,15 @@ impl Groups {
             next = Some(rest.0);
             traces.truncate(most.max(1));
         }
+
+        // Three passes, so that the cache misses of buckets, and then of records, overlap.
         for trace in &traces {
             let probe = Probe::of_prefix(trace.prefixes().0);
             if let Some(segment) = table.directory().segment(probe) {
                 segment.prefetch_home(trace.home());
             }
         }
+
         let mut positions = Vec::with_capacity(traces.len());
         for trace in &traces {
             each_of_trace(table, *trace, &mut |segment, pos| {
@@ -273,6 +281,8 @@ impl Groups {
                 positions.push((segment, pos));
             });
         }
+
+        // Entries of other groups may have the same trace.
         for (segment, pos) in positions {
             let entry = table.entry_ref(segment, pos);
             if (self.group_of)(entry.key()) == group {
@@ -290,6 +300,7 @@ impl Groups {
             let key = table.record(segment.slot(pos).id()).key();
             expected.push(((self.group_of)(key), Trace::new(segment.locator(pos))));
         });
+
         let mut bytes = 0;
         for (first, block) in (0..).step_by(BLOCK).zip(&self.blocks) {
             bytes += heap_bytes(block.len() * size_of::<Node>());
@@ -304,6 +315,7 @@ impl Groups {
                 });
             }
         }
+
         expected.sort_unstable();
         found.sort_unstable();
         assert_eq!(expected, found, "the traces of all groups");

@@ -77,6 +77,7 @@ impl InnerExpireTimes {
         earliest: Earliest<T>,
     ) {
         self.queues.present.insert(at, locator);
+
         if self.queues.is_rebuilding() {
             self.continue_rebuild(table, &mut REBUILT_PER_CHANGE.clone(), earliest);
         } else if self.queues.needs_rebuild(self.rebuilt_len) {
@@ -110,6 +111,7 @@ impl InnerExpireTimes {
                     self.add_item(table, segment, pos, at);
                 }
             });
+
             if !self.queues.is_rebuilding() {
                 self.rebuilt_len = self.queues.present.len();
             }

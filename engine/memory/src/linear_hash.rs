@@ -186,6 +186,7 @@ impl<B: Default> LinearHash<B> {
         let Some(mut high) = self.pop() else {
             return;
         };
+
         let half = self.mask / 2 + 1;
         let at = self.buckets.len() - half;
         let low = self.buckets.at_mut(at);
@@ -194,6 +195,7 @@ impl<B: Default> LinearHash<B> {
             high: &mut high,
             bit: half as u64,
         });
+
         let filled = fill(low);
         self.note(filled);
         self.sweep(fill);
@@ -264,6 +266,7 @@ impl<B: Default> LinearHash<B> {
         if self.elements == 0 {
             return None;
         }
+
         let positions = self.bound * self.buckets.len();
         loop {
             // Draw several positions at once, so that their cache misses overlap. The first position that has
@@ -272,7 +275,10 @@ impl<B: Default> LinearHash<B> {
                 let pos = scaled(random(), positions);
                 (self.at(pos / self.bound), pos % self.bound)
             });
-            drawn.iter().for_each(|(bucket, _)| ask(bucket));
+            for (bucket, _) in &drawn {
+                ask(bucket);
+            }
+
             let found = drawn
                 .iter()
                 .find_map(|&(bucket, number)| pick(bucket, number));

@@ -73,7 +73,7 @@ impl LongStrings {
     pub(crate) fn remove(&mut self, index: u32) {
         let stored = self.0.as_mut().expect(IN_USE);
         stored.string_bytes -= heap_bytes(stored.strings.remove(index).len());
-        self.0.take_if(|it| it.strings.bytes() == 0);
+        self.0.take_if(|stored| stored.strings.bytes() == 0);
     }
 
     /// Frees the last cell of the arena, with its string if it has one. Returns false if no cell is left.
@@ -84,7 +84,7 @@ impl LongStrings {
         if let Some(string) = stored.strings.take_last().flatten() {
             stored.string_bytes -= heap_bytes(string.len());
         }
-        self.0.take_if(|it| it.strings.bytes() == 0);
+        self.0.take_if(|stored| stored.strings.bytes() == 0);
         true
     }
 
@@ -93,7 +93,7 @@ impl LongStrings {
         let Some(stored) = &self.0 else { return };
         stored.strings.check();
         let strings = stored.strings.iter();
-        let bytes: usize = strings.map(|(_, it)| heap_bytes(it.len())).sum();
+        let bytes: usize = strings.map(|(_, string)| heap_bytes(string.len())).sum();
         assert_eq!(stored.string_bytes, bytes, "bytes of the strings");
     }
 }

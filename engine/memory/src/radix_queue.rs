@@ -97,7 +97,10 @@ impl Bucket {
     }
 
     fn locators(&self) -> impl Iterator<Item = Locator> {
-        let items = self.blocks.iter().flat_map(|it| &it.items[..it.len]);
+        let items = self
+            .blocks
+            .iter()
+            .flat_map(|block| &block.items[..block.len]);
         items.map(|&item| locator(item))
     }
 
@@ -256,9 +259,11 @@ impl RadixQueue {
             let old = mem::replace(&mut self.base, number);
             self.position_of(old)
         };
+
         // Cancel a running redistribution: its bucket starts at the old base, so it is on the level of `target` or
         // below.
         self.redistributing = None;
+
         let mut gathered = Bucket::default();
         for level in self.levels.iter_mut().take(target.level) {
             while level.occupied != 0 {
@@ -268,6 +273,7 @@ impl RadixQueue {
             }
             level.len = 0;
         }
+
         if gathered.len > 0 {
             while self.levels.len() <= target.level {
                 self.levels.push(Level::new());
@@ -442,6 +448,7 @@ impl RadixQueue {
                     level.len -= block.len;
                     bucket.len -= block.len;
                 }
+
                 if bucket.len == 0 {
                     bucket.blocks = Vec::new();
                     level.occupied &= !bits;
@@ -449,6 +456,7 @@ impl RadixQueue {
             }
             self.levels.pop();
         }
+
         debug_assert_eq!(
             (self.len, self.blocks),
             (0, 0),
@@ -480,6 +488,7 @@ impl RadixQueue {
     pub fn check(&self) {
         let mut len = 0;
         let mut blocks = 0;
+
         for (depth, level) in self.levels.iter().enumerate() {
             let shift = low_u32(depth as u64) * DIGIT_BITS;
             let own = self.base >> shift & DIGIT_MASK;
@@ -513,6 +522,7 @@ impl RadixQueue {
             assert_eq!(held, level.len, "the items of a level");
             len += held;
         }
+
         assert_eq!(
             (len, blocks),
             (self.len, self.blocks),

@@ -161,6 +161,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
+    /// The layout of a record with this key length, TTL and body. Each length gets the shortest field.
     #[inline]
     pub(crate) fn new<T>(key_len: usize, has_ttl: bool, body: &NewBody<'_, T>) -> Self {
         let (kind, body_form, body_len) = match body {
@@ -175,6 +176,7 @@ impl Plan {
             }
             NewBody::Object(_) => (Kind::Object, 0, size_of::<NonNull<T>>()),
         };
+
         let lengths = body_form << BODY_SHIFT | form_of_len(key_len) << KEY_SHIFT;
         let forms = u8::from(has_ttl) | lengths | (kind as u8) << KIND_SHIFT;
         Self {
@@ -591,6 +593,7 @@ impl<'a> RecordMut<'a> {
         self.put_slice(plan.key_at(), key);
     }
 
+    /// Writes the body at the position that `plan` gives it. The record takes ownership of an object.
     #[inline]
     pub(crate) fn write_body<T>(&mut self, plan: &Plan, body: NewBody<'_, T>) {
         let mut at = plan.body_at();

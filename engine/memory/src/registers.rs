@@ -64,6 +64,7 @@ mod avx2 {
             0, 1, 2, -1, 3, 4, 5, -1, 6, 7, 8, -1, 9, 10, 11, -1, //
             4, 5, 6, -1, 7, 8, 9, -1, 10, 11, 12, -1, 13, 14, 15, -1,
         );
+
         let (targets, _) = registers.as_chunks_mut::<32>();
         let (blocks, _) = packed.as_chunks::<24>();
         for (target, block) in targets.iter_mut().zip(blocks) {
@@ -71,6 +72,7 @@ mod avx2 {
             let second = block[8..].as_ptr();
             // SAFETY: the block has 24 bytes: 16 from the first one on, and 16 from byte 8 on.
             let bytes = unsafe { _mm256_loadu2_m128i(second.cast(), first.cast()) };
+
             let words = _mm256_shuffle_epi8(bytes, distribute);
             let register = |shifted, mask| _mm256_and_si256(shifted, _mm256_set1_epi32(mask));
             let values = _mm256_or_si256(
@@ -83,6 +85,7 @@ mod avx2 {
                     register(_mm256_slli_epi32::<6>(words), 0x3f00_0000),
                 ),
             );
+
             let target = target.as_mut_ptr().cast();
             // SAFETY: the target has 32 bytes.
             let raised = _mm256_max_epu8(values, unsafe { _mm256_loadu_si256(target) });

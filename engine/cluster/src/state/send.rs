@@ -152,12 +152,13 @@ impl NodeState {
         for (_, node) in part.filter(is_wanted).take(wanted) {
             self.write_entry(node, out);
         }
+
         // The other replicas count the reports about their primary as those of members.
-        let unreported = self
-            .table
-            .me()
-            .primary
-            .filter(|_| self.replication.is_spare);
+        let unreported = if self.replication.is_spare {
+            self.table.me().primary
+        } else {
+            None
+        };
         for node in self
             .table
             .suspected()
@@ -194,6 +195,7 @@ impl NodeState {
         let Some(node) = node.filter(|node| node.has(NodeFlags::EXTENSIONS)) else {
             return 0;
         };
+
         let own = &self.settings.announced;
         let port = |port: u16| (port != 0).then_some(port);
         let for_all = [
@@ -203,6 +205,7 @@ impl NodeState {
                 .map(|(id, span)| Extension::Forgotten(id, span.as_secs())),
             self.table.my_shard().map(Extension::Shard),
         ];
+
         // Send these only to Valkey and Dovetail nodes: Redis 8 uses type 4 for something else, and does not know
         // the other types.
         let for_valkey = [
@@ -215,6 +218,7 @@ impl NodeState {
         let for_valkey = for_valkey
             .iter()
             .filter(|_| node.has(NodeFlags::LIGHT_PUBLISH));
+
         let mut count = 0;
         for extension in for_all.iter().chain(for_valkey).flatten() {
             extension.write(out);

@@ -70,6 +70,7 @@ pub fn examine<'a>(
         return Err(Unreadable::Length);
     };
     let stated = u16::from_le_bytes([*low, *high]);
+
     let mut rest = elements;
     let mut count = 0;
     let mut is_canonical = true;
@@ -80,6 +81,7 @@ pub fn examine<'a>(
         rest = &rest[len..];
         count += 1;
     }
+
     if stated != COUNT_UNKNOWN && usize::from(stated) != count {
         return Err(Unreadable::Count);
     }
@@ -102,13 +104,16 @@ fn element(bytes: &[u8]) -> Result<(Item<'_>, usize), Unreadable> {
     if bytes.len() < head {
         return Err(Unreadable::Element);
     }
+
     let len = head_and_text(bytes);
-    let Some(behind) = bytes.get(len..) else {
+    let Some(after) = bytes.get(len..) else {
         return Err(Unreadable::Element);
     };
+
+    // The element ends with its length again, for reading backwards.
     let (back, width) = back_of(len);
     let width = usize::from(width);
-    if behind.get(..width) != Some(&back[..width]) {
+    if after.get(..width) != Some(&back[..width]) {
         return Err(Unreadable::Back);
     }
     Ok((step(bytes).0, len + width))

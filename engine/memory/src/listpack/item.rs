@@ -111,11 +111,13 @@ fn int_head(value: i64, head: &mut [u8; 9]) -> u8 {
         head[0] = value;
         return 1;
     }
+
     if (-INT13_MAX - 1..=INT13_MAX).contains(&value) {
         let bits = value as u16 & 0x1fff;
         head[..2].copy_from_slice(&(0xc000 | bits).to_be_bytes());
         return 2;
     }
+
     let (code, width) = if i16::try_from(value).is_ok() {
         (HEAD_INT16, 2)
     } else if (-INT24_MAX - 1..=INT24_MAX).contains(&value) {
@@ -125,6 +127,7 @@ fn int_head(value: i64, head: &mut [u8; 9]) -> u8 {
     } else {
         (HEAD_INT64, 8)
     };
+
     head[0] = code;
     head[1..=width].copy_from_slice(&value.to_le_bytes()[..width]);
     width as u8 + 1

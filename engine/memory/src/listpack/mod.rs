@@ -163,6 +163,7 @@ impl<'a> Listpack<'a> {
         step: usize,
     ) -> Option<(usize, usize)> {
         debug_assert!(step > 0, "the search goes on");
+
         let mut at = range.start;
         let mut steps = 0;
         while at < range.end {

@@ -197,16 +197,17 @@ impl Block {
         &mut self.0[start..start + to]
     }
 
-    /// Moves the elements for which `goes` returns true to a new block.
-    pub(super) fn split(&mut self, shape: Shape, goes: impl Fn(&[u8], Element) -> bool) -> Self {
+    /// Moves the elements for which `moves` returns true to a new block.
+    pub(super) fn split(&mut self, shape: Shape, moves: impl Fn(&[u8], Element) -> bool) -> Self {
         let mut bytes = std::mem::take(&mut self.0).into_vec();
         let mut moved = Vec::with_capacity(bytes.len());
+
         let mut at = 0;
         let mut kept = 0;
         while at < bytes.len() {
             let element = Element::at(&bytes, at, shape);
             let end = element.end();
-            if goes(&bytes, element) {
+            if moves(&bytes, element) {
                 moved.extend_from_slice(&bytes[at..end]);
             } else {
                 bytes.copy_within(at..end, kept);
@@ -214,6 +215,7 @@ impl Block {
             }
             at = end;
         }
+
         debug_assert_eq!(
             kept + moved.len(),
             bytes.len(),

@@ -153,6 +153,7 @@ impl PackedTable {
         rehash: Rehash<'_>,
     ) -> Inserted {
         debug_assert_eq!(rehash(field), hash, "the hash is that of the field");
+
         let address = self.table.address(hash);
         let fill = match self.find(self.table.at(address), hash, field) {
             Ok(element) => {
@@ -163,12 +164,15 @@ impl PackedTable {
             }
             Err(fill) => fill,
         };
+
         let field = PackedString::new(field, &mut self.longs);
         let value = match self.shape {
             Shape::Members => None,
             Shape::Pairs => Some(PackedString::new(value, &mut self.longs)),
         };
         let size = 1 + field.size() + value.map_or(0, PackedString::size);
+
+        // The new element goes to the end of its bucket: a byte of the hash, the field, and the value.
         let block = self.table.at_mut(address);
         let old = block.bytes().len();
         let hole = block.splice(old, old, size);
@@ -177,6 +181,7 @@ impl PackedTable {
         if let Some(value) = value {
             value.write(rest);
         }
+
         self.block_bytes += heap_bytes(old + size) - heap_bytes(old);
         self.table.added(fill + 1);
         if self.table.is_full() {
@@ -200,12 +205,14 @@ impl PackedTable {
             }
             None => PackedString::new(value, &mut self.longs),
         };
+
         let start = element.field.end;
         let end = element.value.end;
         if value.size() == end - start {
             value.write(&mut block.bytes_mut()[start..end]);
             return;
         }
+
         self.block_bytes -= heap_bytes(block.bytes().len());
         value.write(block.splice(start, end, value.size()));
         self.block_bytes += heap_bytes(block.bytes().len());
@@ -355,6 +362,7 @@ impl PackedTable {
     pub fn check(&self, rehash: Rehash<'_>) {
         self.table.check(fill(self.shape));
         self.longs.check();
+
         let mut bytes = 0;
         let mut longs = 0;
         for (address, block) in self.table.iter().enumerate() {
@@ -372,6 +380,7 @@ impl PackedTable {
                 longs += names.iter().flatten().count();
             }
         }
+
         assert_eq!(bytes, self.block_bytes, "bytes of the blocks");
         assert_eq!(longs, self.longs.len(), "each long string has one user");
     }

@@ -192,7 +192,10 @@ impl ColdTreeBuilder {
             let missing = missing.get_mut(leaf as usize)?;
             *missing = missing.checked_sub(1)?;
         }
-        missing.iter().all(|it| *it == 0).then_some(())?;
+        if missing.iter().any(|count| *count != 0) {
+            return None;
+        }
+
         let index = Index::of(tree.len, slots.map(|(hash, leaf)| (hash.into(), leaf)));
         Some(RankTree { tree, index })
     }

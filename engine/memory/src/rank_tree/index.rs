@@ -57,19 +57,25 @@ impl Index {
         while table.buckets() < len.div_ceil(GROW).min(BUCKETS_MAX) {
             table.grow(|_| {}, fill);
         }
+
+        // Count the members of each bucket first, then fill the buckets from the back.
         let mut missing = vec![0; table.buckets()];
         for (hash, _) in members.clone() {
             missing[table.address(hash)] += 1;
         }
         for (address, &count) in missing.iter().enumerate() {
             table.at_mut(address).0 = std::iter::repeat_n(0, count).collect();
-            (1..=count).for_each(|fill| table.added(fill));
+            for fill in 1..=count {
+                table.added(fill);
+            }
         }
+
         for (hash, leaf) in members {
             let address = table.address(hash);
             missing[address] -= 1;
             table.at_mut(address).0[missing[address]] = slot(hash, leaf);
         }
+
         let slot_bytes = table.iter().map(Slots::bytes).sum();
         Self { table, slot_bytes }
     }
@@ -149,6 +155,7 @@ impl Index {
         *found.expect("each member has a slot") = slot(hash, to);
     }
 
+    /// Adds a bucket, and moves to it the slots of its sibling whose hash has the new bit.
     fn grow(&mut self) {
         let bytes = &mut self.slot_bytes;
         let split = |siblings: Siblings<'_, Slots>| {
@@ -157,16 +164,17 @@ impl Index {
             let mut low = std::mem::take(&mut siblings.low.0).into_vec();
             let mut high = Vec::with_capacity(low.len());
             low.retain(|&slot| {
-                let goes = (slot >> 32) & siblings.bit != 0;
-                if goes {
+                let moves = (slot >> 32) & siblings.bit != 0;
+                if moves {
                     high.push(slot);
                 }
-                !goes
+                !moves
             });
             siblings.low.0 = low.into_boxed_slice();
             siblings.high.0 = high.into_boxed_slice();
             *bytes += siblings.low.bytes() + siblings.high.bytes();
         };
+
         self.table.grow(split, fill);
     }
 
@@ -216,6 +224,7 @@ impl Index {
             bytes.sum::<usize>(),
             "bytes of the buckets"
         );
+
         for (address, slots) in self.table.iter().enumerate() {
             for &slot in &slots.0 {
                 assert_eq!(

@@ -324,12 +324,15 @@ impl Leaf {
             index = longs.add(member).to_le_bytes();
             (LONG, &index)
         };
+
         let len = self.len();
         let mut room = self.room();
         let mut old = self.used().len();
         let mut offset = self.offset(at);
+        // The sections for tags, sizes and scores grow by `STEP` members at a time.
         let step = if len == room { STEP } else { 0 };
         self.fit(old + HEAD * step + held.len());
+
         let block = &mut self.block;
         if step > 0 {
             // Move the last section first, so that nothing is overwritten before it has moved.
@@ -340,11 +343,14 @@ impl Leaf {
             old += HEAD * step;
             offset += HEAD * step;
         }
+
+        // Open a gap in each section: members, scores, sizes and tags.
         block.copy_within(offset..old, offset + held.len());
         let scores = 2 * room + SCORE * at;
         block.copy_within(scores..2 * room + SCORE * len, scores + SCORE);
         block.copy_within(room + at..room + len, room + at + 1);
         block.copy_within(at..len, at + 1);
+
         block[at] = tag;
         block[room + at] = size;
         block[scores..scores + SCORE].copy_from_slice(&score.to_le_bytes());
@@ -367,6 +373,7 @@ impl Leaf {
             self.used == 0 && members.len() <= LEAF_MAX,
             "the leaf has room"
         );
+
         let size_of = |member: &[u8]| {
             if member.len() <= INLINE_MAX {
                 member.len() as u8
@@ -375,10 +382,12 @@ impl Leaf {
             }
         };
         let sizes = members.iter().map(|(member, _)| size_of(member.as_ref()));
+
         self.len = members.len() as u8;
         let room = self.room();
         let mut offset = HEAD * room;
         self.fit(offset + sizes.map(held).map(usize::from).sum::<usize>());
+
         for (at, ((member, score), tag)) in members.iter().zip(tags).enumerate() {
             let member = member.as_ref();
             let size = size_of(member);
@@ -401,6 +410,8 @@ impl Leaf {
         let mut used = self.used().len();
         let offset = self.offset(at);
         let held = self.held(at);
+
+        // Close the gap in each section: tags, sizes, scores and members.
         let block = &mut self.block;
         let scores = 2 * room + SCORE * at;
         block.copy_within(at + 1..len, at);
@@ -408,6 +419,8 @@ impl Leaf {
         block.copy_within(scores + SCORE..2 * room + SCORE * len, scores);
         block.copy_within(offset + held..used, offset);
         used -= held;
+
+        // A whole `STEP` is unused now, so the sections move closer together.
         if len + STEP == room + 1 {
             let less = room - STEP;
             block.copy_within(room..room + less, less);
@@ -415,6 +428,7 @@ impl Leaf {
             block.copy_within(HEAD * room..used, HEAD * less);
             used -= HEAD * STEP;
         }
+
         self.fit(used);
         self.len -= 1;
     }
@@ -427,6 +441,7 @@ impl Leaf {
         let held = self.held(from);
         let start = self.offset(low);
         let end = self.offset(high + 1);
+
         let rotate = |part: &mut [u8], step| {
             if from < to {
                 part.rotate_left(step);
@@ -434,6 +449,7 @@ impl Leaf {
                 part.rotate_right(step);
             }
         };
+
         rotate(&mut self.block[low..=high], 1);
         rotate(&mut self.block[room + low..=room + high], 1);
         rotate(
@@ -455,6 +471,7 @@ impl Leaf {
         let bodies = parts.iter().map(|(leaf, range)| body(leaf, range).len());
         let room = len.next_multiple_of(STEP);
         let used = HEAD * room + bodies.sum::<usize>();
+
         let mut block = vec![0; heap_bytes(used)].into_boxed_slice();
         let mut at = 0;
         let mut offset = HEAD * room;
@@ -473,6 +490,7 @@ impl Leaf {
             at += range.len();
             offset += body.len();
         }
+
         debug_assert_eq!((at, offset), (len, used), "the parts fill the block");
         let len = u8::try_from(len).expect("leaves are small");
         let used = u16::try_from(used).expect("leaves are small");

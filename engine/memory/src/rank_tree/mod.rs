@@ -76,13 +76,16 @@ impl RankTree {
             ),
             "the members are in order"
         );
+
         let hashes = members.iter().map(|(member, _)| rehash(member.as_ref()));
         let hashes: Vec<u64> = hashes.collect();
+
         let mut tree = Tree::new();
         let parts = members.chunks(LEAF_MAX).zip(hashes.chunks(LEAF_MAX));
         let leaves: Vec<u32> = parts
             .map(|(members, hashes)| tree.push_leaf(members, hashes.iter().copied().map(tag)))
             .collect();
+
         let slots = hashes.iter().enumerate();
         let index = Index::of(
             hashes.len(),
@@ -173,16 +176,19 @@ impl RankTree {
     ) -> Option<f64> {
         assert!(!score.is_nan(), "a score is a number");
         debug_assert_eq!(rehash(member), hash, "the hash is that of the member");
+
         // Start to load the memory for both searches, so that their cache misses overlap.
         self.index.prefetch_slots(hash);
         let leaf = self.tree.leaf_of(score, member);
         self.tree.leaf(leaf).prefetch();
+
         let Some(old) = self.find(hash, member) else {
             let leaf = self.insert_into_leaf(leaf, (hash, member, score), rehash);
             self.index.add(hash, leaf);
             self.check_lens();
             return None;
         };
+
         let before = self.tree.leaf(old.leaf).score(old.at);
         if before == score {
             return Some(before);
@@ -238,6 +244,7 @@ impl RankTree {
         debug_assert_ne!(from, to, "the members have moved");
         let leaf = self.tree.leaf(to);
         debug_assert!(range.end <= leaf.len(), "the leaf has the members");
+
         let mut hashes = [0; LEAF_MAX];
         let hashes = &mut hashes[..range.len()];
         let mut offset = leaf.offset(range.start);
@@ -246,13 +253,14 @@ impl RankTree {
             offset += leaf.held(at);
             self.index.prefetch_bucket(*hash);
         }
+
         // Three passes over all members, so that their cache misses overlap.
-        hashes
-            .iter()
-            .for_each(|&hash| self.index.prefetch_slots(hash));
-        hashes
-            .iter()
-            .for_each(|&hash| self.index.rename(hash, from, to));
+        for &hash in &*hashes {
+            self.index.prefetch_slots(hash);
+        }
+        for &hash in &*hashes {
+            self.index.rename(hash, from, to);
+        }
     }
 
     /// Removes `member` and returns its score.
@@ -283,12 +291,14 @@ impl RankTree {
         if left == 0 {
             return;
         }
+
         while left > 0 {
             let spot = self.tree.ranked(range.start);
             let leaf = self.tree.leaf(spot.leaf);
             let count = left.min(leaf.len() - spot.at);
             debug_assert!(count > 0, "the leaf has a member of this rank");
             let end = spot.at + count;
+
             let mut hashes = [0; LEAF_MAX];
             for (hash, at) in hashes.iter_mut().zip(spot.at..end) {
                 let (score, member) = leaf.pair(at, &self.tree.longs);
@@ -296,13 +306,15 @@ impl RankTree {
                 *hash = rehash(member);
                 self.index.prefetch_bucket(*hash);
             }
+
             let hashes = &hashes[..count];
-            hashes
-                .iter()
-                .for_each(|&hash| self.index.prefetch_slots(hash));
-            hashes
-                .iter()
-                .for_each(|&hash| self.index.remove(hash, spot.leaf));
+            for &hash in hashes {
+                self.index.prefetch_slots(hash);
+            }
+            for &hash in hashes {
+                self.index.remove(hash, spot.leaf);
+            }
+
             self.tree.cut(spot.leaf, spot.at..end);
             if self.tree.leaf(spot.leaf).len() == 0 {
                 self.rebalance(spot.leaf, rehash);
@@ -310,6 +322,7 @@ impl RankTree {
             left -= count;
         }
         self.check_lens();
+
         // The leaves on both sides of the removed range may have few members left.
         for rank in [range.start, range.start.saturating_sub(1)] {
             let leaf = self.tree.ranked(rank).leaf;
@@ -427,6 +440,7 @@ impl RankTree {
     pub fn check(&self, rehash: Rehash<'_>) {
         self.tree.check();
         assert_eq!(self.index.len(), self.len(), "a slot for each member");
+
         let mut slots = 0;
         for (id, leaf) in self.tree.leaves.iter() {
             if leaf.is_cold() {
@@ -444,6 +458,7 @@ impl RankTree {
             }
         }
         assert_eq!(slots, self.len(), "number of members");
+
         self.index.check(|bits, id| {
             let leaf = self.tree.leaf(id);
             if leaf.is_cold() {

@@ -65,6 +65,8 @@ impl Tree {
             1..LEAF_MIN if self.cold_leaves == 0 => {}
             _ => return None,
         }
+
+        // Pair the leaf with its right neighbour, or with the left one if it is the last child.
         let parent = leaf.parent;
         let inner = self.inners.get(parent);
         let at = inner
@@ -76,10 +78,12 @@ impl Tree {
             ids[1],
             "neighbours in the parent are neighbours in the list"
         );
+
         let lens = ids.map(|id| self.leaf(id).len());
         if lens[0] + lens[1] <= LEAF_JOINED {
             return Some(self.join(parent, at, ids, lens));
         }
+
         let moved = self.share(ids, lens);
         let [left, right] = ids.map(|id| self.leaves.get(id));
         let separator = separator(
@@ -91,6 +95,7 @@ impl Tree {
             lens[0] + lens[1],
             "the leaves have the same members together"
         );
+
         let counts = [left.len() as u64, right.len() as u64];
         self.edit(parent, |inner| {
             [*inner.count_mut(at), *inner.count_mut(at + 1)] = counts;
@@ -172,6 +177,7 @@ impl Tree {
                 self.trim_root();
                 return;
             }
+
             match inner.len() {
                 0 => {
                     self.edit(parent, |above| drop(above.remove(above.position(node, 0))));
@@ -195,12 +201,15 @@ impl Tree {
         let ids = self.inners.get(parent).children();
         let left = ids[at];
         let right = ids[at + 1];
+
+        // Move all children into the left node. The parent's separator comes down between them.
         let mut taken = std::mem::replace(self.inners.get_mut(right), InnerNode::new(parent, 0));
         self.inner_bytes -= taken.bytes();
         let nothing = || (0.0, Box::default());
         let separator = self.edit(parent, |above| above.set_separator(at + 1, nothing()));
         drop(taken.set_separator(0, separator));
         self.edit(left, |inner| inner.append(taken));
+
         let inner = self.inners.get(left);
         let len = inner.len();
         let total = inner.total();
@@ -211,6 +220,7 @@ impl Tree {
             total,
             "the parent has counted the members of both nodes"
         );
+
         if len <= INNER_JOINED {
             self.inners.remove(right);
             self.adopt(left);
@@ -220,6 +230,8 @@ impl Tree {
             });
             return;
         }
+
+        // They are too many for one node, so the right one gets half of them back.
         let mut shared = self.edit(left, |inner| inner.split_off(len / 2));
         let separator = shared.set_separator(0, nothing());
         let count = shared.total();
@@ -227,6 +239,7 @@ impl Tree {
         *self.inners.get_mut(right) = shared;
         self.adopt(left);
         self.adopt(right);
+
         self.edit(parent, |above| {
             [*above.count_mut(at), *above.count_mut(at + 1)] = [total - count, count];
             drop(above.set_separator(at + 1, separator));
@@ -266,12 +279,14 @@ impl Tree {
         self.leaves.check();
         self.inners.check();
         self.longs.check();
+
         let mut leaves = Vec::new();
         let inners = self.check_inner(self.root, NONE, &mut leaves);
         assert_eq!(inners, self.inners.len(), "all inner nodes are reachable");
         assert_eq!(leaves.len(), self.leaves.len(), "all leaves are reachable");
         let ends = [leaves[0], leaves[leaves.len() - 1]];
         assert_eq!(ends, [self.first, self.last], "the first and the last leaf");
+
         let nexts = leaves.iter().skip(1).copied().chain([NONE]);
         let prevs = [NONE].into_iter().chain(leaves.iter().copied());
         for ((&id, next), prev) in leaves.iter().zip(nexts).zip(prevs) {
@@ -282,6 +297,7 @@ impl Tree {
             }
             assert!(leaf.len() <= LEAF_MAX && (leaf.len() > 0 || self.len == 0));
         }
+
         let long = |leaf: &Leaf| {
             (0..leaf.len())
                 .filter(|&at| leaf.long_string(at).is_some())
@@ -295,6 +311,7 @@ impl Tree {
             self.longs.len(),
             "each long string has one user"
         );
+
         let blocks = self.leaves.iter().map(|(_, leaf)| leaf.bytes());
         assert_eq!(
             blocks.sum::<usize>(),
@@ -318,6 +335,7 @@ impl Tree {
             (1..=INNER_MAX).contains(&inner.len()),
             "the number of children"
         );
+
         let mut inners = 1;
         for (at, (&child, &count)) in inner.children().iter().zip(inner.counts()).enumerate() {
             let before = leaves.len();
@@ -336,10 +354,12 @@ impl Tree {
                 );
                 inners += self.check_inner(child, id, leaves);
             }
+
             let below = leaves[before..]
                 .iter()
                 .map(|&leaf| self.leaf(leaf).len() as u64);
             assert_eq!(below.sum::<u64>(), count, "the count of a child");
+
             let is_hot = |at: usize| !self.leaf(leaves[at]).is_cold();
             if at > 0 && is_hot(before - 1) && is_hot(before) {
                 let left = self.leaf(leaves[before - 1]);

@@ -63,6 +63,7 @@ pub(super) struct Tree {
 }
 
 impl Tree {
+    /// An empty tree: a root with one empty leaf.
     pub(super) fn new() -> Self {
         let mut tree = Self {
             leaves: Arena::new(),
@@ -76,6 +77,7 @@ impl Tree {
             inner_bytes: 0,
             cold_leaves: 0,
         };
+
         tree.root = tree.inners.add(InnerNode::new(NONE, 0));
         tree.first = tree.leaves.add(Leaf::new(tree.root));
         tree.last = tree.first;
@@ -253,6 +255,7 @@ impl Tree {
                 member.as_ref(),
             );
         }
+
         let leaf = self.leaves.get_mut(self.last);
         self.block_bytes -= leaf.bytes();
         leaf.fill(members, tags, &mut self.longs);
@@ -302,11 +305,17 @@ impl Tree {
         let leaf = self.leaves.get_mut(spot.leaf);
         let len = leaf.len();
         debug_assert_eq!(len, LEAF_MAX, "only a full leaf is split");
-        let edge = match () {
-            () if spot.at == len && leaf.next == NONE => Edge::Last,
-            () if spot.at == 0 && leaf.prev == NONE => Edge::First,
-            () => Edge::Inside,
+
+        // At either end of the tree, the new leaf starts empty. Members that arrive in order then fill
+        // their leaves completely.
+        let edge = if spot.at == len && leaf.next == NONE {
+            Edge::Last
+        } else if spot.at == 0 && leaf.prev == NONE {
+            Edge::First
+        } else {
+            Edge::Inside
         };
+
         let mut new = Leaf::new(leaf.parent);
         let separator = match edge {
             Edge::Last => separator(leaf.pair(len - 1, &self.longs), (score, member)),
@@ -321,18 +330,21 @@ impl Tree {
                 )
             }
         };
+
         let range = 0..new.len();
         let id = self.leaves.add(new);
         let is_right = match spot.at.cmp(&(len / 2)) {
             Ordering::Equal => compare((separator.0, &separator.1), (score, member)).is_le(),
             order => order.is_gt(),
         };
+
         let sides = match edge {
             Edge::First => [id, spot.leaf],
             Edge::Inside | Edge::Last => [spot.leaf, id],
         };
         self.replace_in_list(spot.leaf, sides);
         self.enter(spot.leaf, sides, separator, edge);
+
         if edge != Edge::Inside {
             return (Spot { leaf: id, at: 0 }, None);
         }
@@ -373,6 +385,7 @@ impl Tree {
         let counts = sides.map(|side| self.leaf(side).len() as u64);
         let mut node = self.leaf(old).parent;
         self.insert_child(node, old, (sides, counts), separator);
+
         while self.inners.get(node).len() > INNER_MAX {
             let at = match edge {
                 Edge::First => 1,
@@ -382,6 +395,7 @@ impl Tree {
             if self.inners.get(node).parent == NONE {
                 self.add_root();
             }
+
             let mut right = self.edit(node, |inner| inner.split_off(at));
             let separator = right.set_separator(0, (0.0, Box::default()));
             let parent = right.parent;

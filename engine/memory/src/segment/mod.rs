@@ -209,6 +209,7 @@ impl Segment {
                 return Some(SlotPos { bucket, slot });
             }
         }
+
         if self.buckets[home].stash_count() != 0 {
             for bucket in HOME_BUCKETS..BUCKETS {
                 if let Some(slot) = self.buckets[bucket].find(probe, &mut is_key) {
@@ -216,6 +217,7 @@ impl Segment {
                 }
             }
         }
+
         None
     }
 
@@ -405,9 +407,10 @@ impl Segment {
     /// Asserts the invariants, and that the hash of every item begins with `prefix` (left-aligned in 28 bits).
     pub(crate) fn check(&self, prefix: u32) {
         let depth = self.depth();
-        let mut near = [0; HOME_BUCKETS];
-        let mut far = [0; HOME_BUCKETS];
+        let mut in_next_bucket = [0; HOME_BUCKETS];
+        let mut in_stash = [0; HOME_BUCKETS];
         let mut count = 0;
+
         self.each(|pos| {
             count += 1;
             let home = self.slot(pos).home();
@@ -419,22 +422,23 @@ impl Segment {
                 "an item belongs to another segment"
             );
             if pos.bucket >= HOME_BUCKETS {
-                far[home] += 1;
+                in_stash[home] += 1;
             } else if pos.bucket != home {
                 assert_eq!(pos.bucket, next_home(home), "an item is in a wrong bucket");
-                near[home] += 1;
+                in_next_bucket[home] += 1;
             }
         });
+
         assert_eq!(count, self.count(), "the head's count");
         for home in 0..HOME_BUCKETS {
             assert_eq!(
                 self.buckets[home].next_count(),
-                near[home],
+                in_next_bucket[home],
                 "the number of items in the next bucket"
             );
             assert_eq!(
                 self.buckets[home].stash_count(),
-                far[home],
+                in_stash[home],
                 "the number of items in the stash"
             );
         }

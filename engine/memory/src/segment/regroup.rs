@@ -11,6 +11,7 @@ impl Segment {
         self.set_depth(depth);
         buddy.init(depth);
         buddy.captured.set(self.captured.get());
+
         let mut moved = 0;
         for bucket in 0..BUCKETS {
             let slots = self.buckets[bucket].slots_with_bit(PREFIX_BITS - depth);
@@ -19,12 +20,14 @@ impl Segment {
                 moved += u64::from(slots.count_ones());
             }
         }
+
         debug_assert!(
             moved <= self.count() as u64,
             "no more items have moved than the segment had"
         );
         self.head.set(self.head.get() - moved);
         buddy.head.set(buddy.head.get() + moved);
+
         self.move_items_home();
         buddy.move_items_home();
     }
@@ -84,6 +87,7 @@ impl Segment {
     /// Returns whether it succeeded. If there is no room for an item, nothing has changed.
     pub(crate) fn absorb(&self, buddy: &Self) -> bool {
         debug_assert_eq!(self.depth(), buddy.depth(), "buddies have the same depth");
+
         let before = self.count();
         let mut fits = true;
         buddy.each(|from| {
@@ -91,16 +95,19 @@ impl Segment {
                 fits = self.adopt(buddy, from);
             }
         });
+
         let bit = PREFIX_BITS - self.depth();
         if fits {
             self.set_depth(self.depth() - 1);
         } else {
+            // Take back the items that have come from the buddy, which has the upper half of the prefix.
             self.each(|pos| {
                 if self.prefix(pos) >> bit & 1 == 1 {
                     self.remove(pos);
                 }
             });
         }
+
         debug_assert_eq!(
             self.count(),
             before + if fits { buddy.count() } else { 0 },

@@ -73,9 +73,11 @@ impl Slab {
             if page.class == LARGE || page.live == 0 || page.is_full() || page.is_leaving {
                 continue;
             }
+
             let all = cells_of(page);
             let used = usize::from(page.live);
             let class = &mut census.0[usize::from(page.class)];
+            // A page is sparse if it is both mostly empty and no fuller than the average of its class.
             let is_sparse =
                 used * 8 <= all * USED_EIGHTHS_MAX && used * class.all <= all * class.used;
             if is_sparse && class.all.saturating_sub(class.used) >= all {
@@ -83,6 +85,7 @@ impl Slab {
                 self.set_leaving(low_u32(number as u64), true);
             }
         }
+
         (end < self.pages.len()).then_some(end)
     }
 
@@ -149,6 +152,7 @@ impl Slab {
         let end = (first + count).min(self.pages.len());
         let mut number = first;
         let mut moved = 0;
+
         while number < end && moved < bytes {
             let page = self.pages[number];
             let tier = usize::from(page.tier);
@@ -159,6 +163,7 @@ impl Slab {
             }
             number += 1;
         }
+
         (moved, (number < self.pages.len()).then_some(number))
     }
 

@@ -263,6 +263,7 @@ impl Slab {
         if bytes > CELL_BYTES_MAX {
             return self.allocate_large(bytes, room);
         }
+
         let class = class_of(bytes);
         if self.classes[class].head == NO_PAGE {
             self.open_page(class);
@@ -270,6 +271,8 @@ impl Slab {
         let number = self.classes[class].head;
         let cell = cell_bytes(class);
         self.live_bytes += cell;
+
+        // Take a freed cell if there is one, and else the next that was never used.
         let page = &mut self.pages[number as usize];
         let unit = if page.free == NO_CELL {
             page.fresh += low_u16(cell / UNIT);
@@ -282,6 +285,7 @@ impl Slab {
             unit < page.fresh && page.fresh <= page.end,
             "a cell lies inside its page"
         );
+
         // SAFETY: the page exists and the unit lies in it.
         let at = unsafe { self.addresses[number as usize].add(usize::from(unit) * UNIT) };
         if page.free != NO_CELL {
@@ -292,6 +296,7 @@ impl Slab {
                 "a free cell was written to"
             );
         }
+
         if page.is_full() {
             self.unlink(number);
         }
@@ -311,6 +316,7 @@ impl Slab {
             // SAFETY: as promised by the caller.
             return unsafe { self.free_large(id) };
         }
+
         let was_full = page.is_full();
         debug_assert!(
             id.unit() < usize::from(page.fresh)
@@ -322,6 +328,7 @@ impl Slab {
             usize::from(page.free),
             "the record was freed before"
         );
+
         // SAFETY: the cell is inside its page.
         let cell = unsafe { self.addresses[id.page()].add(id.unit() * UNIT) };
         // SAFETY: the cell is live, so it is ours to write; cells are aligned to 4.
@@ -329,6 +336,7 @@ impl Slab {
         page.free = low_u16(id.unit());
         page.live -= 1;
         self.live_bytes -= cell_bytes(usize::from(page.class));
+
         let number = low_u32(id.page() as u64);
         let is_empty = page.live == 0;
         if is_empty {
@@ -384,13 +392,17 @@ impl Slab {
     #[cold]
     fn open_page(&mut self, class: usize) {
         if self.classes[class].leaving != NO_PAGE {
-            return self.set_leaving(self.classes[class].leaving, false);
+            self.set_leaving(self.classes[class].leaving, false);
+            return;
         }
+
+        // A class with many pages, or with large cells, gets larger pages.
         let cell = cell_bytes(class);
         let held = self.classes[class].held as usize * TIERS[0];
         let by_held = TIER_ENDS.iter().filter(|&&end| held >= end).count();
         let by_cell = TIERS.iter().filter(|&&bytes| bytes < 4 * cell).count();
         let tier = by_held.max(by_cell).min(2);
+
         let units = TIERS[tier] / cell * cell / UNIT;
         let page = Page {
             class: low_byte(class as u64),
@@ -400,6 +412,7 @@ impl Slab {
             ..Page::default()
         };
         self.classes[class].held += low_u32((TIERS[tier] / TIERS[0]) as u64);
+
         let address = self.pools[tier].take();
         let number = self.number(address, page);
         self.link(number);
@@ -423,6 +436,7 @@ impl Slab {
             self.pages.len(),
             "each page has an address"
         );
+
         if let Some(number) = self.free_pages.pop() {
             debug_assert_eq!(
                 self.pages[number as usize].live, 0,
@@ -432,11 +446,13 @@ impl Slab {
             self.pages[number as usize] = page;
             return number;
         }
+
         if self.pages.is_empty() {
             // No page has the number 0, so that no record id is 0.
             self.addresses.push(NonNull::dangling());
             self.pages.push(page);
         }
+
         assert!(
             self.pages.len() < PAGES_MAX,
             "record ids can address 1 TiB only"
@@ -446,16 +462,19 @@ impl Slab {
         low_u32(self.pages.len() as u64 - 1)
     }
 
+    /// Allocates a record that is too large for a cell on the heap. It gets a page number of its own.
     #[cold]
     fn allocate_large(&mut self, bytes: usize, room: Room) -> (EntryId, NonNull<u8>) {
         let block_bytes = match room {
             Room::Exact => bytes.next_multiple_of(LARGE_ALIGN),
             Room::ToGrow => (bytes + bytes.min(1 << 20)).next_multiple_of(LARGE_ALIGN),
         };
+
         let layout = large_layout(block_bytes);
         // SAFETY: the layout's size is not zero.
         let block = unsafe { std::alloc::alloc(layout) };
         let address = NonNull::new(block).unwrap_or_else(|| std::alloc::handle_alloc_error(layout));
+
         self.large += 1;
         self.large_bytes += block_bytes;
         self.live_bytes += block_bytes;
@@ -546,6 +565,7 @@ impl Slab {
                 self.check_list(class, first, is_leaving);
             }
         }
+
         let mut free = vec![false; self.pages.len()];
         for &number in &self.free_pages {
             free[number as usize] = true;
@@ -566,6 +586,7 @@ impl Slab {
                 class => cells * cell_bytes(usize::from(class)),
             };
         }
+
         assert_eq!(
             (live, bytes),
             (self.live, self.live_bytes),

@@ -69,6 +69,7 @@ impl Slab {
         if page.class == LARGE {
             return;
         }
+
         let cells = usize::from(page.fresh) * UNIT / cell_bytes(usize::from(page.class));
         let mut free = 0;
         let mut unit = page.free;
@@ -83,6 +84,7 @@ impl Slab {
             // SAFETY: a freed cell holds the link to the next one, and cells are aligned to 4.
             unit = unsafe { cell.cast::<u16>().read() };
         }
+
         assert_eq!(
             free + usize::from(page.live),
             cells,
@@ -125,6 +127,7 @@ impl Slab {
             // SAFETY: the slab's page is memory of its source, and all its records were visited.
             unsafe { source.discard(self.addresses[number as usize], bytes) }
         }
+
         for number in self.large_pages() {
             let at = self.addresses[number as usize];
             visit(EntryId::new(number, 0), at)?;
@@ -170,11 +173,13 @@ impl Slab {
         // Prefetch the page with the next number, which is usually visited next. An invalid address does no harm.
         let following = self.addresses.get(number as usize + 1);
         let following = following.map_or(base, |next| *next).as_ptr();
+
         // SAFETY: the page is one of this slab, which is borrowed.
         unsafe { freed.fill(page, base) }
         let cell = cell_bytes(usize::from(page.class));
         let step = low_u16(cell / UNIT);
         let used = usize::from(page.fresh) * UNIT;
+
         let mut unit = 0;
         while unit < page.fresh {
             let offset = usize::from(unit) * UNIT;

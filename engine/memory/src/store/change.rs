@@ -173,6 +173,7 @@ impl<'a, T> EntryMut<'a, T> {
     ) -> Option<Box<T>> {
         let expire_time = self.record().expire_time_word();
         let object = self.take_object();
+
         let table = &self.store.table;
         let bytes = table.cell_bytes(new);
         if table.slab.stays(self.id, table.cell_bytes(old), bytes) {
@@ -189,6 +190,7 @@ impl<'a, T> EntryMut<'a, T> {
             write(&mut record);
             self.move_to(id, at);
         }
+
         self.count_reshaped(old, new);
         debug_assert_eq!(
             self.record().expire_time_word(),
@@ -231,6 +233,7 @@ impl<'a, T> EntryMut<'a, T> {
         let locator = self.segment().locator(self.pos);
         let old = self.record().plan();
         let old_word = self.record().expire_time_word();
+
         let Store {
             table,
             expire_times,
@@ -240,6 +243,7 @@ impl<'a, T> EntryMut<'a, T> {
         match word {
             Some(word) if old_word.is_some() => self.record_mut().write_expire_time(&old, word),
             None if old_word.is_none() => {}
+            // The record gains or loses the field for the expire time.
             _ => {
                 let new = old.with_ttl(word.is_some());
                 self.reshape(&old, &new, word, Room::Exact);
@@ -248,6 +252,7 @@ impl<'a, T> EntryMut<'a, T> {
                 }
             }
         }
+
         debug_assert_eq!(
             self.expire_time(),
             expire_time,

@@ -100,6 +100,7 @@ impl<T> Store<T> {
                 (NonNull::from(segment), pos)
             }
         };
+
         // SAFETY: the search just found the item there.
         let entry = unsafe { EntryMut::with_copy(self, segment, pos) };
         let mut object = entry.object_pointer()?;
@@ -111,7 +112,8 @@ impl<T> Store<T> {
     /// nothing unless the record is cold and has this handle.
     pub fn make_hot(
         &mut self,
-        (hash, key): (u64, &[u8]),
+        hash: u64,
+        key: &[u8],
         handle: u32,
         tag: u8,
         body: NewBody<'_, T>,
@@ -120,11 +122,13 @@ impl<T> Store<T> {
         let Some((segment, pos)) = self.table.search(probe, key) else {
             return false;
         };
+
         // SAFETY: the search just found the item there; a capture only reads records.
         let mut entry = unsafe { EntryMut::with_copy(self, segment, pos) };
         if entry.record().stub().map(|stub| stub.handle) != Some(handle) {
             return false;
         }
+
         let old = entry.record().plan();
         let new = Plan::new(old.key_len, old.has_ttl(), &body).with_copy(true);
         entry.rewrite(&old, &new, tag, |record| {

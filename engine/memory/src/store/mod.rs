@@ -139,6 +139,7 @@ impl<T> Store<T> {
         self.captures.before_change(&self.table, probe);
         let word = expire_time.map(|expire_time| self.expire_times.word(expire_time));
         let position = self.table.insert(probe, key, tag, body, word);
+
         self.inner_expire_times.count(0, tag);
         if let Some(groups) = &mut self.groups {
             groups.insert(probe, key);
@@ -337,17 +338,25 @@ impl<T> Store<T> {
     /// This frees a large store in slices: call it until the store is empty.
     pub fn drain(&mut self, budget: &mut u32, discard: &mut dyn FnMut(Box<T>)) {
         debug_assert!(!self.is_capturing(), "a capture would miss these records");
+
         if !self.expire_times.queues.drain(budget) || !self.inner_expire_times.queues.drain(budget)
         {
             return;
         }
-        if self.groups.as_mut().is_some_and(|it| !it.drain(budget)) {
+        if self
+            .groups
+            .as_mut()
+            .is_some_and(|groups| !groups.drain(budget))
+        {
             return;
         }
+
         let is_empty = self.table.drain(budget, |freed| {
             self.expire_times.forget(freed.had_ttl);
             self.inner_expire_times.count(freed.tag, 0);
-            freed.object.map(&mut *discard);
+            if let Some(object) = freed.object {
+                discard(object);
+            }
         });
         if is_empty {
             self.expire_times = ExpireTimes::default();

@@ -115,6 +115,7 @@ fn move_records(directory: &Directory, slab: &mut Slab, prefix: u32) -> (u32, us
     let Some((segment, end)) = directory.at(prefix) else {
         return (0, 0, None);
     };
+
     let mut moved = 0;
     let mut moved_bytes = 0;
     segment.each(|pos| {
@@ -131,5 +132,6 @@ fn move_records(directory: &Directory, slab: &mut Slab, prefix: u32) -> (u32, us
             moved_bytes += bytes;
         }
     });
+
     (moved, moved_bytes, (end < PREFIX_END).then_some(end))
 }

@@ -188,6 +188,7 @@ impl<T> Table<T> {
             if *steps == 0 {
                 return false;
             }
+
             let pointer = NonNull::from(segment);
             // SAFETY: the directory named this segment; marks change neither it nor the directory.
             let segment = unsafe { pointer.as_ref() };
@@ -202,6 +203,7 @@ impl<T> Table<T> {
                 }
                 _ => {}
             }
+
             segment.each(|pos| {
                 *steps = steps.saturating_sub(1);
                 visit(segment.locator(pos), self.entry_ref(segment, pos));
@@ -209,6 +211,7 @@ impl<T> Table<T> {
             *steps = steps.saturating_sub(1);
             self.marking.done = end;
         }
+
         self.marking.done = PREFIX_END;
         true
     }
@@ -223,9 +226,9 @@ impl<T> Table<T> {
             *steps -= 1;
             segment.each(|pos| {
                 let clock = segment.access_clock(pos);
-                let now = aged(clock.get());
-                if now != clock.get() {
-                    clock.set(now);
+                let aged_clock = aged(clock.get());
+                if aged_clock != clock.get() {
+                    clock.set(aged_clock);
                 }
             });
             prefix = end % PREFIX_END;
@@ -233,6 +236,7 @@ impl<T> Table<T> {
                 return 0;
             }
         }
+
         if self.directory.segments() == 0 {
             0
         } else {

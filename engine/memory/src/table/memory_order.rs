@@ -43,6 +43,7 @@ impl<T> Table<T> {
         unsafe { self.cells.clear() }
         // SAFETY: the segments named all marks and are gone.
         unsafe { self.marking.clear() }
+
         let access_clock = Cell::new(0);
         let slab = &self.slab;
         let mut show = |id, at| {
@@ -52,6 +53,7 @@ impl<T> Table<T> {
         };
         // SAFETY: `visit` cannot keep a record after it returns, and only the segments had the ids of records.
         let result = unsafe { slab.each_then_discard(&*source, &mut show) };
+
         // SAFETY: as before.
         unsafe { self.slab.leak() }
         result

@@ -144,7 +144,7 @@ impl<T> Table<T> {
     /// Notes that a record may change, if the owner has asked for that. `locator` returns its locator.
     #[inline]
     pub(crate) fn note_unchecked(&mut self, locator: impl FnOnce() -> Locator) {
-        if let Some(cold) = self.cold.as_mut().filter(|it| it.unchecked.is_some()) {
+        if let Some(cold) = self.cold.as_mut().filter(|cold| cold.unchecked.is_some()) {
             cold.note_unchecked(locator(), self.len);
         }
     }
@@ -161,7 +161,7 @@ impl<T> Table<T> {
     fn is_movable(&self, id: EntryId) -> bool {
         let record = self.record(id);
         let cold = self.cold.as_ref();
-        !record.is_cold() && cold.is_some_and(|it| it.is_movable(&record.plan()))
+        !record.is_cold() && cold.is_some_and(|cold| cold.is_movable(&record.plan()))
     }
 
     /// Reports the handle of the stub or the copy of `record`, which is about to lose it.
@@ -276,11 +276,13 @@ impl<T> Table<T> {
         record.write_head(&plan, tag, expire_time_word);
         record.write_key(&plan, key);
         record.write_body(&plan, body);
+
         self.len += 1;
         self.requested += plan.bytes();
         self.objects += usize::from(plan.kind() == Kind::Object);
         let position = self.insert_slot(probe, id);
         debug_assert_eq!(self.len, self.slab.live(), "each record has a slot");
+
         self.note_new_key(NewKeys::Inserted, probe.locator());
         if let Some(cold) = &mut self.cold {
             cold.count_record(&plan);
@@ -348,6 +350,7 @@ impl<T> Table<T> {
         cell
     }
 
+    /// Splits a full segment in two by the next bit of the hash.
     #[cold]
     fn split(&mut self, probe: Probe, segment: &Segment) {
         let depth = segment.depth() + 1;
@@ -356,6 +359,7 @@ impl<T> Table<T> {
             depth <= PREFIX_BITS,
             "too many keys have the same hash prefix"
         );
+
         let buddy = self.new_segment(depth);
         // SAFETY: the new segment is live.
         let upper = unsafe { buddy.as_ref() };
@@ -365,6 +369,7 @@ impl<T> Table<T> {
             count,
             "a split keeps all items"
         );
+
         self.directory.split(probe, buddy, depth);
         self.splits += 1;
         self.largest_step = self.largest_step.max(2);
@@ -405,6 +410,7 @@ impl<T> Table<T> {
         let Some(there) = self.directory.buddy(probe, depth) else {
             return;
         };
+
         debug_assert_ne!(here, there, "a segment is not its own buddy");
         let is_low = prefix >> (PREFIX_BITS - depth) & 1 == 0;
         let (low, high) = if is_low { (here, there) } else { (there, here) };
@@ -412,14 +418,18 @@ impl<T> Table<T> {
         let survivor = unsafe { low.as_ref() };
         // SAFETY: as above.
         let buddy = unsafe { high.as_ref() };
+
         if survivor.count() + buddy.count() > MERGE_COUNT {
             return;
         }
+
+        // A running snapshot must see the records of both segments before they move.
         before_merge(self, survivor);
         before_merge(self, buddy);
         if !survivor.absorb(buddy) {
             return;
         }
+
         self.directory.merge(probe, low, depth);
         if let Some(marks) = buddy.set_marks(None) {
             // SAFETY: no segment refers to these marks any longer.
@@ -427,6 +437,7 @@ impl<T> Table<T> {
         }
         // SAFETY: the directory no longer names the buddy, which came from this pool.
         unsafe { self.cells.give(high.cast()) }
+
         self.merges += 1;
         self.largest_step = self.largest_step.max(2);
     }
@@ -436,11 +447,14 @@ impl<T> Table<T> {
         if !self.is_empty() || keys <= RESERVE_FILL {
             return;
         }
+
         let keys = keys.min(RESERVE_KEYS_MAX);
         if self.directory.segments() == 0 {
             let first = self.new_segment(0);
             self.directory.begin(first);
         }
+
+        // Split each segment until its share of the keys will fit.
         let mut prefix = 0;
         while let Some((segment, end)) = self.directory.at(prefix)
             && prefix < PREFIX_END
@@ -466,6 +480,7 @@ impl<T> Table<T> {
             // SAFETY: it was leaked from a box when the record was written, and the record is freed below.
             unsafe { Box::from_raw(pointer.as_ptr()) }
         });
+
         if plan.has_copy() || plan.kind() == Kind::Cold {
             self.drop_handle(record);
         }
@@ -474,6 +489,7 @@ impl<T> Table<T> {
         }
         self.requested -= plan.bytes();
         self.objects -= usize::from(object.is_some());
+
         // SAFETY: a slot named the record, and the caller clears the slot.
         unsafe { self.slab.free(id) }
         Freed {
@@ -493,6 +509,7 @@ impl<T> Table<T> {
             if *budget == 0 {
                 return false;
             }
+
             let pointer = NonNull::from(segment);
             // SAFETY: the directory named this segment, and none is freed before the end.
             let segment = unsafe { pointer.as_ref() };
@@ -509,6 +526,7 @@ impl<T> Table<T> {
                 self.drained = end % PREFIX_END;
             }
         }
+
         self.reset();
         true
     }
@@ -548,6 +566,7 @@ impl<T> Table<T> {
             "records with objects or own blocks are freed already"
         );
         debug_assert_eq!(self.len, self.slab.live(), "each record has a slot");
+
         self.directory.clear();
         // SAFETY: only the directory referred to segments, and it is empty.
         unsafe { self.cells.clear() }
@@ -555,6 +574,7 @@ impl<T> Table<T> {
         unsafe { self.marking.clear() }
         // SAFETY: only the segments referred to records, and they are freed.
         unsafe { self.slab.clear() }
+
         self.compaction = None;
         if let Some(cold) = &mut self.cold {
             cold.counts = ColdCounts::default();
@@ -596,6 +616,7 @@ impl<T> Table<T> {
         self.directory.check();
         self.cells.check();
         self.slab.check();
+
         let mut marked = 0;
         for (prefix, segment) in self.directory.all_segments() {
             segment.check(prefix);
@@ -604,6 +625,7 @@ impl<T> Table<T> {
             marked += usize::from(has_marks);
         }
         self.marking.check(marked);
+
         let mut len = 0;
         let mut objects = 0;
         let mut requested = 0;
@@ -620,6 +642,7 @@ impl<T> Table<T> {
             counts.copied += usize::from(plan.has_copy());
             counts.movable += usize::from(self.is_movable(id));
         });
+
         assert_eq!(counts, self.cold_counts(), "the cold and movable records");
         assert_eq!(
             (len, len),

@@ -138,14 +138,17 @@ impl<T> Table<T> {
         let Some(segment) = self.draw_segment(random) else {
             return;
         };
+
         let full = || {
             let positions = positions_from(drawn_position(random, 1));
             positions.filter(|&pos| !segment.slot(pos).is_empty())
         };
+        // A second iterator runs ahead and prefetches the records.
         let mut ahead = full();
         for pos in ahead.by_ref().take(RECORDS_AHEAD) {
             self.prefetch_at(segment, pos);
         }
+
         for pos in full() {
             if let Some(next) = ahead.next() {
                 self.prefetch_at(segment, next);

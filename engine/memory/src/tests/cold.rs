@@ -214,7 +214,7 @@ impl Rig {
         let known = self.model.get(name).and_then(Item::handle);
         let handle = known.filter(|_| is_right).unwrap_or(0);
         let body = self.body(&value);
-        let is_hot = self.store.make_hot((hash(name), name), handle, 3, body);
+        let is_hot = self.store.make_hot(hash(name), name, handle, 3, body);
         let item = self
             .model
             .get_mut(name)
@@ -383,7 +383,7 @@ fn a_record_is_a_new_key_each_time_that_it_becomes_movable() {
     assert_eq!(store.take_new_key(), Some(locator));
     store.make_cold(locator, stub);
     assert_eq!(store.take_new_key(), None);
-    assert!(store.make_hot((hash, &name), stub.handle, 0, NewBody::Bytes(&long)));
+    assert!(store.make_hot(hash, &name, stub.handle, 0, NewBody::Bytes(&long)));
     assert_eq!(store.take_new_key(), Some(locator));
     store
         .find_mut(hash, &name)

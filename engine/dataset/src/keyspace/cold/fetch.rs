@@ -268,7 +268,7 @@ fn install(
             tag = cold.tag();
             indexed_at = earliest(cold);
         }
-        store.make_hot((key.hash, key.bytes), handle.0, tag, body)
+        store.make_hot(key.hash, key.bytes, handle.0, tag, body)
     });
 
     // Active expiry has postponed this value if an earlier read has failed.
