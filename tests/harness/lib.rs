@@ -7,7 +7,6 @@
 #![forbid(unsafe_code)]
 
 pub mod ballast;
-pub mod case_language;
 pub mod compare;
 pub mod dataset;
 pub mod differences;
@@ -26,6 +25,7 @@ pub mod server_pair;
 pub mod setup;
 pub mod sim;
 pub mod tiered;
+pub mod transcript;
 pub mod writes;
 
 pub use dovetail_testkit::{Address, Client, Launch, Server, Value, uninterrupted, until};

@@ -4,11 +4,9 @@ use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::field;
 use dovetail_tests::{Client, Setup, Value, one_poller, until};
 
-use crate::{await_index, brief, named, run_cases};
+use crate::{await_index, brief, named};
 
 one_poller! {
-    pipelines_give_their_rows,
-    replies_have_the_shape_of_each_protocol,
     a_cursor_shows_the_documents_as_they_were_and_ends_with_its_index,
     a_cursor_fails_when_old_versions_need_too_much_memory,
     load_gives_all_of_a_sortable_json_array,
@@ -28,115 +26,6 @@ HSET d2 t beta u hello g red n 20.5 m 2 v a
 HSET d3 t Gamma g red n 30 m 2 v c
 HSET d4 u bye
 JSON.SET j1 $ {"g":["a","B"],"n":1.5}"#;
-
-/// Requests after `FT.AGGREGATE`, each followed by its reply as [`brief`] shows it.
-const PIPELINES: &str = r#"
-i * LOAD 5 @__key m @t AS title
-[1 [__key d1 m 1.5 title Alpha] [__key d2 m 2 title beta] [__key d3 m 2 title Gamma] [__key d4]]
-i * LOAD * FILTER @m<2 APPLY @m*2 AS x
-[1 [m 1.50 x 3 t Alpha u hello g Red,blue n 10 v e]]
-i * FILTER @n>10 APPLY upper(@t) AS t
-[2 [n 20.5 t BETA] [n 30 t GAMMA]]
-i * LOAD 1 n LIMIT 1 2
-[2 [n 20.5] [n 30]]
-i * LIMIT 0 1 WITHCOUNT
-[4 []]
-i * LIMIT 0 0
-[4]
-i * SORTBY 2 @m DESC LOAD 1 __key
-[4 [m 2 __key d3] [m 2 __key d2] [m 1.5 __key d1] [__key d4]]
-i * SORTBY 1 @t MAX 1 LIMIT 1 2
-[4 [t beta] [t gamma]]
-i * GROUPBY 1 @g REDUCE COUNT 0 REDUCE AVG 1 @n AS a REDUCE MIN 1 @n AS b REDUCE TOLIST 1 @m AS c
-[3 [g nil __generated_aliascount 1 a nan b inf c []] [g Red,blue __generated_aliascount 1 a 10 b 10 c [1.5]] [g red __generated_aliascount 2 a 25.25 b 20.5 c [2]]]
-i * GROUPBY 0 REDUCE SUM 1 n AS a REDUCE MAX 1 n AS b REDUCE STDDEV 1 n AS c REDUCE QUANTILE 2 n 0.34 AS d REDUCE COUNT_DISTINCT 1 m AS e
-[1 [a 60.5 b 30 c 10.004165799 d 20.5 e 2]]
-i * GROUPBY 0 REDUCE FIRST_VALUE 1 n AS a REDUCE FIRST_VALUE 4 n BY m DESC AS b REDUCE RANDOM_SAMPLE 2 n 5 AS c
-[1 [a 10 b 20.5 c [10 20.5 30]]]
-i * LOAD 1 g APPLY split(lower(@g)) AS s GROUPBY 1 @s REDUCE COUNT 0 AS c SORTBY 2 @c DESC
-[2 [s red c 3] [s blue c 1]]
-i * GROUPBY 0 REDUCE COLLECT 11 FIELDS 2 @n @u SORTBY 2 @n DESC LIMIT 0 2 AS a REDUCE COLLECT 6 FIELDS 1 u LIMIT 2 9 AS b
-[1 [a [[n 30] [n 20.5 u hello]] b [[] [u bye]]]]
-i hello LOAD 1 __key GROUPBY 1 @u REDUCE COLLECT 2 FIELDS * AS a
-[1 [u hello a [[__key d1 u hello] [__key d2 u hello]]]]
-i @n:[20,21] LOAD * APPLY upper(@u) AS u GROUPBY 0 REDUCE COLLECT 2 FIELDS * AS a REDUCE COLLECT 3 FIELDS 1 n AS b
-[1 [a [[u HELLO t beta g red n 20.5 m 2 v a]] b [[n 20.5]]]]
-i * GROUPBY 0 REDUCE COLLECT 4 FIELDS 2 @n n
-Property `n` specified more than once
-i * GROUPBY 0 REDUCE COLLECT 4 FIELDS 1 @n DISTINCT
-Unknown argument `DISTINCT` at position 4 for COLLECT
-i * GROUPBY 0 REDUCE COLLECT 3 FIELDS 1 @n AS a GROUPBY 0 REDUCE COLLECT 2 FIELDS *
-Lists are nested too deeply
-i * LIMIT 0 2 GROUPBY 1 @m GROUPBY 0 REDUCE SUM 1 m AS s
-[1 [s 3.5]]
-i hello|bye ADDSCORES SCORER DOCSCORE VERBATIM APPLY matched_terms() AS w LIMIT 1 5
-[2 [__score 1 w [hello]] [__score 1 w [bye]]]
-i @t:alpha|@u:hello VERBATIM DIALECT 2 APPLY matched_terms(1) AS a APPLY matched_terms(0) AS b LIMIT 0 1
-[1 [a [alpha] b [alpha hello]]]
-j * LOAD 2 g n APPLY format('%s%s',@g,@n*2) AS s
-[1 [g a n 1.5 s a3]]
-j * LOAD 2 g n APPLY format('%s%s',@g,@n*2) AS s DIALECT 3
-[1 [g ["a","B"] n [1.5] s a3]]
-none *
-none: no such index
-i * LOAD 1 n NOTHING
-Unknown argument `NOTHING` at position 4 for <main>
-i * APPLY @m AS y
-Property `m` not loaded nor in pipeline
-i * APPLY @t+1 AS y
-Could not convert value to a number
-i * GROUPBY 1 g
-Bad arguments for GROUPBY: Unknown property `g`. Did you mean `@g`?
-i * GROUPBY 1 @g REDUCE COUNT 0 AS g
-Property `g` specified more than once
-i * GROUPBY 1 @g SORTBY 1 @n
-Property `n` not loaded nor in schema
-i * GROUPBY 1 @g LOAD 1 @n
-LOAD cannot be applied after projectors or reducers
-i * LIMIT 5 0
-The `offset` of the LIMIT must be 0 when `num` is 0
-"#;
-
-const SHAPES: &str = r#"
-# rows, and the read that ends a cursor
-> FT.CREATE i SCHEMA n NUMERIC SORTABLE
-+OK
-> HSET a n 1
-:1
-> FT.AGGREGATE i * GROUPBY 1 @n REDUCE TOLIST 1 @n AS all
-2| [:1, ["n", "1", "all", ["1"]]]
-3| {+attributes => [], +total_results => :1, +format => +STRING, +results => [{+extra_attributes => {"n" => "1", "all" => ["1"]}, +values => []}], +warning => []}
-> FT.AGGREGATE i * GROUPBY 0 REDUCE COLLECT 3 FIELDS 1 @n AS all
-2| [:1, ["all", [["n", "1"]]]]
-3| {+attributes => [], +total_results => :1, +format => +STRING, +results => [{+extra_attributes => {"all" => [{"n" => "1"}]}, +values => []}], +warning => []}
-> FT.AGGREGATE i * LIMIT 0 0 WITHCURSOR
-2| [[:1], :0]
-3| [{+attributes => [], +total_results => :1, +format => +STRING, +results => [], +warning => []}, :0]
-> FT.CURSOR READ i 1
--Cursor not found
-> FT.CURSOR DEL i 1
--Cursor does not exist
-> FT.CURSOR READ i x
--Bad cursor ID
-
-# FORMAT EXPAND
-> FT.CREATE j ON JSON SCHEMA $.n AS n NUMERIC $.g[*] AS g TAG
-+OK
-> JSON.SET 7 $ {"n":1,"g":["a","2"],"o":{"f":1.5}}
-+OK
-> FT.SEARCH j * FORMAT EXPAND RETURN 3 g $.o __key
-2| -EXPAND format is only supported with RESP3
-3| {+attributes => [], +total_results => :1, +format => +EXPAND, +results => [{+id => "7", +extra_attributes => {"g" => ["a", "2"], "$.o" => [{"f" => double"1.5"}], "__key" => "7"}, +values => []}], +warning => []}
-> FT.AGGREGATE j * FORMAT EXPAND LOAD 1 n APPLY @n/2 AS x APPLY to_str(@n) AS s LOAD *
-2| -EXPAND format is only supported with RESP3
-3| {+attributes => [], +total_results => :1, +format => +EXPAND, +results => [{+extra_attributes => {"n" => [:1], "x" => double"0.5", "s" => "1", "$" => [{"n" => :1, "g" => ["a", "2"], "o" => {"f" => double"1.5"}}]}, +values => []}], +warning => []}
-> FT.AGGREGATE j * FORMAT EXPAND LOAD * GROUPBY 0 REDUCE COLLECT 2 FIELDS * AS a
-2| -EXPAND format is only supported with RESP3
-3| {+attributes => [], +total_results => :1, +format => +EXPAND, +results => [{+extra_attributes => {"a" => [{"$" => [{"n" => :1, "g" => ["a", "2"], "o" => {"f" => double"1.5"}}]}]}, +values => []}], +warning => []}
-> FT.SEARCH j * FORMAT EXPAND DIALECT 2
-2| -EXPAND format is only supported with RESP3
-3| -EXPAND format requires dialect 3 or greater
-"#;
 
 /// Sends `request`, and compares the reply as [`brief`] shows it.
 fn check(client: &mut Client, request: &str, expected: &str) -> Result<()> {
@@ -164,23 +53,6 @@ fn fill(client: &mut Client) -> Result<()> {
         ensure!(!client.say(line)?.is_error(), "{line}");
     }
     Ok(())
-}
-
-fn pipelines_give_their_rows(setup: &Setup) -> Result<()> {
-    let server = setup.start()?;
-    let client = &mut server.client()?;
-    fill(client)?;
-    for case in PIPELINES.trim().lines().collect::<Vec<_>>().chunks(2) {
-        check(client, &format!("FT.AGGREGATE {}", case[0]), case[1])?;
-    }
-    let nearest = "FT.AGGREGATE|i|*=>[KNN 2 @v $b AS d]|LOAD|1|n|PARAMS|2|b|d|DIALECT|2";
-    let reply = brief(&client.call(&nearest.split('|').collect::<Vec<_>>())?);
-    ensure!(reply == "[1 [d 1 n 10] [d 1 n 30]]", "{reply}");
-    Ok(())
-}
-
-fn replies_have_the_shape_of_each_protocol(setup: &Setup) -> Result<()> {
-    run_cases(setup, SHAPES)
 }
 
 fn a_cursor_shows_the_documents_as_they_were_and_ends_with_its_index(setup: &Setup) -> Result<()> {

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use crate::{brief, named};
 
 one_poller! {
-    requests_give_their_rows,
     rankings_follow_from_ft_search_and_exact_distances,
     scores_of_vectors_follow_their_metric,
     replies_have_the_shape_of_each_protocol,
@@ -22,80 +21,6 @@ HSET a t red,red,red g x n 1 v d
 HSET b t red,red g y n 2 v a
 HSET c t red g x n 3 v b
 HSET d t blue g y n 4 v c";
-
-/// What follows `FT.HYBRID i`, each with the total and the rows, or with the error.
-const REQUESTS: &str = "
-SEARCH red VSIM @v $q PARAMS 2 q a
-4 [[__score 0.032522474881 __key b] [__score 0.032018442623 __key a] [__score 0.0320020481311 __key c] [__score 0.015873015873 __key d]]
-SEARCH red VSIM @v a COMBINE RRF 4 CONSTANT 0 WINDOW 2
-3 [[__score 1.5 __key b] [__score 1 __key a] [__score 0.5 __key c]]
-SEARCH red VSIM @v a KNN 4 K 1 EF_RUNTIME 5 COMBINE RRF 2 CONSTANT 1 LIMIT 1 1
-3 [[__score 0.5 __key a]]
-SEARCH red SCORER DISMAX YIELD_SCORE_AS s VSIM @v a RANGE 2 RADIUS 4 YIELD_SCORE_AS w COMBINE LINEAR 6 ALPHA 1 BETA 10 YIELD_SCORE_AS z
-4 [[s 2 w 1 z 12 __key b] [s 1 w 0.5 z 6 __key c] [s 3 z 3 __key a] [w 0.2 z 2 __key d]]
-SEARCH @g:{x} VSIM @v a KNN 2 K 1 COMBINE LINEAR
-3 [[__score 0.7 __key b] [__score 0 __key a] [__score 0 __key c]]
-SEARCH blue VSIM @v a FILTER @g:{x} LOAD 1 n
-3 [[n 3] [n 4] [n 1]]
-SEARCH none VSIM @v a KNN 2 K 1 FILTER 3 @n>$n POLICY ADHOC LOAD 1 @__key PARAMS 2 n 2
-1 [[__key c]]
-SEARCH none VSIM @v a RANGE 4 RADIUS 4 EPSILON 0.1 FILTER 1 @g:{x} COMBINE RRF 2 CONSTANT 1 LOAD 6 @__score AS s @__key AS k
-1 [[s 0.5 k c]]
-SEARCH red VSIM @v a LOAD * LIMIT 0 1
-4 [[t red,red g y n 2 v a]]
-SEARCH red VSIM @v a LOAD 1 n APPLY upper(@__key) AS k FILTER @__score<0.0321 SORTBY 2 @n DESC MAX 2
-4 [[n 4 k D] [n 3 k C]]
-SEARCH red VSIM @v a GROUPBY 1 @g REDUCE FIRST_VALUE 1 @__key AS best REDUCE SUM 1 @n AS n
-2 [[g x best a n 4] [g y best b n 6]]
-SEARCH red VSIM @v a NOSORT LOAD 1 n
-4 [[n 1] [n 2] [n 3] [n 4]]
-SEARCH red VSIM @v a LOAD 1 n APPLY matched_terms() AS w LIMIT 0 1
-4 [[n 2 w [red]]]
-SEARCH red VSIM @v a LOAD 1 n APPLY @n*2 AS __score LIMIT 0 1
-4 [[__score 4 n 2]]
-SEARCH none VSIM @v a YIELD_SCORE_AS by-vector LOAD 3 @by-vector AS w LIMIT 0 1
-4 [[by-vector 1 w 1]]
-SEARCH red VSIM @v a LIMIT 0 0
-4 []
-SEARCH red VSIM @v a LOAD 3 @n AS __score
-Property `__score` is reserved
-SEARCH red VSIM @v a LOAD 3 @__score AS __key
-Property `__key` is reserved
-SEARCH red YIELD_SCORE_AS s VSIM @v a LOAD 3 @n AS s
-Property `s` is reserved
-red VSIM @v a LIMIT 0 0
-SEARCH is required
-SEARCH red SCORER BM25 TIMEOUT 1
-VSIM is required
-SEARCH red LIMIT 0 1 VSIM @v a
-Unknown argument `LIMIT` at position 2 for SEARCH
-SEARCH red VSIM v a
-Missing @ prefix for vector field name
-SEARCH red VSIM @n a
-Expected a VECTOR field `n`
-SEARCH red VSIM @v $q
-No such parameter `q`
-SEARCH red VSIM @v a RANGE 0
-Bad arguments for RANGE: RADIUS is required
-SEARCH red VSIM @v a KNN 4 K 1 SHARD_K_RATIO 2
-Bad arguments for SHARD_K_RATIO: Value is outside acceptable bounds
-SEARCH red VSIM @v a KNN 4 K 1 RADIUS 2
-Error parsing vector similarity parameters: Invalid option
-SEARCH red VSIM @v a FILTER 2 red LIMIT 0 1
-Bad arguments for FILTER: The count does not match its arguments
-SEARCH red VSIM @v a FILTER red POLICY OTHER
-Error parsing vector similarity parameters: invalid hybrid policy was given
-SEARCH red VSIM @v a COMBINE LINEAR 2 ALPHA 1
-Bad arguments for LINEAR: BETA is required
-SEARCH red VSIM @v a COMBINE RRF 2 ALPHA 1
-Bad arguments for RRF: Unknown or repeated option `ALPHA`
-SEARCH red YIELD_SCORE_AS n VSIM @v a
-Property `n` already exists in schema
-SEARCH red YIELD_SCORE_AS s VSIM @v a YIELD_SCORE_AS s
-Property `s` specified more than once
-SEARCH red VSIM @v a NOSORT SORTBY 1 @n
-NOSORT is not allowed with SORTBY
-";
 
 fn with_documents(client: &mut Client) -> Result<()> {
     for line in DOCUMENTS.lines() {
@@ -112,22 +37,6 @@ fn outcome(client: &mut Client, request: &str) -> Result<String> {
     }
     let (total, rows) = (named(&reply, "total_results")?, named(&reply, "results")?);
     Ok(format!("{} {}", brief(&total), brief(&rows)))
-}
-
-fn requests_give_their_rows(setup: &Setup) -> Result<()> {
-    let server = setup.start()?;
-    let client = &mut server.client()?;
-    with_documents(client)?;
-    let lines: Vec<_> = REQUESTS.trim().lines().collect();
-    for pair in lines.chunks(2) {
-        let found = outcome(client, pair[0])?;
-        ensure!(found == pair[1], "{}: {found}", pair[0]);
-    }
-    let nested = ["SEARCH", "*=>[KNN 1 @v $q]", "VSIM", "@v", "$q"];
-    let reply =
-        client.call(&[&["FT.HYBRID", "i"], &nested[..], &["PARAMS", "2", "q", "a"]].concat())?;
-    ensure!(reply.text() == "Vector expressions are not allowed in FT.HYBRID SEARCH");
-    Ok(())
 }
 
 fn rankings_follow_from_ft_search_and_exact_distances(setup: &Setup) -> Result<()> {

@@ -1,12 +1,12 @@
 //! Tests of search: the commands `FT.*`, and how indexes follow the keys.
 //!
-//! Most tests are cases in the language of `dovetail_tests::case_language`, which run in both protocols.
+//! The folder `transcripts` has commands with their exact replies. The modules have the tests that
+//! need Rust.
 
 #![forbid(unsafe_code)]
 
 mod aggregate;
 mod budget;
-mod clients;
 mod define;
 mod hidden;
 mod hybrid;
@@ -18,15 +18,14 @@ mod real_engine;
 mod text;
 mod top;
 mod vectors;
-mod words;
 
 use anyhow::{Context, Result};
-use dovetail_tests::case_language::run_cases_on;
-use dovetail_tests::{Client, Setup, Value, until};
+use dovetail_tests::{Client, Setup, Value, one_poller, transcript, until};
 
-/// Runs the cases on a new server.
-fn run_cases(setup: &Setup, cases: &str) -> Result<()> {
-    run_cases_on(&setup.start()?, cases)
+one_poller!(transcripts_have_the_replies_of_the_server);
+
+fn transcripts_have_the_replies_of_the_server(setup: &Setup) -> Result<()> {
+    transcript::run(setup, "search/transcripts")
 }
 
 /// The value with this name in a map, or in an array of names and values.

@@ -8,14 +8,13 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use crate::vectors::{create, floats, search, with_vector};
-use crate::{await_index, named, run_cases};
+use crate::{await_index, named};
 
 one_poller! {
     quantized_indexes_give_the_results_and_distances_of_exact_ones,
     expired_keys_make_room_for_the_next_nearest,
     a_vector_is_not_held_twice,
     a_schema_with_vamana_works_and_outlasts_a_restart,
-    wrong_compressions_are_refused,
 }
 
 const DIMENSION: usize = 64;
@@ -173,27 +172,4 @@ fn a_schema_with_vamana_works_and_outlasts_a_restart(setup: &Setup) -> Result<()
         ensure!(found == "b=1.25 a=25", "{found}");
     }
     Ok(())
-}
-
-fn wrong_compressions_are_refused(setup: &Setup) -> Result<()> {
-    run_cases(
-        setup,
-        r#"
-# attributes that do not fit are refused
-> FT.CREATE i SCHEMA v VECTOR SVS-VAMANA 8 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2 COMPRESSION zip
--Bad arguments for vector similarity SVS-VAMANA index compression: Unknown argument
-> FT.CREATE i SCHEMA v VECTOR SVS-VAMANA 8 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2 M 8
--Bad arguments for algorithm SVS-VAMANA: M
-> FT.CREATE i SCHEMA v VECTOR SVS-VAMANA 8 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2 TRAINING_THRESHOLD 1024
--TRAINING_THRESHOLD is irrelevant when compression was not requested
-> FT.CREATE i SCHEMA v VECTOR SVS-VAMANA 10 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2 COMPRESSION LVQ8 REDUCE 1
--REDUCE is irrelevant when compression is not of type LeanVec
-> FT.CREATE i SCHEMA v VECTOR HNSW 8 TYPE INT8 DIM 2 DISTANCE_METRIC L2 COMPRESSION SQ8
--COMPRESSION needs a TYPE of floats
-> FT.CREATE i SCHEMA v VECTOR HNSW 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2
-+OK
-> FT.SEARCH i "*=>[KNN 1 @v $q SEARCH_WINDOW_SIZE 5]" PARAMS 2 q abcd DIALECT 2
--Error parsing vector similarity parameters: Invalid option
-"#,
-    )
 }

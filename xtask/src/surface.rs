@@ -119,7 +119,10 @@ fn read_tests(folder: &Path, texts: &mut String) -> Result<()> {
         let path = entry?.path();
         if path.is_dir() {
             read_tests(&path, texts)?;
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
+        } else if path
+            .extension()
+            .is_some_and(|extension| extension == "rs" || extension == "txt")
+        {
             texts.push_str(&fs::read_to_string(&path)?);
         }
     }

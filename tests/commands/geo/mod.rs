@@ -1,4 +1,0 @@
-//! Cases for places.
-
-pub(crate) mod positions;
-pub(crate) mod searches;
