@@ -39,7 +39,7 @@ pub(crate) enum Task {
         programs: Programs,
     },
     /// Write the tables and charts of the documentation from recorded runs
-    #[command(alias = "figures", hide = true)]
+    #[command(hide = true)]
     Docs {
         /// The root of the repository
         #[arg(long, value_name = "DIR", default_value = ".")]
@@ -90,7 +90,7 @@ pub(crate) struct CompareArgs {
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rounds: Option<u32>,
     /// A JSON file with a suite, in the form of benches/suites/report.json
-    #[arg(long, alias = "plan", value_name = "FILE")]
+    #[arg(long, value_name = "FILE")]
     pub(crate) suite: Option<PathBuf>,
     /// Measure only these sections of the suite
     #[arg(long = "name", value_name = "NAME", value_delimiter = ',')]

@@ -1,11 +1,10 @@
 //! Benchmarks that compare Dovetail with other Redis-compatible servers, and its backends with each other.
 //!
-//! The program `dovetail-bench` is a [`Lab`] without additions. Another crate can add its own backends for
+//! The program `dovetail-bench` is [`main_with`] the built-in backends. Another crate can add its own backends for
 //! each seam, and then compares them with all others. `benches/plugins` is such a crate, and `cargo x lab FOLDER` copies it.
 
 #![forbid(unsafe_code)]
 
-mod aliases;
 mod args;
 mod benchmarks;
 mod compare;
@@ -27,14 +26,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Parser as _;
-use dovetail_backends::poller::PollerEntry;
-use dovetail_backends::poller::threads::SystemPoller;
 use dovetail_backends::sys::alloc::Counting;
-use dovetail_seam::cold::ColdStoreEntry;
-use dovetail_seam::eviction::{EvictionPolicy, PolicyEntry, PolicySettings, Touch};
-use dovetail_seam::index::IndexType;
-use dovetail_seam::persistence::{Persistence, PersistenceEntry, Settings, SharedDisk};
-use dovetail_seam::replication::{AckPolicy, AckPolicyEntry};
 
 pub use dovetail_backends as backends;
 pub use dovetail_base as base;
@@ -50,129 +42,28 @@ use args::{CommandLine, Task};
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// All benchmarks, with the backends of another crate beside the built-in ones.
+/// Runs the benchmarks that the arguments of the process ask for, and prints an error if there was
+/// one. `compare` takes each of the `backends` by its name. A process can call this only once.
 ///
 /// ```no_run
-/// use dovetail_bench::Lab;
-/// use dovetail_bench::seam::replication::ASYNCHRONOUS;
+/// use dovetail_bench::seam::replication::{ASYNCHRONOUS, AckPolicyEntry};
+/// use dovetail_bench::{BackendError, Backends};
 ///
-/// fn main() -> std::process::ExitCode {
+/// fn main() -> Result<std::process::ExitCode, BackendError> {
+///     let mut mine: AckPolicyEntry = ASYNCHRONOUS;
+///     mine.name = "mine";
 ///     // `compare ack=quorum,mine` then measures both acknowledgement policies.
-///     Lab::new().ack("mine", ASYNCHRONOUS.open).run()
+///     Ok(dovetail_bench::main_with(Backends::default().with_ack_policy(mine)?))
 /// }
 /// ```
-#[derive(Debug)]
-pub struct Lab {
-    /// [`Self::run`] reports the first name that was refused.
-    backends: Result<Backends, BackendError>,
-}
-
-impl Default for Lab {
-    fn default() -> Self {
-        Backends::default().into()
-    }
-}
-
-impl From<Backends> for Lab {
-    fn from(backends: Backends) -> Self {
-        Self {
-            backends: Ok(backends),
-        }
-    }
-}
-
-impl Lab {
-    /// A lab with only Dovetail's built-in backends.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// Adds an eviction policy. Traces are replayed through it as through the built-in ones: `compare
-    /// policy=lru,NAME`. In the server it is `allkeys-NAME` and `volatile-NAME`.
-    #[must_use]
-    pub fn policy(
-        self,
-        name: &'static str,
-        touch: Touch,
-        open: fn(PolicySettings) -> Box<dyn EvictionPolicy>,
-    ) -> Self {
-        self.policy_entry(PolicyEntry {
-            name,
-            volatile_only: false,
-            touch,
-            enters: false,
-            admits: false,
-            weighs: false,
-            open,
-        })
-    }
-
-    /// Like [`Self::policy`], for a policy that must see each new key, or the size of each key.
-    #[must_use]
-    pub fn policy_entry(self, entry: PolicyEntry) -> Self {
-        self.with(|backends| backends.with_eviction_policy(entry))
-    }
-
-    /// Adds a poller. This program then serves clients with it, as the server does with the built-in ones:
-    /// `compare poller=epoll,NAME`.
-    #[must_use]
-    pub fn poller<P: SystemPoller>(self) -> Self {
-        self.with(|backends| backends.with_poller(PollerEntry::of::<P>()))
-    }
-
-    /// Adds a way to store the dataset: `compare persistence=aof-everysec,NAME-everysec`. The suffix after `NAME-`
-    /// is a value of `appendfsync`, or `rdb` for snapshots without a log.
-    #[must_use]
-    pub fn persistence(
-        self,
-        name: &'static str,
-        open: fn(SharedDisk, &Settings) -> Box<dyn Persistence>,
-    ) -> Self {
-        self.with(|backends| backends.with_persistence(PersistenceEntry { name, open }))
-    }
-
-    /// Adds an acknowledgement policy: `compare ack=quorum,NAME`. `open` gets the number of copies, including that
-    /// of the primary.
-    #[must_use]
-    pub fn ack(self, name: &'static str, open: fn(u32) -> Box<dyn AckPolicy>) -> Self {
-        self.with(|backends| backends.with_ack_policy(AckPolicyEntry { name, open }))
-    }
-
-    /// Adds a replication link: `compare link=none,NAME`.
-    #[must_use]
-    pub fn link(self, name: &'static str, open: OpenLink) -> Self {
-        self.with(|backends| backends.with_link(LinkEntry { name, open }))
-    }
-
-    /// Adds a store for cold values: `compare cold=log,NAME`.
-    #[must_use]
-    pub fn cold_store(self, entry: ColdStoreEntry) -> Self {
-        self.with(|backends| backends.with_cold_store(entry))
-    }
-
-    /// Adds an index for vectors. It is measured in this process, as the built-in ones: `compare index=hnsw,NAME`.
-    #[must_use]
-    pub fn index(self, index_type: &'static IndexType) -> Self {
-        self.with(|backends| backends.with_index(index_type))
-    }
-
-    fn with(self, add: impl FnOnce(Backends) -> Result<Backends, BackendError>) -> Self {
-        Self {
-            backends: self.backends.and_then(add),
-        }
-    }
-
-    /// Runs the program with the arguments of the process, and prints an error if there was one.
-    #[must_use]
-    pub fn run(self) -> ExitCode {
-        let ended = plugins::install(self.backends).and_then(|()| run(CommandLine::parse().task));
-        ended.unwrap_or_else(|error| {
-            // If standard error is closed, the exit code still reports the failure.
-            writeln!(std::io::stderr(), "Error: {error:#}").ok();
-            ExitCode::FAILURE
-        })
-    }
+#[must_use]
+pub fn main_with(backends: Backends) -> ExitCode {
+    let ended = plugins::install(backends).and_then(|()| run(CommandLine::parse().task));
+    ended.unwrap_or_else(|error| {
+        // If standard error is closed, the exit code still reports the failure.
+        writeln!(std::io::stderr(), "Error: {error:#}").ok();
+        ExitCode::FAILURE
+    })
 }
 
 fn run(task: Task) -> Result<ExitCode> {

@@ -5,5 +5,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    dovetail_bench::Lab::new().run()
+    dovetail_bench::main_with(dovetail_bench::Backends::default())
 }

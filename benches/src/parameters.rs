@@ -1,6 +1,5 @@
 //! The parameters of the benchmarks. They are given with their values: `clients=1,16 keys=5M`.
 
-use crate::aliases;
 use std::fmt;
 use std::time::Duration;
 
@@ -20,12 +19,9 @@ pub(crate) fn parse_parameters<'a>(texts: impl IntoIterator<Item = &'a str>) -> 
         let parts = text.split_once('=');
         let (param, list) =
             parts.with_context(|| format!("'{text}' is not of the form NAME=VALUE,VALUE"))?;
-        let param = aliases::parameter(param);
         let is_one = list.contains(' ');
         let values = list.split(|letter| letter == ',' && !is_one);
-        let values: Vec<String> = values
-            .map(|value| aliases::value(param, value).to_owned())
-            .collect();
+        let values: Vec<String> = values.map(str::to_owned).collect();
         ensure!(
             !values.iter().any(String::is_empty),
             "'{text}' has an empty value"

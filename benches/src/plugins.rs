@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 
 use anyhow::{Result, anyhow, ensure};
 use dovetail_backends::poller::{PollerEntry, choose};
-use dovetail_server::{BackendError, Backends};
+use dovetail_server::Backends;
 
 use crate::benchmarks::eviction::reference::REFERENCES;
 use crate::benchmarks::persistence::sync_journal;
@@ -23,12 +23,11 @@ pub(crate) const LOG: &str = "log";
 /// Set once, when the program starts.
 static BACKENDS: OnceLock<Backends> = OnceLock::new();
 
-/// Makes `backends` those of this process. Fails if a name was refused, or means something else in the benchmarks.
-pub(crate) fn install(backends: Result<Backends, BackendError>) -> Result<()> {
-    let backends = backends?;
+/// Makes `backends` those of this process. Fails if a name means something else in the benchmarks.
+pub(crate) fn install(backends: Backends) -> Result<()> {
     check_names(&backends)?;
     let set = BACKENDS.set(backends);
-    set.map_err(|_| anyhow!("`Lab::run` may be called only once"))
+    set.map_err(|_| anyhow!("`main_with` may be called only once"))
 }
 
 fn check_names(backends: &Backends) -> Result<()> {

@@ -25,18 +25,22 @@ mod persistence;
 mod policy;
 mod poller;
 
-use dovetail_bench::Lab;
+use dovetail_bench::backends::poller::PollerEntry;
 use dovetail_bench::backends::poller::readiness::Readiness;
+use dovetail_bench::{BackendError, Backends, LinkEntry};
 use std::process::ExitCode;
 
-fn main() -> ExitCode {
-    Lab::new()
-        .policy_entry(policy::ENTRY)
-        .poller::<Readiness<poller::Spinning>>()
-        .persistence(persistence::ENTRY.name, persistence::ENTRY.open)
-        .ack(ack::ENTRY.name, ack::ENTRY.open)
-        .link(link::NAME, link::open)
-        .cold_store(cold::STORE)
-        .index(&index::SIGNS)
-        .run()
+fn main() -> Result<ExitCode, BackendError> {
+    let backends = Backends::default()
+        .with_eviction_policy(policy::ENTRY)?
+        .with_poller(PollerEntry::of::<Readiness<poller::Spinning>>())?
+        .with_persistence(persistence::ENTRY)?
+        .with_ack_policy(ack::ENTRY)?
+        .with_link(LinkEntry {
+            name: link::NAME,
+            open: link::open,
+        })?
+        .with_cold_store(cold::STORE)?
+        .with_index(&index::SIGNS)?;
+    Ok(dovetail_bench::main_with(backends))
 }

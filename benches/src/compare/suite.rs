@@ -2,7 +2,6 @@
 //!
 //! A suite is a list of benchmarks with parameters. The user's parameters override those of the suite.
 
-use crate::aliases;
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::Deserialize;
 
@@ -100,7 +99,7 @@ pub(crate) fn named(name: &str) -> Result<Vec<Entry>> {
         };
         return Ok(LESSONS.iter().map(of_lesson).collect());
     }
-    if let Some(tests) = benchmarks::group(aliases::benchmark(name)) {
+    if let Some(tests) = benchmarks::group(name) {
         return Ok(tests.iter().map(|test| entry(test.name)).collect());
     }
     Ok(match SUITES.iter().find(|(known, _)| *known == name) {
@@ -228,8 +227,7 @@ impl Invocation {
 }
 
 pub(crate) fn benchmark(name: &str) -> Result<&'static Benchmark> {
-    let current = aliases::benchmark(name);
-    benchmarks::all().find(|one| one.name == current).with_context(|| {
+    benchmarks::all().find(|one| one.name == name).with_context(|| {
         format!("'{name}' is not of the form NAME=VALUE,VALUE, and no benchmark or suite: see `dovetail-bench list`")
     })
 }
@@ -237,15 +235,6 @@ pub(crate) fn benchmark(name: &str) -> Result<&'static Benchmark> {
 /// Keeps only the sections with these names. Keeps all sections if `names` is empty.
 pub(crate) fn keep_named(invocations: &mut Vec<Invocation>, names: &[String]) -> Result<()> {
     let known: Vec<String> = invocations.iter().map(Invocation::section_name).collect();
-    // A section without a name of its own has that of its benchmark, which may have been renamed.
-    let current = |name: &String| {
-        if known.contains(name) {
-            name.clone()
-        } else {
-            aliases::benchmark(name).to_owned()
-        }
-    };
-    let names: Vec<String> = names.iter().map(current).collect();
     if let Some(name) = names.iter().find(|name| !known.contains(name)) {
         bail!("unknown section '{name}'; known are {}", known.join(", "));
     }
@@ -298,7 +287,7 @@ mod tests {
             REPORT,
             NOTES,
             "eviction",
-            "persist",
+            "persistence",
             "replication",
         ]);
         for name in plans.chain(benchmarks::all().map(|benchmark| benchmark.name)) {
@@ -332,30 +321,18 @@ mod tests {
     #[test]
     fn parameters_of_the_user_replace_those_of_a_suite_where_they_fit() {
         assert_eq!(
-            asked("policy", "traces=x cache=1").unwrap(),
+            asked("miss-ratio", "traces=x cache=1").unwrap(),
             ["miss-ratio traces=x cache=1"]
         );
-        let persist = asked("persist", "bytes=99 restart=after-rewrite").unwrap();
+        let persist = asked("persistence", "bytes=99 restart=after-rewrite").unwrap();
         assert_eq!(persist[2..], ["recovery bytes=99 restart=after-rewrite"]);
-    }
-
-    #[test]
-    fn former_names_of_benchmarks_parameters_and_values_are_aliases() {
-        assert_eq!(
-            asked("cuts", "cores=apart").unwrap(),
-            ["resync cores=separate"]
-        );
-        assert_eq!(
-            asked("", "cold=log part=copy").unwrap(),
-            ["tiering server=dovetail cold=log phase=resync"]
-        );
     }
 
     #[test]
     fn sections_are_selected_by_name() {
         let mut all = invocations(named(REPORT).unwrap(), &Parameters::new()).unwrap();
         assert!(keep_named(&mut all, &["nosuch".to_owned()]).is_err());
-        keep_named(&mut all, &["restart".to_owned(), "strings".to_owned()]).unwrap();
+        keep_named(&mut all, &["recovery".to_owned(), "strings".to_owned()]).unwrap();
         assert_eq!(
             all.iter().map(Invocation::section_name).collect::<Vec<_>>(),
             ["strings", "recovery"]

@@ -2,7 +2,6 @@
 
 pub(crate) mod row;
 
-use crate::aliases;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -41,10 +40,8 @@ pub(crate) struct Section {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_lesson: bool,
     /// The kind of benchmark, such as `requests` or `memory`.
-    #[serde(alias = "subject")]
     pub(crate) benchmark: String,
     /// The parameters that list what is compared, such as `poller=epoll,io_uring`.
-    #[serde(alias = "rivals")]
     pub(crate) compared: Parameters,
     /// The command-line options of the run that choose the server programs, the CPU cores and the data directory.
     pub(crate) options: Vec<String>,
@@ -62,9 +59,7 @@ pub(crate) struct Section {
 impl Record {
     pub(crate) fn read_from(path: &Path) -> Result<Self> {
         let context = || format!("{} is not a result file of --json", path.display());
-        let mut record: Self = serde_json::from_str(&read_text(path)?).with_context(context)?;
-        record.sections.iter_mut().for_each(aliases::upgrade);
-        Ok(record)
+        serde_json::from_str(&read_text(path)?).with_context(context)
     }
 
     /// Adds the version of a server. Fails if a different program was recorded under the same name.

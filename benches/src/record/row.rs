@@ -17,14 +17,12 @@ pub(crate) const GENERATOR_BOUND: &str = "generator-bound";
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Row {
     /// The parameters of the measurement, such as `clients=16`.
-    #[serde(alias = "load")]
     pub(crate) scenario: Scenario,
     pub(crate) system: String,
     pub(crate) kind: Kind,
     /// The compared parameters that apply to the system, such as `hz=100`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) settings: Vec<String>,
-    #[serde(alias = "figures")]
     pub(crate) metrics: Vec<Metric>,
     /// Why the values do not mean what their labels say. Such a row is not ranked or drawn.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -71,10 +69,8 @@ pub(crate) struct Span {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Metric {
     /// The name of the metric, with its unit.
-    #[serde(alias = "what")]
     pub(crate) label: String,
     /// Decides whether the report ranks the systems by this metric or lists it as a detail.
-    #[serde(alias = "shown")]
     pub(crate) kind: MetricKind,
     /// One value for each round.
     pub(crate) values: Vec<f64>,
@@ -86,10 +82,8 @@ pub(crate) struct Metric {
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum MetricKind {
     /// Small values are better, as with a cost.
-    #[serde(alias = "less-is-better")]
     LowerIsBetter,
     /// Large values are better, as with a rate.
-    #[serde(alias = "more-is-better")]
     HigherIsBetter,
     /// The table of details shows the median of all rounds.
     Median,

@@ -10,7 +10,6 @@ pub(crate) struct TraceStats {
     /// The number of different keys.
     pub(crate) keys: usize,
     /// The number of keys that have only one request.
-    #[serde(alias = "keys_once")]
     pub(crate) one_hit_wonders: usize,
     /// The number of requests for the most requested tenth of the keys.
     pub(crate) hot_requests: usize,

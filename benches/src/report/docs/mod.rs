@@ -23,24 +23,19 @@ use super::{export, lessons, overview, print_text, read_text, write_text};
 use crate::record::{Record, distinct};
 
 /// The documents that have markers for generated tables.
-const DOCUMENTS: [&str; 5] = [
+const DOCUMENTS: [&str; 6] = [
     "README.md",
     "docs/notes.md",
     "docs/results.md",
-    "docs/benchmarks/earlier-results.md",
     "docs/benchmarks/replication.md",
+    "docs/benchmarks/tiering.md",
+    "docs/benchmarks/vectors.md",
 ];
 const BEGIN: &str = "<!-- figure: ";
 const END: &str = "<!-- end of figure -->";
 /// Runs that are shown as one table with charts. Each name is that of a marker, and of a record.
 /// Without the record, the marker stays empty.
-const SIDE_BY_SIDE: [&str; 5] = [
-    "tiering",
-    "tiering-stores",
-    "tiering-hour",
-    "indexes",
-    "consistency",
-];
+const SIDE_BY_SIDE: [&str; 3] = ["tiering", "indexes", "consistency"];
 /// The sections and metrics of the published run whose charts are shown beside their tables.
 const WITH_CHARTS: [(&str, &str); 2] = [
     ("latency", "p50 latency, us"),
