@@ -39,12 +39,12 @@ group! {
         /// and then serves them together. 0, the default, turns this off. The benefit depends on the
         /// clients and the machine, so measure it.
         io_batch_connections: u32 = 0,
-        "io-batch-connections" | "gather-connections", int(0, 1_000_000), Mutable, Live;
+        "io-batch-connections", int(0, 1_000_000), Mutable, Live;
 
         /// How long the event loop waits for more requests, in microseconds. It stops waiting when half
         /// of the active connections have sent something. 0 turns this off.
         io_batch_grace_us: u32 = 15,
-        "io-batch-grace-us" | "gather-grace-us", int(0, 1000), Mutable, Live;
+        "io-batch-grace-us", int(0, 1000), Mutable, Live;
 
         /// Addresses to listen on. `*` is every IPv4 address, `::*` every IPv6 address. With a leading
         /// `-` the server starts even if the address is not available. Without this line the server

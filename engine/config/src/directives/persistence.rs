@@ -54,7 +54,7 @@ group! {
         /// holds for snapshots for replicas, and for rewriting the append-only file with `aof-use-rdb-preamble yes`.
         /// With a `tiered-store` the default is `auto`, which then uses slices once half of `maxmemory` is in use.
         snapshot_method: SnapshotMethod = SnapshotMethod::Fork,
-        "snapshot-method" | "snapshot-by", choice::<SnapshotMethod>(), Mutable, Live;
+        "snapshot-method", choice::<SnapshotMethod>(), Mutable, Live;
 
         /// File name of the snapshot, in the directory `dir`.
         dbfilename: Text = Text::from("dump.rdb"),

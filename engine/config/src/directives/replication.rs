@@ -171,7 +171,7 @@ group! {
 
         /// The client gets an error if too few copies have confirmed its request after this many milliseconds.
         repl_ack_timeout_ms: u32 = 1000,
-        "repl-ack-timeout-ms" | "replication-timeout", int(1, i32::MAX as i64), Mutable, Live;
+        "repl-ack-timeout-ms", int(1, i32::MAX as i64), Mutable, Live;
 
         /// If the process of a primary with replicas was suspended for more than this many milliseconds,
         /// another server may have been promoted. The primary then refuses writes until it hears from a
