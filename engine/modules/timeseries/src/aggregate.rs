@@ -50,7 +50,7 @@ impl Aggregator {
     /// Finds an aggregator by its name, ignoring case.
     pub(crate) fn parse(arg: &[u8]) -> Option<Self> {
         let mut all = Self::ALL.into_iter();
-        all.find(|it| it.name().as_bytes().eq_ignore_ascii_case(arg))
+        all.find(|aggregator| aggregator.name().as_bytes().eq_ignore_ascii_case(arg))
     }
 
     /// The name in lower case.
@@ -234,6 +234,7 @@ impl Accumulator {
             },
             _ => State::Value(0.0),
         };
+
         Self {
             aggregator,
             count: 0,
@@ -260,11 +261,13 @@ impl Accumulator {
         *self = next;
     }
 
+    /// Adds one sample to the state of the bucket.
     #[inline]
     fn add_one(&mut self, sample: Sample) {
         let value = sample.value;
         let is_first = self.count == 0;
         self.count = self.count.saturating_add(1);
+
         match &mut self.state {
             State::Extremes { max, min } => {
                 if is_first || value > *max {
@@ -282,6 +285,7 @@ impl Accumulator {
             State::Mean { sum, is_mean } if !*is_mean && (*sum + value).is_finite() => {
                 *sum += value
             }
+            // The sum would overflow, so from here on `sum` holds the running mean instead.
             State::Mean { sum, is_mean } => {
                 let count = self.count as f64;
                 let weight = if *is_mean { count - 1.0 } else { 1.0 };
@@ -304,7 +308,11 @@ impl Accumulator {
     /// The value of the bucket; `None` if no sample was used. Only twa uses `later`: the oldest sample after the
     /// bucket, and the time up to which the line to it counts.
     pub(crate) fn result(&self, later: Option<(Sample, u64)>) -> Option<f64> {
-        let count = (self.count > 0).then_some(self.count as f64)?;
+        if self.count == 0 {
+            return None;
+        }
+        let count = self.count as f64;
+
         Some(match (self.state, self.aggregator) {
             (State::Extremes { min, .. }, Aggregator::Min) => min,
             (State::Extremes { max, .. }, Aggregator::Max) => max,

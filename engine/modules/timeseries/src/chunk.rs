@@ -63,6 +63,7 @@ impl Tail {
     #[inline]
     fn advance(&mut self, words: &[u64]) {
         let mut head = bits_at(words, self.bits);
+        // The time is stored as the change of the interval (delta of delta). A zero bit means no change.
         if head & 1 == 0 {
             self.bits += 1;
             head >>= 1;
@@ -76,16 +77,20 @@ impl Tail {
             head = bits_at(words, self.bits);
         }
         self.last.time = self.last.time.wrapping_add(self.interval);
+
+        // The value is stored as its XOR with the previous one. A zero bit means that they are equal.
         if head & 1 == 0 {
             self.bits += 1;
             return;
         }
         self.bits += 2;
+        // A second set bit announces a new window: 5 bits for the leading zeros, 6 for the width.
         if head & 2 != 0 {
             self.leading = (head >> 2 & 31) as u8;
             self.trailing = (63 - self.leading).saturating_sub((head >> 7 & 63) as u8);
             self.bits += 11;
         }
+
         let width = self.window();
         let difference = lowest(bits_at(words, self.bits), width) << self.trailing;
         self.last.value = f64::from_bits(self.last.value.to_bits() ^ difference);
@@ -176,13 +181,17 @@ impl Chunk {
     /// chunk is compressed, and `None` otherwise.
     pub(crate) fn load(bytes: &[u8], len: u32, first: Option<Sample>) -> Result<Self, Damaged> {
         const TOO_SHORT: Damaged = Damaged("a chunk has fewer samples than it says");
-        let size = u32::try_from(bytes.len()).ok();
-        let size = size.filter(|_| bytes.len() <= LOADED_BYTES_MAX);
-        let size = size.ok_or(Damaged("a chunk is too large"))? / 8 * 8;
+        let size = match u32::try_from(bytes.len()) {
+            Ok(size) if bytes.len() <= LOADED_BYTES_MAX => size / 8 * 8,
+            _ => return Err(Damaged("a chunk is too large")),
+        };
+
         let words = bytes.as_chunks().0.iter();
         let mut words: Vec<u64> = words.map(|word| u64::from_le_bytes(*word)).collect();
         let is_compressed = first.is_some();
         let first = first.unwrap_or_else(|| plain_at(&words, 0));
+
+        // Decoding all samples checks them, and restores the state that appending needs.
         let mut tail = Tail::new(first);
         tail.bits = if is_compressed { 0 } else { PLAIN_BITS };
         for _ in 1..len {
@@ -203,6 +212,7 @@ impl Chunk {
         if tail.bits > size * 8 {
             return Err(TOO_SHORT);
         }
+
         keep_bits(&mut words, tail.bits);
         words.shrink_to_fit();
         Ok(Self {
@@ -379,6 +389,7 @@ impl Chunk {
     pub(crate) fn push(&mut self, sample: Sample, encoding: ChunkEncoding) -> bool {
         debug_assert!(sample.time > self.last().time, "samples are in order");
         let mut tail = self.tail;
+
         let fields = if encoding == ChunkEncoding::Compressed {
             tail.interval = sample.time - tail.last.time;
             let [a, b] = time_code(tail.interval.wrapping_sub(self.tail.interval));
@@ -389,9 +400,11 @@ impl Chunk {
             let value = sample.value.to_bits();
             [(sample.time, 64), (value, 64), (0, 0), (0, 0)]
         };
+
         if tail.bits + fields.iter().map(|field| field.1).sum::<u32>() > self.size * 8 {
             return false;
         }
+
         self.begin_change();
         tail.last = sample;
         self.tail = tail;
@@ -413,10 +426,13 @@ impl Chunk {
         for &(bits, width) in fields {
             let used = self.tail.bits % 64;
             let mut free = 0;
-            if let Some(word) = self.words.last_mut().filter(|_| used > 0) {
+            if used > 0
+                && let Some(word) = self.words.last_mut()
+            {
                 *word |= bits << used;
                 free = 64 - used;
             }
+
             if width > free {
                 let len = self.words.len();
                 if len == self.words.capacity() {
@@ -439,6 +455,7 @@ impl Chunk {
         out: &mut Vec<Sample>,
     ) {
         assert!(!self.is_cold(), "a cold chunk is decoded");
+
         let mut tail = Tail::new(self.first);
         for index in 0..self.len {
             match encoding {
@@ -483,7 +500,11 @@ mod tests {
         let samples = samples.iter().map(|&(time, value)| Sample { time, value });
         let samples: Vec<Sample> = samples.collect();
         let mut chunk = Chunk::new(samples[0], size, Compressed);
-        assert!(samples[1..].iter().all(|it| chunk.push(*it, Compressed)));
+        assert!(
+            samples[1..]
+                .iter()
+                .all(|sample| chunk.push(*sample, Compressed))
+        );
         (chunk, samples)
     }
 

@@ -14,13 +14,15 @@ pub(crate) fn parse_value(arg: &[u8]) -> Option<f64> {
     if arg.eq_ignore_ascii_case(b"nan") {
         return Some(f64::NAN);
     }
+
     let end_of_digits = |start: usize| {
         let digits = arg
             .get(start..)?
             .iter()
-            .take_while(|it| it.is_ascii_digit());
+            .take_while(|byte| byte.is_ascii_digit());
         Some(start + digits.count()).filter(|end| *end > start)
     };
+
     let start = usize::from(arg.first() == Some(&b'-'));
     let mut end = end_of_digits(start)?;
     if arg[start] == b'0' && end > start + 1 {
@@ -33,6 +35,7 @@ pub(crate) fn parse_value(arg: &[u8]) -> Option<f64> {
         let has_sign = matches!(arg.get(end + 1), Some(b'+' | b'-'));
         end = end_of_digits(end + 1 + usize::from(has_sign))?;
     }
+
     let value: f64 = std::str::from_utf8(&arg[..end]).ok()?.parse().ok()?;
     value.is_finite().then_some(value)
 }
@@ -77,8 +80,10 @@ impl Row {
             let zeros = decimals.iter().take_while(|digit| **digit == b'0').count();
             self.push_decimal(&decimals[zeros..], 1);
             self.push(b"E-");
-            return self.push(Digits::of_u64(zeros as u64 + 1).as_bytes());
+            self.push(Digits::of_u64(zeros as u64 + 1).as_bytes());
+            return;
         }
+
         let (mantissa, exponent) = text.split_once('e').unwrap_or((text, "0"));
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
         let exponent = exponent.parse().unwrap_or(0) + whole.len().cast_signed() - 1;
@@ -89,6 +94,7 @@ impl Row {
             .iter()
             .rposition(|digit| *digit != b'0');
         let digits = &all.bytes[..=last.unwrap_or(0)];
+
         match usize::try_from(exponent) {
             Ok(exponent) if exponent < digits.len() => self.push_decimal(digits, exponent + 1),
             _ => {

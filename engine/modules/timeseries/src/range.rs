@@ -68,7 +68,7 @@ impl<'s> Visible<'s> {
     /// Adds `latest` to the visible samples, but only if it is newer than every stored sample.
     pub(crate) fn with_latest(self, latest: Option<Sample>) -> Self {
         let newest = self.samples.newest();
-        let latest = latest.filter(|latest| newest.is_none_or(|it| it.time < latest.time));
+        let latest = latest.filter(|latest| newest.is_none_or(|newest| newest.time < latest.time));
         Self { latest, ..self }
     }
 
@@ -79,7 +79,7 @@ impl<'s> Visible<'s> {
 
     /// The time of the newest stored sample; 0 if there is none.
     pub(crate) fn newest_time(self) -> u64 {
-        self.samples.newest().map_or(0, |it| it.time)
+        self.samples.newest().map_or(0, |newest| newest.time)
     }
 
     /// The earliest time that is within the retention.
@@ -94,10 +94,13 @@ impl<'s> Visible<'s> {
     pub(crate) fn scan(self, from: u64, to: u64, order: Order, visit: Visit<'_>) {
         let mut from = from.max(self.oldest_time());
         let mut to = to;
-        if let Some([first, .., last] | [first @ last]) = self.filter.map(|it| &it.times[..]) {
+        if let Some([first, .., last] | [first @ last]) =
+            self.filter.map(|filter| &filter.times[..])
+        {
             from = from.max(*first);
             to = to.min(*last);
         }
+
         let mut flow = ControlFlow::Continue(());
         let mut pass = |batch: &mut Vec<Sample>| {
             flow?;
@@ -107,7 +110,11 @@ impl<'s> Visible<'s> {
             flow = visit(batch);
             flow
         };
-        let latest = self.latest.filter(|it| (from..=to).contains(&it.time));
+
+        // `latest` is newer than all stored samples, so it comes first or last.
+        let latest = self
+            .latest
+            .filter(|latest| (from..=to).contains(&latest.time));
         if let (Some(latest), Order::NewestFirst) = (latest, order) {
             let _flow = pass(&mut vec![latest]);
         }
@@ -148,8 +155,12 @@ impl<'s> Visible<'s> {
     fn first_number(self, from: u64, to: u64, order: Order) -> Option<Sample> {
         let mut found = None;
         self.scan(from, to, order, &mut |batch| {
-            found = batch.iter().find(|it| !it.value.is_nan()).copied();
-            found.map_or(ControlFlow::Continue(()), |_| ControlFlow::Break(()))
+            found = batch.iter().find(|sample| !sample.value.is_nan()).copied();
+            if found.is_some() {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
         });
         found
     }
@@ -259,22 +270,30 @@ impl Query {
             room,
             error: None,
         };
+
         let series = self.filtered(series);
-        let bucketing = self.bucketing.zip(aggregator).map(|(mut it, aggregator)| {
-            it.aggregation.aggregator = aggregator;
-            it
-        });
+        let bucketing = self
+            .bucketing
+            .zip(aggregator)
+            .map(|(mut bucketing, aggregator)| {
+                bucketing.aggregation.aggregator = aggregator;
+                bucketing
+            });
+
         match bucketing {
             _ if self.from > self.to => {}
             None => self.each_sample(series, &mut |batch| {
-                batch.iter().try_for_each(|it| rows.push(*it))
+                batch.iter().try_for_each(|sample| rows.push(*sample))
             }),
             Some(bucketing) if bucketing.aggregation.aggregator == Aggregator::Twa => {
                 rows.add_lines(series, bucketing);
             }
             Some(bucketing) => rows.add_buckets(series, bucketing),
         }
-        rows.error.map_or(Ok(rows.rows), Err)
+        match rows.error {
+            Some(error) => Err(error),
+            None => Ok(rows.rows),
+        }
     }
 
     fn filtered<'s>(&'s self, series: Visible<'s>) -> Visible<'s> {
@@ -321,13 +340,15 @@ impl Rows<'_, '_> {
     fn push_empty(
         &mut self,
         bucketing: Bucketing,
-        (from, until): (u64, u64),
+        from: u64,
+        until: u64,
         order: Order,
         value_of: &dyn Fn(Bucket) -> f64,
     ) -> ControlFlow<()> {
         if !bucketing.shows_empty || from >= until {
             return ControlFlow::Continue(());
         }
+
         let aggregation = bucketing.aggregation;
         let first = aggregation.bucket_of(from);
         let last = aggregation.bucket_of(until - 1);
@@ -336,6 +357,7 @@ impl Rows<'_, '_> {
         if let Err(error) = self.room.pay_for_empty(wanted) {
             return self.fail(error);
         }
+
         let mut bucket = match order {
             Order::OldestFirst => first,
             Order::NewestFirst => last,
@@ -358,6 +380,7 @@ impl Rows<'_, '_> {
         let order = self.query.order;
         let aggregation = bucketing.aggregation;
         let aggregator = bucketing.aggregation.aggregator;
+
         let mut open: Option<(Bucket, Accumulator)> = None;
         // The value of `last` stays in force through empty buckets.
         let mut empty_value = aggregator.of_nothing();
@@ -370,9 +393,11 @@ impl Rows<'_, '_> {
                 if value.is_some() || bucketing.shows_empty {
                     rows.push_bucket(bucketing, bucket, value.unwrap_or(empty_value))?;
                 }
-                let gap = (bucket.end().min(next.end()), bucket.start.max(next.start));
-                rows.push_empty(bucketing, gap, order, &|_| empty_value)
+                let gap_start = bucket.end().min(next.end());
+                let gap_end = bucket.start.max(next.start);
+                rows.push_empty(bucketing, gap_start, gap_end, order, &|_| empty_value)
             };
+
         series.scan(from, to, order, &mut |batch| {
             let mut rest = &batch[..];
             while let Some(first) = rest.first() {
@@ -383,13 +408,16 @@ impl Rows<'_, '_> {
                     let bucket = aggregation.bucket_of(first.time);
                     (bucket, Accumulator::new(aggregator, 0, None))
                 });
-                let inside = rest.iter().take_while(|it| bucket.contains(it.time));
+                let inside = rest
+                    .iter()
+                    .take_while(|sample| bucket.contains(sample.time));
                 let len = inside.count();
                 accumulator.add(&rest[..len]);
                 rest = &rest[len..];
             }
             ControlFlow::Continue(())
         });
+
         if let Some(done) = open {
             let _flow = close(self, done, done.0);
         }
@@ -405,13 +433,17 @@ impl Rows<'_, '_> {
             let _flow = self.add_line(series, bucketing, from);
             return;
         }
+
         if bucketing.shows_empty {
             // Skip the buckets that COUNT would cut off: there may be more than a reply can have.
             let aggregation = bucketing.aggregation;
-            let newest = series.before(u64::MAX).map_or(0, |it| it.time.min(to));
+            let newest = series
+                .before(u64::MAX)
+                .map_or(0, |sample| sample.time.min(to));
             let span = aggregation.duration.saturating_mul(count as u64);
             from = from.max(aggregation.bucket_of(newest).start.saturating_sub(span));
         }
+
         self.count = usize::MAX;
         let _flow = self.add_line(series, bucketing, from);
         self.rows.reverse();
@@ -432,9 +464,10 @@ impl Rows<'_, '_> {
             open: None,
             last: series.before(from),
         };
+
         let mut flow = ControlFlow::Continue(());
         series.scan(from, line.to, Order::OldestFirst, &mut |batch| {
-            let mut numbers = batch.iter().filter(|it| !it.value.is_nan());
+            let mut numbers = batch.iter().filter(|sample| !sample.value.is_nan());
             flow = numbers.try_for_each(|sample| line.add(*sample, self));
             flow
         });
@@ -476,6 +509,7 @@ impl Line {
             rows.push_bucket(self.bucketing, bucket, value.unwrap_or(f64::NAN))?;
             gap_start = bucket.end();
         }
+
         let (Some(last), Some(next)) = (self.last, next) else {
             return ControlFlow::Continue(());
         };
@@ -486,7 +520,12 @@ impl Line {
         };
         let height = |time: u64| interpolate(last, next, time.clamp(self.from, self.to));
         let mean = |bucket: Bucket| (height(bucket.start) + height(bucket.end())) / 2.0;
-        let gap = (gap_start, gap_end);
-        rows.push_empty(self.bucketing, gap, Order::OldestFirst, &mean)
+        rows.push_empty(
+            self.bucketing,
+            gap_start,
+            gap_end,
+            Order::OldestFirst,
+            &mean,
+        )
     }
 }

@@ -49,7 +49,8 @@ impl Rule {
         Some(Sample { time, value })
     }
 
-    /// Takes note of `sample`, which is now the newest one of `source`.
+    /// Adds `sample`, which is now the newest one of `source`. Returns the change that the destination
+    /// needs, usually because the sample has closed a bucket.
     pub(crate) fn appended(&mut self, sample: Sample, source: Visible<'_>) -> Option<Update> {
         let mut closed = None;
         match self.open {
@@ -57,11 +58,15 @@ impl Rule {
             // TS.DEL has removed the samples of the open bucket.
             Some(open) if sample.time < open.start => return self.changed(sample.time, source),
             open => {
-                let later = open.filter(|_| !sample.value.is_nan());
-                let value = self.accumulator.result(later.map(|it| (sample, it.end())));
+                let later = match open {
+                    Some(bucket) if !sample.value.is_nan() => Some((sample, bucket.end())),
+                    _ => None,
+                };
+                let value = self.accumulator.result(later);
                 closed = open
                     .zip(value)
                     .map(|(Bucket { start: time, .. }, value)| Sample { time, value });
+
                 let bucket = self.aggregation.bucket_of(sample.time);
                 let earlier = self.accumulator.end_of_line();
                 self.accumulator =
@@ -69,6 +74,7 @@ impl Rule {
                 self.open = Some(bucket);
             }
         }
+
         self.accumulator.add(&[sample]);
         closed.map(Update::Closed)
     }
@@ -78,7 +84,11 @@ impl Rule {
         let aggregator = self.aggregation.aggregator;
         let bucket = self.aggregation.bucket_of(time);
         let is_line = aggregator == Aggregator::Twa;
-        let earlier = is_line.then(|| source.before(bucket.start)).flatten();
+        let earlier = if is_line {
+            source.before(bucket.start)
+        } else {
+            None
+        };
         let mut accumulator = Accumulator::new(aggregator, bucket.start, earlier);
         let from = bucket.start;
         let to = bucket.last;
@@ -86,14 +96,21 @@ impl Rule {
             accumulator.add(batch);
             ControlFlow::Continue(())
         });
+
+        // The open bucket reaches the destination only when it is closed.
         if bucket.last >= self.open.map_or(source.newest_time(), |open| open.start) {
             self.open = Some(bucket);
             self.accumulator = accumulator;
             return None;
         }
-        let later = is_line.then(|| source.after(bucket.last)).flatten();
+
+        let later = if is_line {
+            source.after(bucket.last)
+        } else {
+            None
+        };
         Some(
-            match accumulator.result(later.map(|it| (it, bucket.end()))) {
+            match accumulator.result(later.map(|sample| (sample, bucket.end()))) {
                 Some(value) => Update::Corrected(Sample { time: from, value }),
                 None => Update::Emptied(from, from),
             },

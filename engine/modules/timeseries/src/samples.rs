@@ -136,7 +136,10 @@ impl Samples {
 
     pub(crate) fn push_chunk(&mut self, chunk: Chunk) -> Result<(), Damaged> {
         let first = chunk.first();
-        if self.newest().is_some_and(|it| it.time >= first.time) {
+        if self
+            .newest()
+            .is_some_and(|newest| newest.time >= first.time)
+        {
             return Err(Damaged("the chunks are not in order"));
         }
         self.insert_chunk(self.chunks.len(), chunk);
@@ -169,13 +172,16 @@ impl Samples {
 
     /// The index of the first chunk that has a sample at `time` or later; the number of chunks if there is none.
     pub(crate) fn chunk_from(&self, time: u64) -> usize {
-        self.chunks.partition_point(|it| it.last().time < time)
+        self.chunks
+            .partition_point(|chunk| chunk.last().time < time)
     }
 
     /// The indexes of the chunks that may have samples from `from` to `to`.
     pub(crate) fn chunks_between(&self, from: u64, to: u64) -> Range<usize> {
         let start = self.chunk_from(from);
-        let end = self.chunks.partition_point(|it| it.first().time <= to);
+        let end = self
+            .chunks
+            .partition_point(|chunk| chunk.first().time <= to);
         start..end.max(start)
     }
 
@@ -223,16 +229,18 @@ impl Samples {
             self.push(sample);
             return;
         }
+
         let index = self.chunk_from(sample.time);
         if self.chunks[index].is_cold() && sample.time < self.chunks[index].first().time {
             let chunk = Chunk::new(sample, self.chunk_size, self.encoding);
-            return self.insert_chunk(index, chunk);
+            self.insert_chunk(index, chunk);
+            return;
         }
 
         let mut all = self.decoded(index);
-        match all.binary_search_by_key(&sample.time, |it| it.time) {
-            Ok(at) => all[at] = sample,
-            Err(at) => all.insert(at, sample),
+        match all.binary_search_by_key(&sample.time, |stored| stored.time) {
+            Ok(position) => all[position] = sample,
+            Err(position) => all.insert(position, sample),
         }
         self.rewrite(index, &all);
     }
@@ -240,9 +248,12 @@ impl Samples {
     /// Removes the samples from `from` to `to`, and returns their number.
     pub(crate) fn remove(&mut self, from: u64, to: u64) -> usize {
         let before = self.len;
-        let start = self.chunks.partition_point(|it| it.first().time < from);
+        let start = self
+            .chunks
+            .partition_point(|chunk| chunk.first().time < from);
         let end = self.chunks.partition_point(|chunk| chunk.last().time <= to);
         self.remove_chunks(start..end.max(start));
+
         // At most two chunks are left that reach into the range.
         for index in self.chunks_between(from, to).rev() {
             let mut kept = self.decoded(index);
@@ -270,15 +281,18 @@ impl Samples {
             chunks = self.encoded(older, size);
             chunks.append(&mut self.encoded(newer, size));
         }
+
         let mut chunks = chunks.into_iter();
         let Some(first) = chunks.next() else {
-            return self.remove_chunks(index..index + 1);
+            self.remove_chunks(index..index + 1);
+            return;
         };
         let old = &mut self.chunks[index];
         self.len = self.len - old.len() + first.len();
         self.chunk_memory = self.chunk_memory - old.memory() + first.memory();
         self.before_newest = None;
         *old = first;
+
         for (chunk, index) in chunks.zip(index + 1..) {
             self.insert_chunk(index, chunk);
         }
@@ -288,7 +302,10 @@ impl Samples {
     fn encoded(&self, samples: &[Sample], first_size: u32) -> Vec<Chunk> {
         let mut chunks: Vec<Chunk> = Vec::new();
         for &sample in samples {
-            let size = match chunks.last_mut().map(|it| it.push(sample, self.encoding)) {
+            let size = match chunks
+                .last_mut()
+                .map(|chunk| chunk.push(sample, self.encoding))
+            {
                 Some(true) => continue,
                 Some(false) => self.chunk_size,
                 None => first_size,
@@ -358,8 +375,12 @@ impl Samples {
                 continue;
             }
             all.append(&mut self.decoded(index));
-            assert_eq!(all.last().map(|it| it.time), Some(chunk.last().time));
+            assert_eq!(
+                all.last().map(|sample| sample.time),
+                Some(chunk.last().time)
+            );
         }
+
         assert!(all.is_sorted_by(|one, next| one.time < next.time));
         assert_eq!(all.len() + cold_len, self.len);
         assert_eq!(cold_chunks, self.cold_chunks);
@@ -381,7 +402,7 @@ mod tests {
             let mut samples = Samples::new(48, encoding);
             let mut model = BTreeMap::new();
             for _ in 0..3000 {
-                let newest = samples.newest().map_or(0, |it| it.time);
+                let newest = samples.newest().map_or(0, |sample| sample.time);
                 let time = rng.bits() % (newest + 1);
                 let span = rng.bits() % 60;
                 let value = (rng.bits() % 40) as f64 / 10.0;
@@ -407,7 +428,7 @@ mod tests {
             samples.duplicate().check();
             let mut read = Vec::new();
             samples.scan(0, u64::MAX, Order::NewestFirst, &mut |batch| {
-                read.extend(batch.iter().map(|it| (it.time, it.value)));
+                read.extend(batch.iter().map(|sample| (sample.time, sample.value)));
                 ControlFlow::Continue(())
             });
             assert_eq!(read, model.into_iter().rev().collect::<Vec<_>>());

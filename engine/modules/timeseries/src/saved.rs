@@ -73,6 +73,7 @@ pub(crate) fn save(series: &Series, from: Position, out: &mut dyn ItemWriter) ->
     if from == Position::START {
         save_settings(series, out);
     }
+
     let samples = &series.samples;
     let is_version_9 = needs_version_9(series);
     let mut bytes = Vec::new();
@@ -82,6 +83,7 @@ pub(crate) fn save(series: &Series, from: Position, out: &mut dyn ItemWriter) ->
         // An empty series has one empty chunk in a file.
         (IN_CHUNKS, samples.chunks().len().max(1)),
     ];
+
     for (list, len) in lists.into_iter().filter(|(list, _)| *list >= from.0) {
         let start = if list == from.0 { from.1 } else { 0 };
         if list > from.0 {
@@ -105,10 +107,12 @@ pub(crate) fn save(series: &Series, from: Position, out: &mut dyn ItemWriter) ->
     None
 }
 
+/// Writes the items that precede the labels, rules and chunks.
 fn save_settings(series: &Series, out: &mut dyn ItemWriter) {
     let samples = &series.samples;
     let key = out.key().to_vec();
     let newest = samples.newest().unwrap_or_default();
+
     out.text(&key);
     out.unsigned(series.retention);
     out.unsigned(samples.chunk_size.into());
@@ -116,10 +120,12 @@ fn save_settings(series: &Series, out: &mut dyn ItemWriter) {
         ChunkEncoding::Compressed => COMPRESSED,
         ChunkEncoding::Uncompressed => UNCOMPRESSED,
     });
+
     out.unsigned(newest.time);
     out.double(newest.value);
     out.unsigned(samples.len() as u64);
-    let policy = POLICIES.iter().position(|it| *it == series.policy);
+
+    let policy = POLICIES.iter().position(|policy| *policy == series.policy);
     out.unsigned(policy.unwrap_or(0) as u64);
     out.unsigned(series.source.is_some().into());
     if let Some(source) = &series.source {
@@ -129,9 +135,11 @@ fn save_settings(series: &Series, out: &mut dyn ItemWriter) {
     out.double(series.ignore.value);
 }
 
+/// Writes a compaction rule with the state of its open bucket.
 fn save_rule(rule: &Rule, is_version_9: bool, out: &mut dyn ItemWriter) {
     let aggregator = rule.accumulator.aggregator;
     let count = rule.accumulator.count;
+
     out.text(&rule.destination);
     out.unsigned(rule.aggregation.duration);
     out.unsigned(rule.aggregation.align);
@@ -140,6 +148,7 @@ fn save_rule(rule: &Rule, is_version_9: bool, out: &mut dyn ItemWriter) {
     if is_version_9 {
         out.unsigned((count > 0).into());
     }
+
     match rule.accumulator.state {
         State::Extremes { max, min } => {
             out.double(max);
@@ -197,6 +206,7 @@ fn save_chunk(
         },
         None => bytes.resize(samples.chunk_size as usize, 0),
     }
+
     let size = bytes.len() as u64;
     let len = chunk.map_or(0, Chunk::len) as u64;
     let first = chunk.map(Chunk::first).unwrap_or_default();
@@ -216,7 +226,10 @@ fn save_chunk(
             tail.trailing.into(),
         ],
     };
-    head.iter().for_each(|number| out.unsigned(*number));
+
+    for number in head {
+        out.unsigned(*number);
+    }
     out.text(bytes);
     Some(())
 }
@@ -225,23 +238,31 @@ fn load(version: u16, items: &mut ItemReader) -> Result<Box<dyn ModuleValue>, Da
     Ok(Box::new(load_series(version, items)?))
 }
 
+/// Reads a series from its RDB items: settings, labels, rules and chunks.
 pub(crate) fn load_series(version: u16, items: &mut ItemReader) -> Result<Series, Damaged> {
     let mut series = load_settings(version, items)?;
+
     let mut texts = Vec::new();
     for _ in 0..items.unsigned()? {
         texts.push((items.text()?, items.text()?));
     }
-    let labels: Vec<_> = texts.iter().map(|it| (&it.0[..], &it.1[..])).collect();
+    let labels: Vec<_> = texts
+        .iter()
+        .map(|(name, value)| (&name[..], &value[..]))
+        .collect();
     series.labels = Labels::new(&labels);
+
     for _ in 0..items.unsigned()? {
         series.rules.push(load_rule(version, items)?);
     }
     series.rules.shrink_to_fit();
+
     for _ in 0..items.unsigned()? {
         if version >= 2 {
             load_chunk(&mut series.samples, items)?;
             continue;
         }
+        // Versions before 2 store single samples instead of chunks.
         let time = items.unsigned()?;
         let value = items.double()?;
         if !series.is_after_newest(time) {
@@ -249,6 +270,7 @@ pub(crate) fn load_series(version: u16, items: &mut ItemReader) -> Result<Series
         }
         series.samples.push(Sample { time, value });
     }
+
     for rule in &mut series.rules {
         // If no sample lies in the open bucket, reset its state: the saved state of some aggregators has no count.
         if !reaches_open_bucket(&series.samples, rule) {
@@ -258,11 +280,12 @@ pub(crate) fn load_series(version: u16, items: &mut ItemReader) -> Result<Series
             rule.accumulator = Accumulator::new(aggregator, start, earlier);
         }
     }
-    let is_variance = |it: &&mut Rule| matches!(it.accumulator.state, State::Variance(_));
+
+    let is_variance = |rule: &&mut Rule| matches!(rule.accumulator.state, State::Variance(_));
     let variances = series.rules.iter_mut().filter(is_variance);
-    variances
-        .take(RECOMPUTED_MAX)
-        .for_each(|rule| recompute(rule, &series.samples));
+    for rule in variances.take(RECOMPUTED_MAX) {
+        recompute(rule, &series.samples);
+    }
     Ok(series)
 }
 
@@ -283,6 +306,7 @@ fn recompute(rule: &mut Rule, samples: &Samples) {
     }
 }
 
+/// Reads the items that precede the labels, and returns an empty series with these settings.
 fn load_settings(version: u16, items: &mut ItemReader) -> Result<Series, Damaged> {
     let _key = items.text()?;
     let retention = items.unsigned()?;
@@ -299,11 +323,13 @@ fn load_settings(version: u16, items: &mut ItemReader) -> Result<Series, Damaged
         0 => ChunkEncoding::Compressed,
         _ => ChunkEncoding::Uncompressed,
     };
+
     // Old servers accepted any size.
     let chunk_size = u32::try_from(chunk_size).unwrap_or(u32::MAX);
     let chunk_size = chunk_size.clamp(48, 1 << 20) / 8 * 8;
     let mut series = Series::new(Samples::new(chunk_size, encoding));
     series.retention = retention;
+
     if version >= 2 {
         // The newest sample and the number of samples follow from the chunks.
         let _derived = (items.unsigned()?, items.double()?, items.unsigned()?);
@@ -315,6 +341,7 @@ fn load_settings(version: u16, items: &mut ItemReader) -> Result<Series, Damaged
             series.source = Some(items.text()?.into());
         }
     }
+
     if version >= 8 {
         let time = items.unsigned()?;
         let value = items.double()?;
@@ -323,12 +350,14 @@ fn load_settings(version: u16, items: &mut ItemReader) -> Result<Series, Damaged
     Ok(series)
 }
 
+/// Reads a compaction rule with the state of its open bucket.
 fn load_rule(version: u16, items: &mut ItemReader) -> Result<Rule, Damaged> {
     let destination = items.text()?;
     let duration = items.unsigned()?;
     if duration == 0 {
         return Err(Damaged("the buckets of a rule have no duration"));
     }
+
     let align = if version >= 6 { items.unsigned()? } else { 0 };
     let aggregator = Aggregator::ALL.get(items.number::<usize>()?.wrapping_sub(1));
     let aggregator = *aggregator.ok_or(Damaged("the aggregator of a rule is unknown"))?;
@@ -337,6 +366,7 @@ fn load_rule(version: u16, items: &mut ItemReader) -> Result<Rule, Damaged> {
         duration,
         align,
     };
+
     let mut rule = Rule::new(&destination, aggregation);
     let start = items.unsigned()?;
     rule.open = (start != NO_BUCKET).then(|| aggregation.bucket_of(start));
@@ -409,6 +439,7 @@ fn load_state(into: &mut Accumulator, version: u16, items: &mut ItemReader) -> R
     Ok(())
 }
 
+/// Reads a chunk, and appends it to `samples` unless it is empty.
 fn load_chunk(samples: &mut Samples, items: &mut ItemReader) -> Result<(), Damaged> {
     let (len, first) = if samples.encoding() == ChunkEncoding::Compressed {
         let _size = items.unsigned()?;
@@ -427,6 +458,7 @@ fn load_chunk(samples: &mut Samples, items: &mut ItemReader) -> Result<(), Damag
         let _size = items.unsigned()?;
         (len, None)
     };
+
     let bytes = items.text()?;
     match len {
         0 => Ok(()),

@@ -96,7 +96,9 @@ impl Series {
 
     /// Whether a sample at `time` is later than all others.
     pub(crate) fn is_after_newest(&self, time: u64) -> bool {
-        self.samples.newest().is_none_or(|it| it.time < time)
+        self.samples
+            .newest()
+            .is_none_or(|newest| newest.time < time)
     }
 
     /// The steps that appending a sample takes.
@@ -144,6 +146,7 @@ impl Series {
                 }
             }
         }
+
         self.put(sample);
         for rule in &mut self.rules {
             let source = Visible::new(&self.samples, self.retention);
@@ -297,6 +300,7 @@ impl ModuleValue for Series {
             feed(&(text.len() as u64).to_le_bytes());
             feed(text);
         }
+
         let visible = self.visible();
         visible.scan(0, u64::MAX, Order::OldestFirst, &mut |batch| {
             for sample in batch {

@@ -21,18 +21,25 @@ impl Table {
             let rows = query.rows(series, aggregators.first().copied(), room)?;
             return Ok(Self(vec![rows]));
         }
+
         // The first pass over the samples is free, as for a single aggregator.
         room.spend(
             query
                 .pass_steps(series)
                 .saturating_mul(aggregators.len() as u64 - 1),
         )?;
+
         let columns = aggregators
             .iter()
-            .map(|it| query.rows(series, Some(*it), room));
+            .map(|aggregator| query.rows(series, Some(*aggregator), room));
         let columns = columns.collect::<Result<_, _>>()?;
         // A bucket may have samples for only some aggregators, because most of them skip NaN.
-        Self::aligned(columns, &|at| aggregators[at].of_nothing(), query, room)
+        Self::aligned(
+            columns,
+            &|column| aggregators[column].of_nothing(),
+            query,
+            room,
+        )
     }
 
     /// Puts `tables` side by side. A table without a row for some timestamp has NaN there.
@@ -52,7 +59,7 @@ impl Table {
         query: &Query,
         room: &mut Room<'_>,
     ) -> Result<Self, TooLarge> {
-        let mut times: Vec<u64> = columns.iter().flatten().map(|it| it.time).collect();
+        let mut times: Vec<u64> = columns.iter().flatten().map(|row| row.time).collect();
         // The stable sort merges the runs that are sorted already.
         match query.order {
             Order::OldestFirst => times.sort(),
@@ -60,15 +67,17 @@ impl Table {
         }
         times.dedup();
         times.truncate(query.count);
+
         let missing = columns
             .iter()
-            .map(|it| times.len().saturating_sub(it.len()));
+            .map(|column| times.len().saturating_sub(column.len()));
         room.take_fillers(missing.sum())?;
-        for (at, column) in columns.iter_mut().enumerate() {
-            let value = filler(at);
+
+        for (index, column) in columns.iter_mut().enumerate() {
+            let value = filler(index);
             let mut own = std::mem::take(column).into_iter().peekable();
             let cell = |&time| {
-                own.next_if(|it| it.time == time)
+                own.next_if(|row| row.time == time)
                     .unwrap_or(Sample { time, value })
             };
             *column = times.iter().map(cell).collect();

@@ -109,8 +109,12 @@ impl Order {
     /// Asserts that the leaves have the right sizes.
     pub(crate) fn check(&self) {
         let sizes: Vec<usize> = self.leaves.iter().map(Vec::len).collect();
-        assert!(sizes.iter().all(|it| (1..=LEAF_MAX).contains(it)));
-        assert!(sizes.windows(2).all(|it| it[0] + it[1] > LEAF_MAX / 2));
+        assert!(sizes.iter().all(|size| (1..=LEAF_MAX).contains(size)));
+        assert!(
+            sizes
+                .windows(2)
+                .all(|pair| pair[0] + pair[1] > LEAF_MAX / 2)
+        );
     }
 }
 
@@ -127,7 +131,7 @@ mod tests {
         let mut rng = Rng::new(1);
         for step in 0..60_000 {
             let node = Node::try_from(rng.below(4000)).unwrap();
-            let position = order.seek(|it| it < node);
+            let position = order.seek(|other| other < node);
             let grows = step < 10_000;
             assert_eq!(
                 order.iter_from(position).next(),

@@ -56,8 +56,8 @@ impl Projection {
     pub(crate) fn apply(&self, components: &[f32]) -> Vec<f32> {
         let product = |row: &[[u8; 4]]| {
             let pairs = row.iter().zip(components);
-            pairs.fold(0.0, |sum, (entry, it)| {
-                sum + f32::from_le_bytes(*entry) * it
+            pairs.fold(0.0, |sum, (entry, component)| {
+                sum + f32::from_le_bytes(*entry) * component
             })
         };
         let rows = self.matrix.as_chunks().0.chunks(self.input);

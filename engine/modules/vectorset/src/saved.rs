@@ -82,11 +82,13 @@ fn save_node(set: &VectorSet, node: Node, out: &mut dyn ItemWriter) {
     let graph = set.graph();
     let vector = set.vector(node);
     let top = graph.level(node);
+
     let mut numbers = vec![id_of(node), top as u64 | LINKS_VERSION << 24];
     for level in 0..=top {
         let links = graph.neighbours(node, level);
         let room = if level == 0 { 2 * set.m() } else { set.m() };
         numbers.extend([links.len() as u64, room as u64]);
+        // The distance of the farthest link is in the upper 32 bits, and its index in the lower ones.
         let mut farthest = 0;
         for (index, near) in links.enumerate() {
             numbers.push(id_of(near.node()));
@@ -95,9 +97,12 @@ fn save_node(set: &VectorSet, node: Node, out: &mut dyn ItemWriter) {
         numbers.push(farthest);
     }
     numbers.push(u64::from(vector.range().to_bits()) << 32 | u64::from(vector.length().to_bits()));
+
     out.text(vector.stored());
     out.unsigned(numbers.len() as u64);
-    numbers.into_iter().for_each(|number| out.unsigned(number));
+    for number in numbers {
+        out.unsigned(number);
+    }
 }
 
 /// Writes a section, or its next part. Returns the byte at which it continues, if it is not complete.
@@ -174,17 +179,20 @@ struct Record {
 
 /// Reads a set from its items.
 fn load(items: &mut ItemReader) -> Result<VectorSet, Damaged> {
-    let (dimension, len): (usize, usize) = (items.number()?, items.number()?);
+    let dimension: usize = items.number()?;
+    let len: usize = items.number()?;
     let settings = items.number::<u32>()?;
     let flags = items.unsigned()?;
+    // The lowest byte of `settings` is the quantization, and the rest is M.
     let quantization = [Quantization::None, Quantization::Q8, Quantization::Binary]
         .into_iter()
-        .find(|it| code_of(*it) == u64::from(settings & 0xff))
+        .find(|quantization| code_of(*quantization) == u64::from(settings & 0xff))
         .ok_or(Damaged("the quantization is unknown"))?;
     let m = match settings as usize >> 8 {
         0 => M_DEFAULT,
         m => m,
     };
+
     if !(1..=DIMENSION_MAX).contains(&dimension)
         || !M_RANGE.contains(&m)
         || !(1..=ELEMENTS_MAX).contains(&len)
@@ -196,11 +204,13 @@ fn load(items: &mut ItemReader) -> Result<VectorSet, Damaged> {
     if flags & !(PROJECTION | ATTRIBUTES) != 0 {
         return Err(Damaged("a flag is unknown"));
     }
+
     let mut projection = None;
     if flags & PROJECTION != 0 {
         let loaded = Projection::load(items.number()?, dimension, items.text()?);
         projection = Some(loaded.ok_or(Damaged("the matrix has the wrong size"))?);
     }
+
     let form = Form {
         dimension,
         quantization,
@@ -210,6 +220,7 @@ fn load(items: &mut ItemReader) -> Result<VectorSet, Damaged> {
     fill(VectorSet::new(form, m, projection), records)
 }
 
+/// Reads one element: its name, attributes and vector, and its links on each level of the graph.
 fn read_record(
     items: &mut ItemReader,
     form: Form,
@@ -222,6 +233,7 @@ fn read_record(
     if stored.len() != form.stored_bytes() {
         return Err(Damaged("a vector has the wrong size"));
     }
+
     let count = items.number::<usize>()?;
     let left = items.left();
     let id = items.unsigned()?;
@@ -233,6 +245,7 @@ fn read_record(
             "the version or the level of an element is out of range",
         ));
     }
+
     let mut levels = Vec::new();
     for _ in 0..=top {
         let links = items.unsigned()?;
@@ -243,10 +256,12 @@ fn read_record(
             let _farthest = items.unsigned()?;
         }
     }
+
     let floats = items.unsigned()?;
     if left - items.left() != count {
         return Err(Damaged("an element has the wrong count of numbers"));
     }
+
     let [range, length] = [floats >> 32, floats & 0xffff_ffff]
         .map(|bits| f32::from_bits(bits.try_into().unwrap_or_default()));
     Ok(Record {
@@ -259,19 +274,22 @@ fn read_record(
 
 /// Puts the elements into an empty set.
 fn fill(mut set: VectorSet, records: Vec<Record>) -> Result<VectorSet, Damaged> {
-    let mut nodes: Vec<(u64, Node)> = records.iter().map(|it| it.id).zip(0..).collect();
+    let mut nodes: Vec<(u64, Node)> = records.iter().map(|record| record.id).zip(0..).collect();
     nodes.sort_unstable();
     if nodes.windows(2).any(|pair| pair[0].0 == pair[1].0) {
         return Err(Damaged("two elements have the same id"));
     }
+
     let node_of = |id: &u64| {
         // Usually the ids have no gaps, and no search is needed.
         let guess = usize::try_from(id.wrapping_sub(1)).ok();
-        let guess = guess.filter(|at| nodes.get(*at).is_some_and(|it| it.0 == *id));
-        let at = guess.or_else(|| nodes.binary_search_by_key(id, |it| it.0).ok());
-        at.map(|at| nodes[at].1)
+        let guess = guess.filter(|index| nodes.get(*index).is_some_and(|entry| entry.0 == *id));
+        let index = guess.or_else(|| nodes.binary_search_by_key(id, |entry| entry.0).ok());
+        index
+            .map(|index| nodes[index].1)
             .ok_or(Damaged("a link leads to no element"))
     };
+
     for record in records {
         let levels = record.levels.iter();
         let levels = levels.map(|ids| ids.iter().map(node_of).collect());

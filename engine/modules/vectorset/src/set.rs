@@ -108,7 +108,7 @@ impl VectorSet {
 
     /// The attributes of the element with this node, if it has any.
     pub(crate) fn attributes(&self, node: Node) -> Option<&[u8]> {
-        Some(&*self.element(node).attributes).filter(|it| !it.is_empty())
+        Some(&*self.element(node).attributes).filter(|attributes| !attributes.is_empty())
     }
 
     /// The position that `name` has or would get in the order, and its node if it exists.

@@ -75,7 +75,8 @@ impl Form {
         debug_assert_eq!(components.len(), self.dimension);
         let length = length_of(components);
         let length = if length == 0.0 { 1.0 } else { length };
-        let unit = components.iter().map(|it| it / length);
+        let unit = components.iter().map(|component| component / length);
+
         let mut stored = Vec::with_capacity(self.bytes());
         let mut range = 0.0;
         match self.quantization {
@@ -84,7 +85,9 @@ impl Form {
                 range = unit.clone().map(f32::abs).fold(0.0, f32::max);
                 let scale = if range == 0.0 { 0.0 } else { Q8_MAX / range };
                 #[expect(clippy::cast_possible_truncation, reason = "it is within the range")]
-                stored.extend(unit.map(|it| ((it * scale).round() as i8).cast_unsigned()));
+                stored.extend(
+                    unit.map(|component| ((component * scale).round() as i8).cast_unsigned()),
+                );
             }
             Quantization::Binary => {
                 stored.resize(self.stored_bytes(), 0);
@@ -93,6 +96,7 @@ impl Form {
                 }
             }
         }
+
         Self::assemble(stored, range, length)
     }
 
@@ -134,6 +138,7 @@ impl Measure for Form {
         let other = Vector(other);
         let left = one.stored();
         let right = other.stored();
+
         let distance = match self.quantization {
             Quantization::None => 1.0 - product_of_floats(left, right),
             Quantization::Q8 => {
@@ -144,6 +149,8 @@ impl Measure for Form {
                 2.0 * differing_bits(left, right) as f32 / self.dimension as f32
             }
         };
+
+        // Rounding can leave the range. NaN counts as the largest distance.
         match distance {
             ..=0.0 => 0.0,
             ..2.0 => distance,
@@ -157,8 +164,10 @@ fn length_of(components: &[f32]) -> f32 {
     let (groups, rest) = components.as_chunks::<4>();
     let groups = groups
         .iter()
-        .map(|group| group.iter().map(|it| it * it).sum());
-    let squares: f32 = groups.chain(rest.iter().map(|it| it * it)).sum();
+        .map(|group| group.iter().map(|component| component * component).sum());
+    let squares: f32 = groups
+        .chain(rest.iter().map(|component| component * component))
+        .sum();
     squares.sqrt()
 }
 
@@ -206,7 +215,7 @@ mod tests {
             let signs =
                 |turned: usize| (0..70).map(move |index| if index < turned { -3.0 } else { 3.0 });
             let [same, across, opposite] =
-                [0, 35, 70].map(|it| form.encode(&signs(it).collect::<Vec<_>>()));
+                [0, 35, 70].map(|count| form.encode(&signs(count).collect::<Vec<_>>()));
             for (other, expected) in [(&same, 0.0), (&across, 1.0), (&opposite, 2.0)] {
                 let distance = form.distance(&same, other);
                 assert!(

@@ -167,10 +167,14 @@ pub(super) fn with_values(
     if !path.is_computed() {
         return with_matches(path, root, budget, with);
     }
+
     let mut bytes = Vec::new();
     for value in &path.compute(root, budget)? {
         packed::push_node(&mut bytes, value);
     }
     let run = packed::Run::elements(&bytes);
-    with(&run.map(|it| ValueRef::packed(it.value)).collect::<Vec<_>>())
+    with(
+        &run.map(|entry| ValueRef::packed(entry.value))
+            .collect::<Vec<_>>(),
+    )
 }

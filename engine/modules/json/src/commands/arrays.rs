@@ -34,7 +34,10 @@ pub(super) fn arrinsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Inserts the values of the request before `index`, or appends them if there is none.
 fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, index: Option<i64>) -> Outcome {
-    let (first, event) = index.map_or((3, "json.arrappend"), |_| (4, "json.arrinsert"));
+    let (first, event) = match index {
+        None => (3, "json.arrappend"),
+        Some(_) => (4, "json.arrinsert"),
+    };
     let mut elements = Vec::new();
     let mut depth = 0;
     for arg in args.iter_from(first) {
@@ -42,10 +45,12 @@ fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, index: Option<i64>) -> Outcome {
         elements.extend_from_slice(&value.bytes);
         depth = depth.max(value.depth);
     }
+
     let key = ctx.key(args.get(1));
     let targets = Targets::find(ctx, args, &key, args.get(2))?;
     targets.check_growth(ctx, elements.len())?;
     targets.afford_lookups()?;
+
     let plan = targets.plan(|mut found, previous, edits| {
         let Some(len) = array_len(&found) else {
             return Ok(None);
@@ -58,15 +63,17 @@ fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, index: Option<i64>) -> Outcome {
         edits.push(found.edit(Action::Insert(elements.as_slice().into())));
         Ok(Some(*previous.unwrap_or(&len) + args.len() - first))
     })?;
+
     plan.reply(&mut ctx.reply, NO_ARRAY, |reply, len| reply.count(*len))?;
     commit(ctx, &key, plan.edits, event);
     Ok(())
 }
 
-/// Replies: the new lengths.
+/// `JSON.ARRTRIM key path start stop`. Replies: the new lengths.
 pub(super) fn arrtrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let start = parse_index(args.get(3))?;
     let stop = parse_index(args.get(4))?;
+
     let key = ctx.key(args.get(1));
     let targets = Targets::find(ctx, args, &key, args.get(2))?;
     targets.afford_lookups()?;
@@ -76,7 +83,7 @@ pub(super) fn arrtrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         };
         let old = previous.cloned().unwrap_or(0..len);
         // Unlike in LTRIM, a `stop` before the first element keeps that element.
-        let [first, last] = [start, stop].map(|it| position_of(it, old.len()).unwrap_or(0));
+        let [first, last] = [start, stop].map(|index| position_of(index, old.len()).unwrap_or(0));
         let end = old.len().min(last.saturating_add(1));
         let kept = old.start + first.min(end)..old.start + end;
         for (from, count) in [(0, kept.start), (kept.end, len - kept.end)] {
@@ -84,7 +91,10 @@ pub(super) fn arrtrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
         Ok(Some(kept))
     })?;
-    plan.reply(&mut ctx.reply, NO_ARRAY, |reply, it| reply.count(it.len()))?;
+
+    plan.reply(&mut ctx.reply, NO_ARRAY, |reply, kept| {
+        reply.count(kept.len())
+    })?;
     commit(ctx, &key, plan.edits, "json.arrtrim");
     Ok(())
 }
@@ -98,7 +108,8 @@ struct Popped<'a> {
     element: Option<Match<'a>>,
 }
 
-/// Replies: the removed elements, and null for an empty array.
+/// `JSON.ARRPOP key [FORMAT format] [path [index]]`. Replies: the removed elements, and null for an
+/// empty array.
 pub(super) fn arrpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut options = Options::from(args, 2);
     let expand = pop_format(ctx, &mut options)?;
@@ -107,23 +118,26 @@ pub(super) fn arrpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if expand.is_some() && is_legacy(path) {
         return Err(error("Legacy paths are supported only with FORMAT STRINGS"));
     }
+
     let key = ctx.key(args.get(1));
     let targets = Targets::find(ctx, args, &key, path)?;
     targets.afford_lookups()?;
     let mut plan = targets.plan(|found, previous: Option<&Popped<'_>>, edits| {
-        let gap = previous.map_or(0..0, |it| it.gap.clone());
+        let gap = previous.map_or(0..0, |popped| popped.gap.clone());
         Ok(array_len(&found).map(|len| pop(found, len, gap, index, edits)))
     })?;
+
     edit::sort(&mut plan.edits);
     let plan = plan.map(|popped, removals| {
         let Match { value, location } = popped.element?;
         // The reply shows an element without what the command removes from arrays inside it.
-        let later = &removals[removals.partition_point(|it| it.location <= location)..];
-        let inner = &later[..later.partition_point(|it| it.location.starts_with(&location))];
+        let later = &removals[removals.partition_point(|edit| edit.location <= location)..];
+        let inner = &later[..later.partition_point(|edit| edit.location.starts_with(&location))];
         let mut bytes = Vec::new();
         pack_without(value, inner, location.len(), &mut bytes);
         Some(bytes)
     });
+
     plan.reply(&mut ctx.reply, NO_ARRAY, |reply, element| match element {
         Some(value) => expand.unwrap_or(reply_json)(reply, ValueRef::packed(value)),
         None => reply.null(),
@@ -136,15 +150,20 @@ pub(super) fn arrpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// locations of the sorted `removals`. It does not read those, so nested matches do not copy them once for each level.
 fn pack_without(value: ValueRef<'_>, mut removals: &[Edit<'_>], depth: usize, out: &mut Vec<u8>) {
     if removals.is_empty() {
-        return value.pack(out);
+        value.pack(out);
+        return;
     }
+
     let is_object = value.view() == View::Object;
     let start = packed::open(out);
     for (position, (name, child)) in value.children().enumerate() {
         let own;
         (own, removals) =
-            removals.split_at(removals.partition_point(|it| it.location[depth] == position));
-        if own.first().is_some_and(|it| it.location.len() == depth + 1) {
+            removals.split_at(removals.partition_point(|edit| edit.location[depth] == position));
+        if own
+            .first()
+            .is_some_and(|edit| edit.location.len() == depth + 1)
+        {
             continue;
         }
         if is_object {
@@ -167,11 +186,14 @@ fn pop<'a>(
     let Some(last) = left.checked_sub(1) else {
         return Popped { gap, element: None };
     };
+
+    // The gap holds the elements that earlier matches of the same array have popped.
     let (position, gap) = match position_of(index, left).unwrap_or(0).min(last) {
         position if gap.is_empty() => (position, position..position + 1),
         position if position < gap.start => (position, position..gap.end),
         _ => (gap.end, gap.start..gap.end + 1),
     };
+
     array.location.push(position);
     let element = array.value.element(position);
     let location = array.location.clone();

@@ -116,9 +116,9 @@ impl<'a> Targets<'a> {
         check_growth(ctx, &self.budget, self.root, self.matches.len(), bytes)
     }
 
-    /// Takes the steps for passing the packed piece in which each match has its children.
+    /// Charges the budget for scanning the children of each match.
     pub(super) fn afford_lookups(&self) -> Outcome {
-        let steps = self.matches.iter().map(|it| scan_steps(it.value));
+        let steps = self.matches.iter().map(|found| scan_steps(found.value));
         Ok(self.budget.spend(self.root, steps.sum())?)
     }
 
@@ -134,9 +134,12 @@ impl<'a> Targets<'a> {
         let mut results = Vec::<Option<R>>::new();
         let mut edits = Vec::new();
         for (index, found) in self.matches.into_iter().enumerate() {
-            let previous = repeats.get(index).and_then(|it| results[(*it)?].as_ref());
+            let previous = repeats
+                .get(index)
+                .and_then(|earlier| results[(*earlier)?].as_ref());
             results.push(step(found, previous, &mut edits)?);
         }
+
         let is_legacy = self.is_legacy;
         Ok(Plan {
             results,
@@ -192,6 +195,7 @@ impl<'e, R> Plan<'e, R> {
             write(reply, last.ok_or(no_result)?);
             return Ok(());
         }
+
         reply.array(self.results.len());
         for result in &self.results {
             match result {
@@ -214,8 +218,10 @@ pub(super) fn commit(
         return;
     }
     edit::sort(&mut edits);
+
     let db = ctx.keyspace.db(ctx.db);
     let mut entry = db.edit(key).expect("the edits are for a key that exists");
+
     let mut new = Vec::new();
     if let Some(old) = module::packed(entry.as_ref(), &JSON) {
         new.reserve(old.len() + 64);
@@ -224,7 +230,8 @@ pub(super) fn commit(
             && let Some(bytes) = module::resize_packed(&mut entry, new.len())
         {
             bytes.copy_from_slice(&new);
-            return changed(ctx, key, event);
+            changed(ctx, key, event);
+            return;
         }
     } else if let Some(document) = module::boxed_mut::<Document>(&mut entry) {
         let garbage = document.apply(&edits);
@@ -233,9 +240,11 @@ pub(super) fn commit(
             db.discard_module(Box::new(garbage));
         }
         if new.is_empty() {
-            return changed(ctx, key, event);
+            changed(ctx, key, event);
+            return;
         }
     }
+
     // The document has changed its form, from packed to a tree or back.
     store(ctx, key, &new, event);
 }

@@ -32,6 +32,7 @@ struct GetRequest<'a> {
 }
 
 impl<'a> GetRequest<'a> {
+    /// Parses the options and paths of `JSON.GET`, which may come in any order.
     fn read(ctx: &Ctx<'_>, args: &Args<'a>) -> Result<Self, CmdError> {
         let mut request = Self::default();
         let mut options = Options::from(args, 2);
@@ -72,12 +73,14 @@ impl<'a> GetRequest<'a> {
     }
 }
 
-/// Replies: JSON text. For several paths it is an object whose names are the paths.
+/// `JSON.GET key [INDENT text] [NEWLINE text] [SPACE text] [FORMAT format] [path ...]`. Replies:
+/// JSON text. For several paths it is an object whose names are the paths.
 pub(super) fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = GetRequest::read(ctx, args)?;
     let key = ctx.key(args.get(1));
     let limit = text_limit(ctx);
     let path = parse_path(request.first_path.unwrap_or(DEFAULT_PATH));
+
     if request.is_plain()
         && let Ok(path) = &path
         && let Some(steps) = path.steps()
@@ -94,6 +97,7 @@ pub(super) fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             reply_text(reply, printer)
         });
     }
+
     let budget = budget_of(ctx, args);
     read(ctx, &key, &mut |root, reply| {
         let Some(root) = root else {
@@ -103,6 +107,7 @@ pub(super) fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         if let Some(write) = request.expand {
             return get_expanded(reply, root, &request, &budget, write);
         }
+
         // White space can multiply the size of the text, which is then copied to the reply.
         let affordable = if request.style.is_compact() {
             usize::MAX
@@ -112,6 +117,7 @@ pub(super) fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             }
             budget.memory_left() / 2
         };
+
         let mut printer = Printer::new(request.style, limit.min(affordable));
         if request.more_paths.is_empty() {
             let path = path.as_ref().map_err(CmdError::clone)?;
@@ -119,6 +125,7 @@ pub(super) fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         } else {
             print_object(&mut printer, root, &request, &budget)?;
         }
+
         if affordable < limit && printer.is_cut() {
             return Err(OverBudget::Memory.into());
         }
@@ -169,6 +176,7 @@ fn print_object(
     for arg in request.paths() {
         is_legacy &= parse_path(arg)?.is_legacy();
     }
+
     let mut seen = BTreeSet::new();
     printer.open(true);
     for arg in request.paths().filter(|arg| seen.insert(*arg)) {
@@ -202,13 +210,15 @@ fn get_expanded(
     outcome.inspect_err(|_| reply.buf.truncate(mark))
 }
 
-/// Replies: for each key the text that `JSON.GET` returns, and null where the key has no document or the path no match. An
-/// exceeded limit is an error of the whole command: a null would say that nothing matches.
+/// `JSON.MGET key [key ...] path`. Replies: for each key the text that `JSON.GET` returns, and null
+/// where the key has no document or the path no match. An exceeded limit is an error of the whole
+/// command: a null would say that nothing matches.
 pub(super) fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let last = args.len() - 1;
     let path = Path::parse(utf8(args.get(last))?);
     let limit = text_limit(ctx);
     let budget = budget_of(ctx, args);
+
     let mark = ctx.reply.buf.mark();
     let mut failure = None;
     ctx.reply.array(last - 1);
@@ -231,13 +241,16 @@ pub(super) fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             Err(error) => failure = Some(error),
         }
     });
-    failure.map_or(Ok(()), |error| {
+
+    if let Some(error) = failure {
         ctx.reply.buf.truncate(mark);
-        Err(error)
-    })
+        return Err(error);
+    }
+    Ok(())
 }
 
-/// Replies: the matches as nested arrays, each of which begins with `{` or `[`.
+/// `JSON.RESP key [path]`. Replies: the matches as nested arrays, each of which begins with `{` or
+/// `[`.
 pub(super) fn resp(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let budget = budget_of(ctx, args);
@@ -246,6 +259,7 @@ pub(super) fn resp(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             reply.null();
             return Ok(());
         };
+
         let path = parse_path(path_arg(args))?;
         with_values(&path, root, &budget, &mut |values| {
             afford_reply(&budget, root, shown(values, path.is_legacy()))?;

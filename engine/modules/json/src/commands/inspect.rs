@@ -34,7 +34,7 @@ fn fail(reply: &mut Reply<'_>, failure: &Option<CmdError>) -> Outcome {
 
 /// Replies to a request of the form `COMMAND key [path]`: for all matches of a JSONPath, or for the first match of a
 /// legacy path. `write` replies for one value, or returns false without a reply if the value has the wrong type.
-/// `steps` tells what that costs.
+/// `steps` returns the cost of one value for the budget.
 fn describe(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
@@ -45,6 +45,7 @@ fn describe(
     let key = ctx.key(args.get(1));
     let arg = path_arg(args);
     let budget = budget_of(ctx, args);
+
     read(ctx, &key, &mut |root, reply| {
         let Some(root) = root else {
             return if is_legacy(arg) {
@@ -53,6 +54,7 @@ fn describe(
                 fail(reply, &failures.no_key)
             };
         };
+
         let path = parse_path(arg)?;
         with_matches(&path, root, &budget, &mut |values| match values {
             _ if !path.is_legacy() => {
@@ -146,7 +148,8 @@ pub(super) fn objkeys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// Replies: the index of the first equal element from `start` to before `stop`, or -1. A `stop` of 0 is the end.
+/// `JSON.ARRINDEX key path value [start [stop]]`. Replies: the index of the first equal element from
+/// `start` to before `stop`, or -1. A `stop` of 0 is the end.
 pub(super) fn arrindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     static FAILURES: Failures = Failures {
         no_key: Some(NO_PATH),
@@ -154,6 +157,7 @@ pub(super) fn arrindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         no_match: Some(NO_PATH),
         wrong_type: error("WRONGTYPE wrong type of path value - expected array"),
     };
+
     // As a document, a large object has an index of its names, so comparing it does not take quadratic time.
     let wanted = Document::new(&parse_json(ctx, args.get(3), "ERR ")?.bytes);
     let start = args.try_get(4).map_or(Ok(0), parse_index)?;
@@ -161,6 +165,7 @@ pub(super) fn arrindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 6 {
         return Err(ctx.arity_error());
     }
+
     let search = |array: ValueRef<'_>| {
         let len = array.child_count();
         let [start, end] = [start, stop].map(|index| position_of(index, len).unwrap_or(0));
@@ -170,6 +175,7 @@ pub(super) fn arrindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let found = elements.find(|(_, (_, element))| element.equals(wanted.root()));
         found.map(|(position, _)| position)
     };
+
     // A short path can match one large array many thousand times. Each such array is searched only once.
     let searched = RefCell::new(BTreeMap::new());
     describe(ctx, args, &FAILURES, scan_steps, &|reply, array| {
@@ -203,11 +209,13 @@ fn reply_type(reply: &mut Reply<'_>, value: ValueRef<'_>) {
     });
 }
 
-/// Replies: the names of the types. RESP3 has one more array around that reply.
+/// `JSON.TYPE key [path]`. Replies: the names of the types. RESP3 has one more array around that
+/// reply.
 pub(super) fn type_of(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let arg = path_arg(args);
     let budget = budget_of(ctx, args);
+
     read(ctx, &key, &mut |root, reply| {
         let mut answer = |values: Option<&[ValueRef<'_>]>| {
             if reply.is_resp3() {
@@ -220,9 +228,10 @@ pub(super) fn type_of(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             }
             Ok(())
         };
+
         match (root, parse_path(arg)) {
             (Some(root), Ok(path)) => {
-                with_matches(&path, root, &budget, &mut |it| answer(Some(it)))
+                with_matches(&path, root, &budget, &mut |values| answer(Some(values)))
             }
             (Some(_), Err(error)) if !is_legacy(arg) => Err(error),
             _ => answer(None),
@@ -241,13 +250,17 @@ pub(super) fn debug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !is(args.get(1), "memory") {
         return Err(error("ERR unknown subcommand - try `JSON.DEBUG HELP`"));
     }
+
     let key = ctx.key(args.try_get(2).ok_or_else(|| ctx.arity_error())?);
     let arg = args.try_get(3).unwrap_or(DEFAULT_PATH);
     let budget = budget_of(ctx, args);
+
     read(ctx, &key, &mut |root, reply| {
         let mut answer = |values: &[ValueRef<'_>]| {
             match (is_legacy(arg), values) {
-                (false, _) => reply_each(reply, values, &|reply, it| reply.count(it.memory())),
+                (false, _) => {
+                    reply_each(reply, values, &|reply, value| reply.count(value.memory()))
+                }
                 (true, [first, ..]) => reply.count(first.memory()),
                 (true, []) if root.is_some() => return Err(NO_PATH),
                 (true, []) => reply.integer(0),

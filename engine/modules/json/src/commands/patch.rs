@@ -34,13 +34,14 @@ impl<'p> Patch<'p> {
         change::sort(&mut matches);
         // Merging a patch a second time changes nothing.
         matches.dedup_by(|one, other| one.location == other.location);
+
         let mut edits = Vec::new();
         let mut rest = &matches[..];
         while let [outer, later @ ..] = rest {
             let mut location = outer.location.clone();
             let inner;
-            (inner, rest) =
-                later.split_at(later.partition_point(|it| it.location.starts_with(&location)));
+            (inner, rest) = later
+                .split_at(later.partition_point(|found| found.location.starts_with(&location)));
             if inner.is_empty() {
                 let patch = self.bytes;
                 let stripped = &self.stripped;
@@ -120,13 +121,20 @@ fn merge<'p>(
     if target.view() != View::Object || packed::shape(patch) != Some(Shape::Object) {
         let location = location.clone();
         let action = Action::Set(stripped.into());
-        return edits.push(Edit { location, action });
+        edits.push(Edit { location, action });
+        return;
     }
+
     let mut kept = Run::of(stripped);
     let mut added = Vec::new();
     let edits_before = edits.len();
     for member in Run::of(patch) {
-        let new = (!is_null(member.value)).then(|| kept.next()).flatten();
+        // `stripped` has the same members in the same order, except those that are null.
+        let new = if is_null(member.value) {
+            None
+        } else {
+            kept.next()
+        };
         match (target.member(packed::body(member.name)), new) {
             (Some((position, child)), Some(new)) => {
                 location.push(position);
@@ -143,6 +151,7 @@ fn merge<'p>(
             (None, None) => {}
         }
     }
+
     if !added.is_empty() || edits.len() == edits_before {
         let action = Action::Insert(added.into());
         edits.push(Edit::below(location, Edit::END, action));

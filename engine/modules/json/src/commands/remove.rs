@@ -9,7 +9,7 @@ use dovetail_command::{Ctx, Outcome};
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_resp::Args;
 
-/// Removes the key instead if the path is the root, or if the root would be left empty.
+/// `JSON.DEL key [path]`. Removes the key if the path is the root, or the root would be left empty.
 ///
 /// Replies: the number of removed values, not counting those inside another one.
 pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -18,30 +18,42 @@ pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.integer(0);
         return Ok(());
     };
+
     let mut matches = locate(&parse_path(path_arg(args))?, root, &budget_of(ctx, args))?;
     keep_outermost(&mut matches);
     let count = matches.len();
-    let children = matches.iter().filter(|it| it.location.len() == 1).count();
-    let is_root = matches.first().is_some_and(|it| it.location.is_empty());
+    let children = matches
+        .iter()
+        .filter(|found| found.location.len() == 1)
+        .count();
+    let is_root = matches
+        .first()
+        .is_some_and(|found| found.location.is_empty());
+
     if is_root || (children > 0 && children == root.child_count()) {
         ctx.keyspace.db(ctx.db).remove(&key);
         ctx.notify(EventClasses::MODULE, "json.del", key.bytes);
         // With the path of the request, older versions of the module would keep an empty document.
         ctx.propagate_as(&[args.get(0), key.bytes, b"$"]);
     } else {
-        let edits = matches.into_iter().map(|it| it.edit(Action::Remove(1)));
+        let edits = matches
+            .into_iter()
+            .map(|found| found.edit(Action::Remove(1)));
         let edits = edits.collect();
         commit(ctx, &key, edits, "json.del");
     }
+
     ctx.reply.count(count);
     Ok(())
 }
 
-/// Replies: the number of values that were not empty or zero before, not counting those inside another match.
+/// `JSON.CLEAR key [path]`. Empties containers and sets numbers to zero. Replies: the number of
+/// values that were not empty or zero before, not counting those inside another match.
 pub(super) fn clear(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let mut matches = Targets::find(ctx, args, &key, path_arg(args))?.matches;
     keep_outermost(&mut matches);
+
     let mut edits = Vec::new();
     for found in matches {
         let mut cleared = Vec::new();
@@ -56,6 +68,7 @@ pub(super) fn clear(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
         edits.push(found.edit(Action::Set(cleared.into())));
     }
+
     ctx.reply.count(edits.len());
     commit(ctx, &key, edits, "json.clear");
     Ok(())

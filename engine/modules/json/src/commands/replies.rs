@@ -69,7 +69,7 @@ pub(super) fn expanded_format(name: &[u8]) -> Result<WriteValue, CmdError> {
 
 /// Writes the text of a JSON value, or of an array of such values, with the types of RESP3. Other text stays a string.
 pub fn reply_text_expanded(reply: &mut Reply<'_>, json: &[u8]) {
-    match str::from_utf8(json).map(|it| text::parse(it, DEPTH_MAX + 1)) {
+    match str::from_utf8(json).map(|json| text::parse(json, DEPTH_MAX + 1)) {
         Ok(Ok(parsed)) => reply_expanded(reply, ValueRef::packed(&parsed.bytes)),
         _ => reply.bulk(json),
     }

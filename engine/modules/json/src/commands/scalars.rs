@@ -58,17 +58,20 @@ pub(super) const POWER: Operation = Operation {
     on_floats: f64::powf,
 };
 
-/// Replies: the new numbers. In RESP3 they are an array for either dialect of paths, in RESP2 they are JSON text.
+/// Applies `operation` to the matched numbers, as in `JSON.NUMINCRBY key path number`. Replies: the
+/// new numbers. In RESP3 they are an array for either dialect of paths, in RESP2 they are JSON text.
 pub(super) fn calculate(ctx: &mut Ctx<'_>, args: &Args<'_>, operation: &Operation) -> Outcome {
     const NO_NUMBER: CmdError = error("ERR Path does not exist or does not contains a number");
     let key = ctx.key(args.get(1));
     let targets = Targets::find(ctx, args, &key, args.get(2))?;
+
     // As in Redis, an invalid operand is an error only if a number is matched.
     let parsed = parse_json(ctx, args.get(3), "ERR ");
-    let operand = parsed.and_then(|it| match packed::view(&it.bytes) {
+    let operand = parsed.and_then(|parsed| match packed::view(&parsed.bytes) {
         View::Number(number) => Ok(number),
         _ => Err(error("bad input number")),
     });
+
     // Before 8.8, Redis lets integers wrap around. Its replica must follow, and its AOF must load.
     let wraps = ctx.replays_records();
     let mut plan = targets.plan(|found, previous, edits| {
@@ -81,6 +84,7 @@ pub(super) fn calculate(ctx: &mut Ctx<'_>, args: &Args<'_>, operation: &Operatio
         edits.push(found.edit(Action::Set(bytes.into())));
         Ok(Some(new))
     })?;
+
     if ctx.reply.is_resp3() {
         plan.is_legacy = false;
         plan.reply(&mut ctx.reply, NO_NUMBER, |reply, new| {
@@ -94,6 +98,7 @@ pub(super) fn calculate(ctx: &mut Ctx<'_>, args: &Args<'_>, operation: &Operatio
         }
         ctx.reply.bulk(&json);
     }
+
     commit(ctx, &key, plan.edits, operation.event);
     Ok(())
 }
@@ -111,18 +116,21 @@ fn print_array(numbers: &[Option<Number>], out: &mut Vec<u8>) {
     out.push(b']');
 }
 
-/// Replies: the new values; as 1 and 0 for a JSONPath, as `true` or `false` for a legacy path.
+/// `JSON.TOGGLE key path`. Replies: the new values; as 1 and 0 for a JSONPath, as `true` or `false`
+/// for a legacy path.
 pub(super) fn toggle(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let plan = Targets::find(ctx, args, &key, args.get(2))?.plan(|found, previous, edits| {
         let View::Bool(old) = found.value.view() else {
             return Ok(None);
         };
-        let (new, mut bytes): (bool, _) = (!*previous.unwrap_or(&old), Vec::new());
+        let new: bool = !*previous.unwrap_or(&old);
+        let mut bytes = Vec::new();
         packed::push_bool(&mut bytes, new);
         edits.push(found.edit(Action::Set(bytes.into())));
         Ok(Some(new))
     })?;
+
     let no_bool = error("ERR Path does not exist or not a bool");
     plan.reply(&mut ctx.reply, no_bool, |reply, new| {
         if plan.is_legacy {
@@ -135,7 +143,7 @@ pub(super) fn toggle(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Replies: the new lengths, in bytes.
+/// `JSON.STRAPPEND key [path] string`. Replies: the new lengths, in bytes.
 pub(super) fn strappend(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (path, json) = match args.try_get(3) {
         Some(json) => (args.get(2), json),
@@ -143,23 +151,26 @@ pub(super) fn strappend(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let key = ctx.key(args.get(1));
     let targets = Targets::find(ctx, args, &key, path)?;
+
     // As in Redis, an invalid argument is an error only if a string is matched.
     let parsed = parse_json(ctx, json, "ERR ");
-    let more = match parsed.as_ref().map(|it| packed::view(&it.bytes)) {
-        Ok(View::String(more)) => Ok(more),
+    let suffix = match parsed.as_ref().map(|parsed| packed::view(&parsed.bytes)) {
+        Ok(View::String(suffix)) => Ok(suffix),
         Ok(_) => Err(EXPECTED_STRING),
         Err(error) => Err(error.clone()),
     };
+
     targets.check_growth(ctx, json.len())?;
     let plan = targets.plan(|found, previous, edits| {
         let View::String(old) = found.value.view() else {
             return Ok(None);
         };
-        let more = more.clone()?;
-        let len = LengthLimit::of(ctx).check_sum(*previous.unwrap_or(&old.len()), more.len())?;
-        edits.push(found.edit(Action::Extend(more)));
+        let suffix = suffix.clone()?;
+        let len = LengthLimit::of(ctx).check_sum(*previous.unwrap_or(&old.len()), suffix.len())?;
+        edits.push(found.edit(Action::Extend(suffix)));
         Ok(Some(len))
     })?;
+
     let no_string = error("ERR Path does not exist or not a string");
     plan.reply(&mut ctx.reply, no_string, |reply, len| reply.count(*len))?;
     commit(ctx, &key, plan.edits, "json.strappend");

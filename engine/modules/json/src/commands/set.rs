@@ -43,11 +43,13 @@ impl Write<'_> {
     }
 }
 
-/// Replies: OK, or null if the condition does not hold or the parent of the path is missing.
+/// `JSON.SET key path value [NX | XX] [FPHA type] [FORMAT format]`. Replies: OK, or null if the
+/// condition does not hold or the parent of the path is missing.
 pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (condition, narrow) = set_options(ctx, args)?;
     let key = ctx.key(args.get(1));
     let root = peek(ctx, &key)?;
+
     let mut value = parse_json(ctx, args.get(3), "")?;
     if let Some(narrow) = narrow {
         let mut rounded = Vec::new();
@@ -55,6 +57,7 @@ pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         fits.ok_or(error("ERR value out of range for the FPHA type"))?;
         value.bytes = rounded;
     }
+
     let write = plan_set(
         ctx,
         &budget_of(ctx, args),
@@ -64,6 +67,7 @@ pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         condition,
     )?;
     let is_done = write.perform(ctx, &key, "json.set");
+
     if is_done && args.iter_from(4).any(|arg| is(arg, "fpha")) {
         // Servers before Redis 8.8 do not know the option.
         let json = text::text_of(ValueRef::packed(&value.bytes));
@@ -132,10 +136,12 @@ fn plan_set<'v>(
             _ => create(arg, value),
         };
     };
+
     let path = parse_path(arg)?;
     if path.is_root() && condition != Condition::IfMissing {
         return Ok(Write::Whole(&value.bytes));
     }
+
     let matches = locate(&path, root, budget)?;
     match (matches.is_empty(), condition) {
         (true, Condition::IfExists) => return Ok(Write::Nothing),
@@ -143,6 +149,7 @@ fn plan_set<'v>(
         (true, _) | (_, Condition::IfMissing) => return add_member(ctx, root, &path, value),
         (false, _) => check_growth(ctx, budget, root, matches.len(), value.bytes.len())?,
     }
+
     let mut edits = Vec::with_capacity(matches.len());
     for found in matches {
         found.check_depth(ctx, value.depth)?;
@@ -167,11 +174,12 @@ fn add_member<'v>(
     value: &Parsed,
 ) -> Result<Write<'v>, CmdError> {
     let steps = path.steps().ok_or(error("Err wrong static path"))?;
-    let Some((parents, Step::Name(name))) = steps.clone().enumerate().last() else {
+    let Some((parent_count, Step::Name(name))) = steps.clone().enumerate().last() else {
         return Err(error("ERR array index out of range"));
     };
+
     let mut parent = Match::root(root);
-    for step in steps.take(parents) {
+    for step in steps.take(parent_count) {
         let Some(child) = step.follow(parent.value) else {
             return Ok(Write::Nothing);
         };
@@ -180,6 +188,7 @@ fn add_member<'v>(
     if parent.value.view() != View::Object {
         return Ok(Write::Nothing);
     }
+
     parent.check_depth(ctx, 1 + value.depth)?;
     let mut member = Vec::with_capacity(name.len() + value.bytes.len() + 2);
     packed::push_string(&mut member, name);
@@ -189,78 +198,97 @@ fn add_member<'v>(
     Ok(Write::Edits(vec![edit]))
 }
 
-/// Checks all writes against the documents as they are, then performs them in order. A write whose path has no place
-/// is skipped: either at the check, or because an earlier write has removed that place.
+/// `JSON.MSET key path value [key path value ...]`. Checks all writes against the documents as they
+/// are, then performs them in order. A write whose path has no place is skipped: either at the
+/// check, or because an earlier write has removed that place.
 pub(super) fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() % 3 != 1 {
         return Err(ctx.arity_error());
     }
+
     let budget = budget_of(ctx, args);
     let mut writes = Vec::with_capacity(args.len() / 3);
-    for at in (1..args.len()).step_by(3) {
-        let key = ctx.key(args.get(at));
-        let arg = args.get(at + 1);
+    for key_index in (1..args.len()).step_by(3) {
+        let key = ctx.key(args.get(key_index));
+        let arg = args.get(key_index + 1);
         let root = peek(ctx, &key)?;
-        let value = parse_json(ctx, args.get(at + 2), "")?;
+        let value = parse_json(ctx, args.get(key_index + 2), "")?;
         budget.set_document(key.hash);
         let write = plan_set(ctx, &budget, root, arg, &value, Condition::Always)?;
         if !matches!(write, Write::Nothing) {
-            writes.push((at, value));
+            writes.push((key_index, value));
         }
     }
+
     if !ctx.replays_records() {
         rehearse(ctx, args, &budget, &writes)?;
     }
+
     // The writes are paid for. From here on, running out of budget would leave some of them undone.
     let paid = PathBudget::new(Budget::new(Limits::NONE));
     let mut performed = vec![args.get(0)];
-    for (at, value) in &writes {
-        let key = ctx.key(args.get(*at));
-        let arg = args.get(at + 1);
+    for (key_index, value) in &writes {
+        let key = ctx.key(args.get(*key_index));
+        let arg = args.get(key_index + 1);
         let plan = |root| plan_set(ctx, &paid, root, arg, value, Condition::Always);
         if let Ok(write) = peek(ctx, &key).and_then(plan)
             && write.perform(ctx, &key, "json.mset")
         {
-            performed.extend(args.iter_from(*at).take(3));
+            performed.extend(args.iter_from(*key_index).take(3));
         }
     }
-    if (2..args.len()).contains(&performed.len()) {
+
+    let is_partial = (2..args.len()).contains(&performed.len());
+    if is_partial {
         // A replica has other limits, so it might not skip the same writes.
         ctx.propagate_as(&performed);
     }
     reply_done(ctx, true)
 }
 
-/// Tries the `writes` of `JSON.MSET` on a copy of each document whose cost the check could not see: a path with several matches
-/// follows another write, which may have multiplied them. Each write has the index of its key in `args`.
+/// Tries the `writes` of `JSON.MSET` on copies of the documents, to charge costs that the first
+/// check could not see: an earlier write to the same key may multiply the matches of a later path.
+/// Each write comes with the index of its key in `args`.
 fn rehearse(
     ctx: &Ctx<'_>,
     args: &Args<'_>,
     budget: &PathBudget,
     writes: &[(usize, Parsed)],
 ) -> Outcome {
-    let is_query = |at: usize| parse_path(args.get(at + 1)).is_ok_and(|it| it.steps().is_none());
-    if !writes.iter().skip(1).any(|(at, _)| is_query(*at)) {
+    let is_query = |key_index: usize| {
+        parse_path(args.get(key_index + 1)).is_ok_and(|path| path.steps().is_none())
+    };
+    if !writes
+        .iter()
+        .skip(1)
+        .any(|(key_index, _)| is_query(*key_index))
+    {
         return Ok(());
     }
+
     let mut by_key: Vec<_> = writes.iter().collect();
-    by_key.sort_by_key(|(at, _)| args.get(*at));
+    by_key.sort_by_key(|(key_index, _)| args.get(*key_index));
     for writes in by_key.chunk_by(|one, next| args.get(one.0) == args.get(next.0)) {
         let key = ctx.key(args.get(writes[0].0));
-        if !writes[1..].iter().any(|(at, _)| is_query(*at)) {
+        if !writes[1..]
+            .iter()
+            .any(|(key_index, _)| is_query(*key_index))
+        {
             continue;
         }
         // A new key accepts only the path of the root.
         let Some(root) = peek(ctx, &key)? else {
             continue;
         };
+
         budget.set_document(key.hash);
         // The original is measured now, so that the copy cannot raise the limits by growing.
         budget.allow_for(root);
         budget.reserve(root, 2 * root.memory())?;
+
         let mut copy = Document::new(&root.to_packed());
-        for (at, value) in writes {
-            let arg = args.get(at + 1);
+        for (key_index, value) in writes {
+            let arg = args.get(key_index + 1);
             match plan_set(
                 ctx,
                 budget,
@@ -285,17 +313,19 @@ fn rehearse(
     Ok(())
 }
 
-/// Replies: OK, or null if the parent of the path is missing.
+/// `JSON.MERGE key path patch`. Replies: OK, or null if the parent of the path is missing.
 pub(super) fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut options = Options::from(args, 4);
     while let Some(arg) = options.next() {
         format_option(ctx, arg, &mut options)?;
     }
+
     let key = ctx.key(args.get(1));
     let arg = args.get(2);
     let root = peek(ctx, &key)?;
     let value = parse_json(ctx, args.get(3), "")?;
     let patch = Patch::new(&value.bytes);
+
     let write = match root {
         None => create(arg, &value)?,
         Some(root) => {
@@ -303,9 +333,9 @@ pub(super) fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             let budget = budget_of(ctx, args);
             let matches = locate(&path, root, &budget)?;
             check_growth(ctx, &budget, root, matches.len(), patch::cost(&value.bytes))?;
-            matches
-                .iter()
-                .try_for_each(|found| found.check_depth(ctx, value.depth))?;
+            for found in &matches {
+                found.check_depth(ctx, value.depth)?;
+            }
             if matches.is_empty() {
                 add_member(ctx, root, &path, &value)?
             } else {
@@ -313,6 +343,7 @@ pub(super) fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             }
         }
     };
+
     let is_done = write.perform(ctx, &key, "json.merge");
     reply_done(ctx, is_done)
 }

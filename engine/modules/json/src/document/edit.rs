@@ -106,6 +106,7 @@ pub(super) fn edit_large<'e>(
     if let Some(new) = replacement(edits, depth) {
         return Some(Cow::Borrowed(new));
     }
+
     match &mut large.content {
         Content::String(text) => extend(text, edits),
         Content::Container(container) => {
@@ -163,6 +164,7 @@ impl Level {
             let target = group[0].location[depth];
             self.copy_entries(&mut run, position, target, out);
             position = target;
+
             let inner = self.arrive(group, out);
             if !inner.is_empty()
                 && target >= self.removed_until
@@ -173,6 +175,7 @@ impl Level {
                 position += 1;
             }
         }
+
         self.copy_entries(&mut run, position, Edit::END, out);
     }
 
@@ -200,6 +203,7 @@ impl Level {
         };
         let from = container.piece_at(edits[0].location[depth]);
         let to = container.piece_at(last) + 1;
+
         let mut new = Vec::new();
         let mut old_names = Vec::new();
         let mut new_names = Vec::new();
@@ -213,23 +217,32 @@ impl Level {
                 new.push(piece);
                 continue;
             }
+
             // Most edits keep the names of the piece. Then the names need no hashing, unless the piece is split.
-            let changes_list = |it: &Edit<'_>| it.is_for_parent() && it.location.len() == depth + 1;
+            let changes_list =
+                |edit: &Edit<'_>| edit.is_for_parent() && edit.location.len() == depth + 1;
             let keeps_names = self.removed_until <= piece.first && !own.iter().any(changes_list);
             if container.index.is_some() && !keeps_names {
                 piece.postings(&mut old_names);
             }
+
             let label = piece.label;
             let begin = new.len();
             container.piece_memory -= piece.body.memory();
             self.edit_piece(piece, container.has_names, own, &mut new, garbage);
-            let made = &mut new[begin..];
-            tree::set_labels(made, label);
-            container.piece_memory += made.iter().map(|it| it.body.memory()).sum::<usize>();
+            let new_pieces = &mut new[begin..];
+            tree::set_labels(new_pieces, label);
+            container.piece_memory += new_pieces
+                .iter()
+                .map(|piece| piece.body.memory())
+                .sum::<usize>();
+
             if let Some(names) = &mut container.index
-                && (!keeps_names || made.len() > 1)
+                && (!keeps_names || new_pieces.len() > 1)
             {
-                made.iter().for_each(|it| it.postings(&mut new_names));
+                for piece in &*new_pieces {
+                    piece.postings(&mut new_names);
+                }
                 if keeps_names {
                     old_names.extend(new_names.iter().map(|(hash, _)| (*hash, label)));
                 }
@@ -238,6 +251,7 @@ impl Level {
                 new_names.clear();
             }
         }
+
         let intact = from + new.len();
         container.pieces.splice(from..to, new);
         if container.pieces.len() < container.pieces.capacity() / 4 {
@@ -257,8 +271,10 @@ impl Level {
         garbage: &mut Vec<Piece>,
     ) {
         if edits.is_empty() && self.removed_until >= piece.first + piece.count {
-            return garbage.push(piece);
+            garbage.push(piece);
+            return;
         }
+
         let mut out = Vec::new();
         match &mut piece.body {
             Body::Packed(bytes) => {
@@ -283,6 +299,7 @@ impl Level {
                 self.arrive(after, &mut out);
             }
         }
+
         let bytes = &out;
         tree::cut(Run { bytes, has_names }, new);
     }

@@ -59,15 +59,18 @@ impl Document {
                 Some(new.into())
             }
         };
+
         if let Some(new) = new {
             let old = std::mem::replace(self, Self::new(&new));
             garbage.push(tree::Piece::new(1, old.0));
         }
-        (!garbage.is_empty()).then(|| {
-            let content = Content::Container(Container::of_pieces(garbage, false));
-            let name = Box::default();
-            Self(Body::Large(Box::new(Large { name, content })))
-        })
+
+        if garbage.is_empty() {
+            return None;
+        }
+        let content = Content::Container(Container::of_pieces(garbage, false));
+        let name = Box::default();
+        Some(Self(Body::Large(Box::new(Large { name, content }))))
     }
 }
 

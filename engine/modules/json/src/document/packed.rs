@@ -125,6 +125,7 @@ pub(crate) fn view(value: &[u8]) -> View<'_> {
         FLOAT => Number::Float(f64::from_bits(word(&value[1..]))),
         UNSIGNED => Number::Unsigned(word(&value[1..])),
         SIGNED..SIZED => {
+            // The bytes are little-endian, and the last one is sign-extended.
             let sign = i64::from(value[value.len() - 1].cast_signed() >> 7);
             let append = |number: i64, byte: &u8| number << 8 | i64::from(*byte);
             Number::Signed(value[1..].iter().rev().fold(sign, append))

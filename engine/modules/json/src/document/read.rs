@@ -56,6 +56,7 @@ impl<'a> ValueRef<'a> {
         {
             return false;
         }
+
         match (self.view(), other.view()) {
             (View::Array, View::Array) => {
                 let mut pairs = self.children().zip(other.children());
@@ -138,12 +139,17 @@ impl<'a> Node<'a> for ValueRef<'a> {
             Some((position, Self::packed(value)))
         };
         if let Form::Packed(bytes) = self.0 {
-            let is_object = packed::shape(bytes) == Some(Shape::Object);
-            return is_object.then(|| packed::body(bytes)).and_then(in_run);
+            if packed::shape(bytes) != Some(Shape::Object) {
+                return None;
+            }
+            return in_run(packed::body(bytes));
         }
-        let object = self.container().filter(|it| it.has_names)?;
+
+        let object = self.container().filter(|container| container.has_names)?;
         object.search_for(name, |piece| match &piece.body {
-            Body::Packed(bytes) => in_run(bytes).map(|(at, value)| (piece.first + at, value)),
+            Body::Packed(bytes) => {
+                in_run(bytes).map(|(offset, value)| (piece.first + offset, value))
+            }
             Body::Large(large) => {
                 (packed::body(&large.name) == name).then(|| (piece.first, Self::large(large)))
             }
@@ -156,12 +162,15 @@ impl<'a> Node<'a> for ValueRef<'a> {
             Some(Self::packed(entry.value))
         };
         if let Form::Packed(bytes) = self.0 {
-            let is_array = packed::shape(bytes) == Some(Shape::Array);
-            return in_run(is_array.then(|| packed::body(bytes))?, position);
+            if packed::shape(bytes) != Some(Shape::Array) {
+                return None;
+            }
+            return in_run(packed::body(bytes), position);
         }
+
         let array = self
             .container()
-            .filter(|it| !it.has_names && position < it.len())?;
+            .filter(|container| !container.has_names && position < container.len())?;
         let piece = &array.pieces[array.piece_at(position)];
         match &piece.body {
             Body::Packed(bytes) => in_run(bytes, position - piece.first),

@@ -93,11 +93,13 @@ impl Large {
         let Content::Container(container) = &mut self.content else {
             return true;
         };
+
         while *budget > 0 {
             if container.index.as_mut().is_some_and(NameIndex::free_some) {
                 *budget -= 1;
                 continue;
             }
+
             let Some(piece) = container.pieces.last_mut() else {
                 return true;
             };
@@ -180,6 +182,7 @@ pub(super) fn cut(mut run: Run<'_>, out: &mut Vec<Piece>) {
         RUN_ELEMENTS
     };
     let mut push = |count, body| out.push(Piece::new(count, body));
+
     // The first `len` bytes of `pending` are the `count` entries that were read but are in no piece yet.
     let mut pending = run.bytes;
     let mut len = 0;
@@ -190,12 +193,14 @@ pub(super) fn cut(mut run: Run<'_>, out: &mut Vec<Piece>) {
             len += entry.name.len() + entry.value.len();
             count += 1;
         }
+
         // A short rest joins the run. Otherwise each insertion into a full run would split off a single entry.
         let is_rest_short = run.bytes.len() < len.min(RUN_BYTES) / 2;
         let is_full = (count >= count_max || len >= RUN_BYTES) && !is_rest_short;
         if !(is_large || is_full || run.bytes.is_empty()) {
             continue;
         }
+
         if count > 0 {
             push(count, Body::Packed(pending[..len].into()));
         }
@@ -299,13 +304,15 @@ impl Container {
         let Some(index) = &self.index else {
             return self.pieces.iter().find_map(search);
         };
-        let piece_of = |label| &self.pieces[self.pieces.partition_point(|it| it.label < label)];
+        let piece_of =
+            |label| &self.pieces[self.pieces.partition_point(|piece| piece.label < label)];
         index.labels(name).map(piece_of).find_map(search)
     }
 
     /// Asserts that the container and its descendants are consistent.
     pub(super) fn check(&self) {
         assert!(!self.pieces.is_empty(), "an empty container is packed");
+
         let mut first = 0;
         let mut label = 0;
         let mut memory = 0;
@@ -317,16 +324,20 @@ impl Container {
                     .count(),
                 Body::Large(large) => {
                     assert_eq!(large.name.is_empty(), !has_names);
-                    large.container().inspect(|child| child.check());
+                    if let Some(child) = large.container() {
+                        child.check();
+                    }
                     1
                 }
             };
+
             assert_eq!((piece.first, piece.count), (first, count));
             assert!((1..RUN_BYTES).contains(&count) && (piece.label >= label || !has_names));
             first += count;
             label = piece.label + count as u64;
             memory += piece.body.memory();
         }
+
         assert_eq!(self.piece_memory, memory);
         assert!(self.index.iter().all(|index| *index == self.new_index()));
     }

@@ -160,6 +160,7 @@ impl<'p> Path<'p> {
                 );
             }
         };
+
         let mut location = Vec::new();
         let mut node = root;
         for step in steps {

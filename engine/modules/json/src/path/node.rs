@@ -117,7 +117,9 @@ impl<'a> Node<'a> for &'a Value {
     fn children(self) -> impl Iterator<Item = (&'a [u8], Self)> {
         (0..).map_while(move |position| match self {
             Value::Array(elements) => elements.get(position).map(|value| (&[][..], value)),
-            Value::Object(members) => members.get(position).map(|it| (&it.0[..], &it.1)),
+            Value::Object(members) => members
+                .get(position)
+                .map(|(name, value)| (&name[..], value)),
             _ => None,
         })
     }

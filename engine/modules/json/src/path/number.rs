@@ -86,6 +86,7 @@ impl Unary {
 impl Binary {
     /// Applies the operator. Returns `None` after a division by zero or an overflow of a float.
     pub(super) fn apply(self, left: Number, right: Number) -> Option<Number> {
+        // Integers stay exact as long as the result fits. Everything else is computed with floats.
         let integers = left.integer().zip(right.integer());
         let exact = integers.and_then(|(left, right)| match self {
             Self::Add => left.checked_add(right),
@@ -97,6 +98,7 @@ impl Binary {
         if let Some(integer) = exact {
             return Some(Number::from_integer(integer));
         }
+
         let left = left.float();
         let right = right.float();
         Number::from_float(match self {

@@ -95,19 +95,27 @@ impl<'p> PlainSteps<'p> {
     /// Reads the step after a `[`, and returns it with the text after its `]`.
     fn bracket(&self, text: &'p [u8]) -> Option<(Step<'p>, &'p [u8])> {
         if let [quote @ (b'\'' | b'"'), text @ ..] = text {
-            let end = text.iter().position(|it| it == quote || *it == b'\\')?;
+            let end = text
+                .iter()
+                .position(|byte| byte == quote || *byte == b'\\')?;
             let rest = text[end..].strip_prefix(&[*quote, b']'])?;
             return Some((Step::Name(&text[..end]), rest));
         }
+
         let (sign, text) = text.strip_prefix(b"-").map_or((1, text), |text| (-1, text));
         // Eighteen digits always fit into an `i64`.
-        let digits = text.iter().take(18).take_while(|it| it.is_ascii_digit());
+        let digits = text
+            .iter()
+            .take(18)
+            .take_while(|byte| byte.is_ascii_digit());
         let (count, value) = digits.fold((0, 0), |(count, value), digit| {
             (count + 1, value * 10 + i64::from(digit - b'0'))
         });
+        // As in JSON, a number has no leading zero.
         if count == 0 || (count > 1 && text[0] == b'0') {
             return None;
         }
+
         let rest = text[count..].strip_prefix(b"]")?;
         let index = Index {
             value: sign * value,

@@ -64,6 +64,7 @@ impl Slice {
             1.. => (0, length),
             _ => (length - 1, -1),
         };
+
         let lowest = first.min(end);
         let highest = first.max(end);
         let bound = |index: i64| {
@@ -72,6 +73,7 @@ impl Slice {
         };
         let first = self.start.map_or(first, bound);
         let end = self.end.map_or(end, bound);
+
         let count = (end - first + step - step.signum())
             .checked_div(step)
             .filter(|&count| count > 0)?;

@@ -104,6 +104,7 @@ impl<'c> Reader<'c> {
                 self.names.close_object(&mut self.out, start);
             }
             (TAG, _) => self.typed_array(head.argument)?,
+            // The simple values 20, 21 and 22 are false, true and null.
             (SIMPLE, 20 | 21) => packed::push_bool(&mut self.out, head.minor == 21),
             (SIMPLE, 22) => packed::push_null(&mut self.out),
             _ => packed::push_number(&mut self.out, number(&head).ok_or(NOT_JSON)?),
@@ -125,10 +126,12 @@ impl<'c> Reader<'c> {
             65_536 => (2, Element::Narrow(Narrow::BF16)),
             _ => return Err(NOT_JSON),
         };
+
         let bytes = self.string(BYTES)?;
         if bytes.len() % width != 0 {
             return Err(TRUNCATED);
         }
+
         let start = packed::open(&mut self.out);
         for bytes in bytes.chunks_exact(width) {
             let bits = big_endian(bytes.iter().rev());

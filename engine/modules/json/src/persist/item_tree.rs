@@ -24,6 +24,7 @@ pub(super) fn read(items: &mut ItemReader) -> Result<Vec<u8>, Damaged> {
     Ok(out)
 }
 
+/// Reads a value that is inside `depth` containers, and appends its packed form to `out`.
 fn read_value(items: &mut ItemReader, depth: usize, out: &mut Vec<u8>) -> Result<(), Damaged> {
     match items.unsigned()? {
         NULL => packed::push_null(out),

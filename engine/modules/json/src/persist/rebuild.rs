@@ -23,6 +23,7 @@ pub(super) fn commands(root: ValueRef<'_>, key: &[u8], from: Position, out: Out<
         out(&[b"JSON.SET", key, b"$", &text_of(root)]);
         return Rebuilt::Whole;
     };
+
     let mut walk = Walk::from(large, from.0);
     while walk.offset < from.0 + LONG_BYTES
         && let Some(token) = walk.next()
@@ -38,6 +39,7 @@ pub(super) fn commands(root: ValueRef<'_>, key: &[u8], from: Position, out: Out<
             Token::Close(_) => {}
         }
     }
+
     if walk.is_finished() {
         Rebuilt::Whole
     } else {
@@ -53,16 +55,23 @@ fn begin(walk: &mut Walk<'_>, large: &Large, key: &[u8], out: Out<'_>) {
     let empty: Option<&[u8]> = match value.view() {
         View::String(_) if is_divided => Some(b"\"\""),
         View::Array if is_divided => Some(b"[]"),
-        View::Object if is_divided && value.children().all(|it| fits_path(it.0)) => Some(b"{}"),
+        View::Object if is_divided && value.children().all(|(name, _)| fits_path(name)) => {
+            Some(b"{}")
+        }
         _ => None,
     };
-    let json = empty.map_or_else(|| text_of(value), <[u8]>::to_vec);
+    let json = match empty {
+        Some(empty) => empty.to_vec(),
+        None => text_of(value),
+    };
+
     match walk.open.split_last() {
         Some((_, parents @ [_, ..])) if large.name.is_empty() => {
             out(&[b"JSON.ARRAPPEND", key, &path_to(parents), &json]);
         }
         _ => out(&[b"JSON.SET", key, &path, &json]),
     }
+
     if empty.is_none() {
         walk.leave();
     }
@@ -70,12 +79,16 @@ fn begin(walk: &mut Walk<'_>, large: &Large, key: &[u8], out: Out<'_>) {
 
 /// Adds the entries of `run` to the container at `path`.
 fn add_entries(run: Run<'_>, key: &[u8], path: &[u8], out: Out<'_>) {
-    let texts: Vec<_> = run.map(|it| text_of(ValueRef::packed(it.value))).collect();
+    let texts: Vec<_> = run
+        .map(|entry| text_of(ValueRef::packed(entry.value)))
+        .collect();
     if !run.has_names {
         let mut argv = vec![&b"JSON.ARRAPPEND"[..], key, path];
         argv.extend(texts.iter().map(Vec::as_slice));
-        return out(&argv);
+        out(&argv);
+        return;
     }
+
     for (entry, json) in run.zip(&texts) {
         let path = [path, b"[\"", packed::body(entry.name), b"\"]"].concat();
         out(&[b"JSON.SET", key, &path, json]);

@@ -25,6 +25,8 @@ pub(super) fn save(
         out.text(&text::text_of(document.root()));
         return None;
     };
+
+    // The length of the text precedes it, so a first pass counts the bytes and a second writes them.
     let Position(offset, counted) = from;
     let mut text = Vec::new();
     let next = print_part(root, offset, &mut text);
@@ -46,8 +48,9 @@ fn print_part(root: &Large, offset: usize, out: &mut Vec<u8>) -> Option<usize> {
     let delimiters = |large: &Large| {
         large
             .container()
-            .map_or([b'"'; 2], |it| text::brackets(it.has_names))
+            .map_or([b'"'; 2], |container| text::brackets(container.has_names))
     };
+
     let mut walk = Walk::from(root, offset);
     while out.len() < PART_BYTES {
         let token = walk.next()?;

@@ -224,7 +224,7 @@ fn a_long_document_is_built_by_several_commands_unless_a_path_would_need_escapes
 
 #[test]
 fn a_long_path_is_not_repeated_for_each_member_below_it() {
-    let members: Vec<_> = (0..2_000).map(|it| format!(r#""{it}":1"#)).collect();
+    let members: Vec<_> = (0..2_000).map(|index| format!(r#""{index}":1"#)).collect();
     let levels = format!(r#"{{"{}":"#, "n".repeat(300)).repeat(20);
     let json = format!("{levels}{{{}}}{}", members.join(","), "}".repeat(20));
     assert_eq!(rebuilding(&json).len(), 3);

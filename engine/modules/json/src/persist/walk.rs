@@ -90,12 +90,14 @@ impl<'a> Iterator for Walk<'a> {
         if let Some(root) = self.root.take() {
             return Some(self.enter(root, 0));
         }
+
         let node = self.open.last_mut()?;
         let large = node.large;
         match &large.content {
             Content::String(text) if node.next < text.len() => {
                 let rest = &text[node.next..];
-                let begins_character = |at: &usize| rest[*at] & 0xc0 != 0x80;
+                // A step must not end inside a UTF-8 character.
+                let begins_character = |index: &usize| rest[*index] & 0xc0 != 0x80;
                 let len = (STRING_STEP_BYTES..rest.len()).find(begins_character);
                 let characters = &rest[..len.unwrap_or(rest.len())];
                 node.next += characters.len();

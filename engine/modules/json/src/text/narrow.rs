@@ -52,7 +52,8 @@ impl Narrow {
 
     /// Returns the value of this format that is nearest to `value`, or `None` if `value` is too large.
     fn round(self, value: f64) -> Option<f64> {
-        let exponent_of = |it: f64| i32::try_from(it.abs().to_bits() >> 52).unwrap_or(0) - 1023;
+        let exponent_of =
+            |float: f64| i32::try_from(float.abs().to_bits() >> 52).unwrap_or(0) - 1023;
         let spacing = self.spacing(exponent_of(value));
         let rounded = (value / spacing).round_ties_even() * spacing;
         (exponent_of(rounded) <= self.bias()).then_some(rounded)
@@ -79,18 +80,23 @@ impl Narrow {
             out.extend_from_slice(value);
             return Some(());
         };
+
         let float_of = |value| match packed::view(value) {
             View::Number(Number::Float(float)) => Some(float),
             _ => None,
         };
         let is_rounded =
-            shape == Shape::Array && Run::of(value).all(|it| float_of(it.value).is_some());
+            shape == Shape::Array && Run::of(value).all(|entry| float_of(entry.value).is_some());
+
         let start = packed::open(out);
         for entry in Run::of(value) {
             out.extend_from_slice(entry.name);
-            match float_of(entry.value).filter(|_| is_rounded) {
-                Some(float) => packed::push_number(out, Number::Float(self.shorten(float)?)),
-                None => self.round_arrays(entry.value, out)?,
+            if let Some(float) = float_of(entry.value)
+                && is_rounded
+            {
+                packed::push_number(out, Number::Float(self.shorten(float)?));
+            } else {
+                self.round_arrays(entry.value, out)?;
             }
         }
         packed::close(out, start, shape);

@@ -47,6 +47,7 @@ pub(crate) fn parse_first(text: &str, depth_max: usize) -> Result<Parsed, ParseE
     parse_value(text, depth_max, true)
 }
 
+/// Parses the value at the start of `text`. Unless `ignores_rest`, only white space may follow it.
 fn parse_value(text: &str, depth_max: usize, ignores_rest: bool) -> Result<Parsed, ParseError> {
     let mut parser = Parser {
         text,
@@ -57,6 +58,7 @@ fn parse_value(text: &str, depth_max: usize, ignores_rest: bool) -> Result<Parse
         depth_max,
         deepest: 0,
     };
+
     let result = parser.value(0).and_then(|()| match parser.token() {
         Some(_) if !ignores_rest => Err("trailing characters"),
         _ => Ok(()),
@@ -66,6 +68,7 @@ fn parse_value(text: &str, depth_max: usize, ignores_rest: bool) -> Result<Parse
         let depth = parser.deepest;
         return Ok(Parsed { bytes, depth });
     };
+
     let lines = text.as_bytes()[..parser.at].split(|byte| *byte == b'\n');
     let (line, column) = lines.fold((0, 0), |(count, _), line| (count + 1, line.len()));
     Err(ParseError {
@@ -131,6 +134,8 @@ impl<'t> Parser<'t> {
             b't' | b'f' => packed::push_bool(&mut self.out, first == b't'),
             _ => return Err("expected value"),
         }
+
+        // Only the literals get here, and their first letter has been read.
         let rest: &[u8] = match first {
             b'n' => b"ull",
             b't' => b"rue",
@@ -169,9 +174,11 @@ impl<'t> Parser<'t> {
         Ok(())
     }
 
+    /// Parses an object whose `{` has been read.
     fn object(&mut self, depth: usize) -> Step {
         self.deepest = self.deepest.max(depth);
         let start = packed::open(&mut self.out);
+
         let mut first = self.token().ok_or(EOF_IN_OBJECT)?;
         while first != b'}' {
             if first != b'"' {
@@ -188,6 +195,7 @@ impl<'t> Parser<'t> {
                 _ => return Err("expected `,` or `}`"),
             };
         }
+
         self.names.close_object(&mut self.out, start);
         Ok(())
     }
@@ -265,7 +273,9 @@ impl<'t> Parser<'t> {
             return Err(EOF_IN_STRING);
         }
         (0..4).try_fold(0, |code, _| {
-            let digit = self.next_byte().and_then(|it| char::from(it).to_digit(16));
+            let digit = self
+                .next_byte()
+                .and_then(|byte| char::from(byte).to_digit(16));
             Ok(code << 4 | digit.ok_or(INVALID_ESCAPE)?)
         })
     }
@@ -275,7 +285,7 @@ impl<'t> Parser<'t> {
     fn digits(&mut self) -> Step<u64> {
         let mut value = 0_u64;
         let mut len = 0;
-        for digit in self.rest().iter().take_while(|it| it.is_ascii_digit()) {
+        for digit in self.rest().iter().take_while(|byte| byte.is_ascii_digit()) {
             value = value.wrapping_mul(10).wrapping_add((digit - b'0').into());
             len += 1;
         }
@@ -319,6 +329,7 @@ impl<'t> Parser<'t> {
             self.at += usize::from(matches!(self.peek(), Some(b'+' | b'-')));
             self.digits()?;
         }
+
         let text = &self.text[start..self.at];
         if self.at == integer_end && text != "-0" {
             let unsigned = |_| text.parse().map(Number::Unsigned);
@@ -326,6 +337,7 @@ impl<'t> Parser<'t> {
                 return Ok(integer);
             }
         }
+
         let float = text.parse().ok().filter(|float: &f64| float.is_finite());
         float.map(Number::Float).ok_or("number out of range")
     }

@@ -20,6 +20,7 @@ pub(crate) fn text_of(value: ValueRef<'_>) -> Vec<u8> {
     text
 }
 
+/// Appends the compact text of the packed `value`.
 #[inline]
 fn print_packed(value: &[u8], out: &mut Vec<u8>) {
     match packed::shape(value) {
@@ -98,10 +99,10 @@ pub(crate) fn print_string(text: &[u8], out: &mut Vec<u8>) {
 
 /// Appends some bytes of a string with their escapes, without quotes around them.
 pub(crate) fn print_string_part(mut text: &[u8], out: &mut Vec<u8>) {
-    while let Some(at) = packed::find_special(text) {
-        out.extend_from_slice(&text[..at]);
+    while let Some(index) = packed::find_special(text) {
+        out.extend_from_slice(&text[..index]);
         out.push(b'\\');
-        match text[at] {
+        match text[index] {
             0x08 => out.push(b'b'),
             0x0c => out.push(b'f'),
             b'\n' => out.push(b'n'),
@@ -113,7 +114,7 @@ pub(crate) fn print_string_part(mut text: &[u8], out: &mut Vec<u8>) {
             }
             byte => out.push(byte),
         }
-        text = &text[at + 1..];
+        text = &text[index + 1..];
     }
     out.extend_from_slice(text);
 }
@@ -225,7 +226,8 @@ impl<'s> Printer<'s> {
         if let Some(name) = name {
             print_string(name, &mut self.out);
             self.out.push(b':');
-            self.out.extend(self.style.map_or(&[][..], |it| it.space));
+            self.out
+                .extend(self.style.map_or(&[][..], |style| style.space));
         }
     }
 

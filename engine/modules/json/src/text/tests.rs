@@ -37,7 +37,7 @@ fn numbers_keep_their_type_and_get_their_shortest_text() {
 
 #[test]
 fn integers_of_all_lengths_are_printed_as_they_were_read() {
-    for value in (0..10_000_u64).flat_map(|it| [it, it * 10_001, it * 100_000]) {
+    for value in (0..10_000_u64).flat_map(|number| [number, number * 10_001, number * 100_000]) {
         assert_eq!(reprinted(&value.to_string()), value.to_string());
     }
 }
@@ -121,7 +121,7 @@ fn every_half_precision_float_has_a_short_number_that_stands_for_it() {
     assert_eq!((values.len(), values.last()), (0x7c00, Some(&65_504.0)));
     let short: Vec<f64> = values
         .iter()
-        .filter_map(|it| Narrow::F16.shorten(*it))
+        .filter_map(|value| Narrow::F16.shorten(*value))
         .collect();
     assert!(short.len() == values.len() && short.is_sorted_by(|one, next| one < next));
     assert_eq!(Narrow::F16.shorten(0.123_456), Some(0.1235));

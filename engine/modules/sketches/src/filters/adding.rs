@@ -78,6 +78,7 @@ impl<'a> Items<'a> {
                 has_changed,
             });
         }
+
         let start = reply.position();
         let mut added = Added::default();
         let mut errors = 0;
@@ -92,6 +93,7 @@ impl<'a> Items<'a> {
             }
             added.count += 1;
         }
+
         reply.array_since(start, added.count + errors);
         Ok(added)
     }

@@ -115,7 +115,8 @@ pub(super) struct Loading {
 pub(super) fn load<F: Filter>(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
-    (cursor, chunk): (i64, &[u8]),
+    cursor: i64,
+    chunk: &[u8],
     tables_max: usize,
     texts: &Loading,
 ) -> Outcome {
@@ -135,6 +136,7 @@ pub(super) fn load<F: Filter>(
     } else {
         return Err(super::NOT_FOUND);
     }
+
     ctx.reply.ok();
     Ok(())
 }

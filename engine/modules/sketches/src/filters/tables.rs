@@ -140,6 +140,7 @@ impl Tables {
             if index > first && out.is_full() {
                 return Some(Position(index, 0));
             }
+
             if byte == 0 {
                 before(index, out);
             }

@@ -46,6 +46,7 @@ pub(super) fn damaged(items: &[ModuleItem]) -> Vec<Vec<ModuleItem>> {
     let mut all = Vec::new();
     for (index, item) in items.iter().enumerate() {
         all.push(items[..index].to_vec());
+
         let others = match item {
             ModuleItem::Text(text) => damaged_bytes(text)
                 .into_iter()
@@ -69,6 +70,7 @@ pub(super) fn damaged(items: &[ModuleItem]) -> Vec<Vec<ModuleItem>> {
             .map(ModuleItem::Unsigned)
             .to_vec(),
         };
+
         all.extend(
             others
                 .into_iter()

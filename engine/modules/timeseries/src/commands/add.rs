@@ -75,6 +75,7 @@ fn add_sample(
 ) -> Result<Option<Added>, CmdError> {
     let default = ctx.config.timeseries.duplicate_policy;
     let mut updates = Vec::new();
+
     // Also returns true if IGNORE has dropped the sample although the series may be the destination of a rule.
     let mut add = |series: &mut Series, may_ignore: bool| {
         let own = policy.or(series.policy);
@@ -90,26 +91,31 @@ fn add_sample(
         {
             return Ok((Added { time, ..added }, series.source.is_some()));
         }
+
         if !series.rules.is_empty() && !series.is_after_newest(sample.time) {
             let budget = Budget::new(limits);
             budget.add_input(series.input());
             budget.spend(series.change_steps(sample.time, 0))?;
         }
-        let matters = series.ignore != Ignore::default() || !series.is_after_newest(sample.time);
-        added.default_policy = (own.is_none() && matters).then_some(default);
+
+        let policy_matters =
+            series.ignore != Ignore::default() || !series.is_after_newest(sample.time);
+        added.default_policy = (own.is_none() && policy_matters).then_some(default);
         added.has_changed = series.add(sample, policy, &mut updates).map_err(refusal)?;
         Ok::<_, CmdError>((added, false))
     };
+
     let (mut added, may_be_destination) =
-        match edit_series(ctx.keyspace.db(ctx.db), key, |it| add(it, true)) {
+        match edit_series(ctx.keyspace.db(ctx.db), key, |series| add(series, true)) {
             Ok(result) => result?,
-            Err(why) if why == NO_KEY => return Ok(None),
+            Err(error) if error == NO_KEY => return Ok(None),
             Err(_) => return Err(NOT_A_SERIES),
         };
     // IGNORE does not apply to the destination of a rule.
     if may_be_destination && Links::of(ctx).is_destination(key.bytes) {
-        added = edit_series(ctx.keyspace.db(ctx.db), key, |it| add(it, false))??.0;
+        added = edit_series(ctx.keyspace.db(ctx.db), key, |series| add(series, false))??.0;
     }
+
     if added.has_changed {
         ctx.keyspace.db(ctx.db).changed(key.bytes);
     }
@@ -220,26 +226,29 @@ fn keys_and_times<'a>(ctx: &Ctx<'_>, args: &Args<'a>) -> Vec<(&'a [u8], u64)> {
 
 /// Checks that TS.MADD can pay for all its samples. It is refused as a whole, because clients overlook an error inside its reply.
 fn afford_samples(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
-    /// What the samples before the present one do to a series.
+    /// The effect of the request's earlier samples on one series.
     struct Pending {
         newest: Option<u64>,
         added: usize,
     }
+
     let budget = ctx.budget(args);
     let mut pending = BTreeMap::new();
-    for at in (1..args.len()).step_by(3) {
-        let key = ctx.key(args.get(at));
+    for key_index in (1..args.len()).step_by(3) {
+        let key = ctx.key(args.get(key_index));
         let series = peek_series(ctx.keyspace.peek_db(ctx.db), &key);
-        let (Ok(series), Ok(time)) = (series, parse_sample_time(ctx, args.get(at + 1))) else {
+        let (Ok(series), Ok(time)) = (series, parse_sample_time(ctx, args.get(key_index + 1)))
+        else {
             continue;
         };
         let pending = pending.entry(key.hash).or_insert_with(|| {
             budget.add_input(series.input());
             Pending {
-                newest: series.samples.newest().map(|it| it.time),
+                newest: series.samples.newest().map(|newest| newest.time),
                 added: 0,
             }
         });
+
         let steps = match pending.newest {
             // The newest sample is replaced in place.
             Some(newest) if time < newest || (time == newest && !series.rules.is_empty()) => {
@@ -258,16 +267,26 @@ fn afford_samples(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Propagates the samples of TS.MADD that have changed a series.
 fn propagate_samples(ctx: &mut Ctx<'_>, args: &Args<'_>, samples: &[(usize, Added)]) {
-    if samples.iter().any(|it| it.1.default_policy.is_some()) {
+    if samples
+        .iter()
+        .any(|(_, added)| added.default_policy.is_some())
+    {
         // TS.MADD has no option for the policy.
-        for &(at, added) in samples {
-            propagate_add(ctx, args, at, added.time, added.default_policy);
+        for &(key_index, added) in samples {
+            propagate_add(ctx, args, key_index, added.time, added.default_policy);
         }
     } else if !samples.is_empty() {
-        let times: Vec<_> = samples.iter().map(|it| Digits::of_u64(it.1.time)).collect();
+        let times: Vec<_> = samples
+            .iter()
+            .map(|(_, added)| Digits::of_u64(added.time))
+            .collect();
         let mut argv: Vec<&[u8]> = vec![b"TS.MADD"];
-        for (&(at, _), time) in samples.iter().zip(&times) {
-            argv.extend([args.get(at), time.as_bytes(), args.get(at + 2)]);
+        for (&(key_index, _), time) in samples.iter().zip(&times) {
+            argv.extend([
+                args.get(key_index),
+                time.as_bytes(),
+                args.get(key_index + 2),
+            ]);
         }
         ctx.propagate_as(&argv);
     }
@@ -321,11 +340,12 @@ pub(super) fn increase(
     Ok(())
 }
 
-/// Replies: the number of removed samples.
+/// `TS.DEL key from to`. Replies: the number of removed samples.
 pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let (from, to) = parse_span(args.get(2), args.get(3))?;
     let series = peek_series(ctx.keyspace.peek_db(ctx.db), &key)?;
+
     // A bucket that begins before the retention cannot be computed anew.
     let oldest = series.visible().oldest_time();
     let is_too_old = |rule: &Rule| rule.aggregation.bucket_of(from).start < oldest;
@@ -335,6 +355,7 @@ pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
              period is not possible",
         ));
     }
+
     let budget = ctx.budget(args);
     budget.add_input(series.input());
     budget.spend(series.change_steps(from, 0) + series.change_steps(to, 0))?;
@@ -343,8 +364,8 @@ pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
 
     let mut updates = Vec::new();
-    let removed = edit_series(ctx.keyspace.db(ctx.db), &key, |it| {
-        it.remove(from, to, &mut updates)
+    let removed = edit_series(ctx.keyspace.db(ctx.db), &key, |series| {
+        series.remove(from, to, &mut updates)
     })?;
     update_destinations(ctx, &key, updates);
     if removed > 0 {

@@ -71,7 +71,9 @@ pub(super) fn parse_aggregation(argv: Argv<'_>) -> Result<Aggregation, CmdError>
 }
 
 fn aggregation(aggregator: Aggregator, duration: i64) -> Result<Aggregation, CmdError> {
-    let duration = u64::try_from(duration).ok().filter(|it| *it > 0);
+    let duration = u64::try_from(duration)
+        .ok()
+        .filter(|duration| *duration > 0);
     Ok(Aggregation {
         aggregator,
         duration: duration.ok_or_else(|| error("bucketDuration must be greater than zero"))?,
@@ -89,6 +91,7 @@ pub(super) fn parse_query(
 ) -> Result<Query, CmdError> {
     let (from, to) = parse_span(argv[0], argv[1])?;
     let count = parse_count(argv, lists)?;
+
     let mut aggregators: Vec<Vec<Aggregator>> = Vec::new();
     let mut bucketing = None;
     if let Some(rest) = after(argv, "AGGREGATION") {
@@ -105,7 +108,9 @@ pub(super) fn parse_query(
             command,
         )?);
     }
+
     if let Some(rest) = after(argv, "ALIGN") {
+        // `open_end` names the end of the range if ALIGN refers to one that is only `-` or `+`.
         let (align, open_end) = match rest {
             [] => return Err(CmdError::Arity(command.into())),
             [arg, ..] if is(arg, "-") || is(arg, "start") => {
@@ -127,6 +132,7 @@ pub(super) fn parse_query(
         }
         bucketing.aggregation.align = align;
     }
+
     Ok(Query {
         from,
         to,
@@ -167,6 +173,7 @@ fn parse_bucketing(
             "EMPTY flag should be the 3rd or 5th flag after AGGREGATION flag",
         ));
     }
+
     let offset = match after(argv, "BUCKETTIMESTAMP") {
         None => 0,
         Some(later) if ![3, 4].contains(&distance(later)) => {
@@ -180,6 +187,7 @@ fn parse_bucketing(
         Some([arg, ..]) if is(arg, "+") || is(arg, "end") => aggregation.duration,
         Some(_) => return Err(error("unknown BUCKETTIMESTAMP parameter")),
     };
+
     Ok(Bucketing {
         aggregation,
         offset,

@@ -117,8 +117,9 @@ fn parse_labels(argv: Argv<'_>) -> Result<Vec<Label<'_>>, CmdError> {
     let label = |&[name, value]: &[_; 2]| {
         let (name, value): Label<'_> = (name, value);
         // A filter could not name a value with these characters.
-        let is_valid =
-            !name.is_empty() && !value.is_empty() && !value.iter().any(|it| b"(),".contains(it));
+        let is_valid = !name.is_empty()
+            && !value.is_empty()
+            && !value.iter().any(|byte| b"(),".contains(byte));
         is_valid.then_some((name, value))
     };
     let labels: Option<_> = argv.as_chunks().0.iter().map(label).collect();
@@ -201,6 +202,7 @@ fn add_compaction(
         duration: compaction.bucket_ms,
         align: compaction.align_ms,
     };
+
     let aggregator = aggregation.aggregator.name().to_uppercase();
     let duration = aggregation.duration.to_string();
     let suffix = match aggregation.align {
@@ -216,6 +218,7 @@ fn add_compaction(
     if ctx.keyspace.peek_db(ctx.db).peek(&destination).is_some() {
         return;
     }
+
     let mut labels = settings.labels.clone().unwrap_or_default();
     labels.push((b"aggregation", aggregator.as_bytes()));
     labels.push((b"time_bucket", duration.as_bytes()));
@@ -227,6 +230,7 @@ fn add_compaction(
         ..Settings::default()
     };
     settings.create(ctx, &destination);
+
     links::link(ctx, source, &destination, aggregation);
     let align = aggregation.align.to_string();
     let mut argv: Vec<&[u8]> = vec![b"TS.CREATERULE", source.bytes, &name, b"AGGREGATION"];

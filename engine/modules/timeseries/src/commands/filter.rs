@@ -25,13 +25,15 @@ struct Condition<'w> {
 }
 
 impl<'w> Condition<'w> {
+    /// Parses `name=value`, `name!=value` or `name=(a,b)`. Returns `None` for anything else.
     fn parse(arg: &'w [u8]) -> Option<Self> {
-        let at = arg.iter().position(|byte| *byte == b'=')?;
-        let (name, is_equal) = match &arg[..at] {
+        let equals_sign = arg.iter().position(|byte| *byte == b'=')?;
+        let (name, is_equal) = match &arg[..equals_sign] {
             [name @ .., b'!'] => (name, false),
             name => (name, true),
         };
-        let value = &arg[at + 1..];
+
+        let value = &arg[equals_sign + 1..];
         let values = match value.strip_prefix(b"=").unwrap_or(value) {
             [] => None,
             b"()" => Some(Vec::new()),
@@ -40,10 +42,14 @@ impl<'w> Condition<'w> {
                 let mut values: Vec<_> = list.split(|byte| *byte == b',').collect();
                 values.sort_unstable();
                 values.dedup();
-                Some(Some(values).filter(|values| !values[0].is_empty())?)
+                if values[0].is_empty() {
+                    return None;
+                }
+                Some(values)
             }
             value => Some(vec![value]),
         };
+
         // `name=` asks for series without the label, and `name!=` for those with it.
         let is_wanted = is_equal == values.is_some();
         (!name.is_empty()).then_some(Self {
@@ -55,7 +61,7 @@ impl<'w> Condition<'w> {
 
     fn holds_for(&self, series: &Series) -> bool {
         let values = self.values.as_ref();
-        let is_listed = |value| values.is_none_or(|it| it.binary_search(&value).is_ok());
+        let is_listed = |value| values.is_none_or(|values| values.binary_search(&value).is_ok());
         let mut labels = series.labels.iter();
         labels.any(|(name, value)| name == self.name && is_listed(value)) == self.is_wanted
     }
@@ -78,7 +84,10 @@ impl<'w> Filter<'w> {
     pub(super) fn parse(argv: Argv<'w>) -> Result<Self, CmdError> {
         let conditions: Option<Vec<_>> = argv.iter().map(|arg| Condition::parse(arg)).collect();
         let conditions = conditions.ok_or_else(|| error("failed parsing labels"))?;
-        if conditions.iter().any(|it| it.required_values().is_some()) {
+        if conditions
+            .iter()
+            .any(|condition| condition.required_values().is_some())
+        {
             Ok(Self(conditions))
         } else {
             Err(error("please provide at least one matcher"))
@@ -96,6 +105,7 @@ impl<'w> Filter<'w> {
         let mut names = self.candidates(db, budget)?;
         names.sort_unstable();
         names.dedup();
+
         let mut matches = Vec::new();
         for name in names {
             let Some(series) = hot_series(db, &keyspace.key(name)) else {
@@ -103,7 +113,9 @@ impl<'w> Filter<'w> {
             };
             budget.add_input(series.labels.memory() as u64 + SERIES_INPUT);
             budget.spend((self.0.len() * series.labels.len()) as u64)?;
-            if self.0.iter().all(|it| it.holds_for(series)) && !keyspace.is_hidden(name) {
+            if self.0.iter().all(|condition| condition.holds_for(series))
+                && !keyspace.is_hidden(name)
+            {
                 matches.push((name, series));
             }
         }
@@ -116,12 +128,14 @@ impl<'w> Filter<'w> {
         if self.0.is_empty() {
             return Ok(db.labelled_keys().collect());
         }
+
         let keys_of = |condition: &'_ Condition<'w>| {
             let name = condition.name;
             let values = condition.required_values()?.to_vec();
             let keys = move |value| db.label_candidates(name, value);
             Some(values.into_iter().flat_map(keys))
         };
+
         let mut all: Vec<_> = self.0.iter().filter_map(keys_of).collect();
         let mut rarest = 0;
         while all.len() > 1 && all[rarest].next().is_some() {
@@ -132,6 +146,7 @@ impl<'w> Filter<'w> {
             budget.spend(INDEX_STEPS)?;
             rarest = (rarest + 1) % all.len();
         }
+
         let keys = self.0.iter().filter_map(keys_of).nth(rarest);
         Ok(keys.into_iter().flatten().collect())
     }
@@ -140,5 +155,5 @@ impl<'w> Filter<'w> {
 /// Leaves out the `matches` that the client's user may not read. An error would tell the user that they exist, and which
 /// labels they have.
 pub(super) fn retain_readable(ctx: &Ctx<'_>, db: DbIndex, matches: &mut Vec<Match<'_>>) {
-    matches.retain(|(name, _)| ctx.may_use_keys(db, |it| it.allows_key(name, KeyAccess::READ)));
+    matches.retain(|(name, _)| ctx.may_use_keys(db, |user| user.allows_key(name, KeyAccess::READ)));
 }

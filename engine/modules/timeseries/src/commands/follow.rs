@@ -35,12 +35,14 @@ struct Block {
 }
 
 impl Options {
+    /// Parses the options `BLOCK milliseconds min_count` and `MAX_COUNT count`.
     fn parse(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<Self, CmdError> {
         let positive = |arg: &[u8], name: &str| {
-            let count = parse_u64(arg).and_then(|it| usize::try_from(it).ok());
-            let count = count.filter(|it| *it > 0);
+            let count = parse_u64(arg).and_then(|count| usize::try_from(count).ok());
+            let count = count.filter(|count| *count > 0);
             count.ok_or_else(|| error(&format!("{name} must be a positive integer")))
         };
+
         let argv: Vec<&[u8]> = args.iter_from(3).collect();
         let mut rest = &argv[..];
         let mut options = Self {
@@ -50,16 +52,16 @@ impl Options {
         loop {
             rest = match rest {
                 [] => return Ok(options),
-                [word, millis, least, rest @ ..] if is(word, "BLOCK") => {
+                [arg, millis, min_count, rest @ ..] if is(arg, "BLOCK") => {
                     let millis = parse_u64(millis).ok_or_else(|| unparsable("BLOCK"))?;
                     options.block = Some(Block {
                         deadline: deadline_in(ctx, millis)?,
-                        min_count: positive(least, "min_count")?,
+                        min_count: positive(min_count, "min_count")?,
                     });
                     rest
                 }
-                [word, most, rest @ ..] if is(word, "MAX_COUNT") => {
-                    options.max_count = positive(most, "MAX_COUNT")?;
+                [arg, max_count, rest @ ..] if is(arg, "MAX_COUNT") => {
+                    options.max_count = positive(max_count, "MAX_COUNT")?;
                     rest
                 }
                 _ => return Err(CmdError::Syntax),
@@ -84,7 +86,7 @@ pub(super) fn read(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let options = Options::parse(ctx, args)?;
     let key = ctx.key(args.get(1));
     let entry = ctx.keyspace.peek_db(ctx.db).read(&key);
-    let series = entry.map(|it| boxed::<Series>(it).ok_or(WRONG_TYPE));
+    let series = entry.map(|entry| boxed::<Series>(entry).ok_or(WRONG_TYPE));
     let series = series.transpose()?;
     let newest = series.and_then(|series| series.samples.newest());
     let from = start_time(args.get(2), newest).ok_or_else(|| error("invalid timestamp"))?;
@@ -101,11 +103,13 @@ pub(super) fn read(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         wait(ctx, args, from, options.max_count, block);
         return Ok(());
     }
+
     let Some(series) = series else {
         notify_key_miss(ctx, &key);
         ctx.reply.array(0);
         return Ok(());
     };
+
     let query = Query {
         from,
         to: TIME_MAX,

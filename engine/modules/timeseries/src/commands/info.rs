@@ -16,11 +16,12 @@ fn field<'f, 'r>(reply: &'f mut Reply<'r>, name: &str) -> &'f mut Reply<'r> {
     reply
 }
 
-/// Replies: a map that describes the series; with DEBUG also its chunks.
+/// `TS.INFO key [DEBUG]`. Replies: a map that describes the series; with DEBUG also its chunks.
 pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 3 {
         return Err(ctx.arity_error());
     }
+
     let name = args.get(1);
     let is_debug = args.try_get(2).is_some_and(|arg| is(arg, "DEBUG"));
     let default_policy = ctx.config.timeseries.duplicate_policy;
@@ -28,10 +29,11 @@ pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let samples = &series.samples;
         let oldest = series.visible().oldest_time();
         let first = samples.first_of(oldest, u64::MAX, Order::OldestFirst);
+
         reply.map(if is_debug { 16 } else { 14 });
         field(reply, "totalSamples").count(series.visible().len_from(0));
         field(reply, "memoryUsage").count(series.memory());
-        field(reply, "firstTimestamp").unsigned(first.map_or(0, |it| it.time));
+        field(reply, "firstTimestamp").unsigned(first.map_or(0, |first| first.time));
         field(reply, "lastTimestamp").unsigned(series.visible().newest_time());
         field(reply, "retentionTime").unsigned(series.retention);
         field(reply, "chunkCount").count(samples.chunks().len().max(1));
@@ -46,6 +48,7 @@ pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         reply_rules(field(reply, "rules"), &rules);
         field(reply, "ignoreMaxTimeDiff").unsigned(series.ignore.time);
         field(reply, "ignoreMaxValDiff").double(series.ignore.value);
+
         if is_debug {
             field(reply, "keySelfName").bulk(name);
             reply_chunks(field(reply, "Chunks"), samples);
@@ -74,10 +77,12 @@ fn reply_chunks(reply: &mut Reply<'_>, samples: &Samples) {
     for chunk in (0..len).map(|index| samples.chunks().get(index)) {
         let len = chunk.map_or(0, Chunk::len);
         let size = chunk.map_or(samples.chunk_size, Chunk::size);
+
         reply.map(5);
         field(reply, "startTimestamp")
-            .integer(chunk.map_or(-1, |it| it.first().time.cast_signed()));
-        field(reply, "endTimestamp").integer(chunk.map_or(-1, |it| it.last().time.cast_signed()));
+            .integer(chunk.map_or(-1, |chunk| chunk.first().time.cast_signed()));
+        field(reply, "endTimestamp")
+            .integer(chunk.map_or(-1, |chunk| chunk.last().time.cast_signed()));
         field(reply, "samples").count(len);
         field(reply, "size").unsigned(size.into());
         let per_sample = chunk.map_or(0.0, |_| size as f32 / len as f32);

@@ -49,7 +49,7 @@ impl<'k> Links<'k> {
             && (!self.is_in_cluster || slot_of(source) == slot_of(destination))
             && self
                 .series(destination)
-                .is_some_and(|it| it.source.as_deref() == Some(source))
+                .is_some_and(|series| series.source.as_deref() == Some(source))
     }
 
     /// The valid rules of `series`, which is stored at the key `name`.
@@ -93,6 +93,7 @@ pub(super) fn update_destinations(ctx: &mut Ctx<'_>, source: &Key<'_>, updates: 
         if !Links::of(ctx).accepts(&name, source.bytes) {
             continue;
         }
+
         let key = ctx.keyspace.key(&name);
         let db = ctx.keyspace.db(ctx.db);
         let has_changed = edit_series(db, &key, |series| match update {
@@ -102,6 +103,7 @@ pub(super) fn update_destinations(ctx: &mut Ctx<'_>, source: &Key<'_>, updates: 
             }
             Update::Emptied(from, to) => series.samples.remove(from, to) > 0,
         });
+
         if has_changed == Ok(true) {
             db.changed(&name);
         }
@@ -134,6 +136,7 @@ pub(super) fn link(
     }
     rules.push(Rule::new(destination.bytes, aggregation));
     rules.shrink_to_fit();
+
     change_links(ctx, source, &mut |series| {
         series.source = None;
         series.rules = std::mem::take(&mut rules);
@@ -144,6 +147,8 @@ pub(super) fn link(
     });
 }
 
+/// `TS.CREATERULE source destination AGGREGATION aggregator duration [align]`. Rules cannot form
+/// chains, and a destination has only one source.
 pub(super) fn createrule(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 7 || !is(args.get(3), "AGGREGATION") {
         return Err(ctx.arity_error());
@@ -152,6 +157,7 @@ pub(super) fn createrule(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if let Some(arg) = args.try_get(6) {
         aggregation.align = parse_time(arg).ok_or_else(|| unparsable("alignTimestamp"))?;
     }
+
     let source = ctx.key(args.get(1));
     let destination = ctx.key(args.get(2));
     if source.bytes == destination.bytes {
@@ -159,6 +165,7 @@ pub(super) fn createrule(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             "the source key and destination key should be different",
         ));
     }
+
     let db = ctx.keyspace.peek_db(ctx.db);
     let links = Links::of(ctx);
     let series = peek_series(db, &source)?;
@@ -172,6 +179,7 @@ pub(super) fn createrule(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if links.rule_into(destination.bytes, series).is_some() {
         return Err(error("the destination key already has a src rule"));
     }
+
     link(ctx, &source, &destination, aggregation);
     ctx.notify(EventClasses::MODULE, "ts.createrule:src", args.get(1));
     ctx.notify(EventClasses::MODULE, "ts.createrule:dest", args.get(2));

@@ -140,12 +140,13 @@ pub(super) fn range(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcome
 /// Runs TS.NRANGE or TS.NREVRANGE. Replies: for each timestamp of any series, the timestamp and an array with the values
 /// of all series.
 pub(super) fn nrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcome {
-    let keys = parse_u64(args.get(1)).and_then(|it| usize::try_from(it).ok());
-    let keys = keys.filter(|it| *it > 0);
+    let keys = parse_u64(args.get(1)).and_then(|count| usize::try_from(count).ok());
+    let keys = keys.filter(|count| *count > 0);
     let keys = keys.ok_or_else(|| error("numkeys must be a positive integer"))?;
     if keys > args.len() - 4 {
         return Err(ctx.arity_error());
     }
+
     let argv: Vec<&[u8]> = args.iter_from(2).collect();
     let (names, options) = argv.split_at(keys);
     let query = parse_query(options, keys, order, ctx.command_name())?;
@@ -159,7 +160,7 @@ pub(super) fn nrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcom
     let mut room = room_for(&ctx.reply, &budget);
     let mut seen = BTreeSet::new();
     let mut tables = Vec::new();
-    for (at, name) in names.iter().enumerate() {
+    for (index, name) in names.iter().enumerate() {
         // This counts the access, and refuses a missing key.
         read_series(ctx, name, &|_, _, _| Ok(()))?;
         let series = peek_series(ctx.keyspace.peek_db(ctx.db), &ctx.key(name))?;
@@ -174,11 +175,12 @@ pub(super) fn nrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcom
         tables.push(Table::of_series(
             &query,
             visible,
-            query.aggregators_of(at),
+            query.aggregators_of(index),
             &mut room,
         )?);
         check_reads(&cold, &[(name, series)])?;
     }
+
     let table = Table::joined(tables, &query, &mut room)?;
     let reply = &mut ctx.reply;
     reply.array(table.len());
@@ -186,7 +188,9 @@ pub(super) fn nrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcom
         reply.array(2);
         reply_time(reply, time);
         reply.array(values.len());
-        values.for_each(|value| reply_value(reply, value));
+        for value in values {
+            reply_value(reply, value);
+        }
     }
     Ok(())
 }

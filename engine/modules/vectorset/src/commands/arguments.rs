@@ -16,7 +16,7 @@ pub(super) const POSITIVE: RangeInclusive<usize> = 1..=usize::MAX;
 /// `arg` as an integer within `range`; `None` if it is missing or anything else.
 pub(super) fn number(arg: Option<&[u8]>, range: RangeInclusive<usize>) -> Option<usize> {
     let number = usize::try_from(parse_i64(arg?)?).ok();
-    number.filter(|it| range.contains(it))
+    number.filter(|number| range.contains(number))
 }
 
 /// The value of the option EF.

@@ -37,6 +37,7 @@ struct Addition<'a> {
 }
 
 impl<'a> Addition<'a> {
+    /// Parses `VADD key [REDUCE dimension] vector element [option ...]`.
     fn parse(ctx: &Ctx<'_>, args: &Args<'a>) -> Result<Self, CmdError> {
         let mut options = Options::from(args, 2);
         let reduced = options
@@ -53,6 +54,7 @@ impl<'a> Addition<'a> {
             is_replayed: ctx.replays_records(),
             cas_at: Vec::new(),
         };
+
         while options.left() > 0 {
             if options.take("noquant") {
                 wanted.quantization = Quantization::None;
@@ -107,6 +109,7 @@ impl<'a> Addition<'a> {
                 "ERR asked M value mismatch with existing vector set",
             ));
         }
+
         match set.projection() {
             None if given != form.dimension => Err(wrong_dimension(given, form)),
             None if self.reduced.is_some() => Err(CmdError::fixed(
@@ -114,8 +117,10 @@ impl<'a> Addition<'a> {
             )),
             None => Ok(form.encode(&self.components)),
             Some(_) if self.reduced != Some(form.dimension) => Err(wrong_dimension(given, form)),
-            Some(it) if given != it.input() => Err(wrong_input(given, it.input())),
-            Some(it) => Ok(form.encode(&it.apply(&self.components))),
+            Some(projection) if given != projection.input() => {
+                Err(wrong_input(given, projection.input()))
+            }
+            Some(projection) => Ok(form.encode(&projection.apply(&self.components))),
         }
     }
 
@@ -128,14 +133,17 @@ impl<'a> Addition<'a> {
         if set.len() == ELEMENTS_MAX && set.find(self.name).is_none() {
             return Err(CmdError::fixed("ERR the vector set is full"));
         }
+
         // Each candidate is compared with the links that were chosen before it.
         let candidates = self.ef.max(self.m).min(set.len());
         let distances = candidates * self.m.min(set.len());
         budget.spend(distances as u64 * (1 + vector.len() as u64 / 256))?;
+
         let (node, put) = set.put(self.name, Vector(&vector), self.ef);
-        let has_changed = self
-            .attributes
-            .is_some_and(|it| set.set_attributes(node, it));
+        let has_changed = match self.attributes {
+            Some(attributes) => set.set_attributes(node, attributes),
+            None => false,
+        };
         Ok(match put {
             Put::Unchanged if has_changed => Put::Replaced,
             _ => put,
@@ -143,12 +151,13 @@ impl<'a> Addition<'a> {
     }
 }
 
-/// Replies: whether the element is new.
+/// Runs VADD. Replies: whether the element is new.
 pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let wanted = Addition::parse(ctx, args)?;
     let key = ctx.key(args.get(1));
     let budget = ctx.budget(args);
     let db = ctx.keyspace.db(ctx.db);
+
     if let Some(mut entry) = db.edit(&key) {
         let put = wanted.apply(boxed_mut(&mut entry).ok_or(CmdError::WrongType)?, &budget)?;
         ctx.reply.boolean(put == Put::Added);
@@ -163,9 +172,11 @@ pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         notify_write(ctx, &key, stored, EventClasses::MODULE, "vadd");
         ctx.reply.boolean(true);
     }
+
+    // The command is propagated without its CAS options.
     if !wanted.cas_at.is_empty() {
-        let is_kept = |at: &usize| wanted.cas_at.binary_search(at).is_err();
-        let argv = (0..args.len()).filter(is_kept).map(|at| args.get(at));
+        let is_kept = |index: &usize| wanted.cas_at.binary_search(index).is_err();
+        let argv = (0..args.len()).filter(is_kept).map(|index| args.get(index));
         ctx.propagate_as(&argv.collect::<Vec<_>>());
     }
     Ok(())

@@ -48,7 +48,8 @@ fn name_of(quantization: Quantization) -> &'static str {
     }
 }
 
-/// Replies: the components; with RAW the quantization, the stored bytes, the length, and for Q8 the range.
+/// `VEMB key element [RAW]`. Replies: the components; with RAW the quantization, the stored bytes,
+/// the length, and for Q8 the range.
 pub(super) fn embedding(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let is_raw = ends_with(args, "raw").ok_or(CmdError::fixed("ERR invalid option"))?;
     read_element(ctx, args, |set, node, reply| {
@@ -56,9 +57,12 @@ pub(super) fn embedding(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let vector = set.vector(node);
         if !is_raw {
             reply.array(form.dimension);
-            let components = form.decode(vector).into_iter();
-            return components.for_each(|it| reply.double(it.into()));
+            for component in form.decode(vector) {
+                reply.double(component.into());
+            }
+            return;
         }
+
         let has_range = form.quantization == Quantization::Q8;
         reply.array(3 + usize::from(has_range));
         reply.simple(name_of(form.quantization));
@@ -102,12 +106,14 @@ pub(super) fn attributes(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// Replies: the neighbours on each level of the element, the highest level first.
+/// `VLINKS key element [WITHSCORES]`. Replies: the neighbours on each level of the element, the
+/// highest level first.
 pub(super) fn links(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let with_scores = ends_with(args, "withscores").ok_or_else(|| ctx.arity_error())?;
     read_element(ctx, args, |set, node, reply| {
         let top = set.graph().level(node);
         reply.array(top + 1);
+
         for level in (0..=top).rev() {
             let neighbours = set.graph().neighbours(node, level);
             if with_scores {
@@ -125,18 +131,20 @@ pub(super) fn links(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// Replies: one name; with a count that many distinct ones, or any ones if the count is negative.
+/// `VRANDMEMBER key [count]`. Replies: one name; with a count that many distinct names, or names
+/// that may repeat if the count is negative.
 pub(super) fn random_members(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     const NO_INTEGER: CmdError = CmdError::fixed("ERR COUNT value is not an integer");
     if args.len() > 3 {
         return Err(ctx.arity_error());
     }
-    let count = args.try_get(2).map(|it| parse_i64(it).ok_or(NO_INTEGER));
+    let count = args.try_get(2).map(|arg| parse_i64(arg).ok_or(NO_INTEGER));
     let count = count.transpose()?;
     if count == Some(0) {
         ctx.reply.array(0);
         return Ok(());
     }
+
     let is_paired = false;
     SampleRequest { count, is_paired }.sample(ctx, args, |entry, sampler| {
         let set = set_of(entry)?;
@@ -168,7 +176,7 @@ fn any_node_from(first: Node, set: &VectorSet, rng: &mut Rng) -> Node {
     first + Node::try_from(offset).expect("a set has no more nodes")
 }
 
-/// Replies: a map. Sets have no ids here, and the ids of their elements have no gaps.
+/// `VINFO key`. Replies: a map. Sets have no ids here, and the ids of their elements have no gaps.
 pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read(ctx, args, Reply::null_array, |set, reply| {
         let input = set.projection().map_or(0, Projection::input);
@@ -182,6 +190,7 @@ pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             ("vset-uid", 0),
             ("hnsw-max-node-uid", set.len()),
         ];
+
         reply.map(1 + numbers.len());
         reply.simple("quant-type");
         reply.simple(name_of(set.form().quantization));
@@ -203,7 +212,8 @@ fn bound(arg: &[u8]) -> Option<Bound<&[u8]>> {
     }
 }
 
-/// Replies: the names in the order of their bytes; all of the range if the count is negative or missing.
+/// `VRANGE key start end [count]`. Replies: the names in the order of their bytes; all of the range
+/// if the count is negative or missing.
 pub(super) fn range(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 5 {
         return Err(ctx.arity_error());
@@ -217,11 +227,14 @@ pub(super) fn range(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             "ERR '-' can only be used as first argument, '+' only as second",
         ));
     }
+
     read(ctx, args, empty, |set, reply| {
         let count = usize::try_from(count).unwrap_or(usize::MAX);
         let nodes: Vec<Node> = set.range(start, end).take(count).collect();
         reply.array(nodes.len());
-        nodes.iter().for_each(|node| reply.bulk(set.name(*node)));
+        for node in nodes {
+            reply.bulk(set.name(node));
+        }
         Ok(())
     })
 }

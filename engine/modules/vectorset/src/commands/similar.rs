@@ -59,8 +59,10 @@ fn query_vector(set: &VectorSet, options: &mut Options<'_>) -> Result<Vec<u8>, C
     let given = components(options).ok_or(INVALID_VECTOR)?;
     let vector = match set.projection() {
         _ if given.len() == form.dimension => form.encode(&given),
-        Some(it) if given.len() == it.input() => form.encode(&it.apply(&given)),
-        Some(it) => return Err(wrong_input(given.len(), it.input())),
+        Some(projection) if given.len() == projection.input() => {
+            form.encode(&projection.apply(&given))
+        }
+        Some(projection) => return Err(wrong_input(given.len(), projection.input())),
         None => return Err(wrong_dimension(given.len(), form)),
     };
     is_finite(&vector).then_some(vector).ok_or(INVALID_VECTOR)
@@ -76,9 +78,11 @@ fn expression(text: &[u8]) -> Result<Expression<'_>, CmdError> {
 }
 
 impl<'a> Query<'a> {
+    /// Parses the options of VSIM that follow the vector.
     fn parse(mut options: Options<'a>) -> Result<Self, CmdError> {
         let mut query = Self::default();
         let positive = |arg, error| number(arg, POSITIVE).ok_or(CmdError::fixed(error));
+
         while options.left() > 0 {
             if options.take("withscores") {
                 query.with_scores = true;
@@ -89,7 +93,10 @@ impl<'a> Query<'a> {
             } else if take_with_value(&mut options, "count") {
                 query.count = Some(positive(options.next(), "ERR invalid COUNT")?);
             } else if take_with_value(&mut options, "epsilon") {
-                let epsilon = options.next().and_then(parse_score).filter(|it| *it > 0.0);
+                let epsilon = options
+                    .next()
+                    .and_then(parse_score)
+                    .filter(|epsilon| *epsilon > 0.0);
                 query.epsilon = Some(epsilon.ok_or(CmdError::fixed("ERR invalid EPSILON"))?);
             } else if take_with_value(&mut options, "ef") {
                 query.ef = Some(ef(options.next())?);
@@ -112,11 +119,14 @@ impl<'a> Query<'a> {
         budget: &Budget,
     ) -> Result<Vec<Near>, CmdError> {
         let count = self.count.unwrap_or(COUNT_DEFAULT);
-        let mut matcher = self.filter.as_ref().map(|it| it.matcher(budget));
+        let mut matcher = self.filter.as_ref().map(|filter| filter.matcher(budget));
         let accepts = &mut |node| match &mut matcher {
-            Some(matcher) => set.attributes(node).is_some_and(|it| matcher.matches(it)),
+            Some(matcher) => set
+                .attributes(node)
+                .is_some_and(|attributes| matcher.matches(attributes)),
             None => true,
         };
+
         let mut found = if self.is_exact {
             set.graph().search_exactly(vector, count, accepts)
         } else {
@@ -126,11 +136,12 @@ impl<'a> Query<'a> {
             set.graph()
                 .search(vector, (count, self.ef.unwrap_or(EF_DEFAULT)), filter)
         };
-        if matcher.is_some_and(|it| it.is_exhausted()) {
+
+        if matcher.is_some_and(|matcher| matcher.is_exhausted()) {
             return Err(OverBudget::Steps.into());
         }
         if let Some(epsilon) = self.epsilon {
-            found.retain(|it| f64::from(it.distance()) / 2.0 <= epsilon);
+            found.retain(|near| f64::from(near.distance()) / 2.0 <= epsilon);
         }
         Ok(found)
     }
@@ -144,6 +155,7 @@ impl<'a> Query<'a> {
         } else {
             reply.array(found.len() * (1 + extras))
         }
+
         for near in found {
             reply.bulk(set.name(near.node()));
             if is_map && extras > 1 {

@@ -34,8 +34,8 @@ pub(super) fn unescape(mut rest: &[u8]) -> Vec<u8> {
             bytes.extend(character.encode_utf8(&mut [0; 4]).bytes());
             rest = after;
         } else if let (b'\\', [letter, after @ ..]) = (first, after) {
-            let control = b"bfnrt".iter().position(|it| it == letter);
-            bytes.push(control.map_or(*letter, |at| b"\x08\x0c\n\r\t"[at]));
+            let control = b"bfnrt".iter().position(|byte| byte == letter);
+            bytes.push(control.map_or(*letter, |index| b"\x08\x0c\n\r\t"[index]));
             rest = after;
         } else {
             bytes.push(*first);
@@ -96,6 +96,7 @@ impl<'a> Scanner<'a> {
         let Value::Array(array) = value else {
             return Some(value);
         };
+
         let mut inner = Scanner(array);
         while inner.peek().is_some() {
             let mut has_opened = false;
@@ -137,6 +138,7 @@ impl<'a> Scanner<'a> {
         word
     }
 
+    /// Reads a string in quotes, and returns its content with the escapes still in it.
     fn string(&mut self) -> Option<Value<'a>> {
         self.take(b'"')?;
         let text = self.0;

@@ -86,7 +86,8 @@ impl<'a> Matcher<'a> {
         }
         let earned = (STEP_WORK + attributes.len()).saturating_mul(STEPS_PER_ELEMENT);
         self.work.0 = self.work.0.saturating_add(earned);
-        self.evaluate(attributes).is_some_and(|it| it.is_true())
+        self.evaluate(attributes)
+            .is_some_and(|value| value.is_true())
     }
 
     /// Whether the work is used up, so that some answers of [`Self::matches`] were wrong.
@@ -94,6 +95,8 @@ impl<'a> Matcher<'a> {
         self.work.0 == 0
     }
 
+    /// Runs the steps, which are in postfix order. Returns `None` if an attribute is unusable or the
+    /// work is used up.
     fn evaluate(&mut self, attributes: &'a [u8]) -> Option<Value<'a>> {
         let Self { steps, stack, work } = self;
         stack.clear();

@@ -71,16 +71,18 @@ fn precedes_operand(token: &Token<'_>) -> bool {
 
 /// `None` if operands and operators do not alternate, or the parentheses do not match.
 fn in_postfix_order(tokens: Vec<Token<'_>>) -> Option<Vec<Step<'_>>> {
-    // The operators that wait for their right operand; `None` stands for an open parenthesis.
     let mut steps = Vec::new();
+    // The operators that wait for their right operand; `None` stands for an open parenthesis.
     let mut waiting = Vec::new();
     let mut wants_operand = true;
+
     for token in tokens {
         let follows_operand = matches!(token, Token::Close | Token::Step(Step::Binary(_)));
         if follows_operand == wants_operand {
             return None;
         }
         wants_operand = precedes_operand(&token);
+
         match token {
             Token::Open => waiting.push(None),
             Token::Close => {
@@ -91,7 +93,7 @@ fn in_postfix_order(tokens: Vec<Token<'_>>) -> Option<Vec<Step<'_>>> {
             Token::Step(Step::Not) => waiting.push(Some(Step::Not)),
             Token::Step(Step::Binary(next)) => {
                 while let Some(step) =
-                    waiting.pop_if(|it| it.as_ref().is_some_and(|it| runs_before(it, next)))
+                    waiting.pop_if(|top| top.as_ref().is_some_and(|step| runs_before(step, next)))
                 {
                     steps.extend(step);
                 }
@@ -100,6 +102,7 @@ fn in_postfix_order(tokens: Vec<Token<'_>>) -> Option<Vec<Step<'_>>> {
             Token::Step(operand) => steps.push(operand),
         }
     }
+
     for step in waiting.into_iter().rev() {
         steps.push(step?);
     }
@@ -141,7 +144,7 @@ impl<'t> Lexer<'t> {
     /// Reads the bytes that `is_part` accepts. It gets each byte with the one before it, or with a space.
     fn take_while(&mut self, mut is_part: impl FnMut(u8, u8) -> bool) -> &'t [u8] {
         let mut before = b' ';
-        let is_part = |it: &&u8| is_part(std::mem::replace(&mut before, **it), **it);
+        let is_part = |byte: &&u8| is_part(std::mem::replace(&mut before, **byte), **byte);
         let (taken, rest) = self
             .rest
             .split_at(self.rest.iter().take_while(is_part).count());
@@ -174,7 +177,7 @@ impl<'t> Lexer<'t> {
             _ if self.take(")") => return Ok(Token::Close),
             _ if self.take("[") => Step::List(self.list()?),
             _ if self.take(".") => Step::Attribute(
-                self.take_while(|_, it| it.is_ascii_alphanumeric() || b"_-".contains(&it)),
+                self.take_while(|_, byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte)),
             ),
             _ if self.take("null") => Step::Constant(Value::Null),
             _ => self.operator()?,
@@ -189,7 +192,7 @@ impl<'t> Lexer<'t> {
         if self.take("!") || self.take("not") {
             return Ok(Step::Not);
         }
-        self.take_while(|_, it| it.is_ascii_alphabetic() || b"+-*%/!()<>=|&".contains(&it));
+        self.take_while(|_, byte| byte.is_ascii_alphabetic() || b"+-*%/!()<>=|&".contains(&byte));
         Err(self.error())
     }
 
@@ -198,9 +201,10 @@ impl<'t> Lexer<'t> {
         match self.peek() {
             Some(quote @ (b'"' | b'\'')) => self.quoted(quote),
             Some(b'-' | b'0'..=b'9') => {
-                let is_sign = |before, it| b"+-".contains(&it) && b" eE".contains(&before);
-                let digits = self
-                    .take_while(|before, it| b"0123456789.eE".contains(&it) || is_sign(before, it));
+                let is_sign = |before, byte| b"+-".contains(&byte) && b" eE".contains(&before);
+                let digits = self.take_while(|before, byte| {
+                    b"0123456789.eE".contains(&byte) || is_sign(before, byte)
+                });
                 parse_double(digits).map(Value::Number).ok_or(self.error())
             }
             _ => Err(self.error()),
@@ -211,9 +215,9 @@ impl<'t> Lexer<'t> {
     fn quoted(&mut self, quote: u8) -> Result<Value<'t>, Invalid<'t>> {
         self.rest = &self.rest[1..];
         let mut is_escaped = false;
-        let text = self.take_while(|_, it| {
-            let is_part = is_escaped || it != quote;
-            is_escaped = !is_escaped && it == b'\\';
+        let text = self.take_while(|_, byte| {
+            let is_part = is_escaped || byte != quote;
+            is_escaped = !is_escaped && byte == b'\\';
             is_part
         });
         self.rest = self.rest.get(1..).ok_or(self.error())?;

@@ -39,10 +39,11 @@ impl<'t> List<'t> {
                 list.numbers.push(item.number());
             }
         }
+
         list.texts.sort_unstable();
         for numbers in [&mut list.numbers, &mut list.texts_as_numbers] {
             // NaN equals nothing.
-            numbers.retain(|it| !it.is_nan());
+            numbers.retain(|number| !number.is_nan());
             numbers.sort_unstable_by(f64::total_cmp);
         }
         list
@@ -52,7 +53,7 @@ impl<'t> List<'t> {
     fn contains(&self, value: Value<'_>) -> bool {
         let is_among = |numbers: &[f64]| {
             let number = value.number();
-            numbers.get(numbers.partition_point(|it| *it < number)) == Some(&number)
+            numbers.get(numbers.partition_point(|item| *item < number)) == Some(&number)
         };
         match value.text() {
             Some(text) if self.texts.binary_search(&&*text).is_ok() => true,
@@ -100,7 +101,10 @@ impl<'a> Value<'a> {
     fn number(self) -> f64 {
         match self {
             Self::Number(number) => number,
-            _ => self.text().and_then(|it| parse_bound(&it)).unwrap_or(0.0),
+            _ => self
+                .text()
+                .and_then(|text| parse_bound(&text))
+                .unwrap_or(0.0),
         }
     }
 

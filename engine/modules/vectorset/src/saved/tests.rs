@@ -94,7 +94,7 @@ fn the_oldest_form_is_loaded() {
     let links: Vec<_> = set
         .graph()
         .neighbours(0, 0)
-        .map(|it| set.name(it.node()))
+        .map(|near| set.name(near.node()))
         .collect();
     assert_eq!((set.m(), links), (16, vec![&b"b"[..]]));
 }

@@ -35,6 +35,7 @@ impl<'a, N: Node<'a>> Evaluator<'_, N> {
         Ok(false)
     }
 
+    /// Evaluates both operands for the node `current`, and returns true if they are in the relation.
     fn relation(
         &mut self,
         (left, relation, right): &(Expression, Relation, Expression),
@@ -42,6 +43,7 @@ impl<'a, N: Node<'a>> Evaluator<'_, N> {
     ) -> Result<bool, Stop> {
         let left = self.evaluate(left, current)?;
         let right = self.evaluate(right, current)?;
+
         match relation {
             Relation::In | Relation::NotIn => {
                 let list = right.into_elements(&mut self.budget)?.unwrap_or_default();
@@ -85,10 +87,12 @@ impl<'a, N: Node<'a>> Evaluator<'_, N> {
         let Some((left, right)) = left.zip(right.into_elements(&mut self.budget)?) else {
             return Ok(false);
         };
+
         if relation != Relation::SubsetOf {
             let found = self.any_pair(&left, Relation::Equal, &right)?;
             return Ok(found == (relation == Relation::AnyOf));
         }
+
         for item in left.chunks(1) {
             if !self.any_pair(item, Relation::Equal, &right)? {
                 return Ok(false);
@@ -136,7 +140,10 @@ impl<'a, N: Node<'a>> Evaluator<'_, N> {
                         budget.match_pattern(steps)
                     })?
                 }
-                _ => budget.spend(1).map(|()| false)?,
+                _ => {
+                    budget.spend(1)?;
+                    false
+                }
             },
             _ => left.equals(right, budget)?,
         })

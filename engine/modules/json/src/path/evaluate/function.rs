@@ -34,6 +34,7 @@ impl<'a, N: Node<'a>> Evaluator<'_, N> {
     ) -> Result<Items<'p, N>, Stop> {
         self.budget.spend(2)?;
         let from_size = |size: usize| Item::Number(Number::from_integer(size as i128));
+
         let item = match call.function {
             Function::Keys => return self.keys(&input),
             Function::Append => return self.append(input, &call.arguments, current),
@@ -54,7 +55,9 @@ impl<'a, N: Node<'a>> Evaluator<'_, N> {
                     None => None,
                 }
             }
-            Function::Unary(function) => input.number().map(|it| Item::Number(function.apply(it))),
+            Function::Unary(function) => input
+                .number()
+                .map(|number| Item::Number(function.apply(number))),
             Function::Binary(operator) => {
                 let operands = input.number().zip(self.number_argument(call, current)?);
                 operands.and_then(|(left, right)| operator.apply(left, right).map(Item::Number))
@@ -65,6 +68,7 @@ impl<'a, N: Node<'a>> Evaluator<'_, N> {
                 numbers.and_then(|numbers| function.apply(&numbers).map(Item::Number))
             }
         };
+
         Ok(item.map_or(Items::Nothing, Items::One))
     }
 
@@ -142,6 +146,7 @@ impl<'a, N: Node<'a>> Evaluator<'_, N> {
         let mut joined = Vec::new();
         let mut arguments = arguments.iter();
         let mut items = input;
+
         while !items.as_slice().is_empty() {
             for item in items.as_slice() {
                 let View::String(text) = item.view() else {

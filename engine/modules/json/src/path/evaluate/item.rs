@@ -59,11 +59,13 @@ impl<'a, 'p, N: Node<'a>> Item<'p, N> {
         'a: 's,
         'p: 's,
     {
+        // At most one of the two iterators exists. They have different types.
         let (mut of_document, mut of_literal) = match *self {
             Self::Document(node) => (Some(node.children()), None),
             Self::Literal(value) => (None, Some(value.children())),
             Self::Number(_) | Self::String(_) => (None, None),
         };
+
         std::iter::from_fn(move || match &mut of_document {
             Some(children) => children
                 .next()
@@ -107,7 +109,8 @@ impl<'a, 'p, N: Node<'a>> Item<'p, N> {
             (View::Bool(left), View::Bool(right)) => Ok(left == right),
             (View::Number(left), View::Number(right)) => Ok(left.compare(right).is_eq()),
             (View::String(left), View::String(right)) if left.len() == right.len() => {
-                budget.read(left).map(|()| left == right)
+                budget.read(left)?;
+                Ok(left == right)
             }
             (View::Array, View::Array)
                 if self.child_count(budget)? == other.child_count(budget)? =>
@@ -147,6 +150,7 @@ impl<'a, 'p, N: Node<'a>> Item<'p, N> {
         }
     }
 
+    /// Returns a deep copy as an owned value, and charges its memory to `budget`.
     pub(super) fn copy(&self, budget: &mut Account<'_, N>) -> Result<Value, Stop> {
         budget.hold(VALUE_BYTES)?;
         Ok(match self.view() {

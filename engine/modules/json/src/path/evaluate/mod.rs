@@ -118,9 +118,12 @@ impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
         if !matches!(node.view(), View::Array | View::Object) {
             return Ok(());
         }
+
         for selector in &segment.selectors {
             self.apply_selector(selector, rest, node, sink)?;
         }
+
+        // A descendant segment (`..`) applies to each child again.
         if segment.descends {
             for child in node.children().map(|child| child.1).enumerate() {
                 self.enter(segments, child, sink)?;
@@ -191,6 +194,7 @@ impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
         sink: &mut Sink<'_, '_, N>,
     ) -> Result<(), Stop> {
         self.budget.spend(1)?;
+
         let filter = match selector {
             Selector::Name(name) => return self.apply_step(Step::Name(name), rest, node, sink),
             Selector::Index(index) => {
@@ -200,6 +204,7 @@ impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
             Selector::Wildcard => None,
             Selector::Filter(test) => Some(test),
         };
+
         for (position, (_, child)) in node.children().enumerate() {
             if filter.map_or(Ok(true), |test| self.test(test, child))? {
                 self.enter(rest, (position, child), sink)?;
@@ -221,6 +226,7 @@ impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
         }
     }
 
+    /// Applies `rest` to each element of the array `node` that `slice` selects.
     fn apply_slice(
         &mut self,
         slice: Slice,
@@ -231,11 +237,13 @@ impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
         if !matches!(node.view(), View::Array) {
             return Ok(());
         }
+
         let length = node.child_count();
         self.budget.scan(length)?;
         let Some((positions, stride)) = slice.positions(length) else {
             return Ok(());
         };
+
         // A lookup in a packed array starts at its first element, so one pass is faster unless it
         // skips nearly all that it reads.
         let count = positions.len().div_ceil(stride);
@@ -252,9 +260,11 @@ impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
                 selected.extend(node.element(position).map(|child| (position, child)));
             }
         }
+
         if slice.step < 0 {
             selected.reverse();
         }
+
         let walked = selected
             .into_iter()
             .try_for_each(|child| self.enter(rest, child, sink));

@@ -228,6 +228,7 @@ impl Parser<'_> {
         let position = self.scanner.position;
         let error = |problem| Err(PathError::Syntax { position, problem });
         let name = self.scanner.word();
+
         let mut arguments = Vec::from_iter(receiver);
         self.scanner.position += 1;
         let mut has_more = !self.scanner.accept(")");
@@ -236,12 +237,14 @@ impl Parser<'_> {
             arguments.push(self.as_expression(argument)?);
             has_more = self.list_continues(")", "expected ',' or ')'")?;
         }
+
         if let Some(relation) = relation_named(name) {
             let Ok([left, right]) = <[Expression; 2]>::try_from(arguments) else {
                 return error("wrong number of arguments");
             };
             return Ok(Term::relation(left, relation, right));
         }
+
         let Some(function) = function_named(name) else {
             return error("unknown function");
         };
@@ -254,6 +257,7 @@ impl Parser<'_> {
         if !allowed.contains(&arguments.len()) {
             return error("wrong number of arguments");
         }
+
         let first = arguments.remove(0);
         let is_literal = matches!(first.source, Source::Literal(_)) && first.calls.is_empty();
         if is_literal && matches!(function, Function::Count | Function::Value) {
@@ -317,6 +321,7 @@ impl Parser<'_> {
         Ok(Value::Array(elements))
     }
 
+    /// Reads an object literal, from its `{`. Of two members with the same name, the last value counts.
     fn object(&mut self) -> Result<Value, PathError> {
         self.scanner.position += 1;
         let mut members: Vec<(Vec<u8>, Value)> = Vec::new();
@@ -326,6 +331,7 @@ impl Parser<'_> {
             if members.len() == 256 {
                 return Err(PathError::Limit("has an object with more than 256 members"));
             }
+
             let name = self.scanner.string()?;
             self.scanner.expect(":", "expected ':'")?;
             let value = self.literal()?;

@@ -33,6 +33,8 @@ pub(super) fn parse(text: &str) -> Result<(Term, bool), PathError> {
     if starts_as_jsonpath(text.as_bytes()) {
         return Ok((Parser::new(text, false).whole_path()?, false));
     }
+
+    // The text may still be an expression that contains a JSONPath, such as `length($.a)`.
     let mut parser = Parser::new(text, false);
     match parser.whole_path() {
         Ok(term) if parser.has_seen_root && term.as_query().is_none() => Ok((term, false)),
@@ -134,6 +136,7 @@ impl<'p> Parser<'p> {
                 _ => break,
             });
         }
+
         let is_static = segments.iter().all(|segment| segment.step().is_some());
         let source = Source::Query(Query {
             from_root,
@@ -185,6 +188,7 @@ impl<'p> Parser<'p> {
         }
     }
 
+    /// Reads one selector inside brackets: a name, `*`, a filter, a slice or an index.
     fn selector(&mut self) -> Result<Selector, PathError> {
         if matches!(self.scanner.peek(), Some(b'\'' | b'"')) {
             return Ok(Selector::Name(self.scanner.string()?));
@@ -198,6 +202,7 @@ impl<'p> Parser<'p> {
             self.is_in_filter = was_in_filter;
             return Ok(Selector::Filter(Box::new(self.as_test(term)?)));
         }
+
         let start = self.scanner.integer()?;
         if self.scanner.accept(":") {
             let end = self.scanner.integer()?;
@@ -208,6 +213,7 @@ impl<'p> Parser<'p> {
             };
             return Ok(Selector::Slice(Slice { start, end, step }));
         }
+
         let problem = "expected a string, an index, a slice, '*' or '?'";
         let value = start.ok_or(self.scanner.error(problem))?;
         let clamps = self.is_legacy;

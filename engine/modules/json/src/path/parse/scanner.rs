@@ -120,6 +120,7 @@ impl<'p> Scanner<'p> {
             return Err(self.error("expected a string"));
         };
         self.position += 1;
+
         let mut string = Vec::new();
         loop {
             string.extend_from_slice(self.take_while(|byte| byte != quote && byte != b'\\'));

@@ -73,31 +73,35 @@ fn init_by_dimensions(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// `CMS.INITBYPROB key error probability`.
 fn init_by_probability(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = free_key(ctx, args, EXISTS)?;
     let fraction = |index, invalid| {
-        let number = parse_score(args.get(index)).filter(|it| *it > 0.0 && *it < 1.0);
+        let number = parse_score(args.get(index)).filter(|number| *number > 0.0 && *number < 1.0);
         number.ok_or(CmdError::fixed(invalid))
     };
     let error = fraction(2, "CMS: invalid overestimation value")?;
     let probability = fraction(3, "CMS: invalid prob value")?;
+
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
         reason = "both numbers are positive, and the cast saturates"
     )]
     let [width, depth] =
-        [2.0 / error, probability.log10() / 0.5_f64.log10()].map(|it| it.ceil() as u64);
+        [2.0 / error, probability.log10() / 0.5_f64.log10()].map(|size| size.ceil() as u64);
     let sketch = CountMin::new(width, depth, Limit::of_new_table(ctx))?;
     store(ctx, &key, Box::new(sketch), "cms.init");
     Ok(())
 }
 
-/// Replies: for each item its new estimate, or an error if the estimate has reached its maximum.
+/// `CMS.INCRBY key item increment [item increment ...]`. Replies: for each item its new estimate, or
+/// an error if the estimate has reached its maximum.
 fn increment(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !args.len().is_multiple_of(2) {
         return Err(ctx.arity_error());
     }
+
     let budget = ctx.budget(args);
     edit(ctx, args, "cms.incrby", |sketch: &mut CountMin, reply| {
         let pairs = (2..args.len()).step_by(2);
@@ -106,12 +110,15 @@ fn increment(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             let number = number.ok_or(CmdError::fixed("CMS: Cannot parse number"))?;
             u64::try_from(number).map_err(|_| CmdError::fixed("CMS: Number cannot be negative"))
         };
+
+        // All increments are checked and paid for before the first one is applied.
         budget.add_items(pairs.len());
         let mut has_changed = false;
         for pair in pairs.clone() {
             has_changed |= increment_of(pair)? > 0;
             budget.spend(sketch.counters.item_steps(args.get(pair)))?;
         }
+
         reply.array(pairs.len());
         for pair in pairs {
             match sketch.add(args.get(pair), increment_of(pair)?) {
@@ -137,12 +144,14 @@ fn query(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
+/// `CMS.MERGE destination numkeys source [source ...] [WEIGHTS weight [weight ...]]`.
 fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let destination = peek::<CountMin>(ctx, &ctx.key(args.get(1)))?;
     let (width, depth) = destination.ok_or(CountMin::MISSING)?.shape();
     let sources = source_count(args)?;
     let cells = width * depth;
     ctx.afford(args, sources as u64 * cells / 4, 8 * cells)?;
+
     let mut sum = Sum::new(cells)?;
     for index in 3..3 + sources {
         let weight = args.try_get(index + sources + 1).map_or(Some(1), parse_i64);
@@ -153,6 +162,7 @@ fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
         sum.add(sketch, weight);
     }
+
     edit(ctx, args, "cms.merge", |sketch, reply| {
         let has_changed = sum.write_to(sketch);
         let has_changed = has_changed.ok_or(CmdError::fixed("CMS: MERGE overflow"))?;

@@ -91,7 +91,9 @@ impl Sum {
 
     fn add(&mut self, sketch: &CountMin, weight: i64) {
         let mut add = |sum: &mut i64, count: i64| {
-            let new = count.checked_mul(weight).and_then(|it| sum.checked_add(it));
+            let new = count
+                .checked_mul(weight)
+                .and_then(|weighted| sum.checked_add(weighted));
             self.has_overflowed |= new.is_none();
             *sum = new.unwrap_or(0);
         };

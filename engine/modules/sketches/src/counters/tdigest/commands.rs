@@ -179,6 +179,8 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
+/// `TDIGEST.MERGE destination numkeys source [source ...] [COMPRESSION number] [OVERRIDE]`.
+///
 /// Like Redis, it ignores unknown arguments if a known option is present. With OVERRIDE, the values and the compression
 /// of the destination are dropped.
 ///
@@ -186,6 +188,7 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     peek::<Digest>(ctx, &key)?;
+
     let count = parse_i64(args.get(2)).ok_or_else(|| error("error parsing numkeys"))?;
     if count <= 0 {
         return Err(error("numkeys needs to be a positive integer"));
@@ -195,6 +198,7 @@ fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if count > args.len() - 3 {
         return Err(arity());
     }
+
     let find = |option| (3 + count..args.len()).find(|index| is(args.get(*index), option));
     let compression = find("compression")
         .map(|index| compression(args.try_get(index + 1).ok_or_else(arity)?, Limit::of(ctx)))
@@ -203,17 +207,20 @@ fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 3 + count && compression.is_none() && !overrides {
         return Err(error(WRONG_KEYWORD));
     }
+
     let sources = args.iter_from(3).take(count);
     let mut highest = 0;
     for name in sources.clone() {
         highest = highest.max(source::<Digest>(ctx, name)?.compression);
     }
+
     let old = peek::<Digest>(ctx, &key)?.filter(|_| !overrides);
     let compression = compression.or(old.map(|old| old.compression));
     let mut merged = Digest::new(compression.unwrap_or(highest));
     if let Some(old) = old {
         merged.add(&old.centroids)?;
     }
+
     let budget = Budget::new(ctx.limits());
     budget.add_input(ctx.input(args));
     for name in sources {
@@ -221,6 +228,7 @@ fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         budget.spend(MERGE_STEPS * (merged.centroids.len() + digest.centroids.len()) as u64)?;
         merged.add(&digest.centroids)?;
     }
+
     store(ctx, &key, Box::new(merged), "tdigest.merge");
     Ok(())
 }
@@ -261,9 +269,11 @@ fn answer_each(
         budget.add_input(4 * pass);
         budget.add_items(args.len() - 2);
         budget.spend(pass * (args.len() - 2) as u64)?;
+
         // The first number is kept apart, so that a request with only one needs no allocation.
         let first = parse(args.get(2))?;
         let others: Vec<f64> = args.iter_from(3).map(parse).collect::<Result<_, _>>()?;
+
         reply.array(1 + others.len());
         for number in [first].into_iter().chain(others) {
             match estimate {

@@ -27,8 +27,10 @@ impl Digest {
             [only] => return only.mean,
             [first, .., last] => (first, last),
         };
+
         let total = self.weight;
         let rank = q * self.weight;
+        // The tails lie between the minimum or maximum and the outermost centroid.
         if rank < 1.0 {
             return self.min;
         }
@@ -42,6 +44,8 @@ impl Digest {
             let share = (total - rank - 1.0) / (last.weight / 2.0 - 1.0);
             return self.max - share * (self.max - last.mean);
         }
+
+        // Otherwise the rank lies between the centres of two neighbouring centroids.
         let mut below = first.weight / 2.0;
         for pair in self.centroids.windows(2) {
             let left = pair[0];
@@ -68,6 +72,7 @@ impl Digest {
             [_] => return (value - min) / (max - min),
             [first, .., last] => (first, last),
         };
+
         // The weight between the minimum or maximum `end` and `value`, which lies before the outermost centroid.
         let tail = |end: f64, outer: Centroid| {
             if value == end {
@@ -82,14 +87,15 @@ impl Digest {
         if value > last.mean {
             return 1.0 - tail(max, last) / total;
         }
+
         let mut below = 0.0;
         for (index, pair) in self.centroids.windows(2).enumerate() {
             let left = pair[0];
             let right = pair[1];
             if left.mean == value {
                 let equal = self.centroids[index..].iter();
-                let equal = equal.take_while(|it| it.mean == value);
-                return (below + equal.map(|it| it.weight).sum::<f64>() / 2.0) / total;
+                let equal = equal.take_while(|centroid| centroid.mean == value);
+                return (below + equal.map(|centroid| centroid.weight).sum::<f64>() / 2.0) / total;
             }
             if value < right.mean {
                 let spread =
@@ -150,6 +156,7 @@ impl Digest {
         // Both products can round to the same whole number, but the range must have at least one value.
         let to = (self.weight * high).ceil().max(1.0);
         let from = (self.weight * low).floor().min(to - 1.0);
+
         let mean_with = |scale: f64| {
             let mut below = 0.0;
             let mut sum = 0.0;
@@ -163,6 +170,7 @@ impl Digest {
             }
             sum / count / scale
         };
+
         match mean_with(1.0) {
             mean if mean.is_finite() || self.centroids.is_empty() => mean,
             // The sum has overflowed. After this scaling it cannot, because the total weight is below 2^53.

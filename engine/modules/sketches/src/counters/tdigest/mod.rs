@@ -90,9 +90,10 @@ impl Digest {
 
     /// Adds centroids with finite means: single values, or the centroids of another digest.
     fn add(&mut self, mut new: &[Centroid]) -> Result<(), Overflow> {
-        if self.weight + new.iter().map(|it| it.weight).sum::<f64>() > WEIGHT_MAX {
+        if self.weight + new.iter().map(|centroid| centroid.weight).sum::<f64>() > WEIGHT_MAX {
             return Err(Overflow);
         }
+
         while !new.is_empty() {
             let room = (self.capacity() - 1).saturating_sub(self.centroids.len());
             let (batch, rest) = new.split_at(room.min(new.len()));
@@ -100,6 +101,7 @@ impl Digest {
             self.compress();
             new = rest;
         }
+
         let len = self.centroids.len();
         if self.centroids.capacity() > len + len / 4 + 2 * SPARE {
             self.centroids.shrink_to(len + SPARE);
@@ -113,6 +115,7 @@ impl Digest {
         if list.capacity() - list.len() < batch.len() {
             list.reserve_exact(batch.len().max(SPARE));
         }
+
         for new in batch {
             self.weight += new.weight;
             if new.mean < self.min {
@@ -125,6 +128,7 @@ impl Digest {
                 list.insert(list.partition_point(|old| old.mean <= new.mean), *new);
             }
         }
+
         if batch.len() > INSERTED_MAX {
             list.extend_from_slice(batch);
             sort(list);
@@ -152,6 +156,7 @@ impl Digest {
         let list = &mut self.centroids[..];
         let total = self.weight;
         let limit_at = |weight: f64| weight / total * (1.0 - weight / total);
+
         let mut done = 0;
         let mut below = 0.0;
         let mut current = list[0];
@@ -167,6 +172,7 @@ impl Digest {
                 current = next;
             }
         }
+
         list[done] = current;
         self.centroids.truncate(done + 1);
     }
@@ -185,11 +191,15 @@ impl ValueType for Digest {
     }
 
     fn check(&self) {
-        let means = self.centroids.iter().map(|it| it.mean);
+        let means = self.centroids.iter().map(|centroid| centroid.mean);
         assert!(means.clone().is_sorted());
-        assert!(means.clone().all(|it| self.min <= it && it <= self.max));
+        assert!(
+            means
+                .clone()
+                .all(|mean| self.min <= mean && mean <= self.max)
+        );
         assert!(self.centroids.len() <= self.capacity());
-        let weights = self.centroids.iter().map(|it| it.weight);
+        let weights = self.centroids.iter().map(|centroid| centroid.weight);
         assert_eq!(self.weight, weights.sum::<f64>());
     }
 }

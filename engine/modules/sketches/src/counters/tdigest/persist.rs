@@ -25,6 +25,7 @@ fn is_whole(number: f64, low: f64, high: f64) -> bool {
 }
 
 impl Digest {
+    /// Reads a digest from its RDB items, and checks that its numbers are consistent.
     pub(super) fn load(items: &mut ItemReader) -> Result<Self, Damaged> {
         let compression = items.double()?;
         if !is_whole(compression, 1.0, u32::MAX.into()) {
@@ -36,15 +37,18 @@ impl Digest {
             reason = "the range was checked"
         )]
         let mut digest = Self::new(compression as u32);
+
         let min = items.double()?;
         let max = items.double()?;
         let _capacity = items.unsigned()?;
-        let (len, buffered): (usize, _) = (items.number()?, items.unsigned()?);
+        let len: usize = items.number()?;
+        let buffered = items.unsigned()?;
         digest.compressions = items.unsigned()?;
         let _weights = (items.double()?, items.double()?);
         if len > digest.capacity() || len > items.left() / 2 {
             return Err(Damaged("the number of centroids is wrong"));
         }
+
         let mut centroids = load_centroids(len, items)?;
         if centroids.is_empty() && buffered > 0 {
             // If a digest has just one value, Redis does not save it as a centroid. It equals the minimum.
@@ -55,18 +59,24 @@ impl Digest {
         if centroids.is_empty() {
             return Ok(digest);
         }
+
         if !(min.is_finite() && max.is_finite() && min <= max) {
             return Err(Damaged("the minimum or the maximum is wrong"));
         }
         for centroid in &mut centroids {
             // In Redis, the mean of huge values can overflow.
-            let mean = Some(centroid.mean).filter(|mean| !mean.is_nan());
-            centroid.mean = mean.unwrap_or(min).clamp(min, max);
+            let mean = if centroid.mean.is_nan() {
+                min
+            } else {
+                centroid.mean
+            };
+            centroid.mean = mean.clamp(min, max);
             digest.weight += centroid.weight;
         }
         if digest.weight > WEIGHT_MAX {
             return Err(Damaged("the total weight is too large"));
         }
+
         sort(&mut centroids);
         Ok(Self {
             centroids,
@@ -113,6 +123,7 @@ impl ModuleValue for Digest {
             out.double(self.weight);
             out.double(0.0);
         }
+
         for index in from.1..2 * len {
             if index > from.1 && out.is_full() {
                 return Some(Position(0, index));

@@ -57,11 +57,13 @@ pub(crate) const SPECS: &[Spec] = &[
         .doc("key", "Returns the parameters of a top-k sketch."),
 ];
 
+/// `TOPK.RESERVE key k [width depth decay]`.
 fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !matches!(args.len(), 3 | 6) {
         return Err(ctx.arity_error());
     }
     let key = free_key(ctx, args, CmdError::fixed("TopK: key already exists"))?;
+
     let k = positive(args.get(2), "TopK: invalid k")?;
     let width = positive(args.try_get(3).unwrap_or(b"8"), "TopK: invalid width")?;
     let depth = depth(ctx, args.try_get(4).unwrap_or(b"7"), "TopK: invalid depth")?;
@@ -70,6 +72,7 @@ fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let decay = decay.ok_or(CmdError::fixed(
         "TopK: invalid decay value. must be '<= 1' & '> 0'",
     ))?;
+
     let limit = Limit::of_new_table(ctx);
     // Unlike the table, the heap is written at once.
     let heap_bytes = limit.check(k.saturating_mul(size_of::<Slot>() as u64))?;
@@ -89,34 +92,37 @@ fn add_items(
     has_increments: bool,
     event: &'static str,
 ) -> Outcome {
-    let increment_at = |at: usize| {
+    let increment_at = |item_index: usize| {
         if !has_increments {
             return Some(1);
         }
-        let increment = u32::try_from(parse_i64(args.get(at + 1))?).ok()?;
+        let increment = u32::try_from(parse_i64(args.get(item_index + 1))?).ok()?;
         (increment <= INCREMENT_MAX).then_some(increment)
     };
+
     let budget = ctx.budget(args);
     // An increment counts as an item too, because it repeats one.
     budget.add_items(args.len() - 2);
     let positions = (2..args.len()).step_by(1 + usize::from(has_increments));
+
     edit(ctx, args, event, |sketch: &mut TopK, reply| {
-        for at in positions.clone() {
-            let Some(increment) = increment_at(at) else {
+        for item_index in positions.clone() {
+            let Some(increment) = increment_at(item_index) else {
                 break;
             };
-            budget.spend(sketch.add_steps(args.get(at), increment))?;
+            budget.spend(sketch.add_steps(args.get(item_index), increment))?;
         }
+
         let start = reply.position();
         let mut replies = 0;
         let mut has_changed = false;
-        for at in positions {
+        for item_index in positions {
             replies += 1;
-            let Some(increment) = increment_at(at) else {
+            let Some(increment) = increment_at(item_index) else {
                 reply.error(BAD_INCREMENT);
                 break;
             };
-            let added = sketch.add(args.get(at), increment);
+            let added = sketch.add(args.get(item_index), increment);
             reply.bulk_or_null(added.expelled);
             has_changed |= added.has_changed;
         }
@@ -163,6 +169,7 @@ fn count(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
+/// `TOPK.LIST key [WITHCOUNT]`.
 fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 3 {
         return Err(ctx.arity_error());
@@ -170,6 +177,7 @@ fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.try_get(2).is_some_and(|arg| !is(arg, "withcount")) {
         return Err(CmdError::fixed("WITHCOUNT keyword expected"));
     }
+
     read(ctx, args, &|sketch: &TopK, reply| {
         let slots = sketch.ranking();
         let with_count = args.len() == 3;

@@ -36,12 +36,14 @@ impl Decay {
     pub(super) fn apply(&mut self, count: u32, occurrences: u32, fingerprint: u32) -> Decayed {
         let mut count = count;
         let mut left = occurrences;
+
         if self.base == 1.0 {
             return match left.checked_sub(count) {
                 Some(rest) => Decayed::Taken(rest + 1),
                 None => Decayed::Kept(count - left),
             };
         }
+
         for _ in 0..DRAWN_MAX {
             let Some(used) = self.next_decrement(count, left, fingerprint) else {
                 return Decayed::Kept(count);

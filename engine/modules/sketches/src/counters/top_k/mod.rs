@@ -95,19 +95,24 @@ impl TopK {
     fn add(&mut self, item: &[u8], increment: u32) -> Added {
         let fingerprint = fingerprint_of(item);
         let (count, mut has_changed) = self.count_in_cells(item, fingerprint, increment);
+
         let mut expelled = None;
         if count >= self.heap[0].tally.count {
-            let index = self.index_of(item, fingerprint).unwrap_or_else(|| {
+            let index = if let Some(index) = self.index_of(item, fingerprint) {
+                index
+            } else {
+                // The item replaces the root of the heap, which has the lowest count.
                 expelled = self.heap[0].item.replace(item.into());
                 self.item_bytes += heap_bytes(item.len());
                 self.item_bytes -= heap_bytes(expelled.as_deref().map_or(0, <[u8]>::len));
                 has_changed = true;
                 0
-            });
+            };
             let tally = Tally { fingerprint, count };
             has_changed |= std::mem::replace(&mut self.heap[index].tally, tally) != tally;
             has_changed |= self.sink(index) != index;
         }
+
         Added {
             has_changed,
             expelled,
@@ -121,6 +126,7 @@ impl TopK {
         let draws = self.decay.draws;
         let indexes = self.cells.indexes(item);
         let cells = self.cells.cells_mut();
+
         for index in indexes {
             let old = Tally::from_bytes(cells[index]);
             let decayed = if old.count == 0 || old.fingerprint == fingerprint {
@@ -138,6 +144,7 @@ impl TopK {
             cells[index] = new.to_bytes();
             has_changed |= new != old;
         }
+
         (highest, has_changed || self.decay.draws != draws)
     }
 

@@ -40,18 +40,23 @@ fn field(record: &[u8; RECORD_BYTES], index: usize) -> u32 {
 }
 
 impl TopK {
+    /// Reads a sketch from its RDB items: the parameters, the cells, the heap, and the heap's items.
     pub(super) fn load(items: &mut ItemReader) -> Result<Self, Damaged> {
-        let (k, width, depth): (u32, _, _) = (items.number()?, items.number()?, items.number()?);
+        let k: u32 = items.number()?;
+        let width = items.number()?;
+        let depth = items.number()?;
         let base = items.double()?;
         if !(base > 0.0 && base <= 1.0) {
             return Err(Damaged("the decay is out of range"));
         }
+
         let cells = Grid::load(width, depth, items.text()?)?;
         let records = items.text()?;
         let (records, rest) = records.as_chunks::<RECORD_BYTES>();
         if k == 0 || records.len() != k as usize || !rest.is_empty() {
             return Err(Damaged("the heap has the wrong size"));
         }
+
         let mut heap = Vec::with_capacity(records.len());
         let mut item_bytes = 0;
         for record in records {
@@ -69,6 +74,7 @@ impl TopK {
                 item: is_used.then(|| item.into()),
             });
         }
+
         let draws = field(&records[0], 5);
         Ok(Self {
             cells,
@@ -119,6 +125,7 @@ impl ModuleValue for TopK {
         const { ModuleId::new(NAME, 0) }
     }
 
+    /// A position has the section (the cells, the records, or one of the items) and an offset in it.
     fn save(&self, from: Position, out: &mut dyn ItemWriter) -> Option<Position> {
         if from == Position::START {
             out.unsigned(self.heap.len() as u64);
@@ -126,20 +133,22 @@ impl ModuleValue for TopK {
             out.unsigned(self.cells.depth());
             out.double(self.decay.base);
         }
-        let mut at = from;
+
+        let mut position = from;
         loop {
-            let Position(section, offset) = at;
+            let Position(section, offset) = position;
             let next = match section {
                 CELLS => out.text_from(self.cells.bytes(), offset),
                 RECORDS => self.save_records(offset, out),
                 _ => save_item(self.heap[section - ITEMS].item(), offset, out),
             };
-            at = next.map_or(Position(section + 1, 0), |next| Position(section, next));
-            if at.0 == ITEMS + self.heap.len() {
+            position = next.map_or(Position(section + 1, 0), |next| Position(section, next));
+
+            if position.0 == ITEMS + self.heap.len() {
                 return None;
             }
             if out.is_full() {
-                return Some(at);
+                return Some(position);
             }
         }
     }

@@ -17,7 +17,12 @@ fn load(items: Vec<ModuleItem>) -> Result<TopK, Damaged> {
 }
 
 fn numbers(numbers: &[u32]) -> ModuleItem {
-    Text(numbers.iter().flat_map(|it| it.to_le_bytes()).collect())
+    Text(
+        numbers
+            .iter()
+            .flat_map(|number| number.to_le_bytes())
+            .collect(),
+    )
 }
 
 /// The items that Redis saves after `TOPK.RESERVE k 2 2 1 1` and `TOPK.INCRBY k a 3`, with `address` for the item.

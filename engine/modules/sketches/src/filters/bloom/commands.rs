@@ -125,9 +125,11 @@ fn add_to_existing(
     let redis_bounds = bounds(ctx, BloomFormat::Redis).within_budget(ctx, key);
     let valkey_bounds = bounds(ctx, BloomFormat::Valkey).within_budget(ctx, key);
     let budget = items.budget(ctx);
+
     let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(key) else {
         return Ok(false);
     };
+
     // A new filter is stored already, and is propagated with its first item.
     let afford = |steps| items.afford(&budget, if is_new { 0 } else { steps });
     let answer = |result: Result<bool, _>, format, reply: &mut Reply<'_>| {
@@ -135,6 +137,7 @@ fn add_to_existing(
         reply_flag(reply, is_added, as_valkey);
         Ok(is_added)
     };
+
     let (added, replacement) = if let Ok(mut filter) = Open::<RedisBloom>::of(&mut entry) {
         afford(filter.item_steps())?;
         let added = items.add(&mut ctx.reply, &mut |item, reply| {
@@ -151,6 +154,7 @@ fn add_to_existing(
         });
         (added?, None)
     };
+
     if added.has_changed {
         store(ctx, key, replacement, "bloom.add");
         items.propagate(ctx, &[b"BF.MADD", key.bytes], added, is_new);
@@ -250,7 +254,7 @@ fn loadchunk(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let cursor =
         parse_i64(args.get(2)).ok_or(CmdError::fixed("ERR Second argument must be numeric"))?;
     let key = ctx.key(args.get(1));
-    chunks::load::<RedisBloom>(ctx, &key, (cursor, args.get(3)), TABLES_MAX, &TEXTS)
+    chunks::load::<RedisBloom>(ctx, &key, cursor, args.get(3), TABLES_MAX, &TEXTS)
 }
 
 fn load(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

@@ -36,6 +36,7 @@ enum Field {
 }
 
 impl Facts {
+    /// Collects the facts about the filter in `entry`, which may have either format.
     fn of(entry: Entry<'_>) -> Result<Self, CmdError> {
         if let Some(filter) = boxed::<ValkeyBloom>(entry) {
             let sizes = filter.tables.iter().map(|table| table.len() as u64);
@@ -46,10 +47,13 @@ impl Facts {
                 items: counts.fold(0, u64::saturating_add),
                 expansion: Some(filter.growth.expansion).filter(|factor| *factor > 0),
                 hash_width: 64,
-                links: links.map(|(it, bytes)| (*it, bytes, bits(bytes))).collect(),
+                links: links
+                    .map(|(link, bytes)| (*link, bytes, bits(bytes)))
+                    .collect(),
                 growth: Some(filter.growth),
             });
         }
+
         let filter = whole::<RedisBloom>(entry)?;
         let links = filter.links.iter().zip(filter.tables().iter());
         Ok(Self {
@@ -57,7 +61,7 @@ impl Facts {
             expansion: filter.expansion(),
             hash_width: filter.hash_width(),
             links: links
-                .map(|(it, table)| (it.link, table.len() as u64, it.bits))
+                .map(|(redis_link, table)| (redis_link.link, table.len() as u64, redis_link.bits))
                 .collect(),
             growth: None,
         })
@@ -72,7 +76,8 @@ impl Facts {
             capacity = capacity.saturating_add(link.capacity);
             size += OVERHEAD.1 + bytes;
         }
-        let expansion = self.expansion.map_or(Null, |it| Integer(it.into()));
+
+        let expansion = self.expansion.map_or(Null, |factor| Integer(factor.into()));
         let tables = self.links.len() as u64;
         let mut fields = vec![
             ("capacity", "Capacity", Integer(capacity)),
@@ -81,12 +86,17 @@ impl Facts {
             ("items", "Number of items inserted", Integer(self.items)),
             ("expansion", "Expansion rate", expansion),
         ];
+
         if let Some(growth) = self.growth {
             fields.push(("error", "Error rate", Double(growth.error)));
             if self.expansion.is_some() {
-                let (most, _) = growth.capacity_max(self.links[0].0.capacity, bounds);
+                let (capacity_max, _) = growth.capacity_max(self.links[0].0.capacity, bounds);
                 fields.push(("tightening", "Tightening ratio", Double(growth.tightening)));
-                fields.push(("maxscaledcapacity", "Max scaled capacity", Integer(most)));
+                fields.push((
+                    "maxscaledcapacity",
+                    "Max scaled capacity",
+                    Integer(capacity_max),
+                ));
             }
         }
         fields
@@ -112,7 +122,8 @@ pub(super) fn card(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read(ctx, args, |reply| reply.integer(0), found)
 }
 
-/// Replies: all fields with their names, or one field. Redis and Valkey wrap them differently.
+/// `BF.INFO key [field]`. Replies: all fields with their names, or one field. Redis and Valkey wrap
+/// them differently.
 pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 3 {
         return Err(ctx.arity_error());
@@ -122,6 +133,7 @@ pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         bytes: Limit(ctx.config.sketches.bf_memory_usage_limit),
         tables: TABLES_MAX,
     };
+
     read_existing(ctx, args, &mut |entry, reply| {
         let fields = Facts::of(entry)?.fields(bounds);
         let Some(wanted) = args.try_get(2) else {
@@ -136,6 +148,7 @@ pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             }
             return Ok(());
         };
+
         let found = fields.iter().find(|(keyword, ..)| is(wanted, keyword));
         let (_, name, value) = found.ok_or(CmdError::fixed("Invalid information value"))?;
         match (as_valkey, reply.is_resp3()) {
@@ -151,12 +164,13 @@ pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// Replies: a line with the number of items, and a line for each link.
+/// `BF.DEBUG key`. Replies: a line with the number of items, and a line for each link.
 pub(super) fn debug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read_existing(ctx, args, &mut |entry, reply| {
         let facts = Facts::of(entry)?;
         reply.array(1 + facts.links.len());
         reply.bulk(format!("size:{}", facts.items).as_bytes());
+
         for (link, bytes, bits) in facts.links {
             let capacity = link.capacity;
             let items = link.items;

@@ -68,6 +68,7 @@ impl Link {
         require(is_in_range, "the number of hashes is out of range")?;
         let fits = bits > 0 && bits.div_ceil(8) <= bytes;
         require(fits, "a table has the wrong size")?;
+
         Ok(Self {
             capacity,
             items,

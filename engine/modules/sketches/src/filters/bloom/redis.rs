@@ -90,16 +90,20 @@ impl RedisLink {
         if capacity == 0 || !(0.0 < error && error < 1.0) {
             return Err(Refused::TooManyTables);
         }
+
         let bits_per_item = -error.ln() / LN_2_SQUARED;
         let needed = capacity as f64 * bits_per_item;
         let mut bits = (needed as u64).max(1);
+
         let mut exponent = 0;
+        // The table is rounded up to a power of two, and the spare bits raise the capacity.
         if options & NOT_ROUNDED == 0 {
             exponent = bits.ilog2() + 1;
             bits = 1_u64.checked_shl(exponent).ok_or(Refused::TooLarge)?;
             let spare_bits = (bits as f64 - needed).trunc();
             capacity = capacity.saturating_add((spare_bits / bits_per_item) as u64);
         }
+
         let bits = bits.checked_next_multiple_of(64).ok_or(Refused::TooLarge)?;
         let hashes = (LN_2 * bits_per_item).ceil() as u32;
         let exponent = exponent as u8;
@@ -163,6 +167,7 @@ impl RedisLink {
         };
         let table = items.text()?;
         let count = items.unsigned()?;
+
         let used = used_bits(bits, exponent);
         let link = Self {
             link: Link::new(capacity, count, error, hashes, used, table.len() as u64)?,
@@ -241,7 +246,10 @@ impl RedisBloom {
 
     /// The most steps that an item takes.
     pub(super) fn item_steps(&self) -> u64 {
-        self.links.iter().map(|it| it.link.item_steps()).sum()
+        self.links
+            .iter()
+            .map(|redis_link| redis_link.link.item_steps())
+            .sum()
     }
 
     pub(super) fn contains(&self, item: &[u8]) -> bool {
@@ -252,7 +260,9 @@ impl RedisBloom {
     #[inline]
     fn is_in_first(&self, count: usize, hash: impl Fn(u32) -> u64 + Copy) -> bool {
         let links = self.links[..count].iter().zip(&self.tables[..count]);
-        links.rev().any(|(it, table)| it.link.contains(table, hash))
+        links
+            .rev()
+            .any(|(redis_link, table)| redis_link.link.contains(table, hash))
     }
 
     /// Adds `item`. Returns false if the filter seems to have it already.
@@ -417,14 +427,15 @@ impl ModuleValue for RedisBloom {
             out.unsigned(self.options.into());
             out.unsigned(self.expansion.into());
         }
+
         let before = |index: usize, out: &mut dyn ItemWriter| {
-            let it = &self.links[index];
-            out.unsigned(it.link.capacity);
-            out.double(it.link.error);
-            out.unsigned(it.link.hashes.into());
-            out.double(it.bits_per_item);
-            out.unsigned(it.bits);
-            out.unsigned(it.exponent.into());
+            let redis_link = &self.links[index];
+            out.unsigned(redis_link.link.capacity);
+            out.double(redis_link.link.error);
+            out.unsigned(redis_link.link.hashes.into());
+            out.double(redis_link.bits_per_item);
+            out.unsigned(redis_link.bits);
+            out.unsigned(redis_link.exponent.into());
         };
         self.tables.save(from, out, &before, &|index, out| {
             out.unsigned(self.links[index].link.items);
@@ -441,8 +452,10 @@ impl ModuleValue for RedisBloom {
 
     /// Only the newest table is prefetched: it is the largest, and the only one that gets new items.
     fn prefetch(&self, item: &[u8]) {
-        if let (Some(it), Some(table)) = (self.links.last(), self.tables.last()) {
-            it.link.prefetch(table, || hashes_of(item, self.options));
+        if let (Some(newest), Some(table)) = (self.links.last(), self.tables.last()) {
+            newest
+                .link
+                .prefetch(table, || hashes_of(item, self.options));
         }
     }
 }

@@ -77,12 +77,14 @@ impl Request {
         let capacity = parse_i64(args.get(3)).ok_or(CmdError::fixed("ERR bad capacity"))?;
         let capacity =
             positive(capacity).ok_or(CmdError::fixed("ERR (capacity should be larger than 0)"))?;
+
         let mut request = Self {
             capacity: Some(capacity),
             error: Some(error),
             is_fixed: args.iter_from(4).any(|arg| is(arg, "nonscaling")),
             ..Self::default()
         };
+
         let mut rest = args.iter_from(4);
         if rest.any(|arg| is(arg, "expansion")) {
             let arg = rest.next().ok_or(CmdError::fixed("ERR no expansion"))?;
@@ -105,8 +107,10 @@ impl Request {
         if args.len() < 4 && !acts_as_valkey(ctx) {
             return Err(ctx.arity_error());
         }
+
         let mut request = Self::default();
         let mut options = Options::from(args, 2);
+        // As long as no option is malformed, a number that is out of range fails only at the end.
         let mut is_in_range = true;
         let mut has_items = false;
         while let Some(arg) = options.next() {
@@ -145,6 +149,7 @@ impl Request {
                 _ => return Err(UNKNOWN_ARGUMENT),
             }
         }
+
         // Only Valkey creates a filter without items.
         if !has_items && request.format(ctx) == BloomFormat::Redis {
             return Err(ctx.arity_error());
@@ -214,6 +219,7 @@ impl Request {
         if self.must_exist {
             return Err(NOT_FOUND);
         }
+
         let shape = self.shape(ctx);
         let format = self.format(ctx);
         let bounds = bounds(ctx, format).within_budget(ctx, key);
@@ -223,6 +229,7 @@ impl Request {
             stored::create(ctx, key, filter, RESERVE_EVENT);
             return Ok(());
         }
+
         let growth = self.growth(ctx);
         let mut seed = self.seed.unwrap_or(FIXED_SEED);
         if self.seed.is_none() && ctx.config.sketches.bf_use_random_seed {

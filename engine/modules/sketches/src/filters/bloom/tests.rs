@@ -65,7 +65,7 @@ fn a_filter_grows_as_in_redis() {
     let links: Vec<_> = filter
         .links
         .iter()
-        .map(|it| (it.link.capacity, it.bits, it.link.hashes))
+        .map(|link| (link.link.capacity, link.bits, link.link.hashes))
         .collect();
     assert_eq!(links, [(4, 64, 8), (8, 128, 9), (16, 256, 10)]);
     assert_eq!(

@@ -176,6 +176,7 @@ impl ValkeyBloom {
         let bytes = fields.u64()?;
         let hashes = fields.u32()?;
         let seed = fields.array()?;
+
         require(bytes == fields.0.len() as u64, "a table has the wrong size")?;
         let is_in_range = capacity > 0 && i64::try_from(capacity).is_ok() && items <= capacity;
         require(is_in_range, "a number of items is out of range")?;
@@ -183,6 +184,7 @@ impl ValkeyBloom {
             require(is_full, "a table that is not the newest is not full")?;
             require(seed == self.seed, "the tables have different seeds")?;
         }
+
         let error = self.growth.error_of(self.links.len());
         let link = Link::new(capacity, items, error, hashes, bytes * 8, bytes)?;
         self.seed = seed;
@@ -191,6 +193,7 @@ impl ValkeyBloom {
         Ok(())
     }
 
+    /// Reads a filter from its RDB items.
     fn load(items: &mut ItemReader) -> Result<Self, Damaged> {
         let links = items.unsigned()?;
         let growth = Growth {
@@ -199,9 +202,11 @@ impl ValkeyBloom {
             tightening: items.double()?,
         };
         let mut filter = Self::without_links(growth, items.unsigned()?, links)?;
+
         for number in 1..=links {
             let table = items.text()?;
             let capacity = items.unsigned()?;
+            // Only the newest table stores its number of items. The others are full.
             let count = if number == links {
                 items.unsigned()?
             } else {
@@ -209,6 +214,7 @@ impl ValkeyBloom {
             };
             filter.push_loaded(table, capacity, count)?;
         }
+
         filter.links.shrink_to_fit();
         Ok(filter)
     }
@@ -225,6 +231,7 @@ impl ValkeyBloom {
         let is_seed_random = fields.u8()?;
         let links = fields.u64()?;
         let mut filter = Self::without_links(growth, is_seed_random.into(), links)?;
+
         for _ in 0..links {
             let len = fields.u64()?;
             let table = fields.bytes(len)?;
@@ -232,6 +239,7 @@ impl ValkeyBloom {
             let capacity = fields.u64()?;
             filter.push_loaded(table.to_vec(), capacity, items)?;
         }
+
         fields.finish()?;
         filter.links.shrink_to_fit();
         Ok(filter)

@@ -150,6 +150,7 @@ fn shape_of(ctx: &Ctx<'_>, capacity: i64, option: ReadOption<'_>) -> Result<Shap
     let moves_max = option("MAXITERATIONS", 1..=65_535)?.unwrap_or(defaults.cf_max_iterations);
     let bucket_size = option("BUCKETSIZE", 1..=255)?.unwrap_or(defaults.cf_bucket_size);
     let expansion = option("EXPANSION", 0..=32_768)?.unwrap_or(defaults.cf_expansion_factor);
+
     let buckets = capacity / i64::from(bucket_size);
     if buckets < 2 {
         return Err(CmdError::fixed(
@@ -192,11 +193,14 @@ fn check_missing(ctx: &mut Ctx<'_>, key: &Key<'_>) -> Outcome {
     }
 }
 
+/// `CF.RESERVE key capacity [BUCKETSIZE size] [MAXITERATIONS count] [EXPANSION factor]`.
+///
 /// Like Redis, it ignores unknown options, and uses the first of two equal ones.
 fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len().is_multiple_of(2) {
         return Err(ctx.arity_error());
     }
+
     let capacity = parse_i64(args.get(2)).ok_or(BAD_CAPACITY)?;
     let shape = shape_of(ctx, capacity, &|name, range| {
         let mut rest = args.iter_from(3);
@@ -214,6 +218,7 @@ fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             ))),
         }
     })?;
+
     let key = ctx.key(args.get(1));
     check_missing(ctx, &key)?;
     create(ctx, &key, shape)?;
@@ -226,6 +231,8 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>, copies: Copies) -> Outcome {
     add_or_create(ctx, &Items::one(args), copies, None, true)
 }
 
+/// `CF.INSERT` and `CF.INSERTNX`: `key [CAPACITY capacity] [NOCREATE] ITEMS item [item ...]`.
+///
 /// Redis tells the options apart by their first letters, and its replicas get them as the client has sent them. So
 /// this accepts the same abbreviations.
 fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, copies: Copies) -> Outcome {
@@ -244,6 +251,7 @@ fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, copies: Copies) -> Outcome {
             _ => return Err(UNKNOWN_ARGUMENT),
         }
     }
+
     if options.left() == 0 {
         return Err(ctx.arity_error());
     }
@@ -287,6 +295,7 @@ fn add_to_existing(
     let bounds = Bounds::of(ctx, ctx.config.limits.proto_max_bulk_len, tables_limit(ctx));
     let bounds = bounds.within_budget(ctx, key);
     let budget = items.budget(ctx);
+
     let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(key) else {
         return Ok(false);
     };
@@ -295,24 +304,28 @@ fn add_to_existing(
         return Err(TOO_MANY_TABLES);
     }
     items.afford(&budget, filter.add_steps().0)?;
-    // Only the result tells whether an item has moved others in vain, so the next item pays for that.
+
+    // An item that finds no slot has relocated others in vain. That shows only in its result, so the
+    // next item is charged for it.
     let mut owed = 0;
     let added = items.add(&mut ctx.reply, &mut |item, reply| {
         let (lookup_steps, move_steps) = filter.add_steps();
         budget.spend(lookup_steps + std::mem::take(&mut owed))?;
         let tables = filter.table_count();
         let item = Item::of(item);
-        let is_known = copies == Copies::One && filter.contains(item);
-        let result = if is_known {
+        let is_duplicate = copies == Copies::One && filter.contains(item);
+        let result = if is_duplicate {
             Ok(())
         } else {
             filter.add(item, bounds)
         };
+
         if result.is_err() || filter.table_count() > tables {
             owed = move_steps;
         }
+
         let code = match result {
-            Ok(()) => i64::from(!is_known),
+            Ok(()) => i64::from(!is_duplicate),
             Err(Refused::Full) if items.is_array => -1,
             Err(Refused::Full) => return Err(CmdError::fixed("Filter is full")),
             Err(Refused::TooLarge) => return Err(TooLarge.into()),
@@ -326,6 +339,7 @@ fn add_to_existing(
         }
         Ok(code == 1)
     })?;
+
     if added.has_changed {
         let replacement = filter.close();
         store(ctx, key, replacement, "cuckoo.add");
@@ -422,12 +436,16 @@ fn compact(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         budget.add_input(slots.saturating_mul(USUAL_TABLES));
         budget.spend(slots.saturating_mul(filter.lookup_steps()) / 2)?;
     }
-    let done = edit(ctx, args, "cuckoo.compact", &|it| it.whole().compact(true));
+
+    let done = edit(ctx, args, "cuckoo.compact", &|filter| {
+        filter.whole().compact(true)
+    });
     done.ok_or(CmdError::fixed("Cuckoo filter was not found"))?;
     ctx.reply.ok();
     Ok(())
 }
 
+/// `CF.INFO key`.
 fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read_existing(ctx, args, &mut |entry, reply| {
         let filter = whole::<Cuckoo>(entry)?;
@@ -444,12 +462,14 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             ("Expansion rate", shape.expansion.into()),
             ("Max iterations", shape.moves_max.into()),
         ];
+
         reply.map(fields.len());
         reply_fields(reply, &fields);
         Ok(())
     })
 }
 
+/// `CF.DEBUG key`. Replies: one line with the filter's parameters and counters.
 fn debug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read_existing(ctx, args, &mut |entry, reply| {
         let filter = whole::<Cuckoo>(entry)?;
@@ -462,6 +482,7 @@ fn debug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let items = filter.items;
         let deletes = filter.deletes;
         let tables = filter.tables().len();
+
         let line = format!(
             "bktsize:{bucket_size} buckets:{buckets} items:{items} deletes:{deletes} filters:{tables} \
              max_iterations:{moves_max} expansion:{expansion}"
@@ -500,5 +521,5 @@ fn loadchunk(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         check_missing(ctx, &key)?;
     }
     let limit = tables_limit(ctx);
-    chunks::load::<Cuckoo>(ctx, &key, (cursor, args.get(3)), limit, &TEXTS)
+    chunks::load::<Cuckoo>(ctx, &key, cursor, args.get(3), limit, &TEXTS)
 }

@@ -126,11 +126,13 @@ impl Cuckoo {
         Ok((Self::without_tables(shape, items, deletes), tables))
     }
 
+    /// Reads a filter from its RDB items, which have the encoding `version`.
     fn load(version: u16, items: &mut ItemReader) -> Result<Self, Damaged> {
         let tables = items.unsigned()?;
         let buckets = items.unsigned()?;
         let count = items.unsigned()?;
         require(tables <= items.left() as u64, "a table is missing")?;
+
         // Versions before 4 store neither these parameters nor the number of deletions.
         let mut shape = Shape {
             buckets,
@@ -145,6 +147,7 @@ impl Cuckoo {
             shape.moves_max = items.number()?;
             shape.expansion = items.number()?;
         }
+
         let mut filter = Self::without_tables(shape, count, deletes);
         for (index, bytes) in shape.check(tables)?.into_iter().enumerate() {
             let has_buckets = version < VERSION || items.unsigned()? == shape.layout(index).count;
@@ -167,6 +170,8 @@ impl Cuckoo {
         tables.map(move |(index, table)| self.shape.layout(index).count(table, item))
     }
 
+    /// Stores `item` in the newest table with a free slot for it. If there is none, relocates items in
+    /// the newest table, and if that fails too, adds a table.
     pub(super) fn add(&mut self, item: Item, bounds: Bounds) -> Result<(), Refused> {
         let shape = self.shape;
         let newest = self.tables.len() - 1;
@@ -174,6 +179,7 @@ impl Cuckoo {
         let layout = shape.layout(newest);
         let has_room = tables.any(|(index, table)| shape.layout(index).insert(table, item))
             || layout.displace(&mut self.tables[newest], item, shape.moves_max);
+
         if !has_room {
             if shape.expansion == 0 {
                 return Err(Refused::Full);
@@ -186,6 +192,7 @@ impl Cuckoo {
             let table = self.tables.grow(bytes, bounds)?;
             shape.layout(newest + 1).insert(table, item);
         }
+
         self.items = self.items.wrapping_add(1);
         Ok(())
     }
@@ -229,6 +236,7 @@ impl Cuckoo {
         let shape = self.shape;
         let mut moved = 0;
         let mut kept = 0;
+
         for (hash, bucket) in (0..).zip(newer[0].chunks_exact_mut(shape.bucket_size.into())) {
             for slot in bucket.iter_mut().filter(|slot| **slot != FREE) {
                 // No older table has more buckets, so the index of this bucket has all bits of the hash that it needs.

@@ -99,27 +99,30 @@ pub(in super::super) fn serve_coordinator(ctx: &mut Ctx<'_>, args: &Args<'_>) ->
 /// Runs `database protocol command [argument ...]` on the series of this shard.
 fn run_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Continuation) -> SliceResult {
     let request = args.nested(2).ok_or(CmdError::Syntax)?;
-    let db = parse_u64(args.get(0)).filter(|it| *it < ctx.keyspace.count() as u64);
-    let db = db.and_then(|it| u32::try_from(it).ok()).map(DbIndex);
+    let db = parse_u64(args.get(0)).filter(|index| *index < ctx.keyspace.count() as u64);
+    let db = db.and_then(|index| u32::try_from(index).ok()).map(DbIndex);
     let db = db.ok_or(CmdError::fixed("ERR a shard lacks the selected database"))?;
     let protocol = match args.get(1) {
         b"2" => Protocol::Resp2,
         b"3" => Protocol::Resp3,
         _ => return Err(CmdError::Syntax.into()),
     };
+
     // A query leaves out what its user may not read. For the user of a node, that would make the result incomplete.
     let limits = || ctx.user()?.delegated_rules(ctx.command, db);
     if ctx.command_name() == "ts._shard" && limits().is_some() {
         let text = "NOPERM the nodes of a cluster need permission for all keys; see masteruser";
         return Err(CmdError::fixed(text).into());
     }
+
     let command = ctx.commands.find_full(request.get(0));
-    let spec = command.map(|it| ctx.commands.row(it).spec);
+    let spec = command.map(|command| ctx.commands.row(command).spec);
     let spec = spec
-        .filter(|it| it.accepts(&request))
+        .filter(|spec| spec.accepts(&request))
         .ok_or(CmdError::Syntax)?;
     let argv: Vec<&[u8]> = request.iter_from(1).collect();
     let query = LabelQuery::parse(ctx, spec.name, &argv)?;
+
     let budget = ctx.budget(&request);
     Ok(query.run(ctx, db, Recipient::Coordinator(protocol), &budget)?)
 }
@@ -130,7 +133,7 @@ pub(super) fn coordinate(ctx: &mut Ctx<'_>, query: &LabelQuery<'_>, argv: Argv<'
         let db = ctx.db.0.to_string();
         let protocol = if ctx.reply.is_resp3() { "3" } else { "2" };
         let head = [db.as_str(), protocol, ctx.command_name()].map(str::as_bytes);
-        let argv = head.iter().chain(argv).map(|it| it.to_vec());
+        let argv = head.iter().chain(argv).map(|arg| arg.to_vec());
         Exchange::new(PART, ctx.db, argv.collect())
     });
     match exchange.advance(ctx) {
@@ -139,6 +142,7 @@ pub(super) fn coordinate(ctx: &mut Ctx<'_>, query: &LabelQuery<'_>, argv: Argv<'
     }
 }
 
+/// Merges the `answers` of all shards into the reply for the client.
 fn merge(reply: &mut Reply<'_>, wanted: &Wanted<'_>, answers: Answers) -> Outcome {
     match wanted {
         Wanted::Keys | Wanted::Labels(_) => {
@@ -157,7 +161,9 @@ fn merge(reply: &mut Reply<'_>, wanted: &Wanted<'_>, answers: Answers) -> Outcom
         Wanted::Newest { .. } | Wanted::Samples(_) => {
             let entries = records(answers)?;
             begin_pairs(reply, entries.len());
-            entries.iter().for_each(|[_, entry]| reply.raw(entry));
+            for [_, entry] in &entries {
+                reply.raw(entry);
+            }
         }
     }
     Ok(())
@@ -183,6 +189,7 @@ fn records<const FIELDS: usize>(answers: Answers) -> Result<Vec<[Vec<u8>; FIELDS
             records.push(record);
         }
     }
+
     records.sort_by(|one, other| one[0].cmp(&other[0]));
     records.dedup_by(|one, other| one[0] == other[0]);
     Ok(records)

@@ -38,7 +38,7 @@ impl<'w> Shown<'w> {
             None => return Ok(Self::Selected(&[])),
             Some(rest) => rest,
         };
-        let is_keyword = |arg: &[u8]| AFTER_SELECTED_LABELS.iter().any(|it| is(arg, it));
+        let is_keyword = |arg: &[u8]| AFTER_SELECTED_LABELS.iter().any(|keyword| is(arg, keyword));
         match rest.iter().take_while(|arg| !is_keyword(arg)).count() {
             0 => Err(error("SELECT_LABELS should have at least 1 parameter")),
             len if len > SELECTED_LABELS_MAX => Err(error("reached max size for SELECT_LABELS")),
@@ -64,12 +64,17 @@ impl<'w> Shown<'w> {
 
     pub(super) fn reply(self, reply: &mut Reply<'_>, labels: &Labels) {
         let Self::Selected(names) = self else {
-            return reply_labels(reply, labels);
+            reply_labels(reply, labels);
+            return;
         };
         begin_pairs(reply, names.len());
         for name in names {
             let exact = labels.iter().find(|label| label.0 == *name);
-            let found = exact.or_else(|| labels.iter().find(|it| it.0.eq_ignore_ascii_case(name)));
+            let found = exact.or_else(|| {
+                labels
+                    .iter()
+                    .find(|label| label.0.eq_ignore_ascii_case(name))
+            });
             begin_pair(reply, found.map_or(name, |label| label.0), 1);
             reply.bulk_or_null(found.map(|label| label.1));
         }

@@ -56,6 +56,7 @@ impl<'w> Grouping<'w> {
             }
             _ => return Err(ctx.arity_error()),
         };
+
         if query.aggregators_of(0).len() > 1 {
             return Err(error(
                 "GROUPBY is not allowed when multiple aggregators are specified",
@@ -103,11 +104,14 @@ impl<'w> Grouping<'w> {
             (b"__reducer__", reducer),
             (b"__source__", &sources),
         ];
+
+        // In RESP3 the reducer and the sources have notes of their own, and are not shown as labels.
         let is_noted = reply.is_resp3() && matches!(shown, Shown::All);
         begin_entry(reply, &[self.label, value].join(&b'='), 2);
         shown.reply(reply, &Labels::new(&labels[..if is_noted { 1 } else { 3 }]));
         reply_note(reply, "reducers", &[reducer]);
         reply_note(reply, "sources", &group.sources);
+
         group.rows.sort_by_key(|row| match self.order {
             Order::OldestFirst => row.time,
             Order::NewestFirst => !row.time,
@@ -123,6 +127,7 @@ impl<'w> Grouping<'w> {
             });
             Sample { value, ..rows[0] }
         };
+
         let simultaneous = group.rows.chunk_by(|one, next| one.time == next.time);
         let rows: Vec<_> = simultaneous.take(self.count).map(reduce).collect();
         reply_rows(reply, &rows);

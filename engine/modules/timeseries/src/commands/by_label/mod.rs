@@ -137,6 +137,8 @@ impl<'w> LabelQuery<'w> {
     ) -> Outcome {
         let mut matches = self.filter.find(ctx.keyspace, db, budget)?;
         retain_readable(ctx, db, &mut matches);
+
+        // Reading samples counts as an access, for eviction and for client-side caching.
         if matches!(self.wanted, Wanted::Newest { .. } | Wanted::Samples(_)) {
             for (name, _) in &matches {
                 let key = ctx.keyspace.key(name);
@@ -144,10 +146,11 @@ impl<'w> LabelQuery<'w> {
                 ctx.server.track_read(ctx.conn, db, &key);
             }
         }
+
         let links = Links::new(ctx.keyspace, db, ctx.server.is_cluster_node());
         let reply = &mut ctx.reply;
         match &self.wanted {
-            Wanted::Keys => reply_strings(reply, matches.iter().map(|it| it.0)),
+            Wanted::Keys => reply_strings(reply, matches.iter().map(|(name, _)| *name)),
             Wanted::Labels(label) => reply_strings(reply, texts_of(&matches, *label).into_iter()),
             Wanted::Newest { shown, has_latest } => {
                 shown.afford(&matches, budget)?;
@@ -163,7 +166,7 @@ impl<'w> LabelQuery<'w> {
             Wanted::Samples(range) => {
                 let cold = ColdReads::new(ctx.keyspace.tier());
                 let start = reply.buf.mark();
-                range.reply(reply, recipient, &matches, (links, &cold), budget)?;
+                range.reply(reply, recipient, &matches, links, &cold, budget)?;
                 check_reads(&cold, &matches).inspect_err(|_| reply.buf.truncate(start))?;
             }
         }
@@ -174,11 +177,16 @@ impl<'w> LabelQuery<'w> {
 /// The values that the `matches` have for `label`, or the names of all their labels.
 fn texts_of<'k>(matches: &[Match<'k>], label: Option<&[u8]>) -> BTreeSet<&'k [u8]> {
     let labels = matches.iter().flat_map(|(_, series)| series.labels.iter());
-    let text = |(name, value)| label.map_or(Some(name), |it| (it == name).then_some(value));
+    let text = |(name, value)| match label {
+        None => Some(name),
+        Some(label) => (label == name).then_some(value),
+    };
     labels.filter_map(text).collect()
 }
 
 fn reply_strings<'s>(reply: &mut Reply<'_>, strings: impl ExactSizeIterator<Item = &'s [u8]>) {
     reply.set(strings.len());
-    strings.for_each(|it| reply.bulk(it));
+    for string in strings {
+        reply.bulk(string);
+    }
 }

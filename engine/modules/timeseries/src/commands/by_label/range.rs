@@ -74,23 +74,26 @@ impl<'w> MultiRange<'w> {
         reply: &mut Reply<'_>,
         recipient: Recipient,
         matches: &[Match<'_>],
-        (links, cold): (Links<'_>, &ColdReads),
+        links: Links<'_>,
+        cold: &ColdReads,
         budget: &Budget,
     ) -> Outcome {
         self.shown.afford(matches, budget)?;
         let Some(grouping) = self.grouping else {
-            return self.reply_each(reply, recipient, matches, (links, cold), budget);
+            return self.reply_each(reply, recipient, matches, links, cold, budget);
         };
+
         let mut room = room_for(reply, budget);
         let aggregator = self.query.aggregators_of(0).first().copied();
         let mut members = Vec::new();
         for (key, series) in matches {
-            if let Some((_, value)) = series.labels.iter().find(|it| it.0 == grouping.label) {
+            if let Some((_, value)) = series.labels.iter().find(|label| label.0 == grouping.label) {
                 let visible = links.visible(key, series, self.has_latest).reading(cold);
                 let rows = self.query.rows(visible, aggregator, &mut room)?;
                 members.push(Member { key, value, rows });
             }
         }
+
         match recipient {
             Recipient::Client => grouping.reply(reply, members, self.shown),
             Recipient::Coordinator(_) => send_members(reply, &members),
@@ -98,17 +101,20 @@ impl<'w> MultiRange<'w> {
         Ok(())
     }
 
+    /// Writes one entry for each of the `matches`: the reply without GROUPBY.
     fn reply_each(
         &self,
         reply: &mut Reply<'_>,
         recipient: Recipient,
         matches: &[Match<'_>],
-        (links, cold): (Links<'_>, &ColdReads),
+        links: Links<'_>,
+        cold: &ColdReads,
         budget: &Budget,
     ) -> Outcome {
         let query = &self.query;
         let aggregators = query.aggregators_of(0);
         let mut room = room_for(reply, budget);
+
         // Aggregate first, because that can fail. Plain samples are written while they are decoded.
         let mut results = Vec::with_capacity(matches.len());
         for (name, series) in matches {
@@ -116,14 +122,20 @@ impl<'w> MultiRange<'w> {
                 budget.add_input(series.input());
             }
             let visible = links.visible(name, series, self.has_latest).reading(cold);
-            let table = (!aggregators.is_empty())
-                .then(|| Table::of_series(query, visible, aggregators, &mut room));
-            let table = table.transpose()?;
+            let table = if aggregators.is_empty() {
+                None
+            } else {
+                Some(Table::of_series(query, visible, aggregators, &mut room)?)
+            };
             if !self.excludes_empty || has_rows(query, visible, table.as_ref()) {
                 results.push((name, &series.labels, visible, table));
             }
         }
-        let aggregators: Vec<_> = aggregators.iter().map(|it| it.name().as_bytes()).collect();
+
+        let aggregators: Vec<_> = aggregators
+            .iter()
+            .map(|aggregator| aggregator.name().as_bytes())
+            .collect();
         recipient.begin_entries(reply, results.len());
         for (name, labels, visible, table) in results {
             recipient.write_entry(reply, name, &|reply| {

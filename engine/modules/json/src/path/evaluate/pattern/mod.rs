@@ -46,6 +46,7 @@ impl Patterns {
         spend: Spend<'_>,
     ) -> Result<bool, Stop> {
         spend(8 + (source.len() * self.kept.len() + text.len()) / 32)?;
+
         let for_ascii = text.is_ascii();
         let is_wanted = |kept: &Pattern| {
             kept.usage == usage && kept.for_ascii == for_ascii && kept.source == source
@@ -64,6 +65,7 @@ impl Patterns {
                 self.kept.len() - 1
             }
         };
+
         let (Some((regex, size)), Ok(text)) = (&self.kept[position].compiled, str::from_utf8(text))
         else {
             return Ok(false);
@@ -89,6 +91,7 @@ fn compile(
     let Some(translated) = translate::translate(source, usage, for_ascii, spend)? else {
         return Ok(None);
     };
+
     // `regex-lite` does not tell the size of an automaton, but it refuses one above a given limit.
     let mut size = 512;
     while size <= MAX_SIZE {

@@ -65,6 +65,7 @@ pub(super) fn translate(
     let Ok(text) = str::from_utf8(source) else {
         return Ok(None);
     };
+
     let mut translator = Translator {
         rest: text.chars(),
         output: String::new(),
@@ -75,6 +76,7 @@ pub(super) fn translate(
         open_groups: 0,
         steps: 0,
     };
+
     while let Some(character) = translator.rest.next() {
         let is_valid = translator.translate(character).is_some();
         spend(1 + std::mem::take(&mut translator.steps))?;
@@ -85,6 +87,7 @@ pub(super) fn translate(
             return Err(Stop::PatternTooLarge);
         }
     }
+
     Ok(Some(match usage {
         PatternUse::Match => format!(r"\A(?:{})\z", translator.output),
         PatternUse::Search | PatternUse::Operator => translator.output,
@@ -184,7 +187,9 @@ impl<'s> Translator<'s> {
                     self.rest.next();
                     name
                 };
-                CATEGORIES.split(' ').find(|known| *known == name)?;
+                if !CATEGORIES.split(' ').any(|category| category == name) {
+                    return None;
+                }
                 self.class(&[name], negated, "");
             }
             'd' | 'D' if !self.for_ascii => self.class(&["Nd"], negated, ""),
@@ -217,6 +222,7 @@ impl<'s> Translator<'s> {
             &ALL_RUNS
         };
         self.steps += runs.len() * (1 + categories.len());
+
         let is_member =
             |run: &Run| categories.iter().any(|name| run.2.starts_with(name)) != negated;
         for adjacent in runs.chunk_by(|a, b| is_member(a) == is_member(b)) {
@@ -229,6 +235,7 @@ impl<'s> Translator<'s> {
                 let _: std::fmt::Result = write!(self.output, r"\x{{{first:X}}}-\x{{{last:X}}}");
             }
         }
+
         if self.for_ascii {
             // A class must not be empty, and no ASCII text has this character.
             self.output.push_str(r"\x80-\x80");
