@@ -91,6 +91,7 @@ impl<'a> Api<'a> {
         let mut argv = self.link.buffers.argv.borrow_mut();
         argv.clear();
         let limit = self.link.copy_limit(lua);
+
         for value in args {
             match value {
                 Value::String(text) => {
@@ -116,6 +117,7 @@ impl<'a> Api<'a> {
                 }
             }
         }
+
         if argv.is_empty() {
             let line = "ERR Please specify at least one argument for this redis lib call";
             return Err(raise::reply(line));
@@ -158,6 +160,7 @@ impl<'a> Api<'a> {
             Resume::Reply,
             "the script would read the reply of an older call"
         );
+
         let reply = self.link.buffers.reply.borrow();
         let bytes: &[u8] = match reply.as_contiguous() {
             Some(bytes) => bytes,
@@ -169,6 +172,7 @@ impl<'a> Api<'a> {
             let raised = ScriptError::Reply { line, counted };
             return settle(lua, Err(raised.into()), on_error);
         }
+
         if bytes.len() >= pace::LONG_BYTES {
             self.link.hurry(lua)?;
         }
@@ -215,11 +219,13 @@ impl<'a> Api<'a> {
         table.raw_set(name, scope.create_function(run)?)
     }
 
+    /// `redis.log(level, message, ...)`: writes a line to the server's log.
     fn log(&self, &Call { lua, args, .. }: &Call<'_>) -> mlua::Result<()> {
         if args.len() < 2 {
             let line = "ERR redis.log() requires two arguments or more.";
             return Err(raise::reply(line));
         }
+
         let level = match first_integer(args) {
             Some(0) => LogLevel::Debug,
             Some(1) => LogLevel::Verbose,
@@ -231,6 +237,7 @@ impl<'a> Api<'a> {
                 return Err(raise::reply(line));
             }
         };
+
         let line = log_line(args.iter().skip(1));
         let answer = self.link.suspend(lua, Yield::Log { level, line })?;
         debug_assert_eq!(answer, Resume::Continue, "a log line has no reply");
@@ -356,6 +363,7 @@ pub(super) fn log_and_version<'s, 'e>(
 ) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     api.define(scope, &table, "log", Api::log)?;
+
     let constants = [
         ("LOG_DEBUG", 0),
         ("LOG_VERBOSE", 1),
@@ -378,23 +386,27 @@ pub(super) fn redis<'s, 'e>(
     environment: Environment,
 ) -> mlua::Result<Table> {
     let table = log_and_version(lua, scope, api)?;
+
     let call = |on_error| {
         scope.create_function(move |lua, args: MultiValue| api.call(lua, &args, on_error))
     };
     table.raw_set("call", call(OnError::Raise)?)?;
     table.raw_set("pcall", call(OnError::Return)?)?;
+
     api.define(scope, &table, "setresp", Api::set_protocol)?;
     api.define(scope, &table, "acl_check_cmd", Api::check_permission)?;
     define(lua, &table, "error_reply", |call| reply_table(call, true))?;
     define(lua, &table, "status_reply", |call| reply_table(call, false))?;
     define(lua, &table, "sha1hex", sha1hex)?;
     api.define(scope, &table, "set_repl", Api::set_change_targets)?;
+
     if environment == Environment::Scripts {
         define(lua, &table, "replicate_commands", |_| Ok(true))?;
         // `redis.breakpoint` and `redis.debug` do nothing here. The debugger replaces them with working versions.
         define(lua, &table, "breakpoint", |_| Ok(false))?;
         define(lua, &table, "debug", |_| Ok(()))?;
     }
+
     let constants = [
         ("REPL_NONE", 0),
         ("REPL_AOF", REPL_AOF),
@@ -416,7 +428,8 @@ pub(super) fn add_clock_and_random<'s>(
     api: &'s Api<'s>,
     globals: &Table,
 ) -> mlua::Result<()> {
-    let (os, math): (Table, Table) = (lua.create_table()?, globals.raw_get("math")?);
+    let os = lua.create_table()?;
+    let math: Table = globals.raw_get("math")?;
     api.define(scope, &os, "clock", |api, call| {
         Ok(match api.link.suspend(call.lua, Yield::Clock)? {
             Resume::Clock(nanos) => nanos as f64 / 1e9,
@@ -424,9 +437,13 @@ pub(super) fn add_clock_and_random<'s>(
         })
     })?;
     globals.raw_set("os", os)?;
+
     api.define(scope, &math, "random", |api, call| api.random.draw(call))?;
     api.define(scope, &math, "randomseed", |api, call| {
-        let seed = first_integer(call.args).map(|seed| api.random.seed(seed));
-        seed.ok_or_else(|| call.wrong_type(0, "number", call.args.front()))
+        let Some(seed) = first_integer(call.args) else {
+            return Err(call.wrong_type(0, "number", call.args.front()));
+        };
+        api.random.seed(seed);
+        Ok(())
     })
 }

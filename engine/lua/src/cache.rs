@@ -196,7 +196,9 @@ impl Scripts {
     /// The flags that the script declares in its first line.
     #[must_use]
     pub fn declared(&self, id: ScriptId) -> Declared {
-        self.script(id).map(|it| it.declared).unwrap_or_default()
+        self.script(id)
+            .map(|script| script.declared)
+            .unwrap_or_default()
     }
 
     fn script(&self, id: ScriptId) -> Option<&Script> {
@@ -258,6 +260,7 @@ impl Scripts {
         self.add(source, Origin::Loaded)
     }
 
+    /// Compiles a script that is not cached yet, and adds it. The error is the line for the client.
     fn add(&mut self, source: &[u8], origin: Origin) -> Result<ScriptId, Vec<u8>> {
         debug_assert!(
             !self.is_running,
@@ -267,10 +270,12 @@ impl Scripts {
             !self.by_source.contains_key(source),
             "the script is cached already"
         );
-        let (declared, from) = shebang::read(source)?;
+
+        let (declared, code_start) = shebang::read(source)?;
         let free = self.scripts.iter().position(Option::is_none);
         let id = free.unwrap_or(self.scripts.len());
-        self.compile(id, &source[from..])?;
+        self.compile(id, &source[code_start..])?;
+
         let mut sha: Sha = [0; 40];
         let digest = sha1_smol::Sha1::from(source).digest().to_string();
         sha.copy_from_slice(digest.as_bytes());
@@ -282,11 +287,13 @@ impl Scripts {
             self.by_source.len(),
             "two sources have the same digest"
         );
+
         self.source_bytes += source.len();
         if origin == Origin::Evaluated {
             self.evaluated += 1;
             self.evaluated_bytes += source.len();
         }
+
         let script = Some(Script {
             sha,
             source,
@@ -302,11 +309,13 @@ impl Scripts {
         Ok(id)
     }
 
+    /// Compiles `source` in the VM, which is created on first use, and stores it there as `id`.
     fn compile(&mut self, id: ScriptId, source: &[u8]) -> Result<(), Vec<u8>> {
         if self.vm.is_none() {
             self.vm = LuaVm::new(Environment::Scripts).map(Box::new);
         }
         let vm = self.vm.as_mut().ok_or(NO_VM)?;
+
         vm.set_source(source);
         match vm.resume(Resume::Compile { id }) {
             Some(Yield::Compiled(true)) => Ok(()),
@@ -332,6 +341,7 @@ impl Scripts {
         let Some((_, id)) = evaluated.min() else {
             return false;
         };
+
         if let Some(script) = self.scripts[id].take() {
             self.by_sha.remove(&script.sha);
             self.by_source.remove(&script.source);
@@ -340,6 +350,7 @@ impl Scripts {
             self.evaluated_bytes -= script.source.len();
             self.evicted += 1;
         }
+
         if let Some(vm) = &mut self.vm {
             let done = vm.resume(Resume::Forget { id });
             debug_assert_eq!(done, Some(Yield::Ready), "the VM keeps an evicted script");
@@ -379,18 +390,20 @@ impl Scripts {
         };
         let source = self.script(id).map(|script| script.source.clone());
         let source = source.ok_or("ERR the script is not in the cache any more")?;
-        let from = shebang::read(&source).map_or(0, |(_, from)| from);
+        let code_start = shebang::read(&source).map_or(0, |(_, code_start)| code_start);
+
         let debugged = Debugged {
             open,
             source: source.clone(),
         };
         let mut vm = Box::new(LuaVm::start(Environment::Scripts, Some(debugged)).ok_or(NO_VM)?);
-        vm.set_source(&source[from..]);
+        vm.set_source(&source[code_start..]);
         if vm.resume(Resume::Compile { id }) != Some(Yield::Compiled(true)) {
             return Err(NO_VM);
         }
-        if let Some(home) = &self.vm {
-            vm.buffers().argv.swap(&home.buffers().argv);
+
+        if let Some(main_vm) = &self.vm {
+            vm.buffers().argv.swap(&main_vm.buffers().argv);
         }
         Ok(vm)
     }
@@ -420,6 +433,7 @@ impl Scripts {
             assert_eq!(found, Some(&id), "the source of script {name}");
             evaluated += usize::from(script.origin == Origin::Evaluated);
         }
+
         let mut scripts = self.scripts.iter().flatten();
         assert!(
             scripts.all(|script| script.used <= self.uses),
@@ -433,6 +447,7 @@ impl Scripts {
             self.next.is_none(),
             "a script was prepared, but did not run"
         );
+
         let cached = self.scripts.iter().flatten().count();
         assert_eq!(
             (self.by_sha.len(), self.by_source.len()),

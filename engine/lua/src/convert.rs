@@ -142,14 +142,16 @@ pub(super) fn from_reply(lua: &Lua, fields: &FieldNames, bytes: &[u8]) -> mlua::
     Ok(value)
 }
 
+/// Reads one RESP value from `wire`, and returns it as a script sees it.
 fn read(lua: &Lua, fields: &FieldNames, wire: &mut Wire<'_>) -> mlua::Result<Value> {
     let (kind, text) = wire.line();
-    let one = |name: &LuaString, value: Value| {
+    let table_with = |name: &LuaString, value: Value| {
         let table = lua.create_table_with_capacity(0, 1)?;
         table.raw_set(name, value)?;
         Ok(Value::Table(table))
     };
     let string = |bytes: &[u8]| Ok::<_, mlua::Error>(Value::String(lua.create_string(bytes)?));
+
     match kind {
         b':' => Ok(Value::Number(integer(text) as f64)),
         b'$' => match usize::try_from(integer(text)) {
@@ -199,6 +201,7 @@ fn read(lua: &Lua, fields: &FieldNames, wire: &mut Wire<'_>) -> mlua::Result<Val
                     inner.raw_set(key, value)?;
                 }
             }
+
             match kind {
                 b'%' => one(&fields.map, Value::Table(inner)),
                 b'~' => one(&fields.set, Value::Table(inner)),
@@ -241,6 +244,7 @@ pub(super) fn to_reply(
         nested: NestedErrors::default(),
     };
     writer.write(value, 0);
+
     let counted = if writer.left == 0 || writer.reply.buf.is_cut() {
         let line: &[u8] = if writer.left == 0 && steps < REPLY_STEPS_MAX {
             b"ERR the reply of the script is too large for command-max-steps"
@@ -291,8 +295,10 @@ impl Writer<'_, '_> {
             return;
         }
         if held >= VALUES_HELD_MAX {
-            return self.write_too_deep();
+            self.write_too_deep();
+            return;
         }
+
         match value {
             Value::String(text) => self.reply.bulk(&text.as_bytes()),
             Value::Integer(value) => self.reply.integer(*value),
@@ -353,6 +359,8 @@ impl Writer<'_, '_> {
         self.nested.uncounted.push(code.into());
     }
 
+    /// Writes a table as a map, a set or a verbatim string if it has the field for that, and
+    /// otherwise as an array.
     fn write_aggregate(&mut self, table: &Table, held: usize) {
         let fields = self.fields;
         let inside = held + PAIR_VALUES;
@@ -376,8 +384,8 @@ impl Writer<'_, '_> {
             // Only three characters count, of at most four bytes each.
             let format = format.as_bytes();
             let mut format = String::from_utf8_lossy(&format[..format.len().min(12)]).into_owned();
-            let third = format.char_indices().nth(3);
-            format.truncate(third.map_or(format.len(), |(at, _)| at));
+            let fourth = format.char_indices().nth(3);
+            format.truncate(fourth.map_or(format.len(), |(index, _)| index));
             self.reply.verbatim(&format, &text.as_bytes());
         } else {
             self.write_array(table, held);

@@ -119,7 +119,9 @@ impl Functions {
     /// How many functions there are.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.libraries().map(|it| it.functions.len()).sum()
+        self.libraries()
+            .map(|library| library.functions.len())
+            .sum()
     }
 
     /// Memory of the VM in bytes.
@@ -175,21 +177,24 @@ impl Functions {
     ) -> LoadResult<()> {
         let mut libraries = BTreeMap::new();
         for source in sources {
-            let loaded = shebang::read_library(source).and_then(|(name, from)| {
+            let loaded = shebang::read_library(source).and_then(|(name, code_start)| {
                 if libraries.contains_key(&*name) {
                     Err(already_exists("Library '", &name, "'"))
                 } else {
-                    self.run(name, source, from, loader)
+                    self.run(name, source, code_start, loader)
                 }
             });
             match loaded {
-                Ok(library) => drop(libraries.insert(library.name.clone(), library)),
+                Ok(library) => {
+                    libraries.insert(library.name.clone(), library);
+                }
                 Err(error) => {
                     self.forget(libraries.values());
                     return Err(error);
                 }
             }
         }
+
         self.add(libraries, policy)
     }
 
@@ -204,11 +209,13 @@ impl Functions {
             self.forget(libraries.values());
             return Err(error);
         }
+
         if policy == RestorePolicy::Flush {
             let old = std::mem::take(&mut self.libraries);
             self.by_name.clear();
             self.forget(old.values());
         }
+
         // Delete all replaced libraries before adding any: a function may move from one library to another.
         for name in libraries.keys() {
             self.delete(name);
@@ -236,6 +243,7 @@ impl Functions {
         {
             return Err(already_exists("Library ", name, ""));
         }
+
         let stays = |old: &Rc<Function>| {
             policy != RestorePolicy::Flush && !libraries.contains_key(&old.library)
         };
@@ -289,15 +297,17 @@ impl Functions {
         &mut self,
         name: Vec<u8>,
         source: &[u8],
-        from: usize,
+        code_start: usize,
         loader: &mut Loader<'_>,
     ) -> LoadResult<Library> {
         self.revive()?;
         let vm = self.vm.as_mut().ok_or(NO_VM)?;
+
         let first_id = self.next_id;
-        let loaded = run_library(vm, first_id, &source[from..], loader);
+        let loaded = run_library(vm, first_id, &source[code_start..], loader);
         let registered = vm.buffers().registered.take();
         self.next_id += registered.len();
+
         if let Err(error) = loaded {
             for id in first_id..self.next_id {
                 self.forget_id(id);
@@ -307,6 +317,7 @@ impl Functions {
         if registered.is_empty() {
             return Err(b"ERR No functions registered".to_vec());
         }
+
         let name = Bytes::from(name);
         let functions = registered.into_iter().zip(first_id..);
         let functions = functions.map(|(function, id)| Function {
@@ -332,6 +343,7 @@ impl Functions {
         if self.vm.as_ref().is_some_and(|vm| !vm.has_ended()) {
             return Ok(());
         }
+
         let mut vm = Box::new(LuaVm::new(Environment::Functions).ok_or(NO_VM)?);
         let mut loader = Loader {
             is_replay: true,
@@ -341,8 +353,13 @@ impl Functions {
         };
         for library in self.libraries.values() {
             let first_id = library.functions.first().map_or(0, |function| function.id);
-            let (_, from) = shebang::read_library(&library.source)?;
-            run_library(&mut vm, first_id, &library.source[from..], &mut loader)?;
+            let (_, code_start) = shebang::read_library(&library.source)?;
+            run_library(
+                &mut vm,
+                first_id,
+                &library.source[code_start..],
+                &mut loader,
+            )?;
             let registered = vm.buffers().registered.take();
             debug_assert_eq!(
                 registered.len(),
@@ -350,6 +367,7 @@ impl Functions {
                 "a library registers other functions when it is loaded again"
             );
         }
+
         self.vm = Some(vm);
         Ok(())
     }
@@ -394,10 +412,11 @@ fn run_library(
     } else {
         LOAD_TICKS_MAX
     };
-    let mut with = Resume::Load { first_id };
+
+    let mut resume = Resume::Load { first_id };
     let mut ticks = 0;
-    let before = loop {
-        with = match vm.resume(with).ok_or(NO_VM)? {
+    let prefix = loop {
+        resume = match vm.resume(resume).ok_or(NO_VM)? {
             Yield::Tick => {
                 ticks += 1;
                 if ticks > ticks_max {
@@ -422,10 +441,11 @@ fn run_library(
             }
         };
     };
-    let mut why = vm.buffers().text.take();
+
+    let mut reason = vm.buffers().text.take();
     vm.buffers().location.take();
     if ticks > ticks_max {
-        why = b"ERR FUNCTION LOAD timeout".to_vec();
+        reason = b"ERR FUNCTION LOAD timeout".to_vec();
     }
-    Err([before.as_bytes(), &why].concat())
+    Err([prefix.as_bytes(), &reason].concat())
 }

@@ -338,6 +338,7 @@ fn native<'s, 'e>(lua: &Lua, scope: &'s Scope<'s, 'e>, api: &'s Api<'s>) -> mlua
         Ok(())
     })?;
     native.raw_set("note_failure", note_failure)?;
+
     let calls = Cell::new(0_u32);
     let note_hidden_calls = scope.create_function(move |lua, ()| {
         api.hides_calls.set(true);
@@ -348,11 +349,13 @@ fn native<'s, 'e>(lua: &Lua, scope: &'s Scope<'s, 'e>, api: &'s Api<'s>) -> mlua
         }
     })?;
     native.raw_set("note_hidden_calls", note_hidden_calls)?;
+
     let to_lua_error = lua.create_function(|lua, value: Value| {
         let is_killed = raise::script_error_in(&value) == Some(ScriptError::Killed);
         Ok((raise::to_lua_error(lua, value)?, is_killed))
     })?;
     native.raw_set("to_lua_error", to_lua_error)?;
+
     let install = lua.create_function(|lua, front: Table| lua.set_globals(front))?;
     native.raw_set("install", install)?;
     native.raw_set("long_texts", libraries::long_texts(lua)?)?;
@@ -373,6 +376,7 @@ fn run_vm(
         }
         Some(debugged) => (debugged.open)().map(|(lua, getlocal)| (lua, Some(getlocal)))?,
     };
+
     let link = EngineLink {
         yielder,
         buffers,
@@ -384,8 +388,10 @@ fn run_vm(
     let api = Api::new(&lua, &link)?;
     let compiled = CompiledScripts::new(&lua, &api)?;
     let debugger = debugged.zip(getlocal);
-    let debugger = debugger.map(|(it, getlocal)| Debugger::new(&lua, &api, getlocal, &it.source));
+    let debugger =
+        debugger.map(|(debugged, getlocal)| Debugger::new(&lua, &api, getlocal, &debugged.source));
     let debugger = debugger.transpose()?;
+
     lua.scope(|scope| {
         let link = &link;
         let api = &api;
@@ -397,6 +403,7 @@ fn run_vm(
         let while_loading = (environment == Environment::Functions)
             .then(|| register::redis_while_loading(&lua, scope, api, compiled));
         let while_loading = while_loading.transpose()?;
+
         let native = native(&lua, scope, api)?;
         let next_script =
             scope.create_function(move |lua, (ok, value, reusable): (bool, Value, bool)| {
@@ -410,6 +417,7 @@ fn run_vm(
         native.raw_set("next_script", next_script)?;
         let tick = scope.create_function(move |lua, is_slow| link.tick(lua, is_slow))?;
         lua.set_named_registry_value(TICK, tick)?;
+
         let prelude = lua.load(include_str!("prelude.lua"));
         let prelude = prelude.set_name(raise::PRELUDE);
         let serve: Function = prelude.call((native, globals, while_loading))?;
@@ -480,16 +488,23 @@ impl<'a> CompiledScripts<'a> {
         callback: &Function,
     ) -> mlua::Result<()> {
         let mut registered = self.api.link.buffers.registered.borrow_mut();
-        if registered.iter().any(|it| it.name == registration.name) {
+        if registered
+            .iter()
+            .any(|other| other.name == registration.name)
+        {
             return Err(raise::reply("ERR Function already exists in the library"));
         }
         let id = self.loading.get().unwrap_or(0) + registered.len();
+
         // Many functions can have one long description, and each has a copy of it.
-        let bytes = |it: &Registration| it.name.len() + it.description.as_ref().map_or(0, Vec::len);
+        let bytes = |function: &Registration| {
+            function.name.len() + function.description.as_ref().map_or(0, Vec::len)
+        };
         let copied = registered.iter().map(bytes).sum::<usize>() + bytes(&registration);
         if copied > lua.used_memory().saturating_mul(HEAP_FACTOR) {
             return Err(raise::text(lua, "not enough memory"));
         }
+
         self.functions.raw_set(id + 1, callback)?;
         registered.push(registration);
         Ok(())
@@ -501,6 +516,7 @@ impl<'a> CompiledScripts<'a> {
         let link = self.api.link;
         let was_library = self.loading.take().is_some();
         let was_running = self.running.take();
+
         if link.killed.take() {
             link.tick_every(lua, pace::INSTRUCTIONS_MAX)?;
             let line = format!("ERR {}", link.kill_reason.get().text());
@@ -508,12 +524,14 @@ impl<'a> CompiledScripts<'a> {
             let outcome = ScriptOutcome::Failed { counted: false };
             return self.wait_for_run(lua, Yield::Finished(outcome));
         }
+
         let step = match was_running {
             true if ok && was_library => Yield::Finished(ScriptOutcome::Replied),
             true => Yield::Finished(self.store_result(lua, ok, &value)),
             false => Yield::Ready,
         };
         drop(value);
+
         if self.collecting.take() {
             link.collect_all(lua)?;
         }
@@ -528,12 +546,13 @@ impl<'a> CompiledScripts<'a> {
         if ok {
             let mut result = link.buffers.result.borrow_mut();
             // A table can hold one string many times.
-            let most = result.most().min(link.copy_limit(lua));
-            result.limit(most);
+            let bytes_max = result.most().min(link.copy_limit(lua));
+            result.limit(bytes_max);
             let mut reply = Reply {
                 buf: &mut result,
                 protocol: self.protocol.get(),
             };
+
             let seen = link.buffers.protocol.get();
             // The heap is the input of the conversion: it pays for writing each value once.
             let steps = link.buffers.budget_steps.get().unwrap_or(usize::MAX);
@@ -542,6 +561,7 @@ impl<'a> CompiledScripts<'a> {
             link.buffers.nested.replace(nested);
             return end;
         }
+
         let counted = api.failure.take().unwrap_or_else(|| {
             // Lua did not call the error handler: it ran out of memory, or the handler itself failed.
             let text = match value {
@@ -552,6 +572,7 @@ impl<'a> CompiledScripts<'a> {
             *link.buffers.location.borrow_mut() = None;
             false
         });
+
         let mut text = link.buffers.text.borrow_mut();
         if text.ends_with(b"not enough memory") && link.memory_limit() < MEMORY_BYTES_MAX {
             text.extend_from_slice(MEMORY_HINT);
@@ -568,6 +589,7 @@ impl<'a> CompiledScripts<'a> {
             !self.running.get(),
             "the next script begins before the last one has ended"
         );
+
         loop {
             link.buffers.memory.set(lua.used_memory());
             match link.yielder.suspend(step) {
@@ -635,6 +657,7 @@ impl<'a> CompiledScripts<'a> {
         if argv.bytes() >= pace::LONG_BYTES {
             self.api.link.hurry(lua)?;
         }
+
         let args = argv.args();
         let arg = |index| pushable(args.get(index));
         debug_assert!(
@@ -642,6 +665,8 @@ impl<'a> CompiledScripts<'a> {
             "{keys} of {} words are keys of the script",
             args.len()
         );
+
+        // Refilling the tables of the last run saves two allocations, if no script can have kept them.
         let lens = [keys, args.len() - keys];
         let mut kept = self.tables.borrow_mut();
         if self.reusable.get()
@@ -657,6 +682,7 @@ impl<'a> CompiledScripts<'a> {
             }
             return Ok((Some(function), None, None, false));
         }
+
         let first = lua.create_sequence_from((0..keys).map(arg))?;
         let second = lua.create_sequence_from((keys..args.len()).map(arg))?;
         *kept =
@@ -675,10 +701,12 @@ impl<'a> CompiledScripts<'a> {
             // A space in front makes Lua parse byte code as text, and so refuse it.
             source.insert(0, b' ');
         }
+
         let chunk = lua.load(&source[..]).set_name(chunk_name);
         lua.set_memory_limit(MEMORY_BYTES_MAX).ok();
         let compiled = chunk.set_mode(mlua::chunk::ChunkMode::Text).into_function();
         lua.set_memory_limit(0).ok();
+
         *source = match compiled {
             Ok(function) => {
                 source.clear();

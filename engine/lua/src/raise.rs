@@ -80,6 +80,7 @@ pub(super) fn bad_argument(
         None if caller_location(lua).is_empty() => "?".to_owned(),
         None => function.to_owned(),
     };
+
     // In a method call such as `text:rep(3)`, Lua does not count `text` when it numbers the arguments.
     let is_method = lua.inspect_stack(called, |debug| debug.names().name_what == Some("method"));
     let message = match (is_method == Some(true), position) {
@@ -253,6 +254,7 @@ pub(super) fn to_lua_error(lua: &Lua, value: Value) -> mlua::Result<Value> {
     {
         return Ok(Value::String(lua.create_string(text)?));
     }
+
     let Some(raised) = script_error_in(&value) else {
         return Ok(value);
     };

@@ -61,6 +61,7 @@ impl Random {
             (0.0..1.0).contains(&fraction),
             "{fraction} would give a number above the upper bound"
         );
+
         let bound = |index: usize| {
             let given = call.args.get(index);
             let bound = given.and_then(to_decimal).map(f64::trunc);
@@ -75,6 +76,7 @@ impl Random {
         if low > high {
             return Err(call.bad(call.args.len(), "interval is empty"));
         }
+
         let count = match call.args.len() {
             1 => high,
             _ => high - low + 1.0,

@@ -67,14 +67,16 @@ impl Description {
         }
     }
 
+    /// Reads the named arguments `function_name`, `description`, `callback` and `flags`.
     fn read_named(named: &Table) -> mlua::Result<Self> {
-        let mut this = Self::default();
+        let mut arguments = Self::default();
         let not_a = |name: &str, expected: &str| {
             let line = format!(
                 "ERR {name} argument given to redis.register_function must be a {expected}"
             );
             raise::reply(&line)
         };
+
         for pair in named.pairs::<Value, Value>() {
             let (key, value) = pair?;
             let line = "ERR named argument key given to redis.register_function is not a string";
@@ -82,15 +84,16 @@ impl Description {
             match (&key.to_ascii_lowercase()[..], value) {
                 (b"function_name", value) => {
                     let name = as_bytes(&value);
-                    this.name = Some(name.ok_or_else(|| not_a("function_name", "string"))?);
+                    arguments.name = Some(name.ok_or_else(|| not_a("function_name", "string"))?);
                 }
                 (b"description", value) => {
                     let text = as_bytes(&value);
-                    this.description = Some(text.ok_or_else(|| not_a("description", "string"))?);
+                    arguments.description =
+                        Some(text.ok_or_else(|| not_a("description", "string"))?);
                 }
-                (b"callback", Value::Function(callback)) => this.callback = Some(callback),
+                (b"callback", Value::Function(callback)) => arguments.callback = Some(callback),
                 (b"callback", _) => return Err(not_a("callback", "function")),
-                (b"flags", Value::Table(flags)) => this.flags = Some(flags),
+                (b"flags", Value::Table(flags)) => arguments.flags = Some(flags),
                 (b"flags", _) => {
                     return Err(raise::reply(
                         "ERR flags argument to redis.register_function must be a table representing \
@@ -103,9 +106,10 @@ impl Description {
                 }
             }
         }
-        Ok(this)
+        Ok(arguments)
     }
 
+    /// Checks that the arguments are complete and valid. Returns the function's description and code.
     fn into_registration(self) -> mlua::Result<(Registration, Function)> {
         let lacks = |what| {
             raise::reply(&format!(
@@ -114,6 +118,7 @@ impl Description {
         };
         let name = self.name.ok_or_else(|| lacks("function name"))?;
         let callback = self.callback.ok_or_else(|| lacks("callback"))?;
+
         let mut flags = Declared {
             any: true,
             ..Declared::default()
@@ -124,9 +129,11 @@ impl Description {
                 return Err(raise::reply("ERR unknown flag given"));
             }
         }
+
         if !is_valid_name(&name) {
             return Err(raise::reply(INVALID_NAME));
         }
+
         let registration = Registration {
             name,
             description: self.description,

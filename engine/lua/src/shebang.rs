@@ -62,12 +62,14 @@ pub fn read(source: &[u8]) -> Result<(Declared, usize), Vec<u8>> {
     let Some(end) = memchr::memchr(b'\n', source) else {
         return Err(b"ERR Invalid script shebang".to_vec());
     };
+
     let invalid = || b"ERR Invalid engine in script shebang".to_vec();
     let parts = split_args::split(&source[..end]).map_err(|_| invalid())?;
     let (engine, options) = parts.split_first().ok_or_else(invalid)?;
     if engine != b"#!lua" {
         return Err([b"ERR Unexpected engine in script shebang: ", &engine[..]].concat());
     }
+
     let mut declared = Declared {
         any: true,
         ..Declared::default()
@@ -107,6 +109,7 @@ pub(super) fn read_library(source: &[u8]) -> Result<(Vec<u8>, usize), Vec<u8>> {
     let quoting = |before: &str, arg: &[u8], after: &str| {
         Err([before.as_bytes(), arg, after.as_bytes()].concat())
     };
+
     if !source.starts_with(b"#!") {
         return error("ERR Missing library metadata");
     }
@@ -115,19 +118,22 @@ pub(super) fn read_library(source: &[u8]) -> Result<(Vec<u8>, usize), Vec<u8>> {
     let Some((line, argv)) = line.zip(argv) else {
         return error("ERR Invalid library metadata");
     };
+
     // The first word is `#!` followed by the name of the engine, which may be empty.
     let engine = argv.first().and_then(|first| first.strip_prefix(b"#!"));
     let engine = engine.unwrap_or_default();
     let mut name = None;
     for option in argv.iter().skip(1) {
         let parts = option.split_at_checked(b"name=".len());
-        let Some((_, value)) = parts.filter(|it| it.0.eq_ignore_ascii_case(b"name=")) else {
+        let Some((_, value)) = parts.filter(|(prefix, _)| prefix.eq_ignore_ascii_case(b"name="))
+        else {
             return quoting("ERR Invalid metadata value given: ", option, "");
         };
         if name.replace(value.to_vec()).is_some() {
             return error("ERR Invalid metadata value, name argument was given multiple times");
         }
     }
+
     let Some(name) = name else {
         return error("ERR Library name was not given");
     };

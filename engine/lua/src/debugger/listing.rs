@@ -74,10 +74,12 @@ impl Listing {
             return vec![[b"Invalid argument:'", argument, b"'"].concat()];
         };
         let line = usize::try_from(number.unsigned_abs()).unwrap_or(usize::MAX);
+
         if number == 0 {
             self.breakpoints.clear();
             return one("All breakpoints removed.");
         }
+
         if number < 0 {
             let before = self.breakpoints.len();
             self.breakpoints.retain(|breakpoint| *breakpoint != line);
@@ -87,6 +89,7 @@ impl Listing {
                 one("No breakpoint in the specified line.")
             };
         }
+
         if self.breakpoints.len() == BREAKPOINTS_MAX {
             return one("Too many breakpoints set.");
         }

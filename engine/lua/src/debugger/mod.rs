@@ -131,17 +131,20 @@ impl<'a> Debugger<'a> {
         };
         redis.raw_set("call", call(OnError::Raise)?)?;
         redis.raw_set("pcall", call(OnError::Return)?)?;
+
         let breakpoint = scope.create_function(|_, ()| {
             self.has_called_breakpoint.set(true);
             Ok(true)
         })?;
         redis.raw_set("breakpoint", breakpoint)?;
+
         let show = scope.create_function(|lua, values: MultiValue| {
             self.api.remove_memory_limit(lua)?;
             self.show(&values);
             lua.set_memory_limit(MEMORY_BYTES_MAX).map(drop)
         })?;
         redis.raw_set("debug", show)?;
+
         let on_event = scope.create_function(|lua, line: Option<usize>| {
             self.api.remove_memory_limit(lua)?;
             match line {
@@ -171,6 +174,7 @@ impl<'a> Debugger<'a> {
         if !self.is_stepping.get() {
             return self.api.call(lua, args, on_error);
         }
+
         self.api.remove_memory_limit(lua)?;
         let answer = match self.api.store_args(lua, args) {
             Err(error) => {
@@ -186,6 +190,7 @@ impl<'a> Debugger<'a> {
                 answer
             }
         };
+
         lua.set_memory_limit(MEMORY_BYTES_MAX)?;
         settle(lua, answer, on_error)
     }
@@ -284,6 +289,7 @@ impl<'a> Debugger<'a> {
         let Some((name, args)) = argv.split_first() else {
             return Ok(Next::Stay);
         };
+
         let listing = &self.listing;
         let lines = match (&name.to_ascii_lowercase()[..], args) {
             (b"s" | b"step" | b"n" | b"next", _) => return Ok(Next::Step),
@@ -292,7 +298,7 @@ impl<'a> Debugger<'a> {
             (b"h" | b"help", _) => HELP.lines().map(|line| line.as_bytes().to_vec()).collect(),
             (b"l" | b"list", _) => {
                 let center = args.first().map_or(0, |argument| leading_number(argument));
-                let distance = args.get(1).map_or(LISTED_LINES, |it| leading_number(it));
+                let distance = args.get(1).map_or(LISTED_LINES, |arg| leading_number(arg));
                 listing.borrow().list(center, distance)
             }
             (b"w" | b"whole", _) => listing.borrow().list(1, i64::MAX),
@@ -317,7 +323,10 @@ impl<'a> Debugger<'a> {
             (b"r" | b"redis", [_, ..]) => return self.call_for_client(lua, args),
             _ => vec![UNKNOWN.as_bytes().to_vec()],
         };
-        lines.into_iter().for_each(|line| self.push(line));
+
+        for line in lines {
+            self.push(line);
+        }
         Ok(Next::Stay)
     }
 
@@ -408,6 +417,7 @@ impl<'a> Debugger<'a> {
             let chunk = lua.load(code).set_name(EVALUATED);
             chunk.set_mode(mlua::chunk::ChunkMode::Text).into_function()
         };
+        // Try the code as an expression first, so that its value can be shown.
         let compiled = compile(&[b"return ", code].concat()).or_else(|_| compile(code));
         let function = match compiled {
             Ok(function) => function,
@@ -417,12 +427,14 @@ impl<'a> Debugger<'a> {
             }
             Err(error) => return Err(error),
         };
+
         let [create, resume] = &self.coroutines;
         let coroutine: Value = create.call(function)?;
         self.evaluation.set(Evaluation::Running);
         lua.set_memory_limit(MEMORY_BYTES_MAX)?;
         let result = resume.call::<(bool, Value)>(coroutine);
         lua.set_memory_limit(0)?;
+
         if self.evaluation.replace(Evaluation::None) == Evaluation::TimedOut {
             self.link.forget_kill();
             watch_lines(lua)?;
@@ -432,6 +444,7 @@ impl<'a> Debugger<'a> {
         if self.link.is_killed() {
             return Err(ScriptError::Killed.into());
         }
+
         match result? {
             (true, value) => self.push_value(b"<retval> ", &value),
             (false, error) => {
@@ -468,7 +481,10 @@ fn frames(lua: &Lua) -> Vec<Frame> {
     for level in 1..LEVELS_MAX {
         let found = lua.inspect_stack(level, |debug| {
             let is_of_script = debug.source().source.is_some_and(|name| name == SCRIPT);
-            let line = debug.current_line().filter(|_| is_of_script)?;
+            if !is_of_script {
+                return None;
+            }
+            let line = debug.current_line()?;
             Some(Frame {
                 // Add one, because the call of `debug.getlocal` itself takes a level of the stack.
                 level: level + 1,
@@ -484,13 +500,15 @@ fn frames(lua: &Lua) -> Vec<Frame> {
     frames
 }
 
-/// The number at the start of a word, or 0.
+/// The number at the start of an argument, or 0.
 fn leading_number(arg: &[u8]) -> i64 {
     let digits = arg.strip_prefix(b"-").unwrap_or(arg);
     let sign = if digits.len() < arg.len() { -1 } else { 1 };
-    let digits = digits.iter().map_while(|it| char::from(*it).to_digit(10));
-    sign * digits.fold(0_i64, |sum, it| {
-        sum.saturating_mul(10).saturating_add(it.into())
+    let digits = digits
+        .iter()
+        .map_while(|byte| char::from(*byte).to_digit(10));
+    sign * digits.fold(0_i64, |sum, digit| {
+        sum.saturating_mul(10).saturating_add(digit.into())
     })
 }
 

@@ -81,6 +81,7 @@ fn write_table(table: &Table, depth: usize, text: &mut Text) {
     let pairs = || table.pairs::<Value, Value>().flatten();
     let mut keys = pairs().map(|(key, _)| double(&key)).zip(1_u32..);
     let is_list = keys.all(|(key, index)| key == Some(f64::from(index)));
+
     text.push(b"{");
     for (index, (key, value)) in pairs().enumerate() {
         if text.is_full() {
@@ -106,6 +107,7 @@ pub(super) fn reply_text(reply: &[u8], most: usize) -> Vec<u8> {
     text.bytes
 }
 
+/// Reads one RESP value from `wire`, and appends it to `text` in a readable form.
 fn write_reply(wire: &mut Wire<'_>, text: &mut Text) {
     let (kind, line) = wire.line();
     let len = || parse_i64(line).and_then(|len| usize::try_from(len).ok());
@@ -145,6 +147,7 @@ fn write_items(wire: &mut Wire<'_>, len: usize, kind: u8, text: &mut Text) {
         b'%' => [b"{", b"}"],
         _ => [b"[", b"]"],
     };
+
     text.push(open);
     for index in 0..len {
         if text.is_full() {

@@ -32,7 +32,10 @@ fn restore(functions: &mut Functions, sources: &[String], policy: RestorePolicy)
         budget_bytes: None,
         log: &mut |_, _| {},
     };
-    let sources: Vec<Vec<u8>> = sources.iter().map(|it| it.clone().into_bytes()).collect();
+    let sources: Vec<Vec<u8>> = sources
+        .iter()
+        .map(|source| source.clone().into_bytes())
+        .collect();
     let done = functions.restore(&sources, policy, &mut loader);
     functions.check();
     done.err()

@@ -28,6 +28,7 @@ pub(crate) fn cmsgpack(lua: &Lua) -> mlua::Result<Table> {
         let limit = truncated(call.number(1)?);
         unpack(call.lua, &input, limit, call.optional(2)?)
     })?;
+
     table.raw_set("_NAME", "cmsgpack")?;
     table.raw_set("_VERSION", "lua-cmsgpack 0.4.0")?;
     table.raw_set("_COPYRIGHT", "Copyright (C) 2012, Salvatore Sanfilippo")?;
@@ -49,6 +50,8 @@ fn pack(call: &Call<'_>) -> mlua::Result<mlua::LuaString> {
     lua.create_string(out)
 }
 
+/// Appends `value` to `out`. Values that MessagePack cannot hold, and tables that are nested too
+/// deeply, become nil.
 fn write(
     lua: &Lua,
     out: &mut Vec<u8>,
@@ -58,6 +61,7 @@ fn write(
 ) -> mlua::Result<()> {
     check_output(lua, out)?;
     steps.reach(out.len())?;
+
     match value {
         Value::String(text) => write_string(out, &text.as_bytes()),
         Value::Boolean(value) => out.push(if *value { 0xc3 } else { 0xc2 }),
@@ -81,10 +85,13 @@ fn write_head(out: &mut Vec<u8>, len: usize, short: (u8, usize), one: Option<u8>
         usize::from(short.0) & short.1 == 0,
         "the length would change the type"
     );
+
     let bytes = u32::try_from(len).unwrap_or(u32::MAX).to_be_bytes();
     if len <= short.1 {
         out.push(short.0 | bytes[3]);
-    } else if let Some(head) = one.filter(|_| len <= 0xff) {
+    } else if len <= 0xff
+        && let Some(head) = one
+    {
         out.extend_from_slice(&[head, bytes[3]]);
     } else if len <= 0xffff {
         out.extend_from_slice(&[two, bytes[2], bytes[3]]);
@@ -132,6 +139,7 @@ fn write_integer(out: &mut Vec<u8>, value: i64) {
     out.extend_from_slice(&bytes[8 - used..]);
 }
 
+/// Appends a table as an array if it is one, and otherwise as a map.
 fn write_table(
     lua: &Lua,
     out: &mut Vec<u8>,
@@ -146,6 +154,7 @@ fn write_table(
         }
         return Ok(());
     }
+
     let pairs = table.pairs::<Value, Value>().count();
     write_head(out, pairs, (0x80, 15), None, 0xde);
     for pair in table.pairs::<Value, Value>() {
@@ -216,6 +225,7 @@ impl<'a> Input<'a> {
         usize::try_from(self.number(bytes)?).map_err(|_| self.missing())
     }
 
+    /// Decodes the next value, which is inside `depth` tables. Its first byte has its type.
     fn value(&mut self, depth: usize) -> mlua::Result<Value> {
         self.steps.reach(self.at)?;
         let head = self.take(1)?[0];
@@ -224,6 +234,7 @@ impl<'a> Input<'a> {
             Value::Number(((value << shift).cast_signed() >> shift) as f64)
         };
         let unsigned = |value: u64| Value::Number(value.cast_signed() as f64);
+
         Ok(match head {
             0x00..=0x7f => unsigned(u64::from(head)),
             0xe0..=0xff => signed(u64::from(head), 8),
@@ -302,6 +313,7 @@ fn unpack(lua: &Lua, input: &[u8], limit: i64, offset: Option<f64>) -> mlua::Res
         let text = format!("Start offset {from} greater than input length {len}.");
         return Err(raise::text(lua, &text));
     }
+
     let mut input = Input {
         lua,
         all: input,
@@ -317,6 +329,7 @@ fn unpack(lua: &Lua, input: &[u8], limit: i64, offset: Option<f64>) -> mlua::Res
         }
         values.push(input.value(0)?);
     }
+
     if limit > 0 {
         let next = if input.at == len {
             -1.0

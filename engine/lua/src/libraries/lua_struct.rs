@@ -63,12 +63,14 @@ impl<'a> Format<'a> {
         Ok(number.unwrap_or(default))
     }
 
+    /// Reads the next option of the format string with its size in bytes. Returns `None` at the end.
     fn next(&mut self) -> mlua::Result<Option<Item>> {
         let Some((&option, rest)) = self.rest.split_first() else {
             return Ok(None);
         };
         self.rest = rest;
         self.steps.reach(self.len - rest.len())?;
+
         let size = match option {
             b'B' | b'b' | b'x' => 1,
             b'H' | b'h' => 2,
@@ -153,18 +155,25 @@ fn push_integer(out: &mut Vec<u8>, value: u64, size: usize, order: Order) {
     out.extend_from_slice(&bytes[..size]);
 }
 
+/// `struct.pack(format, value, ...)`: returns the values as a binary string.
 fn pack(call: &Call<'_>) -> mlua::Result<mlua::LuaString> {
     let text = call.string(0)?;
     let mut format = Format::new(call, &text);
     let mut steps = Steps::new(call.lua);
     let mut out = Vec::new();
+
     let mut index = 0;
     // Returns the index of the next argument. As in Redis, the error for a missing one calls it nil.
     let mut next = |expected| {
         index += 1;
         let missing = || call.wrong_type(index, expected, Some(&Value::Nil));
-        call.args.get(index).map(|_| index).ok_or_else(missing)
+        if call.args.get(index).is_some() {
+            Ok(index)
+        } else {
+            Err(missing())
+        }
     };
+
     while let Some(item) = format.next()? {
         check_output(call.lua, &out)?;
         steps.reach(out.len())?;
@@ -183,20 +192,23 @@ fn pack(call: &Call<'_>) -> mlua::Result<mlua::LuaString> {
             b'x' => out.push(0),
             b'c' | b's' => {
                 let index = next("string")?;
-                let word = call.string(index)?;
+                let string = call.string(index)?;
                 // The size is 0 for `s` and `c0`, which take the whole string.
                 let size = if item.size == 0 {
-                    word.len()
+                    string.len()
                 } else {
                     item.size
                 };
                 let short = || call.bad(index + 2, "string too short");
-                out.extend_from_slice(word.get(..size).ok_or_else(short)?);
-                out.extend((item.option == b's').then_some(0));
+                out.extend_from_slice(string.get(..size).ok_or_else(short)?);
+                if item.option == b's' {
+                    out.push(0);
+                }
             }
             other => format.control(other)?,
         }
     }
+
     call.lua.create_string(out)
 }
 
@@ -216,20 +228,22 @@ fn read_number(bytes: &[u8], order: Order, option: u8) -> f64 {
     }
 }
 
+/// `struct.unpack(format, data [, position])`: returns the values, and then the position after them.
 fn unpack(call: &Call<'_>) -> mlua::Result<MultiValue> {
     let lua = call.lua;
     let text = call.string(0)?;
     let data = call.string(1)?;
     let short = || call.bad(2, "data string too short");
-    let mut at = match call.optional(2)?.map_or(1, truncated) {
+    let mut offset = match call.optional(2)?.map_or(1, truncated) {
         0 => return Err(call.bad(3, "offset must be 1 or greater")),
         from => usize::try_from(from.wrapping_sub(1)).map_err(|_| short())?,
     };
+
     let mut format = Format::new(call, &text);
     let mut values: Vec<Value> = Vec::new();
     while let Some(item) = format.next()? {
-        at += format.padding(item, at);
-        let slice = |size: usize| data.get(at..).and_then(|rest| rest.get(..size));
+        offset += format.padding(item, offset);
+        let slice = |size: usize| data.get(offset..).and_then(|rest| rest.get(..size));
         let bytes = slice(item.size).ok_or_else(short)?;
         let mut used = item.size;
         match item.option {
@@ -249,7 +263,7 @@ fn unpack(call: &Call<'_>) -> mlua::Result<MultiValue> {
                 values.push(Value::String(lua.create_string(bytes)?));
             }
             b's' => {
-                let rest = data.get(at..).ok_or_else(short)?;
+                let rest = data.get(offset..).ok_or_else(short)?;
                 let Some(len) = memchr::memchr(0, rest) else {
                     return Err(raise::text(lua, "unfinished string in data"));
                 };
@@ -258,12 +272,14 @@ fn unpack(call: &Call<'_>) -> mlua::Result<MultiValue> {
             }
             other => format.control(other)?,
         }
-        at += used;
+
+        offset += used;
         if values.len() > RESULTS_MAX {
             return Err(raise::text(lua, "stack overflow (too many results)"));
         }
     }
-    values.push(Value::Number((at + 1) as f64));
+
+    values.push(Value::Number((offset + 1) as f64));
     Ok(MultiValue::from_vec(values))
 }
 

@@ -113,6 +113,7 @@ impl Reader<'_> {
         single
     }
 
+    /// Reads `true`, `false`, `null` or a number, which begins with the byte `first`.
     fn word_or_number(&mut self, first: u8) -> Token {
         let rest = &self.text[self.at..];
         if first == b'-' || first.is_ascii_digit() {
@@ -121,6 +122,7 @@ impl Reader<'_> {
             }
             return self.number();
         }
+
         let words: [(&[u8], Token); 3] = [
             (b"true", Token::Boolean(true)),
             (b"false", Token::Boolean(false)),
@@ -132,6 +134,7 @@ impl Reader<'_> {
                 return token;
             }
         }
+
         if self.settings.decode_invalid && is_unusual(rest) {
             return self.number();
         }
@@ -148,9 +151,11 @@ impl Reader<'_> {
         }
     }
 
+    /// Reads a string from its opening quote on, and resolves its escapes.
     fn string(&mut self) -> Token {
         debug_assert_eq!(self.byte(self.at), b'"', "no string begins here");
         self.at += 1;
+
         let mut out = Vec::new();
         loop {
             match self.byte(self.at) {
@@ -171,10 +176,12 @@ impl Reader<'_> {
                 }
             }
         }
+
         self.at += 1;
         Token::String(out)
     }
 
+    /// Reads the escape at the current position, and appends the bytes that it stands for to `out`.
     fn escape(&mut self, out: &mut Vec<u8>) -> Result<(), &'static str> {
         debug_assert_eq!(self.byte(self.at), b'\\', "no escape begins here");
         let byte = match self.byte(self.at + 1) {
@@ -209,6 +216,8 @@ impl Reader<'_> {
         if !(0xd800..0xe000).contains(&first) {
             return Some((char::from_u32(first)?, 6));
         }
+
+        // A high surrogate must be followed by an escape with a low surrogate.
         if first >= 0xdc00 || self.byte(self.at + 6) != b'\\' || self.byte(self.at + 7) != b'u' {
             return None;
         }
@@ -272,6 +281,7 @@ impl Reader<'_> {
         Ok(Value::Table(table))
     }
 
+    /// Reads the members of an object whose `{` has been read.
     fn object(&mut self, depth: i64) -> mlua::Result<Value> {
         self.check_depth(depth)?;
         let table = self.lua.create_table()?;
@@ -279,6 +289,7 @@ impl Reader<'_> {
         if matches!(token, Token::ObjectEnd) {
             return Ok(Value::Table(table));
         }
+
         loop {
             let Token::String(key) = token else {
                 return Err(self.unexpected("object key string", &token));
@@ -316,30 +327,32 @@ fn is_unusual(text: &[u8]) -> bool {
 
 /// Parses the number at the start of `text` as C's `strtod` does. Returns it with its length.
 fn leading_number(text: &[u8]) -> Option<(f64, usize)> {
-    let (sign, signed) = match text.first() {
+    let (sign, sign_len) = match text.first() {
         Some(b'-') => (-1.0, 1),
         Some(b'+') => (1.0, 1),
         _ => (1.0, 0),
     };
-    let rest = &text[signed..];
+    let rest = &text[sign_len..];
     let begins = |word: &str| {
         rest.get(..word.len())
             .is_some_and(|head| head.eq_ignore_ascii_case(word.as_bytes()))
     };
+
     if begins("infinity") {
-        return Some((sign * f64::INFINITY, signed + 8));
+        return Some((sign * f64::INFINITY, sign_len + 8));
     }
     if begins("inf") {
-        return Some((sign * f64::INFINITY, signed + 3));
+        return Some((sign * f64::INFINITY, sign_len + 3));
     }
     if begins("nan") {
-        return Some((f64::NAN, signed + 3));
+        return Some((f64::NAN, sign_len + 3));
     }
     if begins("0x")
         && let Some((value, len)) = hexadecimal(&rest[2..])
     {
-        return Some((sign * value, signed + 2 + len));
+        return Some((sign * value, sign_len + 2 + len));
     }
+
     let mut end = digits_end(rest, 0);
     if rest.get(end) == Some(&b'.') {
         end = digits_end(rest, end + 1);
@@ -347,12 +360,12 @@ fn leading_number(text: &[u8]) -> Option<(f64, usize)> {
     // Without a digit, the parsing below fails.
     let end = exponent_end(rest, end, b'e');
     let text = std::str::from_utf8(&rest[..end]).ok()?;
-    Some((sign * text.parse::<f64>().ok()?, signed + end))
+    Some((sign * text.parse::<f64>().ok()?, sign_len + end))
 }
 
 /// The end of the decimal digits that begin at offset `from`.
 fn digits_end(text: &[u8], from: usize) -> usize {
-    let digits = text[from..].iter().take_while(|it| it.is_ascii_digit());
+    let digits = text[from..].iter().take_while(|byte| byte.is_ascii_digit());
     from + digits.count()
 }
 
@@ -369,27 +382,29 @@ fn exponent_end(text: &[u8], at: usize, letter: u8) -> usize {
 fn hexadecimal(text: &[u8]) -> Option<(f64, usize)> {
     let mut value = 0.0;
     let mut scale = 0_i32;
-    let mut at = 0;
-    let mut any = false;
+    let mut index = 0;
+    let mut has_digit = false;
     let mut seen_point = false;
-    while let Some(byte) = text.get(at) {
+
+    while let Some(byte) = text.get(index) {
         if let Some(digit) = char::from(*byte).to_digit(16) {
             value = value * 16.0 + f64::from(digit);
             scale -= if seen_point { 4 } else { 0 };
-            any = true;
+            has_digit = true;
         } else if *byte == b'.' && !seen_point {
             seen_point = true;
         } else {
             break;
         }
-        at += 1;
+        index += 1;
     }
-    if !any {
+    if !has_digit {
         return None;
     }
-    let end = exponent_end(text, at, b'p');
-    if end > at {
-        let exponent = std::str::from_utf8(&text[at + 1..end]).ok()?;
+
+    let end = exponent_end(text, index, b'p');
+    if end > index {
+        let exponent = std::str::from_utf8(&text[index + 1..end]).ok()?;
         scale = scale.saturating_add(exponent.parse().unwrap_or(0));
     }
     Some((value * 2.0_f64.powi(scale), end))

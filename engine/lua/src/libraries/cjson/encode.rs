@@ -80,6 +80,7 @@ impl Writer<'_> {
         Ok(())
     }
 
+    /// Appends the bytes of a string with their JSON escapes, without the quotes.
     fn escape(&mut self, text: &[u8]) {
         for &byte in text {
             let short = match byte {
@@ -155,6 +156,7 @@ impl Writer<'_> {
         Ok(())
     }
 
+    /// Appends a table as a JSON object. Keys that are numbers become strings.
     fn object(&mut self, table: &Table, depth: i64) -> mlua::Result<()> {
         self.out.push(b'{');
         for (index, pair) in table.pairs::<Value, Value>().enumerate() {
@@ -172,6 +174,7 @@ impl Writer<'_> {
                     }
                 },
             }
+
             self.out.push(b':');
             self.value(&value, depth)?;
         }

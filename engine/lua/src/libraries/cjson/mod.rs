@@ -72,26 +72,28 @@ pub(crate) fn cjson(lua: &Lua, shared: &Rc<Cell<Settings>>) -> mlua::Result<Tabl
         only_argument(call)?;
         decode::decode(call.lua, settings, &call.string(0)?)
     })?;
+
     define_method(lua, &table, shared, "encode_sparse_array", sparse)?;
-    add("encode_max_depth", |call, it| {
-        integer(call, SETTING_MAX, &mut it.encode_depth_max)
+    add("encode_max_depth", |call, settings| {
+        integer(call, SETTING_MAX, &mut settings.encode_depth_max)
     })?;
-    add("decode_max_depth", |call, it| {
-        integer(call, SETTING_MAX, &mut it.decode_depth_max)
+    add("decode_max_depth", |call, settings| {
+        integer(call, SETTING_MAX, &mut settings.decode_depth_max)
     })?;
-    add("encode_number_precision", |call, it| {
-        integer(call, 14, &mut it.precision)
+    add("encode_number_precision", |call, settings| {
+        integer(call, 14, &mut settings.precision)
     })?;
-    add("encode_keep_buffer", |call, it| {
-        switch(call, &mut it.keep_buffer)
+    add("encode_keep_buffer", |call, settings| {
+        switch(call, &mut settings.keep_buffer)
     })?;
-    add("decode_invalid_numbers", |call, it| {
-        switch(call, &mut it.decode_invalid)
+    add("decode_invalid_numbers", |call, settings| {
+        switch(call, &mut settings.decode_invalid)
     })?;
     add("decode_array_with_array_mt", |call, settings| {
         switch(call, &mut settings.marks_arrays)
     })?;
     add("encode_invalid_numbers", invalid_numbers)?;
+
     define(lua, &table, "new", |call| {
         cjson(call.lua, &Rc::default()).map(Value::Table)
     })?;

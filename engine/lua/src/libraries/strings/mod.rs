@@ -132,14 +132,21 @@ fn find(call: &Call<'_>) -> mlua::Result<MultiValue> {
     let text = call.string(0)?;
     let pattern = call.string(1)?;
     let from = beginning(call, text.len())?;
-    let mut signs = pattern.iter().take_while(|byte| **byte != 0);
+
+    // A pattern without special characters needs only a search for a substring.
+    let mut pattern_bytes = pattern.iter().take_while(|byte| **byte != 0);
     let is_plain = !matches!(call.given(3), None | Some(Value::Boolean(false)))
-        || !signs.any(|byte| b"^$*+?.([%-".contains(byte));
+        || !pattern_bytes.any(|byte| b"^$*+?.([%-".contains(byte));
     if is_plain {
-        let found = memchr::memmem::find(&text[from..], &pattern).map(|at| from + at);
-        let ends = |at| MultiValue::from_vec(vec![number(at + 1), number(at + pattern.len())]);
-        return Ok(found.map_or_else(nothing, ends));
+        let found = memchr::memmem::find(&text[from..], &pattern).map(|start| from + start);
+        let ends =
+            |start| MultiValue::from_vec(vec![number(start + 1), number(start + pattern.len())]);
+        return Ok(match found {
+            Some(start) => ends(start),
+            None => nothing(),
+        });
     }
+
     let mut matcher = Matcher::new(lua, &text, &pattern, true);
     let Some(found) = matcher.search(from)? else {
         return Ok(nothing());
@@ -189,6 +196,7 @@ fn substitute(call: &Call<'_>) -> mlua::Result<(LuaString, usize)> {
     let Ok(replacement) = call.string(2) else {
         return Err(call.bad(3, "string/function/table expected"));
     };
+
     let mut matcher = Matcher::new(lua, &text, &pattern, true);
     let mut out = Vec::with_capacity(text.len());
     let mut copied = 0;
@@ -201,7 +209,12 @@ fn substitute(call: &Call<'_>) -> mlua::Result<(LuaString, usize)> {
         let mut bytes = replacement.iter().copied();
         while let Some(byte) = bytes.next() {
             let before = out.len();
-            match (byte == b'%').then(|| bytes.next().unwrap_or(0)) {
+            let escaped = if byte == b'%' {
+                Some(bytes.next().unwrap_or(0))
+            } else {
+                None
+            };
+            match escaped {
                 None => out.push(byte),
                 Some(b'0') => out.extend_from_slice(&text[found.clone()]),
                 Some(digit @ b'1'..=b'9') => {
@@ -215,14 +228,17 @@ fn substitute(call: &Call<'_>) -> mlua::Result<(LuaString, usize)> {
             check_output(lua, &out)?;
             matcher.count(1 + out.len() - before)?;
         }
+
         matcher.count(1)?;
         copied = found.end;
+        // After an empty match, the search must move on, or it would find the same one forever.
         from = found.end + usize::from(found.is_empty());
         count += 1;
         if matcher.is_anchored() {
             break;
         }
     }
+
     out.extend_from_slice(&text[copied..]);
     Ok((lua.create_string(out)?, count))
 }

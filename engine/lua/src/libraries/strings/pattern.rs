@@ -170,6 +170,7 @@ impl<'a> Matcher<'a> {
     /// Matches one item of the pattern and moves past it. False if the text does not match.
     #[inline]
     fn advance(&mut self, state: &mut MatchState) -> mlua::Result<bool> {
+        // `len` is the length of the item in the pattern, and `end` the end of its match in the text.
         let (len, end) = match self.pattern[state.item..] {
             [b'(', b')', ..] => (2, self.begin_capture(state, false)?),
             [b'(', ..] => (1, self.begin_capture(state, true)?),
@@ -186,6 +187,7 @@ impl<'a> Matcher<'a> {
             [b'%', digit @ b'0'..=b'9', ..] => (2, self.again(state, digit)?),
             _ => return self.repeat(state),
         };
+
         state.item += len;
         state.at = end.unwrap_or(state.at);
         Ok(end.is_some())
@@ -196,7 +198,7 @@ impl<'a> Matcher<'a> {
     fn repeat(&mut self, state: &mut MatchState) -> mlua::Result<bool> {
         let class = self.class_at(state.item)?;
         state.item = class.end;
-        let (least, most) = match self.pattern.get(class.end) {
+        let (count_min, count_max) = match self.pattern.get(class.end) {
             Some(b'?') => (0, 1),
             Some(b'*') => (0, usize::MAX),
             Some(b'+') => (1, usize::MAX),
@@ -210,15 +212,17 @@ impl<'a> Matcher<'a> {
                 return self.has_class(state.at - 1, class);
             }
         };
+
         state.item += 1;
+        // Match greedily, and remember that fewer repetitions are possible too.
         let start = state.at;
-        while state.at - start < most && self.has_class(state.at, class.clone())? {
+        while state.at - start < count_max && self.has_class(state.at, class.clone())? {
             state.at += 1;
         }
-        if state.at > start + least {
-            self.choose(*state, Change::Fewer(start + least))
+        if state.at > start + count_min {
+            self.choose(*state, Change::Fewer(start + count_min))
         } else {
-            Ok(state.at == start + least)
+            Ok(state.at == start + count_min)
         }
     }
 

@@ -102,7 +102,7 @@ fn errors_with_long_texts_name_the_place_in_the_script() {
 fn lua_gets_shorter_texts_the_more_choices_a_pattern_has() {
     let patterns = ["a", "([a-z]+)", "%w+,", "^(%w+):(%d+)$"];
     assert_eq!(
-        patterns.map(|it| quick_len(it.as_bytes())),
+        patterns.map(|pattern| quick_len(pattern.as_bytes())),
         [4_194_304, 524_288, 256, 32]
     );
 }
