@@ -79,6 +79,7 @@ impl Assembly {
             config.declare_missing(Facility::MemoryCounter);
         }
         config.check()?;
+
         let resources = Resources::now();
         resources.choose(&mut config);
         let outgoing = OutgoingFailures::LoggedByMachine;
@@ -89,6 +90,7 @@ impl Assembly {
         // If the start fails, variables are dropped in reverse order: the socket must go before the lock.
         let mut event_loop = event_loop;
         event_loop.listen(&config)?;
+
         let identity = identity(settings.config_file.as_ref(), settings.supervisor.word())?;
         let sockets = event_loop.sockets;
         let disk = SystemDisk::new();
@@ -116,17 +118,27 @@ impl Assembly {
             watchdog: Watchdog::new(event_loop.host.heartbeat.clone(), sockets.waker()),
             tls: Arc::clone(&event_loop.host.tls),
         };
+
         host.watch(&config).map_err(|error| anyhow!(error.0))?;
         host.show_title(&config);
         // A failure is logged and otherwise ignored: the server works with any out-of-memory score.
         let _ignored = host.apply_oom_score(&config);
+
         let expected = config.limits.maxclients.min(EXPECTED_CONNECTIONS_MAX);
         event_loop.sockets = sockets.with_options(host.socket_options(&config));
         let resolver = Resolver::new(event_loop.sockets.waker());
         let cluster = node.map(|node| node.start(&config, resolver, disk.new_handle()));
-        let members = (backends, event_loop.sockets.waker());
+        let waker = event_loop.sockets.waker();
         Ok(Self {
-            engine: engine(config, host, identity, disk, members, cluster.transpose()?)?,
+            engine: engine(
+                config,
+                host,
+                identity,
+                disk,
+                backends,
+                waker,
+                cluster.transpose()?,
+            )?,
             event_loop,
             expected: usize::try_from(expected).unwrap_or(0),
             resources,
@@ -157,7 +169,8 @@ fn engine(
     host: ServerHost,
     identity: ProcessInfo,
     disk: SystemDisk,
-    (backends, waker): (Backends, Arc<Waker>),
+    backends: Backends,
+    waker: Arc<Waker>,
     cluster: Option<Box<ClusterBus>>,
 ) -> Result<Engine> {
     let mut replication_links = replication_log::open(&config.replication, &waker)?;
@@ -166,8 +179,10 @@ fn engine(
         let failed = |why| anyhow!("Can't open the replication link {link}: {why}");
         replication_links.push((entry.open)(Arc::clone(&waker)).map_err(failed)?);
     }
+
     let descriptors = crate::process::descriptors_for_store(&config);
     let cold = cold::open(&config, backends.cold_stores(), waker, descriptors)?;
+
     let options = EngineOptions {
         server_families: SERVER_FAMILIES,
         families: FAMILIES,

@@ -116,7 +116,7 @@ impl Backends {
     /// # Errors
     /// When its name is taken or malformed.
     pub fn with_poller(mut self, entry: PollerEntry) -> Result<Self, BackendError> {
-        self.pollers = add("poller", self.pollers, entry, |it| it.name)?;
+        self.pollers = add("poller", self.pollers, entry, |poller| poller.name)?;
         Ok(self)
     }
 
@@ -125,7 +125,9 @@ impl Backends {
     /// # Errors
     /// When its name is taken or malformed.
     pub fn with_persistence(mut self, entry: PersistenceEntry) -> Result<Self, BackendError> {
-        self.persistence = add("persistence", self.persistence, entry, |it| it.name)?;
+        self.persistence = add("persistence", self.persistence, entry, |backend| {
+            backend.name
+        })?;
         Ok(self)
     }
 
@@ -134,8 +136,8 @@ impl Backends {
     /// # Errors
     /// When its name is taken or malformed.
     pub fn with_eviction_policy(mut self, entry: PolicyEntry) -> Result<Self, BackendError> {
-        self.eviction_policies = add("eviction policy", self.eviction_policies, entry, |it| {
-            it.name
+        self.eviction_policies = add("eviction policy", self.eviction_policies, entry, |policy| {
+            policy.name
         })?;
         Ok(self)
     }
@@ -145,7 +147,7 @@ impl Backends {
     /// # Errors
     /// When its name is taken or malformed.
     pub fn with_ack_policy(mut self, entry: AckPolicyEntry) -> Result<Self, BackendError> {
-        self.ack_policies = add("ack policy", self.ack_policies, entry, |it| it.name)?;
+        self.ack_policies = add("ack policy", self.ack_policies, entry, |policy| policy.name)?;
         Ok(self)
     }
 
@@ -154,7 +156,7 @@ impl Backends {
     /// # Errors
     /// When its name is taken or malformed.
     pub fn with_link(mut self, entry: LinkEntry) -> Result<Self, BackendError> {
-        self.links = add("link", self.links, entry, |it| it.name)?;
+        self.links = add("link", self.links, entry, |link| link.name)?;
         Ok(self)
     }
 
@@ -163,7 +165,7 @@ impl Backends {
     /// # Errors
     /// When its name is taken or malformed.
     pub fn with_cold_store(mut self, entry: ColdStoreEntry) -> Result<Self, BackendError> {
-        self.cold_stores = add("cold store", self.cold_stores, entry, |it| it.name)?;
+        self.cold_stores = add("cold store", self.cold_stores, entry, |store| store.name)?;
         Ok(self)
     }
 
@@ -173,8 +175,8 @@ impl Backends {
     /// # Errors
     /// When its name is taken or malformed.
     pub fn with_index(mut self, index: &'static IndexType) -> Result<Self, BackendError> {
-        check_name("index", index.name, INDEXES.iter().map(|it| it.name))?;
-        self.indexes = add("index", self.indexes, index, |it| it.name)?;
+        check_name("index", index.name, INDEXES.iter().map(|index| index.name))?;
+        self.indexes = add("index", self.indexes, index, |index| index.name)?;
         Ok(self)
     }
 
@@ -183,7 +185,7 @@ impl Backends {
     /// # Errors
     /// When its name is taken or malformed.
     pub fn with_module(mut self, module: &'static Module) -> Result<Self, BackendError> {
-        self.modules = add("module", self.modules, module, |it| it.name)?;
+        self.modules = add("module", self.modules, module, |module| module.name)?;
         Ok(self)
     }
 
@@ -266,15 +268,17 @@ impl Backends {
         fn list<'a>(first: &'a str, rest: impl Iterator<Item = &'a str>) -> Vec<String> {
             [first].into_iter().chain(rest).map(String::from).collect()
         }
+
         // From the oldest interface to the newest.
-        let pollers = self.pollers.iter().rev().map(|it| it.name);
+        let pollers = self.pollers.iter().rev().map(|poller| poller.name);
         // For a store that was not built, the start fails with an error that names its feature.
         let stores = self
             .cold_stores
             .iter()
-            .map(|it| it.name)
+            .map(|store| store.name)
             .chain(cold::OPTIONAL);
-        let links = self.links.iter().map(|it| it.name);
+        let links = self.links.iter().map(|link| link.name);
+
         [
             (Selector::Poller, list(BackendName::AUTO, pollers)),
             (Selector::Persistence, backend_names(self.persistence)),

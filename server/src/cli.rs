@@ -52,63 +52,65 @@ pub(crate) struct Sources {
 pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Invocation> {
     let mut arguments = arguments.into_iter();
     let program = arguments.next().unwrap_or_default();
-    let words: Vec<OsString> = arguments.collect();
+    let args: Vec<OsString> = arguments.collect();
     if !entrypoint::is_entrypoint(&program) {
-        return parse_words(&program, words, false);
+        return parse_args(&program, args, false);
     }
-    match entrypoint::wanted(&words) {
-        Some((program, arguments)) => parse_words(program.as_ref(), arguments.to_vec(), true),
-        None => Ok(Invocation::Other(words)),
+    match entrypoint::wanted(&args) {
+        Some((program, arguments)) => parse_args(program.as_ref(), arguments.to_vec(), true),
+        None => Ok(Invocation::Other(args)),
     }
 }
 
-fn parse_words(
-    program: &OsStr,
-    mut words: Vec<OsString>,
-    is_container: bool,
-) -> Result<Invocation> {
-    let question = match words.first().map(|word| word.as_bytes()) {
-        Some(b"--feed") => return Ok(Invocation::Feed(words)),
+/// Parses the arguments after the name of the `program`, by the rules of `redis-server`: a file or
+/// `-` for standard input, then directives as options, then perhaps `-`.
+fn parse_args(program: &OsStr, mut args: Vec<OsString>, is_container: bool) -> Result<Invocation> {
+    let question = match args.first().map(|arg| arg.as_bytes()) {
+        Some(b"--feed") => return Ok(Invocation::Feed(args)),
         Some(b"--check-ready") => Some(Question::IsReady),
         Some(b"--check-alive") => Some(Question::IsAlive),
         _ => None,
     };
     if let Some(question) = question {
-        words.remove(0);
-        let server = parse_words(program, words, is_container)?;
+        args.remove(0);
+        let server = parse_args(program, args, is_container)?;
         return Ok(Invocation::Check(question, Box::new(server)));
     }
-    if let [only] = words.as_slice() {
+
+    if let [only] = args.as_slice() {
         match only.as_bytes() {
             b"-v" | b"--version" => return Ok(Invocation::Version),
             b"-h" | b"--help" => return Ok(Invocation::Help),
             _ => {}
         }
     }
-    let is_flagged = words.extract_if(.., |word| word == "--sentinel").count() > 0;
+
+    let is_flagged = args.extract_if(.., |arg| arg == "--sentinel").count() > 0;
     let is_sentinel = is_flagged || program.as_bytes().ends_with(b"sentinel");
     let mut sources = Sources {
         is_container,
         ..Sources::default()
     };
-    match words.first().map(|word| word.as_bytes()) {
+    match args.first().map(|arg| arg.as_bytes()) {
         None => {}
         Some(b"-") => {
             sources.reads_stdin = true;
-            words.remove(0);
+            args.remove(0);
         }
         Some([b'-', b'-', ..]) => {}
         Some([b'-', ..]) => bail!(
             "'{}' is not an option. Options are directives with two dashes, such as --port 7777; see --help",
-            words[0].to_string_lossy()
+            args[0].to_string_lossy()
         ),
-        Some(_) => sources.file = Some(PathBuf::from(words.remove(0))),
+        Some(_) => sources.file = Some(PathBuf::from(args.remove(0))),
     }
-    if words.last().is_some_and(|word| word == "-") {
+
+    if args.last().is_some_and(|arg| arg == "-") {
         sources.reads_stdin = true;
-        words.pop();
+        args.pop();
     }
-    sources.options = words.into_iter().map(OsStringExt::into_vec).collect();
+    sources.options = args.into_iter().map(OsStringExt::into_vec).collect();
+
     Ok(if is_sentinel {
         Invocation::Sentinel(sources)
     } else {
@@ -137,9 +139,9 @@ pub(crate) fn version_line() -> String {
 mod tests {
     use super::*;
 
-    fn parsed(words: &[&str]) -> Invocation {
+    fn parsed(args: &[&str]) -> Invocation {
         let program = ["dovetail-server"].iter();
-        parse(program.chain(words).map(OsString::from)).unwrap()
+        parse(program.chain(args).map(OsString::from)).unwrap()
     }
 
     fn serve(file: Option<&str>, options: &[&str]) -> Invocation {
@@ -149,7 +151,10 @@ mod tests {
     fn sources(file: Option<&str>, options: &[&str]) -> Sources {
         Sources {
             file: file.map(PathBuf::from),
-            options: options.iter().map(|it| it.as_bytes().to_vec()).collect(),
+            options: options
+                .iter()
+                .map(|option| option.as_bytes().to_vec())
+                .collect(),
             ..Sources::default()
         }
     }
@@ -192,18 +197,18 @@ mod tests {
 
     #[test]
     fn other_arguments_with_one_dash_are_refused() {
-        let words = ["dovetail-server", "-p", "1"];
-        assert!(parse(words.map(OsString::from)).is_err());
+        let args = ["dovetail-server", "-p", "1"];
+        assert!(parse(args.map(OsString::from)).is_err());
     }
 
     #[test]
     fn sentinel_mode_is_selected_by_argument_or_program_name() {
         let sources = sources(Some("a.conf"), &["--port", "1"]);
-        for words in [
+        for args in [
             &["dovetail-server", "a.conf", "--sentinel", "--port", "1"][..],
             &["/usr/bin/dovetail-sentinel", "a.conf", "--port", "1"],
         ] {
-            let parsed = parse(words.iter().map(OsString::from)).unwrap();
+            let parsed = parse(args.iter().map(OsString::from)).unwrap();
             assert_eq!(parsed, Invocation::Sentinel(sources.clone()));
         }
     }

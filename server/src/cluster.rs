@@ -117,6 +117,7 @@ impl NodeHost {
         if self.is_failing {
             return;
         }
+
         let files = Arc::clone(&self.files);
         let results = self.results.0.clone();
         if let Some(version) = self.journal.next_replacement() {
@@ -244,6 +245,7 @@ impl ClusterNode {
             seed: entropy::seed()?,
             tls: config.tls.tls_cluster,
         };
+
         let bus = ClusterBus::new(parts, clock::now());
         match bus.failure() {
             Some(why) => Err(anyhow!(why)),

@@ -48,6 +48,7 @@ pub(crate) fn open(
              with cargo, build with `--features {name}`"
         ));
     };
+
     let folder = std::path::absolute(folder(config))
         .map_err(|why| anyhow!("tiered-dir '{}': {why}", config.tiered.dir))?;
     let settings = ColdSettings {
@@ -57,6 +58,7 @@ pub(crate) fn open(
     };
     let inner = (entry.open)(settings)
         .map_err(|why| anyhow!("Can't open the store for cold values: {why}"))?;
+
     let mut store = Compressed::new(inner);
     store
         .set_compression(config.tiered.compression)
@@ -71,16 +73,18 @@ pub(crate) fn report(config: &Config) -> Vec<(LogEvent, String)> {
     let (Ok(folder), false) = (folder, matches!(store, "none" | "memory")) else {
         return Vec::new();
     };
-    let shown = folder.display();
+
+    let path = folder.display();
     let note = format!(
-        "When memory is full, cold values go to the store {store} in {shown}. Its files outlive a crash only \
+        "When memory is full, cold values go to the store {store} in {path}. Its files outlive a crash only \
          with persistence-backend checkpoint"
     );
+
     let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     let mut lines = vec![(log_event::TIERED_NOTE, note)];
     if let Some(drawback) = drawback(&mounts, &folder) {
         let line =
-            format!("WARNING: tiered-dir {shown} {drawback}. Choose a directory on a local SSD");
+            format!("WARNING: tiered-dir {path} {drawback}. Choose a directory on a local SSD");
         lines.push((log_event::TIERED_DIR_UNSUITED, line));
     }
     lines

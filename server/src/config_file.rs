@@ -39,8 +39,7 @@ pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<Loaded> {
     };
     backends.register(&mut config)?;
     let commands = CommandTable::new(SERVER_FAMILIES, FAMILIES, backends.modules());
-    let commands = (commands.catalog(), commands);
-    load_into(config, sources, commands, &mut |_| {})
+    load_into(config, sources, commands.catalog(), commands, &mut |_| {})
 }
 
 /// Like [`load`], but starts with other defaults, and checks ACL rules against `catalog` and `rename-command` against
@@ -48,7 +47,8 @@ pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<Loaded> {
 pub(crate) fn load_into(
     mut config: Config,
     sources: &Sources,
-    (catalog, commands): (Catalog, CommandTable),
+    catalog: Catalog,
+    commands: CommandTable,
     take: &mut dyn FnMut(&mut Vec<u8>),
 ) -> Result<Loaded> {
     let file = sources.file.as_deref().map(std::path::absolute);
@@ -58,6 +58,7 @@ pub(crate) fn load_into(
         commands,
         read: Vec::new(),
     };
+
     let mut lines = match &file {
         Some(path) => source.read(path.as_os_str().as_bytes()).map_err(|reason| {
             let path = path.as_os_str().as_bytes().to_vec();
@@ -69,11 +70,13 @@ pub(crate) fn load_into(
         lines.push(b'\n');
         io::stdin().read_to_end(&mut lines)?;
     }
+
     let mut lines = text::with_options(&lines, &sources.options);
     take(&mut lines);
     config
         .load(&lines, &mut source)
         .map_err(|error| with_place(&error, &source))?;
+
     // Make `dir` absolute: relative names in later changes refer to it.
     config.process.dir = working_directory()?;
     Ok(Loaded { config, file })
@@ -177,7 +180,9 @@ fn expand(pattern: &Path) -> Vec<Vec<u8>> {
         let matching = |base: &PathBuf| matching_paths(base, component);
         found = found.iter().flat_map(matching).collect();
     }
-    let paths = found.into_iter().map(|it| it.into_os_string().into_vec());
+    let paths = found
+        .into_iter()
+        .map(|path| path.into_os_string().into_vec());
     let mut paths: Vec<_> = paths.collect();
     paths.sort();
     paths
@@ -193,6 +198,7 @@ fn matching_paths(base: &Path, component: Component<'_>) -> Vec<PathBuf> {
         let path = base.join(component);
         return Vec::from_iter(path.exists().then_some(path));
     }
+
     // `base` is empty for the first component of a relative pattern.
     let Ok(entries) = fs::read_dir(Path::new(".").join(base)) else {
         return Vec::new();
@@ -222,6 +228,7 @@ pub(crate) fn rewrite(path: &Path, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> io
         other => other?,
     };
     let mode = fs::metadata(path).map_or(0o644, |about| about.permissions().mode());
+
     // If the path is a symbolic link, replace its target, not the link.
     let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let temporary = temporary_name(&path);
@@ -231,6 +238,7 @@ pub(crate) fn rewrite(path: &Path, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> io
     let Err(error) = replaced else {
         return Ok(());
     };
+
     // An error means that the temporary file was not created.
     let _ignored = fs::remove_file(&temporary);
     if is_irreplaceable(&error) {

@@ -40,6 +40,7 @@ impl EventLoop {
             .map_err(|why| anyhow!("Can't start the poller: {why}"))?;
         let tls = ServerTls::start(&config.tls, log, outgoing)
             .map_err(|why| anyhow!("Can't set up TLS: {why}"))?;
+
         Ok(Self {
             poller,
             pollers,

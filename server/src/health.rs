@@ -137,6 +137,7 @@ fn ping(config: &Config, mut socket: impl Read + Write) -> Result<Answer> {
     request.extend_from_slice(b"*1\r\n$4\r\nPING\r\n");
     request.extend_from_slice(b"*2\r\n$4\r\nINFO\r\n$11\r\nreplication\r\n");
     socket.write_all(&request)?;
+
     let mut replies = BufReader::new(socket.take(REPLY_BYTES_MAX));
     let mut reply = String::new();
     if !password.is_empty() {
@@ -148,6 +149,8 @@ fn ping(config: &Config, mut socket: impl Read + Write) -> Result<Answer> {
     if pong.is_empty() {
         bail!("the server has closed the connection");
     }
+
+    // The reply to INFO is a bulk string. After an error there is no length, and nothing more to read.
     let mut length = String::new();
     replies.read_line(&mut length)?;
     let length = length

@@ -272,7 +272,7 @@ impl ProcessHost for ServerHost {
         let reports = &mut self.loading_reports;
         let now = clock::monotonic();
         // Ignore a failure: if the supervisor is unreachable, the later readiness notification logs that.
-        let _ignored = reports.report(&self.supervisor, now, (loaded, total));
+        let _ignored = reports.report(&self.supervisor, now, loaded, total);
     }
 
     fn on_ready(&mut self, config: &Config) {
@@ -319,9 +319,11 @@ impl ProcessHost for ServerHost {
             }
             std::process::abort();
         }
+
         if how == "oom" {
             std::alloc::handle_alloc_error(Layout::new::<Self>());
         }
+
         assert!(
             how != "assert",
             "assertion failed: a client has sent DEBUG ASSERT"
@@ -466,6 +468,7 @@ impl NetworkHost for ServerHost {
             self.log.line(log_event::LISTEN_FAILED, &line);
             return Err(HostError(why.to_owned()));
         };
+
         self.applied.network = config.network.clone();
         self.applied.tls = config.tls.clone();
         self.show_title(config);
@@ -491,6 +494,7 @@ impl ConfigHost for ServerHost {
             self.resources = Resources::now();
         }
         self.resources.choose(config);
+
         self.watch(config)?;
         if self.has_new_oom_score(config) {
             self.apply_oom_score(config)?;
@@ -501,6 +505,7 @@ impl ConfigHost for ServerHost {
             let _ignored = self.apply_oom_score(&applied);
             return Err(error);
         }
+
         self.log.apply(config);
         self.show_title(config);
         // Keep the old network and TLS settings: `update_listeners` applies those.

@@ -126,6 +126,8 @@ fn place_files_in_dir(config: &mut Config) {
     }
 }
 
+/// The body of the server's thread: starts the server, sends its addresses to `sender`, and runs it
+/// until `flag` is set.
 fn run_server(
     mut config: Config,
     backends: Backends,
@@ -139,6 +141,7 @@ fn run_server(
     log.set_role(Role::Primary);
     config.declare_missing(Facility::OwnProcess);
     log_ignored_settings(&config, &log);
+
     let settings = Settings {
         config,
         config_file: None,
@@ -146,6 +149,7 @@ fn run_server(
         supervisor: Supervisor::Unsupervised,
     };
     let assembly = Assembly::new(settings, StopSource::Flag(flag), None, None, backends)?;
+
     let opened = Started {
         addresses: assembly.event_loop.host.listeners.borrow().addresses(),
         waker: assembly.event_loop.sockets.waker(),

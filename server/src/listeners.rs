@@ -232,6 +232,7 @@ impl Listeners {
         let change = self.open_missing(config, log);
         let ListenerChange { kept, opened } =
             change.inspect_err(|_| self.set_sharing(Sharing::Exclusive))?;
+
         // These stay open until the end of the iteration. They go on sharing their addresses, so that a CONFIG SET that
         // is undone can listen there again.
         let closed = self
@@ -240,6 +241,7 @@ impl Listeners {
         let (closed, ports): (Vec<_>, Vec<_>) = closed.map(|old| (old.id, old.addr.port())).unzip();
         self.closing_ports.extend(ports);
         self.new_sockets.retain(|(id, _)| !closed.contains(id));
+
         for new in opened {
             let id = self.next_id(new.purpose);
             self.tcp.push(Listener {
@@ -249,6 +251,7 @@ impl Listeners {
             });
             self.new_sockets.push((id, new.listen_socket));
         }
+
         // Turn address sharing off, so that no other server can listen on their addresses.
         self.set_sharing(Sharing::Exclusive);
         Ok(closed)
@@ -261,14 +264,23 @@ impl Listeners {
         }
     }
 
+    /// Opens the listeners that `config` adds, and notes which of the existing ones it keeps.
     fn open_missing(&self, config: &Config, log: &Log) -> Result<ListenerChange> {
         let mut change = ListenerChange::default();
         let ports = ports_of(config).map_err(|why| {
             log.line(log_event::LISTEN_FAILED, &why.to_string());
             port_error(config.network.port)
         })?;
-        for (at, port) in ports.iter().enumerate().filter(|it| it.1.number != 0) {
-            if let Some(other) = ports[..at].iter().find(|it| it.number == port.number) {
+
+        for (index, port) in ports
+            .iter()
+            .enumerate()
+            .filter(|(_, port)| port.number != 0)
+        {
+            if let Some(other) = ports[..index]
+                .iter()
+                .find(|other| other.number == port.number)
+            {
                 let line = format!(
                     "{} and {} are the same. Choose another port for one of them, or port 0",
                     other.directive, port.directive
@@ -292,18 +304,21 @@ impl Listeners {
         let purpose = port.purpose;
         let addresses = &port.bind.0;
         let port = port.number;
-        for word in addresses {
-            let bind = Bind::parse(&word.to_text());
+
+        for address in addresses {
+            let bind = Bind::parse(&address.to_text());
             let refuse = |level, why: &str| {
                 let host = &bind.host;
                 let what = "Could not create server TCP listening socket";
                 let line = format!("Warning: {what} {host}:{port}: {why}");
                 log.line(log_event::LISTEN_FAILED.at(level), &line);
             };
+
             let addr = bind.resolve(port).map_err(|why| {
                 refuse(LogLevel::Warning, &why);
                 port_error(port)
             })?;
+
             let is_open = |open: &Listener| open.addr == addr && open.id.purpose == purpose;
             if self.tcp.iter().any(is_open) {
                 change.kept.push((addr, purpose));
@@ -323,12 +338,14 @@ impl Listeners {
         Ok(())
     }
 
+    /// Opens a listening socket. During the start, retries for a while if the address is in use.
     fn listen(
         &self,
         addr: SocketAddr,
         purpose: ListenerPurpose,
         backlog: u32,
     ) -> Result<NewListener, SystemError> {
+        // One of this server's own listeners may cover the address, so the two must share the port.
         let is_beside_own = self.tcp.iter().any(|open| open.addr.port() == addr.port())
             || self.closing_ports.contains(&addr.port());
         let sharing = if is_beside_own {
@@ -336,6 +353,7 @@ impl Listeners {
         } else {
             Sharing::Exclusive
         };
+
         let is_start = self.next == 0;
         let mut retries = if is_start { RETRIES } else { 0 };
         let listen_socket = loop {
@@ -347,6 +365,7 @@ impl Listeners {
                 listen_socket => break listen_socket?,
             }
         };
+
         let listen_socket = duplicate(&listen_socket)?;
         Ok(NewListener {
             addr,
@@ -375,6 +394,7 @@ fn ports_of(config: &Config) -> Result<[Port<'_>; 4], BusPortError> {
         purpose,
         bind,
     };
+
     let bus_port = if config.cluster.cluster_enabled {
         config.bus_port()?
     } else {
@@ -385,6 +405,7 @@ fn ports_of(config: &Config) -> Result<[Port<'_>; 4], BusPortError> {
     } else {
         ClusterBus
     };
+
     let bind = &network.bind;
     let metrics_bind = &network.metrics_bind;
     Ok([

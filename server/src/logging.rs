@@ -256,6 +256,7 @@ pub(crate) fn open_for_append(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).open(path)
 }
 
+/// Formats `entry` as one line of the log, with its line break.
 fn render(entry: &Entry<'_>, format: LogFormat, timestamp: LogTimestamp) -> String {
     let time = time_text(entry, timestamp);
     let pid = entry.pid;
@@ -264,6 +265,7 @@ fn render(entry: &Entry<'_>, format: LogFormat, timestamp: LogTimestamp) -> Stri
     let text = entry.text;
     let name = event.name;
     let level = event.level.name();
+
     match format {
         LogFormat::Legacy => {
             let symbol = level_symbol(event.level);

@@ -72,16 +72,19 @@ pub(crate) fn reserve_descriptors(config: &mut Config, log: &Log) -> Result<()> 
         }
         return Ok(());
     }
+
     if granted <= u64::from(RESERVED_DESCRIPTORS) {
         bail!(
             "Your current 'ulimit -n' of {granted} is not enough for the server to start. \
              Please increase your open file limit to at least {wanted}. Exiting."
         );
     }
+
     let requested = config.limits.maxclients;
     if requested <= clients_within(granted, config) {
         return Ok(());
     }
+
     config.limits.maxclients = clients_within(granted, config);
     let possible = config.limits.maxclients;
     for line in [
@@ -177,6 +180,7 @@ pub(crate) fn assign_cpus(config: &Config, log: &Log) {
         let line = format!("{name} has no effect: {why}");
         log.line(log_event::SETTING_IGNORED.at(LogLevel::Warning), &line);
     };
+
     let mut sets = Vec::new();
     for (name, part, list) in lists.iter().filter(|(_, _, list)| !list.is_empty()) {
         match CpuSet::parse(&list.to_text()) {
@@ -184,6 +188,8 @@ pub(crate) fn assign_cpus(config: &Config, log: &Log) {
             None => warn(name, "it is no list of CPUs such as 0,2-5,8-15:2"),
         }
     }
+
+    // If the system refuses one list, try again without it.
     while !sets.is_empty()
         && let Err((part, error)) = cpus::assign(&sets)
     {

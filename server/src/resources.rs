@@ -86,6 +86,7 @@ impl Resources {
             Some(_) => "the limit of its control group",
             None => "all that the machine has",
         };
+
         let maxmemory = config.memory.maxmemory;
         let bytes = memory_text(maxmemory.bytes);
         let chosen = match (maxmemory.is_auto, maxmemory.bytes) {
@@ -100,11 +101,13 @@ impl Resources {
             (false, 0) => "maxmemory is not set".to_owned(),
             (false, _) => format!("maxmemory is {bytes}"),
         };
+
         let cores = self.allowance.cpu_percent.map_or(String::new(), |percent| {
             format!(" and {}.{:02} cores", percent / 100, percent % 100)
         });
         let line = format!("The server may use {memory} of memory ({source}){cores}; {chosen}");
         let mut lines = vec![(log_event::RESOURCES, line)];
+
         let is_exceeded = |limit| maxmemory.bytes == 0 || maxmemory.bytes > limit;
         if self.limit().is_some_and(is_exceeded) {
             let line = format!(

@@ -46,12 +46,14 @@ pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<(Loaded, Se
     backends.register(&mut config)?;
     config.network.port = DEFAULT_PORT;
     config.network.protected_mode = false;
+
     let mut all_lines = Vec::new();
-    let commands = (catalog(), CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]));
-    let loaded = config_file::load_into(config, sources, commands, &mut |lines| {
+    let commands = CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]);
+    let loaded = config_file::load_into(config, sources, catalog(), commands, &mut |lines| {
         all_lines.clone_from(lines);
         blank_sentinel_lines(lines);
     })?;
+
     // Parse these lines only now that `dir` is the working directory: the paths of scripts are relative to it.
     let headline = dovetail_config::fatal_headline();
     let sentinel_config = SentinelConfig::read(&all_lines, &mut is_executable)
@@ -89,6 +91,7 @@ pub(crate) fn assemble(
     let log = settings.log;
     let no_file = "Sentinel needs config file on disk to save state. Exiting...";
     let file = settings.config_file.context(no_file)?;
+
     let event_loop = EventLoop::new(&config, &log, pollers, OutgoingFailures::LoggedHere)?;
     event_loop.listen(&config)?;
     let identity = identity(Some(&file), settings.supervisor.word())?;
@@ -101,6 +104,7 @@ pub(crate) fn assemble(
         scripts: Vec::new(),
         interrupted: false,
     };
+
     let parts = SentinelOptions {
         host: Box::new(process),
         config: sentinel_config,

@@ -38,17 +38,18 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 /// Like [`main`], but with the given `backends`. Another program can plug in its own poller or persistence this way.
 #[must_use]
 pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backends) -> ExitCode {
-    let words: Vec<OsString> = arguments.into_iter().collect();
-    let invoked = Invoked::with(&words);
+    let args: Vec<OsString> = arguments.into_iter().collect();
+    let invoked = Invoked::with(&args);
     restart::pause();
-    let done = cli::parse(words).and_then(|invocation| match invocation {
+
+    let done = cli::parse(args).and_then(|invocation| match invocation {
         Invocation::Version => print(&format!("{}\n", cli::version_line())),
         Invocation::Help => print(&cli::help(&backends)),
         Invocation::Check(question, server) => {
             health::check(question, *server, &backends).map(|()| ExitCode::SUCCESS)
         }
-        Invocation::Feed(words) => crate::feed::run(words, &backends),
-        Invocation::Other(words) => entrypoint::run_other(&words).map(|()| ExitCode::SUCCESS),
+        Invocation::Feed(args) => crate::feed::run(args, &backends),
+        Invocation::Other(args) => entrypoint::run_other(&args).map(|()| ExitCode::SUCCESS),
         Invocation::Server(sources) => {
             let loaded = config_file::load(&sources, &backends)?;
             serve(&sources, loaded, |settings, launcher| {
@@ -62,6 +63,7 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backen
             })
         }
     });
+
     done.unwrap_or_else(|error| {
         // If standard error is closed, there is no other place to report to.
         let _ignored = writeln!(io::stderr(), "{}", format!("{error:#}").trim_end());
@@ -104,6 +106,7 @@ fn prepare(loaded: Loaded) -> Result<(Settings, Launcher)> {
             fatal_headline()
         )
     })?;
+
     let supervisor = Supervisor::find(config.process.supervised, Environment::here());
     let supervisor = supervisor.unwrap_or_else(|why| {
         log.line(log_event::SUPERVISOR_FAILED, why);
@@ -114,6 +117,7 @@ fn prepare(loaded: Loaded) -> Result<(Settings, Launcher)> {
     } else {
         Launcher::default()
     };
+
     // If syslog cannot be opened, the report of a panic is in the server's log only.
     let syslog = Syslog::open(&config).unwrap_or_default();
     panic::install(log.path().map(PathBuf::from), syslog);
@@ -126,6 +130,7 @@ fn prepare(loaded: Loaded) -> Result<(Settings, Launcher)> {
     Ok((settings, launcher))
 }
 
+/// Logs the first lines: the version, and whether a configuration was given.
 fn log_start(sources: &Sources, config: &Config, log: &Log) {
     let pid = std::process::id();
     let redis_version = config.process.redis_version;
@@ -137,6 +142,7 @@ fn log_start(sources: &Sources, config: &Config, log: &Log) {
         usize::BITS
     );
     log.line(log_event::STARTING, &line);
+
     if *sources == Sources::default() {
         log.line(
             log_event::CONFIG_MISSING,
@@ -148,6 +154,7 @@ fn log_start(sources: &Sources, config: &Config, log: &Log) {
     }
 }
 
+/// Sets up the process, creates the server, and runs it until it shuts down.
 fn run(
     mut settings: Settings,
     launcher: &Launcher,
@@ -157,10 +164,12 @@ fn run(
     settings.log.set_role(Role::Primary);
     let title = Title::take(&settings.config);
     process::reserve_descriptors(&mut settings.config, &settings.log)?;
+
     let config = &settings.config;
     let log = &settings.log;
     process::apply_kernel_settings(config);
     process::assign_cpus(config, log);
+
     let stop_source = StopSource::Signals { interrupted: false };
     let assembly = Assembly::new(settings.clone(), stop_source, invoked, title, backends)?;
     if assembly.event_loop.host.listeners.borrow().is_empty() {
@@ -168,6 +177,7 @@ fn run(
     }
     signal::install(&assembly.event_loop.sockets.waker())?;
     let _pid_file = PidFile::write(config, log);
+
     let mode = if config.cluster.cluster_enabled {
         "cluster"
     } else {
@@ -180,12 +190,14 @@ fn run(
     for (event, line) in assembly.about_resources() {
         log.line(event, &line);
     }
+
     launcher.report_started();
     let ended = assembly.run();
     supervisor::log_failure(log, settings.supervisor.notify_stopping());
     ended
 }
 
+/// Sets up the process, creates the sentinel, and runs it until it shuts down.
 fn run_sentinel(
     mut settings: Settings,
     launcher: &Launcher,
@@ -198,10 +210,12 @@ fn run_sentinel(
     if let Some(mut title) = Title::take(config) {
         title.show(config, settings.config_file.as_deref(), "[sentinel]");
     }
+
     if std::mem::take(&mut config.network.metrics_port) != 0 {
         let line = "metrics-port has no effect on a sentinel: only servers with data have metrics";
         log.line(log_event::SETTING_IGNORED.at(LogLevel::Warning), line);
     }
+
     process::reserve_descriptors(config, log)?;
     let config = &settings.config;
     let (mut sentinel, event_loop) =
@@ -209,9 +223,11 @@ fn run_sentinel(
     signal::install(&event_loop.sockets.waker())?;
     let _pid_file = PidFile::write(config, log);
     introduce(config, "sentinel", log);
+
     // A supervisor may send signals and look for the pid file from now on.
     supervisor::log_failure(log, settings.supervisor.notify_ready());
     launcher.report_started();
+
     let ended = event_loop.run(&mut sentinel, 0);
     drop(sentinel);
     supervisor::log_failure(log, settings.supervisor.notify_stopping());
@@ -231,6 +247,7 @@ fn introduce(config: &Config, mode: &str, log: &Log) {
         let line = format!("Dovetail {VERSION}, PID: {pid}");
         log.line(log_event::STARTING, &line);
     }
+
     if let Some(remedy) = remedy_for_others(config) {
         let line = format!("Only programs on this machine can connect. For others, set {remedy}");
         log.line(log_event::LOCAL_ONLY, &line);

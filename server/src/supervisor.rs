@@ -115,7 +115,8 @@ impl LoadingReports {
         &mut self,
         supervisor: &Supervisor,
         now: Micros,
-        (loaded, total): (u64, u64),
+        loaded: u64,
+        total: u64,
     ) -> io::Result<()> {
         let is_recent = |last: Micros| now.minus(last) < LOADING_INTERVAL;
         let Supervisor::Systemd(socket) = supervisor else {
@@ -124,6 +125,7 @@ impl LoadingReports {
         if self.last.is_some_and(is_recent) {
             return Ok(());
         }
+
         self.last = Some(now);
         let percent = u128::from(loaded) * 100 / u128::from(total.max(1));
         let message = format!(
@@ -207,7 +209,7 @@ mod tests {
         let mut reports = LoadingReports::default();
         for (millis, loaded) in [(5000, 10), (5999, 20), (6000, 30)] {
             let now = Micros::from_millis(millis);
-            reports.report(&supervisor, now, (loaded, 40)).unwrap();
+            reports.report(&supervisor, now, loaded, 40).unwrap();
         }
         let mut received = [0; 128];
         for percent in [25, 75] {

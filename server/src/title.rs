@@ -47,10 +47,12 @@ fn render(config: &Config, program: &str, file: Option<&Path>, mode: &str) -> St
         "config-file" => file.map_or_else(String::new, |path| path.display().to_string()),
         _ => String::new(),
     };
+
     let mut title = String::new();
     let mut rest = template.as_str();
     while let Some((text, variable)) = rest.split_once('{') {
         title.push_str(text);
+        // `{{` stands for one brace.
         if let Some(after) = variable.strip_prefix('{') {
             title.push('{');
             rest = after;

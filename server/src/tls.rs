@@ -94,7 +94,10 @@ impl ServerTls {
 
     pub(crate) fn certificates(&self) -> TlsCertificates {
         let credentials = self.credentials();
-        credentials.map_or_else(TlsCertificates::default, |it| it.certificates().clone())
+        match credentials {
+            Some(credentials) => credentials.certificates().clone(),
+            None => TlsCertificates::default(),
+        }
     }
 }
 

@@ -58,11 +58,14 @@ impl Watchdog {
         if period_ms == self.period_ms {
             return Ok(());
         }
+
+        // Dropping the sender ends the old thread.
         self.thread = None;
         self.period_ms = 0;
         if period_ms == 0 {
             return Ok(());
         }
+
         let (thread, end) = channel();
         let heartbeat = self.heartbeat.clone();
         let log = log.clone();
@@ -73,6 +76,7 @@ impl Watchdog {
                 cpus::enter(Part::Background);
                 watch(period_ms, &heartbeat, &waker, &log, &end);
             })?;
+
         self.thread = Some(thread);
         self.period_ms = period_ms;
         Ok(())
@@ -90,6 +94,7 @@ fn watch(period_ms: u32, heartbeat: &Heartbeat, waker: &Waker, log: &Log, end: &
         if ended != Err(RecvTimeoutError::Timeout) {
             return;
         }
+
         if heartbeat.count() == before && reported != Some(before) {
             reported = Some(before);
             let line = format!(

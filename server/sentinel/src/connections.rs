@@ -94,8 +94,10 @@ impl NodeConnections {
     /// Starts to connect to the endpoint `peer`. `host` is its hostname or IP address as configured.
     pub(crate) fn open(
         &mut self,
-        (node_id, kind): (NodeId, ConnectionKind),
-        (host, peer): (&str, Endpoint),
+        node_id: NodeId,
+        kind: ConnectionKind,
+        host: &str,
+        peer: Endpoint,
         own_ip: Option<IpAddr>,
         now: Micros,
     ) -> ConnectTicket {
@@ -143,6 +145,7 @@ impl NodeConnections {
         let Some(buf) = ticket.and_then(|ticket| self.outbound.output(ticket)) else {
             return false;
         };
+
         let protocol = Protocol::Resp2;
         Reply { buf, protocol }.bulks([&[command.as_bytes()], rest].concat());
         if let Some(connection) = ticket.and_then(|ticket| self.outbound.get_mut(ticket))

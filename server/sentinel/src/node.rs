@@ -161,23 +161,28 @@ impl Node {
         events
     }
 
+    /// Closes the connections that seem broken, so that new ones are opened. Returns the events to emit.
     fn close_silent_connections(
         &self,
         down_after: Micros,
         state: &mut SentinelState,
     ) -> Vec<LogEvent> {
-        let old = |ticket| {
+        let old_enough = |ticket| {
             let connection = state.connections.connection(ticket);
-            connection.filter(|it| state.since(it.started_at) > state.timers.reconnect_min_age)
+            connection.filter(|connection| {
+                state.since(connection.started_at) > state.timers.reconnect_min_age
+            })
         };
+
         // A late reply closes the connection. That also aborts a hanging connect, which the kernel would retry for
         // minutes.
         let is_reply_late = self.unanswered_for(state).0 > down_after.0 / 2;
-        let is_command_silent = is_reply_late && old(self.command_connection).is_some();
+        let is_command_silent = is_reply_late && old_enough(self.command_connection).is_some();
         // A silent pub/sub connection is broken: at least this sentinel's own hellos must arrive on it.
         let silence_max = state.timers.publish_period.times(3);
-        let is_pubsub_silent =
-            old(self.pubsub_connection).is_some_and(|it| state.since(it.received_at) > silence_max);
+        let is_pubsub_silent = old_enough(self.pubsub_connection)
+            .is_some_and(|connection| state.since(connection.received_at) > silence_max);
+
         let mut events = Vec::new();
         if is_command_silent {
             state.connections.close_now(self.command_connection);
@@ -200,6 +205,7 @@ impl Node {
         if !(lacks_commands || lacks_pubsub) || is_early {
             return;
         }
+
         let found = state.resolve_host(&self.address);
         if found == Lookup::Pending {
             return;
@@ -210,10 +216,15 @@ impl Node {
         let Lookup::Known(endpoint) = found else {
             return;
         };
+
         let own_ip = state.host.own_address(&endpoint);
         let mut open = |kind| {
-            let to = (self.address.host.as_str(), endpoint.clone());
-            Some(state.connections.open((self.id, kind), to, own_ip, now))
+            let host = self.address.host.as_str();
+            Some(
+                state
+                    .connections
+                    .open(self.id, kind, host, endpoint.clone(), own_ip, now),
+            )
         };
         if lacks_commands {
             self.command_connection = open(ConnectionKind::Commands);
@@ -241,6 +252,7 @@ impl Node {
             None if options.peer_password.is_empty() => (b"", &state.network.password),
             None => (&options.peer_user, &options.peer_password),
         };
+
         let mut send = |request, command, rest: &[&[u8]]| {
             let name = self.name_of(command);
             state.connections.send(ticket, request, name, rest)
@@ -250,6 +262,7 @@ impl Node {
             ([], _) => send(PendingRequest::Auth, "AUTH", &[password]),
             _ => send(PendingRequest::Auth, "AUTH", &[user, password]),
         };
+
         let id = state.id.get(..8).unwrap_or(&state.id);
         let name = format!("sentinel-{id}-{kind_name}");
         let ignored = PendingRequest::ReplyIgnored;
@@ -313,6 +326,7 @@ impl Node {
         let Some(host) = state.options.announce_ip.clone().or(own_ip) else {
             return false;
         };
+
         let port = state.options.announce_port.unwrap_or(state.network.port);
         let hello = Hello {
             run_id: &state.id,
@@ -375,6 +389,7 @@ impl Node {
         let Value::Bulk(text) = value else {
             return None;
         };
+
         let new = ServerInfo::read(&String::from_utf8_lossy(&text));
         let old = &self.server_info;
         let role = new.role.unwrap_or(self.role);
@@ -382,6 +397,7 @@ impl Node {
             has_rebooted: !old.run_id.is_empty() && old.run_id != new.run_id,
             has_new_role: role != self.role,
         };
+
         if changes.has_new_role {
             self.role = role;
             self.role_since = now;

@@ -70,9 +70,11 @@ impl Scripts {
         if self.jobs.is_empty() {
             return events;
         }
+
         for (pid, end) in host.script_ends() {
             self.on_end(pid, end, timers, now, &mut events);
         }
+
         for job in &self.jobs {
             if let Some((pid, since)) = job.running
                 && now.minus(since) > timers.script_runtime
@@ -82,11 +84,12 @@ impl Scripts {
                 host.kill_script(pid);
             }
         }
+
         let is_due = |job: &Job| job.running.is_none() && job.due_at <= now;
         while self.running() < RUNNING_MAX
-            && let Some(at) = self.jobs.iter().position(is_due)
+            && let Some(index) = self.jobs.iter().position(is_due)
         {
-            let job = &mut self.jobs[at];
+            let job = &mut self.jobs[index];
             match host.run_script(&job.path, &job.arguments) {
                 Ok(pid) => {
                     job.running = Some((pid, now));
@@ -95,13 +98,14 @@ impl Scripts {
                 Err(why) => {
                     let text = format!("{} 99 0 ({why})", job.path);
                     events.push((log_event::MINUS_SCRIPT_ERROR, text));
-                    self.retry_or_drop(at, timers, now);
+                    self.retry_or_drop(index, timers, now);
                 }
             }
         }
         events
     }
 
+    /// Logs the end of the script with the process id `pid`, and removes its job or retries it.
     fn on_end(
         &mut self,
         pid: u32,
@@ -116,14 +120,17 @@ impl Scripts {
         };
         let text = format!("{pid} {code} {signal}");
         events.push((log_event::MINUS_SCRIPT_CHILD, text));
+
         let has_pid = |job: &Job| job.running.is_some_and(|(running, _)| running == pid);
-        let Some(at) = self.jobs.iter().position(has_pid) else {
+        let Some(index) = self.jobs.iter().position(has_pid) else {
             return;
         };
         // Run the script again if it exited with code 1 or was killed by a signal.
         if matches!(end, ScriptEnd::Exit(1) | ScriptEnd::Signal(_)) {
-            self.retry_or_drop(at, timers, now);
-        } else if let Some(job) = self.jobs.remove(at).filter(|_| code != 0) {
+            self.retry_or_drop(index, timers, now);
+        } else if let Some(job) = self.jobs.remove(index)
+            && code != 0
+        {
             let text = format!("{} {signal} {code}", job.path);
             events.push((log_event::MINUS_SCRIPT_ERROR, text));
         }

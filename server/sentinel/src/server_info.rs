@@ -79,6 +79,7 @@ impl ServerInfo {
         let mut host = "";
         let mut port = "";
         let mut is_linearizable = false;
+
         for (field, value) in text.lines().filter_map(|line| line.split_once(':')) {
             let id = || value.chars().take(64).collect();
             match field {
@@ -106,10 +107,13 @@ impl ServerInfo {
                 _ => info.replicas.extend(replica(field, value)),
             }
         }
+
         info.has_data |= info.offset > 0;
         info.replicas.truncate(REPLICAS_MAX);
         info.primary_address = Address::read(host.as_bytes(), port.as_bytes()).ok();
-        info.copies = info.copies.filter(|_| is_linearizable);
+        if !is_linearizable {
+            info.copies = None;
+        }
         info
     }
 }

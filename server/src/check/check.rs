@@ -62,24 +62,31 @@ pub(crate) fn detect_type(head: &[u8], path: &Path) -> Option<FileType> {
     if BaseFormat::of(head) != BaseFormat::Commands {
         return Some(FileType::Snapshot);
     }
+
     let mut lines = head.split_inclusive(|byte| *byte == b'\n');
     // Skip lines with `#`: they can be comments of a manifest or annotations of an AOF.
-    let telling = lines.find(|line| !line.starts_with(b"#"));
-    let is_key = |word: &[u8]| MANIFEST_KEYS.iter().any(|it| word.eq_ignore_ascii_case(it));
+    let first_line = lines.find(|line| !line.starts_with(b"#"));
+    let is_key = |word: &[u8]| {
+        MANIFEST_KEYS
+            .iter()
+            .any(|key| word.eq_ignore_ascii_case(key))
+    };
     let is_manifest_line = |line: &[u8]| {
         let words = split_args::split(line).unwrap_or_default();
         words.first().is_some_and(|word| is_key(word))
     };
-    match telling {
+
+    match first_line {
         Some([b'*', ..]) => Some(FileType::Log),
         Some(line) if is_manifest_line(line) => Some(FileType::Manifest),
         _ if has_suffix(path, "manifest") => Some(FileType::Manifest),
         _ if has_suffix(path, "rdb") && head.is_empty() => Some(FileType::EmptySnapshot),
         _ if has_suffix(path, "rdb") => Some(FileType::Snapshot),
-        _ => (has_suffix(path, "aof") || telling.is_none()).then_some(FileType::Log),
+        _ => (has_suffix(path, "aof") || first_line.is_none()).then_some(FileType::Log),
     }
 }
 
+/// Checks a manifest, and each file that a server would load from it. `path` is as the user gave it.
 fn check_manifest(path: &Path, manifest: PathBuf, args: &Arguments) -> Checked {
     let mut report = FileReport::new(manifest, Role::Manifest, Verdict::Whole);
     let listed = match folder::read_manifest(&report.path) {
@@ -95,7 +102,8 @@ fn check_manifest(path: &Path, manifest: PathBuf, args: &Arguments) -> Checked {
             Manifest::default()
         }
     };
-    let beside = report.path.parent().map(Path::to_owned).unwrap_or_default();
+
+    let folder = report.path.parent().map(Path::to_owned).unwrap_or_default();
     let mut files = vec![report];
     let count = listed.loaded().count();
     for (index, entry) in listed.loaded().enumerate() {
@@ -105,8 +113,9 @@ fn check_manifest(path: &Path, manifest: PathBuf, args: &Arguments) -> Checked {
             Role::Increment
         };
         let is_last = index + 1 == count;
-        files.push(check_file(beside.join(&entry.name), role, is_last, args));
+        files.push(check_file(folder.join(&entry.name), role, is_last, args));
     }
+
     Checked {
         path: path.to_owned(),
         history: listed.history.into_iter().map(|file| file.name).collect(),
@@ -129,6 +138,8 @@ fn check_file(path: PathBuf, role: Role, is_last: bool, args: &Arguments) -> Fil
     report
 }
 
+/// Detects the type of the file at `report.path` and checks it. `is_last` says that no other file of
+/// the AOF follows, so that a torn tail is no damage.
 fn read_file(
     report: &mut FileReport,
     is_last: bool,
@@ -139,6 +150,7 @@ fn read_file(
     if report.role == Role::Alone {
         source.skip_resume_head();
     }
+
     let head = source.head();
     let file_type = match report.role {
         Role::Increment => FileType::Log,
@@ -151,6 +163,7 @@ fn read_file(
             detect_type(head, &report.path).ok_or(Unreadable::UNKNOWN_TYPE)?
         }
     };
+
     match file_type {
         FileType::EmptySnapshot => Ok(Verdict::Damaged(Damage::Empty)),
         FileType::Snapshot => check_snapshot(report, source, is_last, args),
@@ -160,6 +173,8 @@ fn read_file(
     }
 }
 
+/// Checks the snapshot at the start of `source`, its cold values if it is a checkpoint, and the
+/// commands that follow it if the file is an AOF.
 fn check_snapshot(
     report: &mut FileReport,
     source: SourceFile,
@@ -172,8 +187,9 @@ fn check_snapshot(
     let is_base = snapshot.is_base();
     let is_checkpoint = snapshot.is_checkpoint();
     let refusal = snapshot.refusal.clone();
-    let is_none = matches!(&rest, Err(error) if error.reason == RdbErrorKind::NotRdb);
-    report.snapshot = (!is_none).then_some(snapshot);
+    let is_not_rdb = matches!(&rest, Err(error) if error.reason == RdbErrorKind::NotRdb);
+    report.snapshot = (!is_not_rdb).then_some(snapshot);
+
     let mut source = match rest {
         Ok(source) => source,
         Err(error) => return not_a_snapshot(report, error),
@@ -181,6 +197,7 @@ fn check_snapshot(
     if let Some(why) = refusal {
         return Ok(Verdict::Refused(why));
     }
+
     if is_checkpoint {
         let values = checkpoint::verify(&report.path, args.tiered_dir.as_deref())?;
         let values = report.cold.insert(values);
@@ -188,10 +205,12 @@ fn check_snapshot(
             return Ok(Verdict::Damaged(Damage::Cold(values.damaged_keys.len())));
         }
     }
+
     report.unused = len - end;
     if report.unused == 0 {
         return Ok(Verdict::Whole);
     }
+
     let next = source.peek().map_err(Unreadable::reading)?;
     let is_log = report.role == Role::Base
         || is_base
@@ -207,11 +226,11 @@ fn check_snapshot(
 /// Decides whether a snapshot that could not be read to its end is damaged, or only unsupported by this version. If
 /// the file contains nothing but the snapshot, its checksum tells the two cases apart.
 fn not_a_snapshot(report: &mut FileReport, error: RdbError) -> Result<Verdict, Unreadable> {
-    let is_telling = !matches!(
+    let needs_checksum = !matches!(
         error.reason,
         RdbErrorKind::Checksum { .. } | RdbErrorKind::Truncated | RdbErrorKind::NotRdb
     );
-    if is_telling {
+    if needs_checksum {
         let again = SourceFile::open(&report.path)?;
         let is_right = snapshot::is_checksum_right(again).map_err(Unreadable::reading)?;
         // In a file that is not named `*.rdb`, an AOF may follow the snapshot. The last bytes are then not a
@@ -219,6 +238,7 @@ fn not_a_snapshot(report: &mut FileReport, error: RdbError) -> Result<Verdict, U
         let is_all = has_suffix(&report.path, "rdb");
         report.is_checksum_right = is_right.filter(|is_right| *is_right || is_all);
     }
+
     let is_foreign = match error.reason {
         RdbErrorKind::Unsupported(_)
         | RdbErrorKind::Foreign { .. }
@@ -249,6 +269,7 @@ fn check_log(
         .rows()
         .find_map(|(name, _)| verdict_on_command(name));
     report.log = Some(outcome.log);
+
     let tail = match outcome.end {
         Ok(tail) => tail,
         Err(error) => return Ok(Verdict::Damaged(Damage::Log(error))),
@@ -257,9 +278,9 @@ fn check_log(
         Tail::Complete => of_module.unwrap_or(Verdict::Whole),
         _ if !is_last => Verdict::Damaged(Damage::TornInMiddle(tail)),
         Tail::Record { .. } => {
-            let at = outcome.unfinished;
+            let record = outcome.unfinished;
             let arg_bytes = args.proto_max_bulk_len;
-            let found = log::find_enclosed_commands(&report.path, at, report.bytes, arg_bytes);
+            let found = log::find_enclosed_commands(&report.path, record, report.bytes, arg_bytes);
             let enclosed = found.map_err(Unreadable::reading)?;
             Verdict::Torn { tail, enclosed }
         }

@@ -55,12 +55,13 @@ impl ColdValues {
     fn take(&mut self, field: CheckpointField, value: &[u8], store: &Inspection) -> Option<()> {
         let in_database = value.split_first_chunk();
         let in_database = in_database.map(|(db, packed)| (u32::from_le_bytes(*db), packed));
+
         match field {
             CheckpointField::Index | CheckpointField::Types | CheckpointField::Seed => {}
             CheckpointField::Lost => {
                 let handles = value.as_chunks().0.iter();
                 self.lost
-                    .extend(handles.map(|it| Handle(u32::from_le_bytes(*it))));
+                    .extend(handles.map(|bytes| Handle(u32::from_le_bytes(*bytes))));
             }
             CheckpointField::Keys => {
                 let (db, packed) = in_database?;
@@ -77,7 +78,9 @@ impl ColdValues {
                 let (name, handles) = pages_of_paged_key(packed)?;
                 self.paged_keys += 1;
                 self.pages += handles.len() as u64;
-                let damaged = handles.iter().filter(|it| self.note_damage(**it, store));
+                let damaged = handles
+                    .iter()
+                    .filter(|handle| self.note_damage(**handle, store));
                 let damaged = damaged.count();
                 if damaged > 0 {
                     let (name, pages) = (name.into(), Some((damaged, handles.len())));
@@ -131,18 +134,22 @@ pub(crate) fn verify(path: &Path, given: Option<&Path>) -> Result<ColdValues, Un
     let mut index = IndexReader::new(reader);
     let store = cold::inspect(&folder, &mut index);
     let store = store.map_err(|why| unreadable(index.failure().unwrap_or(&why.0)))?;
+
     if !store.files.is_empty() && !folder.exists() {
         let folder = folder.display();
         return Err(unreadable(format!(
             "its cold values are in tiered-dir, and {folder} does not exist. Name that directory with --tiered-dir"
         )));
     }
+
     let mut values = ColdValues {
         folder,
         is_resume_file,
         intact: store.values - store.damaged.len() as u64,
         ..ColdValues::default()
     };
+
+    // A second pass over the checkpoint finds the keys to which the damaged values belong.
     let (mut reader, _) = open(path)?;
     loop {
         match reader.next().map_err(unreadable)? {
@@ -153,6 +160,7 @@ pub(crate) fn verify(path: &Path, given: Option<&Path>) -> Result<ColdValues, Un
             _ => {}
         }
     }
+
     if !values.damaged.is_empty() || store.files.iter().any(|file| file.fault.is_some()) {
         values.files = store.files;
     }

@@ -47,8 +47,8 @@ pub(crate) fn document(entries: &[Entry], status: Status) -> Json {
             "replaced": Json::list(&entry.checked.history),
             "cut": entry.cut.as_ref().map(cut),
             "not_cut": entry.not_cut.as_ref(),
-            "repaired": entry.salvage.as_ref().and_then(|it| it.as_ref().ok()).map(cold),
-            "not_repaired": entry.salvage.as_ref().and_then(|it| it.as_ref().err()),
+            "repaired": entry.salvage.as_ref().and_then(|outcome| outcome.as_ref().ok()).map(cold),
+            "not_repaired": entry.salvage.as_ref().and_then(|outcome| outcome.as_ref().err()),
         }
     });
     object! { "status": status.as_str(), "checked": Json::list(each) }
@@ -62,6 +62,7 @@ fn file(file: &FileReport) -> Json {
         (_, None, Some(_)) => Some("log"),
         (_, None, None) => None,
     };
+
     object! {
         "path": &file.path,
         "role": file.role.as_str(),
@@ -92,6 +93,7 @@ fn cold(values: &ColdValues) -> Json {
             "pages": key.pages.map(|(_, all)| all),
         }
     });
+
     object! {
         "tiered_dir": &values.folder,
         "keys": values.keys,
@@ -146,6 +148,7 @@ fn tail(file: &FileReport) -> Option<Json> {
         Verdict::Damaged(Damage::TornInMiddle(tail)) => (*tail, None),
         _ => return None,
     };
+
     let ends = match tail {
         Tail::Complete => "intact",
         Tail::Record { .. } => "record",
@@ -204,6 +207,7 @@ fn snapshot(snapshot: &Snapshot) -> Json {
             "elements": key.elements,
         }
     });
+
     let checksum = snapshot.checksum.map(|checksum| match checksum {
         ChecksumStatus::Valid => "right",
         ChecksumStatus::Absent => "absent",
@@ -217,7 +221,7 @@ fn snapshot(snapshot: &Snapshot) -> Json {
         "libraries": Json::list(snapshot.libraries.iter().map(|name| &*name.text)),
         "function_bytes": snapshot.functions.bytes,
         "total": database("skipped", snapshot.skipped, &snapshot.total),
-        "databases": Json::list(databases.map(|(db, of)| database("db", *db, of))),
+        "databases": Json::list(databases.map(|(db, counts)| database("db", *db, counts))),
         "kinds": Json::list(kinds),
         "modules": Json::list(snapshot.modules.0.iter().map(module_data)),
         "biggest": Json::list(biggest),
@@ -237,15 +241,16 @@ fn module_data((data, count): (&ModuleData, &Count)) -> Json {
 
 fn log(log: &Log) -> Json {
     let largest = (log.commands.number > 0).then_some(&log.largest);
-    let largest =
-        largest.map(|it| object! { "name": &*it.name, "offset": it.at, "bytes": it.bytes });
+    let largest = largest.map(
+        |command| object! { "name": &*command.name, "offset": command.at, "bytes": command.bytes },
+    );
     object! {
         "offset": log.from,
         "whole_to": log.whole_to,
         "count": log.commands.number,
         "bytes": log.commands.bytes,
-        "commands": Json::list(log.names.rows().map(|(name, of)| count("name", &**name, of))),
-        "databases": Json::list(log.databases.rows().map(|(db, of)| count("db", *db, of))),
+        "commands": Json::list(log.names.rows().map(|(name, counts)| count("name", &**name, counts))),
+        "databases": Json::list(log.databases.rows().map(|(db, counts)| count("db", *db, counts))),
         "transactions": log.transactions,
         "first_time": log.time_range.map(|(first, _)| first),
         "last_time": log.time_range.map(|(_, last)| last),

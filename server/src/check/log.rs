@@ -94,6 +94,7 @@ pub(crate) fn read(mut source: SourceFile, from: u64, args: &Arguments) -> io::R
         until: args.truncate_to_timestamp,
         ..Counter::default()
     };
+
     let end = loop {
         let cut = reader.cut_at();
         match reader.next_item() {
@@ -108,6 +109,7 @@ pub(crate) fn read(mut source: SourceFile, from: u64, args: &Arguments) -> io::R
             Err(error) => break Err(error),
         }
     };
+
     counter.leave_database();
     let mut log = counter.log;
     log.checksums.number = reader.checksums();
@@ -152,15 +154,17 @@ impl Counter {
         }
     }
 
+    /// Counts a command of `bytes` bytes at the offset `at`, and follows transactions and SELECT.
     #[inline]
     fn command(&mut self, args: Args<'_>, at: u64, bytes: u64) {
         let count = Count { number: 1, bytes };
-        let word = args.get(0);
+        let raw_name = args.get(0);
         let mut name = [0; NAME_BYTES];
-        let len = word.len().min(NAME_BYTES);
-        name[..len].copy_from_slice(&word[..len]);
+        let len = raw_name.len().min(NAME_BYTES);
+        name[..len].copy_from_slice(&raw_name[..len]);
         let name = &mut name[..len];
         name.make_ascii_uppercase();
+
         self.log.commands.merge(count);
         self.log.names.add(&*name, count);
         if bytes > self.log.largest.bytes {
@@ -170,6 +174,7 @@ impl Counter {
                 bytes,
             };
         }
+
         match (&*name, args.len()) {
             (b"MULTI", 1) => self.is_in_transaction = true,
             (b"EXEC", 1) => {
@@ -210,6 +215,7 @@ pub(crate) fn find_enclosed_commands(
     let mut buffer = vec![0; WINDOW_BYTES];
     let mut at = record;
     let mut tried = 0;
+
     while at < len {
         let got = file.read_at(&mut buffer, at)?;
         if got == 0 {
@@ -273,6 +279,7 @@ fn whole_commands(file: &File, from: u64, arg_bytes: u64) -> io::Result<Option<u
             Err(_) => return Ok(None),
         }
     }
+
     let is_log = matches!(
         reader.end(),
         Ok(Tail::Complete | Tail::Record { .. } | Tail::Transaction { .. })

@@ -72,6 +72,7 @@ fn convert(format: Format, args: &Arguments) -> Option<Status> {
         let mut command = Arguments::command();
         command.error(ErrorKind::WrongNumberOfValues, why).exit();
     };
+
     let request = convert::Request {
         input,
         output,
@@ -153,8 +154,10 @@ fn fix(mut checked: Checked, args: &Arguments) -> (Entry, Status) {
     let Some(damaged) = salvage::damaged(&checked) else {
         return cut_if_allowed(checked, CutRequest::Tail, args);
     };
-    let outcome = salvage::salvage(damaged, args.yes, &mut talk(args));
-    let outcome = outcome.map(|()| damaged.1.clone());
+
+    let (file, values) = damaged;
+    let outcome = salvage::salvage(file, values, args.yes, &mut talk(args));
+    let outcome = outcome.map(|()| values.clone());
     let remark = match &outcome {
         Ok(values) if values.is_resume_file => {
             checked.files.clear();
@@ -170,6 +173,7 @@ fn fix(mut checked: Checked, args: &Arguments) -> (Entry, Status) {
     if !args.json {
         print(&remark);
     }
+
     let (mut entry, status) = match checked.status() {
         Status::Damaged if outcome.is_ok() => cut_if_allowed(checked, CutRequest::Tail, args),
         status => (Entry::new(checked), status),
@@ -178,6 +182,7 @@ fn fix(mut checked: Checked, args: &Arguments) -> (Entry, Status) {
     (entry, status)
 }
 
+/// Truncates the AOF as requested if that is safe and the user agrees, and then checks it again.
 fn cut_if_allowed(checked: Checked, request: CutRequest, args: &Arguments) -> (Entry, Status) {
     let outcome = repair::repair(&checked, request, args.yes, &mut talk(args));
     let mut entry = Entry::new(checked);
@@ -202,9 +207,11 @@ fn cut_if_allowed(checked: Checked, request: CutRequest, args: &Arguments) -> (E
             format!("Nothing was cut: {refusal}\n")
         }
     };
+
     if !args.json {
         print(&remark);
     }
+
     // `--truncate-to-timestamp` has failed if later commands are still in the AOF, even if the AOF is intact.
     let is_left = entry.not_cut.is_some() && matches!(request, CutRequest::Later(_));
     let status = if is_left {

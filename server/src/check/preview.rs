@@ -62,7 +62,7 @@ fn other(bytes: &[u8]) -> String {
 /// Formats the command at the start of `bytes`, even an incomplete one. Returns the text and the bytes after it.
 fn record(bytes: &[u8]) -> Option<(String, &[u8])> {
     let (count, mut rest) = header(bytes, b'*')?;
-    let mut words = Vec::new();
+    let mut args = Vec::new();
     for _ in 0..count {
         let Some((len, text)) = header(rest, b'$') else {
             rest = &[];
@@ -70,15 +70,16 @@ fn record(bytes: &[u8]) -> Option<(String, &[u8])> {
         };
         let len = usize::try_from(len).unwrap_or(usize::MAX);
         let here = len.min(text.len());
-        if words.len() < WORDS_MAX {
-            words.push(word(&text[..here], len));
+        if args.len() < WORDS_MAX {
+            args.push(word(&text[..here], len));
         }
         rest = text[here..].strip_prefix(b"\r\n").unwrap_or(&[]);
     }
-    if count > words.len() as u64 {
-        words.push(format!("... ({} of {} words)", words.len(), grouped(count)));
+
+    if count > args.len() as u64 {
+        args.push(format!("... ({} of {} words)", args.len(), grouped(count)));
     }
-    Some((words.join(" "), rest))
+    Some((args.join(" "), rest))
 }
 
 /// Parses a header line: a marker, a number and the end of the line.

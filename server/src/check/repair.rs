@@ -61,6 +61,7 @@ pub(crate) fn repair(
     let Some(plan) = plan else {
         return Ok(Outcome::Nothing);
     };
+
     if plan.file.role == Role::Alone {
         refuse_before_others(&plan.file.path)?;
     }
@@ -70,6 +71,7 @@ pub(crate) fn repair(
             enclosed_text(doubt)
         );
     }
+
     let failed = |error| io_error("ask about", &plan.file.path, &error);
     explain(&plan, talk).map_err(failed)?;
     if has_agreed || ask(&mut io::stdin().lock(), talk).map_err(failed)? {
@@ -152,21 +154,24 @@ fn time_plan(checked: &Checked, until: i64) -> Result<Option<Plan<'_>>> {
             _ => Ok(None),
         };
     };
+
     let file = &checked.files[index];
     if index + 1 < checked.files.len() {
         return Err(not_last(&file.path, &checked.files[0].path));
     }
+
     for file in &checked.files[..=index] {
         let written = file
             .snapshot
             .as_ref()
-            .and_then(|it| seconds_of(it.aux("ctime")?));
+            .and_then(|snapshot| seconds_of(snapshot.aux("ctime")?));
         if let Some(written) = written.filter(|written| *written > until) {
             let path = file.path.display();
             let time = time_text(written);
             bail!("the snapshot in {path} was written after the requested time: {time}");
         }
     }
+
     let time = time_text(later.time);
     let has_data = |file: &FileReport| file.bytes > 0 && file.role != Role::Manifest;
     if later.cut == 0 && !before.iter().any(has_data) {
@@ -229,18 +234,21 @@ pub(crate) fn ask(answers: &mut dyn BufRead, talk: &mut dyn Write) -> io::Result
     Ok(matches!(answer.first(), Some(b'y' | b'Y')))
 }
 
+/// Truncates the file and syncs it, unless its length has changed since the check.
 fn cut(plan: &Plan<'_>) -> Result<Cut> {
     let path = &plan.file.path;
     let failed = |doing| move |error| io_error(doing, path, &error);
     let file = OpenOptions::new().write(true).open(path);
     let file = file.map_err(failed("open"))?;
     let len = file.metadata().map_err(failed("look at"))?.len();
+
     if len != plan.file.bytes {
         let path = path.display();
         bail!(
             "the length of {path} changed during the check; stop the server that writes to it first"
         );
     }
+
     file.set_len(plan.to).map_err(failed("cut"))?;
     file.sync_all().map_err(failed("sync"))?;
     Ok(Cut {

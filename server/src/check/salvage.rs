@@ -26,12 +26,18 @@ const FIELD_HANDLES: usize = 8192;
 /// The checkpoint in `checked` whose cold values are damaged, if there is one.
 pub(crate) fn damaged(checked: &Checked) -> Option<(&FileReport, &ColdValues)> {
     let mut files = checked.files.iter();
-    files.find_map(|file| Some((file, file.cold.as_ref().filter(|it| it.is_damaged())?)))
+    files.find_map(|file| {
+        Some((
+            file,
+            file.cold.as_ref().filter(|values| values.is_damaged())?,
+        ))
+    })
 }
 
 /// Repairs the checkpoint if the user agrees, as `repair::repair` does. An error says why it is not repaired.
 pub(crate) fn salvage(
-    (file, values): (&FileReport, &ColdValues),
+    file: &FileReport,
+    values: &ColdValues,
     has_agreed: bool,
     talk: &mut dyn Write,
 ) -> Result<()> {
@@ -40,14 +46,17 @@ pub(crate) fn salvage(
     if !values.is_resume_file {
         refuse_other_store(values, has_agreed)?;
     }
+
     let failed = |error| io_error("ask about", path, &error);
     writeln!(talk, "{}: {}", path.display(), consequences(values)).map_err(failed)?;
     if !has_agreed && !ask(&mut io::stdin().lock(), talk).map_err(failed)? {
         bail!("the answer was not yes");
     }
+
     if values.is_resume_file {
         return fs::remove_file(path).map_err(|error| io_error("remove", path, &error));
     }
+
     let model = fs::metadata(path).map_err(|error| io_error("look at", path, &error))?;
     if !values.damaged.is_empty() {
         declare_lost(file, values, &model).map_err(|error| io_error("rewrite", path, &error))?;
@@ -124,10 +133,15 @@ fn head_with_losses(values: &ColdValues) -> Vec<u8> {
     };
     let mut writer = Writer::new(Vec::new(), options);
     let Ok(()) = writer.begin_checkpoint();
-    let handles: Vec<_> = values.damaged.iter().map(|it| it.0.to_le_bytes()).collect();
+    let handles: Vec<_> = values
+        .damaged
+        .iter()
+        .map(|handle| handle.0.to_le_bytes())
+        .collect();
     for handles in handles.chunks(FIELD_HANDLES) {
         let Ok(()) = writer.aux(CheckpointField::Lost.name(), handles.as_flattened());
     }
+
     let Ok((mut head, _)) = writer.finish();
     // The end mark and the checksum.
     head.truncate(head.len() - 1 - SUM_BYTES);
@@ -152,19 +166,23 @@ fn declare_lost(file: &FileReport, values: &ColdValues, model: &Metadata) -> io:
 
 /// Copies a file whose checkpoint ends at `end`, with `head` instead of its magic, and a new checksum.
 fn copy_with_head(mut from: File, end: u64, head: &[u8], to: &mut File) -> io::Result<()> {
-    let (mut old, mut new) = (Crc64::new(), Crc64::new());
+    let mut old = Crc64::new();
+    let mut new = Crc64::new();
     let mut buffer = vec![0; 1 << 20];
     from.read_exact(&mut buffer[..MAGIC_BYTES])?;
     old.update(&buffer[..MAGIC_BYTES]);
     new.update(head);
     to.write_all(head)?;
+
     let mut body = from.take(end.saturating_sub((MAGIC_BYTES + SUM_BYTES) as u64));
     while let len @ 1.. = body.read(&mut buffer)? {
         old.update(&buffer[..len]);
         new.update(&buffer[..len]);
         to.write_all(&buffer[..len])?;
     }
-    let (mut from, mut sum) = (body.into_inner(), [0; SUM_BYTES]);
+
+    let mut from = body.into_inner();
+    let mut sum = [0; SUM_BYTES];
     from.read_exact(&mut sum)?;
     if sum != old.value().to_le_bytes() {
         return Err(io::Error::other("it has changed since it was checked"));

@@ -170,6 +170,7 @@ pub(crate) fn read(
     let magic = head[..head.len().min(MAGIC_BYTES)].escape_ascii();
     let mut counter = Counter::new(magic.to_string(), args.top);
     let mut check = SnapshotCheck::new(args.databases as usize, Some(secret_seed()));
+
     // Read one key at a time, so that all keys before a damaged one are counted.
     let mut reader = Reader::new(source, read_options(1)).accepting_checkpoint();
     let result = loop {
@@ -192,6 +193,7 @@ pub(crate) fn read(
             Err(ReadError::Rdb(error)) => break Err(error),
         }
     };
+
     counter.leave_database();
     let mut snapshot = counter.snapshot;
     snapshot.skipped = reader.empty_keys_skipped().count;
@@ -270,6 +272,7 @@ impl Counter {
         false
     }
 
+    /// Counts the keys of a batch by their type and database, and keeps candidates for the biggest.
     #[inline]
     fn keys(&mut self, batch: &mut Batch) {
         for index in 0..batch.len() {
@@ -281,20 +284,21 @@ impl Counter {
                 self.database.with_ttl += 1;
                 self.database.past += u64::from(expire_time <= self.now_ms);
             }
+
             let module_type = self.types.type_of(key.tag, &key.body);
             if let Some(of) = module_type {
                 let data = ModuleData { of, position: None };
                 self.snapshot.modules.add(data, bytes);
             }
             if self.snapshot.biggest.wants(bytes) {
-                let known = Key {
+                let candidate = Key {
                     name: Excerpt::of(key.key),
                     db: self.db,
                     kind: key.kind,
                     elements: key.elements(),
-                    module_type: module_type.map(|it| it.name),
+                    module_type: module_type.map(|module_type| module_type.name),
                 };
-                self.unplaced = Some((bytes, known));
+                self.unplaced = Some((bytes, candidate));
             }
         }
     }
@@ -330,22 +334,26 @@ pub(crate) fn library_name(source: &[u8]) -> &[u8] {
 /// Whether the last bytes of a snapshot file are the right checksum of everything before; `None` if there is no
 /// checksum. This shows whether a file has changed, even if this version cannot read all of it.
 pub(crate) fn is_checksum_right(mut source: SourceFile) -> io::Result<Option<bool>> {
-    let is_snapshot = BaseFormat::of(source.head()) != BaseFormat::Commands;
-    let Some(mut left) = source.len().checked_sub(SUM_BYTES).filter(|_| is_snapshot) else {
+    if BaseFormat::of(source.head()) == BaseFormat::Commands {
+        return Ok(None);
+    }
+    let Some(mut left) = source.len().checked_sub(SUM_BYTES) else {
         return Ok(None);
     };
+
     let mut crc = Crc64::new();
     let mut buffer = vec![0; 1 << 20];
     while left > 0 {
-        let most = usize::try_from(left).unwrap_or(usize::MAX);
-        let most = most.min(buffer.len());
-        let got = source.fill(&mut buffer[..most])?;
+        let len = usize::try_from(left).unwrap_or(usize::MAX);
+        let len = len.min(buffer.len());
+        let got = source.fill(&mut buffer[..len])?;
         if got == 0 {
             return Ok(None);
         }
         crc.update(&buffer[..got]);
         left -= got as u64;
     }
+
     let mut stored = 0;
     for position in 0..SUM_BYTES {
         let mut byte = [0];

@@ -27,18 +27,21 @@ pub(crate) struct SourceFile {
 }
 
 impl SourceFile {
+    /// Opens a regular file and reads its first bytes. Bytes that are appended later are not read.
     pub(crate) fn open(path: &Path) -> Result<Self, Unreadable> {
         let failed = |error| Unreadable::Io("open", error);
         // Check first: opening a named pipe would block.
         if !fs::metadata(path).map_err(failed)?.is_file() {
             return Err(Unreadable::NO_FILE);
         }
+
         let file = File::open(path).map_err(failed)?;
         let len = file.metadata().map_err(failed)?.len();
         let mut file = file.take(len);
         let mut head = Vec::new();
         let read = file.by_ref().take(HEAD_BYTES).read_to_end(&mut head);
         read.map_err(Unreadable::reading)?;
+
         Ok(Self {
             file,
             back: head,

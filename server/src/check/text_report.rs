@@ -51,6 +51,7 @@ pub(crate) fn verdict_text(checked: &Checked) -> String {
     out
 }
 
+/// Appends the report on one file: the verdict, and then what the file contains.
 fn describe(out: &mut String, file: &FileReport) {
     let role = match file.role {
         Role::Base => " (base)",
@@ -59,6 +60,7 @@ fn describe(out: &mut String, file: &FileReport) {
     };
     put!(out, "{}{role}: {}", file.path.display(), file.verdict);
     notes(out, file);
+
     if file.role == Role::Manifest {
         put!(out, "  manifest, {} bytes", grouped(file.bytes));
     }
@@ -83,6 +85,7 @@ fn notes(out: &mut String, file: &FileReport) {
             "  after the end: {unused} bytes that are not part of the snapshot"
         );
     }
+
     match file.is_checksum_right {
         Some(true) => put!(
             out,
@@ -94,6 +97,7 @@ fn notes(out: &mut String, file: &FileReport) {
         ),
         None => {}
     }
+
     let Verdict::Torn { tail, enclosed } = &file.verdict else {
         return;
     };
@@ -118,6 +122,7 @@ pub(crate) fn enclosed_text(enclosed: &super::log::EnclosedCommands) -> String {
     )
 }
 
+/// Describes a snapshot in a file of `bytes` bytes: its format, fields, functions and keys.
 fn describe_snapshot(out: &mut String, snapshot: &Snapshot, bytes: u64) {
     let end = match snapshot.checksum {
         Some(ChecksumStatus::Valid) => "its checksum is correct".to_owned(),
@@ -137,6 +142,7 @@ fn describe_snapshot(out: &mut String, snapshot: &Snapshot, bytes: u64) {
         ("snapshot", "no keys")
     };
     put!(out, "  {form}, {magic}, {len} bytes, {end}");
+
     let aux = snapshot.aux.iter().map(|(name, value)| {
         let date = (*name.text == *b"ctime").then(|| seconds_of(&value.text));
         let date = date.flatten().map(|at| format!(" ({})", date_text(at)));
@@ -148,6 +154,7 @@ fn describe_snapshot(out: &mut String, snapshot: &Snapshot, bytes: u64) {
     if !aux.is_empty() {
         put!(out, "  fields: {}", aux.join(", "));
     }
+
     if snapshot.functions.number > 0 {
         let names = listed(snapshot.libraries.iter().map(shown));
         let Count { number, bytes } = snapshot.functions;
@@ -159,9 +166,11 @@ fn describe_snapshot(out: &mut String, snapshot: &Snapshot, bytes: u64) {
         let skipped = plural(snapshot.skipped, "key");
         put!(out, "  left out: {skipped} with an empty collection");
     }
+
     out.push_str(&modules_table(snapshot).print());
     if snapshot.total.keys.number == 0 {
-        return put!(out, "  {no_keys}");
+        put!(out, "  {no_keys}");
+        return;
     }
     for table in [kinds_table, databases_table, keys_table] {
         out.push_str(&table(snapshot).print());
@@ -187,16 +196,18 @@ fn describe_cold(out: &mut String, values: &ColdValues) {
         let lost = grouped(values.lost.len() as u64);
         put!(out, "  given up by --fix, and not loaded: {lost}");
     }
+
     for file in &values.files {
         let fault = file
             .fault
-            .map_or("is damaged".to_owned(), |it| it.to_string());
+            .map_or("is damaged".to_owned(), |fault| fault.to_string());
         let (path, damaged) = (file.path.display(), grouped(file.damaged));
         put!(
             out,
             "  {path} {fault}; values and pages that cannot be read: {damaged}"
         );
     }
+
     for key in &values.damaged_keys {
         let part = key.pages.map_or("its value".to_owned(), |(damaged, all)| {
             format!(
@@ -209,6 +220,7 @@ fn describe_cold(out: &mut String, values: &ColdValues) {
         let name = String::from_utf8_lossy(&name);
         put!(out, "  damaged key in database {}: {name} ({part})", key.db);
     }
+
     if values.is_damaged() && values.is_resume_file {
         put!(out, "  --fix removes this resume file, which loses nothing");
     } else if values.is_damaged() {
@@ -275,7 +287,9 @@ fn keys_table(snapshot: &Snapshot) -> Table {
     for (bytes, at, key) in snapshot.biggest.iter() {
         let name = shown(&key.name);
         let db = key.db.to_string();
-        let elements = key.elements.map_or("-".to_owned(), |it| grouped(it as u64));
+        let elements = key
+            .elements
+            .map_or("-".to_owned(), |count| grouped(count as u64));
         let bytes = grouped(bytes);
         let at = at.to_string();
         table.row(&[&name, &db, key.type_name(), &bytes, &elements, &at], &[]);
@@ -283,6 +297,7 @@ fn keys_table(snapshot: &Snapshot) -> Table {
     table
 }
 
+/// Describes the commands of an AOF in a file of `bytes` bytes.
 fn describe_log(out: &mut String, log: &Log, bytes: u64) {
     let number = log.commands.number;
     let len = grouped(bytes - log.from);
@@ -295,6 +310,7 @@ fn describe_log(out: &mut String, log: &Log, bytes: u64) {
         let _infallible = write!(head, ", intact up to byte {}", log.whole_to);
     }
     put!(out, "{head}");
+
     if let Some((first, last)) = log.time_range {
         let timestamps = plural(log.timestamps, "annotation");
         let dates = format!("{} to {}", date_text(first), date_text(last));
@@ -314,12 +330,14 @@ fn describe_log(out: &mut String, log: &Log, bytes: u64) {
     if number == 0 {
         return;
     }
+
     let largest = &log.largest;
     let name = String::from_utf8_lossy(&quote_if_needed(&largest.name)).into_owned();
     let bytes = grouped(largest.bytes);
     let at = largest.at;
     put!(out, "  largest: {name} of {bytes} bytes at byte {at}");
     out.push_str(&commands_table(&log.names).print());
+
     let mut table = Table::new(&["database", ">commands", ">bytes"]);
     for (db, count) in log.databases.rows() {
         table.row(&[&db.to_string()], &[count.number, count.bytes]);
@@ -440,12 +458,14 @@ impl Table {
         if self.rows.len() == 1 {
             return String::new();
         }
+
         let columns = 0..self.is_right.len();
         let width = |column: usize| {
             let cells = self.rows.iter().map(|row| row[column].chars().count());
             cells.max().unwrap_or(0)
         };
         let widths: Vec<usize> = columns.map(width).collect();
+
         let mut out = String::from("\n");
         for row in &self.rows {
             let mut text = String::from("  ");

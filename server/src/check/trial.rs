@@ -24,12 +24,15 @@ pub(crate) fn load(checked: &mut Checked, args: &Arguments) {
     if !is_log || args.no_replay || checked.status() != Status::Whole {
         return;
     }
+
     let bytes_max = free_memory_bytes() / 100 * MEMORY_PERCENT;
     let verdict = match replay(&checked.path, args, bytes_max) {
         Ok(true) => return,
         Ok(false) => Verdict::Unreadable(TOO_LARGE),
         Err(why) => Verdict::Refused(why),
     };
+
+    // The verdict goes to the file that the error names, or else to the first one.
     let why = verdict.to_string();
     let is_named = |path: &Path| {
         path.file_name()

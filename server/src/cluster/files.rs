@@ -102,6 +102,7 @@ impl NodeFile {
                  change cluster-config-file"
             )
         };
+
         let path = std::path::absolute(name).map_err(refuse)?;
         for _ in 0..LOCK_ATTEMPTS {
             let mut options = OpenOptions::new();
@@ -121,6 +122,7 @@ impl NodeFile {
             }
             clock::sleep_for(LOCK_PAUSE);
         }
+
         Err(anyhow!(
             "The cluster configuration file '{}' is in use by another node. Each node needs a directory of its own, or \
              at least another cluster-config-file",
@@ -211,6 +213,7 @@ impl JournalFile {
             self.open = Some((file, place_bytes));
             return Ok(());
         }
+
         // Write a new file, so that the old one stays valid until the new one is complete.
         let place_bytes = PLACE_BYTES_MIN.max(2 * record.len().next_power_of_two());
         let mut bytes = vec![0; 2 * place_bytes];
@@ -256,6 +259,7 @@ fn put(
         Ok(file) => file,
         Err(error) => return (None, Err(error)),
     };
+
     prepare(&file);
     let done = config_file::replace(&mut file, &temporary, path, bytes, mode);
     if done.is_ok() || is_at(&file, path).unwrap_or(false) {

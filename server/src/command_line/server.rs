@@ -66,6 +66,7 @@ pub(crate) fn command_with(backends: &Backends) -> Command {
         let flag = Arg::new(name).long(name).action(ArgAction::SetTrue);
         flag.help(help)
     };
+
     Command::new("dovetail-server")
         .about("Dovetail, an in-memory database that speaks the protocol of Redis")
         .version(env!("CARGO_PKG_VERSION"))
@@ -123,6 +124,7 @@ fn option(row: &'static Directive, config: &Config) -> Arg {
         value => format!(" [default: {value}]"),
     };
     let many = if row.kind.takes_many() { "..." } else { "" };
+
     Arg::new(row.name)
         .long(row.name)
         .aliases(row.aliases.iter().copied())

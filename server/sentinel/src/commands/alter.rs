@@ -31,8 +31,9 @@ pub(super) fn confirm_saved(watcher: &mut Watcher, call: &mut Call<'_>) -> Outco
     Ok(())
 }
 
+/// `SENTINEL MONITOR name host port quorum`.
 pub(super) fn monitor(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    let arg = |at| call.args.get(at);
+    let arg = |index| call.args.get(index);
     number::<i64>(arg(5)).ok_or_else(|| error("Invalid quorum"))?;
     let settings = Settings::with_quorum(arg(5), &watcher.state.timers).map_err(error)?;
     let address = Address::read(arg(3), arg(4)).map_err(error)?;
@@ -43,6 +44,7 @@ pub(super) fn monitor(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     if watcher.by_name(name.as_bytes()).is_some() {
         return Err(error("Duplicate master name."));
     }
+
     let primary = PrimaryConfig {
         // Assume a vote in the current epoch: SENTINEL REMOVE may have erased one for this primary, and a sentinel
         // must not vote twice in one epoch.
@@ -61,7 +63,7 @@ pub(super) fn remove_primary(watcher: &mut Watcher, call: &mut Call<'_>) -> Outc
 pub(super) fn reset_matching(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let pattern = call.args.get(2);
     let matches = |name: &str| glob::matches(pattern, name.as_bytes(), CaseFold::Insensitive);
-    let matching = watcher.watches().filter(|it| matches(&it.group.name));
+    let matching = watcher.watches().filter(|watch| matches(&watch.group.name));
     let ids: Vec<_> = matching.map(|watch| watch.group.id).collect();
     for id in &ids {
         watcher.reset_watch(*id);
@@ -70,12 +72,14 @@ pub(super) fn reset_matching(watcher: &mut Watcher, call: &mut Call<'_>) -> Outc
     Ok(())
 }
 
+/// `SENTINEL FAILOVER name [COORDINATED]`.
 pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let cause = match (call.args.try_get(3), call.args.len()) {
         (None, _) => Cause::Request,
         (Some(arg), 4) if arg.eq_ignore_ascii_case(b"coordinated") => Cause::CoordinatedRequest,
         _ => return Err(error("Unknown failover option specified")),
     };
+
     let watch = named(watcher, call)?;
     let group = &watch.group;
     let id = watch.group.id;
@@ -88,12 +92,14 @@ pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
              anyway.",
         ));
     }
+
     // The last INFO may be old. The failover requests a new INFO, and then selects only among connected replicas.
     if group.best_replica(false, &watcher.state).is_none() {
         return Err(CmdError::fixed(
             "NOGOODSLAVE No suitable replica to promote",
         ));
     }
+
     let line = format!("Executing user requested FAILOVER of '{}'", group.name);
     let event = log_event::FAILOVER_REQUESTED.at(LogLevel::Warning);
     watcher.state.host.log(event, &line);
@@ -111,9 +117,10 @@ pub(super) fn set(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let group = &named(watcher, call)?.group;
     let id = group.id;
     let mut settings = group.settings().clone();
+
     let all: Vec<&[u8]> = call.args.iter_from(3).collect();
     let mut rest = all.as_slice();
-    let mut told = Vec::new();
+    let mut changes = Vec::new();
     while let Some((option, after)) = rest.split_first() {
         let option = text(option);
         let name = option.to_ascii_lowercase();
@@ -132,13 +139,14 @@ pub(super) fn set(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
             let line = format!("Invalid argument '{arg}' for SENTINEL SET '{option}'");
             return Err(error(line));
         }
-        told.push(match name.as_str() {
+        changes.push(match name.as_str() {
             "auth-pass" => format!(" {option} ******"),
             _ => format!(" {option} {}", text(&argv.join(&b' '))),
         });
         rest = after;
     }
-    watcher.change_settings(id, settings, &told);
+
+    watcher.change_settings(id, settings, &changes);
     confirm_saved(watcher, call)
 }
 
@@ -154,10 +162,11 @@ pub(super) fn config(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
 fn get_options(watcher: &Watcher, call: &mut Call<'_>) -> Outcome {
     let is_wanted = |name: &&str| {
         let mut patterns = call.args.iter_from(3);
-        patterns.any(|it| glob::matches(it, name.as_bytes(), CaseFold::Insensitive))
+        patterns.any(|pattern| glob::matches(pattern, name.as_bytes(), CaseFold::Insensitive))
     };
     let names = OPTIONS.into_iter().chain([LOGLEVEL]);
     let names: Vec<&str> = names.filter(is_wanted).collect();
+
     call.reply.map(names.len());
     for name in names {
         let value = match name {
@@ -169,6 +178,7 @@ fn get_options(watcher: &Watcher, call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
+/// `SENTINEL CONFIG SET name value [name value ...]`: changes all options, or none.
 fn set_options(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let mut options = watcher.state.options.clone();
     let mut log_level = watcher.state.host.log_level();
@@ -177,19 +187,25 @@ fn set_options(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
         let line = format!("{what} argument '{}' to SENTINEL CONFIG SET", text(arg));
         Err(error(line))
     };
-    for (at, pair) in argv.chunks(2).enumerate() {
-        let mut earlier = argv.chunks(2).take(at);
+
+    for (index, pair) in argv.chunks(2).enumerate() {
+        let mut earlier = argv.chunks(2).take(index);
         if earlier.any(|other| other[0].eq_ignore_ascii_case(pair[0])) {
             return refuse("Duplicate", pair[0]);
         }
     }
+
     for pair in argv.chunks(2) {
         let name = text(pair[0]).to_ascii_lowercase();
         let is_valid = match name.as_str() {
-            LOGLEVEL => Choice::from_keyword(pair[1])
-                .map(|level| log_level = level)
-                .is_some(),
-            known if OPTIONS.contains(&known) => options.set(known, pair[1]).is_ok(),
+            LOGLEVEL => match Choice::from_keyword(pair[1]) {
+                Some(level) => {
+                    log_level = level;
+                    true
+                }
+                None => false,
+            },
+            option if OPTIONS.contains(&option) => options.set(option, pair[1]).is_ok(),
             _ => return refuse("Invalid", pair[0]),
         };
         if !is_valid {
@@ -200,11 +216,13 @@ fn set_options(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
             )));
         }
     }
+
     watcher.state.host.set_log_level(log_level);
     watcher.change_options(options);
     confirm_saved(watcher, call)
 }
 
+/// `SENTINEL DEBUG [timer milliseconds ...]`: shows the timers, or changes them.
 pub(super) fn debug(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let argv: Vec<&[u8]> = call.args.iter_from(2).collect();
     if argv.is_empty() {
@@ -217,11 +235,12 @@ pub(super) fn debug(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
         }
         return Ok(());
     }
+
     let mut timers = watcher.state.timers;
     for pair in argv.chunks(2) {
         let name = text(pair[0]);
         let mut rows = timers.rows().into_iter();
-        let row = rows.find(|(known, _)| known.eq_ignore_ascii_case(&name));
+        let row = rows.find(|(timer_name, _)| timer_name.eq_ignore_ascii_case(&name));
         let (Some((_, timer)), Some(value)) = (row, pair.get(1)) else {
             return Err(error(format!(
                 "Unknown option or number of arguments for SENTINEL DEBUG '{name}'"
@@ -234,6 +253,7 @@ pub(super) fn debug(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
         };
         *timer = span;
     }
+
     watcher.state.timers = timers;
     call.reply.ok();
     Ok(())

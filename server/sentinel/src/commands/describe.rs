@@ -103,7 +103,12 @@ pub(super) fn primary<'w>(watch: &Watch, state: &'w SentinelState) -> Fields<'w>
     let settings = group.settings();
     let odown_since = watch.election.odown_since;
     let odown_since = odown_since.filter(|_| server == ServerId::Primary);
-    let has_cause = |cause| watch.attempt.as_ref().is_some_and(|it| it.cause == cause);
+    let has_cause = |cause| {
+        watch
+            .attempt
+            .as_ref()
+            .is_some_and(|attempt| attempt.cause == cause)
+    };
     let flags = flags(&[
         (node.sdown_since.is_some(), "s_down"),
         (odown_since.is_some(), "o_down"),
@@ -115,6 +120,7 @@ pub(super) fn primary<'w>(watch: &Watch, state: &'w SentinelState) -> Fields<'w>
         (node.is_script_kill_sent, "script_kill_sent"),
         (group.rebooted_at.is_some(), "master_reboot"),
     ]);
+
     let run_id = &node.server_info.run_id;
     let mut fields = Fields::new(&group.name, node, run_id, &flags, 1, state);
     if let Some(attempt) = &watch.attempt {
@@ -137,6 +143,7 @@ pub(super) fn primary<'w>(watch: &Watch, state: &'w SentinelState) -> Fields<'w>
     fields
 }
 
+/// The fields of one entry of SENTINEL REPLICAS.
 pub(super) fn replica<'w>(watch: &Watch, id: ReplicaId, state: &'w SentinelState) -> Fields<'w> {
     let node = watch.group.node(ServerId::Replica(id));
     let info = &node.server_info;
@@ -153,6 +160,7 @@ pub(super) fn replica<'w>(watch: &Watch, id: ReplicaId, state: &'w SentinelState
         (reconf == Some(Reconf::Done), "reconf_done"),
         (node.is_script_kill_sent, "script_kill_sent"),
     ]);
+
     let name = state.host_and_port(&node.address);
     let mut fields = Fields::new(&name, node, &info.run_id, &flags, 1, state);
     fields.add_health(node, node.sdown_since, None, watch);
@@ -162,8 +170,11 @@ pub(super) fn replica<'w>(watch: &Watch, id: ReplicaId, state: &'w SentinelState
     let follows = info.primary_address.as_ref();
     fields.add("master-link-down-time", down_for.as_millis());
     fields.add("master-link-status", if is_linked { "ok" } else { "err" });
-    fields.add("master-host", follows.map_or("?", |it| it.host.as_str()));
-    fields.add("master-port", follows.map_or(0, |it| it.port));
+    fields.add(
+        "master-host",
+        follows.map_or("?", |address| address.host.as_str()),
+    );
+    fields.add("master-port", follows.map_or(0, |address| address.port));
     fields.add("slave-priority", info.priority);
     fields.add("slave-repl-offset", info.offset);
     fields.add("replica-announced", u8::from(info.is_announced));
@@ -190,6 +201,7 @@ pub(super) fn peer<'w>(
         (is_disconnected(node, state), "disconnected"),
         (view.agreed_at.is_some(), "master_down"),
     ]);
+
     let mut fields = Fields::new(&peer.run_id, node, &peer.run_id, &flags, shared, state);
     fields.add_health(node, view.sdown_since, None, watch);
     let vote = view.vote.clone().unwrap_or_default();

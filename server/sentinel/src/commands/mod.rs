@@ -29,7 +29,7 @@ struct Call<'a> {
 fn watcher_of(host: &dyn Host) -> RefMut<'_, Watcher> {
     let watcher = host
         .sentinel()
-        .and_then(|it| it.downcast_ref::<SharedWatcher>());
+        .and_then(|any| any.downcast_ref::<SharedWatcher>());
     watcher
         .expect("only a sentinel has these commands")
         .borrow_mut()

@@ -60,22 +60,27 @@ pub(super) fn get_address(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome
     Ok(())
 }
 
+/// `SENTINEL IS-MASTER-DOWN-BY-ADDR host port epoch run-id`. Replies: whether the primary is down,
+/// and this sentinel's vote with its epoch. A run id other than `*` asks for the vote.
 pub(super) fn is_down(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     // A port of 0 or above 65535 is no error: it just matches no primary.
-    let number = |at| read_epoch(call.args.get(at));
+    let number = |index| read_epoch(call.args.get(index));
     let (Some(_), Some(epoch)) = (number(3), number(4)) else {
         return Err(CmdError::NotInteger);
     };
+
     let address = Address::read(call.args.get(2), call.args.get(3)).ok();
     // This finds nothing while a new hostname is still being resolved. The other sentinel will ask again.
     let found = address.and_then(|address| watcher.by_address(&address));
     let found = found.map(|watch| (watch.group.id, watch.group.primary.is_up()));
     let is_down = matches!(found, Some((_, false))) && !watcher.state.tilt.is_on();
+
     let candidate = call.args.get(5);
     let vote = match found {
         Some((id, _)) if is_id(candidate) => watcher.vote(id, &text(candidate), epoch),
         _ => Vote::default(),
     };
+
     call.reply.array(3);
     call.reply.integer(i64::from(is_down));
     let leader = vote.candidate.as_deref().unwrap_or("*");
@@ -84,6 +89,7 @@ pub(super) fn is_down(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
+/// `SENTINEL CKQUORUM name`: checks that enough sentinels answer to authorize a failover.
 pub(super) fn ckquorum(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let watch = named(watcher, call)?;
     let peers = &watcher.peers;
@@ -94,11 +100,13 @@ pub(super) fn ckquorum(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let quorum = watch.group.settings().quorum as usize;
     let majority = election.majority();
     let needed = election.votes_needed(&watch.group);
+
     if usable >= needed {
         let line = "usable Sentinels. Quorum and failover authorization can be reached";
         call.reply.simple(&format!("OK {usable} {line}"));
         return Ok(());
     }
+
     let mut line = format!("NOQUORUM {usable} usable Sentinels.");
     if usable < quorum {
         line += " Not enough available Sentinels to reach the specified quorum for this master.";
@@ -137,10 +145,12 @@ pub(super) fn my_id(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
+/// `SENTINEL PENDING-SCRIPTS`: describes each script that runs or waits.
 pub(super) fn pending_scripts(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let now = watcher.state.time();
     let reply = &mut call.reply;
     let jobs = &watcher.state.scripts.jobs;
+
     reply.array(jobs.len());
     for job in jobs {
         reply.map(5);

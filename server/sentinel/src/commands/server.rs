@@ -27,6 +27,7 @@ pub(super) fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// The lines of the section `Sentinel` of INFO.
 fn sentinel_section(watcher: &Watcher) -> Vec<String> {
     let state = &watcher.state;
     let tilt = state.tilt.duration(state.time());
@@ -42,6 +43,7 @@ fn sentinel_section(watcher: &Watcher) -> Vec<String> {
         format!("sentinel_scripts_queue_length:{}", state.scripts.jobs.len()),
         format!("sentinel_simulate_failure_flags:{flags}"),
     ];
+
     for (number, watch) in watcher.watches().enumerate() {
         let group = &watch.group;
         let election = &watch.election;

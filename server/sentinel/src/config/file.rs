@@ -59,6 +59,7 @@ impl ConfigFile {
                 None => new,
             }
         });
+
         match &saved {
             Ok(()) => {
                 let line = "Sentinel new configuration saved on disk";
@@ -73,6 +74,7 @@ impl ConfigFile {
                 host.log(log_event::CONFIG_REWRITE_FAILED, &line);
             }
         }
+
         self.is_unsaved = saved.is_err();
         self.failure = saved.err().map(|why| (why, now.plus(RETRY_PAUSE)));
         !self.is_unsaved

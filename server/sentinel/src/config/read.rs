@@ -123,6 +123,7 @@ impl Config {
         Ok(())
     }
 
+    /// Applies a directive about one primary. `argv` has the primary's name, and then the values.
     fn read_of_primary(
         &mut self,
         directive: &str,
@@ -137,12 +138,17 @@ impl Config {
             "quorum" => return Err(UNKNOWN),
             _ => value_args(directive).ok_or(UNKNOWN)?,
         };
-        let Some((name, values)) = argv.split_first().filter(|(_, v)| v.len() == expected) else {
+        let Some((name, values)) = argv
+            .split_first()
+            .filter(|(_, values)| values.len() == expected)
+        else {
             return Err(UNKNOWN);
         };
+
         let mut primaries = self.watched.iter_mut();
-        let primary = primaries.find(|it| it.name.as_bytes() == *name);
+        let primary = primaries.find(|primary| primary.name.as_bytes() == *name);
         let primary = primary.ok_or("No such master with specified name.")?;
+
         if names_script(directive) && !str::from_utf8(values[0]).is_ok_and(is_script) {
             return Err(match directive {
                 "notification-script" => {
@@ -151,6 +157,7 @@ impl Config {
                 _ => "Client reconfiguration script seems non existing or non executable.",
             });
         }
+
         let address = || Address::read(values[0], values[1]);
         match directive {
             "config-epoch" => primary.config_epoch = read_epoch(values[0])?,

@@ -81,6 +81,7 @@ impl Election {
         if group.primary.is_up() && urgency == Urgency::Due {
             return;
         }
+
         let candidate = if is_candidate { &state.id } else { "*" }.to_owned();
         let address = state.announced(&group.primary.address);
         let port = address.port.to_string();
@@ -89,6 +90,7 @@ impl Election {
         let argv = ["SENTINEL", name, &address.host, &port, &epoch, &candidate];
         let request = PendingRequest::DownReport(group.id);
         let period = state.timers.ask_period;
+
         for (id, view) in &mut self.views {
             let is_due = view.asked_at.is_none_or(|at| state.since(at) >= period);
             let node = &peers.by_id()[id].node;
@@ -118,6 +120,7 @@ impl Election {
         else {
             return false;
         };
+
         view.agreed_at = (*is_down == 1).then_some(state.time());
         if leader != b"*"
             && let Ok(epoch) = u64::try_from(*epoch)

@@ -132,7 +132,9 @@ impl Election {
         state: &SentinelState,
     ) -> ElectionState {
         let votes = self.views.values().filter_map(|view| view.vote.as_ref());
-        let votes = votes.chain([&self.own_vote]).filter(|it| it.epoch == epoch);
+        let votes = votes
+            .chain([&self.own_vote])
+            .filter(|vote| vote.epoch == epoch);
         // Expect further votes only from connected sentinels that have not voted yet.
         let views = self.views.iter();
         let to_come =
@@ -160,7 +162,7 @@ impl Election {
     pub(crate) fn absent_voters(&self, peers: &Peers, state: &SentinelState) -> Vec<PeerId> {
         let all = self.views.iter();
         let absent =
-            all.filter(|(id, it)| it.sdown_since.is_some() || !peers.can_reach(**id, state));
+            all.filter(|(id, view)| view.sdown_since.is_some() || !peers.can_reach(**id, state));
         absent.map(|(id, _)| *id).collect()
     }
 

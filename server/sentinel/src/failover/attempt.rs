@@ -177,6 +177,7 @@ impl Attempt {
     ) -> Result<Step, Abort> {
         let waited = state.since(self.stage_since);
         let has_timed_out = waited > group.settings().failover_timeout;
+
         match &mut self.stage {
             Stage::Election => self.check_election(group, election, peers, state),
             // Without a majority, a new primary could not serve. The old one may still have one.
@@ -202,9 +203,10 @@ impl Attempt {
             Stage::SelectReplica => self.select_replica(group, state),
             Stage::FailoverTo(to, failover_to) => {
                 match failover_to.poll_roles(*to, waited, group, state) {
-                    Some(error) => self
-                        .on_failover_to_error(error, group, state)
-                        .map(|()| Step::Next),
+                    Some(error) => {
+                        self.on_failover_to_error(error, group, state)?;
+                        Ok(Step::Next)
+                    }
                     None => Ok(Step::Wait),
                 }
             }
@@ -215,9 +217,13 @@ impl Attempt {
                     group.emit(log_event::PLUS_STATE_WAIT_PROMOTION, server, state);
                     return Ok(Step::Wait);
                 }
-                self.check_timeout(group, state).map(|()| Step::Wait)
+                self.check_timeout(group, state)?;
+                Ok(Step::Wait)
             }
-            Stage::AwaitPromotion(_) => self.check_timeout(group, state).map(|()| Step::Wait),
+            Stage::AwaitPromotion(_) => {
+                self.check_timeout(group, state)?;
+                Ok(Step::Wait)
+            }
             Stage::ReconfigureReplicas(_, reconfiguration) => {
                 Ok(if reconfiguration.proceed(has_timed_out, group, state) {
                     Step::Done
@@ -228,6 +234,8 @@ impl Attempt {
         }
     }
 
+    /// The stage `Election`: goes on if this sentinel has won or a client has requested the failover,
+    /// waits while the election is undecided, and otherwise aborts.
     fn check_election(
         &mut self,
         group: &mut Group,
@@ -245,6 +253,7 @@ impl Attempt {
             group.emit(log_event::PLUS_STATE_SELECT_SLAVE, ServerId::Primary, state);
             return Ok(Step::Next);
         }
+
         let timeout = group.settings().failover_timeout;
         let has_time = state.since(self.started_at) <= timeout.min(state.timers.election_timeout);
         let retry = match tally {
@@ -256,6 +265,8 @@ impl Attempt {
         Err(Abort(log_event::MINUS_ABORT_NOT_ELECTED, retry))
     }
 
+    /// The stage `SelectReplica`: chooses the replica to promote, once the servers' INFO is fresh. If a
+    /// client has requested the failover, also asks the primary to hand over by FAILOVER TO.
     fn select_replica(
         &mut self,
         group: &mut Group,
@@ -264,6 +275,7 @@ impl Attempt {
         if self.awaits_new_info(group, state) || self.awaits_primary(group, state) {
             return Ok(Step::Wait);
         }
+
         let Some(best) = group.best_replica(self.is_requested(), state) else {
             // No replica qualifies. After a refused FAILOVER TO, retry: the replica may still be connecting to the
             // primary.
@@ -278,6 +290,7 @@ impl Attempt {
             };
             return Err(Abort(log_event::MINUS_ABORT_NO_GOOD_SLAVE, retry));
         };
+
         self.promote(best, group, state);
         if self.is_requested() {
             match FailoverTo::request(best, self.epoch, group, state) {
@@ -294,7 +307,7 @@ impl Attempt {
         let needed_since = self.refused_at.unwrap_or(self.started_at);
         let mut reachable = group
             .nodes()
-            .filter(|it| it.is_up() && it.is_connected(state));
+            .filter(|node| node.is_up() && node.is_connected(state));
         state.since(self.stage_since) <= INFO_WAIT_MAX
             && reachable.any(|node| node.info_received_at.is_none_or(|at| at < needed_since))
     }

@@ -95,6 +95,7 @@ impl FailoverTo {
         if waited > RESULT_WAIT {
             return Some(FailoverToError::NoResult);
         }
+
         for server in [ServerId::Replica(to), ServerId::Primary] {
             if group.node(server).needs_info(ROLE_PERIOD, state) {
                 group.node_mut(server).send_info(state);

@@ -57,6 +57,7 @@ impl Reconfiguration {
         state: &mut SentinelState,
     ) -> bool {
         self.skip_stuck_replicas(group, state);
+
         let mut others: Vec<ReplicaId> = group.replicas.keys().copied().collect();
         others.retain(|id| ServerId::Replica(*id) != self.promoted);
         let is_left = |id: &ReplicaId| {
@@ -67,15 +68,21 @@ impl Reconfiguration {
         // End the failover if the new primary is down too, so that this sentinel can vote for the next one.
         let is_lost = !group.node(self.promoted).is_up();
         let is_over = has_timed_out || is_lost || !(is_primary_left || others.iter().any(is_left));
+
         if is_primary_left {
             self.tell_old_primary(group, state);
         }
-        let moving = self.progress.values().filter(|it| **it != Reconf::Done);
+
+        let moving = self
+            .progress
+            .values()
+            .filter(|reconf| **reconf != Reconf::Done);
         let mut room = (group.settings().parallel_syncs as usize).saturating_sub(moving.count());
         if group.is_linearizable() {
             // No replica gets in sync before a majority follows the new primary.
             room = usize::MAX;
         }
+
         let mut event = log_event::PLUS_SLAVE_RECONF_SENT;
         if has_timed_out {
             let timeout = log_event::PLUS_FAILOVER_END_FOR_TIMEOUT;
@@ -86,6 +93,7 @@ impl Reconfiguration {
         if is_over {
             group.emit(log_event::PLUS_FAILOVER_END, ServerId::Primary, state);
         }
+
         others.retain(|id| !self.progress.contains_key(id));
         for id in others {
             if room > 0 && self.tell(ServerId::Replica(id), group, state) {
@@ -121,9 +129,13 @@ impl Reconfiguration {
         let node = group.node(server);
         let follows = node.server_info.role == Some(Role::Replica)
             && node.follows(&group.node(self.promoted).address, state);
-        let Some(reconf) = self.progress.get_mut(&id).filter(|_| follows) else {
+        if !follows {
+            return;
+        }
+        let Some(reconf) = self.progress.get_mut(&id) else {
             return;
         };
+
         if matches!(reconf, Reconf::Sent(_)) {
             *reconf = Reconf::InProgress;
             group.emit(log_event::PLUS_SLAVE_RECONF_INPROG, server, state);

@@ -27,9 +27,10 @@ impl Group {
     /// no majority even so, it is cut off from them, and a failover helps.
     pub(super) fn has_majority_without_primary(&self, state: &SentinelState) -> bool {
         let replicas = self.replicas.values();
-        let with = replicas.filter(|it| it.node.is_up() && self.is_with_primary(it, state));
+        let followers =
+            replicas.filter(|replica| replica.node.is_up() && self.is_with_primary(replica, state));
         self.copies()
-            .is_some_and(|copies| with.count() > copies / 2)
+            .is_some_and(|copies| followers.count() > copies / 2)
     }
 
     /// Whether a replica follows the primary.

@@ -163,8 +163,11 @@ impl Group {
         let new = state.announced(to);
         let text = format!("{} {from} {new}", self.name);
         self.emit_text(log_event::PLUS_SWITCH_MASTER, text, state);
-        let others = self.replicas.values().map(|it| &it.node.address);
-        let others = others.chain([old]).filter(|it| !state.is_same(it, to));
+
+        let others = self.replicas.values().map(|replica| &replica.node.address);
+        let others = others
+            .chain([old])
+            .filter(|address| !state.is_same(address, to));
         let others: Vec<Address> = others.cloned().collect();
         self.restart_at(to.clone(), state);
         self.maintain(ServerId::Primary, false, state);
@@ -338,6 +341,7 @@ impl Group {
             }
             None => ("NO".to_owned(), "ONE".to_owned()),
         };
+
         let mut send = |request, argv: &[&str]| self.node(server).send(request, argv, state);
         let ignored = PendingRequest::ReplyIgnored;
         let is_sent = send(ignored, &["MULTI"])
@@ -386,6 +390,7 @@ impl Group {
         };
         let role = node.role;
         let is_primary = server == ServerId::Primary;
+
         if changes.has_rebooted {
             self.emit(log_event::PLUS_REBOOT, server, state);
             if is_primary && self.settings.reboot_down_after > Micros(0) {
@@ -401,6 +406,7 @@ impl Group {
             let more = format!(" new reported role is {}", role.as_str());
             self.emit_with(event, server, &more, state);
         }
+
         match server {
             ServerId::Primary if role == Role::Primary => self.add_reported_replicas(state),
             ServerId::Primary => {}
@@ -412,7 +418,9 @@ impl Group {
     /// Starts watching the replicas that the primary lists in its INFO.
     fn add_reported_replicas(&mut self, state: &mut SentinelState) {
         for address in self.primary.server_info.replicas.clone() {
-            let is_known = self.nodes().any(|it| state.is_same(&it.address, &address));
+            let is_known = self
+                .nodes()
+                .any(|node| state.is_same(&node.address, &address));
             if !is_known && state.may_watch(&address) && self.replicas.len() < REPLICAS_MAX {
                 self.discover_replica(address, state);
             }

@@ -82,11 +82,15 @@ impl ReplicaSelector<'_> {
         if group.primary.info_received_at.is_some() {
             return Some(seen);
         }
+
         // The primary has not answered since this sentinel started, so it may have been down for longer. Use the
         // disconnection time of the replica with the most data: it followed the primary until the end.
-        let reports = group.replicas.values().map(|it| &it.node.server_info);
-        let last = reports.max_by_key(|it| (it.offset, it.primary_link_down_for));
-        let apart = last.and_then(|it| it.primary_link_down_for);
+        let reports = group
+            .replicas
+            .values()
+            .map(|replica| &replica.node.server_info);
+        let last = reports.max_by_key(|info| (info.offset, info.primary_link_down_for));
+        let apart = last.and_then(|info| info.primary_link_down_for);
         Some(seen.max(apart.unwrap_or_default()))
     }
 
@@ -102,6 +106,7 @@ impl ReplicaSelector<'_> {
             None => self.timers.info_period.times(3),
         };
         let is_recent = |at| self.now.minus(at) <= info_age_max;
+
         let tolerance = group.settings.down_after.times(10);
         let apart_max = down_for.unwrap_or_default().plus(tolerance);
         let was_connected = if self.is_primary_serving {
@@ -109,6 +114,7 @@ impl ReplicaSelector<'_> {
         } else {
             group.is_linearizable() || info.primary_link_down_for.unwrap_or_default() <= apart_max
         };
+
         node.is_up()
             && self.now.minus(node.last_valid_reply_at) <= silence_max
             && node.info_received_at.is_some_and(is_recent)
@@ -231,7 +237,7 @@ mod tests {
         connected.is_primary_link_up = true;
         let group = group(&[apart, connected]);
         assert_eq!(
-            [true, false].map(|it| select(&group, it)),
+            [true, false].map(|is_serving| select(&group, is_serving)),
             [Some(3), Some(2)]
         );
     }

@@ -42,12 +42,14 @@ impl Watch {
         for address in &config.replicas {
             group.add_replica(ReplicaId(state.next_id()), address.clone(), now);
         }
+
         let mut election = Election::new(config.leader_epoch);
         for (run_id, address) in &config.peers {
             if *run_id != state.id {
                 election.note_voter(peers.find_or_add(run_id, address, state), now);
             }
         }
+
         Self {
             group,
             election,
@@ -81,7 +83,7 @@ impl Watch {
             settings: group.settings().clone(),
             config_epoch: group.config_epoch,
             leader_epoch: self.election.own_vote.epoch,
-            replicas: others.filter(|it| *it != address).cloned().collect(),
+            replicas: others.filter(|other| *other != address).cloned().collect(),
             peers: voters.map(entry).collect(),
         }
     }
@@ -129,6 +131,7 @@ impl Watch {
         if request.logs_errors() {
             group.node(server).log_refusal(&value, state);
         }
+
         let result = match (request, &mut self.attempt) {
             (PendingRequest::Ping, _) => {
                 group.apply_pong(server, &value, state);
@@ -182,6 +185,7 @@ impl Watch {
         state: &mut SentinelState,
     ) {
         self.election.note_voter(from, state.time());
+
         let to = &about.address;
         if about.config_epoch > self.group.config_epoch {
             self.group.config_epoch = about.config_epoch;

@@ -20,6 +20,7 @@ impl Watch {
         let ServerId::Replica(id) = server else {
             return;
         };
+
         let wait = state.timers.publish_period.times(REPAIR_HELLOS);
         let has_settled_role = node.is_up() && state.since(node.role_since) > wait;
         // The primary of a linearizable shard may need this replica in order to serve.
@@ -35,6 +36,7 @@ impl Watch {
             Role::Replica if needs_fix => log_event::PLUS_FIX_SLAVE_CONFIG,
             _ => return,
         };
+
         let primary = Some(ServerId::Primary);
         if self.group.send_replicaof(server, primary, state) {
             self.group.emit(event, server, state);

@@ -16,7 +16,7 @@ impl Watcher {
     /// Applies a hello of another sentinel. Ignores malformed ones and those about primaries that this
     /// sentinel does not watch.
     pub(crate) fn on_hello(&mut self, text: &[u8]) {
-        let Some(hello) = Hello::read(text).filter(|it| it.run_id != self.state.id) else {
+        let Some(hello) = Hello::read(text).filter(|hello| hello.run_id != self.state.id) else {
             return;
         };
         let Some(watch) = self.by_name(hello.primary.name.as_bytes()) else {
@@ -26,6 +26,7 @@ impl Watcher {
         let Some(peer) = self.register_peer(id, &hello) else {
             return;
         };
+
         let (watch, peers, state) = self.parts(id);
         // In an edited configuration file, a primary's epoch may be newer than the sentinel's. The next failover
         // needs an epoch that is newer than both.
@@ -42,6 +43,7 @@ impl Watcher {
             // A new run id at a known address: that sentinel has lost its configuration file. Forget its old id.
             self.remove_peer(other);
         }
+
         let views = &self.watches[&id].election.views;
         if known.is_some_and(|peer| views.contains_key(&peer)) {
             return known;
@@ -49,6 +51,7 @@ impl Watcher {
         if views.len() >= SENTINELS_MAX {
             return None;
         }
+
         let state = &mut self.state;
         let peer = self.peers.find_or_add(hello.run_id, &hello.address, state);
         let (watch, peers, state) = self.parts(id);
@@ -69,10 +72,11 @@ impl Watcher {
             return;
         };
         node.move_to(address.clone(), state);
+
         let host = &address.host;
         let port = address.port;
         let more = format!(" ip {host} port {port} for {}", hello.run_id);
-        for watch in self.watches.values().filter(|it| is_shared(it, peer)) {
+        for watch in self.watches.values().filter(|watch| is_shared(watch, peer)) {
             let event = log_event::PLUS_SENTINEL_ADDRESS_SWITCH;
             watch
                 .group
@@ -92,7 +96,7 @@ impl Watcher {
 
     /// All other sentinels that watch at least one of this sentinel's primaries.
     pub(super) fn all_voters(&self) -> BTreeSet<PeerId> {
-        let views = self.watches.values().map(|it| &it.election.views);
+        let views = self.watches.values().map(|watch| &watch.election.views);
         views.flat_map(|views| views.keys().copied()).collect()
     }
 
@@ -104,14 +108,16 @@ impl Watcher {
 
     /// The watched primaries that the sentinel `peer` watches, too.
     pub(crate) fn shared_with(&self, peer: PeerId) -> impl Iterator<Item = &Watch> {
-        self.watches.values().filter(move |it| is_shared(it, peer))
+        self.watches
+            .values()
+            .filter(move |watch| is_shared(watch, peer))
     }
 
     /// The timing for monitoring `peer`. It uses the shortest `down-after-milliseconds` of the primaries that both
     /// watch.
     pub(super) fn periods_of(&self, peer: PeerId) -> Periods {
         let shared = self.shared_with(peer);
-        let shortest = shared.map(|it| it.group.settings().down_after).min();
+        let shortest = shared.map(|watch| watch.group.settings().down_after).min();
         Periods {
             down_after: shortest.unwrap_or(self.state.timers.down_after),
             info: None,
@@ -131,7 +137,7 @@ impl Watcher {
     /// Emits an event about another sentinel, once for each primary that both watch.
     fn emit_for_peer(&mut self, event: LogEvent, id: PeerId) {
         let peer = &self.peers.by_id()[&id];
-        for watch in self.watches.values().filter(|it| is_shared(it, id)) {
+        for watch in self.watches.values().filter(|watch| is_shared(watch, id)) {
             watch.group.emit_about_peer(event, peer, &mut self.state);
         }
     }

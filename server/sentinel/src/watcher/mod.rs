@@ -216,7 +216,7 @@ impl Watcher {
             let _known_later = self.state.resolve_host(address);
         }
         let mut all = self.watches.values();
-        all.find(|it| self.state.is_same(&it.group.primary.address, address))
+        all.find(|watch| self.state.is_same(&watch.group.primary.address, address))
     }
 
     /// Starts watching a primary.

@@ -23,6 +23,7 @@ impl Watcher {
             | Event::Drained { conn } => connections.outbound.ticket_of(*conn),
             _ => None,
         };
+
         match (event, ticket) {
             (Event::Connected { conn, result }, _) => match result {
                 Ok(()) => self.on_connected(conn),
@@ -72,14 +73,20 @@ impl Watcher {
         }
     }
 
+    /// Handles a value that a node has sent: a pub/sub message, or the reply to a request.
     fn on_arrival(&mut self, arrival: Arrival) {
         let Some(request) = arrival.request else {
-            return self.on_message(&arrival.value);
+            self.on_message(&arrival.value);
+            return;
         };
         let (id, server) = match arrival.from {
             NodeId::Server(id, server) => (id, server),
-            NodeId::Peer(peer) => return self.on_peer_reply(peer, request, &arrival.value),
+            NodeId::Peer(peer) => {
+                self.on_peer_reply(peer, request, &arrival.value);
+                return;
+            }
         };
+
         let (watch, _, state) = self.parts(id);
         match watch.on_server_reply(server, request, arrival.value, state) {
             FollowUp::Nothing => return,
@@ -100,8 +107,11 @@ impl Watcher {
             (PendingRequest::Auth, Some(node)) => node.log_refusal(value, state),
             (PendingRequest::DownReport(id), _) => {
                 // A client may have removed the primary since the request was sent.
-                let election = self.watches.get_mut(&id).map(|watch| &mut watch.election);
-                if election.is_some_and(|it| it.on_down_report(peer, value, &self.peers, state)) {
+                if let Some(watch) = self.watches.get_mut(&id)
+                    && watch
+                        .election
+                        .on_down_report(peer, value, &self.peers, state)
+                {
                     self.to_review.insert(id);
                 }
             }

@@ -106,5 +106,6 @@ pub(crate) fn convert(request: &Request<'_>) -> Result<String, ConvertError> {
             None => replay::convert_log(request, request.input, Output::file(request.output))?,
         }
     };
+
     Ok(contents.text(request))
 }

@@ -91,6 +91,8 @@ impl Output {
     pub(super) fn finish(self, sink: FileSink) -> Result<(), ConvertError> {
         let failed = ConvertError::output;
         sink.file.sync_all().map_err(failed("sync", &self.file))?;
+
+        // A multi-part AOF also needs a manifest, which lists the snapshot as its base.
         if let Some(prefix) = &self.log {
             let manifest = self.temporary.join(names::manifest(prefix));
             let name = names::base(prefix, 1, BaseFormat::Rdb);
@@ -105,6 +107,7 @@ impl Output {
             written.map_err(failed("write", &manifest))?;
             sync_folder(&self.temporary).map_err(failed("sync", &self.temporary))?;
         }
+
         ensure_free(&self.target)?;
         let renamed = fs::rename(&self.temporary, &self.target);
         renamed.map_err(failed("create", &self.target))?;

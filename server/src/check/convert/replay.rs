@@ -95,6 +95,7 @@ pub(crate) fn begin_replay(
     config.persistence.appendfilename = text_of(log)?;
     config.persistence.save = SavePoints(Vec::new());
     let seed = entropy::seed().map_err(|error| error.to_string())?;
+
     let cold = match first_file(log) {
         Some(base) => store_for(&base, tiered_dir)?,
         None => None,
@@ -102,6 +103,7 @@ pub(crate) fn begin_replay(
     if cold.is_some() {
         config.tiered.store = "log".into();
     }
+
     let options = EngineOptions {
         config,
         cold,

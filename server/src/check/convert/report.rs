@@ -82,6 +82,7 @@ impl Contents {
             let _infallible = write!(out, ", {libraries} of functions");
         }
         put!(out, "\n  written to {}", request.output.display());
+
         for (what, row) in &self.left_out {
             out.push_str(&line_for(*what, row));
         }
@@ -94,6 +95,7 @@ impl Contents {
                 plural(*keys, "key")
             );
         }
+
         for name in request.dropped_types.iter().filter(|name| *name != "all") {
             let mut dropped = self.dropped_modules.0.keys();
             if !dropped.any(|data| data.of.name.as_str() == name)
@@ -103,6 +105,7 @@ impl Contents {
                 put!(out, "  --drop-type {name} had no effect: {why}");
             }
         }
+
         if self.expired > 0 {
             let keys = plural(self.expired, "key");
             put!(out, "  left out: {keys} whose elements have all expired");
@@ -148,6 +151,7 @@ const fn is_loss(what: Omission) -> bool {
     }
 }
 
+/// The line of the report for one kind of data that the output lacks, with the affected names.
 fn line_for(what: Omission, row: &LeftOut) -> String {
     let elements = match what {
         Omission::FieldExpireTimes => {
@@ -169,6 +173,7 @@ fn line_for(what: Omission, row: &LeftOut) -> String {
             "how many entries were added to streams and read by groups".to_owned()
         }
     };
+
     let position = match what {
         Omission::Arrays | Omission::Functions => String::new(),
         _ => format!("; in {}", plural(row.keys, "key")),

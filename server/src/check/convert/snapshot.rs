@@ -82,6 +82,7 @@ pub(super) fn convert_with(
     let failed = |error| output.write_error(error);
     let mut converter = Converter::new(request, output.open()?);
     converter.begin(output.is_log()).map_err(failed)?;
+
     loop {
         match reader.next() {
             Ok(Event::End(_)) => break,
@@ -92,6 +93,7 @@ pub(super) fn convert_with(
             }
         }
     }
+
     converter.contents.empty = reader.empty_keys_skipped().count;
     let (mut source, rest) = reader.into_rest();
     let next = match rest.first() {
@@ -165,6 +167,7 @@ impl<'r> Converter<'r> {
         }
     }
 
+    /// Converts one event of the RDB reader, and writes it to the output.
     fn take(&mut self, event: Event<'_>) -> io::Result<()> {
         match event {
             Event::Aux { name, value } => {
@@ -216,26 +219,24 @@ impl<'r> Converter<'r> {
         Ok(())
     }
 
+    /// Writes one key in the target format, or records why it is left out.
     fn key(&mut self, loaded: LoadedKey<'_>) -> io::Result<()> {
         if let Some(of) = self.types.type_of(loaded.tag, &loaded.body)
             && !self.keeps(ModuleData { of, position: None }, loaded.file_bytes)
         {
             return Ok(());
         }
+
         let Lookup::Vacant(position) = self.store.entry(ANY_HASH, loaded.key) else {
             unreachable!("the key before this one was removed");
         };
         let stored = position.insert(loaded.tag, loaded.body, loaded.expire_time);
         let entry = stored.as_ref();
+
         let mut omission = None;
         let kind = kind_of(entry);
-        if kind != Kind::Module
-            && self
-                .request
-                .dropped_types
-                .iter()
-                .any(|it| it == kind.name())
-        {
+        let mut dropped_types = self.request.dropped_types.iter();
+        if kind != Kind::Module && dropped_types.any(|name| name == kind.name()) {
             *self.contents.dropped_keys.entry(kind.name()).or_default() += 1;
         } else if is_hollow(entry) {
             self.contents.expired += 1;
@@ -246,6 +247,7 @@ impl<'r> Converter<'r> {
                 self.writer.key(entry, loaded.usage)?;
             }
         }
+
         drop(stored.remove());
         if let Some(omission) = omission {
             self.leave_out(omission, loaded.key);
