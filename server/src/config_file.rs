@@ -1,7 +1,7 @@
 //! Reads the configuration from files, standard input and options, and replaces the file atomically.
 
 use crate::backends::Backends;
-use crate::cli::Sources;
+use crate::invocation::Sources;
 use crate::resources::Resources;
 use anyhow::{Result, anyhow};
 use dovetail_acl::Catalog;

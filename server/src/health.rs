@@ -2,8 +2,8 @@
 //! container image has no other program that could do this.
 
 use crate::backends::Backends;
-use crate::cli::{self, Invocation, Question, Sources};
 use crate::config_file;
+use crate::invocation::{self, Invocation, Question, Sources};
 use crate::listeners::Bind;
 use crate::sentinel;
 use anyhow::{Context as _, Result, anyhow, bail};
@@ -72,7 +72,7 @@ fn first_process() -> Option<Invocation> {
     let words = words.strip_suffix(b"\0").unwrap_or(&words);
     let words = words.split(|byte| *byte == 0);
     let words = words.map(|word| OsString::from_vec(word.to_vec()));
-    is_ours.then(|| cli::parse(words).ok()).flatten()
+    is_ours.then(|| invocation::parse(words).ok()).flatten()
 }
 
 /// Asks the server over TCP, or else over TLS, or else over its unix socket.

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `startup` | the start and the end of the program |
 //! | `command_line` | the definition of the command lines: options and their help |
-//! | `cli` | reads the arguments of the server |
+//! | `invocation` | parses the arguments of the server into the task that they ask for |
 //! | `entrypoint` | the arguments of a container |
 //! | `health` | asks a running server how it is |
 //! | `config_file` | reads the configuration from files, standard input and options; rewrites the file |
@@ -38,7 +38,6 @@
 
 mod assemble;
 mod backends;
-mod cli;
 mod cluster;
 mod cold;
 pub mod command_line;
@@ -50,6 +49,7 @@ mod feed;
 mod health;
 mod host;
 mod in_process;
+mod invocation;
 mod listeners;
 mod logging;
 mod oom_score;

@@ -2,10 +2,10 @@
 
 use crate::assemble::{Settings, identity};
 use crate::backends::Backends;
-use crate::cli::Sources;
 use crate::config_file::{self, Loaded};
 use crate::event_loop::EventLoop;
 use crate::host::{resolve, signals};
+use crate::invocation::Sources;
 use crate::logging::Log;
 use crate::tls::OutgoingFailures;
 use anyhow::{Context as _, Result, anyhow, bail};

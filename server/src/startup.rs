@@ -2,12 +2,12 @@
 
 use crate::assemble::{Assembly, Settings};
 use crate::backends::Backends;
-use crate::cli::{self, Invocation, Sources};
 use crate::config_file::{self, Loaded, reason};
 use crate::daemon::Launcher;
 use crate::entrypoint;
 use crate::health;
 use crate::host::StopSource;
+use crate::invocation::{self, Invocation, Sources};
 use crate::logging::{Log, Role};
 use crate::panic;
 use crate::process::{self, PidFile};
@@ -42,9 +42,9 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backen
     let invoked = Invoked::with(&args);
     restart::pause();
 
-    let done = cli::parse(args).and_then(|invocation| match invocation {
-        Invocation::Version => print(&format!("{}\n", cli::version_line())),
-        Invocation::Help => print(&cli::help(&backends)),
+    let done = invocation::parse(args).and_then(|invocation| match invocation {
+        Invocation::Version => print(&format!("{}\n", invocation::version_line())),
+        Invocation::Help => print(&invocation::help(&backends)),
         Invocation::Check(question, server) => {
             health::check(question, *server, &backends).map(|()| ExitCode::SUCCESS)
         }
@@ -320,7 +320,7 @@ mod tests {
 
     /// The configuration of a server that was started like this.
     fn configured<'w>(words: impl Iterator<Item = &'w &'w str>) -> Config {
-        match cli::parse(words.map(OsString::from)) {
+        match invocation::parse(words.map(OsString::from)) {
             Ok(Invocation::Server(sources)) => {
                 config_file::load(&sources, &Backends::default())
                     .unwrap()

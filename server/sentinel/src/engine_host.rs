@@ -1,7 +1,7 @@
-//! The `Host` for the engine that serves a sentinel's clients. Command handlers reach the `Watcher` through it.
+//! The `Host` for the engine that serves a sentinel's clients. Command handlers reach the `Monitor` through it.
 
 use crate::host::SentinelHost;
-use crate::watcher::Watcher;
+use crate::monitor::Monitor;
 use dovetail_seam::host::{
     AllocatorHost, ConfigHost, ForkHost, HostError, LogHost, NetworkHost, ProcessHost, ProcessStats,
 };
@@ -10,16 +10,16 @@ use std::any::Any;
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
 
-/// The watcher, shared between the `Machine` of the sentinel and its command handlers.
-pub(crate) type SharedWatcher = Rc<RefCell<Watcher>>;
+/// The monitor, shared between the `Machine` of the sentinel and its command handlers.
+pub(crate) type SharedMonitor = Rc<RefCell<Monitor>>;
 
 /// Passes the calls of the engine on to the host of the sentinel.
 #[derive(Debug)]
-pub(crate) struct EngineHost(pub(crate) SharedWatcher);
+pub(crate) struct EngineHost(pub(crate) SharedMonitor);
 
 impl EngineHost {
     fn process(&self) -> RefMut<'_, Box<dyn SentinelHost>> {
-        RefMut::map(self.0.borrow_mut(), |watcher| &mut watcher.state.host)
+        RefMut::map(self.0.borrow_mut(), |monitor| &mut monitor.state.host)
     }
 }
 
@@ -33,7 +33,7 @@ impl LogHost for EngineHost {
     }
 }
 
-/// The engine gets no signals. The watcher handles them, because it must save its state before the process ends.
+/// The engine gets no signals. The monitor handles them, because it must save its state before the process ends.
 impl ProcessHost for EngineHost {
     fn sentinel(&self) -> Option<&dyn Any> {
         Some(&self.0)

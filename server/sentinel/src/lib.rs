@@ -5,10 +5,10 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | `sentinel` | the `Machine` that the event loop drives: the watcher, and an `Engine` that serves the clients |
+//! | `sentinel` | the `Machine` that the event loop drives: the monitor, and an `Engine` that serves the clients |
 //! | `commands`, `engine_host` | the command table of that engine, and the process as the engine sees it |
-//! | `watcher` | all watches and the other sentinels; decides when the configuration file is saved |
-//! | `watch` | one primary: drives the next three parts, begins failovers, and repairs misconfigured replicas |
+//! | `monitor` | all watched primaries and the other sentinels; decides when the configuration file is saved |
+//! | `watched_primary` | one primary: drives the next three parts, begins failovers, and repairs misconfigured replicas |
 //! | `failover` | the failover, stage by stage, with `FAILOVER TO` |
 //! | `election` | what the sentinels agree on: that the primary is down, and who leads |
 //! | `group` | the primary and its replicas: which are down, and which replica is the best |
@@ -35,6 +35,7 @@ mod group;
 mod hello;
 mod host;
 mod ids;
+mod monitor;
 mod node;
 mod peers;
 mod scripts;
@@ -43,8 +44,7 @@ mod server_info;
 mod state;
 mod tilt;
 mod timers;
-mod watch;
-mod watcher;
+mod watched_primary;
 
 pub use commands::catalog;
 pub use config::{Config, LineError};

@@ -1,14 +1,14 @@
 //! The `Machine` through which the event loop drives a sentinel.
 //!
-//! Shape: the watcher owns the connections that the sentinel opens. The connections of clients belong to an
+//! Shape: the monitor owns the connections that the sentinel opens. The connections of clients belong to an
 //! [`Engine`] without data, whose table has the commands of a sentinel.
 
 use crate::commands::FAMILIES;
 use crate::config::Config;
-use crate::engine_host::{EngineHost, SharedWatcher};
+use crate::engine_host::{EngineHost, SharedMonitor};
 use crate::host::SentinelHost;
+use crate::monitor::Monitor;
 use crate::state::{Network, SentinelState};
-use crate::watcher::Watcher;
 use dovetail_base::{ConnId, Now};
 use dovetail_command::table::{CommandTable, RenameError};
 use dovetail_config::Config as ServerConfig;
@@ -38,7 +38,7 @@ pub struct SentinelOptions {
 /// A running sentinel.
 #[derive(Debug)]
 pub struct Sentinel {
-    watcher: SharedWatcher,
+    monitor: SharedMonitor,
     engine: Engine,
 }
 
@@ -51,25 +51,25 @@ impl Sentinel {
     pub fn new(options: SentinelOptions, now: Now) -> Result<Self, StartError> {
         let network = network(&options.server);
         let state = SentinelState::new(options.host, &options.config, network, options.seed, now);
-        let watcher = Rc::new(RefCell::new(Watcher::new(&options.config, state)));
+        let monitor = Rc::new(RefCell::new(Monitor::new(&options.config, state)));
         let engine = Engine::new(EngineOptions {
             config: for_clients(options.server),
-            host: Box::new(EngineHost(Rc::clone(&watcher))),
+            host: Box::new(EngineHost(Rc::clone(&monitor))),
             identity: options.identity,
             server_families: FAMILIES,
             ..EngineOptions::bare(&[], options.seed)
         })?;
-        watcher.borrow_mut().save_state();
-        Ok(Self { watcher, engine })
+        monitor.borrow_mut().save_state();
+        Ok(Self { monitor, engine })
     }
 
-    /// Passes the watcher's actions to the event loop, and publishes its events to subscribers.
+    /// Passes the monitor's actions to the event loop, and publishes its events to subscribers.
     fn pass_on(&mut self, out: &mut Outbox) {
-        let mut watcher = self.watcher.borrow_mut();
-        watcher.state.connections.move_actions(&mut out.actions);
-        let messages = std::mem::take(&mut watcher.state.messages);
-        // End the borrow: the engine needs the watcher to write log lines.
-        drop(watcher);
+        let mut monitor = self.monitor.borrow_mut();
+        monitor.state.connections.move_actions(&mut out.actions);
+        let messages = std::mem::take(&mut monitor.state.messages);
+        // End the borrow: the engine needs the monitor to write log lines.
+        drop(monitor);
         for (channel, text) in messages {
             let publication = Publication {
                 topic: Topic::Channel,
@@ -116,13 +116,13 @@ fn for_clients(server: ServerConfig) -> ServerConfig {
 impl Machine for Sentinel {
     fn start(&mut self, now: Now, poller: &'static str, out: &mut Outbox) {
         self.engine.start(now, poller, out);
-        self.watcher.borrow_mut().introduce();
+        self.monitor.borrow_mut().introduce();
         self.pass_on(out);
     }
 
     fn on_event(&mut self, now: Now, event: Event<'_>, out: &mut Outbox) {
-        self.watcher.borrow_mut().state.set_time(now);
-        let of_client = self.watcher.borrow_mut().filter_event(event);
+        self.monitor.borrow_mut().state.set_time(now);
+        let of_client = self.monitor.borrow_mut().filter_event(event);
         if let Some(event) = of_client {
             self.engine.on_event(now, event, out);
         }
@@ -130,29 +130,29 @@ impl Machine for Sentinel {
     }
 
     fn on_connect_started(&mut self, ticket: ConnectTicket, result: Result<ConnId, SystemError>) {
-        let connections = &mut self.watcher.borrow_mut().state.connections;
+        let connections = &mut self.monitor.borrow_mut().state.connections;
         connections.outbound.on_connect_started(ticket, result);
     }
 
     fn end_iteration(&mut self, now: Now, out: &mut Outbox) {
-        self.watcher.borrow_mut().state.set_time(now);
-        // The engine goes first, because it may still run commands. The watcher then saves their changes before any
+        self.monitor.borrow_mut().state.set_time(now);
+        // The engine goes first, because it may still run commands. The monitor then saves their changes before any
         // reply is sent.
         self.engine.end_iteration(now, out);
-        self.watcher.borrow_mut().before_sleep();
+        self.monitor.borrow_mut().before_sleep();
         self.pass_on(out);
     }
 
     fn drain_replies(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {
-        let mut watcher = self.watcher.borrow_mut();
-        watcher.state.connections.outbound.send_output(send);
-        drop(watcher);
+        let mut monitor = self.monitor.borrow_mut();
+        monitor.state.connections.outbound.send_output(send);
+        drop(monitor);
         self.engine.drain_replies(send);
     }
 
     fn wait_options(&mut self, now: Now) -> WaitOptions {
         let options = self.engine.wait_options(now);
-        let tick = self.watcher.borrow().next_tick_at.minus(now.monotonic);
+        let tick = self.monitor.borrow().next_tick_at.minus(now.monotonic);
         WaitOptions {
             timeout: Some(options.timeout.map_or(tick, |timeout| timeout.min(tick))),
             ..options
@@ -160,11 +160,11 @@ impl Machine for Sentinel {
     }
 
     fn is_finished(&self) -> bool {
-        self.watcher.borrow().has_stopped
+        self.monitor.borrow().has_stopped
     }
 
     fn check(&self) {
-        self.watcher.borrow().check_invariants();
+        self.monitor.borrow().check_invariants();
         self.engine.check_without_data();
     }
 }

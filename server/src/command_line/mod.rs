@@ -6,7 +6,7 @@
 //! | `feed` | the options of `dovetail-server --feed` |
 //! | `check` | the options of `dovetail-check` |
 //!
-//! Not here: how `dovetail-server` reads its arguments (`cli.rs`), which has the rules of Redis.
+//! Not here: how `dovetail-server` reads its arguments (`invocation.rs`), which has the rules of Redis.
 
 pub mod check;
 pub mod feed;

@@ -6,7 +6,7 @@ use crate::config::{
     OPTIONS, PrimaryConfig, Settings, names_script, number, read_name, span, text, value_args,
 };
 use crate::failover::Cause;
-use crate::watcher::Watcher;
+use crate::monitor::Monitor;
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_command::{CmdError, Outcome};
 use dovetail_config::Choice;
@@ -23,8 +23,8 @@ const SCRIPTS_DENIED: &str = "Reconfiguration of scripts path is denied for secu
 const LOGLEVEL: &str = "loglevel";
 
 /// Writes the configuration file, then replies OK: a confirmed change survives a crash.
-pub(super) fn confirm_saved(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    if !watcher.save_state() {
+pub(super) fn confirm_saved(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
+    if !monitor.save_state() {
         return Err(error("Failed to save config file"));
     }
     call.reply.ok();
@@ -32,61 +32,63 @@ pub(super) fn confirm_saved(watcher: &mut Watcher, call: &mut Call<'_>) -> Outco
 }
 
 /// `SENTINEL MONITOR name host port quorum`.
-pub(super) fn monitor(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
+pub(super) fn monitor(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
     let arg = |index| call.args.get(index);
     number::<i64>(arg(5)).ok_or_else(|| error("Invalid quorum"))?;
-    let settings = Settings::with_quorum(arg(5), &watcher.state.timers).map_err(error)?;
+    let settings = Settings::with_quorum(arg(5), &monitor.state.timers).map_err(error)?;
     let address = Address::read(arg(3), arg(4)).map_err(error)?;
-    if !watcher.state.may_watch(&address) {
+    if !monitor.state.may_watch(&address) {
         return Err(error(BAD_HOST));
     }
     let name = read_name(arg(2)).map_err(error)?;
-    if watcher.by_name(name.as_bytes()).is_some() {
+    if monitor.by_name(name.as_bytes()).is_some() {
         return Err(error("Duplicate master name."));
     }
 
     let primary = PrimaryConfig {
         // Assume a vote in the current epoch: SENTINEL REMOVE may have erased one for this primary, and a sentinel
         // must not vote twice in one epoch.
-        leader_epoch: watcher.state.epoch(),
+        leader_epoch: monitor.state.epoch(),
         ..PrimaryConfig::new(name, address, settings)
     };
-    watcher.add_watch(&primary);
-    confirm_saved(watcher, call)
+    monitor.add_primary(&primary);
+    confirm_saved(monitor, call)
 }
 
-pub(super) fn remove_primary(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    watcher.remove_watch(named(watcher, call)?.group.id);
-    confirm_saved(watcher, call)
+pub(super) fn remove_primary(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
+    monitor.remove_primary(named(monitor, call)?.group.id);
+    confirm_saved(monitor, call)
 }
 
-pub(super) fn reset_matching(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
+pub(super) fn reset_matching(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
     let pattern = call.args.get(2);
     let matches = |name: &str| glob::matches(pattern, name.as_bytes(), CaseFold::Insensitive);
-    let matching = watcher.watches().filter(|watch| matches(&watch.group.name));
-    let ids: Vec<_> = matching.map(|watch| watch.group.id).collect();
+    let matching = monitor
+        .primaries()
+        .filter(|watched| matches(&watched.group.name));
+    let ids: Vec<_> = matching.map(|watched| watched.group.id).collect();
     for id in &ids {
-        watcher.reset_watch(*id);
+        monitor.reset_primary(*id);
     }
     call.reply.count(ids.len());
     Ok(())
 }
 
 /// `SENTINEL FAILOVER name [COORDINATED]`.
-pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
+pub(super) fn failover(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
     let cause = match (call.args.try_get(3), call.args.len()) {
         (None, _) => Cause::Request,
         (Some(arg), 4) if arg.eq_ignore_ascii_case(b"coordinated") => Cause::CoordinatedRequest,
         _ => return Err(error("Unknown failover option specified")),
     };
 
-    let watch = named(watcher, call)?;
-    let group = &watch.group;
-    let id = watch.group.id;
-    if watch.attempt.is_some() {
+    let watched = named(monitor, call)?;
+    let group = &watched.group;
+    let id = watched.group.id;
+    if watched.attempt.is_some() {
         return Err(CmdError::fixed("INPROG Failover already in progress"));
     }
-    if cause == Cause::CoordinatedRequest && !group.can_coordinate(&watcher.state) {
+    if cause == Cause::CoordinatedRequest && !group.can_coordinate(&monitor.state) {
         return Err(error(
             "The master does not answer, so it cannot hand over. Without COORDINATED, a replica is promoted \
              anyway.",
@@ -94,7 +96,7 @@ pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     }
 
     // The last INFO may be old. The failover requests a new INFO, and then selects only among connected replicas.
-    if group.best_replica(false, &watcher.state).is_none() {
+    if group.best_replica(false, &monitor.state).is_none() {
         return Err(CmdError::fixed(
             "NOGOODSLAVE No suitable replica to promote",
         ));
@@ -102,8 +104,8 @@ pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
 
     let line = format!("Executing user requested FAILOVER of '{}'", group.name);
     let event = log_event::FAILOVER_REQUESTED.at(LogLevel::Warning);
-    watcher.state.host.log(event, &line);
-    if !watcher.request_failover(id, cause) {
+    monitor.state.host.log(event, &line);
+    if !monitor.request_failover(id, cause) {
         return Err(error(
             "the new epoch cannot be written to the configuration file",
         ));
@@ -113,8 +115,8 @@ pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
 }
 
 /// SENTINEL SET: changes all given options, or none if one is refused.
-pub(super) fn set(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    let group = &named(watcher, call)?.group;
+pub(super) fn set(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
+    let group = &named(monitor, call)?.group;
     let id = group.id;
     let mut settings = group.settings().clone();
 
@@ -130,11 +132,11 @@ pub(super) fn set(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
                 "Unknown option or number of arguments for SENTINEL SET '{option}'"
             )));
         };
-        if names_script(&name) && !watcher.state.options.allow_scripts_reconfig {
+        if names_script(&name) && !monitor.state.options.allow_scripts_reconfig {
             return Err(error(SCRIPTS_DENIED));
         }
         let arg = text(argv[0]);
-        let is_bad = names_script(&name) && !arg.is_empty() && !watcher.state.host.is_script(&arg);
+        let is_bad = names_script(&name) && !arg.is_empty() && !monitor.state.host.is_script(&arg);
         if is_bad || settings.set(&name, argv).is_err() {
             let line = format!("Invalid argument '{arg}' for SENTINEL SET '{option}'");
             return Err(error(line));
@@ -146,20 +148,20 @@ pub(super) fn set(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
         rest = after;
     }
 
-    watcher.change_settings(id, settings, &changes);
-    confirm_saved(watcher, call)
+    monitor.change_settings(id, settings, &changes);
+    confirm_saved(monitor, call)
 }
 
-pub(super) fn config(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
+pub(super) fn config(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
     let what = call.args.get(2).to_ascii_lowercase();
     match (&what[..], call.args.len()) {
-        (b"get", 4..) => get_options(watcher, call),
-        (b"set", len) if len >= 5 && len % 2 == 1 => set_options(watcher, call),
+        (b"get", 4..) => get_options(monitor, call),
+        (b"set", len) if len >= 5 && len % 2 == 1 => set_options(monitor, call),
         _ => Err(error(CONFIG_USAGE)),
     }
 }
 
-fn get_options(watcher: &Watcher, call: &mut Call<'_>) -> Outcome {
+fn get_options(monitor: &Monitor, call: &mut Call<'_>) -> Outcome {
     let is_wanted = |name: &&str| {
         let mut patterns = call.args.iter_from(3);
         patterns.any(|pattern| glob::matches(pattern, name.as_bytes(), CaseFold::Insensitive))
@@ -170,8 +172,8 @@ fn get_options(watcher: &Watcher, call: &mut Call<'_>) -> Outcome {
     call.reply.map(names.len());
     for name in names {
         let value = match name {
-            LOGLEVEL => watcher.state.host.log_level().keyword().into(),
-            _ => watcher.state.options.value_of(name),
+            LOGLEVEL => monitor.state.host.log_level().keyword().into(),
+            _ => monitor.state.options.value_of(name),
         };
         call.reply.field(name).bulk(&value);
     }
@@ -179,9 +181,9 @@ fn get_options(watcher: &Watcher, call: &mut Call<'_>) -> Outcome {
 }
 
 /// `SENTINEL CONFIG SET name value [name value ...]`: changes all options, or none.
-fn set_options(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    let mut options = watcher.state.options.clone();
-    let mut log_level = watcher.state.host.log_level();
+fn set_options(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
+    let mut options = monitor.state.options.clone();
+    let mut log_level = monitor.state.host.log_level();
     let argv: Vec<&[u8]> = call.args.iter_from(3).collect();
     let refuse = |what: &str, arg: &[u8]| {
         let line = format!("{what} argument '{}' to SENTINEL CONFIG SET", text(arg));
@@ -217,16 +219,16 @@ fn set_options(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
         }
     }
 
-    watcher.state.host.set_log_level(log_level);
-    watcher.change_options(options);
-    confirm_saved(watcher, call)
+    monitor.state.host.set_log_level(log_level);
+    monitor.change_options(options);
+    confirm_saved(monitor, call)
 }
 
 /// `SENTINEL DEBUG [timer milliseconds ...]`: shows the timers, or changes them.
-pub(super) fn debug(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
+pub(super) fn debug(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
     let argv: Vec<&[u8]> = call.args.iter_from(2).collect();
     if argv.is_empty() {
-        let rows = watcher.state.timers.rows();
+        let rows = monitor.state.timers.rows();
         call.reply.map(rows.len());
         for (name, span) in rows {
             call.reply
@@ -236,7 +238,7 @@ pub(super) fn debug(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
         return Ok(());
     }
 
-    let mut timers = watcher.state.timers;
+    let mut timers = monitor.state.timers;
     for pair in argv.chunks(2) {
         let name = text(pair[0]);
         let mut rows = timers.rows().into_iter();
@@ -254,13 +256,13 @@ pub(super) fn debug(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
         *timer = span;
     }
 
-    watcher.state.timers = timers;
+    monitor.state.timers = timers;
     call.reply.ok();
     Ok(())
 }
 
-pub(super) fn simulate_failure(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    let mut simulated = watcher.state.simulated;
+pub(super) fn simulate_failure(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
+    let mut simulated = monitor.state.simulated;
     for arg in call.args.iter_from(2) {
         match arg.to_ascii_lowercase().as_slice() {
             b"crash-after-election" => simulated.crash_after_election = true,
@@ -273,7 +275,7 @@ pub(super) fn simulate_failure(watcher: &mut Watcher, call: &mut Call<'_>) -> Ou
             _ => return Err(error("Unknown failure simulation specified")),
         }
     }
-    watcher.state.simulated = simulated;
+    monitor.state.simulated = simulated;
     call.reply.ok();
     Ok(())
 }

@@ -8,7 +8,7 @@ use crate::node::Node;
 use crate::peers::Peer;
 use crate::server_info::Role;
 use crate::state::SentinelState;
-use crate::watch::Watch;
+use crate::watched_primary::WatchedPrimary;
 use dovetail_base::Micros;
 use dovetail_resp::Reply;
 use std::fmt::Display;
@@ -58,7 +58,7 @@ impl<'w> Fields<'w> {
         node: &Node,
         sdown_since: Option<Micros>,
         odown_since: Option<Micros>,
-        watch: &Watch,
+        watched: &WatchedPrimary,
     ) {
         self.add_age("last-ping-sent", node.unanswered_since);
         self.add_age("last-ok-ping-reply", Some(node.last_valid_reply_at));
@@ -68,7 +68,7 @@ impl<'w> Fields<'w> {
                 self.add_age(name, since);
             }
         }
-        let down_after = watch.group.settings().down_after;
+        let down_after = watched.group.settings().down_after;
         self.add("down-after-milliseconds", down_after.as_millis());
     }
 
@@ -96,15 +96,15 @@ fn flags(names: &[(bool, &str)]) -> String {
 
 /// The fields of SENTINEL MASTER. Once a failover has promoted a replica, they describe that replica, because some
 /// client libraries read the address and the down flags from this reply.
-pub(super) fn primary<'w>(watch: &Watch, state: &'w SentinelState) -> Fields<'w> {
-    let group = &watch.group;
-    let server = watch.current_primary();
+pub(super) fn primary<'w>(watched: &WatchedPrimary, state: &'w SentinelState) -> Fields<'w> {
+    let group = &watched.group;
+    let server = watched.current_primary();
     let node = group.node(server);
     let settings = group.settings();
-    let odown_since = watch.election.odown_since;
+    let odown_since = watched.election.odown_since;
     let odown_since = odown_since.filter(|_| server == ServerId::Primary);
     let has_cause = |cause| {
-        watch
+        watched
             .attempt
             .as_ref()
             .is_some_and(|attempt| attempt.cause == cause)
@@ -114,7 +114,7 @@ pub(super) fn primary<'w>(watch: &Watch, state: &'w SentinelState) -> Fields<'w>
         (odown_since.is_some(), "o_down"),
         (true, "master"),
         (is_disconnected(node, state), "disconnected"),
-        (watch.attempt.is_some(), "failover_in_progress"),
+        (watched.attempt.is_some(), "failover_in_progress"),
         (has_cause(Cause::Request), "force_failover"),
         (has_cause(Cause::CoordinatedRequest), "coordinated_failover"),
         (node.is_script_kill_sent, "script_kill_sent"),
@@ -123,14 +123,14 @@ pub(super) fn primary<'w>(watch: &Watch, state: &'w SentinelState) -> Fields<'w>
 
     let run_id = &node.server_info.run_id;
     let mut fields = Fields::new(&group.name, node, run_id, &flags, 1, state);
-    if let Some(attempt) = &watch.attempt {
+    if let Some(attempt) = &watched.attempt {
         fields.add("failover-state", attempt.stage_name());
     }
-    fields.add_health(node, node.sdown_since, odown_since, watch);
+    fields.add_health(node, node.sdown_since, odown_since, watched);
     fields.add_role(node);
     fields.add("config-epoch", group.config_epoch);
     fields.add("num-slaves", group.replicas.len());
-    fields.add("num-other-sentinels", watch.election.views.len());
+    fields.add("num-other-sentinels", watched.election.views.len());
     fields.add("quorum", settings.quorum);
     fields.add("failover-timeout", settings.failover_timeout.as_millis());
     fields.add("parallel-syncs", settings.parallel_syncs);
@@ -144,10 +144,14 @@ pub(super) fn primary<'w>(watch: &Watch, state: &'w SentinelState) -> Fields<'w>
 }
 
 /// The fields of one entry of SENTINEL REPLICAS.
-pub(super) fn replica<'w>(watch: &Watch, id: ReplicaId, state: &'w SentinelState) -> Fields<'w> {
-    let node = watch.group.node(ServerId::Replica(id));
+pub(super) fn replica<'w>(
+    watched: &WatchedPrimary,
+    id: ReplicaId,
+    state: &'w SentinelState,
+) -> Fields<'w> {
+    let node = watched.group.node(ServerId::Replica(id));
     let info = &node.server_info;
-    let failover = watch.attempt.as_ref();
+    let failover = watched.attempt.as_ref();
     let is_chosen = failover.and_then(Attempt::chosen) == Some(id);
     let reconf = failover.and_then(|failover| failover.reconf(id));
     let flags = flags(&[
@@ -163,7 +167,7 @@ pub(super) fn replica<'w>(watch: &Watch, id: ReplicaId, state: &'w SentinelState
 
     let name = state.host_and_port(&node.address);
     let mut fields = Fields::new(&name, node, &info.run_id, &flags, 1, state);
-    fields.add_health(node, node.sdown_since, None, watch);
+    fields.add_health(node, node.sdown_since, None, watched);
     fields.add_role(node);
     let down_for = info.primary_link_down_for.unwrap_or_default();
     let is_linked = info.role == Some(Role::Replica) && info.is_primary_link_up;
@@ -188,7 +192,7 @@ fn is_disconnected(node: &Node, state: &SentinelState) -> bool {
 
 /// Describes another sentinel. `shared` is the number of primaries that both sentinels watch.
 pub(super) fn peer<'w>(
-    watch: &Watch,
+    watched: &WatchedPrimary,
     peer: &Peer,
     view: &PeerView,
     shared: usize,
@@ -203,7 +207,7 @@ pub(super) fn peer<'w>(
     ]);
 
     let mut fields = Fields::new(&peer.run_id, node, &peer.run_id, &flags, shared, state);
-    fields.add_health(node, view.sdown_since, None, watch);
+    fields.add_health(node, view.sdown_since, None, watched);
     let vote = view.vote.clone().unwrap_or_default();
     fields.add_age("last-hello-message", Some(view.hello_received_at));
     fields.add("voted-leader", vote.candidate.as_deref().unwrap_or("?"));

@@ -9,9 +9,9 @@ mod table;
 pub(crate) use table::FAMILIES;
 pub use table::catalog;
 
-use crate::engine_host::SharedWatcher;
-use crate::watch::Watch;
-use crate::watcher::Watcher;
+use crate::engine_host::SharedMonitor;
+use crate::monitor::Monitor;
+use crate::watched_primary::WatchedPrimary;
 use dovetail_command::{CmdError, Outcome};
 use dovetail_core::ServerCtx;
 use dovetail_resp::{Args, Reply};
@@ -25,27 +25,27 @@ struct Call<'a> {
     reply: Reply<'a>,
 }
 
-/// Borrows the sentinel's `Watcher` from the engine's host. The host cannot be used until the borrow ends.
-fn watcher_of(host: &dyn Host) -> RefMut<'_, Watcher> {
-    let watcher = host
+/// Borrows the sentinel's `Monitor` from the engine's host. The host cannot be used until the borrow ends.
+fn monitor_of(host: &dyn Host) -> RefMut<'_, Monitor> {
+    let monitor = host
         .sentinel()
-        .and_then(|any| any.downcast_ref::<SharedWatcher>());
-    watcher
+        .and_then(|any| any.downcast_ref::<SharedMonitor>());
+    monitor
         .expect("only a sentinel has these commands")
         .borrow_mut()
 }
 
-/// Runs a handler that needs nothing but the watcher.
+/// Runs a handler that needs nothing but the monitor.
 fn serve(
     ctx: &mut ServerCtx<'_>,
     args: &Args<'_>,
-    run: fn(&mut Watcher, &mut Call<'_>) -> Outcome,
+    run: fn(&mut Monitor, &mut Call<'_>) -> Outcome,
 ) -> Outcome {
     let reply = Reply {
         buf: ctx.reply.buf,
         protocol: ctx.reply.protocol,
     };
-    run(&mut watcher_of(ctx.host), &mut Call { args: *args, reply })
+    run(&mut monitor_of(ctx.host), &mut Call { args: *args, reply })
 }
 
 /// An error reply with the prefix `ERR`.
@@ -54,7 +54,7 @@ fn error(text: impl AsRef<str>) -> CmdError {
 }
 
 /// Looks up the watched primary whose name is the first argument of a SENTINEL subcommand.
-fn named<'w>(watcher: &'w Watcher, call: &Call<'_>) -> Result<&'w Watch, CmdError> {
-    let found = watcher.by_name(call.args.get(2));
+fn named<'w>(monitor: &'w Monitor, call: &Call<'_>) -> Result<&'w WatchedPrimary, CmdError> {
+    let found = monitor.by_name(call.args.get(2));
     found.ok_or(CmdError::fixed("ERR No such master with that name"))
 }

@@ -8,8 +8,8 @@ use crate::address::Address;
 use crate::config::{is_id, text};
 use crate::election::Vote;
 use crate::hello::read_epoch;
-use crate::watch::Watch;
-use crate::watcher::Watcher;
+use crate::monitor::Monitor;
+use crate::watched_primary::WatchedPrimary;
 use dovetail_command::{CmdError, Outcome};
 use dovetail_resp::Reply;
 
@@ -21,48 +21,48 @@ fn write_all<'w>(reply: &mut Reply<'_>, all: impl Iterator<Item = Fields<'w>>) -
     Ok(())
 }
 
-pub(super) fn masters(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    let describe = |watch| describe::primary(watch, &watcher.state);
-    write_all(&mut call.reply, watcher.watches().map(describe))
+pub(super) fn masters(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
+    let describe = |watched| describe::primary(watched, &monitor.state);
+    write_all(&mut call.reply, monitor.primaries().map(describe))
 }
 
-pub(super) fn master(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    describe::primary(named(watcher, call)?, &watcher.state).write(&mut call.reply);
+pub(super) fn master(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
+    describe::primary(named(monitor, call)?, &monitor.state).write(&mut call.reply);
     Ok(())
 }
 
 /// Lists only replicas with `replica-announced yes`.
-pub(super) fn replicas(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    let watch = named(watcher, call)?;
-    let replicas = watch.group.replicas.iter();
+pub(super) fn replicas(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
+    let watched = named(monitor, call)?;
+    let replicas = watched.group.replicas.iter();
     let announced = replicas.filter(|(_, replica)| replica.node.server_info.is_announced);
-    let all = announced.map(|(id, _)| describe::replica(watch, *id, &watcher.state));
+    let all = announced.map(|(id, _)| describe::replica(watched, *id, &monitor.state));
     write_all(&mut call.reply, all)
 }
 
-pub(super) fn sentinels(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    let watch = named(watcher, call)?;
-    let all = watch.election.views.iter().map(|(id, view)| {
-        let peer = &watcher.peers.by_id()[id];
-        let shared = watcher.shared_with(*id).count();
-        describe::peer(watch, peer, view, shared, &watcher.state)
+pub(super) fn sentinels(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
+    let watched = named(monitor, call)?;
+    let all = watched.election.views.iter().map(|(id, view)| {
+        let peer = &monitor.peers.by_id()[id];
+        let shared = monitor.shared_with(*id).count();
+        describe::peer(watched, peer, view, shared, &monitor.state)
     });
     write_all(&mut call.reply, all)
 }
 
-pub(super) fn get_address(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    let Some(watch) = watcher.by_name(call.args.get(2)) else {
+pub(super) fn get_address(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
+    let Some(watched) = monitor.by_name(call.args.get(2)) else {
         call.reply.null_array();
         return Ok(());
     };
-    let Address { host, port } = watcher.state.announced(watch.current_address());
+    let Address { host, port } = monitor.state.announced(watched.current_address());
     call.reply.bulks([host, port.to_string()]);
     Ok(())
 }
 
 /// `SENTINEL IS-MASTER-DOWN-BY-ADDR host port epoch run-id`. Replies: whether the primary is down,
 /// and this sentinel's vote with its epoch. A run id other than `*` asks for the vote.
-pub(super) fn is_down(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
+pub(super) fn is_down(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
     // A port of 0 or above 65535 is no error: it just matches no primary.
     let number = |index| read_epoch(call.args.get(index));
     let (Some(_), Some(epoch)) = (number(3), number(4)) else {
@@ -71,13 +71,13 @@ pub(super) fn is_down(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
 
     let address = Address::read(call.args.get(2), call.args.get(3)).ok();
     // This finds nothing while a new hostname is still being resolved. The other sentinel will ask again.
-    let found = address.and_then(|address| watcher.by_address(&address));
-    let found = found.map(|watch| (watch.group.id, watch.group.primary.is_up()));
-    let is_down = matches!(found, Some((_, false))) && !watcher.state.tilt.is_on();
+    let found = address.and_then(|address| monitor.by_address(&address));
+    let found = found.map(|watched| (watched.group.id, watched.group.primary.is_up()));
+    let is_down = matches!(found, Some((_, false))) && !monitor.state.tilt.is_on();
 
     let candidate = call.args.get(5);
     let vote = match found {
-        Some((id, _)) if is_id(candidate) => watcher.vote(id, &text(candidate), epoch),
+        Some((id, _)) if is_id(candidate) => monitor.vote(id, &text(candidate), epoch),
         _ => Vote::default(),
     };
 
@@ -90,16 +90,16 @@ pub(super) fn is_down(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
 }
 
 /// `SENTINEL CKQUORUM name`: checks that enough sentinels answer to authorize a failover.
-pub(super) fn ckquorum(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    let watch = named(watcher, call)?;
-    let peers = &watcher.peers;
-    let state = &watcher.state;
-    let election = &watch.election;
+pub(super) fn ckquorum(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
+    let watched = named(monitor, call)?;
+    let peers = &monitor.peers;
+    let state = &monitor.state;
+    let election = &watched.election;
     let absent = election.absent_voters(peers, state);
     let usable = election.voters() - absent.len();
-    let quorum = watch.group.settings().quorum as usize;
+    let quorum = watched.group.settings().quorum as usize;
     let majority = election.majority();
-    let needed = election.votes_needed(&watch.group);
+    let needed = election.votes_needed(&watched.group);
 
     if usable >= needed {
         let line = "usable Sentinels. Quorum and failover authorization can be reached";
@@ -123,15 +123,15 @@ pub(super) fn ckquorum(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     Err(CmdError::text(line))
 }
 
-pub(super) fn info_cache(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
+pub(super) fn info_cache(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
     let names = call.args.iter_from(2);
     let reply = &mut call.reply;
-    let found: Vec<&Watch> = names.filter_map(|name| watcher.by_name(name)).collect();
+    let found: Vec<&WatchedPrimary> = names.filter_map(|name| monitor.by_name(name)).collect();
     reply.map(found.len());
-    for Watch { group, .. } in found {
+    for WatchedPrimary { group, .. } in found {
         reply.field(&group.name).array(group.nodes().count());
         for node in group.nodes() {
-            let age = node.info_received_at.map(|at| watcher.state.since(at));
+            let age = node.info_received_at.map(|at| monitor.state.since(at));
             reply.array(2);
             reply.unsigned(age.unwrap_or_default().as_millis());
             reply.bulk_or_null(Some(&node.info_text).filter(|text| !text.is_empty()));
@@ -140,16 +140,16 @@ pub(super) fn info_cache(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome 
     Ok(())
 }
 
-pub(super) fn my_id(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    call.reply.bulk(watcher.state.id.as_bytes());
+pub(super) fn my_id(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
+    call.reply.bulk(monitor.state.id.as_bytes());
     Ok(())
 }
 
 /// `SENTINEL PENDING-SCRIPTS`: describes each script that runs or waits.
-pub(super) fn pending_scripts(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    let now = watcher.state.time();
+pub(super) fn pending_scripts(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
+    let now = monitor.state.time();
     let reply = &mut call.reply;
-    let jobs = &watcher.state.scripts.jobs;
+    let jobs = &monitor.state.scripts.jobs;
 
     reply.array(jobs.len());
     for job in jobs {

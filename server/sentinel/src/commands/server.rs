@@ -1,8 +1,8 @@
 //! Commands of servers that work differently in a sentinel: INFO, ROLE, PUBLISH, SHUTDOWN, and changes of users.
 
-use super::{Call, error, watcher_of};
+use super::{Call, error, monitor_of};
 use crate::hello::HELLO_CHANNEL;
-use crate::watcher::Watcher;
+use crate::monitor::Monitor;
 use dovetail_command::options::is;
 use dovetail_command::{CmdError, Outcome};
 use dovetail_core::ServerCtx;
@@ -19,7 +19,7 @@ pub(super) fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         if !text.is_empty() {
             text.push_str("\r\n");
         }
-        for line in sentinel_section(&watcher_of(ctx.host)) {
+        for line in sentinel_section(&monitor_of(ctx.host)) {
             text.extend([&line, "\r\n"]);
         }
     }
@@ -28,15 +28,15 @@ pub(super) fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 /// The lines of the section `Sentinel` of INFO.
-fn sentinel_section(watcher: &Watcher) -> Vec<String> {
-    let state = &watcher.state;
+fn sentinel_section(monitor: &Monitor) -> Vec<String> {
+    let state = &monitor.state;
     let tilt = state.tilt.duration(state.time());
     let tilt_secs = tilt.map_or("-1".to_owned(), |span| span.as_secs().to_string());
     let flags = u8::from(state.simulated.crash_after_election)
         | u8::from(state.simulated.crash_after_promotion) << 1;
     let mut lines = vec![
         "# Sentinel".to_owned(),
-        format!("sentinel_masters:{}", watcher.watches().len()),
+        format!("sentinel_masters:{}", monitor.primaries().len()),
         format!("sentinel_tilt:{}", u8::from(tilt.is_some())),
         format!("sentinel_tilt_since_seconds:{tilt_secs}"),
         format!("sentinel_running_scripts:{}", state.scripts.running()),
@@ -44,9 +44,9 @@ fn sentinel_section(watcher: &Watcher) -> Vec<String> {
         format!("sentinel_simulate_failure_flags:{flags}"),
     ];
 
-    for (number, watch) in watcher.watches().enumerate() {
-        let group = &watch.group;
-        let election = &watch.election;
+    for (number, watched) in monitor.primaries().enumerate() {
+        let group = &watched.group;
+        let election = &watched.election;
         let status = match (election.odown_since, group.primary.sdown_since) {
             (Some(_), _) => "odown",
             (None, Some(_)) => "sdown",
@@ -63,35 +63,35 @@ fn sentinel_section(watcher: &Watcher) -> Vec<String> {
     lines
 }
 
-pub(super) fn role(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
+pub(super) fn role(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
     call.reply.array(2);
-    let names = watcher.watches().map(|watch| &watch.group.name);
+    let names = monitor.primaries().map(|watched| &watched.group.name);
     call.reply.field("sentinel").bulks(names);
     Ok(())
 }
 
 /// Handles PUBLISH, with which another sentinel sends its hello message to this one.
-pub(super) fn publish(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
+pub(super) fn publish(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
     if call.args.get(1) != HELLO_CHANNEL.as_bytes() {
         return Err(error(
             "Only HELLO messages are accepted by Sentinel instances.",
         ));
     }
-    watcher.on_hello(call.args.get(2));
+    monitor.on_hello(call.args.get(2));
     call.reply.integer(1);
     Ok(())
 }
 
 /// Handles SHUTDOWN. Its options make no difference, because a sentinel has no dataset.
-pub(super) fn shutdown(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
+pub(super) fn shutdown(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
     let known = ["nosave", "save", "now", "force"];
     let mut rest = call.args.iter_from(1);
     if !rest.all(|arg| known.iter().any(|option| is(arg, option))) {
         return Err(CmdError::Syntax);
     }
     let event = log_event::STOP_REQUESTED.at(LogLevel::Notice);
-    watcher.state.host.log(event, "A client has sent SHUTDOWN");
-    watcher.shut_down();
+    monitor.state.host.log(event, "A client has sent SHUTDOWN");
+    monitor.shut_down();
     Ok(())
 }
 
@@ -101,6 +101,6 @@ pub(super) fn save_users(ctx: &ServerCtx<'_>) {
     let security = &ctx.config.security;
     if security.aclfile.is_empty() {
         let lines = ctx.acl.config_lines(security);
-        watcher_of(ctx.host).state.file.note_users(lines);
+        monitor_of(ctx.host).state.file.note_users(lines);
     }
 }

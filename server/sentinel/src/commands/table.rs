@@ -6,7 +6,7 @@ use dovetail_command::{CmdError, CommandTable, Flags, Group, Outcome, docs};
 use dovetail_core::{ServerCtx, ServerHandler, ServerSpec, commands, server_spec};
 use dovetail_resp::Args;
 
-/// Makes a command handler from a function that needs only the watcher.
+/// Makes a command handler from a function that needs only the monitor.
 macro_rules! own {
     ($run:path) => {
         |ctx, args| serve(ctx, args, $run)

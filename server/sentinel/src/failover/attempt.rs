@@ -78,13 +78,13 @@ pub(crate) enum Retry {
     AtOnce,
 }
 
-/// The work that the watcher must do after a server's reply.
+/// The work that the monitor must do after a server's reply.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum FollowUp {
     Nothing,
     /// At the end of the iteration, check again whether the primary is down and whether a failover can advance.
     Review,
-    /// A replica has become the primary. Save the configuration file, call `Watch::announce_promotion`, and then do
+    /// A replica has become the primary. Save the configuration file, call `WatchedPrimary::announce_promotion`, and then do
     /// as for `Review`.
     SavePromotion,
 }

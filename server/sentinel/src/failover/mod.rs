@@ -1,4 +1,4 @@
-//! One attempt to replace a primary. `watch::attempts` decides when an attempt begins.
+//! One attempt to replace a primary. `watched_primary::attempts` decides when an attempt begins.
 //!
 //! | module | what it does |
 //! | --- | --- |

@@ -16,7 +16,7 @@ use crate::failover::{Abort, Cause, Retry};
 use crate::ids::{PrimaryId, ServerId};
 use crate::peers::Peers;
 use crate::state::SentinelState;
-use crate::watch::Watch;
+use crate::watched_primary::WatchedPrimary;
 use dovetail_base::Micros;
 use dovetail_seam::log_event::{self, LogLevel};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,9 +27,9 @@ const TICKS_PER_SECOND_MIN: u64 = 10;
 
 /// Watches all primaries of a sentinel.
 #[derive(Debug)]
-pub(crate) struct Watcher {
+pub(crate) struct Monitor {
     pub(crate) state: SentinelState,
-    watches: BTreeMap<PrimaryId, Watch>,
+    primaries: BTreeMap<PrimaryId, WatchedPrimary>,
     pub(crate) peers: Peers,
     /// The primaries whose state has changed. The end of the iteration checks whether they are down or need a failover.
     to_review: BTreeSet<PrimaryId>,
@@ -39,22 +39,22 @@ pub(crate) struct Watcher {
 }
 
 /// Startup, the work of each iteration, and shutdown.
-impl Watcher {
+impl Monitor {
     /// Watches the primaries of `config`.
     pub(crate) fn new(config: &Config, state: SentinelState) -> Self {
-        let mut watcher = Self {
+        let mut monitor = Self {
             next_tick_at: state.time(),
             state,
-            watches: BTreeMap::new(),
+            primaries: BTreeMap::new(),
             peers: Peers::default(),
             to_review: BTreeSet::new(),
             has_stopped: false,
         };
         for primary in &config.watched {
-            let watch = Watch::new(primary, &mut watcher.peers, &mut watcher.state);
-            watcher.watches.insert(watch.group.id, watch);
+            let watched = WatchedPrimary::new(primary, &mut monitor.peers, &mut monitor.state);
+            monitor.primaries.insert(watched.group.id, watched);
         }
-        watcher
+        monitor
     }
 
     /// Logs the id of the sentinel, and what it watches.
@@ -62,8 +62,8 @@ impl Watcher {
         let line = format!("Sentinel ID is {}", self.state.id);
         let event = log_event::STARTING.at(LogLevel::Warning);
         self.state.host.log(event, &line);
-        for watch in self.watches.values() {
-            announce_monitored(watch, &mut self.state);
+        for watched in self.primaries.values() {
+            announce_monitored(watched, &mut self.state);
         }
     }
 
@@ -76,7 +76,7 @@ impl Watcher {
             self.tick();
         }
         for id in std::mem::take(&mut self.to_review) {
-            if !self.state.tilt.is_on() && self.watches.contains_key(&id) {
+            if !self.state.tilt.is_on() && self.primaries.contains_key(&id) {
                 self.review(id);
             }
         }
@@ -96,42 +96,42 @@ impl Watcher {
         for peer in self.peers.by_id().keys().copied().collect::<Vec<_>>() {
             self.maintain_peer(peer);
         }
-        for (id, watch) in &mut self.watches {
-            watch.on_tick(&self.peers, &mut self.state);
+        for (id, watched) in &mut self.primaries {
+            watched.on_tick(&self.peers, &mut self.state);
             self.to_review.insert(*id);
         }
     }
 
     /// Checks whether a primary, its replicas and its sentinels are down; begins or advances a failover.
     fn review(&mut self, id: PrimaryId) {
-        let (watch, peers, state) = self.parts(id);
-        let has_begun = watch.detect_failure(peers, state) && self.elect(id, Cause::PrimaryDown);
-        let (watch, peers, state) = self.parts(id);
+        let (watched, peers, state) = self.parts(id);
+        let has_begun = watched.detect_failure(peers, state) && self.elect(id, Cause::PrimaryDown);
+        let (watched, peers, state) = self.parts(id);
         if has_begun {
-            watch.ask_peers(Urgency::Now, peers, state);
+            watched.ask_peers(Urgency::Now, peers, state);
         }
-        watch.advance_failover(peers, state);
-        watch.ask_peers(Urgency::Due, peers, state);
+        watched.advance_failover(peers, state);
+        watched.ask_peers(Urgency::Due, peers, state);
     }
 
-    /// Borrows the watch of primary `id` together with the `Peers` and the `SentinelState`, which its methods need.
-    fn parts(&mut self, id: PrimaryId) -> (&mut Watch, &Peers, &mut SentinelState) {
-        let watch = self.watches.get_mut(&id).expect("the primary is watched");
-        (watch, &self.peers, &mut self.state)
+    /// Borrows the primary `id` together with the `Peers` and the `SentinelState`, which its methods need.
+    fn parts(&mut self, id: PrimaryId) -> (&mut WatchedPrimary, &Peers, &mut SentinelState) {
+        let watched = self.primaries.get_mut(&id).expect("the primary is watched");
+        (watched, &self.peers, &mut self.state)
     }
 
     /// Begins a failover, and votes for this sentinel. Returns `false` if the vote cannot be written to disk.
     fn elect(&mut self, id: PrimaryId, cause: Cause) -> bool {
-        let (watch, _, state) = self.parts(id);
-        watch.begin_attempt(cause, state);
+        let (watched, _, state) = self.parts(id);
+        watched.begin_attempt(cause, state);
         let own_id = state.id.clone();
         let epoch = state.epoch();
         let vote = self.vote(id, &own_id, epoch);
         let has_voted = vote.epoch == epoch && vote.candidate == Some(own_id);
         if !has_voted {
-            let (watch, _, state) = self.parts(id);
+            let (watched, _, state) = self.parts(id);
             let abort = Abort(log_event::MINUS_ABORT_NOT_ELECTED, Retry::Late);
-            watch.end_attempt(abort, state);
+            watched.end_attempt(abort, state);
         }
         has_voted
     }
@@ -139,32 +139,34 @@ impl Watcher {
     /// Votes for `candidate` in `epoch`, unless this sentinel has voted in that epoch already. Returns this
     /// sentinel's latest vote.
     pub(crate) fn vote(&mut self, id: PrimaryId, candidate: &str, epoch: u64) -> Vote {
-        let (watch, _, state) = self.parts(id);
+        let (watched, _, state) = self.parts(id);
         state.adopt_epoch(epoch);
         let attempt_at = state.soon();
-        if let Some(before) = watch.election.cast(candidate, epoch, state) {
+        if let Some(before) = watched.election.cast(candidate, epoch, state) {
             let is_saved = self.save_state();
-            let (watch, _, state) = self.parts(id);
+            let (watched, _, state) = self.parts(id);
             if is_saved {
-                watch.announce_vote(candidate, attempt_at, state)
+                watched.announce_vote(candidate, attempt_at, state)
             } else {
                 // The vote is not on disk, so withdraw it: after a restart this sentinel could vote again in this
                 // epoch.
-                watch.election.own_vote = before
+                watched.election.own_vote = before
             }
         }
-        self.watches[&id].election.own_vote.clone()
+        self.primaries[&id].election.own_vote.clone()
     }
 
     /// Writes the configuration file; returns whether that succeeded. After a failure, later iterations try again.
     pub(crate) fn save_state(&mut self) -> bool {
-        let watches = self.watches.values();
+        let primaries = self.primaries.values();
         let state = &mut self.state;
         let config = Config {
             options: state.options.clone(),
             id: Some(state.id.clone()),
             epoch: state.epoch(),
-            watched: watches.map(|watch| watch.to_config(&self.peers)).collect(),
+            watched: primaries
+                .map(|watched| watched.to_config(&self.peers))
+                .collect(),
         };
         let now = state.time();
         state.file.store(&config, &mut *state.host, now)
@@ -188,8 +190,8 @@ impl Watcher {
     /// sentinels, so the simulation checks that instead.
     pub(crate) fn check_invariants(&self) {
         self.state.connections.outbound.check();
-        for watch in self.watches.values() {
-            watch.check_epochs(self.state.epoch());
+        for watched in self.primaries.values() {
+            watched.check_epochs(self.state.epoch());
         }
         assert!(
             self.peers.by_id().keys().eq(&self.all_voters()),
@@ -199,47 +201,47 @@ impl Watcher {
 }
 
 /// The queries and changes that command handlers use.
-impl Watcher {
-    pub(crate) fn watches(&self) -> impl ExactSizeIterator<Item = &Watch> {
-        self.watches.values()
+impl Monitor {
+    pub(crate) fn primaries(&self) -> impl ExactSizeIterator<Item = &WatchedPrimary> {
+        self.primaries.values()
     }
 
-    /// The watch of the primary called `name`.
-    pub(crate) fn by_name(&self, name: &[u8]) -> Option<&Watch> {
-        let mut all = self.watches.values();
-        all.find(|watch| watch.group.name.as_bytes() == name)
+    /// The watched primary called `name`.
+    pub(crate) fn by_name(&self, name: &[u8]) -> Option<&WatchedPrimary> {
+        let mut all = self.primaries.values();
+        all.find(|watched| watched.group.name.as_bytes() == name)
     }
 
-    /// The watch of the primary at `address`. Returns `None` while a new hostname is still being resolved.
-    pub(crate) fn by_address(&mut self, address: &Address) -> Option<&Watch> {
+    /// The watched primary at `address`. Returns `None` while a new hostname is still being resolved.
+    pub(crate) fn by_address(&mut self, address: &Address) -> Option<&WatchedPrimary> {
         if !self.state.is_resolved(address) {
             let _known_later = self.state.resolve_host(address);
         }
-        let mut all = self.watches.values();
-        all.find(|watch| self.state.is_same(&watch.group.primary.address, address))
+        let mut all = self.primaries.values();
+        all.find(|watched| self.state.is_same(&watched.group.primary.address, address))
     }
 
     /// Starts watching a primary.
-    pub(crate) fn add_watch(&mut self, config: &PrimaryConfig) {
-        let watch = Watch::new(config, &mut self.peers, &mut self.state);
-        announce_monitored(&watch, &mut self.state);
-        self.watches.insert(watch.group.id, watch);
+    pub(crate) fn add_primary(&mut self, config: &PrimaryConfig) {
+        let watched = WatchedPrimary::new(config, &mut self.peers, &mut self.state);
+        announce_monitored(&watched, &mut self.state);
+        self.primaries.insert(watched.group.id, watched);
     }
 
     /// Stops watching a primary: closes its connections and forgets its state.
-    pub(crate) fn remove_watch(&mut self, id: PrimaryId) {
-        let (watch, _, state) = self.parts(id);
-        let group = &watch.group;
+    pub(crate) fn remove_primary(&mut self, id: PrimaryId) {
+        let (watched, _, state) = self.parts(id);
+        let group = &watched.group;
         group.emit(log_event::MINUS_MONITOR, ServerId::Primary, state);
         group.disconnect_all(state);
-        self.watches.remove(&id);
+        self.primaries.remove(&id);
         self.remove_idle_peers();
     }
 
     /// Forgets the replicas and sentinels of a primary, to discover them again.
-    pub(crate) fn reset_watch(&mut self, id: PrimaryId) {
-        let (watch, _, state) = self.parts(id);
-        watch.rediscover(state);
+    pub(crate) fn reset_primary(&mut self, id: PrimaryId) {
+        let (watched, _, state) = self.parts(id);
+        watched.rediscover(state);
         self.remove_idle_peers();
     }
 
@@ -250,8 +252,8 @@ impl Watcher {
         settings: Settings,
         changes: &[String],
     ) {
-        let (watch, _, state) = self.parts(id);
-        let group = &mut watch.group;
+        let (watched, _, state) = self.parts(id);
+        let group = &mut watched.group;
         group.set_settings(settings);
         for change in changes {
             group.emit_with(log_event::PLUS_SET, ServerId::Primary, change, state);
@@ -278,8 +280,8 @@ impl Watcher {
 }
 
 /// Emits `+monitor` for a primary that this sentinel has started to watch.
-fn announce_monitored(watch: &Watch, state: &mut SentinelState) {
-    let group = &watch.group;
+fn announce_monitored(watched: &WatchedPrimary, state: &mut SentinelState) {
+    let group = &watched.group;
     let more = format!(" quorum {}", group.settings().quorum);
     group.emit_with(log_event::PLUS_MONITOR, ServerId::Primary, &more, state);
 }

@@ -1,6 +1,6 @@
 //! Begins, advances and ends this sentinel's attempts to replace a primary, and decides when the next may begin.
 
-use super::Watch;
+use super::WatchedPrimary;
 use crate::address::Address;
 use crate::election::Urgency;
 use crate::failover::{Abort, Attempt, Cause, Retry, Step};
@@ -24,7 +24,7 @@ impl NextAttempt {
     pub(super) const NOW: Self = Self::At(Micros(0));
 }
 
-impl Watch {
+impl WatchedPrimary {
     /// Updates which servers and sentinels are down. Returns whether a failover must begin.
     pub(crate) fn detect_failure(&mut self, peers: &Peers, state: &mut SentinelState) -> bool {
         self.group.check_servers_down(state);

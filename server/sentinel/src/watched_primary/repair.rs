@@ -1,6 +1,6 @@
 //! Corrects replicas that act as a primary or follow another server, while no failover runs.
 
-use super::Watch;
+use super::WatchedPrimary;
 use crate::ids::ServerId;
 use crate::server_info::Role;
 use crate::state::SentinelState;
@@ -9,7 +9,7 @@ use dovetail_seam::log_event;
 /// How many hello periods to wait before reconfiguring a replica, because a hello may bring a newer configuration.
 const REPAIR_HELLOS: u64 = 4;
 
-impl Watch {
+impl WatchedPrimary {
     /// Sends REPLICAOF to a server whose INFO shows the wrong role or the wrong primary.
     pub(super) fn repair(&mut self, server: ServerId, state: &mut SentinelState) {
         if !self.is_primary_stable(state) {

@@ -1,10 +1,10 @@
 //! Learns from hellos which other sentinels watch which primaries, and keeps contact with these sentinels.
 
-use super::Watcher;
+use super::Monitor;
 use crate::hello::Hello;
 use crate::ids::{PeerId, PrimaryId, ServerId};
 use crate::node::Periods;
-use crate::watch::Watch;
+use crate::watched_primary::WatchedPrimary;
 use dovetail_seam::log_event::{self, LogEvent};
 use std::collections::BTreeSet;
 
@@ -12,26 +12,26 @@ use std::collections::BTreeSet;
 /// hellos of sentinels that do not exist.
 const SENTINELS_MAX: usize = 256;
 
-impl Watcher {
+impl Monitor {
     /// Applies a hello of another sentinel. Ignores malformed ones and those about primaries that this
     /// sentinel does not watch.
     pub(crate) fn on_hello(&mut self, text: &[u8]) {
         let Some(hello) = Hello::read(text).filter(|hello| hello.run_id != self.state.id) else {
             return;
         };
-        let Some(watch) = self.by_name(hello.primary.name.as_bytes()) else {
+        let Some(watched) = self.by_name(hello.primary.name.as_bytes()) else {
             return;
         };
-        let id = watch.group.id;
+        let id = watched.group.id;
         let Some(peer) = self.register_peer(id, &hello) else {
             return;
         };
 
-        let (watch, peers, state) = self.parts(id);
+        let (watched, peers, state) = self.parts(id);
         // In an edited configuration file, a primary's epoch may be newer than the sentinel's. The next failover
         // needs an epoch that is newer than both.
         state.adopt_epoch(hello.epoch.max(hello.primary.config_epoch));
-        watch.follow_hello(&hello.primary, peer, peers, state);
+        watched.follow_hello(&hello.primary, peer, peers, state);
     }
 
     /// Records that the sender of a hello watches the primary. Returns `None` if the primary has too many sentinels.
@@ -44,7 +44,7 @@ impl Watcher {
             self.remove_peer(other);
         }
 
-        let views = &self.watches[&id].election.views;
+        let views = &self.primaries[&id].election.views;
         if known.is_some_and(|peer| views.contains_key(&peer)) {
             return known;
         }
@@ -54,9 +54,9 @@ impl Watcher {
 
         let state = &mut self.state;
         let peer = self.peers.find_or_add(hello.run_id, &hello.address, state);
-        let (watch, peers, state) = self.parts(id);
-        watch.election.note_voter(peer, state.time());
-        let group = &watch.group;
+        let (watched, peers, state) = self.parts(id);
+        watched.election.note_voter(peer, state.time());
+        let group = &watched.group;
         group.emit_about_peer(log_event::PLUS_SENTINEL, &peers.by_id()[&peer], state);
         state.file.note_change();
         self.maintain_peer(peer);
@@ -76,9 +76,13 @@ impl Watcher {
         let host = &address.host;
         let port = address.port;
         let more = format!(" ip {host} port {port} for {}", hello.run_id);
-        for watch in self.watches.values().filter(|watch| is_shared(watch, peer)) {
+        for watched in self
+            .primaries
+            .values()
+            .filter(|watched| is_shared(watched, peer))
+        {
             let event = log_event::PLUS_SENTINEL_ADDRESS_SWITCH;
-            watch
+            watched
                 .group
                 .emit_with(event, ServerId::Primary, &more, state);
         }
@@ -88,15 +92,18 @@ impl Watcher {
     /// Forgets a sentinel whose address now belongs to another one.
     fn remove_peer(&mut self, peer: PeerId) {
         self.emit_for_peer(log_event::PLUS_SENTINEL_INVALID_ADDR, peer);
-        for watch in self.watches.values_mut() {
-            watch.election.views.remove(&peer);
+        for watched in self.primaries.values_mut() {
+            watched.election.views.remove(&peer);
         }
         self.remove_idle_peers();
     }
 
     /// All other sentinels that watch at least one of this sentinel's primaries.
     pub(super) fn all_voters(&self) -> BTreeSet<PeerId> {
-        let views = self.watches.values().map(|watch| &watch.election.views);
+        let views = self
+            .primaries
+            .values()
+            .map(|watched| &watched.election.views);
         views.flat_map(|views| views.keys().copied()).collect()
     }
 
@@ -107,17 +114,19 @@ impl Watcher {
     }
 
     /// The watched primaries that the sentinel `peer` watches, too.
-    pub(crate) fn shared_with(&self, peer: PeerId) -> impl Iterator<Item = &Watch> {
-        self.watches
+    pub(crate) fn shared_with(&self, peer: PeerId) -> impl Iterator<Item = &WatchedPrimary> {
+        self.primaries
             .values()
-            .filter(move |watch| is_shared(watch, peer))
+            .filter(move |watched| is_shared(watched, peer))
     }
 
     /// The timing for monitoring `peer`. It uses the shortest `down-after-milliseconds` of the primaries that both
     /// watch.
     pub(super) fn periods_of(&self, peer: PeerId) -> Periods {
         let shared = self.shared_with(peer);
-        let shortest = shared.map(|watch| watch.group.settings().down_after).min();
+        let shortest = shared
+            .map(|watched| watched.group.settings().down_after)
+            .min();
         Periods {
             down_after: shortest.unwrap_or(self.state.timers.down_after),
             info: None,
@@ -137,12 +146,16 @@ impl Watcher {
     /// Emits an event about another sentinel, once for each primary that both watch.
     fn emit_for_peer(&mut self, event: LogEvent, id: PeerId) {
         let peer = &self.peers.by_id()[&id];
-        for watch in self.watches.values().filter(|watch| is_shared(watch, id)) {
-            watch.group.emit_about_peer(event, peer, &mut self.state);
+        for watched in self
+            .primaries
+            .values()
+            .filter(|watched| is_shared(watched, id))
+        {
+            watched.group.emit_about_peer(event, peer, &mut self.state);
         }
     }
 }
 
-fn is_shared(watch: &Watch, peer: PeerId) -> bool {
-    watch.election.views.contains_key(&peer)
+fn is_shared(watched: &WatchedPrimary, peer: PeerId) -> bool {
+    watched.election.views.contains_key(&peer)
 }

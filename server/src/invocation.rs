@@ -1,4 +1,5 @@
-//! The command line: a configuration file, directives as options, `--version` and `--help`.
+//! Parses the arguments of the server into an `Invocation`: a configuration file, directives as
+//! options, `--version` and `--help`.
 
 use crate::{Backends, command_line, entrypoint};
 use anyhow::{Result, bail};

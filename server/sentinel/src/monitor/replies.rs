@@ -1,6 +1,6 @@
 //! Dispatches the events on the connections to servers and other sentinels.
 
-use super::Watcher;
+use super::Monitor;
 use crate::connections::{Arrival, PendingRequest};
 use crate::failover::FollowUp;
 use crate::ids::{NodeId, PeerId};
@@ -10,7 +10,7 @@ use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
 use dovetail_seam::poller::Event;
 
-impl Watcher {
+impl Monitor {
     /// Handles an event if it concerns a connection that this sentinel has opened. Returns any other event.
     pub(crate) fn filter_event<'e>(&mut self, event: Event<'e>) -> Option<Event<'e>> {
         let connections = &mut self.state.connections;
@@ -43,8 +43,8 @@ impl Watcher {
         let now = self.state.time();
         match self.state.connections.note_open(conn, now) {
             Some((NodeId::Server(id, server), kind)) => {
-                let (watch, _, state) = self.parts(id);
-                watch.on_connected_to(server, kind, state);
+                let (watched, _, state) = self.parts(id);
+                watched.on_connected_to(server, kind, state);
             }
             Some((NodeId::Peer(peer), kind)) => {
                 let periods = self.periods_of(peer);
@@ -87,14 +87,14 @@ impl Watcher {
             }
         };
 
-        let (watch, _, state) = self.parts(id);
-        match watch.on_server_reply(server, request, arrival.value, state) {
+        let (watched, _, state) = self.parts(id);
+        match watched.on_server_reply(server, request, arrival.value, state) {
             FollowUp::Nothing => return,
             FollowUp::Review => {}
             FollowUp::SavePromotion => {
                 self.save_state();
-                let (watch, peers, state) = self.parts(id);
-                watch.announce_promotion(peers, state);
+                let (watched, peers, state) = self.parts(id);
+                watched.announce_promotion(peers, state);
             }
         }
         self.to_review.insert(id);
@@ -107,8 +107,8 @@ impl Watcher {
             (PendingRequest::Auth, Some(node)) => node.log_refusal(value, state),
             (PendingRequest::DownReport(id), _) => {
                 // A client may have removed the primary since the request was sent.
-                if let Some(watch) = self.watches.get_mut(&id)
-                    && watch
+                if let Some(watched) = self.primaries.get_mut(&id)
+                    && watched
                         .election
                         .on_down_report(peer, value, &self.peers, state)
                 {

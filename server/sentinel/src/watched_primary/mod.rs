@@ -20,7 +20,7 @@ use dovetail_seam::log_event;
 
 /// Everything that a sentinel knows about one primary.
 #[derive(Debug)]
-pub(crate) struct Watch {
+pub(crate) struct WatchedPrimary {
     pub(crate) group: Group,
     pub(crate) election: Election,
     /// The failover that this sentinel is running for the primary, if there is one.
@@ -30,7 +30,7 @@ pub(crate) struct Watch {
     next_attempt: NextAttempt,
 }
 
-impl Watch {
+impl WatchedPrimary {
     /// Starts watching a primary, and the replicas and sentinels that `config` names.
     pub(crate) fn new(
         config: &PrimaryConfig,
@@ -119,7 +119,7 @@ impl Watch {
         }
     }
 
-    /// Handles a server's reply to a command, and returns what the watcher must do next.
+    /// Handles a server's reply to a command, and returns what the monitor must do next.
     pub(crate) fn on_server_reply(
         &mut self,
         server: ServerId,
@@ -224,7 +224,7 @@ impl Watch {
         self.group.emit(event, ServerId::Primary, state);
     }
 
-    /// Asserts that no epoch of this watch is newer than `epoch`, the sentinel's current epoch.
+    /// Asserts that no epoch of this primary is newer than `epoch`, the sentinel's current epoch.
     pub(crate) fn check_epochs(&self, epoch: u64) {
         let name = &self.group.name;
         let config_epoch = self.group.config_epoch;
