@@ -39,8 +39,8 @@ pub(crate) fn wanted(arguments: &[OsString]) -> Option<(&'static str, &[OsString
 }
 
 /// Replaces this process by another program. Returns only if that fails.
-pub(crate) fn run_other(words: &[OsString]) -> Result<()> {
-    let (program, arguments) = words.split_first().context("no program is named")?;
+pub(crate) fn run_other(args: &[OsString]) -> Result<()> {
+    let (program, arguments) = args.split_first().context("no program is named")?;
     let error = Command::new(program).args(arguments).exec();
     Err(error).with_context(|| program.to_string_lossy().into_owned())
 }
@@ -49,7 +49,7 @@ pub(crate) fn run_other(words: &[OsString]) -> Result<()> {
 mod tests {
     use super::*;
 
-    fn words(text: &str) -> Vec<OsString> {
+    fn args(text: &str) -> Vec<OsString> {
         text.split_whitespace().map(OsString::from).collect()
     }
 
@@ -70,15 +70,15 @@ mod tests {
             ),
         ] {
             let (program, rest) = started.split_once(' ').unwrap_or((started, ""));
-            let arguments = words(given);
-            let rest = words(rest);
+            let arguments = args(given);
+            let rest = args(rest);
             assert_eq!(wanted(&arguments), Some((program, &rest[..])), "{given}");
         }
     }
 
     #[test]
     fn another_program_runs_instead_of_the_server() {
-        let asked = words("dovetail-check /data/dump.rdb");
+        let asked = args("dovetail-check /data/dump.rdb");
         assert_eq!(wanted(&asked), None);
     }
 }

@@ -8,9 +8,9 @@ use clap::Parser as _;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-/// Prints the feed until something fails. `words` are the arguments from `--feed` on.
-pub(crate) fn run(words: Vec<OsString>, backends: &Backends) -> Result<ExitCode> {
-    let arguments = Arguments::parse_from(words);
+/// Prints the feed until something fails. `args` are the arguments from `--feed` on.
+pub(crate) fn run(args: Vec<OsString>, backends: &Backends) -> Result<ExitCode> {
+    let arguments = Arguments::parse_from(args);
     let kind = BrokerKind::of(&arguments.address);
     let built_in: &[(BrokerKind, Print)] = &[
         #[cfg(feature = "jetstream")]

@@ -68,11 +68,11 @@ struct Answer {
 /// Parses the command line of process 1, which is the server in a container. `None` if it runs another program.
 fn first_process() -> Option<Invocation> {
     let is_ours = fs::read_link("/proc/1/exe").ok()? == std::env::current_exe().ok()?;
-    let words = fs::read("/proc/1/cmdline").ok()?;
-    let words = words.strip_suffix(b"\0").unwrap_or(&words);
-    let words = words.split(|byte| *byte == 0);
-    let words = words.map(|word| OsString::from_vec(word.to_vec()));
-    is_ours.then(|| invocation::parse(words).ok()).flatten()
+    let args = fs::read("/proc/1/cmdline").ok()?;
+    let args = args.strip_suffix(b"\0").unwrap_or(&args);
+    let args = args.split(|byte| *byte == 0);
+    let args = args.map(|arg| OsString::from_vec(arg.to_vec()));
+    is_ours.then(|| invocation::parse(args).ok()).flatten()
 }
 
 /// Asks the server over TCP, or else over TLS, or else over its unix socket.

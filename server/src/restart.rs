@@ -24,7 +24,7 @@ pub(crate) fn pause() {
 pub(crate) struct Invoked {
     program: PathBuf,
     /// The name by which the program was called, and its arguments.
-    words: Vec<OsString>,
+    args: Vec<OsString>,
     /// The working directory, to which relative paths refer. The directive `dir` changes it.
     folder: PathBuf,
 }
@@ -32,13 +32,13 @@ pub(crate) struct Invoked {
 impl Invoked {
     /// Records how the program was started. Call this before the working directory changes. `None` if the start
     /// cannot be repeated, because standard input can be read only once.
-    pub(crate) fn with(words: &[OsString]) -> Option<Self> {
-        if words.iter().skip(1).any(|word| word == "-") {
+    pub(crate) fn with(args: &[OsString]) -> Option<Self> {
+        if args.iter().skip(1).any(|arg| arg == "-") {
             return None;
         }
         Some(Self {
             program: std::env::current_exe().ok()?,
-            words: words.to_vec(),
+            args: args.to_vec(),
             folder: std::env::current_dir().ok()?,
         })
     }
@@ -56,7 +56,7 @@ impl Invoked {
             0 => command.env_remove(PAUSE),
             millis => command.env(PAUSE, millis.to_string()),
         };
-        if let Some((name, arguments)) = self.words.split_first() {
+        if let Some((name, arguments)) = self.args.split_first() {
             command.arg0(name).args(arguments);
         }
         command.current_dir(&self.folder).exec()

@@ -319,8 +319,8 @@ mod tests {
     use super::*;
 
     /// The configuration of a server that was started like this.
-    fn configured<'w>(words: impl Iterator<Item = &'w &'w str>) -> Config {
-        match invocation::parse(words.map(OsString::from)) {
+    fn configured<'w>(args: impl Iterator<Item = &'w &'w str>) -> Config {
+        match invocation::parse(args.map(OsString::from)) {
             Ok(Invocation::Server(sources)) => {
                 config_file::load(&sources, &Backends::default())
                     .unwrap()
@@ -333,8 +333,8 @@ mod tests {
     #[test]
     fn the_log_names_what_keeps_other_machines_out() {
         let remedy = |options: &[&str]| {
-            let words = ["dovetail-server"].iter().chain(options);
-            remedy_for_others(&configured(words))
+            let args = ["dovetail-server"].iter().chain(options);
+            remedy_for_others(&configured(args))
         };
         let password = Some("a password with requirepass, or protected-mode no");
         assert_eq!(remedy(&[]), password);

@@ -158,8 +158,8 @@ fn read(lua: &Lua, fields: &FieldNames, wire: &mut Wire<'_>) -> mlua::Result<Val
             Ok(len) => string(wire.take(len)),
             Err(_) => Ok(Value::Boolean(false)),
         },
-        b'+' => one(&fields.ok, string(text)?),
-        b'-' => one(&fields.err, string(text)?),
+        b'+' => table_with(&fields.ok, string(text)?),
+        b'-' => table_with(&fields.err, string(text)?),
         b'*' | b'>' => match usize::try_from(integer(text)) {
             Ok(len) => {
                 let table = lua.create_table_with_capacity(len, 0)?;
@@ -173,9 +173,9 @@ fn read(lua: &Lua, fields: &FieldNames, wire: &mut Wire<'_>) -> mlua::Result<Val
         b'#' => Ok(Value::Boolean(text == b"t")),
         b',' => {
             let text = std::str::from_utf8(text).unwrap_or("0");
-            one(&fields.double, Value::Number(text.parse().unwrap_or(0.0)))
+            table_with(&fields.double, Value::Number(text.parse().unwrap_or(0.0)))
         }
-        b'(' => one(&fields.big_number, string(text)?),
+        b'(' => table_with(&fields.big_number, string(text)?),
         b'=' => {
             let whole = wire.take(usize::try_from(integer(text)).unwrap_or(0));
             debug_assert_eq!(
@@ -186,7 +186,7 @@ fn read(lua: &Lua, fields: &FieldNames, wire: &mut Wire<'_>) -> mlua::Result<Val
             let inner = lua.create_table_with_capacity(0, 2)?;
             inner.raw_set(&fields.format, string(whole.get(..3).unwrap_or_default())?)?;
             inner.raw_set(&fields.string, string(whole.get(4..).unwrap_or_default())?)?;
-            one(&fields.verbatim, Value::Table(inner))
+            table_with(&fields.verbatim, Value::Table(inner))
         }
         b'%' | b'~' | b'|' => {
             let len = usize::try_from(integer(text)).unwrap_or(0);
@@ -203,8 +203,8 @@ fn read(lua: &Lua, fields: &FieldNames, wire: &mut Wire<'_>) -> mlua::Result<Val
             }
 
             match kind {
-                b'%' => one(&fields.map, Value::Table(inner)),
-                b'~' => one(&fields.set, Value::Table(inner)),
+                b'%' => table_with(&fields.map, Value::Table(inner)),
+                b'~' => table_with(&fields.set, Value::Table(inner)),
                 // Skip the attribute, and read the reply after it.
                 _ => read(lua, fields, wire),
             }

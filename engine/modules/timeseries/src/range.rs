@@ -119,7 +119,7 @@ impl<'s> Visible<'s> {
             let _flow = pass(&mut vec![latest]);
         }
         self.samples
-            .scan_with(self.cold, (from, to), order, &mut pass);
+            .scan_with(self.cold, from, to, order, &mut pass);
         if let (Some(latest), Order::OldestFirst) = (latest, order) {
             let _flow = pass(&mut vec![latest]);
         }
@@ -133,9 +133,9 @@ impl<'s> Visible<'s> {
             return 0;
         };
         let mut len = chunks.map(Chunk::len).sum();
-        let span = (from, first.last().time);
+        let to = first.last().time;
         self.samples
-            .scan_with(self.cold, span, Order::OldestFirst, &mut |batch| {
+            .scan_with(self.cold, from, to, Order::OldestFirst, &mut |batch| {
                 len += batch.len();
                 ControlFlow::Continue(())
             });

@@ -117,11 +117,12 @@ impl Rule {
         )
     }
 
-    /// Takes note that the samples of `source` from `from` to `to` were removed. `newest` is the time of the newest
-    /// sample before that.
+    /// Handles the removal of the samples of `source` from `from` to `to`, and returns the changes that
+    /// the destination needs. `newest` is the time of the newest sample before the removal.
     pub(crate) fn removed(
         &mut self,
-        (from, to): (u64, u64),
+        from: u64,
+        to: u64,
         newest: u64,
         source: Visible<'_>,
     ) -> Vec<Update> {

@@ -317,14 +317,15 @@ impl Samples {
 
     /// Passes `visit` the samples from `from` to `to`, one chunk at a time.
     pub(crate) fn scan(&self, from: u64, to: u64, order: Order, visit: Visit<'_>) {
-        self.scan_with(None, (from, to), order, visit);
+        self.scan_with(None, from, to, order, visit);
     }
 
     /// Like [`Self::scan`]. `cold` reads the cold chunks, and the scan ends if that fails.
     pub(crate) fn scan_with(
         &self,
         cold: Option<&ColdReads>,
-        (from, to): (u64, u64),
+        from: u64,
+        to: u64,
         order: Order,
         visit: Visit<'_>,
     ) {

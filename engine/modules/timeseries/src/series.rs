@@ -178,7 +178,7 @@ impl Series {
         let removed = self.samples.remove(from, to);
         for rule in self.rules.iter_mut().filter(|_| removed > 0) {
             let source = Visible::new(&self.samples, self.retention);
-            for update in rule.removed((from, to), newest, source) {
+            for update in rule.removed(from, to, newest, source) {
                 updates.push((rule.destination.clone(), update));
             }
         }

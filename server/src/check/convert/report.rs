@@ -46,7 +46,7 @@ pub(crate) struct Contents {
 impl Contents {
     /// Counts data that is left out of the key or function library named `key`. Returns whether the omission needs
     /// the user's consent.
-    pub(super) fn leave_out(&mut self, (what, elements): (Omission, u64), key: &[u8]) -> bool {
+    pub(super) fn leave_out(&mut self, what: Omission, elements: u64, key: &[u8]) -> bool {
         let row = self.left_out.entry(what).or_default();
         row.elements += elements;
         row.keys += 1;

@@ -154,14 +154,14 @@ impl<'r> Converter<'r> {
             self.contents.libraries += 1;
             return self.writer.function(source);
         }
-        self.leave_out((Omission::Functions, 1), library_name(source));
+        self.leave_out(Omission::Functions, 1, library_name(source));
         Ok(())
     }
 
     /// Counts data that is left out. If the user has not agreed to the loss, stops writing: the output will be
     /// discarded.
-    fn leave_out(&mut self, omission: (Omission, u64), name: &[u8]) {
-        let is_loss = self.contents.leave_out(omission, name);
+    fn leave_out(&mut self, what: Omission, elements: u64, name: &[u8]) {
+        let is_loss = self.contents.leave_out(what, elements, name);
         if is_loss && !self.request.allows_loss {
             self.writer.sink().discard();
         }
@@ -249,8 +249,8 @@ impl<'r> Converter<'r> {
         }
 
         drop(stored.remove());
-        if let Some(omission) = omission {
-            self.leave_out(omission, loaded.key);
+        if let Some((what, elements)) = omission {
+            self.leave_out(what, elements, loaded.key);
         }
         Ok(())
     }

@@ -139,7 +139,7 @@ fn merge_overlapping(ranges: &mut Vec<Range<usize>>) {
     });
 }
 
-/// What happens at some time in a series.
+/// The kind of change that a command makes at one timestamp of a series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Change {
     /// A sample is added after all others.

@@ -54,7 +54,7 @@ impl Stop {
     }
 }
 
-/// What a document raises the limits for.
+/// The kind of work for which a large document raises the limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Allowance {
     Values,
@@ -171,7 +171,7 @@ impl PathBudget {
 
 /// The size of a value with its descendants, in bytes. It does not depend on their encoding.
 struct Size {
-    /// What a match for each value takes.
+    /// The memory needed if every value is a match.
     matches: usize,
     /// Strings and names.
     text: usize,
@@ -195,7 +195,8 @@ impl Size {
     }
 }
 
-/// What the evaluation of one path in one document takes from a [`PathBudget`]. Its memory is given back at the end.
+/// The share of a [`PathBudget`] that the evaluation of one path in one document uses. Its memory is
+/// given back at the end.
 pub(super) struct Account<'b, N> {
     budget: &'b PathBudget,
     root: N,
