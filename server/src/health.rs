@@ -2,8 +2,8 @@
 //! container image has no other program that could do this.
 
 use crate::backends::Backends;
-use crate::cli::{self, Invocation, Question, Sources};
 use crate::config_file;
+use crate::invocation::{self, Invocation, Question, Sources};
 use crate::listeners::Bind;
 use crate::sentinel;
 use anyhow::{Context as _, Result, anyhow, bail};
@@ -68,11 +68,11 @@ struct Answer {
 /// Parses the command line of process 1, which is the server in a container. `None` if it runs another program.
 fn first_process() -> Option<Invocation> {
     let is_ours = fs::read_link("/proc/1/exe").ok()? == std::env::current_exe().ok()?;
-    let words = fs::read("/proc/1/cmdline").ok()?;
-    let words = words.strip_suffix(b"\0").unwrap_or(&words);
-    let words = words.split(|byte| *byte == 0);
-    let words = words.map(|word| OsString::from_vec(word.to_vec()));
-    is_ours.then(|| cli::parse(words).ok()).flatten()
+    let args = fs::read("/proc/1/cmdline").ok()?;
+    let args = args.strip_suffix(b"\0").unwrap_or(&args);
+    let args = args.split(|byte| *byte == 0);
+    let args = args.map(|arg| OsString::from_vec(arg.to_vec()));
+    is_ours.then(|| invocation::parse(args).ok()).flatten()
 }
 
 /// Asks the server over TCP, or else over TLS, or else over its unix socket.
@@ -137,6 +137,7 @@ fn ping(config: &Config, mut socket: impl Read + Write) -> Result<Answer> {
     request.extend_from_slice(b"*1\r\n$4\r\nPING\r\n");
     request.extend_from_slice(b"*2\r\n$4\r\nINFO\r\n$11\r\nreplication\r\n");
     socket.write_all(&request)?;
+
     let mut replies = BufReader::new(socket.take(REPLY_BYTES_MAX));
     let mut reply = String::new();
     if !password.is_empty() {
@@ -148,6 +149,8 @@ fn ping(config: &Config, mut socket: impl Read + Write) -> Result<Answer> {
     if pong.is_empty() {
         bail!("the server has closed the connection");
     }
+
+    // The reply to INFO is a bulk string. After an error there is no length, and nothing more to read.
     let mut length = String::new();
     replies.read_line(&mut length)?;
     let length = length

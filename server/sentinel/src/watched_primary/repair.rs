@@ -1,6 +1,6 @@
 //! Corrects replicas that act as a primary or follow another server, while no failover runs.
 
-use super::Watch;
+use super::WatchedPrimary;
 use crate::ids::ServerId;
 use crate::server_info::Role;
 use crate::state::SentinelState;
@@ -9,7 +9,7 @@ use dovetail_seam::log_event;
 /// How many hello periods to wait before reconfiguring a replica, because a hello may bring a newer configuration.
 const REPAIR_HELLOS: u64 = 4;
 
-impl Watch {
+impl WatchedPrimary {
     /// Sends REPLICAOF to a server whose INFO shows the wrong role or the wrong primary.
     pub(super) fn repair(&mut self, server: ServerId, state: &mut SentinelState) {
         if !self.is_primary_stable(state) {
@@ -20,6 +20,7 @@ impl Watch {
         let ServerId::Replica(id) = server else {
             return;
         };
+
         let wait = state.timers.publish_period.times(REPAIR_HELLOS);
         let has_settled_role = node.is_up() && state.since(node.role_since) > wait;
         // The primary of a linearizable shard may need this replica in order to serve.
@@ -35,6 +36,7 @@ impl Watch {
             Role::Replica if needs_fix => log_event::PLUS_FIX_SLAVE_CONFIG,
             _ => return,
         };
+
         let primary = Some(ServerId::Primary);
         if self.group.send_replicaof(server, primary, state) {
             self.group.emit(event, server, state);

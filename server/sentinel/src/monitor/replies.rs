@@ -1,6 +1,6 @@
 //! Dispatches the events on the connections to servers and other sentinels.
 
-use super::Watcher;
+use super::Monitor;
 use crate::connections::{Arrival, PendingRequest};
 use crate::failover::FollowUp;
 use crate::ids::{NodeId, PeerId};
@@ -10,7 +10,7 @@ use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
 use dovetail_seam::poller::Event;
 
-impl Watcher {
+impl Monitor {
     /// Handles an event if it concerns a connection that this sentinel has opened. Returns any other event.
     pub(crate) fn filter_event<'e>(&mut self, event: Event<'e>) -> Option<Event<'e>> {
         let connections = &mut self.state.connections;
@@ -23,6 +23,7 @@ impl Watcher {
             | Event::Drained { conn } => connections.outbound.ticket_of(*conn),
             _ => None,
         };
+
         match (event, ticket) {
             (Event::Connected { conn, result }, _) => match result {
                 Ok(()) => self.on_connected(conn),
@@ -42,8 +43,8 @@ impl Watcher {
         let now = self.state.time();
         match self.state.connections.note_open(conn, now) {
             Some((NodeId::Server(id, server), kind)) => {
-                let (watch, _, state) = self.parts(id);
-                watch.on_connected_to(server, kind, state);
+                let (watched, _, state) = self.parts(id);
+                watched.on_connected_to(server, kind, state);
             }
             Some((NodeId::Peer(peer), kind)) => {
                 let periods = self.periods_of(peer);
@@ -72,22 +73,28 @@ impl Watcher {
         }
     }
 
+    /// Handles a value that a node has sent: a pub/sub message, or the reply to a request.
     fn on_arrival(&mut self, arrival: Arrival) {
         let Some(request) = arrival.request else {
-            return self.on_message(&arrival.value);
+            self.on_message(&arrival.value);
+            return;
         };
         let (id, server) = match arrival.from {
             NodeId::Server(id, server) => (id, server),
-            NodeId::Peer(peer) => return self.on_peer_reply(peer, request, &arrival.value),
+            NodeId::Peer(peer) => {
+                self.on_peer_reply(peer, request, &arrival.value);
+                return;
+            }
         };
-        let (watch, _, state) = self.parts(id);
-        match watch.on_server_reply(server, request, arrival.value, state) {
+
+        let (watched, _, state) = self.parts(id);
+        match watched.on_server_reply(server, request, arrival.value, state) {
             FollowUp::Nothing => return,
             FollowUp::Review => {}
             FollowUp::SavePromotion => {
                 self.save_state();
-                let (watch, peers, state) = self.parts(id);
-                watch.announce_promotion(peers, state);
+                let (watched, peers, state) = self.parts(id);
+                watched.announce_promotion(peers, state);
             }
         }
         self.to_review.insert(id);
@@ -100,8 +107,11 @@ impl Watcher {
             (PendingRequest::Auth, Some(node)) => node.log_refusal(value, state),
             (PendingRequest::DownReport(id), _) => {
                 // A client may have removed the primary since the request was sent.
-                let election = self.watches.get_mut(&id).map(|watch| &mut watch.election);
-                if election.is_some_and(|it| it.on_down_report(peer, value, &self.peers, state)) {
+                if let Some(watched) = self.primaries.get_mut(&id)
+                    && watched
+                        .election
+                        .on_down_report(peer, value, &self.peers, state)
+                {
                     self.to_review.insert(id);
                 }
             }

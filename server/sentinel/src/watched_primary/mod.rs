@@ -20,7 +20,7 @@ use dovetail_seam::log_event;
 
 /// Everything that a sentinel knows about one primary.
 #[derive(Debug)]
-pub(crate) struct Watch {
+pub(crate) struct WatchedPrimary {
     pub(crate) group: Group,
     pub(crate) election: Election,
     /// The failover that this sentinel is running for the primary, if there is one.
@@ -30,7 +30,7 @@ pub(crate) struct Watch {
     next_attempt: NextAttempt,
 }
 
-impl Watch {
+impl WatchedPrimary {
     /// Starts watching a primary, and the replicas and sentinels that `config` names.
     pub(crate) fn new(
         config: &PrimaryConfig,
@@ -42,12 +42,14 @@ impl Watch {
         for address in &config.replicas {
             group.add_replica(ReplicaId(state.next_id()), address.clone(), now);
         }
+
         let mut election = Election::new(config.leader_epoch);
         for (run_id, address) in &config.peers {
             if *run_id != state.id {
                 election.note_voter(peers.find_or_add(run_id, address, state), now);
             }
         }
+
         Self {
             group,
             election,
@@ -81,7 +83,7 @@ impl Watch {
             settings: group.settings().clone(),
             config_epoch: group.config_epoch,
             leader_epoch: self.election.own_vote.epoch,
-            replicas: others.filter(|it| *it != address).cloned().collect(),
+            replicas: others.filter(|other| *other != address).cloned().collect(),
             peers: voters.map(entry).collect(),
         }
     }
@@ -117,7 +119,7 @@ impl Watch {
         }
     }
 
-    /// Handles a server's reply to a command, and returns what the watcher must do next.
+    /// Handles a server's reply to a command, and returns what the monitor must do next.
     pub(crate) fn on_server_reply(
         &mut self,
         server: ServerId,
@@ -129,6 +131,7 @@ impl Watch {
         if request.logs_errors() {
             group.node(server).log_refusal(&value, state);
         }
+
         let result = match (request, &mut self.attempt) {
             (PendingRequest::Ping, _) => {
                 group.apply_pong(server, &value, state);
@@ -182,6 +185,7 @@ impl Watch {
         state: &mut SentinelState,
     ) {
         self.election.note_voter(from, state.time());
+
         let to = &about.address;
         if about.config_epoch > self.group.config_epoch {
             self.group.config_epoch = about.config_epoch;
@@ -220,7 +224,7 @@ impl Watch {
         self.group.emit(event, ServerId::Primary, state);
     }
 
-    /// Asserts that no epoch of this watch is newer than `epoch`, the sentinel's current epoch.
+    /// Asserts that no epoch of this primary is newer than `epoch`, the sentinel's current epoch.
     pub(crate) fn check_epochs(&self, epoch: u64) {
         let name = &self.group.name;
         let config_epoch = self.group.config_epoch;
