@@ -13,6 +13,7 @@ use crate::sys::cpus::{self, Part};
 use crate::sys::process::{self, Exit, Forked, PipeMode};
 use crate::sys::{Fd, clock, file, retry_interrupted, signal};
 use dovetail_base::Micros;
+use dovetail_seam::error::{ErrorKind, SeamError};
 use dovetail_seam::host::{ChildEnd, ChildProgress, HostError, Job, Output, ProgressReporter};
 use dovetail_seam::poller::{SystemError, Wake};
 use rustix::pipe::fcntl_setpipe_size;
@@ -27,6 +28,7 @@ use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 /// The size of a progress message. It has three `u64`: keys written, private memory in bytes, and the time.
 const MESSAGE_BYTES: usize = 24;
 /// A message with this value in its key count field reports a failure. No real count is this high.
+/// The time field then has the index in [`ErrorKind::ALL`], and the text of the error follows.
 const FAILURE_MARK: u64 = u64::MAX;
 /// Shortest time between two progress messages.
 const PROGRESS_EVERY: Micros = Micros::from_millis(100);
@@ -59,7 +61,7 @@ struct RunningChild {
     pipe: Fd,
     received: Vec<u8>,
     facts: ChildProgress,
-    failure: Option<String>,
+    failure: Option<SeamError>,
     /// Receives the chunks of the child's output. `None` if the child has no output pipe, or the pipe has ended.
     output: Option<OutputQueue>,
     /// The exit status, once the child has ended. Its process id may then belong to another process.
@@ -102,26 +104,28 @@ impl Child {
     /// When a child is running already, or processes, memory or descriptors have run out.
     pub fn start(&mut self, job: &mut Job<'_>, output: Output) -> Result<(u64, u32), HostError> {
         if self.running.is_some() {
-            return Err(HostError("a child process is running already".to_owned()));
+            return Err(HostError::new(
+                ErrorKind::Locked,
+                "a child process is running already",
+            ));
         }
-        let refused = |fault: SystemError| HostError(fault.to_string());
-        let (pipe, progress) = process::pipe(PipeMode::NonBlocking).map_err(refused)?;
+        let (pipe, progress) = process::pipe(PipeMode::NonBlocking)?;
         let output = match output {
             Output::None => None,
-            Output::Piped => Some(process::pipe(PipeMode::Blocking).map_err(refused)?),
+            Output::Piped => Some(process::pipe(PipeMode::Blocking)?),
         };
         let begun = clock::monotonic();
         let parent = std::process::id();
-        match process::fork().map_err(refused)? {
+        match process::fork()? {
             Forked::Parent(pid) => {
                 let stopped = clock::monotonic().minus(begun);
                 drop(progress);
                 let output = output.map(|(from, _)| read_in_thread(from, self.wake.clone()));
                 let output = output.transpose().map_err(|why| {
                     kill_and_reap(pid);
-                    HostError(format!(
-                        "cannot start the thread that reads the child's output: {why}"
-                    ))
+                    let message =
+                        format!("cannot start the thread that reads the child's output: {why}");
+                    HostError::io(message, why)
                 })?;
                 self.running = Some(RunningChild {
                     pid,
@@ -183,11 +187,13 @@ impl Child {
             Some(Ok(Exit::Code(0))) => ChildEnd::Done,
             Some(Ok(Exit::Signal(signal))) => ChildEnd::Killed(signal),
             Some(Ok(Exit::Code(code))) => {
-                let why = running.failure.take();
-                ChildEnd::Failed(why.unwrap_or_else(|| format!("the child ended with code {code}")))
+                let unreported =
+                    || SeamError::new(ErrorKind::Io, format!("the child ended with code {code}"));
+                ChildEnd::Failed(running.failure.take().unwrap_or_else(unreported))
             }
             Some(Err(fault)) => {
-                ChildEnd::Failed(format!("cannot get the child's exit status: {fault}"))
+                let message = format!("cannot get the child's exit status: {fault}");
+                ChildEnd::Failed(SeamError::system(message, fault))
             }
         };
         self.running = None;
@@ -229,8 +235,9 @@ impl RunningChild {
                 u64::from_le_bytes(bytes.expect("a message has three words"))
             };
             if word(0) == FAILURE_MARK {
-                let text = String::from_utf8_lossy(rest).into_owned();
-                self.failure = Some(text);
+                let kind = (0..).zip(ErrorKind::ALL).find(|&(code, _)| code == word(2));
+                let kind = kind.map_or(ErrorKind::Io, |(_, &kind)| kind);
+                self.failure = Some(SeamError::new(kind, String::from_utf8_lossy(rest)));
                 return;
             }
             let peak = self.facts.cow_bytes[1].max(word(1));
@@ -314,12 +321,18 @@ fn run_child(parent: u32, progress: &Fd, output: Option<Fd>, job: &mut Job<'_>) 
     };
     let mut disk = SystemDisk::new();
     let done = catch_unwind(AssertUnwindSafe(|| job(&mut disk, &mut reporter)));
-    let done = done.unwrap_or_else(|_| Err("the child process panicked".to_owned()));
+    let done =
+        done.unwrap_or_else(|_| Err(SeamError::new(ErrorKind::Io, "the child process panicked")));
     reporter.measure_memory();
     reporter.send_progress();
     if let Err(why) = &done {
-        let text = &why.as_bytes()[..why.len().min(FAILURE_TEXT_BYTES)];
-        reporter.write_message(FAILURE_MARK, 0, text);
+        let code = ErrorKind::ALL
+            .iter()
+            .take_while(|&&kind| kind != why.kind())
+            .count();
+        let text = why.message().as_bytes();
+        let text = &text[..text.len().min(FAILURE_TEXT_BYTES)];
+        reporter.write_message(FAILURE_MARK, code as u64, text);
     }
     process::exit_now(i32::from(done.is_err()))
 }
@@ -387,11 +400,11 @@ impl ProgressReporter for PipeReporter<'_> {
         true
     }
 
-    fn send(&mut self, bytes: &[u8]) -> Result<(), String> {
+    fn send(&mut self, bytes: &[u8]) -> Result<(), SeamError> {
         let to = self
             .output
-            .ok_or("the job was started without an output pipe")?;
-        file::write_all(to.as_fd(), bytes).map_err(|fault| fault.to_string())
+            .ok_or_else(|| SeamError::unsupported("the job was started without an output pipe"))?;
+        file::write_all(to.as_fd(), bytes).map_err(SeamError::from)
     }
 }
 
@@ -426,11 +439,12 @@ mod tests {
     #[test]
     fn failed_job_reports_its_reason() {
         let mut child = Child::default();
-        let job = &mut |_: &mut dyn Disk, _: &mut dyn ProgressReporter| Err("no room".to_owned());
+        let error = SeamError::new(ErrorKind::UnreadableValue, "no value");
+        let job = &mut |_: &mut dyn Disk, _: &mut dyn ProgressReporter| Err(error.clone());
         child.start(job, Output::None).unwrap();
         assert!(child.start(&mut |_, _| Ok(()), Output::None).is_err());
         let (_, end) = end_of(&mut child);
-        assert_eq!(end, ChildEnd::Failed("no room".to_owned()));
+        assert_eq!(end, ChildEnd::Failed(error));
     }
 
     #[test]

@@ -9,8 +9,9 @@ use crate::child::{OutputQueue, become_child, kill_and_reap, read_in_thread};
 use crate::sys::process::{self, Forked, PipeMode};
 use crate::sys::{Fd, clock, failed, file, retry_interrupted};
 use dovetail_base::{ConnId, Now};
+use dovetail_seam::error::ErrorKind;
 use dovetail_seam::host::{Conversation, DebugFork, DebugOutput, HostError};
-use dovetail_seam::poller::{SystemError, Wake};
+use dovetail_seam::poller::Wake;
 use rustix::fs::{OFlags, fcntl_setfl};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
@@ -64,17 +65,16 @@ impl DebugChildren {
     ) -> Result<DebugFork, HostError> {
         if self.running.len() == CHILDREN_MAX {
             let why = format!("{CHILDREN_MAX} scripts are being debugged already");
-            return Err(HostError(why));
+            return Err(HostError::new(ErrorKind::Exhausted, why));
         }
-        let refused = |fault: SystemError| HostError(fault.to_string());
-        let (from_server, to_child) = process::pipe(PipeMode::NonBlocking).map_err(refused)?;
-        let (from_child, to_server) = process::pipe(PipeMode::Blocking).map_err(refused)?;
+        let (from_server, to_child) = process::pipe(PipeMode::NonBlocking)?;
+        let (from_child, to_server) = process::pipe(PipeMode::Blocking)?;
         // Only the child blocks: its end of the pipe loses `O_NONBLOCK`.
         let blocking = fcntl_setfl(&from_server, OFlags::empty());
-        blocking.map_err(failed("fcntl")).map_err(refused)?;
+        blocking.map_err(failed("fcntl"))?;
         let begun = clock::monotonic();
         let parent = std::process::id();
-        match process::fork().map_err(refused)? {
+        match process::fork()? {
             Forked::Child => {
                 // Close the parent's ends here: otherwise `become_child` would close descriptors that an `Fd` still
                 // owns.
@@ -92,7 +92,7 @@ impl DebugChildren {
                 let output = read_in_thread(from_child, Some(Arc::clone(&self.wake)));
                 let output = output.map_err(|error| {
                     kill_and_reap(pid);
-                    HostError(error.to_string())
+                    HostError::io(error.to_string(), error)
                 })?;
                 self.running.push(DebugChild {
                     client,

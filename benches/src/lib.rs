@@ -97,15 +97,7 @@ impl Lab {
         touch: Touch,
         open: fn(PolicySettings) -> Box<dyn EvictionPolicy>,
     ) -> Self {
-        self.policy_entry(PolicyEntry {
-            name,
-            volatile_only: false,
-            touch,
-            enters: false,
-            admits: false,
-            weighs: false,
-            open,
-        })
+        self.policy_entry(PolicyEntry::new(name, open).touch(touch))
     }
 
     /// Like [`Self::policy`], for a policy that must see each new key, or the size of each key.
@@ -129,20 +121,20 @@ impl Lab {
         name: &'static str,
         open: fn(SharedDisk, &Settings) -> Box<dyn Persistence>,
     ) -> Self {
-        self.with(|backends| backends.with_persistence(PersistenceEntry { name, open }))
+        self.with(|backends| backends.with_persistence(PersistenceEntry::new(name, open)))
     }
 
     /// Adds an acknowledgement policy: `compare ack=quorum,NAME`. `open` gets the number of copies, including that
     /// of the primary.
     #[must_use]
     pub fn ack(self, name: &'static str, open: fn(u32) -> Box<dyn AckPolicy>) -> Self {
-        self.with(|backends| backends.with_ack_policy(AckPolicyEntry { name, open }))
+        self.with(|backends| backends.with_ack_policy(AckPolicyEntry::new(name, open)))
     }
 
     /// Adds a replication link: `compare link=none,NAME`.
     #[must_use]
     pub fn link(self, name: &'static str, open: OpenLink) -> Self {
-        self.with(|backends| backends.with_link(LinkEntry { name, open }))
+        self.with(|backends| backends.with_link(LinkEntry::new(name, open)))
     }
 
     /// Adds a store for cold values: `compare cold=log,NAME`.

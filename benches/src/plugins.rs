@@ -90,10 +90,7 @@ mod tests {
 
     #[test]
     fn a_backend_cannot_have_a_name_that_the_benchmarks_use() {
-        let entry = AckPolicyEntry {
-            name: WAIT,
-            ..ASYNCHRONOUS
-        };
+        let entry = AckPolicyEntry::new(WAIT, ASYNCHRONOUS.open);
         let backends = Backends::default().with_ack_policy(entry).unwrap();
         let error = check_names(&backends).unwrap_err().to_string();
         assert_eq!(error, "ack 'wait' exists already: choose another name");

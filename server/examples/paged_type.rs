@@ -41,13 +41,7 @@ struct Journal {
 const ENTRY_BYTES: usize = size_of::<Entry>() + Page::MEMORY_BYTES;
 const NAME: TypeName = TypeName::new("journal-1");
 
-static JOURNAL: ModuleType = ModuleType {
-    name: NAME,
-    versions: 1..=1,
-    load,
-    unpack: None,
-    load_directory: Some(load_directory),
-};
+static JOURNAL: ModuleType = ModuleType::new(NAME, 1..=1, load).load_directory(load_directory);
 
 impl Journal {
     fn push(&mut self, text: Vec<u8>) {

@@ -116,7 +116,7 @@ impl Assembly {
             watchdog: Watchdog::new(event_loop.host.heartbeat.clone(), sockets.waker()),
             tls: Arc::clone(&event_loop.host.tls),
         };
-        host.watch(&config).map_err(|error| anyhow!(error.0))?;
+        host.watch(&config).map_err(|error| anyhow!("{error}"))?;
         host.show_title(&config);
         // A failure is logged and otherwise ignored: the server works with any out-of-memory score.
         let _ignored = host.apply_oom_score(&config);

@@ -25,11 +25,20 @@ pub type OpenLink = fn(Arc<Waker>) -> std::io::Result<Box<dyn ReplicationLink>>;
 
 /// A replication link that the directive `replication-link` can name.
 #[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
 pub struct LinkEntry {
     /// The value of the directive.
     pub name: &'static str,
     /// Opens the link when the server starts.
     pub open: OpenLink,
+}
+
+impl LinkEntry {
+    /// The link that `replication-link NAME` selects.
+    #[must_use]
+    pub const fn new(name: &'static str, open: OpenLink) -> Self {
+        Self { name, open }
+    }
 }
 
 /// Why a backend cannot be registered.
@@ -76,7 +85,7 @@ impl std::error::Error for BackendError {}
 /// use dovetail_seam::replication::{ASYNCHRONOUS, AckPolicyEntry};
 /// use dovetail_server::Backends;
 ///
-/// let mine = AckPolicyEntry { name: "mine", ..ASYNCHRONOUS };
+/// let mine = AckPolicyEntry::new("mine", ASYNCHRONOUS.open);
 /// let backends = Backends::default().with_ack_policy(mine)?;
 /// // A server that `main_with` or `Server::start_with` runs now takes `CONFIG SET replication-mode mine`.
 /// assert!(backends.with_ack_policy(mine).is_err());
@@ -327,10 +336,7 @@ mod tests {
     use dovetail_config::{render_default_conf, render_markdown};
 
     fn with_policy(name: &'static str) -> Result<Backends, BackendError> {
-        Backends::default().with_eviction_policy(PolicyEntry {
-            name,
-            ..POLICIES[0]
-        })
+        Backends::default().with_eviction_policy(PolicyEntry::new(name, POLICIES[0].open))
     }
 
     #[test]

@@ -108,7 +108,7 @@ impl NodeHost {
         }
         let path = self.path.display();
         done.result
-            .map_err(|error| HostError(format!("{path}: {}", reason(&error))))
+            .map_err(|error| HostError::io(format!("{path}: {}", reason(&error)), error))
     }
 
     /// Starts a background job that writes the journal's latest version to `nodes.conf`. If that file is already up

@@ -113,7 +113,7 @@ pub(crate) fn reason(error: &io::Error) -> String {
 
 /// The error for the engine, with the system's error message.
 pub(crate) fn host_error(error: io::Error) -> HostError {
-    HostError(reason(&error))
+    HostError::io(reason(&error), error)
 }
 
 pub(crate) fn read_acl_file(path: &[u8]) -> Result<Vec<u8>, HostError> {

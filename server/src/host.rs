@@ -25,6 +25,7 @@ use dovetail_backends::sys::{alloc, clock, entropy, process as system, signal};
 use dovetail_base::{ConnId, Endpoint, ListenerId, Micros};
 use dovetail_config::Config;
 use dovetail_seam::disk::Disk;
+use dovetail_seam::error::ErrorKind;
 use dovetail_seam::host::{
     AllocatorHost, AllocatorRequest, AllocatorValue, ChildEnd, ChildProgress, ConfigHost,
     DebugFork, DebugOutput, ForkHost, HostError, Job, LogHost, Lookup, NetworkHost, Output,
@@ -115,7 +116,10 @@ impl ServerHost {
         self.oom_score.apply(config, process).map_err(|why| {
             let line = format!("Unable to write oom_score_adj: {why}");
             self.log.line(log_event::OOM_SCORE_FAILED, &line);
-            HostError("Failed to set current oom_score_adj. Check server logs.".to_owned())
+            HostError::new(
+                ErrorKind::Io,
+                "Failed to set current oom_score_adj. Check server logs.",
+            )
         })
     }
 
@@ -141,10 +145,13 @@ impl ServerHost {
             return Ok(());
         }
         process::raise_descriptors(config).map_err(|possible| {
-            HostError(format!(
-                "The operating system is not able to handle the specified number of clients, \
+            HostError::new(
+                ErrorKind::Exhausted,
+                format!(
+                    "The operating system is not able to handle the specified number of clients, \
                  try with {possible}"
-            ))
+                ),
+            )
         })
     }
 }
@@ -253,7 +260,7 @@ impl ProcessHost for ServerHost {
     }
 
     fn secure_random(&mut self, bytes: &mut [u8]) -> Result<(), HostError> {
-        entropy::fill(bytes).map_err(|error| HostError(error.to_string()))
+        entropy::fill(bytes).map_err(HostError::from)
     }
 
     fn sleep(&mut self, micros: u64) {
@@ -292,7 +299,7 @@ impl ProcessHost for ServerHost {
         let Some(invoked) = &self.invoked else {
             let why = "this server cannot start again: it is a part of another program, or has read its \
                        configuration from standard input";
-            return HostError(why.to_owned());
+            return HostError::unsupported(why);
         };
         if let Err(error) = invoked.check() {
             return config_file::host_error(error);
@@ -424,7 +431,8 @@ impl ForkHost for ServerHost {
 
 impl NetworkHost for ServerHost {
     fn choose_poller(&mut self, name: &str) -> Result<&'static str, HostError> {
-        let chosen = choose(self.pollers, name).map_err(|why| HostError(why.to_string()))?;
+        let chosen =
+            choose(self.pollers, name).map_err(|why| HostError::unsupported(why.to_string()))?;
         check_room(chosen.entry.name, process::descriptors_in_use())?;
         let line = format!("Poller: {chosen}");
         self.log
@@ -464,7 +472,7 @@ impl NetworkHost for ServerHost {
                  Restoring previous settings."
             );
             self.log.line(log_event::LISTEN_FAILED, &line);
-            return Err(HostError(why.to_owned()));
+            return Err(HostError::new(ErrorKind::Io, why));
         };
         self.applied.network = config.network.clone();
         self.applied.tls = config.tls.clone();
@@ -514,15 +522,18 @@ impl ConfigHost for ServerHost {
 
     fn rewrite_config(&mut self, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> Result<(), HostError> {
         let Some(path) = &self.config_file else {
-            return Err(HostError(
-                "The server is running without a config file".to_owned(),
+            return Err(HostError::unsupported(
+                "The server is running without a config file",
             ));
         };
         if let Err(error) = config_file::rewrite(path, edit) {
             let why = config_file::reason(&error);
             let line = format!("CONFIG REWRITE failed: {why}");
             self.log.line(log_event::CONFIG_REWRITE_FAILED, &line);
-            return Err(HostError(format!("Rewriting config file: {why}")));
+            return Err(HostError::io(
+                format!("Rewriting config file: {why}"),
+                error,
+            ));
         }
         let line = "CONFIG REWRITE executed with success.";
         self.log.line(log_event::CONFIG_REWRITTEN, line);
@@ -543,9 +554,10 @@ pub(crate) fn resolve(resolver: &mut Resolver, name: &str, port: u16) -> Lookup 
     match resolver.resolve(name) {
         Answer::Address(ip) => Lookup::Known(Endpoint::Ip(SocketAddr::new(ip, port))),
         Answer::Pending => Lookup::Pending,
-        Answer::Unknown => {
-            Lookup::Unknown(HostError(format!("cannot resolve the host name {name}")))
-        }
+        Answer::Unknown => Lookup::Unknown(HostError::new(
+            ErrorKind::Io,
+            format!("cannot resolve the host name {name}"),
+        )),
     }
 }
 
@@ -554,9 +566,10 @@ fn check_room(poller: &str, in_use: usize) -> Result<(), HostError> {
     if poller != Select::NAME || in_use < LIMIT {
         return Ok(());
     }
-    Err(HostError(format!(
-        "{poller} can hold {LIMIT} descriptors, but {in_use} are in use"
-    )))
+    Err(HostError::new(
+        ErrorKind::Exhausted,
+        format!("{poller} can hold {LIMIT} descriptors, but {in_use} are in use"),
+    ))
 }
 
 #[cfg(test)]

@@ -200,7 +200,7 @@ impl SentinelHost for HostProcess {
     }
 
     fn secure_random(&mut self, bytes: &mut [u8]) -> Result<(), HostError> {
-        entropy::fill(bytes).map_err(|error| HostError(error.to_string()))
+        entropy::fill(bytes).map_err(HostError::from)
     }
 
     fn is_script(&mut self, path: &str) -> bool {

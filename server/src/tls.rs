@@ -119,7 +119,7 @@ impl State {
             self.log.line(log_event::CERTIFICATES_REFUSED, &line);
             self.problem = Some(why.clone());
         }
-        HostError(why)
+        HostError::invalid(why)
     }
 
     fn has_changed_files(&self) -> bool {

@@ -20,6 +20,7 @@
 
 #![forbid(unsafe_code)]
 
+mod error;
 mod records;
 #[cfg(feature = "redb")]
 pub mod redb;
@@ -42,6 +43,9 @@ pub static STORES: &[ColdStoreEntry] = &[
 ];
 
 /// The result of a call to a library. The store adds the name of the file to an error.
+///
+/// The store takes the kind of the error from the first `io::Error` or `ColdError` among its sources. So a
+/// library passes on the errors of its file with `?`, and reports corrupt data with `ColdError::damaged`.
 pub type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
 /// Receives a key and its record, and says whether it wants the next one.

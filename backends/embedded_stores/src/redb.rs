@@ -18,10 +18,8 @@ use std::path::Path;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 /// The row for `tiered-store redb`.
-pub const STORE: ColdStoreEntry = ColdStoreEntry {
-    name: "redb",
-    open: |settings| Ok(crate::open(KIND, settings)),
-};
+pub const STORE: ColdStoreEntry =
+    ColdStoreEntry::new("redb", |settings| Ok(crate::open(KIND, settings)));
 
 const KIND: Kind = Kind {
     file: "values.redb",

@@ -5,6 +5,7 @@
 //! the engine or changes the table.
 
 use crate::Kind;
+use crate::error::classify;
 use crate::records::{self, TRAILER_BYTES};
 use crate::scan::{self, Scan};
 use crate::table::{Place, Table};
@@ -96,7 +97,7 @@ impl Store {
     fn damaged(&self, handle: Handle) -> ColdError {
         let file = self.file();
         let number = handle.0;
-        ColdError(format!("value {number} in {} is damaged", file.display()))
+        ColdError::damaged(format!("value {number} in {} is damaged", file.display()))
     }
 
     /// Checks the record that was read for `handle`, and returns its value.
@@ -113,7 +114,8 @@ impl Store {
         if try_lock(&folder) {
             Ok(folder)
         } else {
-            Err(io::Error::other(
+            Err(io::Error::new(
+                io::ErrorKind::ResourceBusy,
                 "another process keeps its cold values here; give each server its own tiered-dir",
             ))
         }
@@ -206,11 +208,13 @@ impl ColdStore for Store {
     fn start(&mut self, _nonce: u64, from: StartFrom<'_>) -> ColdResult<()> {
         from.without_index()?;
         let folder = self.settings.folder.display();
-        let failed = |cause: &dyn fmt::Display| ColdError(format!("can't use {folder}: {cause}"));
+        let failed = |cause: &(dyn std::error::Error + 'static)| {
+            classify("open", format!("can't use {folder}: {cause}"), cause)
+        };
         self.lock = Some(self.lock_folder().map_err(|why| failed(&why))?);
         self.remove_files().map_err(|why| failed(&why))?;
         let _entered = self.account.enter();
-        let library = (self.kind.create)(&self.file()).map_err(|why| failed(&why))?;
+        let library = (self.kind.create)(&self.file()).map_err(|why| failed(&*why))?;
         let threads = Threads::start(library, self.file(), Arc::clone(&self.settings.wake));
         self.threads = Some(threads.map_err(|why| failed(&why))?);
         Ok(())
@@ -349,7 +353,10 @@ impl ColdStore for Store {
     fn scan(&mut self, by: Scanner, visit: &mut dyn FnMut(Handle, &[u8])) -> ColdResult<Scanned> {
         if by == Scanner::Child {
             let file = self.file();
-            return Err(ColdError(format!("a child cannot read {}", file.display())));
+            return Err(ColdError::unsupported(format!(
+                "a child cannot read {}",
+                file.display()
+            )));
         }
         while !self.supply_scan()? {
             match &self.threads {
@@ -377,7 +384,7 @@ impl ColdStore for Store {
         match (scan.keys.is_empty(), scan.missing) {
             (false, _) => Ok(Scanned::More),
             (true, 0) => Ok(Scanned::End),
-            (true, missing) => Err(ColdError(format!(
+            (true, missing) => Err(ColdError::damaged(format!(
                 "{} is damaged: {missing} values are missing",
                 self.file().display()
             ))),

@@ -1,5 +1,6 @@
 //! The threads that call a library: one that writes, and several that read.
 
+use crate::error::classify;
 use crate::records::{Records, TRAILER_BYTES};
 use crate::table::Place;
 use crate::{Library, Outcome};
@@ -125,8 +126,9 @@ struct Shared {
 }
 
 impl Shared {
-    fn error(&self, action: &str, cause: &dyn std::error::Error) -> ColdError {
-        ColdError(format!("can't {action} {}: {cause}", self.file.display()))
+    fn error(&self, action: &'static str, cause: &(dyn std::error::Error + 'static)) -> ColdError {
+        let message = format!("can't {action} {}: {cause}", self.file.display());
+        classify(action, message, cause)
     }
 
     fn read_value(&self, place: Place) -> ColdResult<Vec<u8>> {
@@ -259,7 +261,10 @@ impl Threads {
     pub(crate) fn read_now(&self, place: Place) -> ColdResult<Vec<u8>> {
         // In a forked child, such as that of the script debugger, a lock of the library could be held for ever.
         if std::process::id() != self.pid {
-            let cause = io::Error::other("a forked process cannot use this store");
+            let cause = io::Error::new(
+                io::ErrorKind::Unsupported,
+                "a forked process cannot use this store",
+            );
             return Err(self.shared.error("read", &cause));
         }
         self.shared.read_value(place)

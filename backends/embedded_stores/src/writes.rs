@@ -171,7 +171,13 @@ mod tests {
             .filling
             .push_value(WRITTEN, TRAILER_BYTES + 1, Handle(0), &[b"x"]);
         writes.start().unwrap();
-        writes.finish(Err(ColdError("the disk is full".to_owned())), |_| {});
+        writes.finish(
+            Err(ColdError::new(
+                dovetail_seam::error::ErrorKind::NoSpace,
+                "the disk is full",
+            )),
+            |_| {},
+        );
         // The value in the failed batch is removed first.
         for key in (0..=WRITTEN).rev() {
             writes.remove(Place { key, len: 1 });

@@ -9,7 +9,9 @@ use anyhow::{Context as _, Result, anyhow};
 use async_nats::connection::State;
 use async_nats::jetstream::consumer::DeliverPolicy;
 use async_nats::jetstream::consumer::pull::OrderedConfig;
-use async_nats::jetstream::context::{GetStreamErrorKind, PublishError, PublishErrorKind};
+use async_nats::jetstream::context::{
+    CreateStreamError, CreateStreamErrorKind, GetStreamErrorKind, PublishError, PublishErrorKind,
+};
 use async_nats::jetstream::message::PublishMessage;
 use async_nats::jetstream::object_store::{self, GetErrorKind, ObjectStore};
 use async_nats::jetstream::stream::{
@@ -98,7 +100,7 @@ impl JetStream {
         let stream = match context.get_or_create_stream(config(COPIES)).await {
             Ok(stream) => stream,
             // A NATS server outside a cluster cannot keep several copies.
-            Err(error) if error.to_string().contains("non-clustered") => {
+            Err(error) if refuses_replicas(&error) => {
                 let stream = context.get_or_create_stream(config(1)).await;
                 stream.context("cannot create the stream")?
             }
@@ -427,6 +429,16 @@ fn login(servers: &[ServerAddr]) -> ConnectOptions {
 /// The name of the object store with the snapshots of the log `name`.
 fn bucket(name: &str) -> String {
     format!("{name}-snapshots")
+}
+
+/// Whether the server has refused a stream only because it should have several replicas.
+fn refuses_replicas(error: &CreateStreamError) -> bool {
+    match error.kind() {
+        CreateStreamErrorKind::JetStream(error) => {
+            error.error_code() == ErrorCode::STREAM_REPLICAS_NOT_SUPPORTED
+        }
+        _ => false,
+    }
 }
 
 fn changes_subject(name: &str) -> String {

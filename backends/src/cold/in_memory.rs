@@ -26,7 +26,7 @@ impl InMemory {
             .values
             .get(handle.0 as usize)
             .and_then(Option::as_deref);
-        value.ok_or_else(|| ColdError(format!("there is no value {}", handle.0)))
+        value.ok_or_else(|| ColdError::invalid(format!("there is no value {}", handle.0)))
     }
 
     /// The first handle that was never used.

@@ -15,14 +15,8 @@ use value_log::{Inspection, LogStore};
 
 /// The stores that every build of the server has.
 pub static COLD_STORES: &[ColdStoreEntry] = &[
-    ColdStoreEntry {
-        name: "log",
-        open: value_log::open,
-    },
-    ColdStoreEntry {
-        name: "memory",
-        open: |_| Ok(Box::new(InMemory::default())),
-    },
+    ColdStoreEntry::new("log", value_log::open),
+    ColdStoreEntry::new("memory", |_| Ok(Box::new(InMemory::default()))),
 ];
 
 /// Verifies the checksum of each value that the `index` of a server's checkpoint names in `folder`. It changes no file.

@@ -20,81 +20,48 @@ mod sketch;
 mod tinylfu;
 mod wtinylfu;
 
-use dovetail_seam::eviction::{PolicyEntry, PolicySettings, Touch};
+use dovetail_seam::eviction::{PolicyEntry, Touch};
 
 /// All policies. Each row provides both `allkeys-NAME` and `volatile-NAME`.
 pub static POLICIES: &[PolicyEntry] = &[
-    row("random", Touch::Clock, |_| Box::new(sampled::Random)),
-    PolicyEntry {
-        volatile_only: true,
-        ..row("ttl", Touch::Clock, |_| {
-            Box::new(nearest::NearestExpireTime)
-        })
-    },
-    row("lru", Touch::FineClock, |it| {
-        sampled::open(it, sampled::idlest)
-    }),
-    row("lrm", Touch::FineClockOfWrites, |it| {
-        sampled::open(it, sampled::idlest)
-    }),
-    row("lfu", Touch::Frequency, |it| {
-        sampled::open(it, sampled::least_frequent)
-    }),
-    size_aware(row("hyperbolic", Touch::Age, |it| {
-        sampled::open(it, sampled::least_per_age)
-    })),
-    queue_based("exact-lru", Touch::FineClock, |_| {
-        Box::new(exact_lru::ExactLru::default())
-    }),
-    queue_based("sieve", Touch::Count { most: sieve::HITS }, |_| {
-        Box::new(sieve::Sieve::default())
-    }),
-    size_aware(queue_based(
-        "s3fifo",
-        Touch::Count { most: s3fifo::HITS },
-        |_| Box::new(s3fifo::S3Fifo::default()),
-    )),
-    size_aware(queue_based(
-        "wtinylfu",
-        Touch::Count {
+    PolicyEntry::new("random", |_| Box::new(sampled::Random)),
+    PolicyEntry::new("ttl", |_| Box::new(nearest::NearestExpireTime)).volatile_only(),
+    PolicyEntry::new("lru", |settings| sampled::open(settings, sampled::idlest))
+        .touch(Touch::FineClock),
+    PolicyEntry::new("lrm", |settings| sampled::open(settings, sampled::idlest))
+        .touch(Touch::FineClockOfWrites),
+    PolicyEntry::new("lfu", |settings| {
+        sampled::open(settings, sampled::least_frequent)
+    })
+    .touch(Touch::Frequency),
+    PolicyEntry::new("hyperbolic", |settings| {
+        sampled::open(settings, sampled::least_per_age)
+    })
+    .touch(Touch::Age)
+    .weighs(),
+    PolicyEntry::new("exact-lru", |_| Box::new(exact_lru::ExactLru::default()))
+        .touch(Touch::FineClock)
+        .enters(),
+    PolicyEntry::new("sieve", |_| Box::new(sieve::Sieve::default()))
+        .touch(Touch::Count { most: sieve::HITS })
+        .enters(),
+    PolicyEntry::new("s3fifo", |_| Box::new(s3fifo::S3Fifo::default()))
+        .touch(Touch::Count { most: s3fifo::HITS })
+        .enters()
+        .weighs(),
+    PolicyEntry::new("wtinylfu", |_| Box::new(wtinylfu::WTinyLfu::default()))
+        .touch(Touch::Count {
             most: wtinylfu::HITS,
-        },
-        |_| Box::new(wtinylfu::WTinyLfu::default()),
-    )),
-    queue_based("arc", Touch::Call, |_| Box::new(arc::Arc::default())),
-    queue_based("lirs", Touch::Call, |_| Box::new(lirs::Lirs::default())),
-    PolicyEntry {
-        admits: true,
-        ..queue_based("tinylfu", Touch::Call, |_| {
-            Box::new(tinylfu::TinyLfu::default())
         })
-    },
+        .enters()
+        .weighs(),
+    PolicyEntry::new("arc", |_| Box::new(arc::Arc::default()))
+        .touch(Touch::Call)
+        .enters(),
+    PolicyEntry::new("lirs", |_| Box::new(lirs::Lirs::default()))
+        .touch(Touch::Call)
+        .enters(),
+    PolicyEntry::new("tinylfu", |_| Box::new(tinylfu::TinyLfu::default()))
+        .touch(Touch::Call)
+        .admits(),
 ];
-
-type Open = fn(PolicySettings) -> Box<dyn dovetail_seam::eviction::EvictionPolicy>;
-
-const fn row(name: &'static str, touch: Touch, open: Open) -> PolicyEntry {
-    PolicyEntry {
-        name,
-        volatile_only: false,
-        touch,
-        enters: false,
-        admits: false,
-        weighs: false,
-        open,
-    }
-}
-
-const fn queue_based(name: &'static str, touch: Touch, open: Open) -> PolicyEntry {
-    PolicyEntry {
-        enters: true,
-        ..row(name, touch, open)
-    }
-}
-
-const fn size_aware(row: PolicyEntry) -> PolicyEntry {
-    PolicyEntry {
-        weighs: true,
-        ..row
-    }
-}

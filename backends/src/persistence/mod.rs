@@ -26,25 +26,19 @@ use std::path::Path;
 
 /// All persistence modes.
 pub static PERSISTENCE_MODES: &[PersistenceEntry] = &[
-    PersistenceEntry {
-        name: rdb::NAME,
-        open: |disk, settings| {
-            let files = Files::new(disk.borrow().new_handle());
-            Box::new(rdb::Rdb::new(files, settings))
-        },
-    },
-    PersistenceEntry {
-        name: aof::name(Format::Commands),
-        open: |disk, settings| open_aof(&disk, settings, Format::Commands),
-    },
-    PersistenceEntry {
-        name: aof::name(Format::Rdb),
-        open: |disk, settings| open_aof(&disk, settings, Format::Rdb),
-    },
-    PersistenceEntry {
-        name: aof::name(Format::Checkpoint),
-        open: |disk, settings| open_aof(&disk, settings, Format::Checkpoint),
-    },
+    PersistenceEntry::new(rdb::NAME, |disk, settings| {
+        let files = Files::new(disk.borrow().new_handle());
+        Box::new(rdb::Rdb::new(files, settings))
+    }),
+    PersistenceEntry::new(aof::name(Format::Commands), |disk, settings| {
+        open_aof(&disk, settings, Format::Commands)
+    }),
+    PersistenceEntry::new(aof::name(Format::Rdb), |disk, settings| {
+        open_aof(&disk, settings, Format::Rdb)
+    }),
+    PersistenceEntry::new(aof::name(Format::Checkpoint), |disk, settings| {
+        open_aof(&disk, settings, Format::Checkpoint)
+    }),
 ];
 
 /// The files that a starting server loads for the `manifest` at this path. Nothing on the disk is changed.

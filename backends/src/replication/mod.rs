@@ -8,13 +8,11 @@ use dovetail_seam::replication::{ASYNCHRONOUS, AckPolicyEntry};
 /// All policies. The directive `replication-mode` selects one by its name.
 pub static ACK_POLICIES: &[AckPolicyEntry] = &[
     ASYNCHRONOUS,
-    AckPolicyEntry {
-        name: "quorum",
-        // The primary is one of the `copies`, so it needs only `copies / 2` replicas for a majority.
-        open: |copies| Box::new(AckCount::new("quorum", copies / 2)),
-    },
-    AckPolicyEntry {
-        name: "all",
-        open: |copies| Box::new(AckCount::new("all", copies.saturating_sub(1))),
-    },
+    // The primary is one of the `copies`, so it needs only `copies / 2` replicas for a majority.
+    AckPolicyEntry::new("quorum", |copies| {
+        Box::new(AckCount::new("quorum", copies / 2))
+    }),
+    AckPolicyEntry::new("all", |copies| {
+        Box::new(AckCount::new("all", copies.saturating_sub(1)))
+    }),
 ];

@@ -3,6 +3,9 @@
 //! It implements `Library`, whose methods may wait for the disk. `embedded_stores::open` adds the threads, buffers, handles
 //! and checksums of a `ColdStore`. A store that does its own asynchronous I/O implements `ColdStore` directly; begin with
 //! `backends/src/cold/in_memory.rs` then.
+//!
+//! The errors of the file are passed on with `?`, so a full disk reaches the engine as `ErrorKind::NoSpace`. A record
+//! with a wrong checksum becomes `ErrorKind::Damaged`. The group `files` of the conformance suite checks both.
 
 use dovetail_bench::embedded_stores::{self, Kind, Library, Outcome, RecordVisitor};
 use dovetail_bench::seam::cold::ColdStoreEntry;
@@ -14,10 +17,9 @@ use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The store, with the name that selects it on the command line: `compare cold=slots`.
-pub(crate) const STORE: ColdStoreEntry = ColdStoreEntry {
-    name: "slots",
-    open: |settings| Ok(embedded_stores::open(KIND, settings)),
-};
+pub(crate) const STORE: ColdStoreEntry = ColdStoreEntry::new("slots", |settings| {
+    Ok(embedded_stores::open(KIND, settings))
+});
 
 const KIND: Kind = Kind {
     file: "values.slots",

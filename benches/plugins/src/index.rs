@@ -10,12 +10,13 @@ use dovetail_bench::seam::index::{
     Value,
 };
 
-pub(crate) static SIGNS: IndexType = IndexType {
-    name: "signs",
-    kind: Kind::Vector,
-    is_exact: false,
-    open: |_settings| Box::new(Signs::default()),
-};
+pub(crate) static SIGNS: IndexType =
+    IndexType::new(
+        "signs",
+        Kind::Vector,
+        |_settings| Box::new(Signs::default()),
+    )
+    .approximate();
 
 /// The signs and the vector of each document.
 #[derive(Debug, Default)]

@@ -13,7 +13,7 @@ const NAME: &str = "one-file";
 const FILE: &str = "one-file.log";
 const SECOND: u64 = 1_000_000;
 
-pub(crate) const ENTRY: PersistenceEntry = PersistenceEntry { name: NAME, open };
+pub(crate) const ENTRY: PersistenceEntry = PersistenceEntry::new(NAME, open);
 
 /// The simplest AOF: one file, which a rewrite replaces by a snapshot and the later changes. Unlike
 /// Dovetail's own, it blocks clients during each sync, saves only by a fork, and does not recover from a disk error.

@@ -6,15 +6,8 @@ use dovetail_bench::seam::eviction::{
 
 /// The name of the policy, and what the engine records for it. With `Touch::Call`, the engine calls `hit` for each
 /// read or write. With `enters`, it calls `enter` for each new key; with `admits` too, `admit` may refuse the key.
-pub(crate) const ENTRY: PolicyEntry = PolicyEntry {
-    name: "two-choices",
-    volatile_only: false,
-    touch: Touch::FineClock,
-    enters: false,
-    admits: false,
-    weighs: false,
-    open: |_settings| Box::new(TwoChoices),
-};
+pub(crate) const ENTRY: PolicyEntry =
+    PolicyEntry::new("two-choices", |_settings| Box::new(TwoChoices)).touch(Touch::FineClock);
 
 /// Picks two random keys, and evicts the one that has been unused for longer.
 struct TwoChoices;

@@ -2,7 +2,6 @@
 
 use crate::ctx::ServerCtx;
 use dovetail_config::{Apply, Changes, SetError};
-use dovetail_seam::host::HostError;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Action;
 
@@ -30,12 +29,12 @@ pub(crate) fn use_poller(ctx: &mut ServerCtx<'_>, poller: &'static str) {
 pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result<(), SetError> {
     if changes.affect(Apply::Poller) {
         let poller = ctx.host.choose_poller(ctx.config.network.poller.as_str());
-        let poller = poller.map_err(|HostError(why)| changes.failure(Apply::Poller, why))?;
+        let poller = poller.map_err(|why| changes.failure(Apply::Poller, why.to_string()))?;
         // Naming the current poller cancels a switch that was asked for earlier in this iteration.
         ctx.server.out.switch_to = (poller != ctx.server.stats.poller()).then_some(poller);
     }
     let done = ctx.host.reconfigure(ctx.config);
-    done.map_err(|HostError(why)| changes.failure(Apply::Process, why))?;
+    done.map_err(|why| changes.failure(Apply::Process, why.to_string()))?;
     if changes.affect(Apply::SocketOptions) {
         update_socket_options(ctx);
     }
@@ -52,7 +51,7 @@ pub(crate) fn update_certificates(
 ) -> Result<(), SetError> {
     if changes.mention(Apply::Certificates) {
         let done = ctx.host.update_certificates(ctx.config);
-        done.map_err(|HostError(why)| changes.failure(Apply::Certificates, why))?;
+        done.map_err(|why| changes.failure(Apply::Certificates, why.to_string()))?;
     }
     Ok(())
 }
@@ -62,7 +61,7 @@ pub(crate) fn update_listeners(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Re
     // The event loop also learns in this way that it may have to encrypt.
     if changes.affect(Apply::Listeners) || changes.mention(Apply::Certificates) {
         let closed = ctx.host.update_listeners(ctx.config);
-        let closed = closed.map_err(|HostError(why)| changes.failure(Apply::Listeners, why))?;
+        let closed = closed.map_err(|why| changes.failure(Apply::Listeners, why.to_string()))?;
         let out = &mut ctx.server.out;
         out.actions.extend(closed.into_iter().map(Action::Unlisten));
         out.listeners_changed = true;

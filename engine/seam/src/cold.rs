@@ -16,6 +16,9 @@
 //! 5. *Bounded memory.* Besides a few bytes for each value, and the values that are being read, a store uses a fixed
 //!    amount of memory.
 //! 6. *No policy.* A store does not log, and removes no value by itself.
+//! 7. *Errors have a [kind](crate::error::ErrorKind).* A full disk is `NoSpace`, a corrupt value or index is
+//!    `Damaged`, a directory that another store uses is `Locked`, and an index for a store without
+//!    checkpoints is `Unsupported`. If a system call has failed, its error is the source.
 //!
 //! The engine never removes a value while it is being read, or while a scan runs.
 
@@ -23,6 +26,7 @@ mod checkpoint;
 
 pub use checkpoint::{CheckpointEnd, Checkpoints, StartFrom};
 
+use super::error::SeamError;
 use super::poller::Wake;
 use dovetail_base::Micros;
 use dovetail_config::Compression;
@@ -37,17 +41,8 @@ pub const VALUE_BYTES_MAX: usize = 128 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Handle(pub u32);
 
-/// A failure of a store, as a text for operators. It names the file and the cause.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ColdError(pub String);
-
-impl fmt::Display for ColdError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for ColdError {}
+/// A failure of a store. Its message names the file and the cause.
+pub type ColdError = SeamError;
 
 /// The result of a call to a store.
 pub type ColdResult<T> = Result<T, ColdError>;
@@ -251,9 +246,21 @@ impl fmt::Debug for ColdSettings {
 
 /// A row in the table of stores.
 #[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
 pub struct ColdStoreEntry {
     /// The value of `tiered-store` that selects the store.
     pub name: &'static str,
     /// Opens the store. It touches no values before [`ColdStore::start`].
     pub open: fn(ColdSettings) -> ColdResult<Box<dyn ColdStore>>,
+}
+
+impl ColdStoreEntry {
+    /// The store that `tiered-store NAME` selects.
+    #[must_use]
+    pub const fn new(
+        name: &'static str,
+        open: fn(ColdSettings) -> ColdResult<Box<dyn ColdStore>>,
+    ) -> Self {
+        Self { name, open }
+    }
 }

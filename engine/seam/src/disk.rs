@@ -14,6 +14,7 @@
 //!    succeeds does not bring them back, so callers must not retry.
 //! 5. *No policy.* A disk does not retry or log. It reports a short write as such.
 
+use super::error::{ErrorKind, SeamError};
 use super::poller::SystemError;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -67,13 +68,31 @@ pub struct DiskError {
     pub cause: SystemError,
 }
 
+impl DiskError {
+    /// The class of the error, by its number.
+    #[must_use]
+    pub fn kind(&self) -> ErrorKind {
+        self.cause.kind()
+    }
+}
+
 impl fmt::Display for DiskError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}: {}", self.path.display(), self.cause)
     }
 }
 
-impl std::error::Error for DiskError {}
+impl std::error::Error for DiskError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        Some(&self.cause)
+    }
+}
+
+impl From<DiskError> for SeamError {
+    fn from(error: DiskError) -> Self {
+        Self::new(error.kind(), error.to_string()).with_source(error)
+    }
+}
 
 /// The result of a call to a disk.
 pub type DiskResult<T> = Result<T, DiskError>;

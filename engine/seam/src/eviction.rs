@@ -190,15 +190,8 @@ impl PolicyMemory {
 ///     }
 /// }
 ///
-/// const LARGEST: PolicyEntry = PolicyEntry {
-///     name: "largest",
-///     volatile_only: false,
-///     touch: Touch::Clock,
-///     enters: false,
-///     admits: false,
-///     weighs: true,
-///     open: |settings| Box::new(Largest { samples: settings.samples }),
-/// };
+/// const LARGEST: PolicyEntry =
+///     PolicyEntry::new("largest", |settings| Box::new(Largest { samples: settings.samples })).weighs();
 /// assert_eq!(maxmemory_policies(&[LARGEST]), ["volatile-largest", "allkeys-largest", "noeviction"]);
 /// ```
 pub trait EvictionPolicy: Send {
@@ -271,6 +264,7 @@ impl Scope {
 
 /// An entry in the table of policies.
 #[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
 pub struct PolicyEntry {
     /// The name without `allkeys-` or `volatile-`.
     pub name: &'static str,
@@ -291,6 +285,59 @@ pub struct PolicyEntry {
 }
 
 impl PolicyEntry {
+    /// A policy that only compares sampled keys, with [`Touch::Clock`]. The other methods ask the engine for more.
+    #[must_use]
+    pub const fn new(
+        name: &'static str,
+        open: fn(PolicySettings) -> Box<dyn EvictionPolicy>,
+    ) -> Self {
+        Self {
+            name,
+            volatile_only: false,
+            touch: Touch::Clock,
+            enters: false,
+            admits: false,
+            weighs: false,
+            open,
+        }
+    }
+
+    /// Chooses what the engine records when a command reads or writes a key.
+    #[must_use]
+    pub const fn touch(mut self, touch: Touch) -> Self {
+        self.touch = touch;
+        self
+    }
+
+    /// Offers the policy only as `volatile-NAME`.
+    #[must_use]
+    pub const fn volatile_only(mut self) -> Self {
+        self.volatile_only = true;
+        self
+    }
+
+    /// Makes the engine call [`EvictionPolicy::enter`] for each new key.
+    #[must_use]
+    pub const fn enters(mut self) -> Self {
+        self.enters = true;
+        self
+    }
+
+    /// Makes the engine ask [`EvictionPolicy::admit`], and also call [`EvictionPolicy::enter`].
+    #[must_use]
+    pub const fn admits(mut self) -> Self {
+        self.enters = true;
+        self.admits = true;
+        self
+    }
+
+    /// Makes the engine fill in the size of each candidate.
+    #[must_use]
+    pub const fn weighs(mut self) -> Self {
+        self.weighs = true;
+        self
+    }
+
     /// Whether the engine must store a mark (sixteen bits for the policy) with each key.
     #[must_use]
     pub fn marks(&self) -> bool {

@@ -452,6 +452,7 @@ pub struct Settings {
 
 /// A backend of this seam.
 #[derive(Debug)]
+#[non_exhaustive]
 pub struct IndexType {
     /// The name in lower case. For vectors it is the algorithm in `FT.CREATE`; for other kinds the first backend is used.
     pub name: &'static str,
@@ -461,4 +462,28 @@ pub struct IndexType {
     pub is_exact: bool,
     /// Makes an empty index.
     pub open: fn(&Settings) -> Box<dyn FieldIndex>,
+}
+
+impl IndexType {
+    /// An index whose searches find every match.
+    #[must_use]
+    pub const fn new(
+        name: &'static str,
+        kind: Kind,
+        open: fn(&Settings) -> Box<dyn FieldIndex>,
+    ) -> Self {
+        Self {
+            name,
+            kind,
+            is_exact: true,
+            open,
+        }
+    }
+
+    /// Declares that a search may miss matches, as one in a graph of vectors does.
+    #[must_use]
+    pub const fn approximate(mut self) -> Self {
+        self.is_exact = false;
+        self
+    }
 }

@@ -13,7 +13,8 @@
 //! | [`value_type::ValueType`] | how a value is kept, saved and freed | the types of Redis, JSON, sketches, time series |
 //! | [`index::FieldIndex`] | how a search finds the documents with some value | text, tags, numbers, geo points, shapes, flat, hnsw |
 //!
-//! A trait says what must hold, never how. Its backends do not limit or log.
+//! A trait says what must hold, never how. Its backends do not limit or log. They report a failure with an
+//! [`error::ErrorKind`], so that no caller needs to read a message.
 //!
 //! Beside the traits stands what each machine needs with them: the [`event_loop`], its [`outbound`] connections, and the
 //! events of its log ([`log_event`]).
@@ -22,6 +23,7 @@
 
 pub mod cold;
 pub mod disk;
+pub mod error;
 pub mod event_loop;
 pub mod eviction;
 pub mod host;

@@ -29,6 +29,7 @@
 
 use super::disk::{Disk, DiskError};
 use super::save_file::{BackgroundSave, Packer};
+use crate::error::{ErrorKind, SeamError};
 use dovetail_base::{Micros, Now};
 use dovetail_config::BackendName;
 use std::cell::RefCell;
@@ -274,6 +275,22 @@ pub enum PersistError {
     NoPersistence,
 }
 
+impl PersistError {
+    /// The class of the error.
+    #[must_use]
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            Self::Disk(error) => error.kind(),
+            Self::Manifest(..)
+            | Self::Missing(_)
+            | Self::NoManifest(..)
+            | Self::Truncated(..)
+            | Self::Changed(_) => ErrorKind::Damaged,
+            Self::NoPersistence => ErrorKind::Unsupported,
+        }
+    }
+}
+
 impl From<DiskError> for PersistError {
     fn from(error: DiskError) -> Self {
         Self::Disk(error)
@@ -314,7 +331,20 @@ impl fmt::Display for PersistError {
     }
 }
 
-impl std::error::Error for PersistError {}
+impl std::error::Error for PersistError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            Self::Disk(error) => error.source(),
+            _ => None,
+        }
+    }
+}
+
+impl From<PersistError> for SeamError {
+    fn from(error: PersistError) -> Self {
+        Self::new(error.kind(), error.to_string()).with_source(error)
+    }
+}
 
 /// The result of a call to [`Persistence`].
 pub type PersistResult<T> = Result<T, PersistError>;
@@ -426,12 +456,24 @@ pub trait Persistence: fmt::Debug {
 
 /// An entry in the table of the kinds of persistence.
 #[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
 pub struct PersistenceEntry {
     /// The value of `persistence-backend` that selects it.
     pub name: &'static str,
     /// Makes an instance, without touching the disk. Its AOF has not begun yet. During a switch two AOFs are open, so each
     /// backend needs files of its own.
     pub open: fn(SharedDisk, &Settings) -> Box<dyn Persistence>,
+}
+
+impl PersistenceEntry {
+    /// The backend that `persistence-backend NAME` selects.
+    #[must_use]
+    pub const fn new(
+        name: &'static str,
+        open: fn(SharedDisk, &Settings) -> Box<dyn Persistence>,
+    ) -> Self {
+        Self { name, open }
+    }
 }
 
 /// The values of `persistence-backend` that select one of `backends`.
@@ -450,10 +492,7 @@ pub fn backend_names(backends: &[PersistenceEntry]) -> Vec<String> {
 pub struct NullPersistence;
 
 /// The entry of [`NullPersistence`].
-pub const NULL: PersistenceEntry = PersistenceEntry {
-    name: "none",
-    open: |_, _| Box::new(NullPersistence),
-};
+pub const NULL: PersistenceEntry = PersistenceEntry::new("none", |_, _| Box::new(NullPersistence));
 
 impl Persistence for NullPersistence {
     fn name(&self) -> &'static str {

@@ -27,6 +27,7 @@
 //! 9. *Input outlives its peer.* If a send fails because the peer has gone, the input that the kernel has is still
 //!    delivered, and output is dropped meanwhile. So a paused connection may end only after it is read again.
 
+use crate::error::ErrorKind;
 pub use dovetail_base::Endpoint;
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
@@ -54,6 +55,12 @@ impl SystemError {
     #[must_use]
     pub const fn described(what_and_why: &'static str) -> Self {
         Self::new(what_and_why, 0)
+    }
+
+    /// The class of the error, by its number.
+    #[must_use]
+    pub fn kind(self) -> ErrorKind {
+        ErrorKind::from(&std::io::Error::from_raw_os_error(self.errno))
     }
 
     /// The description of the error, for example "Connection refused".

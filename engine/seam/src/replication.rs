@@ -261,6 +261,7 @@ pub trait AckPolicy: fmt::Debug {
 
 /// An entry in the table of policies.
 #[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
 pub struct AckPolicyEntry {
     /// The value of the directive `replication-mode`.
     pub name: &'static str,
@@ -268,15 +269,20 @@ pub struct AckPolicyEntry {
     pub open: fn(copies: u32) -> Box<dyn AckPolicy>,
 }
 
+impl AckPolicyEntry {
+    /// The policy that `replication-mode NAME` selects.
+    #[must_use]
+    pub const fn new(name: &'static str, open: fn(copies: u32) -> Box<dyn AckPolicy>) -> Self {
+        Self { name, open }
+    }
+}
+
 /// The policy of asynchronous replication: replies never wait for replicas.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Asynchronous;
 
 /// The entry of [`Asynchronous`].
-pub const ASYNCHRONOUS: AckPolicyEntry = AckPolicyEntry {
-    name: "async",
-    open: |_| Box::new(Asynchronous),
-};
+pub const ASYNCHRONOUS: AckPolicyEntry = AckPolicyEntry::new("async", |_| Box::new(Asynchronous));
 
 /// The values of `replication-mode` that select one of `policies`. [`ASYNCHRONOUS`] is always available.
 #[must_use]

@@ -3,7 +3,7 @@
 //! This runs in a child process, in the server itself or on a background thread. An older file stays intact until
 //! the new one replaces it.
 
-use super::disk::{Disk, DiskResult, FileId, Open, Sync};
+use super::disk::{Disk, DiskError, DiskResult, FileId, Open, Sync};
 use super::persistence::Save;
 use std::collections::VecDeque;
 use std::fmt;
@@ -60,15 +60,15 @@ impl SaveFile {
     /// # Errors
     /// The error in `written`, or those of the disk. The temporary file is removed then, and an older target stays
     /// as it was.
-    pub fn complete(
+    pub fn complete<E: From<DiskError>>(
         self,
         disk: &mut dyn Disk,
         save: &Save,
-        written: DiskResult<()>,
-    ) -> DiskResult<u64> {
-        let done = written.and_then(|()| disk.sync(self.file, Sync::All));
+        written: Result<(), E>,
+    ) -> Result<u64, E> {
+        let done = written.and_then(|()| Ok(disk.sync(self.file, Sync::All)?));
         disk.close(self.file);
-        let done = done.and_then(|()| disk.rename(&save.temporary, &save.target));
+        let done = done.and_then(|()| Ok(disk.rename(&save.temporary, &save.target)?));
         if done.is_err() {
             // Remove the incomplete file. If that fails as well, the first error is still the one to report.
             drop(disk.remove(&save.temporary));

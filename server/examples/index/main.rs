@@ -21,18 +21,13 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 /// Its name is the algorithm in FT.CREATE. A member of any other kind would index all fields of that kind.
-static SCAN: IndexType = IndexType {
-    name: "scan",
-    kind: Kind::Vector,
-    is_exact: true,
-    open: |settings| {
-        Box::new(Scan {
-            settings: settings.vector.expect("a field of vectors has settings"),
-            docs: BTreeMap::new(),
-            vectors: 0,
-        })
-    },
-};
+static SCAN: IndexType = IndexType::new("scan", Kind::Vector, |settings| {
+    Box::new(Scan {
+        settings: settings.vector.expect("a field of vectors has settings"),
+        docs: BTreeMap::new(),
+        vectors: 0,
+    })
+});
 
 #[derive(Debug)]
 struct Scan {

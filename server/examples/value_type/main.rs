@@ -38,13 +38,7 @@ const NAME: TypeName = TypeName::new("stats-run");
 /// The version of the saved items. Raise it when they change, and let `load` read the older versions too.
 const VERSION: u16 = 1;
 
-static STATS: ModuleType = ModuleType {
-    name: NAME,
-    versions: 1..=VERSION,
-    load,
-    unpack: None,
-    load_directory: None,
-};
+static STATS: ModuleType = ModuleType::new(NAME, 1..=VERSION, load);
 
 impl ValueType for Stats {
     fn memory(&self) -> usize {

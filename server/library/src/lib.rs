@@ -79,15 +79,8 @@
 //! }
 //!
 //! fn main() -> Result<ExitCode, dovetail::BackendError> {
-//!     let backends = Backends::default().with_eviction_policy(PolicyEntry {
-//!         name: "two-choices",
-//!         volatile_only: false,
-//!         touch: Touch::FineClock,
-//!         enters: false,
-//!         admits: false,
-//!         weighs: false,
-//!         open: |_| Box::new(TwoChoices),
-//!     })?;
+//!     let policy = PolicyEntry::new("two-choices", |_| Box::new(TwoChoices)).touch(Touch::FineClock);
+//!     let backends = Backends::default().with_eviction_policy(policy)?;
 //!     Ok(dovetail::main_with(std::env::args_os(), backends))
 //! }
 //! ```

@@ -65,21 +65,21 @@ pub trait SentinelHost: fmt::Debug {
     /// # Errors
     /// The error text of the system.
     fn read_acl_file(&mut self, _path: &[u8]) -> Result<Vec<u8>, HostError> {
-        Err(HostError("there are no files here".to_owned()))
+        Err(HostError::unsupported("there are no files here"))
     }
     /// Replaces the ACL file atomically.
     ///
     /// # Errors
     /// The error text of the system. The old file stays.
     fn write_acl_file(&mut self, _path: &[u8], _text: &[u8]) -> Result<(), HostError> {
-        Err(HostError("there are no files here".to_owned()))
+        Err(HostError::unsupported("there are no files here"))
     }
     /// Fills `bytes` with cryptographically secure random bits, for a password.
     ///
     /// # Errors
     /// When there is no source of such bits.
     fn secure_random(&mut self, _bytes: &mut [u8]) -> Result<(), HostError> {
-        Err(HostError("there is no source of secrets here".to_owned()))
+        Err(HostError::unsupported("there is no source of secrets here"))
     }
     /// Whether `path` is an executable file.
     fn is_script(&mut self, path: &str) -> bool;

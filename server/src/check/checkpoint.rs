@@ -130,7 +130,7 @@ pub(crate) fn verify(path: &Path, given: Option<&Path>) -> Result<ColdValues, Un
     let folder = folder_of_store(path, is_resume_file, given);
     let mut index = IndexReader::new(reader);
     let store = cold::inspect(&folder, &mut index);
-    let store = store.map_err(|why| unreadable(index.failure().unwrap_or(&why.0)))?;
+    let store = store.map_err(|why| unreadable(index.failure().unwrap_or(why.message())))?;
     if !store.files.is_empty() && !folder.exists() {
         let folder = folder.display();
         return Err(unreadable(format!(
@@ -168,6 +168,7 @@ pub(crate) fn store_for(
     if !matches!(format, Ok(BaseFormat::Checkpoint)) {
         return Ok(None);
     }
-    let log = LogStore::read_only(&folder_of_store(base, false, given)).map_err(|why| why.0)?;
+    let log =
+        LogStore::read_only(&folder_of_store(base, false, given)).map_err(|why| why.to_string())?;
     Ok(Some(Box::new(Compressed::new(Box::new(log)))))
 }

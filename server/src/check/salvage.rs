@@ -36,7 +36,7 @@ pub(crate) fn salvage(
     talk: &mut dyn Write,
 ) -> Result<()> {
     let path = &file.path;
-    let _lock = lock_folder(&values.folder).map_err(|why| anyhow!(why.0))?;
+    let _lock = lock_folder(&values.folder).map_err(|why| anyhow!("{why}"))?;
     if !values.is_resume_file {
         refuse_other_store(values, has_agreed)?;
     }

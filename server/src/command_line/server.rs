@@ -183,10 +183,10 @@ mod tests {
 
     #[test]
     fn help_lists_a_backend_of_another_crate() {
-        let mine = dovetail_seam::cold::ColdStoreEntry {
-            name: "mine",
-            ..dovetail_backends::cold::COLD_STORES[0]
-        };
+        let mine = dovetail_seam::cold::ColdStoreEntry::new(
+            "mine",
+            dovetail_backends::cold::COLD_STORES[0].open,
+        );
         let backends = Backends::default().with_cold_store(mine).unwrap();
         let help = command_with(&backends).render_help().to_string();
         let line = help.lines().find(|line| line.contains("--tiered-store:"));

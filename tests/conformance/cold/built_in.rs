@@ -9,32 +9,23 @@ use dovetail_seam::cold::{ColdStore as _, ColdStoreEntry};
 use dovetail_tests::sim::SimBlocks;
 
 /// The log as it runs where the system refuses `io_uring`.
-const LOG_WITH_THREADS: ColdStoreEntry = ColdStoreEntry {
-    name: "log",
-    open: |settings| {
-        let io = SystemIo::new(settings, ReadsBy::Threads)?;
-        Ok(Box::new(LogStore::new(Box::new(io), LogSizes::DEFAULT)))
-    },
-};
+const LOG_WITH_THREADS: ColdStoreEntry = ColdStoreEntry::new("log", |settings| {
+    let io = SystemIo::new(settings, ReadsBy::Threads)?;
+    Ok(Box::new(LogStore::new(Box::new(io), LogSizes::DEFAULT)))
+});
 
 /// The log with tiny files and buffers, on the disk of the simulations.
-const SIMULATED_LOG: ColdStoreEntry = ColdStoreEntry {
-    name: "log",
-    open: |settings| {
-        let io = SimBlocks::with_own_clock(1, settings.wake);
-        Ok(Box::new(LogStore::new(Box::new(io), LogSizes::TINY)))
-    },
-};
+const SIMULATED_LOG: ColdStoreEntry = ColdStoreEntry::new("log", |settings| {
+    let io = SimBlocks::with_own_clock(1, settings.wake);
+    Ok(Box::new(LogStore::new(Box::new(io), LogSizes::TINY)))
+});
 
 /// The log as the server uses it by default.
-const COMPRESSED_LOG: ColdStoreEntry = ColdStoreEntry {
-    name: "log",
-    open: |settings| {
-        let mut store = Compressed::new((row("log").open)(settings)?);
-        store.set_compression(Compression::Lz4)?;
-        Ok(Box::new(store))
-    },
-};
+const COMPRESSED_LOG: ColdStoreEntry = ColdStoreEntry::new("log", |settings| {
+    let mut store = Compressed::new((row("log").open)(settings)?);
+    store.set_compression(Compression::Lz4)?;
+    Ok(Box::new(store))
+});
 
 fn row(name: &str) -> ColdStoreEntry {
     *COLD_STORES.iter().find(|row| row.name == name).unwrap()

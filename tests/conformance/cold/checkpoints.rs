@@ -4,6 +4,7 @@ use super::fixture::{Fixture, Folder, KB, MB, Model, nonce};
 use dovetail_seam::cold::{
     CheckpointEnd, Checkpoints, ColdResult, ColdStore, ColdStoreEntry, Handle, Scanner, StartFrom,
 };
+use dovetail_seam::error::ErrorKind;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
@@ -233,7 +234,10 @@ pub fn only_a_committed_checkpoint_prevents_an_empty_start(backend: ColdStoreEnt
     let (mut folder, saved) = stopped(CheckpointEnd::Committed, false);
     for _ in 0..2 {
         let error = try_start(backend, &folder, StartFrom::Empty).unwrap_err();
-        assert!(error.0.contains(folder.path().to_str().unwrap()), "{error}");
+        assert!(
+            error.message().contains(folder.path().to_str().unwrap()),
+            "{error}"
+        );
         folder = restart(backend, folder, &saved).stop().0;
     }
     assert_starts_empty(&folder, StartFrom::Replaced);
@@ -255,7 +259,8 @@ pub fn a_damaged_index_fails_the_start_and_changes_no_file(backend: ColdStoreEnt
         changed[at] ^= 1 << (at % 8);
         for mut index in [&changed[..], &saved.index[..at]] {
             let started = store.start(nonce(), StartFrom::Index(&mut index));
-            assert!(started.is_err(), "offset {at}");
+            let kind = started.map_err(|error| error.kind());
+            assert_eq!(kind, Err(ErrorKind::Damaged), "offset {at}");
         }
     }
     assert!(contents(&folder) == before);
@@ -318,7 +323,8 @@ pub fn a_damaged_value_fails_no_start_and_no_checkpoint(backend: ColdStoreEntry)
         fixture.model = model;
         for &handle in &handles {
             if damaged.contains(&handle) {
-                assert!(fixture.store.read_now(handle, &mut Vec::new()).is_err());
+                let read = fixture.store.read_now(handle, &mut Vec::new());
+                assert_eq!(read.unwrap_err().kind(), ErrorKind::Damaged);
             } else {
                 fixture.read_now(handle);
             }
@@ -333,6 +339,7 @@ pub fn the_store_has_no_checkpoints_and_refuses_an_index(backend: ColdStoreEntry
     let mut store = folder.open(backend).unwrap();
     assert!(store.checkpoints().is_none());
     let mut index = &[0; 100][..];
-    assert!(store.start(nonce(), StartFrom::Index(&mut index)).is_err());
+    let started = store.start(nonce(), StartFrom::Index(&mut index));
+    assert_eq!(started.unwrap_err().kind(), ErrorKind::Unsupported);
     store.start(nonce(), StartFrom::Replaced).unwrap();
 }

@@ -7,7 +7,9 @@ use dovetail_base::rng::Rng;
 use dovetail_seam::cold::{
     ColdError, ColdResult, ColdStoreEntry, Refusal, Scanned, Scanner, StartFrom,
 };
+use dovetail_seam::error::ErrorKind;
 use std::collections::BTreeSet;
+use std::error::Error as _;
 use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::process::Command;
@@ -15,10 +17,14 @@ use std::process::Command;
 /// The most memory that a store may use for buffers.
 const BUFFERS_MAX: usize = 32 * MB;
 
-/// Checks that an error names the folder, or a file in it.
-fn assert_names(error: &ColdError, folder: &Folder) {
+/// Checks the kind of an error, and that its message names the folder or a file in it.
+fn assert_error(error: &ColdError, kind: ErrorKind, folder: &Folder) {
+    assert_eq!(error.kind(), kind, "{error}");
     let path = folder.path().to_str().unwrap();
-    assert!(error.0.contains(path), "{path} is not named in: {error}");
+    assert!(
+        error.message().contains(path),
+        "{path} is not named in: {error}"
+    );
 }
 
 /// Opens and starts a store, and drops it.
@@ -148,15 +154,17 @@ pub fn a_damaged_value_gives_an_error(backend: ColdStoreEntry) {
         .store
         .read_now(damaged, &mut Vec::new())
         .unwrap_err();
-    assert_names(&error, &fixture.folder);
+    assert_error(&error, ErrorKind::Damaged, &fixture.folder);
     fixture.store.start_read(damaged);
     let mut results = Vec::new();
     while results.is_empty() {
         fixture.sleep("the read ends");
         let store = &mut fixture.store;
-        store.take_reads(&mut |handle, read| results.push((handle, read.is_err())));
+        store.take_reads(&mut |handle, read| {
+            results.push((handle, read.err().map(|error| error.kind())));
+        });
     }
-    assert_eq!(results, [(damaged, true)]);
+    assert_eq!(results, [(damaged, Some(ErrorKind::Damaged))]);
     fixture.store.begin_scan();
     let mut scanned = Ok(Scanned::More);
     while scanned == Ok(Scanned::More) {
@@ -165,7 +173,7 @@ pub fn a_damaged_value_gives_an_error(backend: ColdStoreEntry) {
             assert_ne!(shown, damaged)
         });
     }
-    assert_names(&scanned.unwrap_err(), &fixture.folder);
+    assert_error(&scanned.unwrap_err(), ErrorKind::Damaged, &fixture.folder);
     fixture.store.end_scan();
     // The damage costs no other value, and does not fail scans once the value is removed.
     fixture.read_now(later[0]);
@@ -177,7 +185,9 @@ pub fn a_folder_that_cannot_be_made_is_named_in_the_error(backend: ColdStoreEntr
     let folder = Folder::new();
     fs::create_dir_all(folder.path().parent().unwrap()).unwrap();
     fs::write(folder.path(), "a file").unwrap();
-    assert_names(&try_start(backend, &folder).unwrap_err(), &folder);
+    let error = try_start(backend, &folder).unwrap_err();
+    assert_error(&error, ErrorKind::Io, &folder);
+    assert!(error.source().is_some(), "{error:?}");
 }
 
 pub fn dropping_the_store_removes_its_files_and_no_others(backend: ColdStoreEntry) {
@@ -218,8 +228,9 @@ pub fn the_files_of_a_killed_process_are_removed(backend: ColdStoreEntry) {
 pub fn the_folder_is_locked_while_the_store_lives(backend: ColdStoreEntry) {
     let mut fixture = Fixture::new(backend);
     fixture.fill_mixed();
-    assert_names(
+    assert_error(
         &try_start(backend, &fixture.folder).unwrap_err(),
+        ErrorKind::Locked,
         &fixture.folder,
     );
     // The refused store has removed nothing, and has not released the lock.
@@ -244,8 +255,9 @@ pub fn failed_writes_lose_nothing_and_are_tried_again(backend: ColdStoreEntry) {
         |fixture: &mut Fixture| matches!(fixture.store.refusal(), Some(Refusal::Failed(_)));
     let mut fixture = Fixture::new(backend);
     fixture.fill_mixed();
-    // With the second limit, a write can succeed in part.
-    for limit in ["0", "1000000"] {
+    // With the second limit, a write can succeed in part. That limit is not a whole number of blocks, so direct I/O
+    // may refuse the shortened write as invalid.
+    for (limit, is_aligned) in [("0", true), ("1000000", false)] {
         limit_files(limit);
         let error = (0..1000).find_map(|_| {
             let value = fixture.noise(100 * KB);
@@ -255,7 +267,12 @@ pub fn failed_writes_lose_nothing_and_are_tried_again(backend: ColdStoreEntry) {
         let Some(Refusal::Failed(error)) = error else {
             panic!("the failure is not reported: {error:?}")
         };
-        assert_names(&error, &fixture.folder);
+        let kind = match error.kind() {
+            ErrorKind::Io if !is_aligned => ErrorKind::Io,
+            _ => ErrorKind::NoSpace,
+        };
+        assert_error(&error, kind, &fixture.folder);
+        assert!(error.source().is_some(), "{error:?}");
         fixture.store.wait_until_ready();
         fixture.check();
         fixture.scan_all(Scanner::Slices);

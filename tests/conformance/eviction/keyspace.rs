@@ -296,15 +296,8 @@ impl EvictionPolicy for Closed {
     }
 }
 
-static CLOSED: PolicyEntry = PolicyEntry {
-    name: "closed",
-    volatile_only: false,
-    touch: Touch::Clock,
-    enters: true,
-    admits: true,
-    weighs: false,
-    open: |_| Box::new(Closed(VecDeque::new())),
-};
+static CLOSED: PolicyEntry =
+    PolicyEntry::new("closed", |_| Box::new(Closed(VecDeque::new()))).admits();
 
 #[test]
 fn refused_keys_enter_if_many_wait_because_their_memory_is_not_needed() {

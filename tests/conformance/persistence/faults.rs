@@ -4,6 +4,7 @@ use super::SimulatedFolder;
 use super::built_in::logs;
 use super::fixture::{Fixture, Integrity, SNAPSHOT, whole};
 use dovetail_base::Micros;
+use dovetail_seam::error::ErrorKind;
 use dovetail_seam::persistence::{
     AofEnd, AofFailure, AofStart, Format, Fsync, PersistError, Progress, SaveKind,
 };
@@ -75,6 +76,7 @@ fn a_full_disk_delays_batches_until_there_is_space() {
         assert_eq!(fixture.look().number, released);
         let refused = fixture.begin_save(SaveKind::Base);
         assert!(matches!(refused, Err(PersistError::Disk(_))));
+        assert_eq!(refused.unwrap_err().kind(), ErrorKind::NoSpace);
         fixture.sim().set_capacity(None);
         let due = fixture.advance().next_deadline.unwrap();
         assert!(due.minus(fixture.now.monotonic) <= Micros::from_millis(100));

@@ -230,7 +230,7 @@ impl ForkHost for SimHost {
         let mut state = self.state();
         let state = &mut *state;
         if std::mem::take(&mut state.refuses_fork) {
-            return Err(HostError("fork: Cannot allocate memory".to_owned()));
+            return Err(dovetail_seam::poller::SystemError::new("fork", libc::ENOMEM).into());
         }
         assert!(state.child.is_none(), "there is one child at a time");
         let kill_after = state.kill_after.take();
@@ -278,11 +278,11 @@ impl ForkHost for SimHost {
 
 impl NetworkHost for SimHost {
     fn choose_poller(&mut self, _name: &str) -> Result<&'static str, HostError> {
-        Err(HostError(NOT_HERE.to_owned()))
+        Err(HostError::unsupported(NOT_HERE))
     }
 
     fn update_listeners(&mut self, _config: &Config) -> Result<Vec<ListenerId>, HostError> {
-        Err(HostError(NOT_HERE.to_owned()))
+        Err(HostError::unsupported(NOT_HERE))
     }
 }
 
@@ -290,7 +290,7 @@ impl ConfigHost for SimHost {
     fn rewrite_config(&mut self, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> Result<(), HostError> {
         let state = self.state();
         let path = state.config_file.as_ref();
-        let path = path.ok_or_else(|| HostError(NOT_HERE.to_owned()))?;
+        let path = path.ok_or_else(|| HostError::unsupported(NOT_HERE))?;
         let old = state.disk.peek(path).unwrap_or_default();
         state.disk.put_file(path, &edit(&old));
         Ok(())

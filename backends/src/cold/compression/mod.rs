@@ -92,7 +92,7 @@ impl Coder {
         };
         let damaged = |why: &str| {
             let number = handle.0;
-            ColdError(format!("the compressed value {number} is damaged: {why}"))
+            ColdError::damaged(format!("the compressed value {number} is damaged: {why}"))
         };
         let decoded = self.codecs.decompress(stored, len, &mut self.buffer);
         decoded.map_err(|why| damaged(&why))?;
@@ -112,8 +112,10 @@ impl Coder {
 
 /// Reads the part of an index that precedes the part of the inner store.
 fn read_table(index: &mut dyn Read) -> ColdResult<Lengths> {
-    let damaged = |why| format!("the index of the compressed values is damaged: {why}");
-    Lengths::read(index).map_err(|why| ColdError(damaged(why)))
+    Lengths::read(index).map_err(|why| {
+        let message = format!("the index of the compressed values is damaged: {why}");
+        ColdError::damaged(message).with_source(why)
+    })
 }
 
 /// Like [`read_table`], for a caller that decompresses nothing.
@@ -193,7 +195,7 @@ impl ColdStore for Compressed {
 
     fn set_compression(&mut self, compression: Compression) -> ColdResult<()> {
         if compression == Compression::Zstd && !cfg!(feature = "zstd") {
-            return Err(ColdError(codec::NO_ZSTD.to_owned()));
+            return Err(ColdError::unsupported(codec::NO_ZSTD));
         }
         if compression != self.compression {
             self.compression = compression;

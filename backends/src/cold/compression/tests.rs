@@ -136,7 +136,8 @@ fn values_stay_readable_when_the_codec_changes() {
 fn a_codec_that_was_not_built_names_its_feature() {
     let mut store = store(Compression::Lz4);
     let error = store.set_compression(Compression::Zstd).unwrap_err();
-    assert!(error.0.ends_with("`--features zstd`"), "{error}");
+    assert_eq!(error.kind(), dovetail_seam::error::ErrorKind::Unsupported);
+    assert!(error.message().ends_with("`--features zstd`"), "{error}");
     assert!(is_compressed(&mut store, &text(1000)));
 }
 
@@ -169,7 +170,7 @@ fn damaged_bytes_give_an_error_or_a_value_of_the_right_length() {
         overwrite(&mut store, handle, &[&stored, &stored[1..]].concat());
         read(&mut store, handle).unwrap_err();
         overwrite(&mut store, handle, &[9, 0, 0]);
-        let error = ColdError("the compressed value 0 is damaged: there is no codec 9".to_owned());
+        let error = ColdError::damaged("the compressed value 0 is damaged: there is no codec 9");
         assert_eq!(read(&mut store, handle), Err(error.clone()));
         store.begin_scan();
         let scanned = store.scan(Scanner::Blocking, &mut |_, _| panic!("it is shown"));
@@ -179,7 +180,7 @@ fn damaged_bytes_give_an_error_or_a_value_of_the_right_length() {
 
 #[test]
 fn the_end_of_a_scan_and_its_errors_wait_for_the_backlog() {
-    for last in [Ok(Scanned::End), Err(ColdError("failed".to_owned()))] {
+    for last in [Ok(Scanned::End), Err(ColdError::damaged("failed"))] {
         let mut store = store(Compression::Lz4);
         store.begin_scan();
         let value: Box<[u8]> = noise(SCAN_STEP_BYTES).into();

@@ -79,12 +79,12 @@ impl Device {
 
     /// The error for a system call that has failed on `file`.
     pub(super) fn error(&self, file: FileId, fault: SystemError) -> ColdError {
-        ColdError(format!("{}: {fault}", self.io.name(file)))
+        ColdError::system(format!("{}: {fault}", self.io.name(file)), fault)
     }
 
     /// The error for a record whose header or checksum is wrong.
     pub(super) fn damage(&self, file: FileId, offset: usize) -> ColdError {
         let name = self.io.name(file);
-        ColdError(format!("{name}: the record at offset {offset} is damaged"))
+        ColdError::damaged(format!("{name}: the record at offset {offset} is damaged"))
     }
 }

@@ -47,7 +47,8 @@ impl Window {
         contents: &Contents,
         device: &mut Device,
     ) -> ColdResult<(Self, bool)> {
-        let place = place.ok_or_else(|| ColdError(format!("there is no value {}", handle.0)))?;
+        let place =
+            place.ok_or_else(|| ColdError::invalid(format!("there is no value {}", handle.0)))?;
         let file = place.file();
         let at = place.offset();
         let size = place.rounded_size();

@@ -9,6 +9,7 @@ use dovetail_base::rng::Rng;
 use dovetail_seam::cold::{
     CheckpointEnd, Checkpoints, Handle, Refusal, Scanned, Scanner, StartFrom,
 };
+use dovetail_seam::error::ErrorKind;
 use dovetail_seam::poller::SystemError;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -239,7 +240,7 @@ fn full_disk_is_compacted_with_the_room_of_the_reserve() {
         let Some(Refusal::Failed(error)) = rig.store.refusal() else {
             panic!("the full disk is not reported");
         };
-        assert!(error.0.contains("No space left"), "{error}");
+        assert_eq!(error.kind(), ErrorKind::NoSpace, "{error}");
         assert!(rig.values.len() > 1000);
         // This empties no file, and is too little to start compaction on a disk that has room.
         (0..rig.values.len() / 5).for_each(|_| rig.remove_any());
@@ -294,7 +295,8 @@ fn a_start_names_the_file_that_is_missing_short_or_foreign() {
             disk.files.retain(|_, bytes| !bytes.is_empty());
         };
         let error = rig.restart(&index, change).unwrap_err();
-        assert!(error.0.starts_with(why), "{error}");
+        assert_eq!(error.kind(), ErrorKind::Damaged, "{error}");
+        assert!(error.message().starts_with(why), "{error}");
     };
     assert_fails("file 0 is missing", &Vec::clear);
     assert_fails("file 0 is too short", &|bytes| bytes.truncate(100));

@@ -243,7 +243,7 @@ impl Walk {
             _ if missing == 0 => Ok(()),
             Some(Trouble::Unreadable(error)) => Err(error),
             Some(Trouble::DamagedAt(offset)) => Err(device.damage(file, offset)),
-            None => Err(ColdError(format!(
+            None => Err(ColdError::damaged(format!(
                 "{}: the headers of {missing} records are damaged",
                 device.io.name(file)
             ))),

@@ -104,7 +104,8 @@ pub fn name() -> String {
 /// # Errors
 /// When there is no such name, or it does not allow the request.
 pub fn control(name: &str, request: AllocatorRequest) -> Result<AllocatorValue, HostError> {
-    mallctl::ask(name, request).map_err(|error| HostError(error.reason()))
+    mallctl::ask(name, request)
+        .map_err(|error| HostError::invalid(error.reason()).with_source(error))
 }
 
 #[cfg(test)]

@@ -57,7 +57,7 @@ pub fn name() -> String {
 /// # Errors
 /// Always: only jemalloc has controls.
 pub fn control(_name: &str, _request: AllocatorRequest) -> Result<AllocatorValue, HostError> {
-    Err(HostError(NEEDS_JEMALLOC.to_owned()))
+    Err(HostError::unsupported(NEEDS_JEMALLOC))
 }
 
 #[cfg(test)]

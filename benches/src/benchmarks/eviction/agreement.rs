@@ -206,15 +206,7 @@ impl EvictionPolicy for Scale {
     }
 }
 
-static SCALE: [PolicyEntry; 1] = [PolicyEntry {
-    name: "scale",
-    volatile_only: false,
-    touch: Touch::Clock,
-    enters: false,
-    admits: false,
-    weighs: true,
-    open: |_| Box::new(Scale),
-}];
+static SCALE: [PolicyEntry; 1] = [PolicyEntry::new("scale", |_| Box::new(Scale)).weighs()];
 
 #[test]
 fn policy_sees_the_size_of_a_value_of_any_type() {

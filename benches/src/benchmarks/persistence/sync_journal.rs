@@ -32,13 +32,12 @@ pub(crate) fn add_to(backends: Backends, name: &str) -> Result<Backends> {
     let found = backends.persistence().iter().find(|row| row.name == name);
     let found = found.with_context(|| format!("unknown persistence backend '{name}'"))?;
     WRAPPED.get_or_init(|| found);
-    Ok(backends.with_persistence(PersistenceEntry {
-        name: BACKEND,
-        open: |disk, settings| {
+    Ok(
+        backends.with_persistence(PersistenceEntry::new(BACKEND, |disk, settings| {
             let disk = JournaledDisk::new(disk.borrow().new_handle(), &settings.dir);
             (WRAPPED.wait().open)(Rc::new(RefCell::new(disk)), settings)
-        },
-    })?)
+        }))?,
+    )
 }
 
 /// Cuts each file that a dead server has written in `directory` to the length that was synced. Returns the number of

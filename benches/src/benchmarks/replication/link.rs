@@ -51,7 +51,7 @@ pub(crate) fn add_if_asked(backends: Backends) -> Result<Backends> {
     if std::env::var_os(ADDRESS).is_none() {
         return Ok(backends);
     }
-    Ok(backends.with_link(LinkEntry { name: NAME, open })?)
+    Ok(backends.with_link(LinkEntry::new(NAME, open))?)
 }
 
 fn open(waker: Arc<Waker>) -> io::Result<Box<dyn ReplicationLink>> {

@@ -84,12 +84,7 @@ impl Graph for usearch::Index {
 }
 
 const fn index_type<G: Graph>(name: &'static str) -> IndexType {
-    IndexType {
-        name,
-        kind: Kind::Vector,
-        is_exact: false,
-        open: open::<G>,
-    }
+    IndexType::new(name, Kind::Vector, open::<G>).approximate()
 }
 
 fn open<G: Graph>(settings: &Settings) -> Box<dyn FieldIndex> {

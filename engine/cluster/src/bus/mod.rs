@@ -36,7 +36,6 @@ use dovetail_base::rng::Rng;
 use dovetail_base::{ConnId, Micros, Now};
 use dovetail_config::Config;
 use dovetail_resp::ReplyBuf;
-use dovetail_seam::host::HostError;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Event, SystemError, WaitOptions};
@@ -207,7 +206,7 @@ impl ClusterBus {
     /// The reason why the process must exit: `nodes.conf` cannot be written. `None` while it may run.
     #[must_use]
     pub fn failure(&self) -> Option<String> {
-        let HostError(why) = self.saves.fatal_error()?;
+        let why = self.saves.fatal_error()?.message();
         Some(format!(
             "This node of the cluster cannot keep its state: {why}. Make room on the disk, or let the server write \
              there. With cluster-config-save-behavior best-effort, it would go on without voting"

@@ -13,6 +13,7 @@ use crate::node::NodeKey;
 use crate::saves::ANNOUNCED_SAVE_PAUSE;
 use dovetail_base::slot_set::{SLOTS, SlotSet};
 use dovetail_base::{Endpoint, ListenerId};
+use dovetail_seam::error::ErrorKind;
 use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::machine::Action;
 use dovetail_seam::poller::SocketInfo;
@@ -26,7 +27,9 @@ impl ClusterHost for MemoryHost {
 
     fn save(&mut self, text: &str) -> Result<(), HostError> {
         let record = ClusterRecord::read(text.as_bytes());
-        record.map(drop).map_err(|why| HostError(why.to_string()))
+        record
+            .map(drop)
+            .map_err(|why| HostError::invalid(why.to_string()))
     }
 }
 
@@ -370,7 +373,10 @@ impl ClusterHost for FullDisk {
     fn log(&mut self, _event: LogEvent, _line: &str) {}
 
     fn save(&mut self, _text: &str) -> Result<(), HostError> {
-        Err(HostError("No space left on device".to_owned()))
+        Err(HostError::new(
+            ErrorKind::NoSpace,
+            "No space left on device",
+        ))
     }
 }
 
@@ -582,7 +588,10 @@ fn a_node_that_cannot_write_its_file_ends_in_silence_or_goes_on_without_votes() 
             .broadcast(&Body::VoteRequest, MessageFlags::default());
         rig.end_iteration();
         assert!(rig.sent().is_empty());
-        host.end(Err(HostError("No space left on device".to_owned())));
+        host.end(Err(HostError::new(
+            ErrorKind::NoSpace,
+            "No space left on device",
+        )));
         rig.end_iteration();
         assert_eq!(rig.bus.is_finished(), ends);
         assert_eq!(rig.bus.failure().is_some(), ends);

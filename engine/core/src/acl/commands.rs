@@ -7,7 +7,6 @@ use super::users::update_users;
 use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, container, help, server_spec};
 use dovetail_acl::{DEFAULT_USER, replies};
 use dovetail_command::acl::Request;
-use dovetail_command::ctx::HostError;
 use dovetail_command::options::{integer, is};
 use dovetail_command::rows::{ADMIN, ALL_NODES, CLIENTS_ONLY};
 use dovetail_command::{CmdError, Group, Outcome, refuse};
@@ -151,7 +150,7 @@ fn genpass(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         _ => return Err(ctx.usage_error(args)),
     };
     let password = replies::password(bits, |secret| ctx.host.secure_random(secret));
-    let password = password.map_err(|HostError(why)| CmdError::text(format!("ERR {why}")))?;
+    let password = password.map_err(|why| CmdError::text(format!("ERR {why}")))?;
     let password = password.ok_or(replies::WRONG_PASSWORD_BITS)?;
     ctx.reply.bulk(password.as_bytes());
     Ok(())
@@ -180,7 +179,7 @@ fn load(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     }
     let loaded = ctx.acl.load_file(security, |path| {
         let text = ctx.host.read_acl_file(path);
-        text.map_err(|HostError(why)| why)
+        text.map_err(|why| why.to_string())
     });
     loaded.map_err(|why| CmdError::text(format!("ERR {why}")))?;
     update_users(ctx);
@@ -211,7 +210,7 @@ fn save(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     }
     let text = ctx.acl.file_text();
     let written = ctx.host.write_acl_file(path.as_bytes(), &text);
-    written.map_err(|HostError(why)| {
+    written.map_err(|why| {
         let text = format!("ERR There was an error trying to save the ACLs to '{path}': {why}");
         CmdError::text(text)
     })?;

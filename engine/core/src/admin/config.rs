@@ -185,7 +185,7 @@ type Rewrite = fn(&Config, &[u8], Option<&[Vec<u8>]>) -> Vec<u8>;
 
 pub(super) fn rewrite_file(ctx: &mut ServerCtx<'_>, rewrite: Rewrite) -> Outcome {
     let done = rewrite_quietly(ctx, rewrite);
-    done.map_err(|HostError(why)| CmdError::text(format!("ERR {why}")))?;
+    done.map_err(|why| CmdError::text(format!("ERR {why}")))?;
     ctx.reply.ok();
     Ok(())
 }

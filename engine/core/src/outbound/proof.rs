@@ -10,7 +10,6 @@ use dovetail_aof::write::command;
 use dovetail_cluster::NodeId;
 use dovetail_config::Config;
 use dovetail_resp::{Value, ValueReader};
-use dovetail_seam::host::HostError;
 use dovetail_seam::machine::ConnectTicket;
 use dovetail_seam::poller::Close;
 use std::net::SocketAddr;
@@ -94,7 +93,7 @@ impl Proof {
         server
             .host
             .secure_random(&mut self.nonce)
-            .map_err(|HostError(why)| why)?;
+            .map_err(|why| why.to_string())?;
         let mut request = Vec::new();
         self.with_challenge(&server.config, |challenge, password| {
             let proof = challenge.prove(password);

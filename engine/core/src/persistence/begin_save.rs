@@ -15,6 +15,7 @@ use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::{Format, Writer};
 use dovetail_seam::disk::Disk;
+use dovetail_seam::error::SeamError;
 use dovetail_seam::host::{ChildProgress, Host, Output, ProgressReporter};
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{self, Save, SaveKind};
@@ -76,7 +77,7 @@ impl PersistenceState {
         match &started {
             Ok(how) => context.log(log_event::SAVE_STARTED, &format!("{what} started {how}")),
             Err(why) => {
-                context.log_failure(cannot, why);
+                context.log_failure(cannot, why.message());
                 self.record_failure(purpose, why.clone());
             }
         }
@@ -85,7 +86,7 @@ impl PersistenceState {
         if let Some((event, line)) = self.advance(context.now, context.config) {
             context.log(event, &line);
         }
-        started.map(drop)
+        started.map(drop).map_err(|error| error.to_string())
     }
 
     /// Whether the dataset is empty because of changes, and not because this server has started without data.
@@ -102,16 +103,16 @@ impl PersistenceState {
         &mut self,
         purpose: SaveKind,
         context: &mut SaveContext<'_>,
-    ) -> Result<String, String> {
+    ) -> Result<String, SeamError> {
         match purpose {
             SaveKind::Snapshot => self.snapshot_scheduled = false,
             SaveKind::Base => self.rewrite_scheduled = false,
         }
         if let (SaveKind::Base, Some(error)) = (purpose, self.obstacle_to_rewrite()) {
-            return Err(error.to_string());
+            return Err(error.clone().into());
         }
         let save = self.store.begin_save(context.now, purpose);
-        let mut save: Save = save.map_err(|error| error.to_string())?;
+        let mut save: Save = save?;
         debug_assert_eq!(
             save.purpose, purpose,
             "the result would count for the other kind of save"
@@ -168,6 +169,7 @@ impl PersistenceState {
             options.module_caches = Caches::default();
         }
         self.begin_background(None, context, &options)
+            .map_err(|error| error.to_string())
     }
 
     /// Starts to write a file or a snapshot for replicas, in a child or in slices as `snapshot-method` says. Returns who
@@ -177,7 +179,7 @@ impl PersistenceState {
         save: Option<&Save>,
         context: &mut SaveContext<'_>,
         options: &SnapshotOptions,
-    ) -> Result<String, String> {
+    ) -> Result<String, SeamError> {
         let way = match save.map(|save| save.format) {
             None | Some(persistence::Format::Rdb) => context.config.persistence.snapshot_method,
             // An AOF base file made of commands, not RDB, can only be written by a child process.
@@ -197,7 +199,9 @@ impl PersistenceState {
                         self.note_fork(stopped_us);
                         return Ok(self.track(SavedBy::Child(pid), save, context, options));
                     }
-                    Err(refusal) if way == SnapshotMethod::Auto => reason = Some(refusal),
+                    Err(refusal) if way == SnapshotMethod::Auto => {
+                        reason = Some(refusal.to_string())
+                    }
                     Err(refusal) => return Err(refusal),
                 }
                 options.cold.iter().for_each(|cold| cold.end_scan());
@@ -212,7 +216,7 @@ impl PersistenceState {
             Some(save) => {
                 let (writer, packer) = Writer::in_two_steps(options.encoding);
                 let file = self.store.write_in_background(save, Box::new(packer));
-                (writer, Some(file.map_err(|error| error.to_string())?))
+                (writer, Some(file?))
             }
             None => (Writer::new(Pieces::default(), options.encoding), None),
         };
@@ -306,7 +310,7 @@ fn fork(
     save: Option<&Save>,
     context: &mut SaveContext<'_>,
     options: &SnapshotOptions,
-) -> Result<(u64, u32), String> {
+) -> Result<(u64, u32), SeamError> {
     let keyspace = &mut *context.keyspace;
     let functions = context.functions;
     let mut job = |disk: &mut dyn Disk, reporter: &mut dyn ProgressReporter| {
@@ -320,7 +324,7 @@ fn fork(
             SaveKind::Base => reporter.begin_rewrite(),
         }
         let written = write_file(disk, save, keyspace, functions, options, reporter);
-        written.map(drop).map_err(|error| error.to_string())
+        written.map(drop)
     };
     let output = match save {
         Some(_) => Output::None,
@@ -329,6 +333,5 @@ fn fork(
     if let Some(cold) = &options.cold {
         cold.before_fork();
     }
-    let forked = context.host.fork(&mut job, output);
-    forked.map_err(|refusal| refusal.to_string())
+    context.host.fork(&mut job, output)
 }

@@ -17,6 +17,7 @@ use dovetail_dataset::keyspace::cold::IndexReader;
 use dovetail_dataset::rdb::{ReadOptions, Reader, VerifyChecksum};
 use dovetail_dataset::value::restore::Limits;
 use dovetail_seam::cold::{ColdError, ColdResult, ColdStore, Refusal, StartFrom};
+use dovetail_seam::error::ErrorKind;
 use dovetail_seam::persistence::{FileRole, SaveKind, StoredFile};
 use std::path::Path;
 
@@ -49,7 +50,7 @@ pub(super) struct StoreStart<'s> {
 
 impl StoreStart<'_> {
     /// Starts the store from the index in the checkpoint that `source` reads.
-    pub(super) fn with_index_in(&mut self, source: FileSource) -> Result<(), String> {
+    pub(super) fn with_index_in(&mut self, source: FileSource) -> ColdResult<()> {
         let options = ReadOptions {
             limits: self.limits.clone(),
             verify: VerifyChecksum::No,
@@ -57,11 +58,11 @@ impl StoreStart<'_> {
             batch: 1,
         };
         if self.store.checkpoints().is_none() {
-            return Err(no_checkpoints(self.config));
+            return Err(ColdError::unsupported(no_checkpoints(self.config)));
         }
         let mut index = IndexReader::new(Reader::new(source, options));
         let started = self.store.start(self.nonce, StartFrom::Index(&mut index));
-        started.map_err(|error| index.failure().map_or(error.0, str::to_owned))?;
+        started.map_err(|error| index.failure().map_or(error, ColdError::damaged))?;
         self.hash_seed = index.seed();
         Ok(())
     }
@@ -85,7 +86,8 @@ impl PersistenceState {
         executable: &Path,
         nonce: u64,
     ) -> ColdResult<Option<u64>> {
-        self.check_store(config, store).map_err(ColdError)?;
+        self.check_store(config, store)
+            .map_err(ColdError::unsupported)?;
         self.resuming = resume::Resuming::new(&self.disk, executable, &limits.modules);
         let stored = self.stored_at_start(config);
         let first = stored.iter().flat_map(|it| it.files.first()).next();
@@ -100,7 +102,7 @@ impl PersistenceState {
             hash_seed: None,
         };
         if let Some(base) = &base
-            && self.start_from_base(&mut start, base).map_err(ColdError)?
+            && self.start_from_base(&mut start, base)?
         {
             return Ok(start.hash_seed);
         }
@@ -110,7 +112,10 @@ impl PersistenceState {
         let from = base.map_or(StartFrom::Empty, |_| StartFrom::Replaced);
         let started = start.store.start(nonce, from);
         // The store may refuse only because the checkpoint was not found.
-        started.map_err(|error| problem.map_or(error, ColdError))?;
+        started.map_err(|error| match problem {
+            Some(problem) => error.wrap(problem),
+            None => error,
+        })?;
         Ok(None)
     }
 
@@ -119,13 +124,19 @@ impl PersistenceState {
         &mut self,
         start: &mut StoreStart<'_>,
         base: &StoredFile,
-    ) -> Result<bool, String> {
-        let mut source = FileSource::open(self.disk(), &base.path)?;
-        if source.format()? != BaseFormat::Checkpoint {
+    ) -> ColdResult<bool> {
+        let unreadable = |why: String| ColdError::new(ErrorKind::Io, why);
+        let mut source = FileSource::open(self.disk(), &base.path).map_err(unreadable)?;
+        if source.format().map_err(unreadable)? != BaseFormat::Checkpoint {
             return Ok(false);
         }
         let started = start.with_index_in(source);
-        started.map_err(|why| format!("the checkpoint {} cannot be used: {why}", base.name))?;
+        started.map_err(|why| {
+            why.wrap(format!(
+                "the checkpoint {} cannot be used: {why}",
+                base.name
+            ))
+        })?;
         self.checkpoint = StoredCheckpoint::Committed;
         Ok(true)
     }

@@ -20,6 +20,7 @@ use dovetail_dataset::rdb::{BlockPosition, ModuleBlock, Usage, Writer};
 use dovetail_dataset::value::write_position::PartStart;
 use dovetail_lua::Functions;
 use dovetail_seam::cold::{CheckpointEnd, ColdError, Scanned, Scanner};
+use dovetail_seam::error::SeamError;
 use dovetail_seam::host::{ChildEnd, ChildProgress};
 use dovetail_seam::persistence::SaveKind;
 use dovetail_seam::save_file::{BackgroundSave, Part, Pieces, RawData};
@@ -524,7 +525,7 @@ impl Slices {
             return (progress, is_over.then_some(ChildEnd::Done));
         };
         let end = match file.is_ready() {
-            Err(error) => Some(ChildEnd::Failed(error.to_string())),
+            Err(error) => Some(ChildEnd::Failed(error.into())),
             Ok(true) if self.is_handed_over => is_durable.then_some(ChildEnd::Done),
             Ok(true) if self.is_captured || waiting >= PIECE_BYTES => {
                 let mut encoded = self.encoder.0.borrow_mut();
@@ -546,10 +547,10 @@ impl Slices {
     ///
     /// # Errors
     /// Why the snapshot fails because of the store.
-    fn poll_store(&self) -> Result<bool, String> {
+    fn poll_store(&self) -> Result<bool, SeamError> {
         let encoded = self.encoder.0.borrow();
         if let Some(error) = &encoded.failure {
-            return Err(unreadable_value(error));
+            return Err(unreadable_value(error.clone()));
         }
         match encoded
             .checkpoint
@@ -559,7 +560,7 @@ impl Slices {
             None | Some(Poll::Ready(Ok(()))) => Ok(true),
             Some(Poll::Pending) => Ok(false),
             Some(Poll::Ready(Err(error))) => {
-                Err(format!("the cold values cannot be made durable: {error}"))
+                Err(error.wrap(format!("the cold values cannot be made durable: {error}")))
             }
         }
     }

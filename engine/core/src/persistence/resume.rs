@@ -21,6 +21,7 @@ use dovetail_dataset::rdb::{BlockPosition, Compression, Sink as _, Writer};
 use dovetail_dataset::value::module::ModuleTypes;
 use dovetail_seam::cold::CheckpointEnd;
 use dovetail_seam::disk::{Disk, DiskResult, FileId, Open};
+use dovetail_seam::error::SeamError;
 use dovetail_seam::persistence::{
     self, AofEnd, Save, SaveKind, SharedDisk, StoredFile, unfinished_stem,
 };
@@ -202,14 +203,18 @@ impl PersistenceState {
         head.extend(checksum(&head).to_le_bytes());
         let checkpoint = CheckpointWriter::begin(context.keyspace);
         let mut checkpoint = checkpoint.ok_or("this store keeps no values across a restart")?;
-        checkpoint.wait_until_durable().map_err(|error| error.0)?;
+        checkpoint
+            .wait_until_durable()
+            .map_err(|error| error.to_string())?;
         let save = resume_save(context.config);
         let disk = &mut *self.disk.borrow_mut();
-        let written = SaveFile::create(disk, &save).and_then(|mut file| {
-            let written =
-                write_contents(FileSink(disk, &mut file), &head, &mut checkpoint, context);
-            file.complete(disk, &save, written)
-        });
+        let written = SaveFile::create(disk, &save)
+            .map_err(SeamError::from)
+            .and_then(|mut file| {
+                let written =
+                    write_contents(FileSink(disk, &mut file), &head, &mut checkpoint, context);
+                file.complete(disk, &save, written)
+            });
         written.map_err(|error| error.to_string())?;
         checkpoint.set_end(CheckpointEnd::Possible);
         Ok(())
@@ -235,7 +240,7 @@ fn write_contents(
     head: &[u8],
     checkpoint: &mut CheckpointWriter,
     context: &mut SaveContext<'_>,
-) -> DiskResult<()> {
+) -> Result<(), SeamError> {
     sink.chunk(head)?;
     let mut options = context.checkpoint_options();
     // The file lives for a short time, and the shutdown waits for it.
@@ -259,7 +264,7 @@ fn write_database(
     checkpoint: &mut CheckpointWriter,
     keyspace: &mut Keyspace,
     index: DbIndex,
-) -> DiskResult<()> {
+) -> Result<(), SeamError> {
     let db = keyspace.peek_db(index);
     if db.is_empty() {
         return Ok(());

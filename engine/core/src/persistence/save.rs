@@ -15,6 +15,7 @@ use dovetail_dataset::keyspace::cold::ColdSnapshot;
 use dovetail_dataset::rdb::{Compression, Format, WriteChecksum, WriteOptions};
 use dovetail_lua::Functions;
 use dovetail_seam::cold::CheckpointEnd;
+use dovetail_seam::error::SeamError;
 use dovetail_seam::host::{ChildEnd, Host, ProgressReporter};
 use dovetail_seam::log_event::{self, LogEvent, LogValue};
 use dovetail_seam::persistence::{Save, SaveKind};
@@ -244,7 +245,7 @@ impl PersistenceState {
             // After a disk error, the remaining keys need not be captured.
             context.keyspace.end_capture();
         }
-        let failure = end.failure();
+        let failure = end.failure().map(|error| error.to_string());
         if !running.is_for_replicas() {
             self.record_end(&running, &end, context);
             self.release_obsolete_checkpoint(context.keyspace);
@@ -285,7 +286,7 @@ impl PersistenceState {
         match taken_over {
             Poll::Pending => None,
             Poll::Ready(Ok(())) => Some(ChildEnd::Done),
-            Poll::Ready(Err(error)) => Some(ChildEnd::Failed(error.to_string())),
+            Poll::Ready(Err(error)) => Some(ChildEnd::Failed(error.into())),
         }
     }
 
@@ -344,7 +345,7 @@ impl PersistenceState {
         &mut self,
         purpose: SaveKind,
         end: &ChildEnd,
-        why: &str,
+        why: &SeamError,
         context: &mut SaveContext<'_>,
     ) {
         if *end == ChildEnd::Killed(SIGNAL_WITHOUT_FAILURE) {
@@ -355,9 +356,9 @@ impl PersistenceState {
                 SaveKind::Snapshot => "Background saving error",
                 SaveKind::Base => "Background AOF rewrite terminated with error",
             };
-            context.log_failure(what, why);
+            context.log_failure(what, why.message());
         }
-        self.record_failure(purpose, why.to_owned());
+        self.record_failure(purpose, why.clone());
         if let Some(minutes) = self.minutes_until_next_rewrite(purpose) {
             let line = format!(
                 "Background AOF rewrite has repeatedly failed and triggered the limit, will retry in \
@@ -376,7 +377,7 @@ impl PersistenceState {
         record.cow_bytes = cow_bytes;
     }
 
-    pub(super) fn record_failure(&mut self, purpose: SaveKind, why: String) {
+    pub(super) fn record_failure(&mut self, purpose: SaveKind, why: SeamError) {
         let record = self.history_mut(purpose);
         record.failure = Some(why);
         record.failures_in_a_row = record.failures_in_a_row.saturating_add(1);

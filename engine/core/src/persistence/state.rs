@@ -8,7 +8,7 @@
 
 use super::checkpoint::StoredCheckpoint;
 use super::resume::Resuming;
-use super::{Reload, aof_position, backend, resume, write_dataset};
+use super::{Reload, aof_position, backend, resume};
 use dovetail_base::ConnId;
 
 use super::backend::{Selection, Transition};
@@ -21,6 +21,7 @@ use dovetail_dataset::keyspace::cold::ColdSnapshot;
 use dovetail_dataset::keyspace::cold::WriteBack;
 use dovetail_dataset::rdb::{self, VerifyChecksum};
 use dovetail_seam::disk::DiskError;
+use dovetail_seam::error::{ErrorKind, SeamError};
 use dovetail_seam::host::ChildProgress;
 use dovetail_seam::log_event::{self, LogEvent};
 use dovetail_seam::persistence::{
@@ -58,7 +59,7 @@ pub(crate) struct SaveHistory {
     /// When the last save began.
     pub(super) last_try: Option<Micros>,
     /// The error of the last save. `None` if it succeeded.
-    pub(super) failure: Option<String>,
+    pub(super) failure: Option<SeamError>,
     /// Duration of the last save in seconds.
     pub(super) last_secs: Option<u64>,
     /// Number of successful saves.
@@ -84,7 +85,7 @@ impl SaveHistory {
 
     /// The error of the last save. `None` if it succeeded.
     pub(crate) fn failure(&self) -> Option<&str> {
-        self.failure.as_deref()
+        self.failure.as_ref().map(SeamError::message)
     }
 
     /// When the last successful save ended, in unix seconds.
@@ -596,7 +597,7 @@ impl PersistenceState {
     pub(crate) fn allows_deletions(&self) -> bool {
         let failure = self.snapshots.failure.as_ref();
         self.progress.failure.is_none()
-            && failure.is_some_and(|it| it.contains(write_dataset::UNREADABLE_VALUE))
+            && failure.is_some_and(|error| error.kind() == ErrorKind::UnreadableValue)
     }
 
     /// The MISCONF error for writes that are refused because the append-only file or the last snapshot has failed.
@@ -616,7 +617,7 @@ impl PersistenceState {
                  disk. Commands that may modify the data set are disabled, because this instance is configured \
                  to report errors during writes if RDB snapshotting fails (stop-writes-on-bgsave-error \
                  option). Please check the Redis logs for details about the RDB error: {}",
-                self.snapshots.failure.as_deref().unwrap_or("unknown")
+                self.snapshots.failure().unwrap_or("unknown")
             ),
         }
     }

@@ -17,10 +17,10 @@ use dovetail_dataset::rdb::{
 };
 use dovetail_lua::Functions;
 use dovetail_seam::cold::{ColdError, Scanned, Scanner};
-use dovetail_seam::disk::{Disk, DiskError, DiskResult};
+use dovetail_seam::disk::Disk;
+use dovetail_seam::error::{ErrorKind, SeamError};
 use dovetail_seam::host::ProgressReporter;
 use dovetail_seam::persistence::{Format, Save, SaveKind};
-use dovetail_seam::poller::SystemError;
 use dovetail_seam::save_file::SaveFile;
 use dovetail_seam::value_type::ModuleValue as _;
 use std::cell::RefCell;
@@ -95,7 +95,7 @@ pub(super) fn send_snapshot(
     functions: &Functions,
     options: &SnapshotOptions,
     reporter: &mut dyn ProgressReporter,
-) -> Result<(), String> {
+) -> Result<(), SeamError> {
     let reporter = RefCell::new(reporter);
     let mut dataset = Dataset::new(keyspace, functions, options, &reporter);
     let sent = write_snapshot(PipeSink(&reporter), SaveKind::Snapshot, &mut dataset);
@@ -107,9 +107,9 @@ pub(super) fn send_snapshot(
 struct PipeSink<'s, 't>(&'s RefCell<&'t mut dyn ProgressReporter>);
 
 impl Sink for PipeSink<'_, '_> {
-    type Error = String;
+    type Error = SeamError;
 
-    fn chunk(&mut self, bytes: &[u8]) -> Result<(), String> {
+    fn chunk(&mut self, bytes: &[u8]) -> Result<(), SeamError> {
         self.0.borrow_mut().send(bytes)
     }
 }
@@ -118,7 +118,7 @@ impl Sink for PipeSink<'_, '_> {
 /// records, so the keyspace is empty afterwards.
 ///
 /// # Errors
-/// Those of the disk. The temporary file is removed then, and an older target file stays as it was.
+/// Those of the disk, or an unreadable cold value. The temporary file is removed then, and an older target file stays as it was.
 pub(super) fn write_file(
     disk: &mut dyn Disk,
     save: &Save,
@@ -126,7 +126,7 @@ pub(super) fn write_file(
     functions: &Functions,
     options: &SnapshotOptions,
     reporter: &mut dyn ProgressReporter,
-) -> DiskResult<u64> {
+) -> Result<u64, SeamError> {
     let mut file = SaveFile::create(disk, save)?;
     let sink = FileSink(disk, &mut file);
     let reporter = RefCell::new(reporter);
@@ -137,17 +137,17 @@ pub(super) fn write_file(
         Format::Checkpoint => unreachable!("checkpoints are written in slices"),
     };
     dataset.counter.finish();
-    file.complete(disk, save, written)
+    file.complete(disk, save, written.map_err(with_system_call))
 }
 
 /// Writes chunks to a file.
 pub(super) struct FileSink<'d>(pub(super) &'d mut dyn Disk, pub(super) &'d mut SaveFile);
 
 impl Sink for FileSink<'_> {
-    type Error = DiskError;
+    type Error = SeamError;
 
-    fn chunk(&mut self, bytes: &[u8]) -> DiskResult<()> {
-        self.1.write(self.0, bytes)
+    fn chunk(&mut self, bytes: &[u8]) -> Result<(), SeamError> {
+        Ok(self.1.write(self.0, bytes)?)
     }
 }
 
@@ -238,12 +238,12 @@ impl<'k, 't> Dataset<'k, 't> {
 
     /// Calls `visit` with every hot record of one database, expired ones included, until `visit` fails. The records have
     /// their access clocks only if `with_clocks` is set. Most cold records are left to [`Self::each_cold`].
-    fn each<E: ColdFailure>(
+    fn each(
         &mut self,
         index: DbIndex,
         with_clocks: bool,
-        visit: &mut dyn FnMut(Entry<'_>) -> Result<(), E>,
-    ) -> Result<(), E> {
+        visit: &mut dyn FnMut(Entry<'_>) -> Result<(), SeamError>,
+    ) -> Result<(), SeamError> {
         let cold = self.options.cold.as_deref();
         let mut visit = |entry: Entry<'_>| {
             self.counter.key();
@@ -254,7 +254,7 @@ impl<'k, 't> Dataset<'k, 't> {
             Some(cold) => {
                 let mut result = Ok(());
                 cold.take(index, entry, &mut |entry| result = visit(entry))
-                    .map_err(E::of)?;
+                    .map_err(unreadable_value)?;
                 result
             }
         };
@@ -267,10 +267,10 @@ impl<'k, 't> Dataset<'k, 't> {
 
     /// Calls `visit` with the records that [`Self::each`] has left out, now with their values, until `visit` fails.
     /// `visit` also gets the database of a record, if the record before was in another database.
-    fn each_cold<E: ColdFailure>(
+    fn each_cold(
         &mut self,
-        visit: &mut impl FnMut(Option<DbIndex>, Entry<'_>) -> Result<(), E>,
-    ) -> Result<(), E> {
+        visit: &mut impl FnMut(Option<DbIndex>, Entry<'_>) -> Result<(), SeamError>,
+    ) -> Result<(), SeamError> {
         let Some(cold) = self.options.cold.as_deref() else {
             return Ok(());
         };
@@ -287,46 +287,28 @@ impl<'k, 't> Dataset<'k, 't> {
                     result = visit((selected.replace(db) != Some(db)).then_some(db), entry);
                 }
             });
-            if scanned.map_err(E::of)? == Scanned::End || result.is_err() {
+            if scanned.map_err(unreadable_value)? == Scanned::End || result.is_err() {
                 return result;
             }
         }
     }
 }
 
-/// The error of each save that fails because of a cold value contains this text. The server recognizes such a failure
-/// by it, because a child process reports its error only as a text.
-pub(super) const UNREADABLE_VALUE: &str = "a cold value cannot be read";
-
 /// The error of a save that cannot read a cold value. The store does not know its key.
-pub(super) fn unreadable_value(error: &ColdError) -> String {
-    format!(
-        "{UNREADABLE_VALUE}: {error}. Check the disk. To save the other keys, DEL each key for which DUMP replies IOERR; \
-         docs/operations/tiering.md has a command that lists them"
-    )
+pub(super) fn unreadable_value(error: ColdError) -> SeamError {
+    let message = format!(
+        "a cold value cannot be read: {error}. Check the disk. To save the other keys, DEL each key for which DUMP replies \
+         IOERR; docs/operations/tiering.md has a command that lists them"
+    );
+    SeamError::new(ErrorKind::UnreadableValue, message).with_source(error)
 }
 
-/// An error of a sink that can also say that a cold value cannot be read.
-pub(super) trait ColdFailure {
-    fn of(error: ColdError) -> Self;
-}
-
-impl ColdFailure for String {
-    fn of(error: ColdError) -> Self {
-        unreadable_value(&error)
-    }
-}
-
-impl ColdFailure for DiskError {
-    fn of(error: ColdError) -> Self {
-        const EIO: i32 = 5;
-        Self {
-            path: String::of(error).into(),
-            cause: SystemError {
-                op: "read",
-                errno: EIO,
-            },
-        }
+/// Ends the message about an unreadable value with a system call, as all errors of [`write_file`] end.
+fn with_system_call(error: SeamError) -> SeamError {
+    if error.kind() == ErrorKind::UnreadableValue {
+        error.wrap(format!("{error}: read: Input/output error"))
+    } else {
+        error
     }
 }
 
@@ -377,16 +359,18 @@ pub(super) fn write_head<S: Sink>(
 
 /// Writes a key that is not cold. Its value may have cold pages.
 #[inline]
-pub(super) fn write_hot_key<S: Sink<Error: ColdFailure>>(
+pub(super) fn write_hot_key<S: Sink<Error = SeamError>>(
     writer: &mut Writer<S>,
     entry: Entry<'_>,
     usage: Option<Usage>,
 ) -> Result<(), S::Error> {
     writer.key(entry, usage)?;
-    writer.take_unreadable(entry.key()).map_err(S::Error::of)
+    writer
+        .take_unreadable(entry.key())
+        .map_err(unreadable_value)
 }
 
-fn write_snapshot<S: Sink<Error: ColdFailure>>(
+fn write_snapshot<S: Sink<Error = SeamError>>(
     sink: S,
     purpose: SaveKind,
     dataset: &mut Dataset<'_, '_>,
@@ -439,7 +423,7 @@ fn module_preamble(options: &SnapshotOptions) -> Vec<u8> {
     bytes
 }
 
-fn write_commands(sink: FileSink<'_>, dataset: &mut Dataset<'_, '_>) -> DiskResult<()> {
+fn write_commands(sink: FileSink<'_>, dataset: &mut Dataset<'_, '_>) -> Result<(), SeamError> {
     let options = dataset.options;
     let mut out = CommandStream {
         sink,
@@ -481,7 +465,7 @@ fn write_commands(sink: FileSink<'_>, dataset: &mut Dataset<'_, '_>) -> DiskResu
                 let written = cold
                     .tier()
                     .with_value(entry, |entry| write_key(&mut out, entry));
-                written.map_err(DiskError::of)?;
+                written.map_err(unreadable_value)?;
             }
             None => write_key(&mut out, entry),
         }
@@ -507,7 +491,7 @@ struct CommandStream<'d> {
     bytes: Vec<u8>,
     /// Set if each chunk ends with a checksum line.
     checksums: Option<ChecksumWriter>,
-    failure: Option<DiskError>,
+    failure: Option<SeamError>,
 }
 
 impl CommandOutput for CommandStream<'_> {

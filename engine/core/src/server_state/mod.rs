@@ -43,7 +43,7 @@ use dovetail_memory::PageSource;
 use dovetail_resp::{Reply, ReplyBuf};
 use dovetail_seam::cold::ColdStore;
 use dovetail_seam::eviction::PolicyEntry;
-use dovetail_seam::host::{Host, HostError, ProcessInfo};
+use dovetail_seam::host::{Host, ProcessInfo};
 use dovetail_seam::log_event::LogLevel;
 use dovetail_seam::machine::Outbox;
 use dovetail_seam::outbound::OutboundConnections;
@@ -394,7 +394,7 @@ fn users(commands: &CommandTable, config: &Config, host: &mut dyn Host) -> Resul
     if !security.aclfile.is_empty() {
         let loaded = acl.load_file(security, |path| {
             let text = host.read_acl_file(path);
-            text.map_err(|HostError(why)| why)
+            text.map_err(|why| why.to_string())
         });
         loaded.map_err(StartError::AclFile)?;
     }

@@ -32,10 +32,9 @@ impl AckPolicy for OneReplica {
     }
 }
 
-pub(super) static ONE_REPLICA: &[AckPolicyEntry] = &[AckPolicyEntry {
-    name: "quorum",
-    open: |_| Box::new(OneReplica::default()),
-}];
+pub(super) static ONE_REPLICA: &[AckPolicyEntry] = &[AckPolicyEntry::new("quorum", |_| {
+    Box::new(OneReplica::default())
+})];
 
 pub(super) fn rig_without_acknowledgements() -> (Rig, usize) {
     let mut parts = parts_with(&[

@@ -117,34 +117,13 @@ impl EvictionPolicy for Queue {
     }
 }
 
-const ROW: PolicyEntry = PolicyEntry {
-    name: "random",
-    volatile_only: false,
-    touch: Touch::Clock,
-    enters: false,
-    admits: false,
-    weighs: false,
-    open: |_| Box::new(EvictRandom),
-};
+const ROW: PolicyEntry = PolicyEntry::new("random", |_| Box::new(EvictRandom));
 
 pub(super) static ROWS: [PolicyEntry; 4] = [
     ROW,
-    PolicyEntry {
-        name: "sieve",
-        enters: true,
-        open: |_| Box::<Queue>::default(),
-        ..ROW
-    },
-    PolicyEntry {
-        name: "lfu",
-        touch: Touch::Frequency,
-        ..ROW
-    },
-    PolicyEntry {
-        name: "hyperbolic",
-        touch: Touch::Age,
-        ..ROW
-    },
+    PolicyEntry::new("sieve", |_| Box::<Queue>::default()).enters(),
+    PolicyEntry::new("lfu", ROW.open).touch(Touch::Frequency),
+    PolicyEntry::new("hyperbolic", ROW.open).touch(Touch::Age),
 ];
 
 /// An engine with this policy, one client, and its host.

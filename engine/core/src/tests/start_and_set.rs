@@ -203,7 +203,7 @@ fn difference(name: &str, value: &str) -> Option<String> {
         (None, Err(_)) => return None,
         (None, Ok(_)) => return Some("only the start refuses it".to_owned()),
         // The tests of the process have listeners, certificates and pollers.
-        (Some(_), Err(error)) if error.contains(&HostError::no_process().0) => return None,
+        (Some(_), Err(error)) if error.contains(HostError::no_process().message()) => return None,
         (Some(_), Err(error)) => return Some(format!("only CONFIG SET refuses it: {error}")),
         (Some(config), Ok(changed)) => (observe(config, name, value).unwrap(), changed),
     };

@@ -21,7 +21,7 @@ pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, _changes: &Changes) -> Resul
         return Ok(());
     };
     let applied = tier.store().set_compression(ctx.config.tiered.compression);
-    applied.map_err(|why| SetError::refused("tiered-compression", why.0))
+    applied.map_err(|why| SetError::refused("tiered-compression", why.to_string()))
 }
 
 /// Polls the store.

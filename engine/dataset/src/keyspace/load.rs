@@ -294,15 +294,8 @@ mod tests {
         }
     }
 
-    static COUNTING: PolicyEntry = PolicyEntry {
-        name: "counting",
-        volatile_only: false,
-        touch: Touch::Frequency,
-        enters: false,
-        admits: false,
-        weighs: false,
-        open: |_| Box::new(Counting),
-    };
+    static COUNTING: PolicyEntry =
+        PolicyEntry::new("counting", |_| Box::new(Counting)).touch(Touch::Frequency);
 
     /// A keyspace that counts accesses.
     fn counting_keyspace() -> Keyspace {

@@ -14,13 +14,7 @@ use std::ops::Bound;
 const NAME: TypeName = TypeName::new("trietype0");
 
 /// The type of keys with suggestions.
-pub(crate) static TYPE: ModuleType = ModuleType {
-    name: NAME,
-    versions: 1..=1,
-    load,
-    unpack: None,
-    load_directory: None,
-};
+pub(crate) static TYPE: ModuleType = ModuleType::new(NAME, 1..=1, load);
 
 /// The most characters in a suggestion.
 const CHARACTERS_MAX: usize = 255;

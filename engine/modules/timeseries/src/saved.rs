@@ -18,13 +18,8 @@ use std::ops::ControlFlow;
 /// The most rules of a series for which loading it reads samples again. More could hold up the server.
 const RECOMPUTED_MAX: usize = 16;
 
-pub(crate) static TYPE: ModuleType = ModuleType {
-    name: TypeName::new("TSDB-TYPE"),
-    versions: 0..=9,
-    load,
-    unpack: None,
-    load_directory: Some(crate::directory::load),
-};
+pub(crate) static TYPE: ModuleType =
+    ModuleType::new(TypeName::new("TSDB-TYPE"), 0..=9, load).load_directory(crate::directory::load);
 
 /// The duplicate policies, by their numbers in a file.
 const POLICIES: [Option<DuplicatePolicy>; 7] = [

@@ -29,13 +29,8 @@ use std::ops::Bound;
 const NAME: TypeName = TypeName::new("vectorset");
 
 /// The type of vector sets.
-pub(crate) static TYPE: ModuleType = ModuleType {
-    name: NAME,
-    versions: 0..=0,
-    load: |_, items| Ok(Box::new(load(items)?)),
-    unpack: None,
-    load_directory: None,
-};
+pub(crate) static TYPE: ModuleType =
+    ModuleType::new(NAME, 0..=0, |_, items| Ok(Box::new(load(items)?)));
 
 /// The flag for a set with a projection.
 const PROJECTION: u64 = 1;

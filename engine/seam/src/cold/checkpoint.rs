@@ -38,7 +38,7 @@ impl StartFrom<'_> {
         let why =
             "this tiered-store has no checkpoints. Start with the one that has made the checkpoint";
         match self {
-            Self::Index(_) => Err(ColdError(why.to_owned())),
+            Self::Index(_) => Err(ColdError::unsupported(why)),
             Self::Empty | Self::Replaced => Ok(()),
         }
     }

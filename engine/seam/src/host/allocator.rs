@@ -77,7 +77,7 @@ pub trait AllocatorHost {
         _name: &str,
         _request: AllocatorRequest,
     ) -> Result<AllocatorValue, HostError> {
-        Err(HostError("the allocator has no settings".to_owned()))
+        Err(HostError::unsupported("the allocator has no settings"))
     }
     /// Whether the host has a lazyfree thread. If not, the engine frees large values itself.
     fn has_lazy_free(&self) -> bool {

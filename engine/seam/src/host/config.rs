@@ -37,8 +37,8 @@ pub trait ConfigHost {
     /// # Errors
     /// When there is no file, or it cannot be read or written.
     fn rewrite_config(&mut self, _edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> Result<(), HostError> {
-        Err(HostError(
-            "The server is running without a config file".to_owned(),
+        Err(HostError::unsupported(
+            "The server is running without a config file",
         ))
     }
     /// Reads the file with the users, which `aclfile` names.
@@ -46,13 +46,13 @@ pub trait ConfigHost {
     /// # Errors
     /// The error text of the system.
     fn read_acl_file(&mut self, _path: &[u8]) -> Result<Vec<u8>, HostError> {
-        Err(HostError("there are no files here".to_owned()))
+        Err(HostError::unsupported("there are no files here"))
     }
     /// Replaces the ACL file atomically.
     ///
     /// # Errors
     /// The error text of the system. The old file stays.
     fn write_acl_file(&mut self, _path: &[u8], _text: &[u8]) -> Result<(), HostError> {
-        Err(HostError("there are no files here".to_owned()))
+        Err(HostError::unsupported("there are no files here"))
     }
 }

@@ -2,11 +2,13 @@
 
 use super::HostError;
 use crate::disk::Disk;
+use crate::error::{ErrorKind, SeamError};
 use dovetail_base::{ConnId, Micros, Now};
 use std::fmt;
 
 /// The work of a child process. It gets its own disk and returns the reason if it fails.
-pub type Job<'j> = dyn FnMut(&mut dyn Disk, &mut dyn ProgressReporter) -> Result<(), String> + 'j;
+pub type Job<'j> =
+    dyn FnMut(&mut dyn Disk, &mut dyn ProgressReporter) -> Result<(), SeamError> + 'j;
 
 /// Lets a job in a child process report to its parent process.
 ///
@@ -48,8 +50,10 @@ pub trait ProgressReporter {
     ///
     /// # Errors
     /// When the parent process no longer reads.
-    fn send(&mut self, _bytes: &[u8]) -> Result<(), String> {
-        Err("the job was started without a pipe for its output".to_owned())
+    fn send(&mut self, _bytes: &[u8]) -> Result<(), SeamError> {
+        Err(SeamError::unsupported(
+            "the job was started without a pipe for its output",
+        ))
     }
 }
 
@@ -78,8 +82,8 @@ pub struct ChildProgress {
 pub enum ChildEnd {
     /// The job is done.
     Done,
-    /// The job has failed, for this reason.
-    Failed(String),
+    /// The job has failed. Only the kind and the message of its error leave the child process.
+    Failed(SeamError),
     /// The signal with this number has killed the child.
     Killed(i32),
 }
@@ -87,11 +91,14 @@ pub enum ChildEnd {
 impl ChildEnd {
     /// Returns the reason why the child's job has failed; `None` if it has succeeded.
     #[must_use]
-    pub fn failure(&self) -> Option<String> {
+    pub fn failure(&self) -> Option<SeamError> {
         match self {
             Self::Done => None,
             Self::Failed(why) => Some(why.clone()),
-            Self::Killed(signal) => Some(format!("the child was killed by signal {signal}")),
+            Self::Killed(signal) => {
+                let message = format!("the child was killed by signal {signal}");
+                Some(SeamError::new(ErrorKind::Io, message))
+            }
         }
     }
 }
@@ -196,7 +203,7 @@ pub trait ForkHost {
     /// # Errors
     /// When the child cannot be started, with the reason for the log.
     fn fork(&mut self, _job: &mut Job<'_>, _output: Output) -> Result<(u64, u32), HostError> {
-        Err(HostError("there are no child processes here".to_owned()))
+        Err(HostError::unsupported("there are no child processes here"))
     }
     /// The next data that the child has sent. The host wakes the event loop when there is some.
     fn take_child_output(&mut self) -> Option<Vec<u8>> {
@@ -219,7 +226,7 @@ pub trait ForkHost {
     /// # Errors
     /// When there can be no child, with the reason for the client.
     fn fork_debug_child(&mut self, _client: ConnId) -> Result<DebugFork, HostError> {
-        Err(HostError("there are no child processes here".to_owned()))
+        Err(HostError::unsupported("there are no child processes here"))
     }
     /// Forwards input of `client` to the process forked for its SCRIPT DEBUG. Does not block: returns how many of
     /// the bytes were taken.

@@ -21,33 +21,18 @@ pub use log::LogHost;
 pub use network::{Certificate, Lookup, NetworkHost, TlsCertificates};
 pub use process::{ProcessHost, ProcessInfo, ProcessStats, StopSignal};
 
+use crate::error::SeamError;
 use crate::log_event;
 use crate::poller::{SocketOptions, SystemError};
 use dovetail_base::{ListenerId, Now};
 use dovetail_config::Config;
-use std::fmt;
 
 /// The most threads that `io-threads auto` allows. More would not help: the thread that runs the commands is the
 /// bottleneck first.
 const AUTO_IO_THREADS_MAX: u32 = 16;
 
-/// Why the host could not carry out a directive or a command, as text for the client.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HostError(pub String);
-
-impl HostError {
-    /// The error of a host that has no process around the engine.
-    #[must_use]
-    pub fn no_process() -> Self {
-        Self("this engine runs without a server process".to_owned())
-    }
-}
-
-impl fmt::Display for HostError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.0)
-    }
-}
+/// Why the host could not carry out a directive or a command. Its message is for the client.
+pub type HostError = SeamError;
 
 /// All services of the process for the engine. Each type with the six traits has this one.
 ///

@@ -72,7 +72,7 @@ pub trait NetworkHost {
             _ => name.parse(),
         };
         let address = address.map_err(|_| {
-            HostError("host names are not resolved here; use an IP address".to_owned())
+            HostError::unsupported("host names are not resolved here; use an IP address")
         })?;
         Ok(Endpoint::Ip(SocketAddr::new(address, port)))
     }

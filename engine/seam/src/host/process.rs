@@ -100,7 +100,7 @@ pub trait ProcessHost {
     /// # Errors
     /// When there is no source of such bits.
     fn secure_random(&mut self, _bytes: &mut [u8]) -> Result<(), HostError> {
-        Err(HostError("there is no source of secrets here".to_owned()))
+        Err(HostError::unsupported("there is no source of secrets here"))
     }
     /// Blocks the whole event loop, for DEBUG SLEEP.
     fn sleep(&mut self, _micros: u64) {}
@@ -113,7 +113,7 @@ pub trait ProcessHost {
     /// Restarts the program in this process, after a pause in which nothing accepts connections. On success the call
     /// never returns; otherwise it returns the reason.
     fn restart(&mut self, _pause: Micros) -> HostError {
-        HostError("there is no process to start again".to_owned())
+        HostError::unsupported("there is no process to start again")
     }
     /// Ends the process abnormally: `assert`, `oom`, `panic` or `segfault`, for the subcommands of DEBUG.
     fn crash(&mut self, _how: &str) {}

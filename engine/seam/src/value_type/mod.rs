@@ -160,13 +160,8 @@ pub enum Rebuilt {
 ///     ItemReader, ItemWriter, ModuleId, ModuleType, ModuleValue, Position, TypeName, ValueType, collect_items,
 /// };
 ///
-/// static TYPE: ModuleType = ModuleType {
-///     name: TypeName::new("mycounter"),
-///     versions: 0..=0,
-///     load: |_, items| Ok(Box::new(Counter(items.unsigned()?))),
-///     unpack: None,
-///     load_directory: None,
-/// };
+/// static TYPE: ModuleType =
+///     ModuleType::new(TypeName::new("mycounter"), 0..=0, |_, items| Ok(Box::new(Counter(items.unsigned()?))));
 ///
 /// #[derive(Clone, Debug)]
 /// struct Counter(u64);
@@ -272,6 +267,7 @@ pub type LoadDirectory = fn(u16, &mut DirectoryReader<'_>) -> Result<Box<dyn Mod
 
 /// A type of module values. Declare it as a `static`: the engine tells types apart by their addresses.
 #[derive(Debug)]
+#[non_exhaustive]
 pub struct ModuleType {
     /// The name in snapshots and in the reply of TYPE.
     pub name: TypeName,
@@ -283,4 +279,32 @@ pub struct ModuleType {
     pub unpack: Option<Unpack>,
     /// It must take all pages and bytes. `None` for a type whose values save no directory.
     pub load_directory: Option<LoadDirectory>,
+}
+
+impl ModuleType {
+    /// A type whose values are never packed and save no directory.
+    #[must_use]
+    pub const fn new(name: TypeName, versions: RangeInclusive<u16>, load: Load) -> Self {
+        Self {
+            name,
+            versions,
+            load,
+            unpack: None,
+            load_directory: None,
+        }
+    }
+
+    /// For a type that implements [`ModuleValue::packed`]: sets the function that reads those bytes.
+    #[must_use]
+    pub const fn unpack(mut self, unpack: Unpack) -> Self {
+        self.unpack = Some(unpack);
+        self
+    }
+
+    /// For a type that implements [`Pageable::save_directory`]: sets the function that reads the directory.
+    #[must_use]
+    pub const fn load_directory(mut self, load: LoadDirectory) -> Self {
+        self.load_directory = Some(load);
+        self
+    }
 }

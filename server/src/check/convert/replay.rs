@@ -174,15 +174,12 @@ fn files_of(disk: &SharedDisk, settings: &Settings) -> PersistResult<Vec<StoredF
 
 /// Plugs [`ReadOnlyLog`] into the engine that replays the AOF. It has the name `rdb`, so that the engine selects it
 /// when `appendonly` is off.
-const READ_ONLY: PersistenceEntry = PersistenceEntry {
-    name: "rdb",
-    open: |disk, settings| {
-        Box::new(ReadOnlyLog {
-            files: files_of(&disk, settings),
-            snapshot: PathBuf::from(&settings.snapshot),
-        })
-    },
-};
+const READ_ONLY: PersistenceEntry = PersistenceEntry::new("rdb", |disk, settings| {
+    Box::new(ReadOnlyLog {
+        files: files_of(&disk, settings),
+        snapshot: PathBuf::from(&settings.snapshot),
+    })
+});
 
 /// Loads an AOF without changing it, and saves the dataset elsewhere.
 #[derive(Debug)]

@@ -12,6 +12,7 @@ use dovetail_cluster::{
     ReplicationStatus, Settings, Version,
 };
 use dovetail_resp::ReplyBuf;
+use dovetail_seam::error::ErrorKind;
 use dovetail_seam::host::HostError;
 use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::log_event::LogLevel;
@@ -264,7 +265,7 @@ impl Process {
 
     fn result(&self) -> Result<(), HostError> {
         if self.is_read_only {
-            Err(HostError("Read-only file system".to_owned()))
+            Err(HostError::new(ErrorKind::Io, "Read-only file system"))
         } else {
             Ok(())
         }
@@ -548,7 +549,7 @@ impl ClusterHost for SimClusterHost {
         }
         let saved = process.finished_save.take();
         if std::mem::take(&mut process.has_failed_to_replace) {
-            Some(Err(HostError("Read-only file system".to_owned())))
+            Some(Err(HostError::new(ErrorKind::Io, "Read-only file system")))
         } else {
             saved
         }

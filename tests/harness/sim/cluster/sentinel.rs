@@ -5,6 +5,7 @@ use super::{CrashKind, Program, StartInfo};
 use crate::sim::disk::SimDisk;
 use dovetail_base::{ConnId, Endpoint, Now};
 use dovetail_resp::ReplyBuf;
+use dovetail_seam::error::ErrorKind;
 use dovetail_seam::host::{HostError, Lookup, ProcessInfo, ProcessStats, StopSignal};
 use dovetail_seam::log_event::{LogEvent, LogLevel};
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
@@ -269,7 +270,7 @@ impl SentinelHost for SimSentinelHost {
     fn resolve(&mut self, name: &str, port: u16) -> Lookup {
         match name.parse() {
             Ok(ip) => Lookup::Known(Endpoint::Ip(SocketAddr::new(ip, port))),
-            Err(_) => Lookup::Unknown(HostError(NOT_HERE.to_owned())),
+            Err(_) => Lookup::Unknown(HostError::unsupported(NOT_HERE)),
         }
     }
 
@@ -283,7 +284,7 @@ impl SentinelHost for SimSentinelHost {
             // It may tell others about epochs that are not in its file, but it must not vote.
             process.saved.epoch = u64::MAX;
             process.saved.config_epoch = u64::MAX;
-            return Err(HostError("Read-only file system".to_owned()));
+            return Err(HostError::new(ErrorKind::Io, "Read-only file system"));
         }
         if process.count_save() {
             let new = edit(&process.read_file());
@@ -306,7 +307,7 @@ impl SentinelHost for SimSentinelHost {
     }
 
     fn run_script(&mut self, _path: &str, _arguments: &[String]) -> Result<u32, HostError> {
-        Err(HostError(NOT_HERE.to_owned()))
+        Err(HostError::unsupported(NOT_HERE))
     }
 
     fn script_ends(&mut self) -> Vec<(u32, ScriptEnd)> {

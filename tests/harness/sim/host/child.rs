@@ -6,6 +6,7 @@ use dovetail_base::rng::Rng;
 use dovetail_seam::disk::{
     Disk, DiskError, DiskJob, DiskResult, FileId, FinishedSync, NullDisk, Open, Sync,
 };
+use dovetail_seam::error::SeamError;
 use dovetail_seam::host::{ChildEnd, ChildProgress, Job, ProgressReporter};
 use dovetail_seam::poller::SystemError;
 use std::collections::{BTreeMap, VecDeque};
@@ -28,7 +29,7 @@ impl ProgressReporter for ProgressCounter {
 
     fn pause(&mut self, _micros: u64) {}
 
-    fn send(&mut self, bytes: &[u8]) -> Result<(), String> {
+    fn send(&mut self, bytes: &[u8]) -> Result<(), SeamError> {
         let _unmeasured = unmeasured();
         self.sent.push_back(bytes.to_vec());
         Ok(())
@@ -150,7 +151,7 @@ impl Child {
                 Ok(false) => break,
                 Err(error) => {
                     self.clean_up(disk);
-                    self.end = Some(ChildEnd::Failed(error.to_string()));
+                    self.end = Some(ChildEnd::Failed(error.into()));
                     break;
                 }
             }

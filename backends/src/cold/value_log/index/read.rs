@@ -78,8 +78,10 @@ impl Index {
             carried: Vec::new(),
         };
         let read = index.read_parts(CheckedReader::new(from), pool);
-        read.map(|()| index)
-            .map_err(|why| ColdError(format!("the index of the cold values is damaged: {why}")))
+        read.map(|()| index).map_err(|why| {
+            let message = format!("the index of the cold values is damaged: {why}");
+            ColdError::damaged(message).with_source(why)
+        })
     }
 
     fn read_parts(&mut self, mut input: CheckedReader<'_>, pool: &mut Pool) -> io::Result<()> {
@@ -220,7 +222,7 @@ impl Index {
         } else {
             "If the server has run with another persistence-backend since, the checkpoint is obsolete: start with that backend"
         };
-        Err(ColdError(format!(
+        Err(ColdError::damaged(format!(
             "{} {fault}, and the checkpoint has {} values in it. Check that tiered-dir names the directory that belongs to \
              the checkpoint. {advice}",
             device.io.name(id),

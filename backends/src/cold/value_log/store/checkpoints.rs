@@ -20,7 +20,7 @@ impl LogStore {
         let mut index = None;
         match from {
             StartFrom::Empty if has_marker => {
-                return Err(ColdError(format!(
+                return Err(ColdError::invalid(format!(
                     "{} says that its directory has the only copy of the values of a checkpoint. Start with `persistence-backend \
                      checkpoint` and the same `dir` as before, or remove that directory to lose these values",
                     device.io.name(FileId::MARKER)
@@ -82,7 +82,7 @@ impl LogStore {
             let error = self.device.error(id, fault);
             let why = format!("{error}. Checkpoints fail until its values are copied or removed");
             self.contents.appender.close(id, files);
-            files.on_failed_sync(id, ColdError(why));
+            files.on_failed_sync(id, error.wrap(why));
         }
         self.compaction.search_again();
     }
@@ -107,7 +107,7 @@ impl Checkpoints for LogStore {
         self.take_completions();
         self.start_requests();
         let Some(checkpoint) = &self.checkpoint else {
-            return Poll::Ready(Err(ColdError("no checkpoint has begun".to_owned())));
+            return Poll::Ready(Err(ColdError::invalid("no checkpoint has begun")));
         };
         let outcome = checkpoint.outcome.clone();
         outcome.map_or(Poll::Pending, Poll::Ready)

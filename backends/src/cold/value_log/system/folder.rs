@@ -7,8 +7,8 @@ use super::super::io::{BLOCK_BYTES, FileId, IoResult, Operation, Request};
 use crate::sys::direct::{self, DirectFile, IoMode};
 use crate::sys::file::{self, Purpose};
 use dovetail_seam::cold::{ColdError, ColdResult};
+use dovetail_seam::error::ErrorKind;
 use dovetail_seam::poller::SystemError;
-use std::fmt::Display;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -35,8 +35,19 @@ pub(super) fn file_named(name: &str) -> Option<FileId> {
     files.find(|&file| name_of(file) == name)
 }
 
-pub(super) fn error_at(path: &Path, why: impl Display) -> ColdError {
-    ColdError(format!("{}: {why}", path.display()))
+/// The error for a system call that has failed on `path`.
+pub(super) fn error_at(path: &Path, fault: SystemError) -> ColdError {
+    ColdError::system(format!("{}: {fault}", path.display()), fault)
+}
+
+/// Like [`error_at`], for an error of the standard library.
+pub(super) fn io_error_at(path: &Path, error: std::io::Error) -> ColdError {
+    ColdError::io(format!("{}: {error}", path.display()), error)
+}
+
+/// The error for a directory that another process has locked.
+pub(super) fn locked(path: &Path, advice: &str) -> ColdError {
+    ColdError::new(ErrorKind::Locked, format!("{}: {advice}", path.display()))
 }
 
 /// A directory that this process has locked.
@@ -55,13 +66,15 @@ impl Folder {
     /// Creates the directory if it does not exist, and locks it.
     pub(super) fn lock(path: &Path) -> ColdResult<Self> {
         let missing = path.ancestors().take_while(|it| !it.exists()).count();
-        std::fs::create_dir_all(path).map_err(|error| error_at(path, error))?;
-        let path = path.canonicalize().map_err(|error| error_at(path, error))?;
+        std::fs::create_dir_all(path).map_err(|error| io_error_at(path, error))?;
+        let path = path
+            .canonicalize()
+            .map_err(|error| io_error_at(path, error))?;
         let fd = file::open(&path, Purpose::Folder).map_err(|fault| error_at(&path, fault))?;
         if !file::try_lock(&fd) {
             let why =
                 "another process keeps its cold values here; give each server its own tiered-dir";
-            return Err(error_at(&path, why));
+            return Err(locked(&path, why));
         }
         // A power failure must not take the directory from a checkpoint. A parent that may not be read cannot be synced.
         for parent in path.ancestors().skip(1).take(missing.max(1)) {
@@ -91,8 +104,10 @@ impl Folder {
         &self,
         take: &mut dyn FnMut(FileId, DirectFile, u64),
     ) -> ColdResult<()> {
-        for entry in std::fs::read_dir(&self.path).map_err(|error| error_at(&self.path, error))? {
-            let entry = entry.map_err(|error| error_at(&self.path, error))?;
+        for entry in
+            std::fs::read_dir(&self.path).map_err(|error| io_error_at(&self.path, error))?
+        {
+            let entry = entry.map_err(|error| io_error_at(&self.path, error))?;
             if let Some(id) = entry.file_name().to_str().and_then(file_named) {
                 let failed = |fault| error_at(&entry.path(), fault);
                 let file = self.open(id).map_err(failed)?;

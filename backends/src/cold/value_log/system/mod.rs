@@ -24,7 +24,7 @@ use crate::sys::file_ring::FileRing;
 use crate::sys::poll;
 use child_reader::ChildReader;
 use dovetail_seam::cold::{ColdError, ColdResult, ColdSettings};
-use dovetail_seam::poller::{SystemError, Wake};
+use dovetail_seam::poller::Wake;
 use folder::{Folder, NOT_OPEN};
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, AsRawFd};
@@ -84,11 +84,10 @@ impl SystemIo {
     /// # Errors
     /// When the system refuses `io_uring` and `reads_by` asks for it, or when descriptors or threads have run out.
     pub fn new(settings: ColdSettings, reads_by: ReadsBy) -> ColdResult<Self> {
-        let failed = |fault: SystemError| ColdError(fault.to_string());
         let mut ring = None;
         let mut relay = None;
         if reads_by == ReadsBy::IoUring {
-            let ring = ring.insert(FileRing::open(RING_ENTRIES).map_err(failed)?);
+            let ring = ring.insert(FileRing::open(RING_ENTRIES)?);
             let eventfd = match settings.wake.eventfd() {
                 Some(eventfd) => eventfd,
                 None => relay
@@ -97,13 +96,13 @@ impl SystemIo {
                     .as_fd()
                     .as_raw_fd(),
             };
-            ring.signal_on(eventfd).map_err(failed)?;
+            ring.signal_on(eventfd)?;
         }
         Ok(Self {
             settings,
             ring,
             _relay: relay,
-            waker: Arc::new(Waker::new().map_err(failed)?),
+            waker: Arc::new(Waker::new()?),
             files: OpenFiles::new(),
             lacks_descriptors: false,
             read_alignment: BLOCK_BYTES,
@@ -262,7 +261,10 @@ fn read_now(files: &OpenFiles, file: FileId, offset: u64, into: &mut Buffer) -> 
 }
 
 fn no_thread(error: std::io::Error) -> ColdError {
-    ColdError(format!("cannot start a thread for cold values: {error}"))
+    ColdError::io(
+        format!("cannot start a thread for cold values: {error}"),
+        error,
+    )
 }
 
 /// A thread that passes the signals of the ring on to a [`Wake`] that has no eventfd.
@@ -274,7 +276,7 @@ struct Relay {
 
 impl Relay {
     fn start(wake: &Arc<dyn Wake>) -> ColdResult<Self> {
-        let waker = Arc::new(Waker::new().map_err(|fault| ColdError(fault.to_string()))?);
+        let waker = Arc::new(Waker::new()?);
         let must_end = Arc::new(AtomicBool::new(false));
         let signal = waker.clone();
         let ends = must_end.clone();

@@ -2,7 +2,7 @@
 
 use super::super::buffer::Buffer;
 use super::super::io::{BlockIo, Completion, FileId, IoResult, Operation, Request};
-use super::folder::{error_at, file_named, name_of};
+use super::folder::{error_at, file_named, io_error_at, locked, name_of};
 use crate::sys::file::{self, Purpose};
 use dovetail_seam::cold::ColdResult;
 use dovetail_seam::poller::SystemError;
@@ -19,10 +19,7 @@ use std::path::{Path, PathBuf};
 pub fn lock_folder(path: &Path) -> ColdResult<Option<File>> {
     match file::open(path, Purpose::Folder) {
         Ok(folder) if file::try_lock(&folder) => Ok(Some(folder)),
-        Ok(_) => Err(error_at(
-            path,
-            "a server uses this directory; stop it first",
-        )),
+        Ok(_) => Err(locked(path, "a server uses this directory; stop it first")),
         Err(fault) if fault.errno == libc::ENOENT => Ok(None),
         Err(fault) => Err(error_at(path, fault)),
     }
@@ -98,16 +95,16 @@ impl BlockIo for ReadOnlyIo {
     fn open(&mut self) -> ColdResult<Vec<(FileId, u64)>> {
         let entries = match fs::read_dir(&self.folder) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries.map_err(|error| error_at(&self.folder, error))?,
+            entries => entries.map_err(|error| io_error_at(&self.folder, error))?,
         };
         let mut found = Vec::new();
         for entry in entries {
-            let entry = entry.map_err(|error| error_at(&self.folder, error))?;
+            let entry = entry.map_err(|error| io_error_at(&self.folder, error))?;
             if let Some(id) = entry.file_name().to_str().and_then(file_named) {
                 // The file is opened, because a missing permission must not look like damage later.
                 let path = entry.path();
                 let data = File::open(&path).and_then(|file| file.metadata());
-                found.push((id, data.map_err(|error| error_at(&path, error))?.len()));
+                found.push((id, data.map_err(|error| io_error_at(&path, error))?.len()));
             }
         }
         Ok(found)

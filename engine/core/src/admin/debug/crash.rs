@@ -4,7 +4,6 @@ use crate::admin::config;
 use crate::ctx::ServerCtx;
 use crate::persistence::prepare_shutdown;
 use dovetail_base::Micros;
-use dovetail_command::ctx::HostError;
 use dovetail_command::options::integer;
 use dovetail_command::{CmdError, Outcome, refuse};
 use dovetail_config::{Config, ShutdownOptions};
@@ -19,7 +18,7 @@ pub(super) fn crash_and_recover(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Out
 
 /// Starts the program again after `pause`. Returns only if that fails.
 fn exec_again(ctx: &mut ServerCtx<'_>, pause: Micros) -> Outcome {
-    let HostError(why) = ctx.host.restart(pause);
+    let why = ctx.host.restart(pause);
     let line = format!("Can't restart: {why}");
     ctx.host.log(log_event::RESTART_FAILED, &line);
     refuse(RESTART_FAILED)

@@ -2,7 +2,7 @@
 
 use crate::client::Conn;
 use crate::ctx::ServerCtx;
-use dovetail_command::ctx::{AllocatorRequest, AllocatorValue, HostError};
+use dovetail_command::ctx::{AllocatorRequest, AllocatorValue};
 use dovetail_command::options::{integer, is};
 use dovetail_command::{CmdError, Outcome, refuse};
 use dovetail_config::MemoryOrPercent;
@@ -86,7 +86,7 @@ fn reply_to_mallctl(
 ) -> Outcome {
     let name = String::from_utf8_lossy(args.get(2));
     let value = ctx.host.mallctl(&name, request);
-    match value.map_err(|HostError(why)| CmdError::text(format!("ERR {why}")))? {
+    match value.map_err(|why| CmdError::text(format!("ERR {why}")))? {
         AllocatorValue::Number(number) => ctx.reply.integer(number),
         AllocatorValue::Text(text) => ctx.reply.bulk(text.as_bytes()),
         AllocatorValue::Done => ctx.reply.ok(),

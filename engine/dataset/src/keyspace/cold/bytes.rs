@@ -94,8 +94,9 @@ impl<'b> Decoded<'b> {
 
 /// Reads the bytes that [`encode`] has made.
 pub(super) fn decode<'b>(stored: &'b [u8], limits: &Limits) -> ColdResult<Decoded<'b>> {
-    let damaged =
-        |why: &dyn std::fmt::Display| ColdError(format!("a stored value is damaged: {why}"));
+    let damaged = |why: &dyn std::fmt::Display| {
+        ColdError::damaged(format!("a stored value is damaged: {why}"))
+    };
     let cut = || damaged(&"it is too short");
     let (&[form, tag, a, b, c, d], rest) = stored.split_first_chunk().ok_or_else(cut)?;
     let key_len = u32::from_le_bytes([a, b, c, d]) as usize;

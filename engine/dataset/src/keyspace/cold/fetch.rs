@@ -242,8 +242,8 @@ impl TieredKeyspace<'_> {
         if tier.read_now(handle, |value| install(keyspace, tier, db, handle, value))? {
             Ok(())
         } else {
-            Err(ColdError(
-                "the store has returned the value of another key".to_owned(),
+            Err(ColdError::damaged(
+                "the store has returned the value of another key",
             ))
         }
     }

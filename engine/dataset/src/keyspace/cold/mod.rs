@@ -399,7 +399,7 @@ impl Tier {
         with: impl FnOnce(&[u8]) -> ColdResult<R>,
     ) -> ColdResult<R> {
         if self.is_debug_child.get() {
-            return Err(ColdError(NO_READS_IN_CHILD.to_owned()));
+            return Err(ColdError::unsupported(NO_READS_IN_CHILD));
         }
         let mut buffer = self.buffer.take();
         let read = self.store().read_now(handle, &mut buffer);

@@ -14,6 +14,7 @@ use dovetail_base::{ConnId, DbIndex, Micros};
 use dovetail_config::Tiered;
 use dovetail_memory::{Locator, Store, heap_bytes};
 use dovetail_seam::cold::{ColdError, ColdResult, Handle, Refusal, VALUE_BYTES_MAX};
+use dovetail_seam::error::ErrorKind;
 use dovetail_seam::value_type::{Page, PageInfo, PageReader, PageWriter};
 use std::sync::mpsc::{self, Receiver, Sender};
 
@@ -470,10 +471,8 @@ impl Tier {
         if bytes <= self.whole_bytes_max() {
             return Ok(());
         }
-        Err(ColdError(format!(
-            "its {} MB do not fit into maxmemory at once",
-            bytes >> 20
-        )))
+        let message = format!("its {} MB do not fit into maxmemory at once", bytes >> 20);
+        Err(ColdError::new(ErrorKind::Exhausted, message))
     }
 
     /// How many bytes of pages a command may have in memory together, or in its reply.

@@ -205,7 +205,7 @@ impl ColdSnapshot {
         };
         if scanned == Scanned::End && noted.count > 0 {
             let text = format!("{} values are missing in the store", noted.count);
-            return Err(ColdError(text));
+            return Err(ColdError::damaged(text));
         }
         failure.map_or(Ok(scanned), Err)
     }

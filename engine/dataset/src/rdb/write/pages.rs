@@ -48,7 +48,7 @@ impl<S: Sink> Writer<S> {
             .as_mut()
             .and_then(|it| it.failure.take());
         failure.map_or(Ok(()), |error| {
-            Err(ColdError(format!(
+            Err(error.wrap(format!(
                 "a page of the key '{}': {error}",
                 key.escape_ascii()
             )))

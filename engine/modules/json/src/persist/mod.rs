@@ -26,13 +26,8 @@ use dovetail_seam::value_type::{
 const NAME: TypeName = TypeName::new("ReJSON-RL");
 const TOO_DEEP: Damaged = Damaged("a JSON document has too many levels");
 
-pub(crate) static JSON: ModuleType = ModuleType {
-    name: NAME,
-    versions: 0..=4,
-    load,
-    unpack: Some(|bytes| Box::new(Document::new(bytes))),
-    load_directory: None,
-};
+pub(crate) static JSON: ModuleType =
+    ModuleType::new(NAME, 0..=4, load).unpack(|bytes| Box::new(Document::new(bytes)));
 
 fn load(version: u16, items: &mut ItemReader) -> Result<Box<dyn ModuleValue>, Damaged> {
     let value = match version {

@@ -9,12 +9,7 @@ use dovetail_base::double::{after_space, parse_score};
 use dovetail_base::geo::{EARTH_RADIUS_METERS, LATITUDE_MAX, LONGITUDE_MAX, haversine, meters};
 use dovetail_seam::index::{Condition, IndexType, Kind, Point, Value};
 
-pub(crate) static GEO: IndexType = IndexType {
-    name: "geo",
-    kind: Kind::Geo,
-    is_exact: true,
-    open: keyed::open::<Bands>,
-};
+pub(crate) static GEO: IndexType = IndexType::new("geo", Kind::Geo, keyed::open::<Bands>);
 
 /// The number of columns and of rows. The upper limit, such as longitude 180, gets one more.
 const CELLS: f64 = (1 << 26) as f64;

@@ -4,12 +4,8 @@ use crate::keyed::{self, Cover};
 use dovetail_seam::index::{Condition, IndexType, Kind, Value};
 use std::ops::{Bound, RangeBounds as _};
 
-pub(crate) static NUMBERS: IndexType = IndexType {
-    name: "numbers",
-    kind: Kind::Number,
-    is_exact: true,
-    open: keyed::open::<Interval>,
-};
+pub(crate) static NUMBERS: IndexType =
+    IndexType::new("numbers", Kind::Number, keyed::open::<Interval>);
 
 const SIGN: u64 = 1 << 63;
 

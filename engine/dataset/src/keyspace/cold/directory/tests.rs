@@ -72,7 +72,7 @@ impl ColdStore for MapStore {
 
     fn read_now(&mut self, handle: Handle, into: &mut Vec<u8>) -> ColdResult<()> {
         let value = self.values.borrow().get(&handle).cloned();
-        *into = value.ok_or(ColdError("no such value".to_owned()))?;
+        *into = value.ok_or(ColdError::invalid("no such value"))?;
         Ok(())
     }
 

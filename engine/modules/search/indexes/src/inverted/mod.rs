@@ -20,20 +20,14 @@ use pattern::{Matcher, Verdict, write_next};
 use std::ops::ControlFlow;
 
 /// The backend for text.
-pub(crate) static TEXT: IndexType = IndexType {
-    name: "text",
-    kind: Kind::Text,
-    is_exact: true,
-    open: |settings| Box::new(InvertedIndex::new(Kind::Text, settings.seed)),
-};
+pub(crate) static TEXT: IndexType = IndexType::new("text", Kind::Text, |settings| {
+    Box::new(InvertedIndex::new(Kind::Text, settings.seed))
+});
 
 /// The backend for tags.
-pub(crate) static TAGS: IndexType = IndexType {
-    name: "tags",
-    kind: Kind::Tag,
-    is_exact: true,
-    open: |settings| Box::new(InvertedIndex::new(Kind::Tag, settings.seed)),
-};
+pub(crate) static TAGS: IndexType = IndexType::new("tags", Kind::Tag, |settings| {
+    Box::new(InvertedIndex::new(Kind::Tag, settings.seed))
+});
 
 /// The steps for finding a term in the dictionary.
 const SEEK_STEPS: u64 = 20;

@@ -20,25 +20,20 @@ use ring::Surface;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-pub(crate) static SHAPES: IndexType = IndexType {
-    name: "shapes",
-    kind: Kind::Shape,
-    is_exact: true,
-    open: |settings| {
-        Box::new(Shapes {
-            surface: if settings.is_spherical {
-                Surface::Sphere
-            } else {
-                Surface::Plane
-            },
-            geometries: Blocks::default(),
-            docs: DocSet::new(),
-            records: 0,
-            bytes: 0,
-            asked: RefCell::default(),
-        })
-    },
-};
+pub(crate) static SHAPES: IndexType = IndexType::new("shapes", Kind::Shape, |settings| {
+    Box::new(Shapes {
+        surface: if settings.is_spherical {
+            Surface::Sphere
+        } else {
+            Surface::Plane
+        },
+        geometries: Blocks::default(),
+        docs: DocSet::new(),
+        records: 0,
+        bytes: 0,
+        asked: RefCell::default(),
+    })
+});
 
 #[derive(Debug)]
 struct Shapes {

@@ -43,20 +43,11 @@ use std::rc::Rc;
 use store::Store;
 
 /// Compares the vector of a search with all others.
-pub static FLAT: IndexType = IndexType {
-    name: "flat",
-    kind: Kind::Vector,
-    is_exact: true,
-    open: |settings| open(settings, false),
-};
+pub static FLAT: IndexType = IndexType::new("flat", Kind::Vector, |settings| open(settings, false));
 
 /// Compares the vector of a search with those that a walk along a [`hnsw`] meets.
-pub static HNSW: IndexType = IndexType {
-    name: "hnsw",
-    kind: Kind::Vector,
-    is_exact: false,
-    open: |settings| open(settings, true),
-};
+pub static HNSW: IndexType =
+    IndexType::new("hnsw", Kind::Vector, |settings| open(settings, true)).approximate();
 
 /// If more vectors wait for their links, a write links as many as it adds. Otherwise searches would get ever slower.
 const BACKLOG_MAX: usize = 4096;

@@ -14,13 +14,8 @@ use dovetail_seam::value_type::{
 
 const NAME: TypeName = TypeName::new("CMSk-TYPE");
 
-pub(crate) static TYPE: ModuleType = ModuleType {
-    name: NAME,
-    versions: 0..=0,
-    load: |_, items| Ok(Box::new(CountMin::load(items)?)),
-    unpack: None,
-    load_directory: None,
-};
+pub(crate) static TYPE: ModuleType =
+    ModuleType::new(NAME, 0..=0, |_, items| Ok(Box::new(CountMin::load(items)?)));
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct CountMin {

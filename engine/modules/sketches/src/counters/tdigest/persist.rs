@@ -11,13 +11,8 @@ use dovetail_seam::value_type::{
 
 const NAME: TypeName = TypeName::new("TDIS-TYPE");
 
-pub(crate) static TYPE: ModuleType = ModuleType {
-    name: NAME,
-    versions: 0..=0,
-    load: |_, items| Ok(Box::new(Digest::load(items)?)),
-    unpack: None,
-    load_directory: None,
-};
+pub(crate) static TYPE: ModuleType =
+    ModuleType::new(NAME, 0..=0, |_, items| Ok(Box::new(Digest::load(items)?)));
 
 /// Whether `number` is a whole number from `low` to `high`.
 fn is_whole(number: f64, low: f64, high: f64) -> bool {

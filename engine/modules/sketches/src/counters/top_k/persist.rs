@@ -13,13 +13,8 @@ use dovetail_seam::value_type::{
 
 const NAME: TypeName = TypeName::new("TopK-TYPE");
 
-pub(crate) static TYPE: ModuleType = ModuleType {
-    name: NAME,
-    versions: 0..=0,
-    load: |_, items| Ok(Box::new(TopK::load(items)?)),
-    unpack: None,
-    load_directory: None,
-};
+pub(crate) static TYPE: ModuleType =
+    ModuleType::new(NAME, 0..=0, |_, items| Ok(Box::new(TopK::load(items)?)));
 
 const RECORD_BYTES: usize = 24;
 /// The maximum number of records in one part of a save.

@@ -16,13 +16,10 @@ use dovetail_seam::value_type::{
 const NAME: TypeName = TypeName::new("MBbloom--");
 const VERSION: u16 = 4;
 
-pub(crate) static TYPE: ModuleType = ModuleType {
-    name: NAME,
-    versions: 0..=VERSION,
-    load: |version, items| Ok(RedisBloom::load(version, items)?.into_value()),
-    unpack: Some(|bytes| Box::new(RedisBloom::unpack(bytes))),
-    load_directory: None,
-};
+pub(crate) static TYPE: ModuleType = ModuleType::new(NAME, 0..=VERSION, |version, items| {
+    Ok(RedisBloom::load(version, items)?.into_value())
+})
+.unpack(|bytes| Box::new(RedisBloom::unpack(bytes)));
 
 /// Option: the sizes of tables are not rounded up to a power of two. Only filters from old versions lack it.
 const NOT_ROUNDED: u32 = 1;

@@ -20,13 +20,10 @@ const NAME: TypeName = TypeName::new("bloomfltr");
 /// The version of the items in snapshots, of the header of a table, and of the argument of BF.LOAD.
 const VERSION: u8 = 1;
 
-pub(crate) static TYPE: ModuleType = ModuleType {
-    name: NAME,
-    versions: VERSION as u16..=VERSION as u16,
-    load: |_, items| Ok(Box::new(ValkeyBloom::load(items)?)),
-    unpack: None,
-    load_directory: None,
-};
+pub(crate) static TYPE: ModuleType =
+    ModuleType::new(NAME, VERSION as u16..=VERSION as u16, |_, items| {
+        Ok(Box::new(ValkeyBloom::load(items)?))
+    });
 
 /// The keys of the two hash functions of a filter.
 pub(super) type Seed = [u8; 32];

@@ -15,13 +15,10 @@ use dovetail_seam::value_type::{
 const NAME: TypeName = TypeName::new("MBbloomCF");
 const VERSION: u16 = 4;
 
-pub(crate) static TYPE: ModuleType = ModuleType {
-    name: NAME,
-    versions: 0..=VERSION,
-    load: |version, items| Ok(Cuckoo::load(version, items)?.into_value()),
-    unpack: Some(|bytes| Box::new(Cuckoo::unpack(bytes))),
-    load_directory: None,
-};
+pub(crate) static TYPE: ModuleType = ModuleType::new(NAME, 0..=VERSION, |version, items| {
+    Ok(Cuckoo::load(version, items)?.into_value())
+})
+.unpack(|bytes| Box::new(Cuckoo::unpack(bytes)));
 
 /// The maximum number of tables that the format allows.
 const FORMAT_TABLES_MAX: usize = u16::MAX as usize;
