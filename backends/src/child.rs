@@ -109,11 +109,13 @@ impl Child {
                 "a child process is running already",
             ));
         }
+
         let (pipe, progress) = process::pipe(PipeMode::NonBlocking)?;
         let output = match output {
             Output::None => None,
             Output::Piped => Some(process::pipe(PipeMode::Blocking)?),
         };
+
         let begun = clock::monotonic();
         let parent = std::process::id();
         match process::fork()? {
@@ -166,8 +168,11 @@ impl Child {
     /// The bytes of memory that hold output which was not taken yet, including the buffer for reading it.
     #[must_use]
     pub fn output_memory(&self) -> usize {
-        let output = self.running.as_ref().and_then(|it| it.output.as_ref());
-        output.map_or(0, |it| CHUNK_BYTES + it.bytes.load(Ordering::Relaxed))
+        let output = self
+            .running
+            .as_ref()
+            .and_then(|child| child.output.as_ref());
+        output.map_or(0, |queue| CHUNK_BYTES + queue.bytes.load(Ordering::Relaxed))
     }
 
     /// Returns the child's last progress report, and its result if it has ended. The result is returned only once: a
@@ -176,13 +181,16 @@ impl Child {
         let Some(running) = &mut self.running else {
             return (ChildProgress::default(), None);
         };
+
         if running.exit.is_none() {
             running.exit = process::reap(running.pid).transpose();
         }
         running.read_progress();
         let facts = running.facts;
+
         let end = match running.exit {
             None => return (facts, None),
+            // The caller must take the rest of the output before it learns of the success.
             Some(Ok(Exit::Code(0))) if running.output.is_some() => return (facts, None),
             Some(Ok(Exit::Code(0))) => ChildEnd::Done,
             Some(Ok(Exit::Signal(signal))) => ChildEnd::Killed(signal),
@@ -203,7 +211,7 @@ impl Child {
     /// Whether `pid` is the running child's process id. Code that reaps orphaned processes must skip this child.
     #[must_use]
     pub fn has(&self, pid: u32) -> bool {
-        self.running.as_ref().is_some_and(|it| it.pid == pid)
+        self.running.as_ref().is_some_and(|child| child.pid == pid)
     }
 
     /// Kills the child, if one is running, and waits for its end.
@@ -229,8 +237,9 @@ impl RunningChild {
         while let Ok(len @ 1..) = file::read(self.pipe.as_fd(), &mut chunk) {
             self.received.extend_from_slice(&chunk[..len]);
         }
+
         while let Some((message, rest)) = self.received.split_first_chunk::<MESSAGE_BYTES>() {
-            let word = |index: usize| {
+            let field = |index: usize| {
                 let bytes = message[index * 8..][..8].try_into();
                 u64::from_le_bytes(bytes.expect("a message has three words"))
             };
@@ -311,6 +320,7 @@ fn run_child(parent: u32, progress: &Fd, output: Option<Fd>, job: &mut Job<'_>) 
     let mut kept = vec![progress.as_fd()];
     kept.extend(output.as_ref().map(AsFd::as_fd));
     become_child(parent, &kept);
+
     let mut reporter = PipeReporter {
         progress,
         output: output.as_ref(),
@@ -319,10 +329,13 @@ fn run_child(parent: u32, progress: &Fd, output: Option<Fd>, job: &mut Job<'_>) 
         progress_due: Micros::default(),
         memory_due: Micros::default(),
     };
+
     let mut disk = SystemDisk::new();
+    // A panic must not unwind into the code that has called `fork`.
     let done = catch_unwind(AssertUnwindSafe(|| job(&mut disk, &mut reporter)));
     let done =
         done.unwrap_or_else(|_| Err(SeamError::new(ErrorKind::Io, "the child process panicked")));
+
     reporter.measure_memory();
     reporter.send_progress();
     if let Err(why) = &done {
@@ -499,7 +512,7 @@ mod tests {
         let chunk = std::iter::repeat_with(|| child.take_output())
             .flatten()
             .next();
-        assert_eq!(chunk.map(|it| it.capacity()), Some(100));
+        assert_eq!(chunk.map(|chunk| chunk.capacity()), Some(100));
         assert_eq!(child.output_memory(), CHUNK_BYTES);
         child.kill();
         assert_eq!(child.output_memory(), 0);

@@ -66,7 +66,8 @@ pub fn free_memory_bytes() -> u64 {
     free.unwrap_or_else(process::total_memory_bytes)
 }
 
-/// The free memory by the files of the kernel below `root`.
+/// The free memory in bytes: the lowest of the machine's available memory and of what the cgroups
+/// have left. It reads the kernel's files below `root`.
 fn free_below(root: &Path) -> Option<u64> {
     let text = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
     let figure = |text: &str, name: &str| {
@@ -75,7 +76,8 @@ fn free_below(root: &Path) -> Option<u64> {
     };
     let groups = text("proc/self/cgroup");
     let mounts = text("proc/self/mountinfo");
-    // The cache of files does not count as used: the kernel gives it up.
+
+    // The page cache does not count as used, because the kernel can reclaim it.
     let left = |hierarchy, limit: fn(&Path) -> Option<u64>, used: &str| {
         let left_in = |folder: &PathBuf| {
             let stat = fs::read_to_string(folder.join("memory.stat")).unwrap_or_default();
@@ -84,6 +86,7 @@ fn free_below(root: &Path) -> Option<u64> {
         let folders = folders(root, &groups, &mounts, hierarchy);
         folders.iter().filter_map(left_in).min()
     };
+
     let free = [
         figure(&text("proc/meminfo"), "MemAvailable:").map(|kib| kib << 10),
         left(Hierarchy::Unified, memory_max, "anon "),
@@ -97,6 +100,8 @@ fn folders(root: &Path, groups: &str, mounts: &str, hierarchy: Hierarchy) -> Vec
     let Some((mount_root, mount)) = mounts.lines().find_map(|line| mounted(line, hierarchy)) else {
         return Vec::new();
     };
+
+    // Each line of `/proc/self/cgroup` is `ID:CONTROLLERS:PATH`.
     let group = groups.lines().find_map(|line| {
         let (_, rest) = line.split_once(':')?;
         let (names, path) = rest.split_once(':')?;
@@ -106,6 +111,7 @@ fn folders(root: &Path, groups: &str, mounts: &str, hierarchy: Hierarchy) -> Vec
         };
         is_wanted.then_some(path)
     });
+
     let top = root.join(mount.trim_start_matches('/'));
     // In a container, the mounted directory may be the group itself.
     let below = group.and_then(|path| Path::new(path).strip_prefix(mount_root).ok());

@@ -42,7 +42,7 @@ impl DebugChildren {
     /// Whether `pid` is a process forked for SCRIPT DEBUG. Code that reaps orphaned processes must skip those.
     #[must_use]
     pub fn has(&self, pid: u32) -> bool {
-        self.running.iter().any(|it| it.pid == pid)
+        self.running.iter().any(|child| child.pid == pid)
     }
 
     /// Starts without a child. `wake` wakes the event loop when a child has sent something.
@@ -67,11 +67,13 @@ impl DebugChildren {
             let why = format!("{CHILDREN_MAX} scripts are being debugged already");
             return Err(HostError::new(ErrorKind::Exhausted, why));
         }
+
         let (from_server, to_child) = process::pipe(PipeMode::NonBlocking)?;
         let (from_child, to_server) = process::pipe(PipeMode::Blocking)?;
         // Only the child blocks: its end of the pipe loses `O_NONBLOCK`.
         let blocking = fcntl_setfl(&from_server, OFlags::empty());
         blocking.map_err(failed("fcntl"))?;
+
         let begun = clock::monotonic();
         let parent = std::process::id();
         match process::fork()? {

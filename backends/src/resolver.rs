@@ -83,6 +83,7 @@ impl Resolver {
         let now = clock::monotonic();
         let mut rows = lock(&self.rows);
         rows.retain(|(_, row)| !row.is_expired(now));
+
         match find(&mut rows, name) {
             Some(Row::Pending) => return Answer::Pending,
             Some(Row::Answered {
@@ -93,6 +94,8 @@ impl Resolver {
             }
             None => {}
         }
+
+        // If too many lookups run, the caller's next call tries again.
         let running = rows.iter().filter(|(_, row)| matches!(row, Row::Pending));
         if running.count() < LOOKUPS_MAX {
             rows.push((name.to_owned(), Row::Pending));

@@ -46,8 +46,13 @@ fn print<B: dovetail_log::Broker>(arguments: Arguments, backends: &Backends) -> 
         None => Begin::AtSnapshot(arguments.snapshot),
     };
     let commands = CommandTable::new(SERVER_FAMILIES, FAMILIES, backends.modules());
-    let log = (arguments.address.as_str(), arguments.name.as_str());
-    let Err(error) = feed::run::<B>(log, &begin, &commands, &mut io::stdout().lock());
+    let Err(error) = feed::run::<B>(
+        &arguments.address,
+        &arguments.name,
+        &begin,
+        &commands,
+        &mut io::stdout().lock(),
+    );
     let gap = error.downcast::<Gap>()?;
     // If standard error is closed, the exit code still tells.
     let _ignored = writeln!(io::stderr(), "{gap}. Begin again with --snapshot");

@@ -173,6 +173,7 @@ impl StorageBackend for PatientFile {
         if out.len() > distance(offset, state.len) {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
+
         let mut done = 0;
         while done < out.len() {
             match self.file.read_at(&mut out[done..], offset + done as u64) {
@@ -182,7 +183,10 @@ impl StorageBackend for PatientFile {
                 Err(cause) => return Err(cause.into()),
             }
         }
+        // The real file may be shorter than redb believes.
         out[done..].fill(0);
+
+        // Bytes whose write has failed replace those in the file.
         for (start, bytes) in &state.unwritten {
             let from = bytes.get(distance(*start, offset)..);
             if let Some((from, to)) = from.zip(out.get_mut(distance(offset, *start)..)) {

@@ -57,6 +57,7 @@ pub(crate) fn show<'a>(
             return Ok((key, shown));
         }
         bytes += record.len();
+
         let has_key =
             |handle: &Handle| table.get(*handle).is_some_and(|place| { place.key } == key);
         if let Some(handle) = records::handle_of(record).filter(has_key) {

@@ -159,6 +159,7 @@ impl Store {
             match done {
                 Done::Value(handle, read) => self.ready.push((handle, read)),
                 Done::Chunk(number, chunk) => {
+                    // Drop a chunk that was read for an earlier scan.
                     if let Some(scan) = self.scan.as_mut().filter(|_| number == self.scan_number) {
                         scan.next = Some(chunk);
                         scan.is_reading = false;
@@ -190,6 +191,7 @@ impl Store {
         if let Some(Err(error)) = &scan.next {
             return Err(error.clone());
         }
+
         let _entered = self.account.enter();
         if scan.keys.start >= scan.current.end
             && let Some(Ok(chunk)) = scan.next.take()
@@ -226,7 +228,10 @@ impl ColdStore for Store {
     }
 
     fn put(&mut self, parts: &[&[u8]]) -> Result<Handle, Refusal> {
-        self.refusal().map_or(Ok(()), Err)?;
+        if let Some(refusal) = self.refusal() {
+            return Err(refusal);
+        }
+
         let len = TRAILER_BYTES + parts.iter().map(|part| part.len()).sum::<usize>();
         let place = Place {
             key: self.writes.next_key,
@@ -237,11 +242,13 @@ impl ColdStore for Store {
         self.sizes.values += 1;
         self.sizes.live_bytes += len as u64;
         self.live_space += (self.kind.space)(place.len.into());
+
         let entered = self.account.enter();
         self.writes
             .filling
             .push_value(place.key, len, handle, parts);
         drop(entered);
+
         if self.is_busy() {
             self.collect();
             if self.writes.failure.is_none() {
@@ -358,15 +365,18 @@ impl ColdStore for Store {
                 file.display()
             )));
         }
+
         while !self.supply_scan()? {
             match &self.threads {
                 Some(threads) if by == Scanner::Blocking => threads.wait(),
                 _ => return Ok(Scanned::Waiting),
             }
         }
+
         let Some(scan) = &mut self.scan else {
             return Ok(Scanned::End);
         };
+        // The scan goes through the chunks from the library, and then through the unwritten values.
         let from = scan.keys.start;
         let step = if from < scan.current.end {
             let records = scan.current.records.iter_from(from);
@@ -380,6 +390,7 @@ impl ColdStore for Store {
             Ok(step) => step,
             Err(handle) => return Err(self.damaged(handle)),
         };
+
         scan.missing = scan.missing.saturating_sub(shown);
         match (scan.keys.is_empty(), scan.missing) {
             (false, _) => Ok(Scanned::More),

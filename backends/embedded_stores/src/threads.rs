@@ -235,6 +235,7 @@ impl Threads {
             handles: Vec::new(),
             pid: std::process::id(),
         };
+
         threads.spawn("tiered-write", Shared::run_writer)?;
         for _ in 0..READERS {
             threads.spawn("tiered-read", Shared::run_reader)?;

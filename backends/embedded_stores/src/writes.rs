@@ -118,22 +118,25 @@ impl Writes {
         if self.running.is_some() {
             return None;
         }
+
         let filling = &mut self.filling;
         let batch = self
             .sealed
             .get_or_insert_with(|| Arc::new(std::mem::take(filling)));
-        let mut most = REMOVALS_PER_WRITE + 2 * batch.count();
+
+        let mut removals_max = REMOVALS_PER_WRITE + 2 * batch.count();
         if self.failure.is_some() {
             // The disk may be full, so the batch may need the space of all removed values. The removals come before
             // the batch: those of values in the batch must wait, and go to the end of the queue.
-            most = usize::MAX;
+            removals_max = usize::MAX;
             self.removed
                 .make_contiguous()
                 .sort_by_key(|place| place.key >= self.written_end);
         }
+
         let written = self.removed.iter().map(|place| place.key);
         let written = written.take_while(|&key| key < self.written_end);
-        let removals: Vec<u64> = written.take(most).collect();
+        let removals: Vec<u64> = written.take(removals_max).collect();
         self.running = Some(removals.len());
         self.due = Micros::NEVER;
         let batch = Arc::clone(batch);

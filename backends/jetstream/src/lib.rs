@@ -97,6 +97,7 @@ impl JetStream {
             num_replicas: copies,
             ..Config::default()
         };
+
         let stream = match context.get_or_create_stream(config(COPIES)).await {
             Ok(stream) => stream,
             // A NATS server outside a cluster cannot keep several copies.
@@ -106,6 +107,7 @@ impl JetStream {
             }
             Err(error) => return Err(error).context("cannot open the stream"),
         };
+
         let copies = stream.cached_info().config.num_replicas;
         let bucket = bucket(name);
         let snapshots = match context.get_object_store(&bucket).await {
@@ -120,6 +122,7 @@ impl JetStream {
                 store.context("cannot create the object store for snapshots")?
             }
         };
+
         Ok(Self {
             client: client.clone(),
             context,
@@ -249,14 +252,15 @@ impl Broker for JetStream {
             }
             Err(error) => return Err(error).context("cannot read the last announcement"),
         };
-        if let Some(Message::Snapshot(known)) = valid(&found.headers, &found.payload) {
-            return Ok(Some((found.sequence, known)));
+        if let Some(Message::Snapshot(announcement)) = valid(&found.headers, &found.payload) {
+            return Ok(Some((found.sequence, announcement)));
         }
+
         // The last announcement is invalid, probably written by another program: search the earlier messages.
         let extent = self.extent().await?;
         for sequence in (extent.first..found.sequence).rev() {
-            if let Some(Message::Snapshot(known)) = self.read(sequence).await? {
-                return Ok(Some((sequence, known)));
+            if let Some(Message::Snapshot(announcement)) = self.read(sequence).await? {
+                return Ok(Some((sequence, announcement)));
             }
         }
         Ok(None)

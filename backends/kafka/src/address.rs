@@ -26,6 +26,8 @@ impl fmt::Debug for Address {
 }
 
 impl Address {
+    /// Parses `kafka://HOST:PORT,...?KEY=VALUE&...`. The properties go to librdkafka, except for
+    /// `dovetail.commit`. No error quotes the text, because it may contain a password.
     pub(crate) fn parse(text: &str, name: &str) -> Result<Self> {
         let (brokers, properties) = text.split_once('?').unwrap_or((text, ""));
         let brokers = brokers.split(',').map(|broker| {
@@ -33,6 +35,7 @@ impl Address {
             let is_plain = |broker: &&str| !broker.is_empty() && !broker.contains(['@', '/']);
             broker.filter(is_plain).context(SHAPE)
         });
+
         let mut config = ClientConfig::new();
         config
             .set(
@@ -44,6 +47,7 @@ impl Address {
             .set("reconnect.backoff.max.ms", "500")
             .set("socket.keepalive.enable", "true")
             .set("socket.nagle.disable", "true");
+
         let mut commits = true;
         for property in properties.split('&').filter(|text| !text.is_empty()) {
             let (key, value) = property.split_once('=').context(SHAPE)?;
@@ -55,6 +59,8 @@ impl Address {
                 config.set(key, value);
             }
         }
+
+        // Let librdkafka check the properties now, so that a mistake fails the start.
         match config.create_native_config() {
             Err(KafkaError::ClientConfig(_, _, key, _)) => Err(anyhow!(
                 "replication-log: this build of librdkafka refuses the property {key}, or its value"

@@ -209,6 +209,7 @@ impl Client {
             .partition(0)
             .key(key)
             .payload(payload);
+
         let sent = self
             .producer
             .send(record.headers(headers([header])), TIMEOUT)

@@ -114,16 +114,18 @@ impl Broker for Kafka {
                 continue;
             };
             match parse(&record) {
-                Ok(Message::Snapshot(known)) => return Ok(Some((sequence, known))),
+                Ok(Message::Snapshot(announcement)) => return Ok(Some((sequence, announcement))),
                 Ok(Message::Changes(_)) => {}
                 Err(_) => continue,
             }
+
+            // Each message with changes names the last announcement before it, so no search is needed.
             let named = header(&record, LAST_ANNOUNCEMENT).and_then(|text| text.parse().ok());
             let Some(sequence) = named.filter(|named| *named >= first) else {
                 break;
             };
-            if let Some(Message::Snapshot(known)) = self.read(sequence).await? {
-                return Ok(Some((sequence, known)));
+            if let Some(Message::Snapshot(announcement)) = self.read(sequence).await? {
+                return Ok(Some((sequence, announcement)));
             }
             break;
         }

@@ -29,9 +29,11 @@ pub(crate) async fn ask(client: &Client, request: &str) -> Result<Option<String>
         request.as_bytes(),
     );
     let reader = client.reader(Topic::Requests, written.await?)?;
+
     // The time counts from when this server can read its own request. A slow broker is not a missing primary.
     let own = timeout(TIMEOUT, reader.next()).await;
     own.context("cannot read the requests to the primary")??;
+
     let answer = async {
         loop {
             let record = reader.next().await?;
@@ -41,10 +43,11 @@ pub(crate) async fn ask(client: &Client, request: &str) -> Result<Option<String>
             }
         }
     };
+
     if let Ok(answer) = timeout(ANSWER_TIMEOUT, answer).await {
         return answer.map(Some);
     }
-    // Nor is a broker that has failed meanwhile.
+    // No answer means no primary only if the broker still works, so check that.
     client.offsets(Topic::Requests).await.map(|_| None)
 }
 

@@ -16,6 +16,8 @@ const PIECE_BYTES: u64 = 512 << 10;
 /// The header with the position of a piece's first byte in the snapshot.
 const PIECE_AT: &str = "Dovetail-Piece";
 
+/// Writes `content` to the topic in pieces. The name of the result is `NAME:OFFSET:BYTES`, with the
+/// offset of the first piece.
 pub(crate) async fn put(
     client: &Client,
     name: &str,
@@ -26,19 +28,24 @@ pub(crate) async fn put(
     let mut bytes = 0;
     loop {
         let mut piece = Vec::new();
-        if (&mut content)
+        let len = (&mut content)
             .take(PIECE_BYTES)
             .read_to_end(&mut piece)
-            .await?
-            == 0
-        {
+            .await?;
+        if len == 0 {
             let first = first.context("the snapshot is empty")?;
             let name = format!("{name}:{first}:{bytes}");
             return Ok(StoredSnapshot { name, bytes });
         }
-        let at = bytes.to_string();
+
+        let position = bytes.to_string();
         let offset = client
-            .write(Topic::Snapshots, key.as_bytes(), (PIECE_AT, &at), &piece)
+            .write(
+                Topic::Snapshots,
+                key.as_bytes(),
+                (PIECE_AT, &position),
+                &piece,
+            )
             .await?;
         first.get_or_insert(offset);
         bytes += piece.len() as u64;
@@ -55,11 +62,13 @@ pub(crate) fn bytes(name: &str) -> u64 {
     locate(name).map_or(0, |(_, bytes)| bytes)
 }
 
+/// Returns the length and the pieces of a snapshot. `None` if its first piece is no longer in the topic.
 pub(crate) async fn get(client: &Client, name: &str) -> Result<Option<(u64, Pieces)>> {
     let (first, bytes) = locate(name).context("its name has no offset")?;
     if !client.offsets(Topic::Snapshots).await?.contains(&first) {
         return Ok(None);
     }
+
     let record = client.read(Topic::Snapshots, first).await?;
     // If the topic was deleted and created again, another snapshot may lie at this offset.
     let is_first = |record: &_| {
@@ -68,6 +77,7 @@ pub(crate) async fn get(client: &Client, name: &str) -> Result<Option<(u64, Piec
     let Some(record) = record.filter(is_first) else {
         return Ok(None);
     };
+
     let download = Download {
         reader: client.reader(Topic::Snapshots, first)?,
         key: record_key(&record).to_owned(),

@@ -41,6 +41,8 @@ impl KafkaWriter {
         let commits = address.commits;
         let (jobs, queue) = channel();
         let (started, start) = oneshot::channel();
+
+        // The calls for transactions block, so they get a thread of their own.
         let thread = std::thread::Builder::new().name("kafka-writer".to_owned());
         thread.spawn(move || {
             // With an error, or without a receiver, the queue is closed as well.
@@ -57,6 +59,7 @@ impl KafkaWriter {
                 let _ignored = job.sent.send(Err(anyhow!("{error:#}")));
             }
         })?;
+
         start
             .await?
             .context("cannot become the writer of the log")?;
@@ -102,6 +105,8 @@ fn write(producer: &FutureProducer, topic: &str, queue: &Receiver<Job>) -> Resul
             let _ignored = first.sent.send(Err(error.clone().into()));
             return Err(error.into());
         }
+
+        // One transaction takes all messages that arrive within `TRANSACTION_TIME`.
         let end = Instant::now() + TRANSACTION_TIME;
         send(producer, topic, first)?;
         while let Some(rest) = end.checked_duration_since(Instant::now()) {

@@ -25,6 +25,22 @@ pub(crate) struct Admitted<W> {
     pub(crate) writer: W,
 }
 
+/// The result of an attempt to find the end of the log after an error.
+pub(crate) enum Attempt {
+    Found(End),
+    /// The broker has failed. The publisher tries again.
+    Retry(anyhow::Error),
+}
+
+impl From<Result<End>> for Attempt {
+    fn from(result: Result<End>) -> Self {
+        match result {
+            Ok(end) => Self::Found(end),
+            Err(error) => Self::Retry(error),
+        }
+    }
+}
+
 /// Makes this server the writer of the log. Returns `None` after it has reported why the server is refused.
 pub(crate) async fn admit<B: Broker>(
     control: &Arc<Control>,
@@ -41,6 +57,8 @@ pub(crate) async fn admit<B: Broker>(
         control.report_problem(LinkStatus::REFUSED, why);
         return Ok(None);
     }
+
+    // A server that may lack changes of the log must compare its data with the log first.
     if let Some(position) = position
         && (control.must_compare()
             || control.with_standing(|standing| standing.is_in_doubt(position)))
@@ -49,6 +67,8 @@ pub(crate) async fn admit<B: Broker>(
         control.report_problem(LinkStatus::REFUSED, why);
         return Ok(None);
     }
+
+    // A new writer may fence another primary, so check first that no server has written meanwhile.
     let requests = Responder::start(control, log).await?;
     unchanged_end(log, position).await?;
     let writer = log.writer().await?;
@@ -71,8 +91,8 @@ pub(crate) async fn unchanged_end(log: &impl Broker, position: Option<Position>)
     Ok(end)
 }
 
-/// Finds the end of the log after an error, and replaces `writer` if it has ended. `is_own` tells whether this server
-/// has written up to a position. The inner error says that the broker has failed.
+/// Finds the end of the log after an error, and replaces `writer` if the error has ended it.
+/// `is_own` tells whether this server has written the changes up to a position.
 ///
 /// # Errors
 /// When the log is no longer that of this server.
@@ -81,7 +101,7 @@ pub(crate) async fn readmit<B: Broker>(
     log: &B,
     writer: &mut B::Writer,
     is_own: impl Fn(Position) -> bool,
-) -> Result<Result<End>> {
+) -> Result<Attempt> {
     if !B::Writer::ENDS_WITH_AN_ERROR {
         let look = async {
             // The log may have been deleted, and only a primary creates it.
@@ -89,15 +109,18 @@ pub(crate) async fn readmit<B: Broker>(
             find_end(log).await
         };
         let end = timeout(END_TIMEOUT, look).await;
-        return Ok(end.unwrap_or_else(|_| Err(anyhow!("its servers do not answer"))));
+        let end = end.unwrap_or_else(|_| Err(anyhow!("its servers do not answer")));
+        return Ok(end.into());
     }
+
+    // A new writer would fence another primary, so check first that the log is still ours.
     let look = async {
         // The log may have been deleted.
         B::open(client).await?;
         anyhow::Ok((log.other_primary().await?, find_end(log).await?))
     };
     match look.await {
-        Err(error) => return Ok(Err(error)),
+        Err(error) => return Ok(Attempt::Retry(error)),
         Ok((Some(other), _)) => {
             bail!("another primary has taken it over, with the replication id {other}")
         }
@@ -106,9 +129,10 @@ pub(crate) async fn readmit<B: Broker>(
             "it no longer ends with a change of this server"
         ),
     }
+
     let renew = async {
         *writer = log.writer().await?;
         find_end(log).await
     };
-    Ok(renew.await)
+    Ok(renew.await.into())
 }

@@ -110,6 +110,6 @@ pub trait Writer {
     /// Sends `message` without waiting for its confirmation. `sequence` follows those of all messages before it. A broker
     /// that skips sequences may give the message a later one.
     async fn append(&mut self, message: &Message, sequence: u64) -> Result<Confirmation>;
-    /// Is told of an error that has followed another one, with no confirmation between them.
+    /// Called when an error follows another one, with no confirmation between them.
     async fn on_repeated_error(&mut self, _error: &anyhow::Error) {}
 }

@@ -72,7 +72,7 @@ impl Control {
             let text = format!(
                 "Cannot write {path}: {error}. After a crash, the log may refuse this server"
             );
-            self.notify(true, text);
+            self.warn(text);
         }
     }
 

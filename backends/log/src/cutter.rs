@@ -69,11 +69,13 @@ impl Cutter {
         } else {
             self.pending.append(&mut received.bytes)
         }
+
         for boundary in received.boundaries {
             self.search_before(boundary.offset, out)?;
             self.search = None;
             self.add_boundary(boundary, out);
         }
+
         let end = self.start + self.pending.len() as u64;
         self.search_before(end, out)?;
         if self.complete.offset > self.start {
@@ -84,6 +86,7 @@ impl Cutter {
         Ok(())
     }
 
+    /// Records the end of a change. If that change would overfill the message, cuts the message before it.
     fn add_boundary(&mut self, boundary: Boundary, out: &mut Vec<Changes>) {
         if self.complete.offset > self.start && boundary.offset - self.start > MESSAGE_BYTES {
             self.cut(out);
@@ -103,15 +106,13 @@ impl Cutter {
                 db,
             },
         };
-        search
-            .reader
-            .push(&self.pending[self.place(search.fed)..self.place(end)]);
+
+        let unparsed = &self.pending[self.index_of(search.fed)..self.index_of(end)];
+        search.reader.push(unparsed);
         search.fed = end;
-        while let Some(item) = search
-            .reader
-            .next_item()
-            .context("the server has sent something that is no change")?
-        {
+
+        let not_a_change = "the server has sent something that is no change";
+        while let Some(item) = search.reader.next_item().context(not_a_change)? {
             if let AofItem::Command { args, .. } = item
                 && args.get(0).eq_ignore_ascii_case(b"select")
             {
@@ -119,18 +120,20 @@ impl Cutter {
                 let db = db.and_then(|db| u32::try_from(db).ok());
                 search.db = db.map_or(search.db, DbIndex);
             }
+            // A transaction is one change, so there is no boundary inside MULTI.
             if search.reader.open_multi_offset().is_none() {
                 let offset = search.reader.offset();
                 let db = search.db;
                 self.add_boundary(Boundary { offset, db }, out);
             }
         }
+
         self.search = Some(search);
         Ok(())
     }
 
     /// Converts a stream offset to an index into `pending`.
-    fn place(&self, offset: u64) -> usize {
+    fn index_of(&self, offset: u64) -> usize {
         usize::try_from(offset - self.start).unwrap_or(usize::MAX)
     }
 
@@ -164,7 +167,7 @@ impl Cutter {
 
     /// Puts everything before offset `end` into a message.
     fn take(&mut self, end: u64, part: Part, next_db: DbIndex, out: &mut Vec<Changes>) {
-        let later = self.pending.split_off(self.place(end));
+        let later = self.pending.split_off(self.index_of(end));
         let bytes = std::mem::replace(&mut self.pending, later);
         out.push(Changes {
             start: Position {

@@ -46,6 +46,8 @@ pub(crate) async fn serve<B: Broker>(
     }
 }
 
+/// Answers the engine's PSYNC with a partial or a full resync, and then streams the changes of the
+/// log to it. Returns `Ok` when the engine closes the connection or must send a new PSYNC.
 async fn follow<B: Broker>(
     control: &Control,
     client: &B::Client,
@@ -53,6 +55,7 @@ async fn follow<B: Broker>(
     gap: &mut Option<Gap>,
 ) -> Result<()> {
     let position = read_request(pipe).await?;
+
     let refuse = async |why: &str| {
         let line = format!("-NOMASTERLINK {why}\r\n");
         pipe.send(line.into_bytes()).await
@@ -64,6 +67,8 @@ async fn follow<B: Broker>(
             return Err(error);
         }
     };
+
+    // If the engine has stopped at a gap, only a snapshot from after that gap lets it continue.
     let known_gap =
         gap.filter(|gap| position.is_some_and(|position| position.offset == gap.offset));
     let start = match position {
@@ -79,11 +84,11 @@ async fn follow<B: Broker>(
             (start, position.offset)
         }
         None => {
-            let announced = log.last_announcement().await?.map(|(_, known)| known);
-            let is_new = |known: &Announcement| {
-                known_gap.is_none_or(|gap| known.next_sequence >= gap.sequence)
+            let announcement = log.last_announcement().await?.map(|(_, last)| last);
+            let is_after_gap = |announcement: &Announcement| {
+                known_gap.is_none_or(|gap| announcement.next_sequence >= gap.sequence)
             };
-            let Some((known, snapshot)) = open_snapshot(&log, announced.filter(is_new)).await?
+            let Some(snapshot) = open_snapshot(&log, announcement.filter(is_after_gap)).await?
             else {
                 let why = if log.ask_for_snapshot().await {
                     "The log lacks changes, and a new snapshot is on its way"
@@ -93,14 +98,17 @@ async fn follow<B: Broker>(
                 refuse(why).await?;
                 bail!("{why}");
             };
-            send_snapshot(pipe, known.snapshot, snapshot).await?;
+
+            let position = snapshot.announcement.snapshot;
             let start = Start {
-                sequence: known.next_sequence,
-                id: known.snapshot.id,
+                sequence: snapshot.announcement.next_sequence,
+                id: position.id,
             };
-            (start, known.snapshot.offset)
+            send_snapshot(pipe, snapshot).await?;
+            (start, position.offset)
         }
     };
+
     control.report_state("following");
     tokio::select! {
         ended = send_changes(control, &log, pipe, start, offset, gap) => ended,
@@ -110,7 +118,7 @@ async fn follow<B: Broker>(
 }
 
 /// Answers the handshake of the engine, up to its PSYNC. Returns the position from which the engine wants to
-/// continue.
+/// continue, or `None` if it asks for a full resync.
 async fn read_request(pipe: &TaskEnd) -> Result<Option<Position>> {
     let mut reader = Reader::for_stream(0);
     loop {
@@ -122,12 +130,13 @@ async fn read_request(pipe: &TaskEnd) -> Result<Option<Position>> {
             let AofItem::Command { args, .. } = item else {
                 continue;
             };
-            let word = args.get(0).to_ascii_uppercase();
-            match word.as_slice() {
+            let command = args.get(0).to_ascii_uppercase();
+            match command.as_slice() {
                 b"PING" => answer.extend_from_slice(b"+PONG\r\n"),
                 b"PSYNC" => {
                     pipe.send(answer).await?;
                     let id = args.try_get(1).and_then(ReplicationId::parse);
+                    // PSYNC names the next byte that the replica wants, and counts from 1.
                     let next = args.try_get(2).and_then(parse_u64);
                     let offset = next.and_then(|next| next.checked_sub(1));
                     return Ok(id.zip(offset).map(|(id, offset)| Position { id, offset }));
@@ -135,6 +144,7 @@ async fn read_request(pipe: &TaskEnd) -> Result<Option<Position>> {
                 _ => answer.extend_from_slice(b"+OK\r\n"),
             }
         }
+
         pipe.send(answer).await?;
         let received = pipe.receive().await?.bytes;
         pipe.settle(received.len());
@@ -150,32 +160,49 @@ async fn skip_acknowledgements(pipe: &TaskEnd) -> Result<()> {
     Ok(())
 }
 
-/// Adds the length and the bytes of its snapshot to an announcement. `None` if the broker has deleted them.
-pub(crate) async fn open_snapshot(
-    log: &impl Broker,
-    known: Option<Announcement>,
-) -> Result<Option<(Announcement, (u64, Pieces))>> {
-    let Some(known) = known else {
-        return Ok(None);
-    };
-    let found = log.get_snapshot(&known.object).await;
-    let found = found.with_context(|| format!("cannot read the snapshot {}", known.object))?;
-    Ok(found.map(|snapshot| (known, snapshot)))
+/// A snapshot that is being read from the broker.
+pub(crate) struct OpenSnapshot {
+    pub(crate) announcement: Announcement,
+    /// The length in bytes.
+    len: u64,
+    pub(crate) pieces: Pieces,
 }
 
-async fn send_snapshot(
-    pipe: &TaskEnd,
-    Position { id, offset }: Position,
-    (bytes, mut pieces): (u64, Pieces),
-) -> Result<()> {
-    let line = format!("+FULLRESYNC {id} {offset}\r\n${bytes}\r\n");
+/// Begins to read an announced snapshot. `None` without an announcement, or if the broker has
+/// deleted the snapshot.
+pub(crate) async fn open_snapshot(
+    log: &impl Broker,
+    announcement: Option<Announcement>,
+) -> Result<Option<OpenSnapshot>> {
+    let Some(announcement) = announcement else {
+        return Ok(None);
+    };
+
+    let name = &announcement.object;
+    let found = log.get_snapshot(name).await;
+    let found = found.with_context(|| format!("cannot read the snapshot {name}"))?;
+    Ok(found.map(|(len, pieces)| OpenSnapshot {
+        announcement,
+        len,
+        pieces,
+    }))
+}
+
+/// Sends a snapshot to the engine, as a primary does for a full resync.
+async fn send_snapshot(pipe: &TaskEnd, mut snapshot: OpenSnapshot) -> Result<()> {
+    let Position { id, offset } = snapshot.announcement.snapshot;
+    let line = format!("+FULLRESYNC {id} {offset}\r\n${}\r\n", snapshot.len);
     pipe.send(line.into_bytes()).await?;
-    while let Some(piece) = pieces.next().await {
+    while let Some(piece) = snapshot.pieces.next().await {
         pipe.send(piece.context("the snapshot is damaged")?).await?;
     }
     Ok(())
 }
 
+/// Streams the log from `start` on to the engine, which has all changes before `offset`.
+///
+/// Returns `Ok` if the log continues with another dataset or primary, so that the engine must send
+/// a new PSYNC. If changes are missing, records that in `gap` and fails.
 async fn send_changes(
     control: &Control,
     log: &impl Broker,
@@ -188,27 +215,31 @@ async fn send_changes(
     loop {
         let (sequence, message) = match tail.next().await? {
             Next::Message(sequence, message) => (sequence, message),
-            quiet => {
-                if let Next::Again(sequence) = quiet {
-                    control.note(format!("Reading the log again from message {sequence}"));
-                }
+            Next::Again(sequence) => {
+                control.note(format!("Reading the log again from message {sequence}"));
+                pipe.report_alive();
+                continue;
+            }
+            Next::Silence => {
                 pipe.report_alive();
                 continue;
             }
         };
         control.report_sequence(sequence);
+
         let position = Position {
             id: start.id,
             offset,
         };
         let changes = match message {
             Ok(Message::Changes(changes)) => changes,
-            Ok(Message::Snapshot(known))
-                if known.begin == sequence && known.snapshot != position =>
+            // An announcement whose `begin` is its own sequence starts the log over.
+            Ok(Message::Snapshot(announcement))
+                if announcement.begin == sequence && announcement.snapshot != position =>
             {
                 control.note(format!(
                     "The log continues with other data: snapshot {}",
-                    known.object
+                    announcement.object
                 ));
                 return Ok(());
             }
@@ -219,6 +250,7 @@ async fn send_changes(
                 continue;
             }
         };
+
         let end = changes.end().offset;
         if changes.start.offset > offset {
             *gap = Some(Gap { offset, sequence });
@@ -238,8 +270,10 @@ async fn send_changes(
             ));
             return Ok(());
         }
-        let known = usize::try_from(offset - changes.start.offset).unwrap_or(usize::MAX);
-        pipe.send(changes.bytes[known..].to_vec()).await?;
+
+        // The engine may have the first part of this message already.
+        let skipped = usize::try_from(offset - changes.start.offset).unwrap_or(usize::MAX);
+        pipe.send(changes.bytes[skipped..].to_vec()).await?;
         offset = end;
     }
 }

@@ -73,6 +73,7 @@ impl LogLink {
             .enable_all()
             .build();
         let runtime = runtime.context("cannot start the thread for replication-log")?;
+
         let control = Arc::new(Control::new(format!("{name}.publisher").into(), waker));
         let (followers, requests) = unbounded_channel();
         let shared = Arc::clone(&control);
@@ -80,6 +81,7 @@ impl LogLink {
         let work = move || LocalSet::new().block_on(&runtime, run::<B>(shared, address, requests));
         let thread = thread.spawn(work);
         thread.context("cannot start the thread for replication-log")?;
+
         Ok(Self {
             name: B::NAME,
             control,
@@ -88,6 +90,7 @@ impl LogLink {
     }
 }
 
+/// The work of the thread: connects, and then both publishes and follows, as the role demands.
 async fn run<B: Broker>(
     control: Arc<Control>,
     address: B::Address,
@@ -96,10 +99,11 @@ async fn run<B: Broker>(
     let client = match B::connect(address).await {
         Ok(client) => client,
         Err(error) => {
-            return control
-                .report_problem("failed", format!("Cannot use replication-log: {error}"));
+            control.report_problem("failed", format!("Cannot use replication-log: {error}"));
+            return;
         }
     };
+
     tokio::select! {
         () = publisher::run::<B>(&control, &client) => {}
         () = serve_followers::<B>(&control, &client, requests) => {}

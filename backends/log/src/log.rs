@@ -44,7 +44,10 @@ pub(crate) async fn find_end(log: &impl Broker) -> Result<End> {
             // Skip a long change whose last part is missing: the publisher writes that change again.
             Some(Message::Changes(changes)) if changes.part.is_unfinished() => continue,
             Some(Message::Changes(changes)) => (changes.end(), changes.next_db),
-            Some(Message::Snapshot(known)) if known.begin == sequence => (known.at, 0),
+            // Only an announcement that starts the log over defines a position.
+            Some(Message::Snapshot(announcement)) if announcement.begin == sequence => {
+                (announcement.at, 0)
+            }
             Some(Message::Snapshot(_)) | None => continue,
         };
         return Ok(End {
@@ -53,6 +56,7 @@ pub(crate) async fn find_end(log: &impl Broker) -> Result<End> {
             last,
         });
     }
+
     Ok(End {
         position: None,
         db: 0,
@@ -60,7 +64,8 @@ pub(crate) async fn find_end(log: &impl Broker) -> Result<End> {
     })
 }
 
-/// Goes back over the heartbeats before `end`, the end of the log. A server at the returned position has all its data.
+/// Returns the position before the heartbeats with which the log ends at `end`. A server at that
+/// position has all data of the log.
 pub(crate) async fn before_heartbeats(log: &impl Broker, end: Position) -> Result<Position> {
     let Extent { first, last } = log.extent().await?;
     let mut position = end;
@@ -68,14 +73,15 @@ pub(crate) async fn before_heartbeats(log: &impl Broker, end: Position) -> Resul
     for sequence in (first.max(1)..=last).rev().take(HEARTBEATS_MAX) {
         let changes = match log.read(sequence).await? {
             Some(Message::Changes(changes)) => changes,
-            Some(Message::Snapshot(known)) if known.begin == sequence => break,
+            Some(Message::Snapshot(announcement)) if announcement.begin == sequence => break,
             Some(Message::Snapshot(_)) | None => continue,
         };
         if changes.part != Part::Whole || changes.end().offset != position.offset {
             break;
         }
 
-        // An argument may look like a heartbeat. That does no harm: no server is in the middle of a command.
+        // The end of an argument may look like a heartbeat. That does no harm, because no server's
+        // position is in the middle of a command.
         let mut rest = &changes.bytes[..];
         while let Some(shorter) = HEARTBEATS.iter().find_map(|beat| rest.strip_suffix(*beat)) {
             rest = shorter;
@@ -94,20 +100,28 @@ pub(crate) async fn before_heartbeats(log: &impl Broker, end: Position) -> Resul
 /// Finds the message at which a follower continues, if it has executed everything before `position`. `None` if
 /// the log lacks some of the changes after `position`.
 pub(crate) async fn find(log: &impl Broker, position: Position) -> Result<Option<Start>> {
-    let known = log.last_announcement().await?.map(|(_, known)| known);
+    let announcement = log
+        .last_announcement()
+        .await?
+        .map(|(_, announcement)| announcement);
     let extent = log.extent().await?;
-    if let Some(known) = &known
-        && known.snapshot == position
-        && extent.first <= known.next_sequence
+    // A follower that has just loaded the last snapshot continues where its announcement says.
+    if let Some(announcement) = &announcement
+        && announcement.snapshot == position
+        && extent.first <= announcement.next_sequence
     {
-        let sequence = known.next_sequence;
+        let sequence = announcement.next_sequence;
         let id = next_id(log, sequence, extent.last, position).await?;
         return Ok(Some(Start { sequence, id }));
     }
+
     // Without an announcement, retention has deleted it together with all that came before it.
-    let first = known.map_or(1, |known| known.begin).max(extent.first);
+    let first = announcement
+        .map_or(1, |announcement| announcement.begin)
+        .max(extent.first);
     // Binary search for the last message that begins before `position`: it has the follower's last change.
     let mut low = first;
+
     let mut high = extent.last + 1;
     let mut found = None;
     while low < high {
@@ -120,6 +134,7 @@ pub(crate) async fn find(log: &impl Broker, position: Position) -> Result<Option
             _ => high = middle,
         }
     }
+
     let Some((sequence, changes)) = found else {
         // The log may begin exactly at `position`.
         let next = next_changes(log, first, extent.last + 1).await?;
@@ -129,6 +144,8 @@ pub(crate) async fn find(log: &impl Broker, position: Position) -> Result<Option
             id: position.id,
         }));
     };
+
+    // That message must have the follower's history, and must reach its position.
     if changes.start.id != position.id || changes.end().offset < position.offset {
         return Ok(None);
     }

@@ -78,7 +78,7 @@ impl Part {
         matches!(self, Self::First | Self::Middle)
     }
 
-    fn word(self) -> &'static str {
+    fn keyword(self) -> &'static str {
         match self {
             Self::Whole => "",
             Self::First => "first",
@@ -87,9 +87,9 @@ impl Part {
         }
     }
 
-    fn parse(word: &str) -> Option<Self> {
+    fn parse(keyword: &str) -> Option<Self> {
         let all = [Self::Whole, Self::First, Self::Middle, Self::Last];
-        all.into_iter().find(|part| part.word() == word)
+        all.into_iter().find(|part| part.keyword() == keyword)
     }
 }
 
@@ -145,29 +145,44 @@ impl Changes {
 }
 
 impl Message {
-    /// The headers, with their names.
+    /// The headers, with their names. Empty fields are left out, and the checksum comes last.
     #[must_use]
     pub fn headers(&self) -> Vec<(&'static str, String)> {
         let mut fields = [const { String::new() }; FIELDS.len()];
-        let at = match self {
+        let [
+            format,
+            id,
+            offset,
+            db,
+            next_db,
+            part,
+            object,
+            snapshot_id,
+            snapshot_offset,
+            next_sequence,
+            begin,
+        ] = &mut fields;
+
+        let position = match self {
             Self::Changes(changes) => {
-                fields[3] = changes.db.to_string();
-                fields[4] = changes.next_db.to_string();
-                changes.part.word().clone_into(&mut fields[5]);
+                *db = changes.db.to_string();
+                *next_db = changes.next_db.to_string();
+                changes.part.keyword().clone_into(part);
                 changes.start
             }
-            Self::Snapshot(known) => {
-                fields[6].clone_from(&known.object);
-                fields[7] = known.snapshot.id.to_string();
-                fields[8] = known.snapshot.offset.to_string();
-                fields[9] = known.next_sequence.to_string();
-                fields[10] = known.begin.to_string();
-                known.at
+            Self::Snapshot(announcement) => {
+                object.clone_from(&announcement.object);
+                *snapshot_id = announcement.snapshot.id.to_string();
+                *snapshot_offset = announcement.snapshot.offset.to_string();
+                *next_sequence = announcement.next_sequence.to_string();
+                *begin = announcement.begin.to_string();
+                announcement.at
             }
         };
-        FORMAT.clone_into(&mut fields[0]);
-        fields[1] = at.id.to_string();
-        fields[2] = at.offset.to_string();
+        FORMAT.clone_into(format);
+        *id = position.id.to_string();
+        *offset = position.offset.to_string();
+
         let checksum = checksum(fields.iter().map(String::as_str), &self.payload());
         let headers = FIELDS.into_iter().zip(fields);
         let headers = headers.filter(|(_, value)| !value.is_empty());
@@ -193,41 +208,60 @@ impl Message {
     ) -> Result<Self, Invalid> {
         let text = |name: &str| header(name).unwrap_or_default();
         let fields = FIELDS.map(text);
-        if fields[0].is_empty() {
+        let [format, ..] = fields;
+        if format.is_empty() {
             return Err("another program has written it");
         }
-        if fields[0] != FORMAT {
+        if format != FORMAT {
             return Err("a newer version has written it: update this server");
         }
         if text(CHECKSUM) != checksum(fields.iter().copied(), payload) {
             return Err("it is damaged");
         }
-        let read = || {
-            let position = |id: &str, offset: &str| {
-                Some(Position {
-                    id: ReplicationId::parse(id.as_bytes())?,
-                    offset: parse_u64(offset.as_bytes())?,
-                })
-            };
-            let start = position(fields[1], fields[2])?;
-            if fields[6].is_empty() {
-                return Some(Self::Changes(Changes {
-                    start,
-                    db: fields[3].parse().ok()?,
-                    next_db: fields[4].parse().ok()?,
-                    part: Part::parse(fields[5])?,
-                    bytes: payload.clone(),
-                }));
-            }
-            Some(Self::Snapshot(Announcement {
-                at: start,
-                object: fields[6].to_owned(),
-                snapshot: position(fields[7], fields[8])?,
-                next_sequence: parse_u64(fields[9].as_bytes())?,
-                begin: parse_u64(fields[10].as_bytes())?,
-            }))
+
+        Self::from_fields(fields, payload).ok_or("its fields make no sense")
+    }
+
+    /// Builds a message from the values of [`FIELDS`]. `None` if one of them cannot be parsed.
+    fn from_fields(fields: [&str; FIELDS.len()], payload: &Bytes) -> Option<Self> {
+        let [
+            _format,
+            id,
+            offset,
+            db,
+            next_db,
+            part,
+            object,
+            snapshot_id,
+            snapshot_offset,
+            next_sequence,
+            begin,
+        ] = fields;
+        let position = |id: &str, offset: &str| {
+            Some(Position {
+                id: ReplicationId::parse(id.as_bytes())?,
+                offset: parse_u64(offset.as_bytes())?,
+            })
         };
-        read().ok_or("its fields make no sense")
+
+        let start = position(id, offset)?;
+        if object.is_empty() {
+            return Some(Self::Changes(Changes {
+                start,
+                db: db.parse().ok()?,
+                next_db: next_db.parse().ok()?,
+                part: Part::parse(part)?,
+                bytes: payload.clone(),
+            }));
+        }
+
+        Some(Self::Snapshot(Announcement {
+            at: start,
+            object: object.to_owned(),
+            snapshot: position(snapshot_id, snapshot_offset)?,
+            next_sequence: parse_u64(next_sequence.as_bytes())?,
+            begin: parse_u64(begin.as_bytes())?,
+        }))
     }
 }
 

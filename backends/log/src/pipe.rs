@@ -1,7 +1,7 @@
 //! A connection between the engine and a task of this package, through memory.
 //!
 //! Shape: two ends share two queues. The engine never waits: it wakes the task only if that sleeps, so under load most
-//! turns of the event loop cost it a lock and a copy.
+//! iterations of the event loop cost it a lock and a copy.
 //! Limits: the task waits while the engine has not taken [`TO_ENGINE_BYTES_MAX`].
 
 use bytes::Bytes;

@@ -5,7 +5,7 @@
 //! Invariants: the engine keeps a change until the log has confirmed it. Only one of two primaries can write: the
 //! other one's next message is refused, and it stops.
 
-use crate::admission::{Admitted, admit, readmit, unchanged_end};
+use crate::admission::{Admitted, Attempt, admit, readmit, unchanged_end};
 use crate::broker::{Broker, Confirmation, StoredSnapshot, Writer};
 use crate::control::Control;
 use crate::cutter::Cutter;
@@ -89,6 +89,14 @@ struct Sent {
     sequence: u64,
 }
 
+/// Where a message begins in the replication stream and in the log.
+#[derive(Clone, Copy, Debug)]
+struct Mark {
+    offset: u64,
+    /// The lowest sequence that the broker may have given the message.
+    sequence: u64,
+}
+
 /// A snapshot that was stored while the publisher kept writing changes.
 #[derive(Debug)]
 struct Stored {
@@ -138,8 +146,8 @@ struct Publisher<'a, B: Broker> {
     running_snapshot: Option<JoinHandle<Result<Stored>>>,
     /// The tasks that remove old messages and snapshots in the background.
     removal: JoinSet<()>,
-    /// The start offset and the lowest possible sequence of each message sent since the snapshot in progress began.
-    marks: VecDeque<(u64, u64)>,
+    /// The messages that were sent since the running snapshot began.
+    marks: VecDeque<Mark>,
     requests: Responder,
 }
 
@@ -154,20 +162,23 @@ async fn publish<B: Broker>(control: &Arc<Control>, client: &B::Client) -> Resul
     else {
         return Ok(());
     };
+
+    // Ask the engine for the changes after the end of the log, as a replica would.
     let mut source = ask(control, end.position, false).await?;
-    let known = log.last_announcement().await?.map(|(_, known)| known);
+    let last_snapshot = log.last_announcement().await?.map(|(_, last)| last);
     control.claim(Claim {
         id: source.answer.id(),
         after: end.position,
     });
+
     let start = match source.answer {
         Answer::Changes(id) => {
             let confirmed = end.position.context("the log is empty")?;
             control.note(format!(
                 "The log has all changes before {confirmed}: continuing there"
             ));
-            let snapshot_bytes = match &known {
-                Some(known) => log.snapshot_bytes(&known.object).await,
+            let snapshot_bytes = match &last_snapshot {
+                Some(announcement) => log.snapshot_bytes(&announcement.object).await,
                 None => 0,
             };
             Beginning {
@@ -175,7 +186,7 @@ async fn publish<B: Broker>(control: &Arc<Control>, client: &B::Client) -> Resul
                 confirmed,
                 db: end.db,
                 next_sequence: end.last + 1,
-                last_snapshot: known,
+                last_snapshot,
                 snapshot_bytes,
             }
         }
@@ -192,10 +203,11 @@ async fn publish<B: Broker>(control: &Arc<Control>, client: &B::Client) -> Resul
             beginning
         }
     };
+
     requests.set_id(start.id);
     control.report_state("publishing");
     control.report_sequence(start.next_sequence - 1);
-    Publisher::new(control, (client, log, writer), source, requests, start)
+    Publisher::new(control, client, log, writer, source, requests, start)
         .run()
         .await
 }
@@ -209,32 +221,38 @@ async fn begin_with_snapshot(
     object: StoredSnapshot,
 ) -> Result<Beginning> {
     let sequence = unchanged_end(log, end.position).await?.last + 1;
-    let known = Announcement {
+    let announcement = Announcement {
         at: position,
         object: object.name,
         snapshot: position,
         next_sequence: sequence + 1,
         begin: sequence,
     };
-    // Followers know by its sequence that this announcement starts the log over.
-    let stored = announce(writer, &known, sequence).await?;
+
+    // Followers recognize a restart of the log by an announcement whose sequence is its `begin`.
+    let stored = announce(writer, &announcement, sequence).await?;
     ensure!(
         stored == sequence,
         "another program has written to it meanwhile"
     );
+
     Ok(Beginning {
         id: position.id,
         confirmed: position,
         db: 0,
         next_sequence: sequence + 1,
-        last_snapshot: Some(known),
+        last_snapshot: Some(announcement),
         snapshot_bytes: object.bytes,
     })
 }
 
 /// Writes a snapshot announcement to the log, at `sequence` or later. Returns its sequence.
-async fn announce(writer: &mut impl Writer, known: &Announcement, sequence: u64) -> Result<u64> {
-    let message = Message::Snapshot(known.clone());
+async fn announce(
+    writer: &mut impl Writer,
+    announcement: &Announcement,
+    sequence: u64,
+) -> Result<u64> {
+    let message = Message::Snapshot(announcement.clone());
     let sent = writer.append(&message, sequence).await;
     let confirmed = sent.context("cannot announce a snapshot")?.await;
     confirmed.context("cannot announce a snapshot")
@@ -243,7 +261,9 @@ async fn announce(writer: &mut impl Writer, known: &Announcement, sequence: u64)
 impl<'a, B: Broker> Publisher<'a, B> {
     fn new(
         control: &'a Arc<Control>,
-        (client, log, writer): (&'a B::Client, B, B::Writer),
+        client: &'a B::Client,
+        log: B,
+        writer: B::Writer,
         source: Source,
         requests: Responder,
         start: Beginning,
@@ -265,7 +285,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
             unconfirmed: VecDeque::new(),
             is_waiting: false,
             confirmations: FuturesOrdered::new(),
-            begin: start.last_snapshot.as_ref().map_or(0, |known| known.begin),
+            begin: start.last_snapshot.as_ref().map_or(0, |last| last.begin),
             last_snapshot: start.last_snapshot,
             snapshot_bytes: start.snapshot_bytes,
             since_snapshot: 0,
@@ -276,18 +296,23 @@ impl<'a, B: Broker> Publisher<'a, B> {
         }
     }
 
+    /// Sends the engine's changes to the log, and acknowledges them to the engine once the log has
+    /// confirmed them. Returns only with an error.
     async fn run(mut self) -> Result<()> {
         let mut acks = ticks(ACK_INTERVAL);
         let mut alive = ticks(ALIVE_INTERVAL);
         let mut received = std::mem::take(&mut self.source.unread);
         let mut next_read = Instant::now();
         let mut acknowledged = self.confirmed.offset;
+
         loop {
             if !received.bytes.is_empty() {
                 self.send_changes(std::mem::take(&mut received)).await?;
                 next_read = Instant::now() + LINGER;
             }
+
             self.continue_snapshot().await?;
+            // With too many messages in flight, stop reading: the engine's backlog keeps the changes.
             let has_room = self.unconfirmed.len() < IN_FLIGHT_MAX;
             let pipe = &self.source.pipe;
             let read = async {
@@ -307,6 +332,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
         }
     }
 
+    /// Cuts bytes of the replication stream into messages, and appends them to the log.
     async fn send_changes(&mut self, received: Received) -> Result<()> {
         let mut messages = Vec::new();
         self.cutter.add(received, &mut messages)?;
@@ -315,7 +341,10 @@ impl<'a, B: Broker> Publisher<'a, B> {
             let sequence = self.next_sequence;
             self.next_sequence += 1;
             if self.running_snapshot.is_some() {
-                self.marks.push_back((changes.start.offset, sequence));
+                self.marks.push_back(Mark {
+                    offset: changes.start.offset,
+                    sequence,
+                });
             }
             let sent = self.send(&changes, sequence).await;
             self.unconfirmed.push_back(Sent { changes, sequence });
@@ -345,6 +374,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
     fn confirm(&mut self, sequence: u64) -> Result<()> {
         let sent = self.unconfirmed.pop_front();
         let sent = sent.context("the log confirms a message that was not sent")?;
+        // If the broker has skipped sequences, those of the messages in flight are higher too.
         let after_unconfirmed = sequence + 1 + self.unconfirmed.len() as u64;
         self.next_sequence = self.next_sequence.max(after_unconfirmed);
         self.confirmed = sent.changes.end();
@@ -370,29 +400,35 @@ impl<'a, B: Broker> Publisher<'a, B> {
         if must_pause {
             self.writer.on_repeated_error(error).await;
         }
+
         loop {
             self.confirmations.clear();
             let text = format!("Changes wait for the log: {problem}");
             self.control.report_problem("waiting", text);
+
             // Acknowledge even without progress: the engine keeps the changes only while this connection lives.
             self.source.acknowledge(self.confirmed.offset).await?;
             if std::mem::replace(&mut must_pause, true) {
                 sleep(RETRY).await;
             }
-            let resumed = match self.find_end_again().await? {
-                Ok(end) => self.resume(&end).await?,
-                Err(error) => Err(error),
+
+            let error = match self.find_end_again().await? {
+                Attempt::Found(end) => {
+                    self.confirm_up_to(&end)?;
+                    match self.resend_after(&end).await {
+                        Ok(()) => return Ok(()),
+                        Err(error) => error,
+                    }
+                }
+                Attempt::Retry(error) => error,
             };
-            match resumed {
-                Ok(()) => return Ok(()),
-                Err(error) => problem = format!("{error:#}"),
-            }
+            problem = format!("{error:#}");
         }
     }
 
-    /// Finds the end of the log after an error, and replaces the writer if it has ended. After an inner error, the
-    /// publisher tries again.
-    async fn find_end_again(&mut self) -> Result<Result<End>> {
+    /// Finds the end of the log after an error, and replaces the writer if the error has ended it.
+    /// Keeps acknowledging meanwhile, so that the engine does not drop the connection.
+    async fn find_end_again(&mut self) -> Result<Attempt> {
         let keep_alive = async {
             loop {
                 sleep(ALIVE_INTERVAL).await;
@@ -401,41 +437,49 @@ impl<'a, B: Broker> Publisher<'a, B> {
                 }
             }
         };
-        let is_own = |at: Position| at == self.confirmed || at.id == self.id;
+        let is_own = |position: Position| position == self.confirmed || position.id == self.id;
         tokio::select! {
             end = readmit(self.client, &self.log, &mut self.writer, is_own) => end,
             error = keep_alive => Err(error),
         }
     }
 
-    /// Resends the unconfirmed messages that the log lacks. The inner `Result` says whether the sending succeeded.
-    async fn resume(&mut self, end: &End) -> Result<Result<()>> {
+    /// Confirms the messages that the log has stored, although their confirmations were lost.
+    ///
+    /// # Errors
+    /// When the log does not end with the last confirmed message afterwards.
+    fn confirm_up_to(&mut self, end: &End) -> Result<()> {
         while let Some(sent) = self.unconfirmed.front()
-            && end
-                .position
-                .is_some_and(|at| at.id == self.id && at.offset >= sent.changes.end().offset)
+            && let Some(position) = end.position
+            && position.id == self.id
+            && position.offset >= sent.changes.end().offset
         {
             let sequence = sent.sequence;
             self.confirm(sequence)?;
         }
+
         if end.position != Some(self.confirmed) {
-            let found = end
-                .position
-                .map_or_else(|| "nothing".to_owned(), |it| it.to_string());
+            let found = match end.position {
+                Some(position) => position.to_string(),
+                None => "nothing".to_owned(),
+            };
             let wanted = self.confirmed;
             bail!("it was changed: it ends at {found}, and not at {wanted}");
         }
+        Ok(())
+    }
+
+    /// Sends all unconfirmed messages again, with the sequences that follow `end`.
+    async fn resend_after(&mut self, end: &End) -> Result<()> {
         self.next_sequence = end.last + 1;
         for index in 0..self.unconfirmed.len() {
             let sequence = self.next_sequence;
             self.next_sequence += 1;
             self.unconfirmed[index].sequence = sequence;
             let changes = self.unconfirmed[index].changes.clone();
-            if let Err(error) = self.send(&changes, sequence).await {
-                return Ok(Err(error));
-            }
+            self.send(&changes, sequence).await?;
         }
-        Ok(Ok(()))
+        Ok(())
     }
 
     /// Starts a snapshot when one is due, and announces it once it is stored. New followers start from that
@@ -455,14 +499,16 @@ impl<'a, B: Broker> Publisher<'a, B> {
             self.marks.clear();
             return Ok(());
         }
-        let is_large = self.since_snapshot >= SNAPSHOT_INTERVAL_BYTES.max(self.snapshot_bytes);
+
+        let is_due = self.since_snapshot >= SNAPSHOT_INTERVAL_BYTES.max(self.snapshot_bytes);
         // Start no snapshot while old ones are being removed: the removal would delete the new one too.
         if self.running_snapshot.is_some() || !self.removal.is_empty() {
             return Ok(());
         }
-        if !self.requests.take_snapshot_request() && !is_large {
+        if !self.requests.take_snapshot_request() && !is_due {
             return Ok(());
         }
+
         self.since_snapshot = 0;
         let control = Arc::clone(self.control);
         let log = self.log.clone();
@@ -477,40 +523,46 @@ impl<'a, B: Broker> Publisher<'a, B> {
         Ok(())
     }
 
+    /// Announces a stored snapshot in the log, and starts to remove what is no longer needed.
     async fn announce_snapshot(&mut self, stored: Stored) -> Result<()> {
+        // The announcement names the position that the log has reached, so wait for all confirmations.
         while !self.unconfirmed.is_empty()
             && let Some(confirmation) = self.confirmations.next().await
         {
             self.on_confirmation(confirmation).await?;
         }
+
         // Find the last message that begins before the snapshot's offset. Followers skip the changes that they have.
-        let marks = self.marks.iter().rev();
-        let mut marks = marks.filter(|(start, _)| *start <= stored.position.offset);
-        let first_mark = self
-            .marks
-            .front()
-            .map(|(_, sequence)| sequence.saturating_sub(1));
-        let next_sequence = marks.next().map(|(_, sequence)| *sequence).or(first_mark);
+        let mut marks = self.marks.iter();
+        let next_sequence = match marks.rfind(|mark| mark.offset <= stored.position.offset) {
+            Some(mark) => Some(mark.sequence),
+            None => self
+                .marks
+                .front()
+                .map(|first| first.sequence.saturating_sub(1)),
+        };
         let sequence = self.next_sequence;
-        let known = Announcement {
+        let announcement = Announcement {
             at: self.confirmed,
             object: stored.object.name,
             snapshot: stored.position,
             next_sequence: next_sequence.unwrap_or(sequence),
             begin: self.begin,
         };
-        let sequence = match announce(&mut self.writer, &known, sequence).await {
+
+        let sequence = match announce(&mut self.writer, &announcement, sequence).await {
             Ok(sequence) => sequence,
             Err(error) => return self.recover(&error).await,
         };
         self.next_sequence = sequence + 1;
         self.control.report_sequence(sequence);
         self.snapshot_bytes = stored.object.bytes;
-        if let Some(former) = self.last_snapshot.replace(known.clone()) {
+
+        if let Some(former) = self.last_snapshot.replace(announcement.clone()) {
             let control = Arc::clone(self.control);
             let log = self.log.clone();
             self.removal.spawn_local(async move {
-                if let Err(error) = log.remove_before(&former, &known).await {
+                if let Err(error) = log.remove_before(&former, &announcement).await {
                     // The removal is tried again after the next snapshot.
                     let text = format!("Old messages and snapshots stay in the log: {error:#}");
                     control.report_problem("publishing", text);
@@ -521,6 +573,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
     }
 }
 
+/// A timer that does not catch up on missed ticks.
 fn ticks(period: Duration) -> Interval {
     let mut ticks = interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -75,6 +75,7 @@ pub(crate) async fn ask(
         ..ReplicaInfo::default()
     };
     handshake.start(&introduction, &mut request);
+
     let mut unread = Received::default();
     let mut announced = None;
     loop {
@@ -84,6 +85,7 @@ pub(crate) async fn ask(
         let read = unread.bytes.len() - rest.len();
         unread.bytes.drain(..read);
         pipe.settle(read);
+
         let answer = match step {
             None => {
                 unread.append(pipe.receive().await?);
@@ -91,7 +93,7 @@ pub(crate) async fn ask(
             }
             Some(Step::Wait) => continue,
             Some(Step::HandshakeDone) => {
-                let position = position.map(|it| (it.id, it.offset));
+                let position = position.map(|position| (position.id, position.offset));
                 handshake.send_psync(position, false, &mut request);
                 continue;
             }
@@ -100,8 +102,11 @@ pub(crate) async fn ask(
                 continue;
             }
             Some(Step::Continue(id)) => {
-                let known = position.map(|position| position.id);
-                Answer::Changes(id.or(known).context("the server continues nothing")?)
+                let requested_id = position.map(|position| position.id);
+                Answer::Changes(
+                    id.or(requested_id)
+                        .context("the server continues nothing")?,
+                )
             }
             Some(Step::Snapshot(end)) => {
                 Answer::Snapshot(announced.context("the server names no offset")?, end)
@@ -129,6 +134,7 @@ pub(crate) async fn refusal(
     log: &impl Broker,
     position: Position,
 ) -> Result<Option<String>> {
+    // In the handshake, the engine reports the history of its dataset.
     let pipe = control.connect_to_engine();
     let mut handshake = Handshake::default();
     let mut request = Vec::new();
@@ -138,12 +144,16 @@ pub(crate) async fn refusal(
         .report
         .take()
         .context("this server does not know its data")?;
+
+    // If the log has the point at which the engine's history forked, both have a common ancestor.
     let mut ancestors = Ancestors::default();
     if let Some((id, offset)) = report.history.previous
         && find(log, Position { id, offset }).await?.is_some()
     {
         ancestors.add(id, offset);
     }
+
+    // Judge as a replica with the data of the log would judge a primary that has restarted.
     let dataset_summary = DatasetSummary {
         source: None,
         place: Some((position.id, position.offset)),
@@ -247,10 +257,12 @@ impl Source {
                 Ok::<(), std::convert::Infallible>(())
             });
             let Ok(state) = state;
+
             let read = self.unread.bytes.len() - rest.len();
             self.unread.bytes.drain(..read);
             writer.write_all(&part).await?;
             self.pipe.settle(read);
+
             match state {
                 ReceiveState::Complete => return Ok(writer.shutdown().await?),
                 ReceiveState::Damaged => bail!("the snapshot has a wrong checksum"),

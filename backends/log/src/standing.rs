@@ -39,7 +39,10 @@ impl Claim {
 
     /// Writes the file, and syncs it.
     pub(crate) fn store(self, path: &Path) -> io::Result<()> {
-        let after = self.after.map(|it| format!(" {it}")).unwrap_or_default();
+        let after = self
+            .after
+            .map(|position| format!(" {position}"))
+            .unwrap_or_default();
         let mut file = File::create(path)?;
         file.write_all(format!("{}{after}\n", self.id).as_bytes())?;
         file.sync_all()
@@ -77,7 +80,8 @@ impl Standing {
         }
     }
 
-    /// Each role but the first is the choice of an operator or of a failover.
+    /// Records a new role. Only the first one comes from the configuration: an operator or a failover
+    /// has chosen each later one.
     pub(crate) fn on_role(&mut self, role: LinkRole) {
         let is_first = !std::mem::replace(&mut self.has_role, true);
         self.has_met_other = false;
@@ -87,12 +91,14 @@ impl Standing {
         }
     }
 
+    /// Records that this server has become the writer of the log.
     pub(crate) const fn on_admitted(&mut self, claim: Claim) {
         self.reason = Reason::Admitted(claim);
         self.has_met_other = false;
         self.is_successor = false;
     }
 
+    /// Records that another primary has answered. A successor expects that of its predecessor.
     pub(crate) const fn on_other_primary(&mut self) {
         self.has_met_other = !self.is_successor;
     }

@@ -45,6 +45,8 @@ impl<'a, B: Broker> Tail<'a, B> {
             self.last = sequence;
             return Ok(Next::Message(sequence, message));
         }
+
+        // No message has arrived. Find out whether the log is idle or the subscription is broken.
         let extent = self.log.extent().await?;
         ensure!(
             extent.last >= self.last,

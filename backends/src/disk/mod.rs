@@ -95,6 +95,7 @@ impl Disk for SystemDisk {
             Open::CreateNew => file::Purpose::CreateNew,
         };
         let fd = run_at(path, || file::open(path, purpose))?;
+
         if how == Open::Read {
             file::expect_regular(&fd).map_err(|fault| error_at(path, fault))?;
             file::expect_sequential(&fd);
@@ -104,6 +105,7 @@ impl Disk for SystemDisk {
             // that.
             let _is_locked = file::try_lock(&fd);
         }
+
         self.last_id += 1;
         let id = FileId(self.last_id);
         let path = path.to_path_buf();

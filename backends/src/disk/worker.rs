@@ -130,11 +130,17 @@ struct JobQueueState {
 }
 
 impl JobQueueState {
+    /// Queues a job. While a file has an fsync queued or running, further ones merge into one that follows it.
     fn take(&mut self, job: Job) {
         let Job::Sync(request) = job else {
-            return self.jobs.push_back(job);
+            self.jobs.push_back(job);
+            return;
         };
-        match self.syncing.iter_mut().find(|it| it.0 == request.file) {
+        match self
+            .syncing
+            .iter_mut()
+            .find(|(file, _)| *file == request.file)
+        {
             Some((_, Some(again))) => again.merge(request),
             Some((_, none)) => *none = Some(request),
             None => {
@@ -146,8 +152,11 @@ impl JobQueueState {
 
     /// Called when an fsync of `file` has ended. Queues the next fsync of that file, if one was requested meanwhile.
     fn sync_finished(&mut self, file: FileId) {
-        let at = self.syncing.iter().position(|it| it.0 == file);
-        if let Some(again) = at.and_then(|at| self.syncing.swap_remove(at).1) {
+        let index = self
+            .syncing
+            .iter()
+            .position(|(syncing, _)| *syncing == file);
+        if let Some(again) = index.and_then(|index| self.syncing.swap_remove(index).1) {
             self.take(Job::Sync(again));
         }
     }
@@ -252,6 +261,7 @@ fn run_jobs(queue: &JobQueue, finished_syncs: &FinishedSyncs) {
                 .unwrap_or_else(PoisonError::into_inner);
             continue;
         };
+
         state.is_running = true;
         drop(state);
         match job {
@@ -268,6 +278,7 @@ fn run_jobs(queue: &JobQueue, finished_syncs: &FinishedSyncs) {
                 finished_syncs.waker.wake();
             }
         }
+
         state = lock(&queue.state);
         state.is_running = false;
     }

@@ -68,6 +68,7 @@ impl EvictionPolicy for Arc {
         self.origin = Some(T1);
         match self.lists.find(new.key) {
             Some((id, list @ (B1 | B2))) => {
+                // A hit in a ghost list shows that its resident list is too short, so the target for T1 moves.
                 let change = if list == B1 {
                     (b2 / b1).max(1.0)
                 } else {
@@ -158,7 +159,7 @@ mod tests {
                 },
                 was_used,
             );
-            assert_eq!(arc.lists.find(key).map(|it| it.1), Some(list));
+            assert_eq!(arc.lists.find(key).map(|(_, found)| found), Some(list));
             assert!((arc.target - 1.0).abs() < 0.5 && arc.origin.is_none());
         }
     }

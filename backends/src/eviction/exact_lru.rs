@@ -75,6 +75,8 @@ impl ExactLru {
                 self.queue.insert(clock, key);
             }
         }
+
+        // Then free the tables that have found the duplicates, one in each step.
         while *steps > 0
             && self.to_compact.is_empty()
             && let Some(table) = self.seen.pop()

@@ -112,10 +112,12 @@ impl EvictionPolicy for Lirs {
             if self.demote() {
                 continue;
             }
+
             let Some(oldest) = self.lists.front(HIR) else {
                 return sized_queue::any_key(keys, steps);
             };
             if let Some(victim) = self.lists.victim(oldest, keys) {
+                // An evicted key that is in the stack is remembered, so that its next use shows its reuse distance.
                 if self.is_in_stack(oldest) {
                     self.lists.move_to(GHOSTS, oldest);
                 } else {

@@ -159,6 +159,8 @@ impl<T: Copy, const RESIDENT: u8, const LISTS: usize> Lists<T, RESIDENT, LISTS> 
     /// ignored, and are evicted when the lists are empty.
     pub(super) fn push(&mut self, list: u8, key: Locator, data: T) {
         debug_assert!(self.find(key).is_none(), "the key has an entry");
+
+        // The first nodes are the heads of the lists.
         if self.nodes.len == 0 {
             for list in (0..=u8::MAX).take(LISTS) {
                 let head = list.into();
@@ -173,24 +175,26 @@ impl<T: Copy, const RESIDENT: u8, const LISTS: usize> Lists<T, RESIDENT, LISTS> 
                 self.buckets.push(END);
             }
         }
-        let at = self.nodes.len;
-        if at == u32::MAX {
+
+        let id = self.nodes.len;
+        if id == u32::MAX {
             return;
         }
         self.nodes.push(Node {
             key,
             data,
-            previous: at,
-            next: at,
+            previous: id,
+            next: id,
             chain: END,
             list,
         });
-        self.link(at, list);
+        self.link(id, list);
+
         self.buckets.push(END);
-        // The new bucket takes its keys from the one whose number lacks the highest bit.
-        let split = std::mem::replace(&mut self.buckets[at - (1 << at.ilog2())], END);
+        // Linear hashing: the new bucket takes its keys from the one whose number lacks the highest bit.
+        let split = std::mem::replace(&mut self.buckets[id - (1 << id.ilog2())], END);
         self.add_chain(split);
-        self.add_chain(at);
+        self.add_chain(id);
     }
 
     /// Moves an entry to the end of `list`.

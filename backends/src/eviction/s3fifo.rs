@@ -81,8 +81,9 @@ impl EvictionPolicy for S3Fifo {
             if self.len() == 0 {
                 return sized_queue::any_key(keys, steps);
             }
-            let all = self.small.bytes + self.main.bytes;
-            let is_small_full = self.small.bytes * SMALL_SHARE > all;
+
+            let total_bytes = self.small.bytes + self.main.bytes;
+            let is_small_full = self.small.bytes * SMALL_SHARE > total_bytes;
             let is_small_next = self.main.len() == 0 || is_small_full && self.small.len() > 0;
             let victim = if is_small_next {
                 self.step_small(keys)

@@ -49,6 +49,7 @@ impl EvictionPolicy for Sieve {
                 }
                 continue;
             }
+
             let Some((entry, candidate)) = self.before.pop(keys) else {
                 continue;
             };
@@ -60,6 +61,8 @@ impl EvictionPolicy for Sieve {
                 }
                 return Pick::Victim(sized_queue::victim(&candidate));
             }
+
+            // The key was used since the hand last passed it, so it stays for another round.
             keys.set_mark(candidate.key, candidate.mark & !HITS);
             self.passed.push(entry, candidate.bytes);
         }

@@ -205,14 +205,18 @@ impl WTinyLfu {
             self.window.push(entry, candidate.bytes);
             return None;
         }
+
+        // If the window is well above its limit, or has no rival, a key that was used before moves to the
+        // main part without an eviction.
         let count = self.counted(entry);
         let limit =
             self.window_limit() + self.bytes() / WINDOW_SLACK_DIVISOR + u64::from(candidate.bytes);
-        let is_room = main_victim.is_none() || self.window.bytes > limit;
-        if is_room && count > 1 {
+        let main_has_room = main_victim.is_none() || self.window.bytes > limit;
+        if main_has_room && count > 1 {
             self.probation.push(entry, candidate.bytes);
             return None;
         }
+
         match main_victim {
             Some(loser) if count > self.counted(loser.0) => {
                 let victim = self.evict_from_main(keys, loser);

@@ -23,12 +23,15 @@ struct FileWriter {
 }
 
 impl FileWriter {
+    /// Compresses `raw` and appends it to the file, which the first call creates. The last part, or an
+    /// error, completes or removes the file.
     fn write(&mut self, raw: RawData, part: Part) -> DiskResult<()> {
         let disk = &mut *self.disk;
         let mut file = match self.file.take() {
             Some(file) => file,
             None => SaveFile::create(disk, &self.save)?,
         };
+
         self.packer.announce(&raw.long_texts);
         let mut pieces = raw.pieces;
         let mut written = Ok(());
@@ -40,6 +43,7 @@ impl FileWriter {
             }
             written = file.write(disk, self.packer.pack(&piece));
         }
+
         if written.is_ok() && part == Part::Some {
             self.file = Some(file);
             return Ok(());

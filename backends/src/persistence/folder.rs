@@ -175,6 +175,7 @@ impl Folder {
         let is_there = self.files.names(&self.dir)?.contains(&self.prefix);
         // The last process may have died after moving the file and before writing the manifest.
         let is_moved = self.files.names(&self.path)?.contains(&self.prefix);
+
         match (is_there, is_moved) {
             (false, false) => return Ok(None),
             (true, true) => {
@@ -188,6 +189,8 @@ impl Folder {
             }
             (false, true) => {}
         }
+
+        // The move must be durable before the manifest names the file.
         self.sync_names()?;
         self.files.sync_folder(&self.dir)?;
         let manifest = Manifest {
@@ -302,6 +305,7 @@ impl Folder {
         let path = self.at(&base.name);
         let listed = self.list_base(base, kept);
         let (manifest, renamed_increment) = listed.inspect_err(|_| self.files.discard(&path))?;
+        // If the new manifest is not durable, a power loss may bring back one that lists the old files.
         if manifest.synced.is_ok() {
             self.remove_replaced_files(keeps_history);
         }
@@ -337,15 +341,19 @@ impl Folder {
     ) -> DiskResult<(Committed, Option<PathBuf>)> {
         self.sync_names()?;
         self.files.sync_folder(&self.dir)?;
+
         let mut manifest = self.manifest.clone();
         let first_kept = match (kept, manifest.incrs.last()) {
             (KeptIncrement::Last, Some(last)) => last.seq,
             _ => u64::MAX,
         };
         manifest.replace_base(base, first_kept);
+
         if !matches!(kept, KeptIncrement::Temporary) {
             return Ok((self.commit(manifest)?, None));
         }
+
+        // The temporary incremental file gets its final name, and is listed after the base.
         let incr = self.next_incr()?;
         let from = self.temporary_increment();
         let to = self.at(&incr.name);
@@ -393,16 +401,17 @@ impl Folder {
     /// Removes the leftovers of a killed process: unfinished files, and replaced ones unless
     /// `keeps_history`. Other unlisted files stay, because they may be data of the user.
     pub(super) fn remove_leftovers(&self, keeps_history: bool) {
-        let base = self.manifest.base.as_ref().map_or(0, |file| file.seq);
-        let incr = self.manifest.incrs.last().map_or(0, |file| file.seq);
+        let base_seq = self.manifest.base.as_ref().map_or(0, |file| file.seq);
+        let incr_seq = self.manifest.incrs.last().map_or(0, |file| file.seq);
         let is_listed = |name: &str| {
             let mut listed = self.manifest.loaded().chain(&self.manifest.history);
             listed.any(|file| file.name == name)
         };
         let is_empty = |name: &str| matches!(self.files.len_of(&self.at(name)), Ok(Some(0)));
+
         for name in self.files.names(&self.path).unwrap_or_default() {
             let part = names::file_kind(&self.prefix, &name);
-            let is_left = match part {
+            let is_leftover = match part {
                 // Remove the temporary file at once, not in the background: its name will be used again.
                 Some(Kind::Temporary) => {
                     self.files.discard(&self.at(&name));
@@ -412,12 +421,12 @@ impl Folder {
                 // The manifest lists no files, so base and incremental files are left from an AOF that never
                 // started.
                 _ if !self.has_aof() => is_data(part),
-                Some(Kind::Base(seq)) => seq == base + 1 || (seq < base && !keeps_history),
-                Some(Kind::Incr(seq)) if seq < incr => !keeps_history,
+                Some(Kind::Base(seq)) => seq == base_seq + 1 || (seq < base_seq && !keeps_history),
+                Some(Kind::Incr(seq)) if seq < incr_seq => !keeps_history,
                 Some(Kind::Incr(_)) => is_empty(&name),
                 Some(Kind::Manifest) | None => false,
             };
-            if is_left {
+            if is_leftover {
                 self.files.start_removal(&self.at(&name));
             }
         }

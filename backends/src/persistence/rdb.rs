@@ -153,6 +153,7 @@ impl Persistence for Rdb {
                 self.settings.snapshot
             ));
         }
+
         if snapshot.is_none()
             && let Some(manifest) = self.folder().find_manifest()?
         {
@@ -162,6 +163,7 @@ impl Persistence for Rdb {
                 manifest.display()
             ));
         }
+
         let files = Vec::from_iter(snapshot);
         Ok(StoredFiles { files, notes })
     }

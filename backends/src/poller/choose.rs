@@ -92,6 +92,7 @@ pub fn choose(rows: &'static [PollerEntry], name: &str) -> Result<Chosen, Poller
             cause,
         });
     }
+
     if !skipped.is_empty() {
         return Err(PollerError::Unavailable(skipped));
     }

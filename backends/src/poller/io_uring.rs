@@ -114,11 +114,13 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         if conn.phase == Phase::Ended {
             return;
         }
+
         conn.requests.was_connecting = conn.end();
         self.ring.count_call();
         socket::shut_down(&conn.fd);
         let is_connecting = conn.requests.is_connecting;
         let has_memory = conn.requests.is_filling || conn.requests.sending > 0;
+
         self.stop_receiving(id);
         if is_connecting {
             self.ring.cancel(id.to_bits() | CONNECT_FLAG);
@@ -139,6 +141,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         if conn.phase != Phase::Ended || conn.requests.is_end_reported {
             return;
         }
+
         let requests = &conn.requests;
         if requests.batch == batch {
             // A non-blocking send in this batch still uses the descriptor: check again after the batch.
@@ -190,40 +193,45 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
 
     /// Processes the completion of a send. A non-blocking send (try-send) completes only if it has left bytes
     /// unsent.
-    fn on_sent(&mut self, over: FinishedSend) {
-        let id = ConnId::from_bits(over.token);
+    fn on_sent(&mut self, finished: FinishedSend) {
+        let id = ConnId::from_bits(finished.token);
         let Some(conn) = self.sockets.table.get_mut(id) else {
-            self.ring.recycle(over.reply);
+            self.ring.recycle(finished.reply);
             return;
         };
-        if !over.was_try_send {
+
+        if !finished.was_try_send {
             conn.requests.sending = 0;
         }
         if conn.phase == Phase::Ended {
-            self.ring.recycle(over.reply);
+            self.ring.recycle(finished.reply);
             self.report_end_when_released(id);
             return;
         }
-        match over.errno {
+
+        match finished.errno {
             None | Some(libc::EAGAIN | libc::EINTR | libc::ECANCELED) => {}
             Some(errno) => {
-                self.ring.recycle(over.reply);
+                self.ring.recycle(finished.reply);
                 let fault = SystemError { op: "send", errno };
-                return if conn.outlives(fault) {
-                    self.sockets.report(Event::Drained { conn: id })
+                if conn.outlives(fault) {
+                    self.sockets.report(Event::Drained { conn: id });
                 } else {
-                    self.fail(id, fault)
-                };
+                    self.fail(id, fault);
+                }
+                return;
             }
         }
-        if over.sent == over.reply.len() {
-            self.ring.recycle(over.reply);
+
+        if finished.sent == finished.reply.len() {
+            self.ring.recycle(finished.reply);
         } else {
-            conn.output.push_front(over.reply, over.sent);
+            conn.output.push_front(finished.reply, finished.sent);
         }
+
         let unsent = conn.unsent();
         if unsent > 0 {
-            if over.was_try_send {
+            if finished.was_try_send {
                 self.sockets.report(Event::Stalled { conn: id, unsent });
             }
             self.send_next(id);
@@ -269,6 +277,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         }
     }
 
+    /// Processes the end of the wait for an outgoing connection, and starts to use it if it is established.
     fn on_connect(&mut self, id: ConnId, result: i32) {
         let Some(conn) = self.sockets.table.get_mut(id) else {
             return;
@@ -278,13 +287,16 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
             self.report_end_when_released(id);
             return;
         }
+
         if result < 0 {
             // The request was cancelled for a switch of pollers. The new poller waits for the connect again.
             return;
         }
+
         self.ring.count_call();
         if let Err(fault) = self.sockets.finish_connect(id) {
-            return self.fail(id, fault);
+            self.fail(id, fault);
+            return;
         }
         self.receive(id);
         self.send_next(id);
@@ -306,8 +318,12 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
 
     fn open(_expected: usize) -> Result<Self, SystemError> {
         process::set_timer_slack(1);
-        let found = features()?;
-        let wanted = if MINIMAL { Features::MINIMUM } else { found };
+        let supported = features()?;
+        let wanted = if MINIMAL {
+            Features::MINIMUM
+        } else {
+            supported
+        };
         Ok(Self {
             ring: Ring::open(wanted)?,
             sockets: Sockets::new()?,
@@ -356,6 +372,7 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
             let timeout = Some(Micros::from_millis(10));
             result = self.submit_and_wait(WaitOptions::until_first_event(timeout));
         }
+
         for conn in self.sockets.table.iter_mut() {
             conn.requests.batch = 0;
         }
@@ -437,6 +454,7 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
                 }
                 None => {}
             }
+
             let done = self.done.pop_front()?;
             match self.on_completion(done) {
                 Processed::Nothing => {}
@@ -444,6 +462,7 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
                 Processed::Bytes(id, lease) => break (id, lease),
             }
         };
+
         let lease = self.lease.insert(lease);
         Some(Event::Received {
             conn,
@@ -453,14 +472,17 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
 
     fn send(&mut self, id: ConnId, reply: &mut ReplyBuf) {
         let Some(conn) = self.sockets.table.get_mut(id) else {
-            return reply.clear(REPLY_KEPT_BYTES);
+            reply.clear(REPLY_KEPT_BYTES);
+            return;
         };
+
         match conn.phase {
             Phase::Ended => reply.clear(REPLY_KEPT_BYTES),
             Phase::Open | Phase::EndOfInput | Phase::Closing
                 if conn.unsent() == 0 && !reply.is_empty() =>
             {
                 if conn.requests.batch == self.batch {
+                    // A socket may have only one non-blocking send in a batch, so this reply waits for the next.
                     conn.output.push(reply, 0);
                     self.after_batch.push(id);
                 } else if self.ring.try_send(conn.fd.as_fd(), id.to_bits(), reply) {

@@ -165,6 +165,7 @@ impl<S: ReadySource> Readiness<S> {
         if wanted == conn.registered {
             return;
         }
+
         self.calls.syscalls += 1;
         match self
             .source
@@ -186,6 +187,7 @@ impl<S: ReadySource> Readiness<S> {
         if conn.phase == Phase::Ended {
             return;
         }
+
         let was_connecting = conn.end();
         // Unregister explicitly: closing alone would leave the socket registered while a child process
         // holds it too.
@@ -197,6 +199,7 @@ impl<S: ReadySource> Readiness<S> {
                 .source
                 .change(conn.fd.as_fd(), id.to_bits(), was, Interest::NONE);
         }
+
         self.calls.syscalls += 1;
         socket::shut_down(&conn.fd);
         let event = conn.last_event(was_connecting);
@@ -239,9 +242,10 @@ impl<S: ReadySource> Readiness<S> {
         if conn.phase != Phase::Open || conn.reading == Reading::Off {
             return Processed::Nothing;
         }
+
         self.calls.syscalls += 1;
         let fd = conn.fd.as_fd();
-        let got = match &mut conn.fill {
+        let received = match &mut conn.fill {
             Some(fill) => {
                 let missing = fill.missing();
                 socket::recv_behind(fd, &mut fill.buffer, missing)
@@ -252,7 +256,8 @@ impl<S: ReadySource> Readiness<S> {
             }
             None => socket::recv(fd, &mut self.receive_buffer),
         };
-        match got {
+
+        match received {
             Ok(0) if conn.fault.is_some() => self.end_connection(id),
             Ok(0) => {
                 self.sockets.report_end_of_input(id);
@@ -286,6 +291,7 @@ impl<S: ReadySource> Readiness<S> {
         }
     }
 
+    /// Acts on a ready socket: finishes its connect, or sends queued replies and receives once.
     fn process_ready(&mut self, ready: Ready) -> Processed {
         let id = ConnId::from_bits(ready.token);
         let Some(conn) = self.sockets.table.get(id) else {
@@ -301,6 +307,7 @@ impl<S: ReadySource> Readiness<S> {
             }
             return Processed::Nothing;
         }
+
         if ready.can.write && conn.registered.write {
             self.flush(id);
         }
@@ -412,6 +419,7 @@ fn send_first(
         conn.output.push(reply, 0);
         return send_output(conn, calls);
     };
+
     calls.syscalls += 1;
     match socket::send(conn.fd.as_fd(), bytes) {
         Ok(sent) => conn.output.push(reply, sent),
@@ -515,7 +523,10 @@ impl<S: ReadySource> Poller for Readiness<S> {
         self.at = 0;
         self.full_receives = 0;
         self.accepts_left = None;
+
         let timeout = self.timeout(options);
+        // The caller wants a batch of events. These system calls cannot wait for several, so look, sleep
+        // briefly, and look again.
         if options.min_events > 1 && timeout != Some(Micros(0)) {
             self.wait_for_ready(Some(Micros(0)))?;
             if self.ready.len() >= options.min_events as usize {
@@ -533,6 +544,7 @@ impl<S: ReadySource> Poller for Readiness<S> {
                 return Ok(());
             }
         }
+
         // Compute the timeout again: a wake may have come meanwhile, and the kernel reports it only once.
         self.wait_for_ready(self.timeout(options))
     }
@@ -547,10 +559,12 @@ impl<S: ReadySource> Poller for Readiness<S> {
                 }
                 None => {}
             }
+
             let Some(&ready) = self.ready.get(self.at) else {
                 let is_woken = self.is_waker_unread && self.sockets.waker.take();
                 return is_woken.then_some(Event::Woken);
             };
+
             if ready.token == WAKER_TOKEN {
                 self.at += 1;
                 if self.is_waker_unread {
@@ -562,15 +576,18 @@ impl<S: ReadySource> Poller for Readiness<S> {
                 }
                 continue;
             }
-            let name = ConnId::from_bits(ready.token);
-            if name.slot == NO_CONN_SLOT {
-                if let Some(event) = self.accept(name.generation) {
+
+            // The token of a listener has no slot, and has the listener's number as its generation.
+            let token = ConnId::from_bits(ready.token);
+            if token.slot == NO_CONN_SLOT {
+                if let Some(event) = self.accept(token.generation) {
                     return Some(event);
                 }
                 self.accepts_left = None;
                 self.at += 1;
                 continue;
             }
+
             let processed = self.process_ready(ready);
             self.advance(&processed);
             match processed {
@@ -579,6 +596,7 @@ impl<S: ReadySource> Poller for Readiness<S> {
                 Processed::Value(conn, buffer) => return Some(Event::Filled { conn, buffer }),
             }
         };
+
         Some(Event::Received {
             conn,
             bytes: &mut self.receive_buffer[..len],
@@ -587,8 +605,10 @@ impl<S: ReadySource> Poller for Readiness<S> {
 
     fn send(&mut self, id: ConnId, reply: &mut ReplyBuf) {
         let Some(conn) = self.sockets.table.get_mut(id) else {
-            return reply.clear(REPLY_KEPT_BYTES);
+            reply.clear(REPLY_KEPT_BYTES);
+            return;
         };
+
         match conn.phase {
             Phase::Ended => reply.clear(REPLY_KEPT_BYTES),
             Phase::Open | Phase::EndOfInput | Phase::Closing

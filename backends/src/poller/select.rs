@@ -60,13 +60,15 @@ impl ReadySource for Source {
         if count == 0 {
             return Ok(());
         }
-        for (at, (read, write)) in read.words().iter().zip(write.words()).enumerate() {
+
+        // Visit each descriptor whose bit is set in one of the two sets.
+        for (word_index, (read, write)) in read.words().iter().zip(write.words()).enumerate() {
             let mut any = read | write;
             while any != 0 {
                 let bit = any.trailing_zeros();
                 any &= any - 1;
                 let has = |word: &u64| word >> bit & 1 == 1;
-                let token = self.tokens[at * u64::BITS as usize + bit as usize];
+                let token = self.tokens[word_index * u64::BITS as usize + bit as usize];
                 ready.push(Ready {
                     token,
                     can: Interest {

@@ -125,6 +125,8 @@ impl Sockets {
             local,
             descriptor: fd.as_raw_fd(),
         });
+
+        // The thread that will serve the client reads its first bytes.
         let reading = if self.gives_clients_away {
             Reading::Off
         } else {
@@ -237,8 +239,8 @@ impl Sockets {
 
     /// Removes the listener with this id.
     pub(super) fn remove_listener(&mut self, listener: ListenerId) -> Option<OpenListener> {
-        let at = self.listeners.iter().position(|it| it.id == listener)?;
-        Some(self.listeners.remove(at))
+        let index = self.listeners.iter().position(|open| open.id == listener)?;
+        Some(self.listeners.remove(index))
     }
 
     /// Takes the next pending event, or the next buffered input that the engine wants now.
@@ -610,6 +612,7 @@ impl Output {
             reply.clear(REPLY_KEPT_BYTES);
             return;
         }
+
         self.unsent += len - sent;
         match self.queue.back_mut() {
             Some(last) if last.len() + len <= MERGED_BYTES => {

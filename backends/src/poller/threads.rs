@@ -211,18 +211,18 @@ impl<P: SystemPoller> Threads<P> {
         if self.own_meter.is_due(now) {
             self.measure_threads(now, load.busy);
         }
+
         if self.pool.io_threads.iter_mut().any(IoThread::hangs) {
             return Err(HANGS);
         }
+
         let wants_threads =
             self.options.io_threads_always || self.balance.server() == Server::Threads;
         let count = self.pool.io_threads.len();
-        let is_done = if count > 0 && (!wants_threads || count != self.io_threads_max()) {
-            self.disengage()?
-        } else {
-            true
-        };
-        if wants_threads && self.pool.io_threads.is_empty() && !self.engage()? || !is_done {
+        let must_end = count > 0 && (!wants_threads || count != self.io_threads_max());
+        let end_failed = must_end && !self.disengage()?;
+        let start_failed = wants_threads && self.pool.io_threads.is_empty() && !self.engage()?;
+        if start_failed || end_failed {
             // Starting or ending the I/O threads has failed, for lack of threads or descriptors: try again later.
             self.balance.postpone(now);
         }
@@ -236,9 +236,11 @@ impl<P: SystemPoller> Threads<P> {
         self.loads.clear();
         self.loads.push(self.own_load);
         let io_threads = self.pool.io_threads.iter_mut();
-        self.loads.extend(io_threads.map(|it| it.load(now)));
+        self.loads
+            .extend(io_threads.map(|io_thread| io_thread.load(now)));
     }
 
+    /// Takes the next result: first from the I/O threads, and then from the event loop's own poller.
     fn step(&mut self) -> Step {
         while let Some(delivery) = self.pool.next_completion() {
             match delivery {
@@ -247,6 +249,7 @@ impl<P: SystemPoller> Threads<P> {
                 Delivery::UnknownEnd(conn) => drop(self.own.sockets().table.remove(conn)),
             }
         }
+
         let Some(event) = self.own.next() else {
             self.give_handshakes_away();
             return Step::End;
@@ -260,6 +263,7 @@ impl<P: SystemPoller> Threads<P> {
                 return Step::OwnBytes(conn);
             }
         };
+
         match event {
             Event::Accepted { conn: id, .. } => {
                 // If the event loop reads from the client already, it has done the TLS handshake, and keeps the client.
@@ -348,15 +352,18 @@ impl<P: SystemPoller> Poller for Threads<P> {
         if self.balance.is_due(now) {
             self.rebalance(now)?;
         }
+
         if self.pool.io_threads.is_empty() {
             self.own.wait(options)?;
             self.waited = self.waited.plus(clock::monotonic().minus(now));
             return Ok(());
         }
+
         for io_thread in &mut self.pool.io_threads {
             io_thread.hand_over();
         }
         if !self.pool.take_completions(false)? {
+            // Announce the sleep before the last look, so that a thread that delivers later wakes the loop.
             self.event_loop.0.begin_sleep();
             let has_completions = self.pool.take_completions(true)?;
             if !has_completions {
@@ -368,6 +375,8 @@ impl<P: SystemPoller> Poller for Threads<P> {
                 return self.pool.take_completions(false).map(drop);
             }
         }
+
+        // The threads have work for the loop. Poll its own sockets only now and then, to save system calls.
         if now < self.own_due {
             return Ok(());
         }
@@ -384,6 +393,7 @@ impl<P: SystemPoller> Poller for Threads<P> {
             }
             return event;
         }
+
         match self.step() {
             Step::Event(event) => Some(event),
             Step::Bytes(conn, len) => {
@@ -441,11 +451,14 @@ impl<P: SystemPoller> Poller for Threads<P> {
         // Count the bytes of the large value now: no `Received` event will report them.
         self.received_bytes += wanted.saturating_sub(buffer.len()) as u64;
         let Some(place) = served(&mut self.pool.placements, id) else {
-            return self.own.fill(id, buffer, wanted);
+            self.own.fill(id, buffer, wanted);
+            return;
         };
+
         if place.has_input_ended {
             return;
         }
+
         assert!(place.fill.is_none(), "one value at a time is filled");
         let fill = Fill::new(buffer, wanted, &mut Vec::new());
         if fill.missing() > 0 {

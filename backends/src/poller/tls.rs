@@ -58,8 +58,10 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Tls<P> {
         if !matches!(session.phase, Phase::Open | Phase::Closing) {
             return;
         }
+
         let Session { output, codec, .. } = session;
         while output.unsent > 0 && self.below.unsent(id) == 0 {
+            // Take one chunk of plain text. Several pieces are copied together, so that they share a record.
             let mut pieces = Output::empty_pieces();
             let used = output.pieces(&mut pieces);
             let bytes: &[u8] = match &pieces[..used] {
@@ -74,12 +76,14 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Tls<P> {
                     &self.gathered
                 }
             };
+
             let len = bytes.len();
             let encrypted = codec.send(bytes, self.records.tail());
             output.advance(len);
             self.below.send(id, &mut self.records);
             if let Err(error) = encrypted {
-                return self.state.fail(id, reason(&error));
+                self.state.fail(id, reason(&error));
+                return;
             }
         }
     }
@@ -90,6 +94,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Tls<P> {
         let Some(session) = self.state.sessions.get_mut(id) else {
             return;
         };
+
         let records = self.records.tail();
         records.append(&mut std::mem::take(&mut session.codec.outgoing));
         if session.phase == Phase::Closing && session.output.unsent == 0 {
@@ -99,6 +104,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Tls<P> {
             }
             session.phase = Phase::Ended;
         }
+
         let is_over = session.phase == Phase::Ended;
         if !self.records.is_empty() {
             self.below.send(id, &mut self.records);
@@ -138,12 +144,14 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Tls<P> {
         }
     }
 
+    /// Handles one pending item, or else one event of the wrapped poller.
     fn step(&mut self) -> Step {
         match self.state.pending.pop_front() {
             Some(Pending::Event(event)) => return Step::Event(event),
             Some(Pending::Resume(conn)) => return self.state.resume(conn, &mut self.plain),
             None => {}
         }
+
         let Some(event) = self.below.next() else {
             return Step::End;
         };
@@ -247,6 +255,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
                 self.state.report(event);
             }
         }
+
         let timeout = self.state.begin_iteration(options.timeout, &mut self.plain);
         for conn in std::mem::take(&mut self.state.to_flush) {
             self.flush(conn);
@@ -254,6 +263,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
         for conn in &self.state.refused {
             self.below.close(*conn, Close::Now);
         }
+
         let has_work = timeout == Some(Micros(0)) || !self.state.to_flush.is_empty();
         self.below.wait(if has_work {
             WaitOptions::AT_ONCE
@@ -277,14 +287,22 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
 
     fn send(&mut self, id: ConnId, reply: &mut ReplyBuf) {
         let Some(session) = self.state.sessions.get_mut(id) else {
-            return self.below.send(id, reply);
+            self.below.send(id, reply);
+            return;
         };
         match session.phase {
-            Phase::Ended => return reply.clear(REPLY_KEPT_BYTES),
+            Phase::Ended => {
+                reply.clear(REPLY_KEPT_BYTES);
+                return;
+            }
             Phase::Open | Phase::Closing => {}
             // Queue the reply until the handshake is complete.
-            _ => return session.output.push(reply, 0),
+            _ => {
+                session.output.push(reply, 0);
+                return;
+            }
         }
+
         let is_free = session.output.unsent == 0 && self.below.unsent(id) == 0;
         if is_free
             && let Some(bytes) = reply.as_contiguous()
@@ -298,6 +316,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
             session.output.push(reply, 0);
             self.transmit(id);
         }
+
         let unsent = self.unsent(id);
         if let Some(session) = self.state.sessions.get_mut(id) {
             session.is_stalled |= unsent > 0;

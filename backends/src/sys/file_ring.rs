@@ -111,6 +111,8 @@ impl<J: Transferable> FileRing<J> {
     }
 }
 
+/// Builds the submission for `job`, and returns it with the number of bytes to transfer. `None` if
+/// the job has no transfer, or one that is too long.
 fn entry_for(job: &mut impl Transferable) -> Option<(squeue::Entry, u32)> {
     let (fd, offset, transfer) = job.transfer()?;
     let fd = types::Fd(fd.as_raw_fd());

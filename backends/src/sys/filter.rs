@@ -10,6 +10,7 @@ pub(super) fn refuse(number: libc::c_long, errno: libc::c_int) {
     install(number, libc::SECCOMP_RET_ERRNO | errno.unsigned_abs());
 }
 
+/// Makes the kernel answer the system call `number` with the seccomp `action`, and allow all others.
 fn install(number: libc::c_long, action: u32) {
     let number = u32::try_from(number).unwrap();
     let step = |code: u32, jt, jf, k| libc::sock_filter {
@@ -29,6 +30,7 @@ fn install(number: libc::c_long, action: u32) {
         len: 4,
         filter: steps.as_mut_ptr(),
     };
+
     rustix::thread::set_no_new_privs(true).unwrap();
     let mode = libc::c_ulong::from(libc::SECCOMP_MODE_FILTER);
     // SAFETY: the kernel copies the program and its four steps, which outlive the call.

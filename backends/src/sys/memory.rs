@@ -271,6 +271,7 @@ unsafe impl PageSource for MappedPages {
         if released.is_empty() {
             return false;
         }
+
         let mut bytes = (bytes / self.page).max(1) * self.page;
         while bytes > 0
             && let Some(last) = released.last_mut()
@@ -279,13 +280,14 @@ unsafe impl PageSource for MappedPages {
             let part = mapped.min(bytes);
             last.bytes = mapped - part;
             bytes -= part;
+
             // SAFETY: `last.bytes` is now the length without this part, so the sum lies in the mapping.
-            let at = unsafe { last.at.add(last.bytes) };
+            let start = unsafe { last.at.add(last.bytes) };
             if last.bytes == 0 {
                 released.pop();
             }
             // SAFETY: the end of a released mapping, which is not counted as a part of it any more.
-            unsafe { unmap(at, part) };
+            unsafe { unmap(start, part) };
         }
         !released.is_empty()
     }

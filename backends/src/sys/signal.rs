@@ -29,6 +29,7 @@ pub struct Arrived {
     pub hangups: u32,
 }
 
+/// Counts a signal and wakes the event loop. A second SIGINT ends the process at once.
 extern "C" fn on_signal(signal: libc::c_int) {
     let counter = match signal {
         libc::SIGINT => &INTERRUPTS,
@@ -40,6 +41,7 @@ extern "C" fn on_signal(signal: libc::c_int) {
         // SAFETY: takes no pointers and does not return; it may be called by a handler.
         unsafe { libc::_exit(1) };
     }
+
     if let Some(waker) = WAKER.get() {
         // Save and restore errno: the interrupted code may be about to read it.
         // SAFETY: takes no pointers.

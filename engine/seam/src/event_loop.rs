@@ -67,6 +67,7 @@ pub fn run_event_loop<P: Poller>(
         }
     };
     poller.adopt(sockets)?;
+
     let mut event_loop = EventLoop::begin(counters, machine, host, name);
     loop {
         match event_loop.tick(&mut poller, machine, host)? {
@@ -136,6 +137,7 @@ impl EventLoop {
             }
             take_listeners(poller, host);
         }
+
         let before = host.now();
         poller.wait(machine.wait_options(before))?;
         let now = host.now();
@@ -143,6 +145,7 @@ impl EventLoop {
             now.monotonic >= before.monotonic,
             "the monotonic clock went back"
         );
+
         counters.waits += 1;
         out.counters.waits = counters.waits;
         let calls = poller.calls().after(counters.calls);
@@ -155,6 +158,7 @@ impl EventLoop {
             out.thread_loads.clear();
             out.thread_loads.extend_from_slice(poller.thread_loads());
         }
+
         while let Some(event) = poller.next() {
             debug_assert!(
                 !matches!(&event, Event::Received { bytes, .. } if bytes.is_empty()),
@@ -162,6 +166,7 @@ impl EventLoop {
             );
             counters.events += 1;
             machine.on_event(now, event, out);
+            // Tell the machine whose input comes next, so that it can prefetch that client's state.
             while let Some(conn) = poller.coming() {
                 machine.expect(conn);
             }
@@ -172,6 +177,7 @@ impl EventLoop {
             }
         }
         out.counters.events = counters.events;
+
         machine.end_iteration(now, out);
         machine.drain_replies(&mut |conn, reply| {
             poller.send(conn, reply);
@@ -221,6 +227,7 @@ fn take_listeners<P: Poller>(poller: &mut P, host: &mut dyn LoopHost<P::ListenSo
     }
 }
 
+/// Passes the machine's requests in `out` to the poller, in their order.
 fn apply_actions<P: Poller>(poller: &mut P, machine: &mut dyn Machine, out: &mut Outbox) {
     for action in out.actions.drain(..) {
         match action {

@@ -77,10 +77,10 @@ pub struct Candidate {
 ///         self.0.len()
 ///     }
 ///     fn find(&self, key: Locator) -> Option<Candidate> {
-///         self.0.iter().copied().find(|it| it.key == key)
+///         self.0.iter().copied().find(|candidate| candidate.key == key)
 ///     }
 ///     fn set_mark(&mut self, key: Locator, mark: u16) {
-///         self.0.iter_mut().filter(|it| it.key == key).for_each(|it| it.mark = mark);
+///         self.0.iter_mut().filter(|candidate| candidate.key == key).for_each(|candidate| candidate.mark = mark);
 ///     }
 ///     fn sample(&mut self) -> Option<Candidate> {
 ///         let next = *self.0.first()?;
@@ -95,7 +95,7 @@ pub struct Candidate {
 /// let key = Store::<()>::locator(7);
 /// let mut keys = List(vec![Candidate { key, mark: 0, clock: 10, bytes: 0 }]);
 /// keys.set_mark(key, 3);
-/// assert_eq!(keys.sample().map(|it| it.mark), Some(3));
+/// assert_eq!(keys.sample().map(|candidate| candidate.mark), Some(3));
 /// ```
 pub trait Candidates {
     /// The present time, in the units of [`Candidate::clock`].
@@ -182,8 +182,8 @@ impl PolicyMemory {
 /// impl EvictionPolicy for Largest {
 ///     fn pick(&mut self, keys: &mut dyn Candidates, steps: &mut u32) -> Pick {
 ///         *steps = steps.saturating_sub(self.samples);
-///         let largest = (0..self.samples).filter_map(|_| keys.sample()).max_by_key(|it| it.bytes);
-///         largest.map_or(Pick::Nothing, |it| Pick::Victim(Victim { key: it.key, rank: it.bytes.into() }))
+///         let largest = (0..self.samples).filter_map(|_| keys.sample()).max_by_key(|found| found.bytes);
+///         largest.map_or(Pick::Nothing, |found| Pick::Victim(Victim { key: found.key, rank: found.bytes.into() }))
 ///     }
 ///     fn memory(&self) -> PolicyMemory {
 ///         PolicyMemory::default()
@@ -362,21 +362,22 @@ impl PolicyEntry {
 #[must_use]
 pub fn maxmemory_policies(policies: &[PolicyEntry]) -> Vec<String> {
     // Redis lists its own policies in this order, and `volatile-ttl` after the other volatile ones.
-    let of_redis = ["lru", "lrm", "lfu", "random"];
-    let mut rows: Vec<_> = of_redis
+    let redis_names = ["lru", "lrm", "lfu", "random"];
+    let mut rows: Vec<_> = redis_names
         .iter()
         .filter_map(|name| policies.iter().find(|row| row.name == *name))
         .collect();
     rows.extend(
         policies
             .iter()
-            .filter(|row| !row.volatile_only && !of_redis.contains(&row.name)),
+            .filter(|row| !row.volatile_only && !redis_names.contains(&row.name)),
     );
     rows.extend(
         policies
             .iter()
-            .filter(|row| row.volatile_only && !of_redis.contains(&row.name)),
+            .filter(|row| row.volatile_only && !redis_names.contains(&row.name)),
     );
+
     let name = |scope: Scope, row: &PolicyEntry| format!("{}{}", scope.prefix(), row.name);
     let mut names: Vec<_> = rows.iter().map(|row| name(Scope::Volatile, row)).collect();
     rows.retain(|row| !row.volatile_only);

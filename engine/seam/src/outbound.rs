@@ -269,6 +269,7 @@ impl<T> OutboundConnections<T> {
             }
         }
         assert_eq!(self.tickets_by_conn.len(), named, "the number of ids");
+
         let named_last = self.last_output.iter().map(|(conn, _)| conn);
         for conn in named_last.chain(self.unwanted.iter().map(|(conn, _)| conn)) {
             assert!(
@@ -276,6 +277,7 @@ impl<T> OutboundConnections<T> {
                 "{conn:?} will be closed, but the machine still uses it"
             );
         }
+
         for (ticket, connection) in &self.connections {
             assert!(
                 ticket.0 <= self.tickets_issued,
@@ -311,6 +313,8 @@ impl<T> OutboundConnections<T> {
                 connection.output.clear(0);
             }
         }
+
+        // The machine has closed these connections: send their last output, and then close them.
         for (conn, mut output) in self.last_output.drain(..) {
             let _unsent = send(conn, &mut output);
             self.unwanted.push((conn, Close::Graceful));

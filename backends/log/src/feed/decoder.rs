@@ -29,18 +29,19 @@ impl Joined {
     }
 }
 
+/// Decodes the messages of one log, in order.
 pub(super) struct Decoder<'a> {
     /// The consumer has all commands before this position.
-    at: Position,
+    position: Position,
     commands: &'a CommandTable,
     /// A long change waits for its last part, because a new primary may continue the log without it.
     unfinished: Option<Joined>,
 }
 
 impl<'a> Decoder<'a> {
-    pub(super) fn new(at: Position, commands: &'a CommandTable) -> Self {
+    pub(super) fn new(position: Position, commands: &'a CommandTable) -> Self {
         Self {
-            at,
+            position,
             commands,
             unfinished: None,
         }
@@ -48,10 +49,12 @@ impl<'a> Decoder<'a> {
 
     /// Takes the next message of the log, and returns the lines of its new commands.
     pub(super) fn add(&mut self, sequence: u64, message: Message) -> Result<Vec<u8>> {
-        let after = self.at;
+        let after = self.position;
         let gap = |why| Err(Gap { after, why }.into());
         let joined = match message {
-            Message::Snapshot(known) if known.begin == sequence && known.snapshot != after => {
+            Message::Snapshot(announcement)
+                if announcement.begin == sequence && announcement.snapshot != after =>
+            {
                 return gap("it starts over from a snapshot");
             }
             Message::Snapshot(_) => None,
@@ -60,6 +63,7 @@ impl<'a> Decoder<'a> {
         let Some(joined) = joined else {
             return Ok(Vec::new());
         };
+
         if joined.start.offset > after.offset {
             return gap("a message is missing");
         }
@@ -70,8 +74,9 @@ impl<'a> Decoder<'a> {
         if joined.end().offset <= after.offset {
             return Ok(Vec::new());
         }
+
         let lines = self.lines(&joined)?;
-        self.at = joined.end();
+        self.position = joined.end();
         Ok(lines)
     }
 
@@ -86,7 +91,9 @@ impl<'a> Decoder<'a> {
                     bytes: Vec::new(),
                 }
             }
-            Part::Middle | Part::Last => self.unfinished.take_if(|it| it.end() == changes.start)?,
+            Part::Middle | Part::Last => self
+                .unfinished
+                .take_if(|unfinished| unfinished.end() == changes.start)?,
         };
         joined.bytes.extend_from_slice(&changes.bytes);
         if changes.part.is_unfinished() {
@@ -96,11 +103,14 @@ impl<'a> Decoder<'a> {
         Some(joined)
     }
 
+    /// Returns a line of JSON for each command in `joined` that the consumer does not have yet.
+    /// SELECT only sets the `db` of later lines, and REPLCONF is left out.
     fn lines(&self, joined: &Joined) -> Result<Vec<u8>> {
         let mut reader = Reader::for_stream(joined.start.offset).with_arg_limit(u64::MAX);
         reader.push(&joined.bytes);
         let mut db = u64::from(joined.db);
         let mut out = Vec::new();
+
         while let Some(item) = reader
             .next_item()
             .context("the log has something that is no command")?
@@ -114,7 +124,7 @@ impl<'a> Decoder<'a> {
                     .try_get(1)
                     .and_then(parse_u64)
                     .context("SELECT names no database")?;
-            } else if end > self.at.offset && command != "REPLCONF" {
+            } else if end > self.position.offset && command != "REPLCONF" {
                 let position = Position {
                     id: joined.start.id,
                     offset: end,
@@ -130,13 +140,16 @@ impl<'a> Decoder<'a> {
         Ok(out)
     }
 
-    /// `None` if this program does not know the command.
+    /// The keys among `args`. `None` if this program does not know the command, or cannot find its keys.
     fn keys(&self, args: &Args<'_>) -> Option<Vec<Value>> {
         let spec = self
             .commands
             .row(self.commands.resolve_record(args).ok()?)
             .spec;
-        let keys = spec.accepts(args).then(|| keys_of(spec, args))?.ok()?;
+        if !spec.accepts(args) {
+            return None;
+        }
+        let keys = keys_of(spec, args).ok()?;
         Some(keys.iter().map(|key| string(args.get(key.index))).collect())
     }
 }

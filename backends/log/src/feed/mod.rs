@@ -55,7 +55,8 @@ impl std::error::Error for Gap {}
 /// # Errors
 /// A [`Gap`]; or the broker, `out` or the file for the snapshot has failed.
 pub fn run<B: Broker>(
-    (addresses, name): (&str, &str),
+    addresses: &str,
+    name: &str,
     begin: &Begin,
     commands: &CommandTable,
     out: &mut dyn Write,
@@ -64,6 +65,7 @@ pub fn run<B: Broker>(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
+
     runtime.block_on(async {
         let client = B::connect(address).await?;
         let log = B::open_existing(&client).await?;
@@ -71,6 +73,7 @@ pub fn run<B: Broker>(
             Begin::After(position) => (*position, sequence_after(&log, *position).await?),
             Begin::AtSnapshot(path) => last_snapshot(&log, path.as_deref()).await?,
         };
+
         let mut decoder = Decoder::new(position, commands);
         let mut tail = Tail::open(&log, change_begin(&log, sequence).await?).await?;
         loop {
@@ -89,6 +92,7 @@ pub fn run<B: Broker>(
     })
 }
 
+/// The sequence from which to read the changes after the position `after`, or a [`Gap`].
 async fn sequence_after(log: &impl Broker, after: Position) -> Result<u64> {
     let why = "they were deleted, the log has started over from a snapshot, or it has never had this position";
     let start = find(log, after).await?;
@@ -97,29 +101,33 @@ async fn sequence_after(log: &impl Broker, after: Position) -> Result<u64> {
 
 /// Returns the position of the last snapshot, and the sequence from which to read after it.
 async fn last_snapshot(log: &impl Broker, path: Option<&Path>) -> Result<(Position, u64)> {
-    let known = log.last_announcement().await?.map(|(_, known)| known);
+    let announcement = log.last_announcement().await?.map(|(_, last)| last);
     let first = log.extent().await?.first;
-    let known = known.filter(|known| known.next_sequence >= first);
-    let Some((known, (_, mut pieces))) = open_snapshot(log, known).await? else {
+    // A snapshot is useless if retention has deleted the changes that follow it.
+    let announcement = announcement.filter(|last| last.next_sequence >= first);
+    let Some(mut snapshot) = open_snapshot(log, announcement).await? else {
         anyhow::bail!(if log.ask_for_snapshot().await {
             "The log has no snapshot. A new one is on its way: try again"
         } else {
             "The log has no snapshot, and no primary writes one"
         });
     };
+
     if let Some(path) = path {
         let failed = || format!("cannot write {}", path.display());
         // The file appears when it is complete.
         let partial = path.with_added_extension("partial");
         let mut file = File::create(&partial).with_context(failed)?;
-        while let Some(piece) = pieces.next().await {
+        while let Some(piece) = snapshot.pieces.next().await {
             let piece = piece.context("the snapshot is damaged")?;
             file.write_all(&piece).with_context(failed)?;
         }
         file.sync_all().with_context(failed)?;
         std::fs::rename(partial, path).with_context(failed)?;
     }
-    Ok((known.snapshot, known.next_sequence))
+
+    let announcement = snapshot.announcement;
+    Ok((announcement.snapshot, announcement.next_sequence))
 }
 
 /// Goes back to the first part, if the message at `sequence` continues a long change.

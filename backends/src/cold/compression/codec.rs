@@ -44,10 +44,12 @@ impl Codecs {
         };
         into.clear();
         into.push(codec);
+
         let mut parts = parts.iter();
         let mut rest: &[u8] = &[];
         let mut done = 0;
         loop {
+            // Gather the next block, which may span several parts.
             self.block.clear();
             while self.block.len() < BLOCK_BYTES {
                 if rest.is_empty() {
@@ -58,6 +60,7 @@ impl Codecs {
                 (piece, rest) = rest.split_at(rest.len().min(BLOCK_BYTES - self.block.len()));
                 self.block.extend_from_slice(piece);
             }
+
             if self.block.is_empty() {
                 return true;
             }
@@ -83,7 +86,7 @@ impl Codecs {
         Some(())
     }
 
-    /// Replaces the contents of `into` by the value that was compressed to `stored`, and has `most` bytes at most.
+    /// Replaces the contents of `into` by the value that was compressed to `stored`, and has `len_max` bytes at most.
     ///
     /// # Errors
     /// When `stored` is cut off, names an unknown codec, or has a block that the library refuses. The text goes into the
@@ -91,19 +94,21 @@ impl Codecs {
     pub(super) fn decompress(
         &mut self,
         stored: &[u8],
-        most: usize,
+        len_max: usize,
         into: &mut Vec<u8>,
     ) -> Result<(), String> {
         const CUT: &str = "it is cut off";
         let (&codec, mut rest) = stored.split_first().ok_or(CUT)?;
-        into.resize(most, 0);
+        into.resize(len_max, 0);
+
+        // Each block has its compressed length before it, in two bytes.
         let mut done = 0;
         while !rest.is_empty() {
             let (len, after) = rest.split_first_chunk().ok_or(CUT)?;
             let len = usize::from(u16::from_le_bytes(*len));
             let block;
             (block, rest) = after.split_at_checked(len).ok_or(CUT)?;
-            let room = &mut into[done..most.min(done + BLOCK_BYTES)];
+            let room = &mut into[done..len_max.min(done + BLOCK_BYTES)];
             done += match codec {
                 LZ4 => lz4::decompress_into(block, room).map_err(|why| why.to_string())?,
                 ZSTD => self.zstd.decompress(block, room)?,

@@ -173,9 +173,11 @@ impl ColdStore for Compressed {
             StartFrom::Index(index) if has_checkpoints => index,
             _ => return self.inner.start(nonce, from),
         };
+
         // The table comes first, because the inner store removes files as soon as it has accepted its part.
         let table = read_table(index)?;
         self.inner.start(nonce, StartFrom::Index(index))?;
+
         // The table also has values that were put after the checkpoint had begun.
         let mut lengths = Lengths::default();
         self.handles(&mut |handle| {
@@ -280,7 +282,7 @@ impl ColdStore for Compressed {
             failure,
             ..
         } = &mut self.backlog;
-        // Returns the bytes that it has shown.
+        // Decompresses a value and passes it to `visit`. Returns its decompressed length.
         let mut show = |handle, stored: &[u8]| match coder.decode(handle, stored) {
             Ok(value) => {
                 visit(handle, value);
@@ -291,6 +293,9 @@ impl ColdStore for Compressed {
                 0
             }
         };
+
+        // Values grow when they are decompressed, so a step of the inner store may be too much for one
+        // step here. The rest waits in the backlog.
         let mut shown = 0;
         let mut scanned = Ok(Scanned::More);
         if values.is_empty() {
@@ -303,12 +308,14 @@ impl ColdStore for Compressed {
                 }
             });
         }
+
         while shown < SCAN_STEP_BYTES
             && let Some((handle, stored)) = values.pop_front()
         {
             *bytes -= stored.len();
             shown += show(handle, &stored);
         }
+
         coder.trim();
         self.backlog.outcome(scanned)
     }

@@ -128,9 +128,10 @@ impl Appender {
         self.heads[stream as usize].sealed_bytes + self.sizes.buffer_bytes > share
     }
 
-    /// Appends a record of `size` bytes, which `write` pushes to a buffer of the file with that identity.
-    /// This may need a new file, so the caller must
-    /// have checked that a file id is free.
+    /// Appends a record of `size` bytes, and returns its place. `write` pushes the record to the
+    /// buffer that it gets, with the identity of the buffer's file.
+    ///
+    /// This may need a new file, so the caller must have checked that a file id is free.
     pub(super) fn append(
         &mut self,
         stream: Stream,
@@ -143,21 +144,30 @@ impl Appender {
         if open.is_some_and(|open| open.len() + size > open.capacity()) {
             self.seal(stream, files);
         }
+
         let head = &mut self.heads[stream as usize];
         let usual = self.sizes.buffer_bytes;
         let file = *head.file.get_or_insert_with(|| files.add());
         let identity = files[file].identity;
-        let first = usize::from(files[file].len == 0) * Identity::RECORD_BYTES;
+        // A new file begins with a record that has its identity.
+        let is_new_file = files[file].len == 0;
+        let identity_bytes = if is_new_file {
+            Identity::RECORD_BYTES
+        } else {
+            0
+        };
         let open = head
             .open
-            .get_or_insert_with(|| device.pool.empty((first + size).max(usual)));
-        if first > 0 {
+            .get_or_insert_with(|| device.pool.empty((identity_bytes + size).max(usual)));
+        if is_new_file {
             identity.append_first_record(open);
-            files.lengthen(file, first);
+            files.lengthen(file, identity_bytes);
         }
+
         write(open, identity);
         let place = files.add_record(file, size);
-        self.waiting_bytes += (first + size) as u64;
+        self.waiting_bytes += (identity_bytes + size) as u64;
+
         if open.len() >= usual || files[file].len >= self.file_bytes {
             self.seal(stream, files);
         }
@@ -223,7 +233,9 @@ impl Appender {
 
     /// The sealed buffers in the order of their queue, each with its file and its offset.
     pub(super) fn sealed(&self) -> impl Iterator<Item = (FileId, usize, &Arc<Buffer>)> {
-        self.queue.iter().map(|it| (it.file, it.offset, &it.buffer))
+        self.queue
+            .iter()
+            .map(|sealed| (sealed.file, sealed.offset, &sealed.buffer))
     }
 
     /// Queues all open buffers.
@@ -278,8 +290,9 @@ impl Appender {
 
     /// The sealed buffer that contains `offset` of `file`, with the offset at which it starts.
     pub(super) fn sealed_at(&self, file: FileId, offset: usize) -> Option<(usize, &Arc<Buffer>)> {
-        let sealed = self.queue.iter().find(|it| {
-            it.file == file && (it.offset..it.offset + it.buffer.len()).contains(&offset)
+        let sealed = self.queue.iter().find(|sealed| {
+            sealed.file == file
+                && (sealed.offset..sealed.offset + sealed.buffer.len()).contains(&offset)
         })?;
         Some((sealed.offset, &sealed.buffer))
     }
@@ -289,6 +302,8 @@ impl Appender {
         if self.queue.is_empty() {
             return Micros::NEVER;
         }
+
+        // After a failed write, the next attempt waits for a while.
         let is_paused = device.now < self.write_from;
         for sealed in &mut self.queue {
             let file = &mut files[sealed.file];
@@ -312,6 +327,7 @@ impl Appender {
                 device.start(sealed.file, write);
             }
         }
+
         self.release_written(files, device);
         if is_paused {
             self.write_from
@@ -325,6 +341,7 @@ impl Appender {
         self.write_from = Micros(0);
     }
 
+    /// Takes the result of creating `file`. A failure counts as one of the file's first queued buffer.
     pub(super) fn on_created(
         &mut self,
         file: FileId,
@@ -335,22 +352,32 @@ impl Appender {
         files[file].users -= 1;
         files[file].creation = result.map_or(Creation::Needed, |()| Creation::Done);
         let mut waiting = self.queue.iter();
-        let first = waiting.position(|it| it.file == file && it.progress == Progress::Queued);
+        let first =
+            waiting.position(|sealed| sealed.file == file && sealed.progress == Progress::Queued);
         if let (Some(first), Err(fault)) = (first, result) {
             self.fail(first, device.error(file, fault), device.now);
         }
     }
 
-    pub(super) fn on_written(&mut self, file: FileId, at: u64, result: IoResult, device: &Device) {
+    /// Takes the result of writing the buffer that belongs at `offset` of `file`.
+    pub(super) fn on_written(
+        &mut self,
+        file: FileId,
+        offset: u64,
+        result: IoResult,
+        device: &Device,
+    ) {
         self.writes_in_flight -= 1;
         let index = self
             .queue
             .iter()
-            .position(|it| it.file == file && it.offset as u64 == at);
+            .position(|sealed| sealed.file == file && sealed.offset as u64 == offset);
         let index = index.expect("a buffer stays in the queue while it is being written");
         if let Err(fault) = result {
-            return self.fail(index, device.error(file, fault), device.now);
+            self.fail(index, device.error(file, fault), device.now);
+            return;
         }
+
         let sealed = &mut self.queue[index];
         sealed.progress = Progress::Done;
         sealed.failure = None;
@@ -366,7 +393,10 @@ impl Appender {
 
     /// Frees the written buffers at the front of the queue. Their records are read from the disk from now on.
     fn release_written(&mut self, files: &mut Files, device: &mut Device) {
-        while let Some(sealed) = self.queue.pop_front_if(|it| it.progress == Progress::Done) {
+        while let Some(sealed) = self
+            .queue
+            .pop_front_if(|sealed| sealed.progress == Progress::Done)
+        {
             let file = &mut files[sealed.file];
             file.set_written(sealed.offset + sealed.buffer.len(), self.sizes.buffer_bytes);
             file.users -= 1;
@@ -374,8 +404,9 @@ impl Appender {
             self.heads[sealed.stream as usize].sealed_bytes -= sealed.buffer.capacity();
             device.pool.recycle_shared(sealed.buffer);
         }
+
         if self.failure.is_some() {
-            self.failure = self.queue.iter().find_map(|it| it.failure.clone());
+            self.failure = self.queue.iter().find_map(|sealed| sealed.failure.clone());
         }
     }
 }

@@ -94,12 +94,15 @@ impl Pool {
         {
             return buffer;
         }
+
+        // Round up to the usual size, so that the buffer can be reused.
         if (self.usual_capacity / 2..=self.usual_capacity).contains(&capacity) {
             capacity = self.usual_capacity;
             if let Some(buffer) = self.spare.pop() {
                 return buffer;
             }
         }
+
         let memory = AlignedBytes::zeroed(capacity);
         self.bytes.fetch_add(capacity, Ordering::Relaxed);
         Buffer {

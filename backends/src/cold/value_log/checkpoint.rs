@@ -31,6 +31,9 @@ impl Checkpoint {
         } = contents;
         appender.seal_all(files);
         files.change_holds(|file| file.holds.by_running = file.values > 0);
+
+        // While writes fail, the checkpoint cannot wait for them. Its index then carries the buffers
+        // that are not written.
         let is_failing = appender.failure().is_some();
         let mut noted = Vec::new();
         let mut unsynced = Vec::new();
@@ -45,8 +48,9 @@ impl Checkpoint {
             }
             noted.push(NotedFile::new(id, file, stored));
         }
-        // The files that are written already come first.
+        // Syncs are taken from the end of the list, so the files that are written already come first.
         unsynced.sort_by_key(|&(id, stored)| files[id].written() >= stored);
+
         let carried = appender.sealed();
         let carried = carried.filter(|(id, ..)| is_failing && files[*id].values > 0);
         let carried = carried.map(|(id, _, buffer)| (id, buffer.clone()));
@@ -65,6 +69,7 @@ impl Checkpoint {
                 self.unsynced.pop();
                 continue;
             }
+
             if let Some(failure) = &file.failed_sync {
                 self.outcome = Some(Err(failure.clone()));
             } else if file.written() < stored {

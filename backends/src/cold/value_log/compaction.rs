@@ -98,11 +98,14 @@ impl Compaction {
     /// If no file is worth that now, returns when the pause of a failed file ends.
     pub(super) fn begin(&mut self, token: u64, contents: &mut Contents, now: Micros) -> Micros {
         let files = &mut contents.files;
-        if files.changed_bytes() < self.search_from.0 && now < self.search_from.1 {
-            return self.search_from.1;
+        let (search_at_bytes, search_at_time) = self.search_from;
+        if files.changed_bytes() < search_at_bytes && now < search_at_time {
+            return search_at_time;
         }
+
         let ready = candidates(files).filter(|(_, file)| file.compact_from <= now);
         let emptiest = ready.min_by_key(|(_, file)| {
+            // The live share of the file, as a fixed-point number.
             let live_share = (file.live_bytes() << 20) / file.len as u64;
             (file.failed_sync.is_none(), live_share)
         });
@@ -112,6 +115,7 @@ impl Compaction {
             files[id].users += 1;
             return Micros::NEVER;
         }
+
         // A search looks at all files, so it is not repeated for each removed value.
         let changed_bytes = files.changed_bytes() + files.count() as u64 * 256;
         let due = candidates(files).map(|(_, file)| file.compact_from).min();
@@ -129,9 +133,11 @@ impl Compaction {
         let id = *id;
         let begun = walk.walked();
         walk.read_ahead(contents, device);
+
         let mut has_moved = false;
         let mut is_over = false;
         while walk.walked() - begun < STEP_BYTES && !is_over {
+            // Stop if nothing is left to copy, or if no file id is free for the copies.
             if contents.files[id].values == 0 || contents.files.count() == FILES_MAX {
                 is_over = true;
                 break;
@@ -156,6 +162,7 @@ impl Compaction {
             }
             has_moved = true;
         }
+
         self.debt = self.debt.saturating_sub(walk.walked() - begun);
         if has_moved {
             self.rests_until = device.now.plus(REST);

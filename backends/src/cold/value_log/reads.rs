@@ -50,26 +50,29 @@ impl Window {
         let place =
             place.ok_or_else(|| ColdError::invalid(format!("there is no value {}", handle.0)))?;
         let file = place.file();
-        let at = place.offset();
+        let record_offset = place.offset();
         let size = place.rounded_size();
+
         let unwritten = contents.appender.unwritten(place, &contents.files);
         let (offset, buffer) = if let Some(bytes) = unwritten {
             let bytes = &bytes[..size.min(bytes.len())];
             let mut buffer = device.pool.empty(bytes.len());
             buffer.push(bytes);
-            (at, buffer)
+            (record_offset, buffer)
         } else {
+            // Direct I/O reads whole aligned units, so the window may begin before the record.
             let unit = device.io.read_alignment();
-            let offset = at / unit * unit;
-            let end = (at + size).next_multiple_of(unit);
+            let offset = record_offset / unit * unit;
+            let end = (record_offset + size).next_multiple_of(unit);
             let end = end.min(contents.files[file].written());
             (offset, device.pool.of_len(end - offset))
         };
+
         let window = Self {
             file,
             identity: contents.files[file].identity,
             offset,
-            start: at - offset,
+            start: record_offset - offset,
             buffer,
         };
         Ok((window, unwritten.is_some()))
@@ -147,18 +150,23 @@ impl Reads {
         for (place, handle) in places.iter_mut().zip(&self.queued) {
             *place = contents.places.get(*handle);
         }
+
         for place in places {
             let has_room = self.has_room();
             let Some(handle) = self.queued.pop_front_if(|_| has_room) else {
                 break;
             };
             let window = Window::of(handle, place, contents, device);
-            self.bytes += window.as_ref().map_or(0, |(it, _)| it.buffer.capacity());
+            self.bytes += window
+                .as_ref()
+                .map_or(0, |(window, _)| window.buffer.capacity());
+            // A read needs no disk if it has failed, or if its record is still in memory.
             let Ok((window, false)) = window else {
                 self.ended
                     .push_back((handle, window.map(|(window, _)| window)));
                 continue;
             };
+
             self.in_flight += 1;
             contents.files[window.file].users += 1;
             device.start_request(Request {

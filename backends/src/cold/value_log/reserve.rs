@@ -53,18 +53,20 @@ impl Reserve {
         if self.has_request {
             return Micros::NEVER;
         }
-        let must_go = wanted == 0 || self.shortage.is_some();
-        let is_right = (wanted - wanted / 4..=wanted * 2).contains(&self.bytes);
-        let operation = if must_go && self.bytes > 0 {
+
+        let must_remove = wanted == 0 || self.shortage.is_some();
+        let has_wanted_size = (wanted - wanted / 4..=wanted * 2).contains(&self.bytes);
+        let operation = if must_remove && self.bytes > 0 {
             Operation::Remove
         } else if are_writes_failing {
             return Micros::NEVER;
-        } else if is_right {
+        } else if has_wanted_size {
             self.shortage = None;
             return Micros::NEVER;
         } else {
             Operation::Allocate(wanted)
         };
+
         if device.now < self.ask_from {
             return self.ask_from;
         }

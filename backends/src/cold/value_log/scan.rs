@@ -54,6 +54,7 @@ impl Scan {
                 }
             }
         }
+
         let Some(reader) = reader else { return };
         reader.submit();
         while self.walk.is_waiting() {
@@ -74,17 +75,20 @@ impl Scan {
         if self.walk.is_waiting() {
             return Ok(Scanned::Waiting);
         }
+
         let end = self.walk.walked() + STEP_BYTES;
         while self.walk.walked() < end {
             match self.walk.step(contents, device) {
                 Step::Live(record, _) => visit(record.handle, record.value()),
                 Step::Skipped => {}
                 Step::FileEnd(file, found) => {
+                    // Values that were removed since the scan began do not count as missing.
                     let expected = self.expected.pop_front().unwrap_or(0);
                     let expected = expected.min(contents.files[file].values);
                     let checked =
                         self.walk
                             .check_file(file, expected.saturating_sub(found), device);
+                    // The scan goes on after damage, and reports the first failure at its end.
                     self.failure = self.failure.take().or(checked.err());
                 }
                 Step::Waiting => break,

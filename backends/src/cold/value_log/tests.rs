@@ -37,7 +37,7 @@ impl Disk {
         let len = bytes.len().max(usize::try_from(len).unwrap());
         if self
             .capacity
-            .is_some_and(|it| used + len - bytes.len() > it)
+            .is_some_and(|capacity| used + len - bytes.len() > capacity)
         {
             let op = "write";
             let errno = libc::ENOSPC;
@@ -147,7 +147,7 @@ impl Rig {
         self.store.remove(self.values.swap_remove(index).0);
     }
 
-    /// Runs the event loop for some time, and returns the number of its turns.
+    /// Runs the event loop for some time, and returns the number of its iterations.
     fn run_for(&mut self, time: Micros) -> usize {
         let end = self.now.plus(time);
         for iterations in 1..100_000 {

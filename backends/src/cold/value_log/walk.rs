@@ -105,7 +105,7 @@ impl Walk {
     ) -> Option<Request> {
         while self.has_room() {
             let (file, Range { start, end }) = self.unread.pop_front()?;
-            // The last value of a file may die during the walk. Its queued buffers are then never written.
+            // The last value of a file may be removed during the walk. Its queued buffers are then never written.
             if contents.files[file].is_obsolete() {
                 self.chunks.push_back(Chunk {
                     file,
@@ -115,11 +115,13 @@ impl Walk {
                 });
                 continue;
             }
+
+            // A chunk that is still in a write buffer needs no read.
             let sealed = contents.appender.sealed_at(file, start);
             let ends = &contents.files[file].chunk_ends;
             let chunk_end = match sealed {
                 Some((_, buffer)) => start + buffer.len(),
-                None => ends[ends.partition_point(|&it| it <= start)].min(end),
+                None => ends[ends.partition_point(|&chunk_end| chunk_end <= start)].min(end),
             };
             if chunk_end < end {
                 self.unread.push_front((file, chunk_end..end));
@@ -130,6 +132,7 @@ impl Walk {
                 is_last_of_file: chunk_end == end,
                 bytes: sealed.map(|(_, buffer)| Ok(Arc::clone(buffer))),
             });
+
             if sealed.is_none() {
                 return Some(Request {
                     token: self.token,
@@ -142,7 +145,11 @@ impl Walk {
     }
 
     fn has_room(&self) -> bool {
-        self.chunks.iter().map(|it| it.range.len()).sum::<usize>() < self.ahead_bytes
+        self.chunks
+            .iter()
+            .map(|chunk| chunk.range.len())
+            .sum::<usize>()
+            < self.ahead_bytes
     }
 
     /// Starts all reads that the walk has room for.
@@ -159,7 +166,8 @@ impl Walk {
 
     pub(super) fn on_read(&mut self, read: EndedRead, device: &Device) {
         let mut chunks = self.chunks.iter_mut();
-        if let Some(chunk) = chunks.find(|it| (it.file, it.range.start) == (read.file, read.offset))
+        if let Some(chunk) =
+            chunks.find(|chunk| (chunk.file, chunk.range.start) == (read.file, read.offset))
         {
             chunk.bytes = Some(match read.result {
                 Ok(()) => Ok(Arc::new(read.buffer)),
@@ -170,7 +178,9 @@ impl Walk {
 
     /// Whether the next step would be [`Step::Waiting`] although all possible reads were started.
     pub(super) fn is_waiting(&self) -> bool {
-        self.chunks.front().is_some_and(|it| it.bytes.is_none())
+        self.chunks
+            .front()
+            .is_some_and(|chunk| chunk.bytes.is_none())
     }
 
     /// Passes one record, or a few bytes that are not a record.
@@ -189,16 +199,22 @@ impl Walk {
         }
     }
 
+    /// Looks at the record at the cursor in the first chunk, and moves the cursor on.
+    ///
+    /// A record is live if the table of places points to it. If there is no intact record, the walk
+    /// searches for the next live one, in steps of [`ALIGNMENT`].
     fn step_in_chunk(&mut self, contents: &Contents) -> Step<'_> {
         let chunk = &self.chunks[0];
         let cursor = &mut self.cursor;
         let Some(Ok(bytes)) = &chunk.bytes else {
             return Step::Waiting;
         };
+
         let offset = chunk.range.start + cursor.at;
         if let Some(record) = Record::parse(&bytes[cursor.at..]) {
             let place = contents.places.get(record.handle);
-            let place = place.filter(|it| (it.file(), it.offset()) == (chunk.file, offset));
+            let place =
+                place.filter(|place| (place.file(), place.offset()) == (chunk.file, offset));
             let is_live = place.is_some();
             let identity = contents.files[chunk.file].identity;
             if (is_live || !cursor.is_searching) && record.is_intact(identity) {
@@ -210,6 +226,7 @@ impl Walk {
                 self.trouble = Some(Trouble::DamagedAt(offset));
             }
         }
+
         cursor.advance(ALIGNMENT, true);
         Step::Skipped
     }

@@ -48,6 +48,7 @@ impl Opener<'_> {
                 old.display()
             ));
         }
+
         let unfinished = self.folder.temporary_increment();
         if self.files.len_of(&unfinished)?.is_some_and(|len| len > 0) {
             notes.push(format!(
@@ -56,10 +57,12 @@ impl Opener<'_> {
                 unfinished.display()
             ));
         }
+
         if self.folder.has_aof() {
             let files = self.folder.stored_files()?;
             return Ok(StoredFiles { files, notes });
         }
+
         let snapshot = rdb::find(&self.files, self.settings)?;
         if let Some(part) = &snapshot {
             notes.push(format!(
@@ -98,6 +101,7 @@ impl Opener<'_> {
         for part in parts.iter().filter(|part| part.role == FileRole::Increment) {
             self.files.sync_file(&part.path)?;
         }
+
         let mut manifest = self.folder.manifest().clone();
         let increment = match manifest.incrs.last_mut().zip(parts.last()) {
             Some((last, part)) => {
@@ -116,6 +120,7 @@ impl Opener<'_> {
             }
             None => self.add_increment(&mut manifest)?,
         };
+
         let size: u64 = parts.iter().map(|part| part.len).sum();
         let earlier_bytes = size - increment.len;
         let mut opened = self.list(manifest, increment, earlier_bytes)?;
@@ -148,6 +153,7 @@ impl Opener<'_> {
             listed = self.folder.commit(manifest).and_then(|new| new.synced);
         }
         listed.inspect_err(|_| self.files.close(increment.file))?;
+
         Ok(Opened {
             files: self.files.clone(),
             folder: self.folder.clone(),
@@ -166,6 +172,7 @@ impl Opener<'_> {
         self.folder.make()?;
         self.folder.ensure_manifest()?;
         self.folder.remove_leftovers(self.settings.keeps_history);
+
         let format = snapshot.map_or(self.settings.base_format, |_| Format::Rdb);
         let base = self.folder.next_base(format)?;
         let path = self.folder.at(&base.name);
@@ -175,6 +182,7 @@ impl Opener<'_> {
             (None, Format::Rdb | Format::Checkpoint) => make(empty_snapshot)?,
             (None, Format::Commands) => make(&[])?,
         };
+
         let mut manifest = Manifest {
             base: Some(base),
             ..Manifest::default()

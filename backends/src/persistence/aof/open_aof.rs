@@ -103,11 +103,13 @@ impl Drop for OpenAof {
 impl OpenAof {
     /// Starts appending to the AOF `opened`. The next change starts at `offset`.
     pub(super) fn new(opened: Opened, settings: &Settings, offset: u64) -> Self {
+        // No change is durable until the manifest lists the AOF.
         let (listing, durable_limit) = if opened.is_listed {
             (Listing::Listed, None)
         } else {
             (Listing::NewAof, Some(offset))
         };
+
         Self {
             settings: settings.clone(),
             now: Now::default(),
@@ -153,10 +155,12 @@ impl OpenAof {
         }
     }
 
+    /// Continues writes, syncs and jobs, and reports how far the AOF has come.
     pub(super) fn advance(&mut self, now: Now) -> Progress {
         self.work(now);
         let is_always = self.settings.fsync == Fsync::Always;
         let slowest_sync = self.syncs.take_slowest();
+
         let mut progress = self.writer.progress();
         progress.released = self.update_released();
         progress.durable_offset = self.durable_limit.unwrap_or(self.syncs.durable());
@@ -165,13 +169,15 @@ impl OpenAof {
             progress.failure = Some(AofFailure::Sync(error.clone()));
         }
         progress.needs_base = self.syncs.failure().is_some() || self.listing != Listing::Listed;
+
         let deadlines = progress.next_deadline.into_iter().chain(self.next_sync());
         // Set no deadline while writes wait for a job: the end of that job wakes the event loop.
         let waits_for_job = self.writer.has_job() || !self.rotations.is_empty();
         progress.next_deadline = deadlines.min().filter(|_| !waits_for_job);
+
         progress.size = self.total_bytes();
         progress.base_size = match self.settings.base_format {
-            // What was appended during a checkpoint counts as growth: it may take longer to load than the checkpoint itself.
+            // Changes appended during a checkpoint count as growth: they may take longer to load than the checkpoint itself.
             Format::Checkpoint => self.base_bytes,
             _ => self.size_after_rewrite,
         };
@@ -291,6 +297,8 @@ impl OpenAof {
         }
     }
 
+    /// Writes the due batch, and starts the due fsync. If the disk is busy, a background job does the
+    /// write, so that the event loop does not wait.
     fn write_and_sync(&mut self) {
         let now = self.now.monotonic;
         self.writer.poll_job(now);
@@ -304,6 +312,7 @@ impl OpenAof {
                 let offset = self.writer.written();
                 self.syncs.start(now, &self.files, file, offset);
             }
+
             if !self.writer.is_due(now) {
                 return;
             }
@@ -333,6 +342,7 @@ impl OpenAof {
             self.start_installation(base.clone());
             return true;
         }
+
         // Keep the replaced files after a failed fsync: a power loss may bring back a manifest that lists them.
         let is_due = std::mem::take(&mut self.is_history_removal_due)
             && !self.folder.manifest().history.is_empty()

@@ -45,11 +45,14 @@ pub(super) struct NextIncrement {
 }
 
 impl Rotation {
+    /// Syncs the current incremental file, and opens the next one. If that fails, the current file stays open.
     pub(super) fn run(self, folder: &mut Folder) -> FolderChange {
         // Sync first: only the last file of an AOF may have a torn tail.
-        let synced = self
-            .is_intact
-            .then(|| self.files.sync(self.file, Sync::All));
+        let synced = if self.is_intact {
+            Some(self.files.sync(self.file, Sync::All))
+        } else {
+            None
+        };
         let next = match synced {
             Some(Ok(())) => self.list_next(folder),
             // The old file may have lost its end. Leave the new file unlisted: no restart may load past a gap.
@@ -60,6 +63,7 @@ impl Rotation {
                 })
             }
         };
+
         if next.is_ok() {
             self.files.close(self.file);
         }
@@ -71,12 +75,14 @@ impl Rotation {
         let entry = folder.next_incr()?;
         let path = folder.at(&entry.name);
         let file = self.files.open(&path, Open::CreateNew)?;
+
         let mut manifest = folder.manifest().clone();
         if let Some(last) = manifest.incrs.last_mut() {
             // With the length in the manifest, the next start notices if a power loss has shortened this file.
             last.bytes = Some(self.len);
         }
         manifest.incrs.push(entry);
+
         let committed = folder.sync_names().and_then(|()| folder.commit(manifest));
         let committed = committed.inspect_err(|_| {
             self.files.close(file);

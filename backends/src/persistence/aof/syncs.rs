@@ -117,10 +117,12 @@ impl Syncs {
             let Some(sync) = self.running.take_if(|sync| sync.file == end.file) else {
                 continue;
             };
+
             let duration = now.minus(sync.since);
             self.slowest = self.slowest.max(duration);
             let pause = Micros(duration.0 / ALWAYS_PAUSE_DIVISOR).min(ALWAYS_PAUSE_MAX);
             self.next_always = now.plus(pause);
+
             match end.result {
                 Ok(()) => self.synced = self.synced.max(sync.offset),
                 Err(cause) => {

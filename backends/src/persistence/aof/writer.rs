@@ -165,6 +165,7 @@ impl Writer {
         if records.is_empty() {
             return;
         }
+
         let bytes = &mut self.batch.bytes;
         let from = bytes.len();
         let second = now.unix_secs();
@@ -173,6 +174,7 @@ impl Writer {
             self.second = Some(second);
         }
         bytes.extend_from_slice(records);
+
         if settings.checksums {
             self.increment.checksum_writer.append_line(bytes, from);
         } else {
@@ -228,6 +230,8 @@ impl Writer {
         self.jobs.wait()
     }
 
+    /// Takes the result of writing `batch`. After an error the batch is put back, before the changes
+    /// that have arrived meanwhile, and is tried again later.
     fn end_write(&mut self, now: Micros, mut batch: Batch, result: DiskResult<()>) {
         if let Err(error) = result {
             // The file may have been renamed since it was opened: report its present path.
@@ -239,12 +243,14 @@ impl Writer {
             self.batch = batch;
             return;
         }
+
         self.increment.len += batch.bytes.len() as u64;
         self.written = batch.end;
         self.failure = None;
         let delay = batch.since.map_or(Micros(0), |since| now.minus(since));
         self.longest_delay = self.longest_delay.max(delay);
         self.long_delays += u64::from(delay >= LONG_DELAY);
+
         if self.batch.bytes.is_empty() {
             // The next batch uses the same memory.
             batch.bytes.clear();

@@ -19,16 +19,17 @@ pub(super) fn listener_token(listener: ListenerId) -> u64 {
 impl<const MINIMAL: bool> Uring<MINIMAL> {
     /// Processes a completion of a listener: a new client, or a failure.
     pub(super) fn on_accept(&mut self, number: u32, outcome: Outcome, has_more: bool) {
-        let Some((at, listener)) = self.sockets.find_listener(number) else {
+        let Some((index, listener)) = self.sockets.find_listener(number) else {
             // The listener was closed meanwhile: drop the client.
             return;
         };
+
         match outcome {
             Outcome::Accepted(fd) => {
                 self.add_accepted(listener, fd);
                 if !has_more && !self.is_releasing {
-                    self.accept_waiting(at, listener);
-                    self.arm_listener(at);
+                    self.accept_waiting(index, listener);
+                    self.arm_listener(index);
                 }
             }
             Outcome::Result(_) if self.is_releasing => {}
@@ -36,12 +37,12 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
                 let fault = SystemError::new("accept", -result);
                 let is_broken = matches!(fault.errno, libc::EBADF | libc::EINVAL | libc::ENOTSOCK);
                 if is_out_of_resources(fault) || is_broken {
-                    let failed = &mut self.sockets.listeners[at];
+                    let failed = &mut self.sockets.listeners[index];
                     let event = self.accept_pause.begin(failed, fault);
                     self.sockets.report(event);
                 } else if !has_more {
                     // This client disconnected before it was accepted.
-                    self.arm_listener(at);
+                    self.arm_listener(index);
                 }
             }
             Outcome::Bytes(_) | Outcome::Filled(_) => unreachable!("listeners bring no bytes"),

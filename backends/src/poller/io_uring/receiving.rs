@@ -22,7 +22,9 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         if !is_read || is_busy || conn.has_kept() || conn.is_at_end || self.is_releasing {
             return;
         }
+
         match &mut conn.fill {
+            // The rest of a large value goes straight into the engine's buffer, without a copy.
             Some(fill) if fill.missing() >= DIRECT_BYTES => {
                 conn.requests.is_filling = true;
                 conn.requests.has_filled = true;
@@ -63,6 +65,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         if !has_more && self.after_receiving(id) {
             self.to_receive.push(id);
         }
+
         let Some(conn) = self.sockets.table.get_mut(id) else {
             self.ring.give_back(lease);
             return Processed::Nothing;
@@ -74,10 +77,12 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
             self.ring.give_back(lease);
             return Processed::Nothing;
         }
+
         let is_wanted = conn.reading == Reading::On && conn.fill.is_none();
         if is_wanted && !conn.has_kept() && !self.is_releasing {
             return Processed::Bytes(id, lease);
         }
+
         // Buffer a copy: the bytes are part of a large value, or earlier input still waits, or reading is paused.
         conn.undelivered.extend_from_slice(self.ring.bytes(&lease));
         self.ring.give_back(lease);
@@ -166,6 +171,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
             self.report_end_when_released(id);
             return;
         }
+
         let Some(fill) = &mut conn.fill else { return };
         fill.buffer = filled.buffer;
         match filled.errno {

@@ -39,14 +39,15 @@ pub(super) fn unregister(
 impl<S: ReadySource> Readiness<S> {
     /// Accepts the next client of a listener; `None` when none waits or the limit for this iteration is reached.
     pub(super) fn accept(&mut self, number: u32) -> Option<Event<'static>> {
-        let (at, listener) = self.sockets.find_listener(number)?;
+        let (index, listener) = self.sockets.find_listener(number)?;
         let left = self
             .accepts_left
             .unwrap_or(self.sockets.options.accepts_per_iteration.max(1));
         self.accepts_left = Some(left.checked_sub(1)?);
+
         let fault = loop {
             self.calls.syscalls += 1;
-            match socket::accept(self.sockets.listeners[at].fd.as_fd()) {
+            match socket::accept(self.sockets.listeners[index].fd.as_fd()) {
                 Ok((fd, _)) if self.source.admit(fd.as_fd()).is_err() => {
                     break SystemError::new("accept", libc::EMFILE);
                 }
@@ -62,8 +63,10 @@ impl<S: ReadySource> Readiness<S> {
                 Err(_) => {}
             }
         };
+
+        // Accepting cannot work now. Stop watching the listener for a while, or the loop would spin.
         self.accepts_left = Some(0);
-        let listener = &mut self.sockets.listeners[at];
+        let listener = &mut self.sockets.listeners[index];
         unregister(&mut self.source, listener, &mut self.calls);
         Some(self.accept_pause.begin(listener, fault))
     }

@@ -115,12 +115,14 @@ impl Balance {
         // Scale to the length of a window: an idle window may have lasted longer.
         let received = (load.received - self.at_beginning.received) * WINDOW.0 / time;
         let idle_percent = load.slept_since(&self.at_beginning, time) * 100 / time;
+
         self.began = now;
         self.at_beginning = load;
         self.windows += 1;
         if self.windows > SETTLING_WINDOWS {
             self.sum += received;
         }
+
         match (self.stage, self.best) {
             (Stage::Settled, Server::EventLoop) if idle_percent > IDLE_PERCENT => self.restart(),
             _ if self.windows < SETTLING_WINDOWS + COUNTED_WINDOWS => {}

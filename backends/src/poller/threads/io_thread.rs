@@ -147,6 +147,7 @@ impl IoThread {
         if self.at < self.completions.list.len() {
             return true;
         }
+
         self.completions.clear();
         self.at = 0;
         self.ahead = 0;
@@ -156,6 +157,7 @@ impl IoThread {
         } else {
             self.queues.completions.take(&mut self.completions)
         };
+
         if has_some && !self.completions.is_last {
             self.calls = self.completions.calls;
         }
@@ -215,6 +217,7 @@ impl IoThread {
                 }
                 continue;
             }
+
             let delivery = match std::mem::replace(completion, IoCompletion::Done) {
                 IoCompletion::Done | IoCompletion::Received(..) => None,
                 IoCompletion::Held(conn) => {
@@ -249,18 +252,21 @@ impl IoThread {
             self.from += len;
             return None;
         };
+
         let Some(fill) = &mut place.fill else {
             self.reads += 1;
             return Some(Delivery::Bytes(conn, len));
         };
-        let took = fill.missing().min(len);
-        fill.buffer.extend_from_slice(self.take_bytes(took));
-        if took < len {
+
+        let taken = fill.missing().min(len);
+        fill.buffer.extend_from_slice(self.take_bytes(taken));
+        if taken < len {
             // The large value is complete. Put the remaining bytes back as a completion, to deliver them next.
             self.at -= 1;
-            let rest = u32::try_from(len - took).expect("it was a part of a completion");
+            let rest = u32::try_from(len - taken).expect("it was a part of a completion");
             self.completions.list[self.at] = IoCompletion::Received(conn, rest);
         }
+
         let fill = place.fill.take_if(|fill| fill.missing() == 0)?;
         let buffer = fill.buffer;
         Some(Delivery::Event(Event::Filled { conn, buffer }))

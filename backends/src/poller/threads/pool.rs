@@ -46,13 +46,16 @@ impl IoThreadPool {
 
     /// How many connections the threads serve.
     pub(super) fn connections(&self) -> usize {
-        self.io_threads.iter().map(|it| it.connections).sum()
+        self.io_threads
+            .iter()
+            .map(|io_thread| io_thread.connections)
+            .sum()
     }
 
     /// Adds the system calls of the threads to `past`.
     pub(super) fn calls_after(&self, past: CallCounts) -> CallCounts {
         let io_threads = self.io_threads.iter();
-        io_threads.fold(past, |sum, it| it.calls.after(sum))
+        io_threads.fold(past, |sum, io_thread| io_thread.calls.after(sum))
     }
 
     /// Hands the connection to the I/O thread that has the fewest connections.
@@ -61,12 +64,17 @@ impl IoThreadPool {
         let (io_thread, fewest) = io_threads
             .min_by_key(|(_, io_thread)| io_thread.connections)
             .expect("there are threads");
+
         if self.placements.len() <= conn.id.index() {
             self.placements
                 .resize_with(conn.id.index() + 1, Placement::default);
         }
         let (is_unknown, has_input_ended, not_encrypted) = match &session {
-            Some(it) => (!it.is_known(), it.has_input_ended(), it.unsent()),
+            Some(session) => (
+                !session.is_known(),
+                session.has_input_ended(),
+                session.unsent(),
+            ),
             None => (false, conn.phase != Phase::Open, 0),
         };
         self.placements[conn.id.index()] = Placement {
@@ -77,6 +85,7 @@ impl IoThreadPool {
             unsent: conn.output.unsent + not_encrypted,
             ..Placement::default()
         };
+
         fewest.connections += 1;
         fewest.request(IoRequest::Serve(Box::new(conn), session));
     }
@@ -90,8 +99,12 @@ impl IoThreadPool {
 
     /// Disconnects a client that has not finished its TLS handshake, to make room for new clients.
     pub(super) fn make_room(&mut self) {
-        if let Some(most) = self.io_threads.iter_mut().max_by_key(|it| it.connections) {
-            most.request(IoRequest::MakeRoom);
+        if let Some(busiest) = self
+            .io_threads
+            .iter_mut()
+            .max_by_key(|io_thread| io_thread.connections)
+        {
+            busiest.request(IoRequest::MakeRoom);
         }
     }
 
@@ -116,12 +129,13 @@ impl IoThreadPool {
     /// Hands the established connections to the threads. With TLS, a connection stays if it has events that the TLS
     /// layer of this thread must process first.
     fn give_all_away(&mut self, sockets: &mut Sockets, encrypts: bool) {
-        let mut tls = sockets.tls.as_mut().filter(|_| encrypts);
+        let mut tls = if encrypts { sockets.tls.as_mut() } else { None };
         let mut with_events: HashSet<ConnId> = HashSet::new();
         if let Some(tls) = &tls {
             let of_sockets = sockets.pending.iter().filter_map(Pending::event_conn);
             with_events.extend(of_sockets.chain(tls.with_events()));
         }
+
         let mut kept = 0;
         for id in sockets.table.ids() {
             let phase = sockets.table.get(id).map(|conn| conn.phase);
@@ -135,6 +149,7 @@ impl IoThreadPool {
             if with_events.contains(&id) || tls.as_ref().is_some_and(|tls| !tls.may_move(id)) {
                 continue;
             }
+
             let session = tls.as_mut().and_then(|tls| tls.take(id));
             if let Some(conn) = sockets.table.lend(id) {
                 self.give_away(conn, session);

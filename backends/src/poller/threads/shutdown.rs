@@ -47,6 +47,8 @@ impl IoThreadPool {
         sockets
             .pending
             .extend(self.pending.into_iter().map(Pending::Event));
+
+        // The input that the threads have received but not delivered, for each slot of the table.
         let mut early = vec![Vec::new(); self.placements.len()];
         for mut io_thread in self.io_threads {
             let returned = io_thread.wait_for_end()?;
@@ -57,6 +59,8 @@ impl IoThreadPool {
                 sockets.table.put_back(conn);
             }
             sockets.pending.extend(returned.socket_events);
+
+            // Save the batches from oldest to newest: the one in progress, the queued one, and the last one.
             let mut waiting = Completions::default();
             io_thread.queues.completions.take_surely(&mut waiting);
             let mut present = std::mem::take(&mut io_thread.completions);
@@ -66,6 +70,7 @@ impl IoThreadPool {
                 keep_completions(completions, &self.placements, sockets, &mut early);
             }
         }
+
         for ((slot, place), early) in (0..).zip(self.placements).zip(early) {
             if let Some(generation) = place.served {
                 keep_input(ConnId { slot, generation }, place, early, sockets);
@@ -141,14 +146,17 @@ fn keep_input(id: ConnId, place: Placement, mut early: Vec<u8>, sockets: &mut So
         && let Some(session) = tls.session(id)
     {
         session.return_input(early, place.fill);
-        return tls.resume_later(id);
+        tls.resume_later(id);
+        return;
     }
+
     let Some(conn) = sockets.table.get_mut(id) else {
         return;
     };
     if conn.phase != Phase::Open {
         return;
     }
+
     early.append(&mut conn.undelivered);
     conn.undelivered = early;
     if let Some(mut fill) = place.fill {

@@ -123,9 +123,11 @@ pub(super) fn serve<P: SystemPoller>(
 ) -> Result<Returned, SystemError> {
     let mut opened = open::<P>(setup, tls);
     let waker = opened.as_mut().map(|poller| poller.sockets().waker());
+    // The event loop waits for this result, so publish it even after a failure.
     let waker = queues.opened.get_or_init(|| waker.map_err(|error| *error));
     let poller = opened?;
     let waker = waker.clone()?;
+
     Worker {
         poller,
         waker,
@@ -175,6 +177,8 @@ struct Worker<P> {
 }
 
 impl<P: SystemPoller> Worker<P> {
+    /// The loop of an I/O thread: executes requests, delivers completions, and waits for its sockets.
+    /// Returns the connections that go back to the event loop.
     fn run(mut self) -> Result<Returned, SystemError> {
         let mut is_busy = false;
         loop {
@@ -187,9 +191,11 @@ impl<P: SystemPoller> Worker<P> {
                 Some(Ending::Return) => return Ok(self.end()),
                 Some(Ending::Close) => return Ok(Returned::default()),
             }
+
             if is_busy {
                 self.poller.wait(WaitOptions::AT_ONCE)?;
             } else {
+                // Announce the sleep before the last look, so that a later request wakes this thread.
                 self.queues.thread.begin_sleep();
                 let has_requests = self.queues.requests.take_surely(&mut self.requests);
                 if !has_requests {
@@ -207,6 +213,8 @@ impl<P: SystemPoller> Worker<P> {
         }
     }
 
+    /// Executes the batch of requests from the event loop. They name connections by the engine's ids,
+    /// which `ids` maps to those of this thread's poller.
     fn execute_requests(&mut self) {
         let Self {
             poller,
@@ -216,6 +224,7 @@ impl<P: SystemPoller> Worker<P> {
             reply,
             ..
         } = self;
+
         let mut copied = requests.copied.as_slice();
         let mut replies = requests.replies.iter_mut();
         for request in requests.list.drain(..) {
@@ -271,6 +280,7 @@ impl<P: SystemPoller> Worker<P> {
                 }
             }
         }
+
         self.ending = requests.ending.take().or(self.ending);
         requests.clear();
     }
@@ -338,6 +348,7 @@ fn gather(mut sockets: Sockets, mut ids: ConnIds, mut completions: Completions) 
     for event in tls.iter_mut().flat_map(|tls| tls.take_events()) {
         add_completion(event, &mut ids, &mut completions);
     }
+
     for pending in sockets.pending.drain(..) {
         let conn = pending.event_conn().zip(tls.as_mut());
         let is_encrypted = conn.is_some_and(|(id, tls)| tls.session(id).is_some());
@@ -351,6 +362,7 @@ fn gather(mut sockets: Sockets, mut ids: ConnIds, mut completions: Completions) 
             }
         }
     }
+
     for id in sockets.table.ids() {
         if let Some(mut conn) = sockets.table.remove(id) {
             conn.id = ids.machine_id(id);

@@ -128,9 +128,10 @@ impl TlsState {
         let sessions = &self.sessions;
         let is_unfinished = |conn| sessions.get(conn).is_some_and(Session::is_in_handshake);
         self.deadlines.retain(|(_, conn)| is_unfinished(*conn));
+
         let is_client = |conn: &ConnId| {
             let session = sessions.get(*conn);
-            session.is_some_and(|it| matches!(it.origin, Some(Origin::Accepted(..))))
+            session.is_some_and(|session| matches!(session.origin, Some(Origin::Accepted(..))))
         };
         let unfinished = self.deadlines.iter().map(|(_, conn)| *conn);
         let mut clients = unfinished.filter(is_client);
@@ -170,13 +171,15 @@ impl TlsState {
                 certificate_users: None,
             });
         }
+
         let codec = self
             .credentials()
-            .and_then(|it| it.accept(listener.purpose));
+            .and_then(|credentials| credentials.accept(listener.purpose));
         let Some(codec) = codec else {
             self.refused.push(conn);
             return Step::Again;
         };
+
         let peer = Peer::Client(socket_info.peer.clone());
         let origin = Origin::Accepted(listener, socket_info);
         self.sessions
@@ -221,12 +224,14 @@ impl TlsState {
             plain.extend_from_slice(bytes);
             return Step::Bytes(conn);
         };
+
         match &mut session.phase {
             Phase::New if bytes.first() != Some(&HANDSHAKE_RECORD) => {
                 session.codec.outgoing = NOT_TLS_REPLY.to_vec();
                 self.fail(conn, NOT_TLS);
                 return Step::Again;
             }
+            // Handshakes cost much CPU time, so only a few begin in each iteration.
             Phase::New if self.begun_in_iteration >= self.handshakes_per_iteration => {
                 session.phase = Phase::Waiting(bytes.to_vec());
                 self.waiting.push_back(conn);
@@ -250,10 +255,13 @@ impl TlsState {
         self.decrypt(conn, bytes, plain)
     }
 
+    /// Decrypts received bytes into `plain`, and reports a handshake that they complete. The plain text
+    /// is delivered at once if nothing precedes it, and is buffered otherwise.
     fn decrypt(&mut self, conn: ConnId, bytes: &mut [u8], plain: &mut Vec<u8>) -> Step {
         let Some(session) = self.sessions.get_mut(conn) else {
             return Step::Again;
         };
+
         plain.clear();
         let progress = match session.codec.receive(bytes, plain) {
             Ok(progress) => progress,
@@ -262,6 +270,7 @@ impl TlsState {
                 return Step::Again;
             }
         };
+
         if !session.codec.outgoing.is_empty() {
             self.to_flush.push(conn);
         }
@@ -271,6 +280,7 @@ impl TlsState {
             }
             return Step::Again;
         }
+
         session.is_at_end |= progress.is_at_end;
         if session.phase == Phase::Handshake {
             session.phase = Phase::Open;
@@ -301,6 +311,8 @@ impl TlsState {
             }
             return Step::Bytes(conn);
         }
+
+        // Buffer the plain text. `resume` delivers it after the events before it.
         if let Some(fill) = &mut session.fill
             && session.undelivered.is_empty()
         {
@@ -319,6 +331,7 @@ impl TlsState {
         if session.phase != Phase::Open || session.reading == Reading::Off {
             return Step::Again;
         }
+
         let again = Pending::Resume(conn);
         if let Some(fill) = &mut session.fill {
             fill.take_from(&mut session.undelivered);
@@ -328,6 +341,7 @@ impl TlsState {
             let buffer = fill.buffer;
             return Step::Event(Event::Filled { conn, buffer });
         }
+
         if !session.undelivered.is_empty() {
             *plain = std::mem::take(&mut session.undelivered);
             self.pending.push_back(again);
@@ -388,6 +402,9 @@ impl TlsState {
                 None => Step::Event(Event::Closed { conn, result }),
             };
         };
+
+        // A session keeps its origin until the handshake is complete. Until then, the engine knows nothing
+        // of a client, and waits for `Connected` of an outgoing connection.
         match session.origin {
             Some(Origin::Accepted(..)) if self.tells_all_ends => {
                 Step::Event(Event::Closed { conn, result })
@@ -443,12 +460,14 @@ impl TlsState {
         if !self.tells_all_ends {
             self.host.tick(now);
         }
+
         self.begun_in_iteration = 0;
         while self.begun_in_iteration < self.handshakes_per_iteration
             && let Some(conn) = self.waiting.pop_front()
         {
             self.begin_waiting(conn, plain);
         }
+
         // Compare the deadline with the start of the last wait, not with the current time: all input up to then has
         // been processed. So a peer does not time out because this server was busy.
         while let Some((deadline, conn)) = self.deadlines.front().copied()
@@ -458,6 +477,7 @@ impl TlsState {
             self.check_handshake(conn);
         }
         self.last_wait = now;
+
         if !(self.pending.is_empty() && self.waiting.is_empty() && self.tried.is_empty()) {
             return Some(Micros(0));
         }

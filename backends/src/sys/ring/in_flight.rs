@@ -85,6 +85,7 @@ impl Header {
                 iov_len: slice.len(),
             })
             .collect();
+
         // SAFETY: an all-zero message header is a valid one without address, data or control.
         let message: libc::msghdr = unsafe { std::mem::zeroed() };
         let mut header = Box::new(Self { message, pieces });
@@ -174,6 +175,7 @@ impl InFlight {
         let data = entry.user_data();
         let result = entry.result();
         let has_more = cqueue::more(entry.flags());
+
         if data == CANCELLATION {
             return None;
         }
@@ -181,12 +183,14 @@ impl InFlight {
             sent.push(self.incomplete_try_send(data & !TRY_SEND, result));
             return None;
         }
+
         if !has_more {
             self.requests_in_flight -= 1;
         }
         if data & HELD != 0 {
             return self.let_go(data & !HELD, result, sent);
         }
+
         let outcome = match cqueue::buffer_select(entry.flags()) {
             _ if data & ACCEPT != 0 && result >= 0 => {
                 // SAFETY: the kernel has just created the descriptor, and returns it only once.
@@ -228,12 +232,20 @@ impl InFlight {
         }
     }
 
-    fn let_go(&mut self, at: u64, result: i32, done: &mut Vec<FinishedSend>) -> Option<Completion> {
-        let place = u32::try_from(at).expect("places are counted with 32 bits");
+    /// Processes the completion of a request that has held memory, and frees its `slot`. A send goes to
+    /// `done`; a fill is returned.
+    fn let_go(
+        &mut self,
+        slot: u64,
+        result: i32,
+        done: &mut Vec<FinishedSend>,
+    ) -> Option<Completion> {
+        let place = u32::try_from(slot).expect("places are counted with 32 bits");
         let held = self.held[place as usize].take();
         let held = held.expect("a request that holds memory completes once");
         self.free.push(place);
         let (got, errno) = split_result(result);
+
         match held {
             KernelMemory::Send {
                 token, reply, sent, ..

@@ -147,6 +147,8 @@ fn set_up(is_deferred: bool) -> Result<(IoUring, bool), SystemError> {
         }
         builder.build(SUBMISSIONS)
     };
+
+    // Older kernels refuse newer flags, so try with fewer and fewer.
     if is_deferred && let Ok(ring) = with(true, true) {
         return Ok((ring, true));
     }
@@ -167,12 +169,14 @@ impl Ring {
         if !parameters.is_feature_nodrop() || !parameters.is_feature_ext_arg() {
             return Err(SystemError::new("io_uring_setup", libc::ENOSYS));
         }
+
         let has_min_wait = wanted.has_min_wait && parameters.is_feature_min_timeout();
         let pool = match Self::open_pool(&ring, wanted.is_incremental) {
             Err(_) if wanted.is_incremental => Self::open_pool(&ring, false)?,
             opened => opened?,
         };
         let is_incremental = pool.is_incremental;
+
         let mut this = Self {
             ring: ManuallyDrop::new(ring),
             in_flight: ManuallyDrop::new(InFlight::new(pool)),
@@ -216,14 +220,16 @@ impl Ring {
             reserved: 0,
             data,
         };
-        let at = &raw mut argument;
+
+        let pointer = &raw mut argument;
         let call = libc::SYS_io_uring_register;
         let op = REGISTER_RING_FDS;
         let count = 1_u32;
         // SAFETY: the argument is one entry of the layout that the operation reads and writes.
-        if unsafe { libc::syscall(call, fd, op, at, count) } == 1 {
+        if unsafe { libc::syscall(call, fd, op, pointer, count) } == 1 {
             self.registered = RawFd::try_from(argument.offset).ok();
         }
+
         if self.ring.params().is_feature_no_iowait() {
             self.wait_flags |= EnterFlags::NO_IOWAIT;
         }
@@ -389,15 +395,16 @@ impl Ring {
         if described != reply.len() {
             return false;
         }
+
         let spare = self.spare.take().unwrap_or_default();
         let reply = std::mem::replace(reply, spare);
-        let at = self.in_flight.try_sends.len() as u64;
+        let index = self.in_flight.try_sends.len() as u64;
         self.in_flight.try_sends.push(TrySend {
             token,
             reply,
             _header: header,
         });
-        let pushed = self.push(&entry.user_data(TRY_SEND | at).flags(Flags::SKIP_SUCCESS));
+        let pushed = self.push(&entry.user_data(TRY_SEND | index).flags(Flags::SKIP_SUCCESS));
         self.record_failure(pushed);
         true
     }
@@ -479,6 +486,8 @@ impl Ring {
         self.enter(min_completions, wait.max_delay, wait.timeout)
     }
 
+    /// Calls io_uring_enter(2): submits the queued entries, and waits for `min_completions` or `timeout`.
+    /// `max_delay` limits the wait for more than one completion.
     fn enter(
         &mut self,
         min_completions: u32,
@@ -499,22 +508,26 @@ impl Ring {
                 .as_ref()
                 .map_or(0, |timeout| std::ptr::from_ref(timeout).addr() as u64),
         };
+
         let queued = self.ring.submission().len();
         let mut flags = self.wait_flags;
         let fd = self.registered.unwrap_or_else(|| self.ring.as_raw_fd());
         if self.registered.is_some() {
             flags |= EnterFlags::REGISTERED_RING;
         }
+
         let call = libc::SYS_io_uring_enter;
-        let at = &raw const argument;
+        let pointer = &raw const argument;
         let bits = flags.bits();
         let bytes = size_of::<WaitArgument>();
         // SAFETY: the argument and the time it points to outlive the call; entries that were
         // pushed point to memory that this ring owns.
-        let done = unsafe { libc::syscall(call, fd, queued, min_completions, bits, at, bytes) };
+        let done =
+            unsafe { libc::syscall(call, fd, queued, min_completions, bits, pointer, bytes) };
         if done >= 0 {
             return Ok(());
         }
+
         let fault = last_error("io_uring_enter");
         match fault.errno {
             // A timeout, a signal, or a full completion queue: the caller reads completions next.
@@ -542,10 +555,11 @@ impl Ring {
             }
             self.submit()?;
         }
+
         if !self.in_flight.try_sends.is_empty() && self.ring.submission().is_empty() {
             let mut try_sends = std::mem::take(&mut self.in_flight.try_sends);
-            for over in try_sends.drain(..) {
-                self.recycle(over.reply);
+            for finished in try_sends.drain(..) {
+                self.recycle(finished.reply);
             }
             self.in_flight.try_sends = try_sends;
         }
@@ -609,6 +623,7 @@ fn send_request(
             .build();
         return (entry, None, len as usize);
     }
+
     let (header, described) = Header::new(reply, sent);
     let flags = flags.cast_unsigned();
     let entry = opcode::SendMsg::new(fd, header.message())

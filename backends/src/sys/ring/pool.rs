@@ -63,11 +63,13 @@ impl Pool {
         } else {
             (1024, 4 * 1024)
         };
+
         let bytes = header_bytes(count) + usize::from(count) * buffer_bytes;
         let base = memory::map(bytes).ok_or_else(|| last_error("mmap"))?;
         // Forked children do not need this memory, and sharing it would cost page faults here.
         // SAFETY: the range has just been mapped.
         unsafe { libc::madvise(base.as_ptr().cast(), bytes, libc::MADV_DONTFORK) };
+
         let buffers = vec![Buffer::default(); usize::from(count)];
         let mut pool = Self {
             base,

@@ -134,7 +134,10 @@ mod tests {
         tick(&mut ring, WaitOptions::AT_ONCE).unwrap();
         ring.cancel_accept(1);
         let ended = (0..100).find_map(|_| tick(&mut ring, SOON).unwrap().0.pop_front());
-        assert_eq!(ended.map(|it| (it.token, it.has_more)), Some((1, false)));
+        assert_eq!(
+            ended.map(|done| (done.token, done.has_more)),
+            Some((1, false))
+        );
     }
 
     #[test]

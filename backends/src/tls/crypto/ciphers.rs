@@ -125,22 +125,24 @@ fn choose(
         "" => "DEFAULT",
         list => list,
     };
-    for word in list.split([':', ',', ' ']).filter(|word| !word.is_empty()) {
-        let (is_excluded, name) = match word.strip_prefix(['!', '-']) {
+
+    for item in list.split([':', ',', ' ']).filter(|item| !item.is_empty()) {
+        let (is_excluded, name) = match item.strip_prefix(['!', '-']) {
             Some(name) => (true, name),
-            None => (false, word),
+            None => (false, item),
         };
-        let is = |other: &&str| other.eq_ignore_ascii_case(name);
+        let has_name = |other: &&str| other.eq_ignore_ascii_case(name);
         let target = if is_excluded {
             &mut excluded
         } else {
             &mut chosen
         };
-        if let Some((_, suite)) = known.iter().find(|(known, _)| is(known)) {
+
+        if let Some((_, suite)) = known.iter().find(|(known, _)| has_name(known)) {
             target.push(*suite);
-        } else if ALL.iter().any(is) {
+        } else if ALL.iter().any(has_name) {
             target.extend(known.iter().map(|(_, suite)| *suite));
-        } else if name.starts_with('@') || is_excluded && ABSENT.iter().any(is) {
+        } else if name.starts_with('@') || is_excluded && ABSENT.iter().any(has_name) {
             // Ignore `@` keywords, which only sort the list, and exclusions of ciphers that are not supported
             // anyway.
         } else {
@@ -151,6 +153,7 @@ fn choose(
             ));
         }
     }
+
     let mut unique = Vec::new();
     for suite in chosen {
         if !excluded.contains(&suite) && !unique.contains(&suite) {

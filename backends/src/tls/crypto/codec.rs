@@ -134,6 +134,7 @@ impl Codec {
             self.keep_rest(incoming, used);
             done
         };
+
         if done.is_err() || self.is_at_end {
             // Discard the remaining input after an error or after the peer's `close_notify`.
             self.incoming = Vec::new();
@@ -198,6 +199,7 @@ impl Codec {
                 }
             };
             used += discarded;
+
             match done {
                 Ok(Step::Again) => {}
                 Ok(Step::PeerFinished) => self.is_at_end = true,

@@ -60,6 +60,7 @@ impl Credentials {
             ..cryptography()
         });
         let versions = ciphers::versions(&tls.tls_protocols.to_text())?;
+
         let own = own_identity(tls, &mut files)?;
         let trust = read_trust(tls, &provider, &mut files)?;
         if trust.is_none() && (tls.tls_replication || tls.tls_cluster) {
@@ -69,6 +70,7 @@ impl Credentials {
                     .into(),
             );
         }
+
         let without_p384 = without_p384(&provider);
         let rules = |tls: &Tls, own| {
             let config = |provider| server_config(tls, own, trust.as_ref(), provider, &versions);
@@ -86,6 +88,8 @@ impl Credentials {
             }
             (Some(own), _) => Some(rules(tls, own)?),
         };
+
+        // Other nodes of the cluster must always show a certificate, whatever `tls-auth-clients` says.
         let with_certificate = Tls {
             tls_auth_clients: TlsAuthClients::Yes,
             ..tls.clone()
@@ -93,6 +97,7 @@ impl Credentials {
         let own_for_nodes = own.as_ref().filter(|_| tls.tls_cluster);
         let for_nodes = own_for_nodes.map(|own| rules(&with_certificate, own));
         let for_nodes = for_nodes.transpose()?;
+
         let outgoing = outgoing_identity(tls, &mut files)?;
         let certificates = TlsCertificates {
             server: own.as_ref().and_then(for_info),
@@ -106,6 +111,7 @@ impl Credentials {
             }
             None => None,
         };
+
         Ok(Self {
             server,
             for_nodes,
@@ -235,24 +241,28 @@ fn read_identity(
         (true, false) => return Err(format!("{} is set, but {} is not", names[1], names[0])),
         (false, true) => return Err(format!("{} is set, but {} is not", names[0], names[1])),
     }
-    let refuse = |which: usize, file: &Text, why: &str| format!("{} {file}: {why}", names[which]);
+
+    let bad_certificate = |why: &str| format!("{} {certificate}: {why}", names[0]);
     let pem = files
         .read(certificate)
-        .map_err(|why| refuse(0, certificate, &why))?;
-    let chain = read_certificates(&pem).map_err(|why| refuse(0, certificate, why))?;
-    let facts = chain.first().and_then(|own| Fields::read(own));
-    let facts = facts.ok_or_else(|| refuse(0, certificate, "the certificate is damaged"))?;
-    let pem = files.read(key).map_err(|why| refuse(1, key, &why))?;
-    let der = read_key(&pem, password).map_err(|why| refuse(1, key, &why))?;
+        .map_err(|why| bad_certificate(&why))?;
+    let chain = read_certificates(&pem).map_err(bad_certificate)?;
+    let fields = chain.first().and_then(|own| Fields::read(own));
+    let fields = fields.ok_or_else(|| bad_certificate("the certificate is damaged"))?;
+
+    let bad_key = |why: &str| format!("{} {key}: {why}", names[1]);
+    let pem = files.read(key).map_err(|why| bad_key(&why))?;
+    let der = read_key(&pem, password).map_err(|why| bad_key(&why))?;
     let signer = ring::sign::any_supported_type(&der).map_err(|_| {
-        let why = "this kind of key is not supported. Use RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or \
+let why = "this kind of key is not supported. Use RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or \
                    Ed25519";
-        refuse(1, key, why)
-    })?;
+bad_key(why)
+})?;
+
     let public_key = signer.public_key();
-    if public_key.is_some_and(|public| public.as_ref() != facts.public_key) {
+    if public_key.is_some_and(|public| public.as_ref() != fields.public_key) {
         let why = format!("it is not the key of the certificate in {certificate}");
-        return Err(refuse(1, key, &why));
+        return Err(bad_key(&why));
     }
     Ok(Some(Arc::new(CertifiedKey::new(chain, signer))))
 }
@@ -280,6 +290,7 @@ fn read_trust(
         let pem = files.read(file).map_err(|why| refuse(&why))?;
         certificates.extend(read_certificates(&pem).map_err(refuse)?);
     }
+
     if !folder.is_empty() {
         let refuse = |why: &str| format!("tls-ca-cert-dir {folder}: {why}");
         let all = files.read_folder(folder).map_err(|why| refuse(&why))?;
@@ -290,6 +301,7 @@ fn read_trust(
             return Err(refuse("no file there has a certificate in the format PEM"));
         }
     }
+
     if certificates.is_empty() {
         return Ok(None);
     }
@@ -315,6 +327,8 @@ impl Trust {
     }
 }
 
+/// The rustls configuration for incoming connections: the server's certificate, the verification of
+/// clients, and session tickets.
 fn server_config(
     tls: &Tls,
     own: &Identity,
@@ -346,9 +360,11 @@ fn server_config(
             builder.with_client_cert_verifier(Arc::new(ClientVerifier { trust, issued }))
         }
     };
+
     let own = SingleCertAndKey::from(Arc::clone(own));
     let mut config = builder.with_cert_resolver(Arc::new(own));
     config.ignore_client_order = tls.tls_prefer_server_ciphers;
+
     // Clients keep their sessions themselves, in encrypted tickets: this server needs no memory for them.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     if tls.tls_session_caching {
@@ -365,6 +381,7 @@ fn server_config(
 
 const NO_CIPHER_LEFT: &str = "tls-ciphers or tls-ciphersuites leaves no cipher for a version of TLS that tls-protocols allows";
 
+/// The rustls configuration for connections to other servers. `identity` is the certificate to show.
 fn client_config(
     tls: &Tls,
     identity: Option<Identity>,
@@ -381,6 +398,7 @@ fn client_config(
         .map_err(|_| NO_CIPHER_LEFT)?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
+
     let config = match identity {
         Some(identity) => {
             builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))

@@ -22,11 +22,13 @@ pub(super) fn read_key(pem: &[u8], password: &[u8]) -> Result<PrivateKeyDer<'sta
                 .to_owned(),
         );
     }
+
     if !text.contains(ENCRYPTED) {
         return PrivateKeyDer::from_pem_slice(pem).map_err(|_| {
             "it has no private key in the format PEM: PKCS#8, PKCS#1 (RSA) or SEC1 (EC)".to_owned()
         });
     }
+
     if password.is_empty() {
         return Err("it is encrypted, and its password is not set".to_owned());
     }
@@ -37,6 +39,7 @@ pub(super) fn read_key(pem: &[u8], password: &[u8]) -> Result<PrivateKeyDer<'sta
         PrivateKeyDer::from_pem_slice(relabelled.as_bytes()).map_err(|_| damaged.to_owned())?;
     let encrypted =
         EncryptedPrivateKeyInfo::try_from(key.secret_der()).map_err(|_| damaged.to_owned())?;
+
     let plain = encrypted.decrypt(password).map_err(|_| {
         "its password is wrong, or its encryption is not supported. Supported is PBES2, for example with: openssl \
          pkcs8 -topk8 -v2 aes-256-cbc"

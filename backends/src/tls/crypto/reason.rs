@@ -21,6 +21,7 @@ pub(crate) fn reason(error: &Error) -> SystemError {
     })
 }
 
+/// Why this server has refused the certificate of the peer, as a text for the operator.
 fn certificate_reason(why: &CertificateError) -> &'static str {
     match why {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
@@ -48,6 +49,7 @@ fn certificate_reason(why: &CertificateError) -> &'static str {
     }
 }
 
+/// What an alert from the peer means, as a text for the operator.
 fn alert_reason(alert: AlertDescription) -> &'static str {
     match alert {
         AlertDescription::UnknownCA

@@ -27,8 +27,11 @@ pub(super) struct Trust {
 impl Trust {
     /// Whether `certificate` is itself one of the trusted certificates, and is valid at `now`.
     fn contains(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
-        let is_valid = |it: Fields<'_>| (it.valid_from..=it.valid_until).contains(&now.as_secs());
-        self.certificates.iter().any(|it| it == certificate)
+        let is_valid =
+            |fields: Fields<'_>| (fields.valid_from..=fields.valid_until).contains(&now.as_secs());
+        self.certificates
+            .iter()
+            .any(|trusted| trusted == certificate)
             && Fields::read(certificate).is_some_and(is_valid)
     }
 }
@@ -58,6 +61,8 @@ impl ServerCertVerifier for ServerVerifier {
             now,
             self.trust.algorithms.all,
         );
+
+        // A certificate that is trusted itself, such as a self-signed one, needs no issuer.
         if !self.trust.contains(certificate, now) {
             verified?;
         }

@@ -84,20 +84,25 @@ impl Index {
         })
     }
 
+    /// Reads and validates the parts of an index: its header, the files, the buffers that it carries,
+    /// the place of each handle, and the checksum.
     fn read_parts(&mut self, mut input: CheckedReader<'_>, pool: &mut Pool) -> io::Result<()> {
         ensure(input.array()? == MAGIC, "its version")?;
         let [files, carried, handles] = [input.number()?, input.number()?, input.number()?];
+
         for _ in 0..files {
             self.read_file(&mut input)?;
         }
         for _ in 0..carried {
             self.read_carried(&mut input, pool)?;
         }
+
         for file in self.files.iter().flatten() {
             let len = file.len as u64;
             let fits = file.record_bytes <= len && file.rounded_bytes <= 2 * len;
             ensure(fits, "the size of the records of a file")?;
         }
+
         let mut left = u32::try_from(handles).map_err(io::Error::other)?;
         let mut batch = vec![[0; 6]; BATCH_ENTRIES as usize];
         while left > 0 {
@@ -109,12 +114,14 @@ impl Index {
             }
             left -= count;
         }
+
         for file in self.files.iter().flatten() {
             ensure(file.values > 0, "a file without values")?;
         }
         input.finish()
     }
 
+    /// Reads the entry of one file: its id, identity and sizes, and the ends of its chunks.
     fn read_file(&mut self, input: &mut CheckedReader<'_>) -> io::Result<()> {
         let id = usize::from(file_id(input)?.0);
         ensure(id >= self.files.len(), "the order of the files")?;
@@ -129,6 +136,7 @@ impl Index {
             },
             ..DataFile::default()
         };
+
         for _ in 0..input.number()? {
             let end = file_len(input.number()?)?;
             ensure(end > file.len, "the order of the chunks")?;
@@ -137,6 +145,7 @@ impl Index {
             file.synced = end;
             file.creation = Creation::Durable;
         }
+
         self.files.resize_with(id, || None);
         self.files.push(Some(file));
         Ok(())
@@ -197,7 +206,11 @@ impl Index {
             let fault = match found.get(&id) {
                 None => FileFault::Missing,
                 // A first record that cannot be read is only damage. The checksums of the others depend on the identity, too.
-                Some(_) if identity().is_some_and(|it| it != file.identity) => FileFault::Foreign,
+                Some(_)
+                    if identity().is_some_and(|found_identity| found_identity != file.identity) =>
+                {
+                    FileFault::Foreign
+                }
                 Some(&len) if len < file.written() as u64 => FileFault::Short,
                 Some(_) => return None,
             };
@@ -216,6 +229,7 @@ impl Index {
         let Some(&(id, fault)) = self.faults(found, device).first() else {
             return Ok(());
         };
+
         let file = self.files[usize::from(id.0)].as_ref();
         let advice = if has_marker {
             "If the file is lost, dovetail-check names its keys and can remove them"

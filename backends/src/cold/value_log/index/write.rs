@@ -43,13 +43,18 @@ impl NotedFile {
         }
     }
 
+    /// Appends the file's entry in the index: its id, identity and sizes, and the ends of its chunks.
     fn write(&self, contents: &Contents, out: &mut Vec<u8>) {
         let written = contents.files[self.id].chunk_ends.iter().copied();
-        let sealed = contents.appender.sealed().filter(|it| it.0 == self.id);
+        let sealed = contents
+            .appender
+            .sealed()
+            .filter(|(file, ..)| *file == self.id);
         let ends = written.chain(sealed.map(|(_, offset, buffer)| offset + buffer.len()));
         let ends = ends.filter(|&end| end < self.stored);
         let ends = ends.chain((self.stored > 0).then_some(self.stored));
         let ends: Vec<u64> = ends.map(|end| end as u64).collect();
+
         push(out, &[self.id.0.into(), self.identity.0]);
         push(out, &[self.record_bytes, self.rounded_bytes]);
         push(out, &[ends.len() as u64]);
@@ -87,6 +92,7 @@ impl IndexWriter {
             ends.resize(file.id.0.into(), 0);
             ends.push(file.end);
         }
+
         Self {
             has_begun: false,
             files: files.into(),
@@ -117,7 +123,8 @@ impl IndexWriter {
         has_more
     }
 
-    /// Appends a few kilobytes at most. Returns false if nothing is left.
+    /// Appends the next item: the entry of a file, a block of a carried buffer, or the places of some
+    /// handles. That is a few kilobytes at most. Returns false if nothing is left.
     fn write_item(&mut self, contents: &Contents, out: &mut Vec<u8>) -> bool {
         if let Some(file) = self.files.pop_front() {
             file.write(contents, out);
@@ -135,6 +142,7 @@ impl IndexWriter {
             return false;
         } else {
             for handle in self.handles.by_ref().take(512) {
+                // A value that was put after the checkpoint began is not a part of it.
                 let place = contents.places.get(Handle(handle)).filter(|place| {
                     let end = self.ends.get(usize::from(place.file().0));
                     end.is_some_and(|&end| place.offset() < end)

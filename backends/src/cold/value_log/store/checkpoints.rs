@@ -16,7 +16,9 @@ impl LogStore {
     pub(super) fn start_from(&mut self, nonce: u64, from: StartFrom<'_>) -> ColdResult<()> {
         let device = &mut self.device;
         let mut found = BTreeMap::from_iter(device.io.open()?);
+        // The marker file says that a committed checkpoint needs the files in this directory.
         let has_marker = found.remove(&FileId::MARKER).is_some();
+
         let mut index = None;
         match from {
             StartFrom::Empty if has_marker => {
@@ -36,11 +38,13 @@ impl LogStore {
                 read.compare(&found, has_marker, device)?;
             }
         }
+
         let needed = |id| index.as_ref().is_some_and(|index| index.needs(id));
         for &id in found.keys().filter(|&&id| !needed(id)) {
             device.start(id, Operation::Remove);
         }
         device.finish_all()?;
+
         if let Some(index) = index {
             index.install(&mut self.contents, &found);
             if has_marker {

@@ -53,29 +53,35 @@ impl LogStore {
         let index = Index::read(index, &mut device.pool)?;
         let faults = BTreeMap::from_iter(index.faults(&found, device));
         index.install(contents, &found);
+
+        // Read the values in their order on the disk.
         let places = (0..contents.places.len()).map(Handle).filter_map(|handle| {
             let place = contents.places.get(handle)?;
             Some((place.file(), handle, place.offset()))
         });
         let mut places: Vec<_> = places.collect();
         places.sort_unstable_by_key(|&(file, _, offset)| (file, offset));
+
         let mut inspection = Inspection::default();
         let mut value = Vec::new();
-        for of_file in places.chunk_by(|a, b| a.0 == b.0) {
-            let (id, before) = (of_file[0].0, inspection.damaged.len());
-            let mut damaged = of_file.iter().map(|it| it.1).collect::<Vec<_>>();
-            damaged.retain(|&it| reads::read_now(it, &mut value, contents, device).is_err());
-            inspection.values += of_file.len() as u64;
-            inspection.damaged.append(&mut damaged);
-            if inspection.damaged.len() > before || faults.contains_key(&id) {
+        for in_file in places.chunk_by(|(left, ..), (right, ..)| left == right) {
+            let (id, ..) = in_file[0];
+            let mut damaged: Vec<_> = in_file.iter().map(|&(_, handle, _)| handle).collect();
+            damaged
+                .retain(|&handle| reads::read_now(handle, &mut value, contents, device).is_err());
+
+            if !damaged.is_empty() || faults.contains_key(&id) {
                 inspection.files.push(DamagedFile {
                     path: ReadOnlyIo::path_of(folder, id),
                     fault: faults.get(&id).copied(),
                     len: contents.files[id].written() as u64,
-                    damaged: (inspection.damaged.len() - before) as u64,
+                    damaged: damaged.len() as u64,
                 });
             }
+            inspection.values += in_file.len() as u64;
+            inspection.damaged.append(&mut damaged);
         }
+
         inspection.damaged.sort_unstable();
         Ok(inspection)
     }

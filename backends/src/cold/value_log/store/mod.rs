@@ -138,7 +138,7 @@ impl LogStore {
     /// Whether compaction may run. It must not during a scan, or while an index is written.
     fn may_move_records(&self) -> bool {
         let checkpoint = self.checkpoint.as_ref();
-        self.scan.is_none() && checkpoint.is_none_or(|it| it.index.is_none())
+        self.scan.is_none() && checkpoint.is_none_or(|checkpoint| checkpoint.index.is_none())
     }
 
     /// Whether the files are near their limit, or the disk is full.
@@ -165,19 +165,27 @@ impl LogStore {
 
     /// Waits until a request has ended. Returns false if none is in flight.
     fn wait_for_completion(&mut self) -> bool {
-        let completion = self.device.wait();
-        completion.map(|it| self.on_completion(it)).is_some()
+        let Some(completion) = self.device.wait() else {
+            return false;
+        };
+        self.on_completion(completion);
+        true
     }
 
+    /// Passes the result of a request to the part of the store that has started it.
     fn on_completion(&mut self, Completion { request, result }: Completion) {
         let files = &mut self.contents.files;
         let appender = &mut self.contents.appender;
         let file = request.file;
         let device = &self.device;
+
         match &request.operation {
             Operation::Read(..) => {
                 files[file].users -= 1;
-                return EndedRead::of(request, result).map_or((), |read| self.on_read(read));
+                if let Some(read) = EndedRead::of(request, result) {
+                    self.on_read(read);
+                }
+                return;
             }
             operation if file == FileId::RESERVE => {
                 self.reserve.on_ended(operation, result, device)
@@ -193,6 +201,8 @@ impl LogStore {
             }
             Operation::Allocate(_) => {}
         }
+
+        // Some results also concern other parts: a full disk, freed space, and a failed sync.
         match (&request.operation, result) {
             (Operation::Create | Operation::Write(..), Err(fault)) if is_out_of_space(fault) => {
                 self.reserve.on_full_disk(device.error(file, fault));
@@ -278,11 +288,15 @@ impl ColdStore for LogStore {
     }
 
     fn put(&mut self, parts: &[&[u8]]) -> Result<Handle, Refusal> {
+        // A write may have ended since the last iteration.
         if self.refusal() == Some(Refusal::Busy) {
             self.take_completions();
             self.start_requests();
         }
-        self.refusal().map_or(Ok(()), Err)?;
+        if let Some(refusal) = self.refusal() {
+            return Err(refusal);
+        }
+
         let len: usize = parts.iter().map(|part| part.len()).sum();
         let (Ok(value_len), 1..=VALUE_BYTES_MAX) = (u32::try_from(len), len) else {
             let why = format!("a value of {len} bytes cannot be stored");
@@ -295,6 +309,7 @@ impl ColdStore for LogStore {
             return Err(Refusal::Full);
         }
         let handle = self.contents.places.next_handle().ok_or(Refusal::Full)?;
+
         let queued = appender.queued();
         let place = appender.append(
             Stream::Puts,
@@ -307,6 +322,7 @@ impl ColdStore for LogStore {
         );
         self.contents.places.add(place);
         self.compaction.on_put(size);
+
         // The disk gets a full buffer at once: loading a snapshot puts many values in one iteration.
         if appender.queued() > queued {
             self.take_completions();
@@ -392,9 +408,11 @@ impl ColdStore for LogStore {
     }
 
     fn scan(&mut self, by: Scanner, visit: &mut dyn FnMut(Handle, &[u8])) -> ColdResult<Scanned> {
+        // The requests in flight belong to the parent process.
         if by != Scanner::Child {
             self.take_completions();
         }
+
         loop {
             let Some(scan) = &mut self.scan else {
                 return Ok(Scanned::End);
@@ -405,6 +423,7 @@ impl ColdStore for LogStore {
                 scan.walk.read_ahead(&mut self.contents, &mut self.device);
                 self.device.io.submit();
             }
+
             let scanned = scan.step(&self.contents, &mut self.device, visit)?;
             if scanned != Scanned::Waiting || by != Scanner::Blocking {
                 return Ok(scanned);

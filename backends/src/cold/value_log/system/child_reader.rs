@@ -73,9 +73,11 @@ impl BlockIo for ChildReader {
         if let Operation::Read(offset, _) = request.operation {
             let read = (request.token, request.file, offset);
             // A read that was given up has ended already.
-            let at = self.running.iter().position(|it| *it == read)?;
-            self.running.swap_remove(at);
+            let index = self.running.iter().position(|running| *running == read)?;
+            self.running.swap_remove(index);
         }
+
+        // Repeat a read that the ring has refused or not completed, with a plain system call.
         let result = match &mut request.operation {
             _ if is_complete => Ok(()),
             Operation::Read(offset, buffer) => self.read_now(request.file, *offset, buffer),
@@ -128,7 +130,7 @@ mod tests {
             });
         }
         reader.submit();
-        let ended = [reader.wait(), reader.wait()].map(|it| (it.request.token, it.result));
+        let ended = [reader.wait(), reader.wait()].map(|done| (done.request.token, done.result));
         assert_eq!(ended, [(2, Err(BROKEN)), (1, Err(BROKEN))]);
         // A ring that stays broken never frees the buffers of its reads, which the sanitizer reports.
         reader.ring.redirect_for_test(ring);

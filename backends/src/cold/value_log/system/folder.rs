@@ -65,24 +65,31 @@ pub(super) struct Folder {
 impl Folder {
     /// Creates the directory if it does not exist, and locks it.
     pub(super) fn lock(path: &Path) -> ColdResult<Self> {
-        let missing = path.ancestors().take_while(|it| !it.exists()).count();
+        let missing = path
+            .ancestors()
+            .take_while(|ancestor| !ancestor.exists())
+            .count();
         std::fs::create_dir_all(path).map_err(|error| io_error_at(path, error))?;
         let path = path
             .canonicalize()
             .map_err(|error| io_error_at(path, error))?;
+
         let fd = file::open(&path, Purpose::Folder).map_err(|fault| error_at(&path, fault))?;
         if !file::try_lock(&fd) {
             let why =
                 "another process keeps its cold values here; give each server its own tiered-dir";
             return Err(locked(&path, why));
         }
+
         // A power failure must not take the directory from a checkpoint. A parent that may not be read cannot be synced.
         for parent in path.ancestors().skip(1).take(missing.max(1)) {
-            let synced = file::open(parent, Purpose::Folder).and_then(|it| file::sync_all(&it));
+            let synced =
+                file::open(parent, Purpose::Folder).and_then(|folder| file::sync_all(&folder));
             if let Some(fault) = synced.err().filter(|fault| fault.errno == libc::EIO) {
                 return Err(error_at(parent, fault));
             }
         }
+
         Ok(Self {
             path,
             fd,
@@ -129,6 +136,7 @@ impl Folder {
             Ok(file.read_all_at(SECTOR_BYTES as u64, sector).is_ok())
         });
         let removed = file::unlink_if_present(&path);
+
         match reads_sectors.and_then(|answer| removed.map(|()| answer)) {
             Ok(true) => Ok(SECTOR_BYTES),
             // The blocks of this device are larger than those of the log.
@@ -149,10 +157,11 @@ impl Folder {
         file: &mut Option<Arc<DirectFile>>,
     ) -> IoResult {
         let is_kept = file.is_some();
-        let open = || {
-            file.clone()
-                .map_or_else(|| self.open(request.file).map(Arc::new), Ok)
+        let open = || match file.clone() {
+            Some(open) => Ok(open),
+            None => self.open(request.file).map(Arc::new),
         };
+
         match &mut request.operation {
             Operation::Read(offset, buffer) => open()?.read_all_at(*offset, buffer),
             Operation::Write(offset, buffer) if is_kept => open()?.write_all_at(*offset, buffer),

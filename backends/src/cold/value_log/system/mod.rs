@@ -88,6 +88,7 @@ impl SystemIo {
         let mut relay = None;
         if reads_by == ReadsBy::IoUring {
             let ring = ring.insert(FileRing::open(RING_ENTRIES)?);
+            // The ring can only signal an eventfd. Any other waker needs a thread that relays the signal.
             let eventfd = match settings.wake.eventfd() {
                 Some(eventfd) => eventfd,
                 None => relay
@@ -98,6 +99,7 @@ impl SystemIo {
             };
             ring.signal_on(eventfd)?;
         }
+
         Ok(Self {
             settings,
             ring,
@@ -216,12 +218,15 @@ impl BlockIo for SystemIo {
             if let Some(completion) = self.poll() {
                 return completion;
             }
+
+            // Sleep until the ring or a thread has a result. `poll` ignores the descriptor -1.
             let ring = self
                 .ring
                 .as_ref()
                 .map_or(-1, |ring| ring.as_fd().as_raw_fd());
             let mut watched = [ring, self.waker.as_fd().as_raw_fd()]
                 .map(|fd| poll::Entry::new(fd, Interest::READ));
+            // If the kernel has not taken the submissions, try again soon.
             let timeout = (!is_submitted).then_some(dovetail_base::Micros::from_millis(1));
             // Only a signal can make this fail.
             let _ignored = poll::wait(&mut watched, timeout);

@@ -54,12 +54,17 @@ impl ReadOnlyIo {
         folder.join(name_of(file))
     }
 
+    /// Fills `into` from `offset` of a file, or of its copy in memory if the log has changed it.
+    /// Bytes that do not exist read as zeros.
     fn read(&mut self, id: FileId, offset: u64, into: &mut [u8]) -> io::Result<()> {
         into.fill(0);
         if let Some(bytes) = self.changed.get(&id) {
-            let rest = usize::try_from(offset).ok().and_then(|at| bytes.get(at..));
+            let rest = usize::try_from(offset)
+                .ok()
+                .and_then(|start| bytes.get(start..));
             return io::Read::read(&mut rest.unwrap_or_default(), into).map(drop);
         }
+
         let file = match &mut self.open {
             Some((open, file)) if *open == id => file,
             open => match File::open(Self::path_of(&self.folder, id)) {
@@ -67,6 +72,7 @@ impl ReadOnlyIo {
                 file => &mut open.insert((id, file?)).1,
             },
         };
+
         let mut filled = 0;
         while filled < into.len() {
             match file.read_at(&mut into[filled..], offset + filled as u64)? {
