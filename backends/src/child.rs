@@ -243,17 +243,19 @@ impl RunningChild {
                 let bytes = message[index * 8..][..8].try_into();
                 u64::from_le_bytes(bytes.expect("a message has three words"))
             };
-            if word(0) == FAILURE_MARK {
-                let kind = (0..).zip(ErrorKind::ALL).find(|&(code, _)| code == word(2));
+            if field(0) == FAILURE_MARK {
+                let kind = (0..)
+                    .zip(ErrorKind::ALL)
+                    .find(|&(code, _)| code == field(2));
                 let kind = kind.map_or(ErrorKind::Io, |(_, &kind)| kind);
                 self.failure = Some(SeamError::new(kind, String::from_utf8_lossy(rest)));
                 return;
             }
-            let peak = self.facts.cow_bytes[1].max(word(1));
+            let peak = self.facts.cow_bytes[1].max(field(1));
             self.facts = ChildProgress {
-                keys: word(0),
-                cow_bytes: [word(1), peak],
-                reported_at: Micros(word(2)),
+                keys: field(0),
+                cow_bytes: [field(1), peak],
+                reported_at: Micros(field(2)),
             };
             self.received.drain(..MESSAGE_BYTES);
         }

@@ -581,7 +581,7 @@ mod tests {
         assert_eq!(check_room("select", 1000), Ok(()));
         let refusal = check_room("select", 5000).unwrap_err();
         assert_eq!(
-            refusal.0,
+            refusal.message(),
             "select can hold 1024 descriptors, but 5000 are in use"
         );
         assert_eq!(check_room("poll", 5000), Ok(()));

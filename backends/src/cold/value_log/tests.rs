@@ -257,7 +257,9 @@ fn damage_costs_one_value_and_causes_no_busy_loop() {
         let mut rig = Rig::with_values(LogSizes::TINY, 400);
         rig.disk.borrow_mut().files.get_mut(&FileId(0)).unwrap()[FIRST_VALUE + offset] ^= 1;
         let (damaged, _) = rig.values.remove(0);
-        assert!(rig.scan().unwrap_err().0.starts_with("file 0: "));
+        let error = rig.scan().unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Damaged);
+        assert!(error.message().starts_with("file 0: "));
         // The two records behind the damaged one stay.
         let neighbours: Vec<_> = rig.values.drain(..2).collect();
         (0..390).for_each(|_| rig.remove_any());

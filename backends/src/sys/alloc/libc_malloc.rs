@@ -90,7 +90,8 @@ mod tests {
     #[test]
     fn what_only_jemalloc_has_names_the_feature() {
         let refused = control("version", AllocatorRequest::Text).unwrap_err();
-        assert!(refused.0.contains("feature 'jemalloc'"));
+        assert_eq!(refused.kind(), dovetail_seam::error::ErrorKind::Unsupported);
+        assert!(refused.message().contains("feature 'jemalloc'"));
         assert!(report().contains("feature 'jemalloc'"));
     }
 }

@@ -14,6 +14,7 @@ use crate::saves::ANNOUNCED_SAVE_PAUSE;
 use dovetail_base::slot_set::{SLOTS, SlotSet};
 use dovetail_base::{Endpoint, ListenerId};
 use dovetail_seam::error::ErrorKind;
+use dovetail_seam::host::HostError;
 use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::machine::Action;
 use dovetail_seam::poller::SocketInfo;

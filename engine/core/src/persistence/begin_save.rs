@@ -200,7 +200,7 @@ impl PersistenceState {
                         return Ok(self.track(SavedBy::Child(pid), save, context, options));
                     }
                     Err(refusal) if way == SnapshotMethod::Auto => {
-                        reason = Some(refusal.to_string())
+                        reason = Some(refusal.to_string());
                     }
                     Err(refusal) => return Err(refusal),
                 }

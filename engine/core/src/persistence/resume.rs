@@ -11,7 +11,7 @@ use super::checkpoint::StoreStart;
 use super::load::source::FileSource;
 use super::save::SaveContext;
 use super::state::{PersistenceState, folder, snapshot_file};
-use super::write_dataset::{FileSink, write_head, write_hot_key};
+use super::write_dataset::{FileSink, with_system_call, write_head, write_hot_key};
 use dovetail_base::DbIndex;
 use dovetail_base::crc64::checksum;
 use dovetail_config::Config;
@@ -215,7 +215,7 @@ impl PersistenceState {
                     write_contents(FileSink(disk, &mut file), &head, &mut checkpoint, context);
                 file.complete(disk, &save, written)
             });
-        written.map_err(|error| error.to_string())?;
+        written.map_err(|error| with_system_call(error).to_string())?;
         checkpoint.set_end(CheckpointEnd::Possible);
         Ok(())
     }

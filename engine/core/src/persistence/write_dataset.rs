@@ -118,7 +118,8 @@ impl Sink for PipeSink<'_, '_> {
 /// records, so the keyspace is empty afterwards.
 ///
 /// # Errors
-/// Those of the disk, or an unreadable cold value. The temporary file is removed then, and an older target file stays as it was.
+/// Those of the disk, or an unreadable cold value. The temporary file is removed then, and an older
+/// target file stays as it was.
 pub(super) fn write_file(
     disk: &mut dyn Disk,
     save: &Save,
@@ -303,8 +304,8 @@ pub(super) fn unreadable_value(error: ColdError) -> SeamError {
     SeamError::new(ErrorKind::UnreadableValue, message).with_source(error)
 }
 
-/// Ends the message about an unreadable value with a system call, as all errors of [`write_file`] end.
-fn with_system_call(error: SeamError) -> SeamError {
+/// Ends the message about an unreadable value with a system call, as the other errors of a file end.
+pub(super) fn with_system_call(error: SeamError) -> SeamError {
     if error.kind() == ErrorKind::UnreadableValue {
         error.wrap(format!("{error}: read: Input/output error"))
     } else {
