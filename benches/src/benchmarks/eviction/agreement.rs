@@ -8,9 +8,7 @@ use dovetail_backends::sys::alloc::Account;
 use dovetail_base::{Micros, Now};
 use dovetail_engine::embed::Embedded;
 use dovetail_engine::{EngineOptions, options};
-use dovetail_seam::eviction::{
-    Candidates, EvictionPolicy, Pick, PolicyEntry, PolicyMemory, Scope, Touch,
-};
+use dovetail_seam::eviction::{Candidates, EvictionPolicy, Pick, PolicyEntry, PolicyMemory, Scope};
 use dovetail_seam::host::{AllocatorHost, ConfigHost, ForkHost, LogHost, NetworkHost, ProcessHost};
 use dovetail_seam::log_event::LogEvent;
 
