@@ -50,8 +50,7 @@ static ALLOCATOR: Counting = Counting;
 /// use dovetail_bench::{BackendError, Backends};
 ///
 /// fn main() -> Result<std::process::ExitCode, BackendError> {
-///     let mut mine: AckPolicyEntry = ASYNCHRONOUS;
-///     mine.name = "mine";
+///     let mine = AckPolicyEntry::new("mine", ASYNCHRONOUS.open);
 ///     // `compare ack=quorum,mine` then measures both acknowledgement policies.
 ///     Ok(dovetail_bench::main_with(Backends::default().with_ack_policy(mine)?))
 /// }

@@ -5,6 +5,7 @@
 //! the engine or changes the table.
 
 use crate::Kind;
+use crate::error::classify;
 use crate::records::{self, TRAILER_BYTES};
 use crate::scan::{self, Scan};
 use crate::table::{Place, Table};
@@ -96,7 +97,7 @@ impl Store {
     fn damaged(&self, handle: Handle) -> ColdError {
         let file = self.file();
         let number = handle.0;
-        ColdError(format!("value {number} in {} is damaged", file.display()))
+        ColdError::damaged(format!("value {number} in {} is damaged", file.display()))
     }
 
     /// Checks the record that was read for `handle`, and returns its value.
@@ -113,7 +114,8 @@ impl Store {
         if try_lock(&folder) {
             Ok(folder)
         } else {
-            Err(io::Error::other(
+            Err(io::Error::new(
+                io::ErrorKind::ResourceBusy,
                 "another process keeps its cold values here; give each server its own tiered-dir",
             ))
         }
@@ -157,6 +159,7 @@ impl Store {
             match done {
                 Done::Value(handle, read) => self.ready.push((handle, read)),
                 Done::Chunk(number, chunk) => {
+                    // Drop a chunk that was read for an earlier scan.
                     if let Some(scan) = self.scan.as_mut().filter(|_| number == self.scan_number) {
                         scan.next = Some(chunk);
                         scan.is_reading = false;
@@ -188,6 +191,7 @@ impl Store {
         if let Some(Err(error)) = &scan.next {
             return Err(error.clone());
         }
+
         let _entered = self.account.enter();
         if scan.keys.start >= scan.current.end
             && let Some(Ok(chunk)) = scan.next.take()
@@ -206,11 +210,13 @@ impl ColdStore for Store {
     fn start(&mut self, _nonce: u64, from: StartFrom<'_>) -> ColdResult<()> {
         from.without_index()?;
         let folder = self.settings.folder.display();
-        let failed = |cause: &dyn fmt::Display| ColdError(format!("can't use {folder}: {cause}"));
+        let failed = |cause: &(dyn std::error::Error + 'static)| {
+            classify("open", format!("can't use {folder}: {cause}"), cause)
+        };
         self.lock = Some(self.lock_folder().map_err(|why| failed(&why))?);
         self.remove_files().map_err(|why| failed(&why))?;
         let _entered = self.account.enter();
-        let library = (self.kind.create)(&self.file()).map_err(|why| failed(&why))?;
+        let library = (self.kind.create)(&self.file()).map_err(|why| failed(&*why))?;
         let threads = Threads::start(library, self.file(), Arc::clone(&self.settings.wake));
         self.threads = Some(threads.map_err(|why| failed(&why))?);
         Ok(())
@@ -222,7 +228,10 @@ impl ColdStore for Store {
     }
 
     fn put(&mut self, parts: &[&[u8]]) -> Result<Handle, Refusal> {
-        self.refusal().map_or(Ok(()), Err)?;
+        if let Some(refusal) = self.refusal() {
+            return Err(refusal);
+        }
+
         let len = TRAILER_BYTES + parts.iter().map(|part| part.len()).sum::<usize>();
         let place = Place {
             key: self.writes.next_key,
@@ -233,11 +242,13 @@ impl ColdStore for Store {
         self.sizes.values += 1;
         self.sizes.live_bytes += len as u64;
         self.live_space += (self.kind.space)(place.len.into());
+
         let entered = self.account.enter();
         self.writes
             .filling
             .push_value(place.key, len, handle, parts);
         drop(entered);
+
         if self.is_busy() {
             self.collect();
             if self.writes.failure.is_none() {
@@ -349,17 +360,23 @@ impl ColdStore for Store {
     fn scan(&mut self, by: Scanner, visit: &mut dyn FnMut(Handle, &[u8])) -> ColdResult<Scanned> {
         if by == Scanner::Child {
             let file = self.file();
-            return Err(ColdError(format!("a child cannot read {}", file.display())));
+            return Err(ColdError::unsupported(format!(
+                "a child cannot read {}",
+                file.display()
+            )));
         }
+
         while !self.supply_scan()? {
             match &self.threads {
                 Some(threads) if by == Scanner::Blocking => threads.wait(),
                 _ => return Ok(Scanned::Waiting),
             }
         }
+
         let Some(scan) = &mut self.scan else {
             return Ok(Scanned::End);
         };
+        // The scan goes through the chunks from the library, and then through the unwritten values.
         let from = scan.keys.start;
         let step = if from < scan.current.end {
             let records = scan.current.records.iter_from(from);
@@ -373,11 +390,12 @@ impl ColdStore for Store {
             Ok(step) => step,
             Err(handle) => return Err(self.damaged(handle)),
         };
+
         scan.missing = scan.missing.saturating_sub(shown);
         match (scan.keys.is_empty(), scan.missing) {
             (false, _) => Ok(Scanned::More),
             (true, 0) => Ok(Scanned::End),
-            (true, missing) => Err(ColdError(format!(
+            (true, missing) => Err(ColdError::damaged(format!(
                 "{} is damaged: {missing} values are missing",
                 self.file().display()
             ))),

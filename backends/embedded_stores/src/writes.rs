@@ -118,22 +118,25 @@ impl Writes {
         if self.running.is_some() {
             return None;
         }
+
         let filling = &mut self.filling;
         let batch = self
             .sealed
             .get_or_insert_with(|| Arc::new(std::mem::take(filling)));
-        let mut most = REMOVALS_PER_WRITE + 2 * batch.count();
+
+        let mut removals_max = REMOVALS_PER_WRITE + 2 * batch.count();
         if self.failure.is_some() {
             // The disk may be full, so the batch may need the space of all removed values. The removals come before
             // the batch: those of values in the batch must wait, and go to the end of the queue.
-            most = usize::MAX;
+            removals_max = usize::MAX;
             self.removed
                 .make_contiguous()
                 .sort_by_key(|place| place.key >= self.written_end);
         }
+
         let written = self.removed.iter().map(|place| place.key);
         let written = written.take_while(|&key| key < self.written_end);
-        let removals: Vec<u64> = written.take(most).collect();
+        let removals: Vec<u64> = written.take(removals_max).collect();
         self.running = Some(removals.len());
         self.due = Micros::NEVER;
         let batch = Arc::clone(batch);
@@ -171,7 +174,13 @@ mod tests {
             .filling
             .push_value(WRITTEN, TRAILER_BYTES + 1, Handle(0), &[b"x"]);
         writes.start().unwrap();
-        writes.finish(Err(ColdError("the disk is full".to_owned())), |_| {});
+        writes.finish(
+            Err(ColdError::new(
+                dovetail_seam::error::ErrorKind::NoSpace,
+                "the disk is full",
+            )),
+            |_| {},
+        );
         // The value in the failed batch is removed first.
         for key in (0..=WRITTEN).rev() {
             writes.remove(Place { key, len: 1 });

@@ -9,7 +9,9 @@ use anyhow::{Context as _, Result, anyhow};
 use async_nats::connection::State;
 use async_nats::jetstream::consumer::DeliverPolicy;
 use async_nats::jetstream::consumer::pull::OrderedConfig;
-use async_nats::jetstream::context::{GetStreamErrorKind, PublishError, PublishErrorKind};
+use async_nats::jetstream::context::{
+    CreateStreamError, CreateStreamErrorKind, GetStreamErrorKind, PublishError, PublishErrorKind,
+};
 use async_nats::jetstream::message::PublishMessage;
 use async_nats::jetstream::object_store::{self, GetErrorKind, ObjectStore};
 use async_nats::jetstream::stream::{
@@ -95,15 +97,17 @@ impl JetStream {
             num_replicas: copies,
             ..Config::default()
         };
+
         let stream = match context.get_or_create_stream(config(COPIES)).await {
             Ok(stream) => stream,
             // A NATS server outside a cluster cannot keep several copies.
-            Err(error) if error.to_string().contains("non-clustered") => {
+            Err(error) if refuses_replicas(&error) => {
                 let stream = context.get_or_create_stream(config(1)).await;
                 stream.context("cannot create the stream")?
             }
             Err(error) => return Err(error).context("cannot open the stream"),
         };
+
         let copies = stream.cached_info().config.num_replicas;
         let bucket = bucket(name);
         let snapshots = match context.get_object_store(&bucket).await {
@@ -118,6 +122,7 @@ impl JetStream {
                 store.context("cannot create the object store for snapshots")?
             }
         };
+
         Ok(Self {
             client: client.clone(),
             context,
@@ -247,14 +252,15 @@ impl Broker for JetStream {
             }
             Err(error) => return Err(error).context("cannot read the last announcement"),
         };
-        if let Some(Message::Snapshot(known)) = valid(&found.headers, &found.payload) {
-            return Ok(Some((found.sequence, known)));
+        if let Some(Message::Snapshot(announcement)) = valid(&found.headers, &found.payload) {
+            return Ok(Some((found.sequence, announcement)));
         }
+
         // The last announcement is invalid, probably written by another program: search the earlier messages.
         let extent = self.extent().await?;
         for sequence in (extent.first..found.sequence).rev() {
-            if let Some(Message::Snapshot(known)) = self.read(sequence).await? {
-                return Ok(Some((sequence, known)));
+            if let Some(Message::Snapshot(announcement)) = self.read(sequence).await? {
+                return Ok(Some((sequence, announcement)));
             }
         }
         Ok(None)
@@ -427,6 +433,16 @@ fn login(servers: &[ServerAddr]) -> ConnectOptions {
 /// The name of the object store with the snapshots of the log `name`.
 fn bucket(name: &str) -> String {
     format!("{name}-snapshots")
+}
+
+/// Whether the server has refused a stream only because it should have several replicas.
+fn refuses_replicas(error: &CreateStreamError) -> bool {
+    match error.kind() {
+        CreateStreamErrorKind::JetStream(error) => {
+            error.error_code() == ErrorCode::STREAM_REPLICAS_NOT_SUPPORTED
+        }
+        _ => false,
+    }
 }
 
 fn changes_subject(name: &str) -> String {

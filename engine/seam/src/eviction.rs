@@ -77,10 +77,10 @@ pub struct Candidate {
 ///         self.0.len()
 ///     }
 ///     fn find(&self, key: Locator) -> Option<Candidate> {
-///         self.0.iter().copied().find(|it| it.key == key)
+///         self.0.iter().copied().find(|candidate| candidate.key == key)
 ///     }
 ///     fn set_mark(&mut self, key: Locator, mark: u16) {
-///         self.0.iter_mut().filter(|it| it.key == key).for_each(|it| it.mark = mark);
+///         self.0.iter_mut().filter(|candidate| candidate.key == key).for_each(|candidate| candidate.mark = mark);
 ///     }
 ///     fn sample(&mut self) -> Option<Candidate> {
 ///         let next = *self.0.first()?;
@@ -95,7 +95,7 @@ pub struct Candidate {
 /// let key = Store::<()>::locator(7);
 /// let mut keys = List(vec![Candidate { key, mark: 0, clock: 10, bytes: 0 }]);
 /// keys.set_mark(key, 3);
-/// assert_eq!(keys.sample().map(|it| it.mark), Some(3));
+/// assert_eq!(keys.sample().map(|candidate| candidate.mark), Some(3));
 /// ```
 pub trait Candidates {
     /// The present time, in the units of [`Candidate::clock`].
@@ -182,23 +182,16 @@ impl PolicyMemory {
 /// impl EvictionPolicy for Largest {
 ///     fn pick(&mut self, keys: &mut dyn Candidates, steps: &mut u32) -> Pick {
 ///         *steps = steps.saturating_sub(self.samples);
-///         let largest = (0..self.samples).filter_map(|_| keys.sample()).max_by_key(|it| it.bytes);
-///         largest.map_or(Pick::Nothing, |it| Pick::Victim(Victim { key: it.key, rank: it.bytes.into() }))
+///         let largest = (0..self.samples).filter_map(|_| keys.sample()).max_by_key(|found| found.bytes);
+///         largest.map_or(Pick::Nothing, |found| Pick::Victim(Victim { key: found.key, rank: found.bytes.into() }))
 ///     }
 ///     fn memory(&self) -> PolicyMemory {
 ///         PolicyMemory::default()
 ///     }
 /// }
 ///
-/// const LARGEST: PolicyEntry = PolicyEntry {
-///     name: "largest",
-///     volatile_only: false,
-///     touch: Touch::Clock,
-///     enters: false,
-///     admits: false,
-///     weighs: true,
-///     open: |settings| Box::new(Largest { samples: settings.samples }),
-/// };
+/// const LARGEST: PolicyEntry =
+///     PolicyEntry::new("largest", |settings| Box::new(Largest { samples: settings.samples })).weighs();
 /// assert_eq!(maxmemory_policies(&[LARGEST]), ["volatile-largest", "allkeys-largest", "noeviction"]);
 /// ```
 pub trait EvictionPolicy: Send {
@@ -271,6 +264,7 @@ impl Scope {
 
 /// An entry in the table of policies.
 #[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
 pub struct PolicyEntry {
     /// The name without `allkeys-` or `volatile-`.
     pub name: &'static str,
@@ -291,6 +285,59 @@ pub struct PolicyEntry {
 }
 
 impl PolicyEntry {
+    /// A policy that only compares sampled keys, with [`Touch::Clock`]. The other methods ask the engine for more.
+    #[must_use]
+    pub const fn new(
+        name: &'static str,
+        open: fn(PolicySettings) -> Box<dyn EvictionPolicy>,
+    ) -> Self {
+        Self {
+            name,
+            volatile_only: false,
+            touch: Touch::Clock,
+            enters: false,
+            admits: false,
+            weighs: false,
+            open,
+        }
+    }
+
+    /// Chooses what the engine records when a command reads or writes a key.
+    #[must_use]
+    pub const fn touch(mut self, touch: Touch) -> Self {
+        self.touch = touch;
+        self
+    }
+
+    /// Offers the policy only as `volatile-NAME`.
+    #[must_use]
+    pub const fn volatile_only(mut self) -> Self {
+        self.volatile_only = true;
+        self
+    }
+
+    /// Makes the engine call [`EvictionPolicy::enter`] for each new key.
+    #[must_use]
+    pub const fn enters(mut self) -> Self {
+        self.enters = true;
+        self
+    }
+
+    /// Makes the engine ask [`EvictionPolicy::admit`], and also call [`EvictionPolicy::enter`].
+    #[must_use]
+    pub const fn admits(mut self) -> Self {
+        self.enters = true;
+        self.admits = true;
+        self
+    }
+
+    /// Makes the engine fill in the size of each candidate.
+    #[must_use]
+    pub const fn weighs(mut self) -> Self {
+        self.weighs = true;
+        self
+    }
+
     /// Whether the engine must store a mark (sixteen bits for the policy) with each key.
     #[must_use]
     pub fn marks(&self) -> bool {
@@ -315,21 +362,22 @@ impl PolicyEntry {
 #[must_use]
 pub fn maxmemory_policies(policies: &[PolicyEntry]) -> Vec<String> {
     // Redis lists its own policies in this order, and `volatile-ttl` after the other volatile ones.
-    let of_redis = ["lru", "lrm", "lfu", "random"];
-    let mut rows: Vec<_> = of_redis
+    let redis_names = ["lru", "lrm", "lfu", "random"];
+    let mut rows: Vec<_> = redis_names
         .iter()
         .filter_map(|name| policies.iter().find(|row| row.name == *name))
         .collect();
     rows.extend(
         policies
             .iter()
-            .filter(|row| !row.volatile_only && !of_redis.contains(&row.name)),
+            .filter(|row| !row.volatile_only && !redis_names.contains(&row.name)),
     );
     rows.extend(
         policies
             .iter()
-            .filter(|row| row.volatile_only && !of_redis.contains(&row.name)),
+            .filter(|row| row.volatile_only && !redis_names.contains(&row.name)),
     );
+
     let name = |scope: Scope, row: &PolicyEntry| format!("{}{}", scope.prefix(), row.name);
     let mut names: Vec<_> = rows.iter().map(|row| name(Scope::Volatile, row)).collect();
     rows.retain(|row| !row.volatile_only);

@@ -92,7 +92,7 @@ impl Coder {
         };
         let damaged = |why: &str| {
             let number = handle.0;
-            ColdError(format!("the compressed value {number} is damaged: {why}"))
+            ColdError::damaged(format!("the compressed value {number} is damaged: {why}"))
         };
         let decoded = self.codecs.decompress(stored, len, &mut self.buffer);
         decoded.map_err(|why| damaged(&why))?;
@@ -112,8 +112,10 @@ impl Coder {
 
 /// Reads the part of an index that precedes the part of the inner store.
 fn read_table(index: &mut dyn Read) -> ColdResult<Lengths> {
-    let damaged = |why| format!("the index of the compressed values is damaged: {why}");
-    Lengths::read(index).map_err(|why| ColdError(damaged(why)))
+    Lengths::read(index).map_err(|why| {
+        let message = format!("the index of the compressed values is damaged: {why}");
+        ColdError::damaged(message).with_source(why)
+    })
 }
 
 /// Like [`read_table`], for a caller that decompresses nothing.
@@ -171,9 +173,11 @@ impl ColdStore for Compressed {
             StartFrom::Index(index) if has_checkpoints => index,
             _ => return self.inner.start(nonce, from),
         };
+
         // The table comes first, because the inner store removes files as soon as it has accepted its part.
         let table = read_table(index)?;
         self.inner.start(nonce, StartFrom::Index(index))?;
+
         // The table also has values that were put after the checkpoint had begun.
         let mut lengths = Lengths::default();
         self.handles(&mut |handle| {
@@ -193,7 +197,7 @@ impl ColdStore for Compressed {
 
     fn set_compression(&mut self, compression: Compression) -> ColdResult<()> {
         if compression == Compression::Zstd && !cfg!(feature = "zstd") {
-            return Err(ColdError(codec::NO_ZSTD.to_owned()));
+            return Err(ColdError::unsupported(codec::NO_ZSTD));
         }
         if compression != self.compression {
             self.compression = compression;
@@ -278,7 +282,7 @@ impl ColdStore for Compressed {
             failure,
             ..
         } = &mut self.backlog;
-        // Returns the bytes that it has shown.
+        // Decompresses a value and passes it to `visit`. Returns its decompressed length.
         let mut show = |handle, stored: &[u8]| match coder.decode(handle, stored) {
             Ok(value) => {
                 visit(handle, value);
@@ -289,6 +293,9 @@ impl ColdStore for Compressed {
                 0
             }
         };
+
+        // Values grow when they are decompressed, so a step of the inner store may be too much for one
+        // step here. The rest waits in the backlog.
         let mut shown = 0;
         let mut scanned = Ok(Scanned::More);
         if values.is_empty() {
@@ -301,12 +308,14 @@ impl ColdStore for Compressed {
                 }
             });
         }
+
         while shown < SCAN_STEP_BYTES
             && let Some((handle, stored)) = values.pop_front()
         {
             *bytes -= stored.len();
             shown += show(handle, &stored);
         }
+
         coder.trim();
         self.backlog.outcome(scanned)
     }

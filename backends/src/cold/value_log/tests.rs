@@ -9,6 +9,7 @@ use dovetail_base::rng::Rng;
 use dovetail_seam::cold::{
     CheckpointEnd, Checkpoints, Handle, Refusal, Scanned, Scanner, StartFrom,
 };
+use dovetail_seam::error::ErrorKind;
 use dovetail_seam::poller::SystemError;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -36,7 +37,7 @@ impl Disk {
         let len = bytes.len().max(usize::try_from(len).unwrap());
         if self
             .capacity
-            .is_some_and(|it| used + len - bytes.len() > it)
+            .is_some_and(|capacity| used + len - bytes.len() > capacity)
         {
             let op = "write";
             let errno = libc::ENOSPC;
@@ -146,7 +147,7 @@ impl Rig {
         self.store.remove(self.values.swap_remove(index).0);
     }
 
-    /// Runs the event loop for some time, and returns the number of its turns.
+    /// Runs the event loop for some time, and returns the number of its iterations.
     fn run_for(&mut self, time: Micros) -> usize {
         let end = self.now.plus(time);
         for iterations in 1..100_000 {
@@ -239,7 +240,7 @@ fn full_disk_is_compacted_with_the_room_of_the_reserve() {
         let Some(Refusal::Failed(error)) = rig.store.refusal() else {
             panic!("the full disk is not reported");
         };
-        assert!(error.0.contains("No space left"), "{error}");
+        assert_eq!(error.kind(), ErrorKind::NoSpace, "{error}");
         assert!(rig.values.len() > 1000);
         // This empties no file, and is too little to start compaction on a disk that has room.
         (0..rig.values.len() / 5).for_each(|_| rig.remove_any());
@@ -256,7 +257,9 @@ fn damage_costs_one_value_and_causes_no_busy_loop() {
         let mut rig = Rig::with_values(LogSizes::TINY, 400);
         rig.disk.borrow_mut().files.get_mut(&FileId(0)).unwrap()[FIRST_VALUE + offset] ^= 1;
         let (damaged, _) = rig.values.remove(0);
-        assert!(rig.scan().unwrap_err().0.starts_with("file 0: "));
+        let error = rig.scan().unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Damaged);
+        assert!(error.message().starts_with("file 0: "));
         // The two records behind the damaged one stay.
         let neighbours: Vec<_> = rig.values.drain(..2).collect();
         (0..390).for_each(|_| rig.remove_any());
@@ -294,7 +297,8 @@ fn a_start_names_the_file_that_is_missing_short_or_foreign() {
             disk.files.retain(|_, bytes| !bytes.is_empty());
         };
         let error = rig.restart(&index, change).unwrap_err();
-        assert!(error.0.starts_with(why), "{error}");
+        assert_eq!(error.kind(), ErrorKind::Damaged, "{error}");
+        assert!(error.message().starts_with(why), "{error}");
     };
     assert_fails("file 0 is missing", &Vec::clear);
     assert_fails("file 0 is too short", &|bytes| bytes.truncate(100));

@@ -57,7 +57,7 @@ pub fn name() -> String {
 /// # Errors
 /// Always: only jemalloc has controls.
 pub fn control(_name: &str, _request: AllocatorRequest) -> Result<AllocatorValue, HostError> {
-    Err(HostError(NEEDS_JEMALLOC.to_owned()))
+    Err(HostError::unsupported(NEEDS_JEMALLOC))
 }
 
 #[cfg(test)]
@@ -90,7 +90,8 @@ mod tests {
     #[test]
     fn what_only_jemalloc_has_names_the_feature() {
         let refused = control("version", AllocatorRequest::Text).unwrap_err();
-        assert!(refused.0.contains("feature 'jemalloc'"));
+        assert_eq!(refused.kind(), dovetail_seam::error::ErrorKind::Unsupported);
+        assert!(refused.message().contains("feature 'jemalloc'"));
         assert!(report().contains("feature 'jemalloc'"));
     }
 }

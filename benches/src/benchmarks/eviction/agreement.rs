@@ -8,9 +8,7 @@ use dovetail_backends::sys::alloc::Account;
 use dovetail_base::{Micros, Now};
 use dovetail_engine::embed::Embedded;
 use dovetail_engine::{EngineOptions, options};
-use dovetail_seam::eviction::{
-    Candidates, EvictionPolicy, Pick, PolicyEntry, PolicyMemory, Scope, Touch,
-};
+use dovetail_seam::eviction::{Candidates, EvictionPolicy, Pick, PolicyEntry, PolicyMemory, Scope};
 use dovetail_seam::host::{AllocatorHost, ConfigHost, ForkHost, LogHost, NetworkHost, ProcessHost};
 use dovetail_seam::log_event::LogEvent;
 
@@ -206,15 +204,7 @@ impl EvictionPolicy for Scale {
     }
 }
 
-static SCALE: [PolicyEntry; 1] = [PolicyEntry {
-    name: "scale",
-    volatile_only: false,
-    touch: Touch::Clock,
-    enters: false,
-    admits: false,
-    weighs: true,
-    open: |_| Box::new(Scale),
-}];
+static SCALE: [PolicyEntry; 1] = [PolicyEntry::new("scale", |_| Box::new(Scale)).weighs()];
 
 #[test]
 fn policy_sees_the_size_of_a_value_of_any_type() {

@@ -15,6 +15,7 @@ use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::{Format, Writer};
 use dovetail_seam::disk::Disk;
+use dovetail_seam::error::SeamError;
 use dovetail_seam::host::{ChildProgress, Host, Output, ProgressReporter};
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{self, Save, SaveKind};
@@ -82,7 +83,7 @@ impl PersistenceState {
                 &format!("{activity} started {how}"),
             ),
             Err(why) => {
-                context.log_failure(failure_text, why);
+                context.log_failure(failure_text, why.message());
                 self.record_failure(purpose, why.clone());
             }
         }
@@ -92,7 +93,7 @@ impl PersistenceState {
         if let Some((event, line)) = self.advance(context.now, context.config) {
             context.log(event, &line);
         }
-        started.map(drop)
+        started.map(drop).map_err(|error| error.to_string())
     }
 
     /// Whether the dataset is empty because of changes, and not because this server has started without data.
@@ -109,17 +110,17 @@ impl PersistenceState {
         &mut self,
         purpose: SaveKind,
         context: &mut SaveContext<'_>,
-    ) -> Result<String, String> {
+    ) -> Result<String, SeamError> {
         match purpose {
             SaveKind::Snapshot => self.snapshot_scheduled = false,
             SaveKind::Base => self.rewrite_scheduled = false,
         }
 
         if let (SaveKind::Base, Some(error)) = (purpose, self.obstacle_to_rewrite()) {
-            return Err(error.to_string());
+            return Err(error.clone().into());
         }
         let save = self.store.begin_save(context.now, purpose);
-        let mut save: Save = save.map_err(|error| error.to_string())?;
+        let mut save: Save = save?;
         debug_assert_eq!(
             save.purpose, purpose,
             "the result would count for the other kind of save"
@@ -179,6 +180,7 @@ impl PersistenceState {
             options.module_caches = Caches::default();
         }
         self.begin_background(None, context, &options)
+            .map_err(|error| error.to_string())
     }
 
     /// Starts to write a file or a snapshot for replicas, in a child or in slices as `snapshot-method` says. Returns who
@@ -188,7 +190,7 @@ impl PersistenceState {
         save: Option<&Save>,
         context: &mut SaveContext<'_>,
         options: &SnapshotOptions,
-    ) -> Result<String, String> {
+    ) -> Result<String, SeamError> {
         let method = match save.map(|save| save.format) {
             None | Some(persistence::Format::Rdb) => context.config.persistence.snapshot_method,
             // An AOF base file made of commands, not RDB, can only be written by a child process.
@@ -209,7 +211,9 @@ impl PersistenceState {
                         self.note_fork(stopped_us);
                         return Ok(self.track(SavedBy::Child(pid), save, context, options));
                     }
-                    Err(refusal) if method == SnapshotMethod::Auto => reason = Some(refusal),
+                    Err(refusal) if method == SnapshotMethod::Auto => {
+                        reason = Some(refusal.to_string());
+                    }
                     Err(refusal) => return Err(refusal),
                 }
                 if let Some(cold) = &options.cold {
@@ -228,7 +232,7 @@ impl PersistenceState {
             Some(save) => {
                 let (writer, packer) = Writer::in_two_steps(options.encoding);
                 let file = self.store.write_in_background(save, Box::new(packer));
-                (writer, Some(file.map_err(|error| error.to_string())?))
+                (writer, Some(file?))
             }
             None => (Writer::new(Pieces::default(), options.encoding), None),
         };
@@ -324,7 +328,7 @@ fn fork(
     save: Option<&Save>,
     context: &mut SaveContext<'_>,
     options: &SnapshotOptions,
-) -> Result<(u64, u32), String> {
+) -> Result<(u64, u32), SeamError> {
     let keyspace = &mut *context.keyspace;
     let functions = context.functions;
     let mut job = |disk: &mut dyn Disk, reporter: &mut dyn ProgressReporter| {
@@ -338,7 +342,7 @@ fn fork(
             SaveKind::Base => reporter.begin_rewrite(),
         }
         let written = write_file(disk, save, keyspace, functions, options, reporter);
-        written.map(drop).map_err(|error| error.to_string())
+        written.map(drop)
     };
 
     let output = match save {
@@ -348,6 +352,5 @@ fn fork(
     if let Some(cold) = &options.cold {
         cold.before_fork();
     }
-    let forked = context.host.fork(&mut job, output);
-    forked.map_err(|refusal| refusal.to_string())
+    context.host.fork(&mut job, output)
 }

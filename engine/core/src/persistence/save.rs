@@ -15,6 +15,7 @@ use dovetail_dataset::keyspace::cold::ColdSnapshot;
 use dovetail_dataset::rdb::{Compression, Format, WriteChecksum, WriteOptions};
 use dovetail_lua::Functions;
 use dovetail_seam::cold::CheckpointEnd;
+use dovetail_seam::error::SeamError;
 use dovetail_seam::host::{ChildEnd, Host, ProgressReporter};
 use dovetail_seam::log_event::{self, LogEvent, LogValue};
 use dovetail_seam::persistence::{Save, SaveKind};
@@ -254,7 +255,7 @@ impl PersistenceState {
             context.keyspace.end_capture();
         }
 
-        let failure = end.failure();
+        let failure = end.failure().map(|error| error.to_string());
         if !running.is_for_replicas() {
             self.record_end(&running, &end, context);
             self.release_obsolete_checkpoint(context.keyspace);
@@ -296,7 +297,7 @@ impl PersistenceState {
         match installed {
             Poll::Pending => None,
             Poll::Ready(Ok(())) => Some(ChildEnd::Done),
-            Poll::Ready(Err(error)) => Some(ChildEnd::Failed(error.to_string())),
+            Poll::Ready(Err(error)) => Some(ChildEnd::Failed(error.into())),
         }
     }
 
@@ -359,7 +360,7 @@ impl PersistenceState {
         &mut self,
         purpose: SaveKind,
         end: &ChildEnd,
-        why: &str,
+        why: &SeamError,
         context: &mut SaveContext<'_>,
     ) {
         if *end == ChildEnd::Killed(SIGNAL_WITHOUT_FAILURE) {
@@ -371,10 +372,10 @@ impl PersistenceState {
                 SaveKind::Snapshot => "Background saving error",
                 SaveKind::Base => "Background AOF rewrite terminated with error",
             };
-            context.log_failure(what, why);
+            context.log_failure(what, why.message());
         }
 
-        self.record_failure(purpose, why.to_owned());
+        self.record_failure(purpose, why.clone());
         if let Some(minutes) = self.minutes_until_next_rewrite(purpose) {
             let line = format!(
                 "Background AOF rewrite has repeatedly failed and triggered the limit, will retry in \
@@ -393,7 +394,7 @@ impl PersistenceState {
         record.cow_bytes = cow_bytes;
     }
 
-    pub(super) fn record_failure(&mut self, purpose: SaveKind, why: String) {
+    pub(super) fn record_failure(&mut self, purpose: SaveKind, why: SeamError) {
         let record = self.history_mut(purpose);
         record.failure = Some(why);
         record.failures_in_a_row = record.failures_in_a_row.saturating_add(1);

@@ -16,11 +16,13 @@ impl LogStore {
     pub(super) fn start_from(&mut self, nonce: u64, from: StartFrom<'_>) -> ColdResult<()> {
         let device = &mut self.device;
         let mut found = BTreeMap::from_iter(device.io.open()?);
+        // The marker file says that a committed checkpoint needs the files in this directory.
         let has_marker = found.remove(&FileId::MARKER).is_some();
+
         let mut index = None;
         match from {
             StartFrom::Empty if has_marker => {
-                return Err(ColdError(format!(
+                return Err(ColdError::invalid(format!(
                     "{} says that its directory has the only copy of the values of a checkpoint. Start with `persistence-backend \
                      checkpoint` and the same `dir` as before, or remove that directory to lose these values",
                     device.io.name(FileId::MARKER)
@@ -36,11 +38,13 @@ impl LogStore {
                 read.compare(&found, has_marker, device)?;
             }
         }
+
         let needed = |id| index.as_ref().is_some_and(|index| index.needs(id));
         for &id in found.keys().filter(|&&id| !needed(id)) {
             device.start(id, Operation::Remove);
         }
         device.finish_all()?;
+
         if let Some(index) = index {
             index.install(&mut self.contents, &found);
             if has_marker {
@@ -82,7 +86,7 @@ impl LogStore {
             let error = self.device.error(id, fault);
             let why = format!("{error}. Checkpoints fail until its values are copied or removed");
             self.contents.appender.close(id, files);
-            files.on_failed_sync(id, ColdError(why));
+            files.on_failed_sync(id, error.wrap(why));
         }
         self.compaction.search_again();
     }
@@ -107,7 +111,7 @@ impl Checkpoints for LogStore {
         self.take_completions();
         self.start_requests();
         let Some(checkpoint) = &self.checkpoint else {
-            return Poll::Ready(Err(ColdError("no checkpoint has begun".to_owned())));
+            return Poll::Ready(Err(ColdError::invalid("no checkpoint has begun")));
         };
         let outcome = checkpoint.outcome.clone();
         outcome.map_or(Poll::Pending, Poll::Ready)

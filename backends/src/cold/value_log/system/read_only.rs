@@ -2,7 +2,7 @@
 
 use super::super::buffer::Buffer;
 use super::super::io::{BlockIo, Completion, FileId, IoResult, Operation, Request};
-use super::folder::{error_at, file_named, name_of};
+use super::folder::{error_at, file_named, io_error_at, locked, name_of};
 use crate::sys::file::{self, Purpose};
 use dovetail_seam::cold::ColdResult;
 use dovetail_seam::poller::SystemError;
@@ -19,10 +19,7 @@ use std::path::{Path, PathBuf};
 pub fn lock_folder(path: &Path) -> ColdResult<Option<File>> {
     match file::open(path, Purpose::Folder) {
         Ok(folder) if file::try_lock(&folder) => Ok(Some(folder)),
-        Ok(_) => Err(error_at(
-            path,
-            "a server uses this directory; stop it first",
-        )),
+        Ok(_) => Err(locked(path, "a server uses this directory; stop it first")),
         Err(fault) if fault.errno == libc::ENOENT => Ok(None),
         Err(fault) => Err(error_at(path, fault)),
     }
@@ -57,12 +54,17 @@ impl ReadOnlyIo {
         folder.join(name_of(file))
     }
 
+    /// Fills `into` from `offset` of a file, or of its copy in memory if the log has changed it.
+    /// Bytes that do not exist read as zeros.
     fn read(&mut self, id: FileId, offset: u64, into: &mut [u8]) -> io::Result<()> {
         into.fill(0);
         if let Some(bytes) = self.changed.get(&id) {
-            let rest = usize::try_from(offset).ok().and_then(|at| bytes.get(at..));
+            let rest = usize::try_from(offset)
+                .ok()
+                .and_then(|start| bytes.get(start..));
             return io::Read::read(&mut rest.unwrap_or_default(), into).map(drop);
         }
+
         let file = match &mut self.open {
             Some((open, file)) if *open == id => file,
             open => match File::open(Self::path_of(&self.folder, id)) {
@@ -70,6 +72,7 @@ impl ReadOnlyIo {
                 file => &mut open.insert((id, file?)).1,
             },
         };
+
         let mut filled = 0;
         while filled < into.len() {
             match file.read_at(&mut into[filled..], offset + filled as u64)? {
@@ -98,16 +101,16 @@ impl BlockIo for ReadOnlyIo {
     fn open(&mut self) -> ColdResult<Vec<(FileId, u64)>> {
         let entries = match fs::read_dir(&self.folder) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries.map_err(|error| error_at(&self.folder, error))?,
+            entries => entries.map_err(|error| io_error_at(&self.folder, error))?,
         };
         let mut found = Vec::new();
         for entry in entries {
-            let entry = entry.map_err(|error| error_at(&self.folder, error))?;
+            let entry = entry.map_err(|error| io_error_at(&self.folder, error))?;
             if let Some(id) = entry.file_name().to_str().and_then(file_named) {
                 // The file is opened, because a missing permission must not look like damage later.
                 let path = entry.path();
                 let data = File::open(&path).and_then(|file| file.metadata());
-                found.push((id, data.map_err(|error| error_at(&path, error))?.len()));
+                found.push((id, data.map_err(|error| io_error_at(&path, error))?.len()));
             }
         }
         Ok(found)
