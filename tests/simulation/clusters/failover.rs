@@ -139,11 +139,11 @@ fn a_restarted_sentinel_does_not_vote_twice_in_an_epoch() {
     let ask = |cluster: &mut Cluster, candidate, epoch| {
         ask_for_vote(cluster, &monitored, candidate, epoch)
     };
-    for (death, epoch) in [(CrashKind::Process, 5), (CrashKind::Power, 15)] {
+    for (crash, epoch) in [(CrashKind::Process, 5), (CrashKind::Power, 15)] {
         let last = i64::try_from(epoch).expect("a small number");
         assert_eq!(ask(&mut cluster, "a", epoch), vote("a", last));
         assert_eq!(ask(&mut cluster, "b", epoch), vote("a", last));
-        cluster.kill(monitored.sentinels[0], death);
+        cluster.kill(monitored.sentinels[0], crash);
         cluster.start(monitored.sentinels[0]);
         assert_eq!(ask(&mut cluster, "b", epoch), vote("*", last));
         assert_eq!(ask(&mut cluster, "b", epoch + 1), vote("b", last + 1));

@@ -73,8 +73,8 @@ fn disturb(cluster: &mut Cluster, monitored: &MonitoredGroup) {
     let sentinel = any(cluster, &monitored.sentinels);
     match cluster.rng().below(13) {
         0..=2 => {
-            let death = draw_crash(cluster, monitored);
-            cluster.kill(server, death);
+            let crash = draw_crash(cluster, monitored);
+            cluster.kill(server, crash);
             // Sometimes restart the server before the sentinels notice the crash.
             if cluster.rng().below(2) == 0 {
                 let span = cluster.rng().below(2 * SECOND.0);

@@ -39,10 +39,10 @@ pub(super) struct Client {
 }
 
 impl Program for Client {
-    fn start(&mut self, birth: StartInfo) -> Box<dyn Machine> {
+    fn start(&mut self, start: StartInfo) -> Box<dyn Machine> {
         Box::new(Running {
             client: self.clone(),
-            rng: Rng::new(birth.seed),
+            rng: Rng::new(start.seed),
             home: None,
             conns: BTreeMap::new(),
             call: None,

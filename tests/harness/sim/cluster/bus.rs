@@ -95,11 +95,11 @@ impl Process {
     pub(super) fn start_bus(
         this: &Rc<RefCell<Self>>,
         settings: Settings,
-        birth: StartInfo,
+        start: StartInfo,
     ) -> ClusterBus {
         let mut process = this.borrow_mut();
         process.has_crashed = false;
-        process.rng = Rng::new(birth.seed);
+        process.rng = Rng::new(start.seed);
         let record = process.read();
         drop(process);
         let parts = BusOptions {
@@ -113,10 +113,10 @@ impl Process {
                 secondary_port: 0,
                 bus_port: BUS_PORT,
             },
-            seed: birth.seed,
+            seed: start.seed,
             tls: false,
         };
-        ClusterBus::new(parts, birth.now)
+        ClusterBus::new(parts, start.now)
     }
 
     pub(super) fn has_crashed(&self) -> bool {
@@ -384,8 +384,8 @@ impl BusProgram {
 }
 
 impl Program for BusProgram {
-    fn start(&mut self, birth: StartInfo) -> Box<dyn Machine> {
-        let bus = Process::start_bus(&self.process, self.settings.clone(), birth);
+    fn start(&mut self, start: StartInfo) -> Box<dyn Machine> {
+        let bus = Process::start_bus(&self.process, self.settings.clone(), start);
         let bus = Rc::new(RefCell::new(bus));
         *self.running.borrow_mut() = Some(Rc::clone(&bus));
         Box::new(WatchedBus {

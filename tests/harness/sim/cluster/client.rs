@@ -72,10 +72,10 @@ pub struct ClientProgram {
 }
 
 impl Program for ClientProgram {
-    fn start(&mut self, birth: StartInfo) -> Box<dyn Machine> {
+    fn start(&mut self, start: StartInfo) -> Box<dyn Machine> {
         Box::new(ClientMachine {
             client: self.clone(),
-            rng: Rng::new(birth.seed),
+            rng: Rng::new(start.seed),
             state: ClientState::Idle,
             due: Micros(0),
             tickets: 0,

@@ -72,7 +72,7 @@ pub struct StartInfo {
 /// A program that a machine runs, and restarts after crashes.
 pub trait Program: std::fmt::Debug {
     /// Starts the program.
-    fn start(&mut self, birth: StartInfo) -> Box<dyn Machine>;
+    fn start(&mut self, start: StartInfo) -> Box<dyn Machine>;
     /// The port that it listens on, if any.
     fn port(&self) -> Option<u16> {
         None
@@ -359,9 +359,9 @@ impl Cluster {
     }
 
     /// Crashes a machine's program.
-    pub fn kill(&mut self, node: NodeId, death: CrashKind) {
-        self.log_event(&format!("{} crashes: {death:?}", self.name(node)));
-        self.nodes[node.0].kill(death);
+    pub fn kill(&mut self, node: NodeId, crash: CrashKind) {
+        self.log_event(&format!("{} crashes: {crash:?}", self.name(node)));
+        self.nodes[node.0].kill(crash);
         self.note_due(node.0);
     }
 

@@ -258,18 +258,18 @@ impl Node {
     }
 
     /// Ends the program, if it runs.
-    pub(super) fn kill(&mut self, death: CrashKind) {
+    pub(super) fn kill(&mut self, crash: CrashKind) {
         let Some(running) = self.running.take() else {
             return;
         };
         running.machine.check();
         self.due = None;
         self.is_frozen = false;
-        match death {
+        match crash {
             CrashKind::Process => self.net.end_process(),
             CrashKind::Power => self.net.set_power(false),
         }
-        self.program.on_end(death);
+        self.program.on_end(crash);
     }
 }
 

@@ -135,9 +135,9 @@ impl SentinelProgram {
 }
 
 impl Program for SentinelProgram {
-    fn start(&mut self, birth: StartInfo) -> Box<dyn Machine> {
+    fn start(&mut self, start: StartInfo) -> Box<dyn Machine> {
         let mut process = self.0.borrow_mut();
-        process.ip = birth.ip;
+        process.ip = start.ip;
         process.has_crashed = false;
         let file = process.read_file();
         drop(process);
@@ -148,11 +148,11 @@ impl Program for SentinelProgram {
             host: Box::new(SimSentinelHost(Rc::clone(&self.0))),
             config: Config::read(&file, &mut |_| false)
                 .expect("a sentinel reads what it has written"),
-            seed: birth.seed,
+            seed: start.seed,
             server,
             identity: ProcessInfo::default(),
         };
-        let sentinel = Sentinel::new(parts, birth.now).expect("it has no rules for users");
+        let sentinel = Sentinel::new(parts, start.now).expect("it has no rules for users");
         Box::new(WatchedSentinel {
             sentinel,
             process: Rc::clone(&self.0),
@@ -171,10 +171,10 @@ impl Program for SentinelProgram {
         self.0.borrow_mut().planned_crash = None;
     }
 
-    fn on_end(&mut self, death: CrashKind) {
+    fn on_end(&mut self, crash: CrashKind) {
         let mut process = self.0.borrow_mut();
         process.planned_crash = None;
-        match death {
+        match crash {
             CrashKind::Process => process.disk.crash_process(),
             CrashKind::Power => process.disk.crash_power(),
         }

@@ -115,8 +115,8 @@ impl ServerProgram {
 }
 
 impl Program for ServerProgram {
-    fn start(&mut self, birth: StartInfo) -> Box<dyn Machine> {
-        let seed = birth.seed;
+    fn start(&mut self, start: StartInfo) -> Box<dyn Machine> {
+        let seed = start.seed;
         let path = Self::config_file();
         let text = self.disk.peek(&path).expect("it is never removed");
         let config = read_config(&text);
@@ -127,7 +127,7 @@ impl Program for ServerProgram {
         });
         self.lives += 1;
         let bus = self.bus.as_ref();
-        let bus = bus.map(|(settings, bus)| Process::start_bus(bus, settings.clone(), birth));
+        let bus = bus.map(|(settings, bus)| Process::start_bus(bus, settings.clone(), start));
         let store =
             |io| Box::new(LogStore::new(Box::new(io), LogSizes::TINY)) as Box<dyn ColdStore>;
         let options = EngineOptions {
@@ -196,12 +196,12 @@ impl Program for ServerProgram {
         lines
     }
 
-    fn on_end(&mut self, death: CrashKind) {
+    fn on_end(&mut self, crash: CrashKind) {
         self.process = None;
         if let Some((_, bus)) = &self.bus {
             bus.borrow_mut().end();
         }
-        match death {
+        match crash {
             CrashKind::Process => self.disk.crash_process(),
             CrashKind::Power => self.disk.crash_power(),
         }
