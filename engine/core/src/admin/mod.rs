@@ -11,7 +11,10 @@ pub(crate) mod info;
 pub(crate) mod lolwut;
 pub(crate) mod misc;
 
-pub(crate) use info::{InfoFields, View, counters, human, ratio};
+pub(crate) use info::{
+    InfoFields, Metric, MetricKind, Sample, SampleValue, View, counter, gauge, human, ratio,
+    samples,
+};
 
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, server_spec};
 use dovetail_command::{Flags, Group};

@@ -1,7 +1,7 @@
 //! The `clients` section of INFO.
 
 use super::pause::PauseScope;
-use crate::admin::{InfoFields, View};
+use crate::admin::{InfoFields, View, gauge};
 use crate::stats::Gauge;
 use dovetail_base::Micros;
 use dovetail_cluster::ClusterBus;
@@ -29,23 +29,29 @@ pub(crate) fn counts(view: &View<'_, '_>, out: &mut InfoFields) {
     let watched: usize = ctx.keyspace.iter().map(|db| db.watched_keys()).sum();
     let waited: usize = ctx.keyspace.iter().map(|db| db.blocking_keys()).sum();
     let replicas = ctx.server.replication.replicas().count();
-    out.put("connected_clients", ctx.server.clients.len() - replicas);
+    out.export(
+        gauge("connected_clients"),
+        ctx.server.clients.len() - replicas,
+    );
     let bus = ctx.server.cluster.as_deref();
     let connections = bus.map_or(0, ClusterBus::connections);
-    out.put("cluster_connections", connections);
+    out.export(gauge("cluster_connections"), connections);
     out.put("maxclients", ctx.config.limits.maxclients);
-    out.put(
-        "client_recent_max_input_buffer",
+    out.export(
+        gauge("client_recent_max_input_buffer").named("client_recent_max_input_buffer_bytes"),
         stats.gauge(Gauge::RecentMaxInput),
     );
-    out.put(
-        "client_recent_max_output_buffer",
+    out.export(
+        gauge("client_recent_max_output_buffer").named("client_recent_max_output_buffer_bytes"),
         stats.gauge(Gauge::RecentMaxOutput),
     );
-    out.put("blocked_clients", view.blocked_clients());
-    out.put("tracking_clients", ctx.server.tracking.clients());
+    out.export(gauge("blocked_clients"), view.blocked_clients());
+    out.export(gauge("tracking_clients"), ctx.server.tracking.clients());
     out.put("pubsub_clients", ctx.server.pubsub.clients());
-    out.put("clients_in_timeout_table", ctx.server.clients.with_timeout);
+    out.export(
+        gauge("clients_in_timeout_table"),
+        ctx.server.clients.with_timeout,
+    );
     out.put("total_watched_keys", watched);
     out.put("total_blocking_keys", waited);
     let dbs = ctx.keyspace.iter();

@@ -9,6 +9,7 @@
 
 pub(crate) mod commands;
 mod fanout;
+pub(crate) mod info;
 mod redirect;
 pub(crate) mod shards;
 mod slot_cleanup;

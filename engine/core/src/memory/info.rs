@@ -1,7 +1,7 @@
 //! The `memory` section of INFO.
 
 use super::commands::Usage;
-use crate::admin::{InfoFields, View, human, ratio};
+use crate::admin::{InfoFields, View, gauge, human, ratio};
 use crate::stats::Gauge;
 
 /// Writes the `memory` section of INFO: memory use by purpose, and the allocator's statistics.
@@ -16,16 +16,34 @@ pub(crate) fn memory(view: &View<'_, '_>, out: &mut InfoFields) {
 fn used(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
     let facts = &view.facts;
     let percent = |part: u64, whole: u64| format!("{:.2}%", 100.0 * ratio(part, whole));
-    out.put_size("used_memory", facts.used_memory);
-    out.put_size("used_memory_rss", facts.rss);
-    out.put_size("used_memory_peak", usage.peak);
+    out.export_size(
+        gauge("used_memory").named("memory_used_bytes"),
+        facts.used_memory,
+    );
+    out.export_size(
+        gauge("used_memory_rss").named("memory_used_rss_bytes"),
+        facts.rss,
+    );
+    out.export_size(
+        gauge("used_memory_peak").named("memory_used_peak_bytes"),
+        usage.peak,
+    );
     let peak_time = view.ctx.server.stats.gauge(Gauge::PeakMemoryUnixSecs);
     out.put("used_memory_peak_time", peak_time);
     let of_peak = percent(facts.used_memory, usage.peak);
     out.put("used_memory_peak_perc", of_peak);
-    out.put("used_memory_overhead", usage.overhead());
-    out.put("used_memory_startup", usage.startup);
-    out.put("used_memory_dataset", usage.dataset());
+    out.export(
+        gauge("used_memory_overhead").named("memory_used_overhead_bytes"),
+        usage.overhead(),
+    );
+    out.export(
+        gauge("used_memory_startup").named("memory_used_startup_bytes"),
+        usage.startup,
+    );
+    out.export(
+        gauge("used_memory_dataset").named("memory_used_dataset_bytes"),
+        usage.dataset(),
+    );
     let of_dataset = percent(usage.dataset(), usage.since_startup());
     out.put("used_memory_dataset_perc", of_dataset);
     out.put_size("total_system_memory", facts.total_system_memory);
@@ -39,17 +57,23 @@ fn scripts(view: &View<'_, '_>, out: &mut InfoFields) {
     let machines = machine + functions.vm_memory() as u64;
     let cache = scripts.cache_memory() as u64;
     let libraries = functions.memory() as u64;
-    out.put("used_memory_lua", machine);
+    out.export(
+        gauge("used_memory_lua").named("memory_used_lua_bytes"),
+        machine,
+    );
     out.put("used_memory_vm_eval", machine);
     out.put("used_memory_lua_human", human(machine));
     out.put("used_memory_scripts_eval", cache);
-    out.put("number_of_cached_scripts", scripts.len());
+    out.export(gauge("number_of_cached_scripts"), scripts.len());
     out.put("number_of_functions", functions.count());
     out.put("number_of_libraries", functions.libraries().len());
     out.put("used_memory_vm_functions", functions.vm_memory());
     out.put_size("used_memory_vm_total", machines);
     out.put("used_memory_functions", libraries);
-    out.put_size("used_memory_scripts", cache + libraries);
+    out.export_size(
+        gauge("used_memory_scripts").named("memory_used_scripts_bytes"),
+        cache + libraries,
+    );
 }
 
 fn allocator(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
@@ -57,33 +81,56 @@ fn allocator(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
     let memory = &view.ctx.config.memory;
     let [allocated, active, resident, muzzy] = usage.allocator;
 
-    out.put_size("maxmemory", memory.maxmemory.bytes);
-    out.put("maxmemory_policy", memory.maxmemory_policy.as_str());
-    out.put("allocator_allocated", allocated);
-    out.put("allocator_active", active);
-    out.put("allocator_resident", resident);
+    out.export_size(
+        gauge("maxmemory").named("memory_max_bytes"),
+        memory.maxmemory.bytes,
+    );
+    out.export_label("maxmemory_policy", memory.maxmemory_policy.as_str());
+    out.export(
+        gauge("allocator_allocated").named("allocator_allocated_bytes"),
+        allocated,
+    );
+    out.export(
+        gauge("allocator_active").named("allocator_active_bytes"),
+        active,
+    );
+    out.export(
+        gauge("allocator_resident").named("allocator_resident_bytes"),
+        resident,
+    );
     out.put("allocator_muzzy", muzzy);
-    let names = [
-        "allocator_frag",
-        "allocator_rss",
-        "rss_overhead",
-        "mem_fragmentation",
-    ];
-    for (name, (ratio, bytes)) in names.iter().zip(usage.excesses(facts.rss)) {
-        out.put(format_args!("{name}_ratio"), format_args!("{ratio:.2}"));
-        out.put(format_args!("{name}_bytes"), bytes);
-    }
+
+    let [frag, rss, overhead, total] = usage.excesses(facts.rss);
+    export_excess("allocator_frag", frag, out);
+    export_excess("allocator_rss", rss, out);
+    let (overhead_ratio, overhead_bytes) = overhead;
+    out.put("rss_overhead_ratio", format_args!("{overhead_ratio:.2}"));
+    out.put("rss_overhead_bytes", overhead_bytes);
+    export_excess("mem_fragmentation", total, out);
+}
+
+/// Exports by how much one measure of memory exceeds another, as a ratio and in bytes.
+fn export_excess(prefix: &str, excess: (f64, i64), out: &mut InfoFields) {
+    let (ratio, bytes) = excess;
+    out.export(
+        gauge(&format!("{prefix}_ratio")),
+        format_args!("{ratio:.2}"),
+    );
+    out.export(gauge(&format!("{prefix}_bytes")), bytes);
 }
 
 fn buffers(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
     let keyspace = &view.ctx.keyspace;
     let stats = &view.ctx.server.stats;
-    out.put("mem_not_counted_for_evict", usage.transient);
+    out.export(
+        gauge("mem_not_counted_for_evict").named("mem_not_counted_for_eviction_bytes"),
+        usage.transient,
+    );
     out.put("mem_replication_backlog", usage.backlog);
     let changes = usage.backlog + usage.replicas;
     out.put("mem_total_replication_buffers", changes);
-    out.put("mem_clients_slaves", usage.replicas);
-    out.put("mem_clients_normal", usage.clients);
+    out.export(gauge("mem_clients_slaves"), usage.replicas);
+    out.export(gauge("mem_clients_normal"), usage.clients);
     out.put("mem_cluster_links", usage.links);
     out.put("mem_aof_buffer", usage.log);
     if keyspace.tier().is_some() {
@@ -92,8 +139,8 @@ fn buffers(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
     }
     out.put("mem_allocator", &view.ctx.server.identity.allocator);
     out.put("mem_overhead_db_hashtable_rehashing", 0);
-    out.put(
-        "active_defrag_running",
+    out.export(
+        gauge("active_defrag_running"),
         stats.gauge(Gauge::DefragCpuPercent),
     );
     out.put("mem_tracked_keys", usage.tracked_keys);
@@ -101,6 +148,6 @@ fn buffers(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
     // `used_memory`.
     out.put("mem_keyspace_idle", keyspace.idle_memory());
     let pending = keyspace.pending_free() + view.ctx.host.lazy_free_pending();
-    out.put("lazyfree_pending_objects", pending);
+    out.export(gauge("lazyfree_pending_objects"), pending);
     out.put("lazyfreed_objects", keyspace.stats.lazily_freed);
 }

@@ -1,12 +1,15 @@
 //! The `persistence` section of INFO.
 
 use super::state::LoadProgress;
-use crate::admin::{InfoFields, View};
+use crate::admin::{InfoFields, Metric, View, gauge};
 
 /// Writes the `persistence` section of INFO: snapshots, the append-only file and loading.
 pub(crate) fn persistence(view: &View<'_, '_>, out: &mut InfoFields) {
     let persistence = &*view.ctx.server.persistence;
-    out.put("loading", u8::from(persistence.load.is_some()));
+    out.export(
+        gauge("loading").named("loading_dump_file"),
+        u8::from(persistence.load.is_some()),
+    );
     out.put("async_loading", u8::from(persistence.is_async_loading));
     child(view, out);
     snapshots(view, out);
@@ -48,15 +51,31 @@ fn snapshots(view: &View<'_, '_>, out: &mut InfoFields) {
     let record = &persistence.snapshots;
     let is_saving = persistence.is_saving_snapshot();
     let unsaved = persistence.unsaved(view.ctx.keyspace.change_count());
-    out.put("rdb_changes_since_last_save", unsaved);
-    out.put("rdb_bgsave_in_progress", u8::from(is_saving));
-    out.put("rdb_last_save_time", record.last_good_unix_secs);
-    out.put("rdb_last_bgsave_status", status(record.failure.is_none()));
-    out.put("rdb_last_bgsave_time_sec", seconds(record.last_secs));
-    out.put("rdb_current_bgsave_time_sec", running_secs(view, is_saving));
+    out.export(gauge("rdb_changes_since_last_save"), unsaved);
+    out.export(gauge("rdb_bgsave_in_progress"), u8::from(is_saving));
+    out.export(
+        gauge("rdb_last_save_time").named("rdb_last_save_timestamp_seconds"),
+        record.last_good_unix_secs,
+    );
+    export_status(
+        gauge("rdb_last_bgsave_status"),
+        record.failure.is_none(),
+        out,
+    );
+    out.export(
+        gauge("rdb_last_bgsave_time_sec").named("rdb_last_bgsave_duration_sec"),
+        seconds(record.last_secs),
+    );
+    out.export(
+        gauge("rdb_current_bgsave_time_sec").named("rdb_current_bgsave_duration_sec"),
+        running_secs(view, is_saving),
+    );
     out.put("rdb_saves", record.count);
     out.put("rdb_saves_consecutive_failures", record.failures_in_a_row);
-    out.put("rdb_last_cow_size", record.cow_bytes);
+    out.export(
+        gauge("rdb_last_cow_size").named("rdb_last_cow_size_bytes"),
+        record.cow_bytes,
+    );
     let keys = persistence.last_load.loaded;
     let expired = persistence.last_load.expired;
     out.put("rdb_last_load_keys_expired", expired);
@@ -67,47 +86,63 @@ fn rewrites(view: &View<'_, '_>, out: &mut InfoFields) {
     let persistence = &*view.ctx.server.persistence;
     let record = &persistence.rewrites;
     let is_rewriting = persistence.is_rewriting();
-    out.put("aof_enabled", u8::from(persistence.keeps_aof()));
+    out.export(gauge("aof_enabled"), u8::from(persistence.keeps_aof()));
     let is_writing_back = persistence.write_back.is_some();
-    out.put(
-        "aof_rewrite_in_progress",
+    out.export(
+        gauge("aof_rewrite_in_progress"),
         u8::from(is_rewriting || is_writing_back),
     );
     // Enabling `appendonly` inside a transaction also schedules a rewrite, which begins at the end of the iteration.
     let is_scheduled = persistence.rewrite_scheduled || persistence.switch_scheduled;
-    out.put(
-        "aof_rewrite_scheduled",
+    out.export(
+        gauge("aof_rewrite_scheduled"),
         u8::from(is_scheduled && !is_writing_back),
     );
-    out.put("aof_last_rewrite_time_sec", seconds(record.last_secs));
+    out.export(
+        gauge("aof_last_rewrite_time_sec").named("aof_last_rewrite_duration_sec"),
+        seconds(record.last_secs),
+    );
     let secs = running_secs(view, is_rewriting);
-    out.put("aof_current_rewrite_time_sec", secs);
-    out.put(
-        "aof_last_bgrewrite_status",
-        status(record.failure.is_none()),
+    out.export(
+        gauge("aof_current_rewrite_time_sec").named("aof_current_rewrite_duration_sec"),
+        secs,
+    );
+    export_status(
+        gauge("aof_last_bgrewrite_status"),
+        record.failure.is_none(),
+        out,
     );
     out.put("aof_rewrites", record.count);
     let failures = record.failures_in_a_row;
     out.put("aof_rewrites_consecutive_failures", failures);
     let is_well = persistence.progress().failure.is_none();
-    out.put("aof_last_write_status", status(is_well));
-    out.put("aof_last_cow_size", record.cow_bytes);
-    out.put("module_fork_in_progress", 0);
-    out.put("module_fork_last_cow_size", 0);
+    export_status(gauge("aof_last_write_status"), is_well, out);
+    out.export(
+        gauge("aof_last_cow_size").named("aof_last_cow_size_bytes"),
+        record.cow_bytes,
+    );
+    out.export(gauge("module_fork_in_progress"), 0);
+    out.export(gauge("module_fork_last_cow_size"), 0);
 }
 
 fn log(view: &View<'_, '_>, out: &mut InfoFields) {
     let persistence = &view.ctx.server.persistence;
     let progress = view.ctx.server.persistence.progress();
-    out.put("aof_current_size", progress.size);
-    out.put("aof_base_size", progress.base_size);
-    out.put(
-        "aof_pending_rewrite",
+    out.export(
+        gauge("aof_current_size").named("aof_current_size_bytes"),
+        progress.size,
+    );
+    out.export(
+        gauge("aof_base_size").named("aof_base_size_bytes"),
+        progress.base_size,
+    );
+    out.export(
+        gauge("aof_pending_rewrite"),
         u8::from(persistence.rewrite_scheduled),
     );
-    out.put("aof_buffer_length", progress.buffered);
-    out.put("aof_pending_bio_fsync", progress.pending_syncs);
-    out.put("aof_delayed_fsync", progress.delayed_fsyncs);
+    out.export(gauge("aof_buffer_length"), progress.buffered);
+    out.export(gauge("aof_pending_bio_fsync"), progress.pending_syncs);
+    out.export(gauge("aof_delayed_fsync"), progress.delayed_fsyncs);
     out.put("aof_longest_delay_usec", progress.longest_write_delay.0);
     out.put("persistence", persistence.name());
 }
@@ -135,8 +170,8 @@ fn running_secs(view: &View<'_, '_>, is_wanted: bool) -> i64 {
     seconds(save.map(|save| view.ctx.now.monotonic.minus(save.since).as_secs()))
 }
 
-const fn status(is_well: bool) -> &'static str {
-    if is_well { "ok" } else { "err" }
+fn export_status(metric: Metric<'_>, is_ok: bool, out: &mut InfoFields) {
+    out.export_status(metric, if is_ok { "ok" } else { "err" }, is_ok);
 }
 
 /// The number of seconds, or -1 for `None`.

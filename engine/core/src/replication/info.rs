@@ -4,7 +4,7 @@ use super::history::ReplicationId;
 use super::primary_state::{Primary, PrimaryConn};
 use super::received_stream::Stream;
 use super::roles::replica_address;
-use crate::admin::{InfoFields, View};
+use crate::admin::{InfoFields, SampleValue, View, gauge};
 
 /// Writes the `replication` section of INFO: the role, the primary, the replicas and their offsets.
 pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
@@ -12,10 +12,10 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
     let config = &view.ctx.config.replication;
     match &replication.primary {
         Some(primary) => {
-            out.put("role", "slave");
+            out.export_label("role", "slave");
             primary_fields(view, primary, out);
         }
-        None => out.put("role", "master"),
+        None => out.export_label("role", "master"),
     }
     replicas(view, out);
     out.put("master_failover_state", replication.failover().name());
@@ -24,10 +24,10 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
     let before = history.previous.unwrap_or((ReplicationId::NONE, 0));
     out.put("master_replid2", before.0);
     let backlog = &replication.backlog;
-    out.put("master_repl_offset", backlog.end());
+    out.export(gauge("master_repl_offset"), backlog.end());
     match history.previous {
-        Some((_, end)) => out.put("second_repl_offset", end + 1),
-        None => out.put("second_repl_offset", -1),
+        Some((_, end)) => out.export(gauge("second_repl_offset"), end + 1),
+        None => out.export(gauge("second_repl_offset"), -1),
     }
     if !replication.ancestors.is_empty() {
         out.put("master_replid_ancestors", replication.ancestors);
@@ -39,12 +39,21 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
         out.put("master_replid_origin", "empty");
     }
     let is_kept = replication.is_streaming;
-    out.put("repl_backlog_active", u8::from(is_kept));
+    out.export(
+        gauge("repl_backlog_active").named("repl_backlog_is_active"),
+        u8::from(is_kept),
+    );
     let size = replication.backlog_bytes(view.ctx.config);
-    out.put("repl_backlog_size", size);
+    out.export(
+        gauge("repl_backlog_size").named("replication_backlog_bytes"),
+        size,
+    );
     let first = if is_kept { backlog.begin() + 1 } else { 0 };
-    out.put("repl_backlog_first_byte_offset", first);
-    out.put("repl_backlog_histlen", backlog.len());
+    out.export(gauge("repl_backlog_first_byte_offset"), first);
+    out.export(
+        gauge("repl_backlog_histlen").named("repl_backlog_history_bytes"),
+        backlog.len(),
+    );
     let links = replication.added_links.iter();
     for status in links.filter_map(|link| link.status()) {
         let rows = replication.replicas.iter();
@@ -75,7 +84,7 @@ fn replicas(view: &View<'_, '_>, out: &mut InfoFields) {
     let replication = &view.ctx.server.replication;
     let config = &view.ctx.config.replication;
     let now = view.ctx.now.monotonic;
-    out.put("connected_slaves", replication.replicas.count());
+    out.export(gauge("connected_slaves"), replication.replicas.count());
     let lag = config.min_replicas_max_lag_secs;
     if config.min_replicas_to_write > 0 && lag > 0 {
         let good = replication.good_replicas(now, lag);
@@ -102,16 +111,32 @@ fn primary_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) 
     let now = view.ctx.now.monotonic;
     let offset = view.ctx.server.replication.backlog.end();
     let is_up = primary.is_online();
-    out.put("master_host", primary.host.to_text());
-    out.put("master_port", primary.port);
-    out.put("master_link_status", if is_up { "up" } else { "down" });
+    let host = primary.host.to_text();
+    let port = primary.port.to_string();
+    let labels = [("master_host", &*host), ("master_port", &*port)];
+
+    out.put("master_host", &host);
+    out.put("master_port", &port);
+    let metric = gauge("master_link_status")
+        .named("master_link_up")
+        .help("Whether the primary sends its changes.");
+    out.export_status(
+        metric.labels(&labels),
+        if is_up { "up" } else { "down" },
+        is_up,
+    );
     let silence = now.minus(primary.last_heard).as_secs().cast_signed();
-    let silence = if is_up { silence } else { -1 };
-    out.put("master_last_io_seconds_ago", silence);
-    out.put("master_sync_in_progress", u8::from(primary.is_syncing()));
+    let metric = gauge("master_last_io_seconds_ago")
+        .help("Time since the primary last sent something; -1 without a connection.");
+    out.export(metric.labels(&labels), if is_up { silence } else { -1 });
+    let metric = gauge("master_sync_in_progress").help("Whether a full resync is in progress.");
+    out.export(metric.labels(&labels), u8::from(primary.is_syncing()));
+
     let unexecuted = primary.stream().map_or(0, Stream::pending_bytes);
     out.put("slave_read_repl_offset", offset + unexecuted as u64);
-    out.put("slave_repl_offset", offset);
+    let metric = gauge("slave_repl_offset").help("The offset of this replica.");
+    out.export(metric.labels(&labels), offset);
+
     if primary.is_syncing() {
         sync_fields(view, primary, out);
     }
@@ -124,9 +149,16 @@ fn primary_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) 
     if let Some(reason) = &primary.stop_reason {
         out.put("replica_stop_reason", reason);
     }
-    out.put("slave_priority", config.replica_priority);
-    out.put("slave_read_only", u8::from(config.replica_read_only));
+
+    out.export(gauge("slave_priority"), config.replica_priority);
+    let read_only = if config.replica_read_only { "1" } else { "0" };
+    out.put("slave_read_only", read_only);
     out.put("replica_announced", u8::from(config.replica_announced));
+
+    let [host, port] = labels;
+    let labels = [host, port, ("read_only", read_only)];
+    let metric = gauge("slave_info").help("The primary of this replica.");
+    out.export_only(metric.labels(&labels), SampleValue::number(1));
 }
 
 fn sync_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) {

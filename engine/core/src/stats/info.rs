@@ -2,7 +2,7 @@
 
 use super::counters::{Counter, Gauge, SlowCalls};
 use super::jobs::Job;
-use crate::admin::{InfoFields, View, ratio};
+use crate::admin::{InfoFields, View, counter, gauge, ratio};
 use crate::pubsub::Topic;
 use dovetail_config::ExpiryCycle;
 use dovetail_dataset::keyspace::Db;
@@ -21,14 +21,23 @@ pub(crate) fn stats(view: &View<'_, '_>, out: &mut InfoFields) {
 fn traffic(view: &View<'_, '_>, out: &mut InfoFields) {
     let stats = &view.ctx.server.stats;
     let kilobytes = |bytes: u64| format!("{:.2}", bytes as f64 / 1024.0);
-    out.put(
-        "total_connections_received",
+    out.export(
+        counter("total_connections_received").named("connections_received_total"),
         stats.counter(Counter::Connections),
     );
-    out.put("total_commands_processed", stats.counter(Counter::Commands));
+    out.export(
+        counter("total_commands_processed").named("commands_processed_total"),
+        stats.counter(Counter::Commands),
+    );
     out.put("instantaneous_ops_per_sec", stats.rates.commands.mean());
-    out.put("total_net_input_bytes", stats.counter(Counter::BytesIn));
-    out.put("total_net_output_bytes", stats.counter(Counter::BytesOut));
+    out.export(
+        counter("total_net_input_bytes").named("net_input_bytes_total"),
+        stats.counter(Counter::BytesIn),
+    );
+    out.export(
+        counter("total_net_output_bytes").named("net_output_bytes_total"),
+        stats.counter(Counter::BytesOut),
+    );
     out.put(
         "total_net_repl_input_bytes",
         stats.counter(Counter::ReplBytesIn),
@@ -49,14 +58,23 @@ fn traffic(view: &View<'_, '_>, out: &mut InfoFields) {
     for (name, rate) in rates {
         out.put(name, kilobytes(rate.mean()));
     }
-    out.put(
-        "rejected_connections",
+    out.export(
+        counter("rejected_connections").named("rejected_connections_total"),
         stats.counter(Counter::RejectedConnections),
     );
     let served = view.ctx.server.replication.resyncs();
-    out.put("sync_full", served.full());
-    out.put("sync_partial_ok", served.partial());
-    out.put("sync_partial_err", served.refused());
+    out.export(
+        gauge("sync_full").named("replica_resyncs_full"),
+        served.full(),
+    );
+    out.export(
+        gauge("sync_partial_ok").named("replica_partial_resync_accepted"),
+        served.partial(),
+    );
+    out.export(
+        gauge("sync_partial_err").named("replica_partial_resync_denied"),
+        served.refused(),
+    );
 }
 
 fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
@@ -64,21 +82,30 @@ fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
     let keyspace = &view.ctx.keyspace.stats;
     out.put("expired_subkeys", keyspace.expired_elements);
     out.put("expired_subkeys_active", keyspace.elements_expired_actively);
-    out.put("expired_keys", keyspace.expired);
+    out.export(
+        counter("expired_keys").named("expired_keys_total"),
+        keyspace.expired,
+    );
     out.put("expired_keys_active", keyspace.expired_actively);
     let backlog = ctx.keyspace.overdue();
     let stats = &ctx.server.stats;
     let stale = stale_percent(view, backlog);
     let millis = |job| stats.job_nanos(job) / 1_000_000;
-    out.put("expired_stale_perc", format_args!("{stale:.2}"));
-    out.put(
-        "expired_time_cap_reached_count",
+    out.export(
+        gauge("expired_stale_perc").named("expired_stale_percentage"),
+        format_args!("{stale:.2}"),
+    );
+    out.export(
+        gauge("expired_time_cap_reached_count").named("expired_time_cap_reached_total"),
         stats.counter(Counter::ExpireTimeCapReached),
     );
     out.put("expire_cycle_cpu_milliseconds", millis(Job::Expiry));
     out.put("expire_backlog", backlog.keys);
     out.put("expire_oldest_overdue_ms", backlog.overdue_ms);
-    out.put("evicted_keys", keyspace.evicted);
+    out.export(
+        counter("evicted_keys").named("evicted_keys_total"),
+        keyspace.evicted,
+    );
     out.put("evicted_clients", stats.counter(Counter::EvictedClients));
     out.put("evicted_scripts", view.ctx.server.scripts.evicted);
     let since = stats.over_limit_since;
@@ -86,10 +113,22 @@ fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
     let total = stats.counter(Counter::OverLimitMicros) + current;
     out.put("total_eviction_exceeded_time", total / 1000);
     out.put("current_eviction_exceeded_time", current / 1000);
-    out.put("keyspace_hits", keyspace.hits);
-    out.put("keyspace_misses", keyspace.misses);
-    out.put("pubsub_channels", ctx.server.pubsub.count(Topic::Channel));
-    out.put("pubsub_patterns", ctx.server.pubsub.count(Topic::Pattern));
+    out.export(
+        counter("keyspace_hits").named("keyspace_hits_total"),
+        keyspace.hits,
+    );
+    out.export(
+        counter("keyspace_misses").named("keyspace_misses_total"),
+        keyspace.misses,
+    );
+    out.export(
+        gauge("pubsub_channels"),
+        ctx.server.pubsub.count(Topic::Channel),
+    );
+    out.export(
+        gauge("pubsub_patterns"),
+        ctx.server.pubsub.count(Topic::Pattern),
+    );
     out.put(
         "pubsubshard_channels",
         ctx.server.pubsub.count(Topic::Shard),
@@ -99,41 +138,68 @@ fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
         view.ctx.server.persistence.last_fork_us(),
     );
     out.put("total_forks", view.ctx.server.persistence.forks());
-    out.put(
-        "migrate_cached_sockets",
+    out.export(
+        gauge("migrate_cached_sockets").named("migrate_cached_sockets_total"),
         stats.gauge(Gauge::MigrateConnections),
     );
-    out.put("slave_expires_tracked_keys", 0);
-    out.put("active_defrag_hits", stats.counter(Counter::DefragHits));
-    out.put("active_defrag_misses", 0);
-    out.put("active_defrag_key_hits", stats.counter(Counter::DefragHits));
-    out.put("active_defrag_key_misses", 0);
+    out.export(gauge("slave_expires_tracked_keys"), 0);
+    out.export(
+        gauge("active_defrag_hits").named("defrag_hits"),
+        stats.counter(Counter::DefragHits),
+    );
+    out.export(gauge("active_defrag_misses").named("defrag_misses"), 0);
+    out.export(
+        gauge("active_defrag_key_hits").named("defrag_key_hits"),
+        stats.counter(Counter::DefragHits),
+    );
+    out.export(
+        gauge("active_defrag_key_misses").named("defrag_key_misses"),
+        0,
+    );
     out.put("total_active_defrag_time", millis(Job::Defrag));
     out.put("current_active_defrag_time", 0);
-    out.put("tracking_total_keys", ctx.server.tracking.read_keys().len());
-    out.put(
-        "tracking_total_items",
+    out.export(
+        gauge("tracking_total_keys"),
+        ctx.server.tracking.read_keys().len(),
+    );
+    out.export(
+        gauge("tracking_total_items"),
         ctx.server.tracking.read_keys().pairs(),
     );
-    out.put(
-        "tracking_total_prefixes",
+    out.export(
+        gauge("tracking_total_prefixes"),
         ctx.server.tracking.broadcasts().len(),
     );
 }
 
 fn replies(view: &View<'_, '_>, out: &mut InfoFields) {
     let stats = &view.ctx.server.stats;
-    out.put(
-        "unexpected_error_replies",
+    out.export(
+        counter("unexpected_error_replies"),
         stats.counter(Counter::FailedChanges),
     );
-    out.put("total_error_replies", stats.counter(Counter::Errors));
-    out.put("dump_payload_sanitizations", 0);
-    out.put("total_reads_processed", stats.counter(Counter::Reads));
-    out.put("total_writes_processed", stats.counter(Counter::Writes));
+    out.export(
+        counter("total_error_replies"),
+        stats.counter(Counter::Errors),
+    );
+    out.export(counter("dump_payload_sanitizations"), 0);
+    out.export(
+        counter("total_reads_processed"),
+        stats.counter(Counter::Reads),
+    );
+    out.export(
+        counter("total_writes_processed"),
+        stats.counter(Counter::Writes),
+    );
     let calls = &stats.loop_counters().calls;
-    out.put("io_threaded_reads_processed", calls.threaded_events);
-    out.put("io_threaded_writes_processed", calls.threaded_replies);
+    out.export(
+        counter("io_threaded_reads_processed"),
+        calls.threaded_events,
+    );
+    out.export(
+        counter("io_threaded_writes_processed"),
+        calls.threaded_replies,
+    );
 }
 
 /// Writes the counters of the event loop and the poller. They mean the same for every kind of poller.

@@ -128,16 +128,6 @@ impl TieredRequests {
     pub(crate) const fn write_failures(&self) -> u64 {
         self.write_failures
     }
-
-    /// The requests with keys that have run.
-    pub(crate) const fn all(&self) -> u64 {
-        self.all
-    }
-
-    /// The requests for which the store has begun to read a value. Each is part of `all` once it has run.
-    pub(crate) const fn misses(&self) -> u64 {
-        self.misses
-    }
 }
 
 #[cfg(test)]

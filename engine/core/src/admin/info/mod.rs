@@ -1,25 +1,29 @@
 //! INFO: metrics about the server, in sections of `field:value` lines.
 //!
-//! Shape: a section is a row of [`SECTIONS`] and a function that writes its fields with `put`. The
-//! metrics of the process are read once per call.
+//! Shape: a section is a row of [`SECTIONS`] and a function that writes its fields to
+//! [`InfoFields`]. The metrics of the process are read once per call.
 //! Source: redis.io/commands/info; field names as Redis 7.2 and Valkey 9 have them.
 
+mod fields;
 mod keysizes;
 mod reports;
 mod server;
+
+pub(crate) use fields::{
+    InfoFields, Metric, MetricKind, Sample, SampleValue, Samples, counter, gauge,
+};
 
 use super::row;
 use crate::ctx::{ServerCtx, ServerSpec};
 use crate::memory::facts;
 use crate::stats::CommandStats;
-use crate::{client, memory, persistence, replication, stats, tiering};
+use crate::{client, cluster, memory, persistence, replication, stats, tiering};
 use dovetail_command::Outcome;
 use dovetail_command::ctx::{ProcessStats, TlsCertificates};
 use dovetail_command::options::{db_indexes, is};
 use dovetail_command::rows::{ANY_STATE, PER_SHARD};
 use dovetail_resp::Args;
 use dovetail_seam::value_type::ModuleValue as _;
-use std::fmt::{Display, Write};
 
 pub(crate) const SPECS: &[ServerSpec] = &[row("info", -1, "1.0.0", ANY_STATE, info)
     .categories(dovetail_command::Categories::DANGEROUS)
@@ -66,29 +70,6 @@ impl<'a, 'c> View<'a, 'c> {
     }
 }
 
-/// The text of INFO while it is being written.
-#[derive(Debug, Default)]
-pub(crate) struct InfoFields(String);
-
-impl InfoFields {
-    fn begin_section(&mut self, title: &str) {
-        let gap = if self.0.is_empty() { "" } else { "\r\n" };
-        self.0.extend([gap, "# ", title, "\r\n"]);
-    }
-
-    /// Adds a line `name:value`.
-    pub(crate) fn put(&mut self, name: impl Display, value: impl Display) {
-        // Writing to a string cannot fail.
-        let _ = write!(self.0, "{name}:{value}\r\n");
-    }
-
-    /// Adds the field `name` with a number of bytes, and the field `name_human` with a form such as `1.50M`.
-    pub(crate) fn put_size(&mut self, name: &str, bytes: u64) {
-        self.put(name, bytes);
-        self.put(format_args!("{name}_human"), human(bytes));
-    }
-}
-
 /// Says which INFO requests include a section.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shown {
@@ -129,7 +110,7 @@ const SECTIONS: &[Section] = &[
     ("Commandstats", Shown::WithAll, stats::info::commandstats),
     ("Errorstats", Shown::ByDefault, stats::info::errorstats),
     ("Latencystats", Shown::WithAll, stats::info::latencystats),
-    ("Cluster", Shown::ByDefault, cluster),
+    ("Cluster", Shown::ByDefault, cluster::info::cluster),
     ("Keyspace", Shown::ByDefault, stats::info::keyspace),
     ("Hotkeys", Shown::ByDefault, stats::info::hotkeys),
     ("TLS", Shown::WithAll, server::tls),
@@ -146,12 +127,12 @@ fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             return Ok(());
         }
     }
-    let mut out = InfoFields(sections(ctx, args, |_| true));
+    let mut out = InfoFields::appending_to(sections(ctx, args, |_| true));
     if let Some(sizes) = sizes {
         out.begin_section("Keysizes");
         sizes.put(&mut out);
     }
-    ctx.reply.verbatim("txt", out.0.as_bytes());
+    ctx.reply.verbatim("txt", out.into_text().as_bytes());
     Ok(())
 }
 
@@ -159,7 +140,7 @@ fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 pub fn sections(ctx: &mut ServerCtx<'_>, args: &Args<'_>, is_offered: fn(&str) -> bool) -> String {
     let has_tier = ctx.keyspace.tier().is_some();
     let view = View::of(ctx);
-    let mut out = InfoFields::default();
+    let mut out = InfoFields::appending_to(String::new());
     for &(title, shown, put) in SECTIONS {
         if is_offered(title) && is_wanted(title, shown, args, has_tier) {
             out.begin_section(title);
@@ -169,11 +150,11 @@ pub fn sections(ctx: &mut ServerCtx<'_>, args: &Args<'_>, is_offered: fn(&str) -
     if is_offered("Modules") {
         reports::put_wanted(view.ctx, args, &mut out);
     }
-    out.0
+    out.into_text()
 }
 
-/// The `name:value` lines of all INFO fields that are available without iterating over clients or keys.
-pub(crate) fn counters(view: &View<'_, '_>) -> String {
+/// The metrics that the sections export. It leaves out what would iterate over clients or keys.
+pub(crate) fn samples(view: &View<'_, '_>) -> Samples {
     let sections = [
         server::server,
         client::info::counts,
@@ -182,13 +163,14 @@ pub(crate) fn counters(view: &View<'_, '_>) -> String {
         stats::info::stats,
         replication::info::replication,
         server::cpu,
-        cluster,
+        cluster::info::cluster,
+        tiering::info::tiered,
     ];
-    let mut fields = InfoFields::default();
-    for put in sections {
-        put(view, &mut fields);
-    }
-    fields.0
+    InfoFields::samples_of(|out| {
+        for section in sections {
+            section(view, out);
+        }
+    })
 }
 
 /// Writes an INFO field for each current problem that needs an operator's attention, the worst first.
@@ -219,22 +201,6 @@ fn modules(view: &View<'_, '_>, out: &mut InfoFields) {
             format_args!("carried_block{index}"),
             format_args!("type={name},version={version},place={place},bytes={bytes}"),
         );
-    }
-}
-
-/// Writes the `cluster` section of INFO: `cluster_enabled`, and the fields of CLUSTER INFO.
-fn cluster(view: &View<'_, '_>, out: &mut InfoFields) {
-    let bus = view.ctx.server.cluster.as_deref();
-    out.put("cluster_enabled", u8::from(bus.is_some()));
-    let Some(bus) = bus else {
-        return;
-    };
-
-    for (name, value) in bus.info_fields() {
-        out.put(name, value);
-    }
-    for (name, value) in crate::cluster::migration_fields(view.ctx) {
-        out.put(format_args!("cluster_slot_migration_{name}"), value);
     }
 }
 

@@ -1,6 +1,6 @@
 //! The `server`, `threads`, `tls` and `cpu` sections of INFO.
 
-use super::{InfoFields, View};
+use super::{InfoFields, SampleValue, View, counter, gauge};
 use crate::stats::Counter;
 
 /// Writes the `server` section of INFO: version, process, uptime and listeners.
@@ -10,34 +10,35 @@ pub(super) fn server(view: &View<'_, '_>, out: &mut InfoFields) {
     let network = &ctx.config.network;
     let identity = ctx.server.identity;
     let uptime = ctx.now.monotonic.minus(stats.started().monotonic).as_secs();
-    out.put("redis_version", ctx.config.process.redis_version);
+    out.export_label("redis_version", ctx.config.process.redis_version);
     out.put("server_name", "dovetail");
     out.put("dovetail_version", env!("CARGO_PKG_VERSION"));
     out.put("redis_git_sha1", "00000000");
     out.put("redis_git_dirty", 0);
-    out.put("redis_build_id", "0");
+    out.export_label("redis_build_id", "0");
     let mode = match ctx.server.cluster.is_some() {
         true => "cluster",
         false if ctx.host.sentinel().is_some() => "sentinel",
         false => "standalone",
     };
-    out.put("redis_mode", mode);
+    out.export_label("redis_mode", mode);
     out.put("server_mode", mode);
-    out.put("os", &identity.os);
+    out.export_label("os", &identity.os);
     out.put("arch_bits", usize::BITS);
     out.put("monotonic_clock", "POSIX clock_gettime");
     out.put("multiplexing_api", stats.poller());
-    out.put("process_id", identity.pid);
+    out.export_label("process_id", identity.pid);
+    out.export_only(gauge("process_id"), SampleValue::number(identity.pid));
     out.put("process_supervised", &identity.supervised);
-    out.put("run_id", &identity.run_id);
+    out.export_label("run_id", &identity.run_id);
     let tls = &ctx.config.tls;
     let port = match network.port {
         0 => tls.tls_port,
         port => port,
     };
-    out.put("tcp_port", port);
+    out.export_label("tcp_port", port);
     out.put("server_time_usec", ctx.now.unix_us);
-    out.put("uptime_in_seconds", uptime);
+    out.export(gauge("uptime_in_seconds"), uptime);
     out.put("uptime_in_days", uptime / 86_400);
     out.put("hz", network.hz);
     out.put("configured_hz", network.hz);
@@ -46,7 +47,7 @@ pub(super) fn server(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("executable", &identity.executable);
     out.put("config_file", &identity.config_file);
     let io_threads = stats.loop_counters().calls.io_threads;
-    out.put("io_threads_active", u8::from(io_threads > 0));
+    out.export(gauge("io_threads_active"), u8::from(io_threads > 0));
     if let Some(ending) = ctx.server.shutdown.pending() {
         let left = ending.deadline().minus(ctx.now.monotonic);
         out.put("shutdown_in_milliseconds", left.as_millis());
@@ -122,7 +123,10 @@ pub(super) fn cpu(view: &View<'_, '_>, out: &mut InfoFields) {
         ("_children", facts.cpu_children),
         ("_main_thread", facts.cpu_main_thread),
     ] {
-        out.put(format!("used_cpu_sys{suffix}"), format!("{system:.6}"));
-        out.put(format!("used_cpu_user{suffix}"), format!("{user:.6}"));
+        for (mode, seconds) in [("sys", system), ("user", user)] {
+            let field = format!("used_cpu_{mode}{suffix}");
+            let name = format!("cpu_{mode}{suffix}_seconds_total");
+            out.export(counter(&field).named(&name), format_args!("{seconds:.6}"));
+        }
     }
 }

@@ -4,8 +4,8 @@
 //! this server. Metrics that redis_exporter lacks have the prefix `dovetail_`.
 //! Source: prometheus.io/docs/instrumenting/exposition_formats
 
-use super::{names, readiness, reports, tiered};
-use crate::admin::{View, counters};
+use super::{readiness, reports};
+use crate::admin::{MetricKind, Sample, SampleValue, View, samples};
 use crate::ctx::ServerCtx;
 use crate::memory::Usage;
 use crate::replication::{Replica, replica_address};
@@ -84,24 +84,25 @@ impl MetricText {
 /// The initial capacity of the document: enough for a server whose clients use thirty different commands.
 const USUAL_BYTES: usize = 48 << 10;
 
-type Fields<'i> = [(&'i str, &'i str)];
-
+/// Returns the text of `/metrics`.
 pub(super) fn write(ctx: &mut ServerCtx<'_>) -> String {
     let view = View::of(ctx);
     let mut out = MetricText::default();
     out.text.reserve(USUAL_BYTES);
     out.gauge("redis_up", "Whether the server answers.", 1);
-    let info = counters(&view);
-    let info = info.lines().filter_map(|line| line.split_once(':'));
-    let info: Vec<_> = info.collect();
-    named_fields(&info, &mut out);
-    identity(&view, &info, &mut out);
+
+    let declared = samples(&view);
+    for sample in &declared.metrics {
+        declared_metric(sample, &mut out);
+    }
+    identity(&view, declared.instance_labels, &mut out);
+
+    // INFO has no single field for each of the remaining metrics.
     databases(&view, &mut out);
     commands(&view, &mut out);
     errors(&view, &mut out);
     slow_events(&view, &mut out);
     replicas(&view, &mut out);
-    primary(&view, &info, &mut out);
     own(&view, &mut out);
     tiering(view.ctx, &mut out);
     for report in reports(view.ctx) {
@@ -110,51 +111,39 @@ pub(super) fn write(ctx: &mut ServerCtx<'_>) -> String {
     out.text
 }
 
-/// Writes the metrics that come directly from a numeric field of INFO.
-fn named_fields(info: &Fields<'_>, out: &mut MetricText) {
-    for &(field, value) in info {
-        let Some(row) = names::find(field) else {
-            continue;
-        };
-        let name = format!("redis_{}", row.metric);
-        let help = format!("The field {field} of INFO.");
-        out.metric(&name, row.kind, &help);
-        let value = match value {
-            "ok" => "1",
-            "err" | "fail" => "0",
-            number => number,
-        };
-        debug_assert!(
-            value.parse::<f64>().is_ok(),
-            "{field} is no number: {value}"
-        );
-        out.sample(&[], value);
-    }
+/// Writes a metric that a section of INFO has declared.
+fn declared_metric(sample: &Sample, out: &mut MetricText) {
+    let (unit, value) = match &sample.value {
+        SampleValue::Number(digits) => ("", digits.clone()),
+        SampleValue::Micros(micros) => ("_seconds", seconds(*micros)),
+    };
+    let (kind, suffix) = match sample.kind {
+        MetricKind::Counter => ("counter", "_total"),
+        MetricKind::Gauge => ("gauge", ""),
+    };
+    // The names of redis_exporter follow no rule, so their declarations spell them out.
+    let name = if sample.is_own {
+        format!("dovetail_{}{unit}{suffix}", sample.name)
+    } else {
+        format!("redis_{}", sample.name)
+    };
+
+    out.metric(&name, kind, &sample.help);
+    out.sample(&borrowed(&sample.labels), value);
 }
 
-/// The value of a field; empty if there is none.
-fn field<'i>(info: &Fields<'i>, name: &str) -> &'i str {
-    let found = info.iter().find(|(field, _)| *field == name);
-    found.map_or("", |(_, value)| value)
+fn borrowed<'a>(labels: &'a [(&str, String)]) -> Vec<Label<'a>> {
+    labels.iter().map(|(name, text)| (*name, &**text)).collect()
 }
 
-fn identity(view: &View<'_, '_>, info: &Fields<'_>, out: &mut MetricText) {
+/// Writes `redis_instance_info` with `labels`, the start time, a few directives and the fork time.
+fn identity(view: &View<'_, '_>, mut labels: Vec<(&str, String)>, out: &mut MetricText) {
     let ctx = view.ctx;
-    let labels = [
-        "maxmemory_policy",
-        "os",
-        "process_id",
-        "redis_build_id",
-        "redis_mode",
-        "redis_version",
-        "role",
-        "run_id",
-        "tcp_port",
-    ];
-    let labels = labels.map(|name| (name, field(info, name)));
+    labels.sort_unstable();
     let help = "The version, the role and the process of this server.";
     out.metric("redis_instance_info", "gauge", help);
-    out.sample(&labels, 1);
+    out.sample(&borrowed(&labels), 1);
+
     let started = ctx.server.stats.started().unix_secs();
     let help = "When the server started, in unix time.";
     out.gauge("redis_start_time_seconds", help, started);
@@ -389,34 +378,6 @@ fn replicas(view: &View<'_, '_>, out: &mut MetricText) {
     });
 }
 
-/// On a replica, writes the metrics about the connection to its primary.
-fn primary(view: &View<'_, '_>, info: &Fields<'_>, out: &mut MetricText) {
-    if view.ctx.server.replication.primary().is_none() {
-        return;
-    }
-    let labels = ["master_host", "master_port"].map(|name| (name, field(info, name)));
-    let mut gauge = |name, help, value: &str| {
-        out.metric(name, "gauge", help);
-        out.sample(&labels, value);
-    };
-    let is_up = field(info, "master_link_status") == "up";
-    let help = "Whether the primary sends its changes.";
-    gauge("redis_master_link_up", help, if is_up { "1" } else { "0" });
-    let help = "Time since the primary last sent something; -1 without a connection.";
-    let silence = field(info, "master_last_io_seconds_ago");
-    gauge("redis_master_last_io_seconds_ago", help, silence);
-    let help = "Whether a full resync is in progress.";
-    let is_syncing = field(info, "master_sync_in_progress");
-    gauge("redis_master_sync_in_progress", help, is_syncing);
-    let help = "The offset of this replica.";
-    let offset = field(info, "slave_repl_offset");
-    gauge("redis_slave_repl_offset", help, offset);
-    let [host, port] = labels;
-    let read_only = ("read_only", field(info, "slave_read_only"));
-    out.metric("redis_slave_info", "gauge", "The primary of this replica.");
-    out.sample(&[host, port, read_only], 1);
-}
-
 /// Writes the metrics with the prefix `dovetail_`, which Redis does not have.
 fn own(view: &View<'_, '_>, out: &mut MetricText) {
     let ctx = view.ctx;
@@ -464,7 +425,7 @@ fn own(view: &View<'_, '_>, out: &mut MetricText) {
     certificates(view, out);
 }
 
-/// Writes the metrics with the prefix `dovetail_tiered_`, if the server has a store for cold values.
+/// Writes the name and the state of the store for cold values, if the server has one.
 fn tiering(ctx: &ServerCtx<'_>, out: &mut MetricText) {
     let Some(tier) = ctx.keyspace.tier() else {
         return;
@@ -478,18 +439,6 @@ fn tiering(ctx: &ServerCtx<'_>, out: &mut MetricText) {
     out.metric("dovetail_tiered_state", "gauge", help);
     for name in STATES {
         out.sample(&[("state", name)], u8::from(name == state(tier)));
-    }
-    let in_base_unit = |name: &str, value: u64| match name.strip_suffix("_us") {
-        Some(name) => (format!("dovetail_tiered_{name}_seconds"), seconds(value)),
-        None => (format!("dovetail_tiered_{name}"), value.to_string()),
-    };
-    for (name, value, help) in tiered::gauges(ctx, tier) {
-        let (name, value) = in_base_unit(name, value);
-        out.gauge(&name, help, value);
-    }
-    for (name, value, help) in tiered::counters(ctx, tier) {
-        let (name, value) = in_base_unit(name, value);
-        out.counter(&(name + "_total"), help, value);
     }
 }
 

@@ -7,10 +7,8 @@
 
 mod json;
 mod metrics;
-mod names;
 mod overview;
 mod readiness;
-mod tiered;
 
 use super::endpoint::{Content, HttpEndpoint};
 use crate::ctx::ServerCtx;

@@ -2,14 +2,13 @@
 //! differences.
 
 use super::json::JsonText;
-use super::tiered::{counters, gauges};
 use super::{readiness, reports};
-use crate::admin::View;
+use crate::admin::{InfoFields, SampleValue, View};
 use crate::ctx::ServerCtx;
 use crate::memory::Usage;
 use crate::replication::replica_address;
 use crate::stats::{Counter, SlowEntry};
-use crate::tiering::state;
+use crate::tiering::{info::tiered, state};
 use dovetail_command::module::report::Unit;
 use dovetail_resp::OwnedArgs;
 
@@ -29,7 +28,7 @@ pub(super) fn write(ctx: &mut ServerCtx<'_>) -> String {
     totals(&view, &mut json);
     clients(&view, &mut json);
     memory(&view, excess, &mut json);
-    tiering(view.ctx, &mut json);
+    tiering(&view, &mut json);
     modules(view.ctx, &mut json);
     databases(&view, &mut json);
     commands(&view, &mut json);
@@ -142,15 +141,20 @@ fn memory(view: &View<'_, '_>, excess: u64, json: &mut JsonText) {
 }
 
 /// Writes the metrics of tiering; nothing if the server has no store for cold values.
-fn tiering(ctx: &ServerCtx<'_>, json: &mut JsonText) {
+fn tiering(view: &View<'_, '_>, json: &mut JsonText) {
+    let ctx = view.ctx;
     let Some(tier) = ctx.keyspace.tier() else {
         return;
     };
     json.name("tiered").open('{');
     json.name("store").text(ctx.config.tiered.store.as_str());
     json.name("state").text(state(tier));
-    for (name, value, _) in gauges(ctx, tier).into_iter().chain(counters(ctx, tier)) {
-        json.name(name).value(value);
+    for sample in InfoFields::samples_of(|out| tiered(view, out)).metrics {
+        let name = sample.name.trim_start_matches("tiered_");
+        match sample.value {
+            SampleValue::Number(digits) => json.name(name).value(digits),
+            SampleValue::Micros(micros) => json.name(&format!("{name}_us")).value(micros),
+        };
     }
     json.close('}');
 }
