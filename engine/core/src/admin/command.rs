@@ -91,8 +91,8 @@ fn afford_descriptions(ctx: &ServerCtx<'_>, args: &Args<'_>, rows: &[CommandId])
 fn getkeys(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let request = request(args);
     let (_, keys) = keys(ctx.commands, &request.args())?;
-    let words = keys.iter().map(|key| request.args().get(key.index));
-    ctx.reply.bulks(words);
+    let key_names = keys.iter().map(|key| request.args().get(key.index));
+    ctx.reply.bulks(key_names);
     Ok(())
 }
 
@@ -120,6 +120,7 @@ fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         }
         return Ok(());
     }
+
     let found: Vec<_> = args
         .iter_from(2)
         .map(|name| ctx.commands.find_full(name))
@@ -129,6 +130,7 @@ fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         args,
         &found.iter().flatten().copied().collect::<Vec<_>>(),
     )?;
+
     ctx.reply.array(found.len());
     for id in found {
         match id {
@@ -139,18 +141,21 @@ fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// COMMAND LIST [FILTERBY MODULE name | ACLCAT category | PATTERN pattern]: lists command names.
 fn list(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let what = args.try_get(4).unwrap_or_default();
+    let filter_value = args.try_get(4).unwrap_or_default();
     let is_wanted: Filter = match args.len() {
         2 => |_, _| true,
         5 if is(args.get(2), "filterby") => choice(args.get(3), FILTERS).ok_or(CmdError::Syntax)?,
         _ => return Err(CmdError::Syntax),
     };
+
     // The names of commands are short, so a pattern is read a few times for each.
     let row_count = ctx.commands.rows().count();
-    ctx.afford(args, (row_count * what.len()) as u64 * 4, 0)?;
+    ctx.afford(args, (row_count * filter_value.len()) as u64 * 4, 0)?;
+
     let rows = ctx.commands.rows().map(|(_, row)| row);
-    let rows = rows.filter(|row| !row.current_name.is_empty() && is_wanted(row, what));
+    let rows = rows.filter(|row| !row.current_name.is_empty() && is_wanted(row, filter_value));
     let names: Vec<&str> = rows.map(|row| &*row.full_name).collect();
     ctx.reply.bulks(names);
     Ok(())
@@ -161,13 +166,16 @@ type Filter = fn(&Row, &[u8]) -> bool;
 
 const FILTERS: &[(&str, Filter)] = &[
     ("module", |row, name| {
-        row.module.is_some_and(|it| is(name, it.name))
+        row.module.is_some_and(|module| is(name, module.name))
     }),
     ("pattern", |row, pattern| {
         glob::matches(pattern, row.full_name.as_bytes(), CaseFold::Insensitive)
     }),
     ("aclcat", |row, name| {
-        row.spec.all_categories().names().any(|it| is(name, it))
+        row.spec
+            .all_categories()
+            .names()
+            .any(|category| is(name, category))
     }),
 ];
 
@@ -186,12 +194,14 @@ fn keys(
     let unknown = |_| CmdError::fixed("ERR Invalid command specified");
     let row = commands.row(commands.resolve(request).map_err(unknown)?);
     let spec = row.spec;
+
     if !spec.keys.iter().any(Keys::are_real) {
         return refuse("ERR The command has no key arguments");
     }
     if !spec.accepts(request) {
         return refuse("ERR Invalid number of arguments specified for command");
     }
+
     let keys = keys_of(spec, request).unwrap_or_default();
     debug_assert!(
         keys.iter().all(|key| key.index < request.len()),
@@ -208,15 +218,18 @@ fn keys(
 fn describe(reply: &mut Reply<'_>, commands: &CommandTable, id: CommandId) {
     let row = commands.row(id);
     let spec = row.spec;
+
     reply.array(10);
     reply.bulk(row.full_name.as_bytes());
     reply.integer(i64::from(spec.arity));
     let flags = row.flags.without(Flags::MAY_REPLICATE).names();
     write_words(reply, flags.chain(row.module.map(|_| "module")), "");
+
     let (first, last, step) = legacy_range(spec).unwrap_or_default();
     reply.integer(first);
     reply.integer(last);
     reply.integer(step);
+
     write_words(reply, spec.all_categories().names(), "@");
     reply.set(spec.tips.len());
     for tip in spec.tips {
@@ -226,6 +239,7 @@ fn describe(reply: &mut Reply<'_>, commands: &CommandTable, id: CommandId) {
     for keys in spec.keys {
         describe_keys(reply, keys);
     }
+
     match row.subcommands.len() {
         0 => reply.set(0),
         several => reply.array(several),
@@ -243,26 +257,29 @@ fn write_words<'n>(reply: &mut Reply<'_>, names: impl Iterator<Item = &'n str>, 
     }
 }
 
+/// Writes one key specification: its flags, where the search for keys begins, and how it goes on.
 fn describe_keys(reply: &mut Reply<'_>, keys: &Keys) {
     reply.map(if keys.notes.is_empty() { 3 } else { 4 });
     if !keys.notes.is_empty() {
         reply.field("notes").bulk(keys.notes.as_bytes());
     }
     write_words(reply.field("flags"), keys.flags.names(), "");
+
     reply.bulk(b"begin_search");
     match keys.begin {
         Begin::Index(index) => write_method(reply, "index", &["index"], &[index.into()]),
-        Begin::Keyword(word, from) => {
+        Begin::Keyword(keyword, from) => {
             head_of_method(reply, "keyword", 2);
-            reply.field("keyword").bulk(word.as_bytes());
+            reply.field("keyword").bulk(keyword.as_bytes());
             reply.field("startfrom").integer(i64::from(from));
         }
         Begin::HiddenKeyword(..) | Begin::Unknown => write_method(reply, "unknown", &[], &[]),
     }
+
     reply.bulk(b"find_keys");
-    let is_untold = matches!(keys.begin, Begin::HiddenKeyword(..));
+    let is_hidden = matches!(keys.begin, Begin::HiddenKeyword(..));
     match keys.find {
-        _ if is_untold => write_method(reply, "unknown", &[], &[]),
+        _ if is_hidden => write_method(reply, "unknown", &[], &[]),
         Find::Range { last, step, limit } => {
             let numbers = [last.into(), step.into(), limit.into()];
             write_method(reply, "range", &["lastkey", "keystep", "limit"], &numbers);

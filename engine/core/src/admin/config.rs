@@ -57,13 +57,15 @@ pub(crate) const SPECS: &[ServerSpec] = &[container("config", Group::Server, "2.
             ),
     ])];
 
-/// The patterns of CONFIG GET or INFO, if the budget pays for matching them with the names of all directives.
+/// Returns the patterns of CONFIG GET or CONFIG INFO. Fails if matching them against the names of
+/// all directives exceeds the work budget of the request.
 fn afford_patterns<'a>(ctx: &ServerCtx<'_>, args: &Args<'a>) -> Result<Vec<&'a [u8]>, CmdError> {
     let budget = ctx.budget(args);
     let names = || dovetail_config::all().flat_map(Directive::names);
-    for (index, pattern) in args.iter_from(2).filter(|it| is_pattern(it)).enumerate() {
+    for (index, pattern) in args.iter_from(2).filter(|arg| is_pattern(arg)).enumerate() {
         for name in names() {
-            // The names are input, so that a few usual patterns work under any limit.
+            // Count the names as input, which raises the budget: a few ordinary patterns then work
+            // under any limit.
             if index == 0 {
                 budget.add_input(ELEMENT_BYTES + name.len() as u64);
             }
@@ -78,7 +80,11 @@ fn afford_patterns<'a>(ctx: &ServerCtx<'_>, args: &Args<'a>) -> Result<Vec<&'a [
 fn get(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let patterns = afford_patterns(ctx, args)?;
     let found = ctx.config.get(&patterns);
-    let is_unique = |at: usize| found[at + 1..].iter().all(|other| other.0 != found[at].0);
+    let is_unique = |index: usize| {
+        found[index + 1..]
+            .iter()
+            .all(|other| other.0 != found[index].0)
+    };
     debug_assert!(
         (0..found.len()).all(is_unique),
         "a directive is in the map twice"
@@ -97,10 +103,11 @@ fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let patterns = afford_patterns(ctx, args)?;
     let mut rows: Vec<&Directive> = Vec::new();
     for (_, row) in matching(&patterns) {
-        if rows.iter().all(|known| known.name != row.name) {
+        if rows.iter().all(|listed| listed.name != row.name) {
             rows.push(row);
         }
     }
+
     ctx.reply.array(rows.len());
     for row in rows {
         let (kind, values, range) = syntax_of(&row.kind, ctx.config);
@@ -229,16 +236,20 @@ pub(crate) fn follow_config(ctx: &mut ServerCtx<'_>) {
     stats::follow_config(ctx);
 }
 
-/// Effects: the new values are applied before the reply. If one of them fails, all values are reverted.
+/// CONFIG SET parameter value [parameter value ...]: applies the new values before the reply. If
+/// one of them fails, all values are reverted.
 fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if !args.len().is_multiple_of(2) {
         return Err(CmdError::Syntax);
     }
     let argv: Vec<&[u8]> = args.iter_from(2).collect();
     let pairs: Vec<(&[u8], &[u8])> = argv.chunks(2).map(|pair| (pair[0], pair[1])).collect();
+
     let locality = super::locality(ctx);
     let refused = |error: SetError| CmdError::text(format!("ERR {error}"));
     let changes = ctx.config.set(&pairs, locality).map_err(refused)?;
+
+    // The new values are in the configuration now, so each refusal must revert them.
     let persistence = &ctx.server.persistence;
     if changes.mention(Apply::Storage)
         && (persistence.is_loading() || persistence.is_async_loading())
@@ -251,6 +262,7 @@ fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         changes.revert(ctx.config);
         return Err(refused(SetError::refused(name, why)));
     }
+
     // Setting the name of a certificate file again asks the server to read the file again.
     if !changes.is_empty() || changes.mention(Apply::Certificates) {
         apply(ctx, &changes).map_err(refused)?;
@@ -266,13 +278,14 @@ fn apply(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result<(), SetError> {
         let Err(error) = feature(ctx, changes) else {
             continue;
         };
+
         changes.revert(ctx.config);
         // The feature that has failed may have applied some of its values.
         for feature in &FEATURES[..=index] {
             // The same error again, such as for a certificate file that has not changed, says nothing new.
-            if let Err(again) = feature(ctx, changes)
-                && again != error
-                && let SetError::Failed { reason, .. } = again
+            if let Err(restore_error) = feature(ctx, changes)
+                && restore_error != error
+                && let SetError::Failed { reason, .. } = restore_error
             {
                 let line = format!("Cannot restore the old configuration: {reason}");
                 ctx.host.log(log_event::CONFIG_RESTORE_FAILED, &line);

@@ -35,10 +35,10 @@ impl CommandSink for ValueDigest<'_> {
         self.order = command.order;
     }
 
-    fn element(&mut self, words: &[Arg<'_>]) {
+    fn element(&mut self, args: &[Arg<'_>]) {
         let mut sha = Sha1::new();
-        for word in words {
-            match word {
+        for arg in args {
+            match arg {
                 Arg::Item(item) => with_text(*item, |text| feed(&mut sha, text)),
                 // Adding 0.0 turns -0 into 0: both are the same score.
                 Arg::Score(score) => feed(&mut sha, &(score + 0.0).to_le_bytes()),
@@ -53,8 +53,8 @@ impl CommandSink for ValueDigest<'_> {
         }
     }
 
-    fn command(&mut self, words: &[Arg<'_>]) {
-        self.element(words);
+    fn command(&mut self, args: &[Arg<'_>]) {
+        self.element(args);
     }
 
     fn read_page(&mut self, page: &Page) -> Option<Vec<u8>> {
@@ -68,10 +68,10 @@ impl CommandSink for ValueDigest<'_> {
         });
     }
 
-    fn expire_time(&mut self, command: ExpireTimeCommand, at: u64, element: Item<'_>) {
+    fn expire_time(&mut self, command: ExpireTimeCommand, expire_time: u64, element: Item<'_>) {
         let mut sha = Sha1::new();
         feed(&mut sha, command.name.as_bytes());
-        feed(&mut sha, &at.to_le_bytes());
+        feed(&mut sha, &expire_time.to_le_bytes());
         with_text(element, |text| feed(&mut sha, text));
         add(&mut self.unordered, sha.digest().bytes());
     }
@@ -86,18 +86,22 @@ fn feed(sha: &mut Sha1, part: &[u8]) {
 /// Computes one digest over the parts in `prefix`, the value of `entry` and its expire time.
 fn digest(prefix: &[&[u8]], entry: Entry<'_>, pages: Option<&mut ColdPageReader>) -> Digest {
     let mut sha = Sha1::new();
-    prefix.iter().for_each(|part| feed(&mut sha, part));
+    for part in prefix {
+        feed(&mut sha, part);
+    }
     let mut value = ValueDigest {
         sha,
         unordered: Digest::default(),
         order: Order::Kept,
         pages,
     };
+
     match kind_of(entry) {
         // The commands of a module value may depend on its history; its own digest does not.
         Kind::Module => value.restore(entry),
         _ => commands_of(entry, &mut value),
     }
+
     let mut sha = value.sha;
     sha.update(&value.unordered);
     feed(&mut sha, &entry.expire_time().unwrap_or(0).to_le_bytes());
@@ -110,13 +114,13 @@ pub(super) fn of_value(
     prefix: &[&[u8]],
     entry: Entry<'_>,
 ) -> Result<Digest, CmdError> {
-    let is_paged = paged_value(entry).is_some_and(|it| !matches!(it, Value::Module(_)));
-    let Some(tier) = keyspace.tier().filter(|_| is_paged) else {
-        return with_value(keyspace, entry, |entry| digest(prefix, entry, None));
-    };
-    let mut pages = ColdPageReader::new(tier);
-    let digest = digest(prefix, entry, Some(&mut pages));
-    pages.outcome(entry.key()).map(|()| digest)
+    let is_paged = paged_value(entry).is_some_and(|value| !matches!(value, Value::Module(_)));
+    if is_paged && let Some(tier) = keyspace.tier() {
+        let mut pages = ColdPageReader::new(tier);
+        let digest = digest(prefix, entry, Some(&mut pages));
+        return pages.outcome(entry.key()).map(|()| digest);
+    }
+    with_value(keyspace, entry, |entry| digest(prefix, entry, None))
 }
 
 /// The digest of all keys of all databases.
@@ -138,7 +142,10 @@ pub(super) fn of_all(keyspace: &Keyspace) -> Result<Digest, CmdError> {
             }
         }
     }
-    failure.map_or(Ok(sum), Err)
+    match failure {
+        Some(error) => Err(error),
+        None => Ok(sum),
+    }
 }
 
 /// The digest as 40 hex digits.

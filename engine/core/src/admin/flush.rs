@@ -51,7 +51,8 @@ fn dbsize(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The target of a slot migration may still take over with its copies of the keys.
+/// Refuses a flush while the target of a slot migration may still take over with its copies of the
+/// keys, which would bring them back.
 fn refuse_if_keys_may_return(ctx: &ServerCtx<'_>) -> Outcome {
     if ctx.replays_records() {
         return Ok(());
@@ -90,16 +91,19 @@ fn flushdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// SWAPDB index1 index2: swaps the contents of two databases.
 fn swapdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.server.cluster.is_some() {
         return refuse("ERR SWAPDB is not allowed in cluster mode");
     }
     ctx.server.stats.count_incompatible();
+
     let first = parse_as(args.get(1)).ok_or("ERR invalid first DB index")?;
     let second = parse_as(args.get(2)).ok_or("ERR invalid second DB index")?;
-    let known = |number: i32| existing_db(ctx, number.into()).ok_or(CmdError::DbOutOfRange);
-    let first = known(first)?;
-    let second = known(second)?;
+    let db_index = |number: i32| existing_db(ctx, number.into()).ok_or(CmdError::DbOutOfRange);
+    let first = db_index(first)?;
+    let second = db_index(second)?;
+
     let len = |keyspace: &Keyspace, db| keyspace.peek_db(db).len();
     let lens = (len(ctx.keyspace, first), len(ctx.keyspace, second));
     ctx.keyspace.swap(first, second);
@@ -108,6 +112,8 @@ fn swapdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         lens,
         "the numbers of keys"
     );
+
+    // The state of modules belongs to database 0, which now has other keys.
     if (first == DbIndex(0)) != (second == DbIndex(0)) {
         let blocks = ctx.modules.blocks(ctx.keyspace);
         ctx.keyspace.set_module_blocks(blocks);

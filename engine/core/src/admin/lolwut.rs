@@ -23,8 +23,8 @@ const JOINTS: usize = 3;
 
 /// The arguments that control the drawings of Redis are ignored.
 fn lolwut(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    if let (Some(word), Some(version)) = (args.try_get(1), args.try_get(2))
-        && is(word, "version")
+    if let (Some(option), Some(version)) = (args.try_get(1), args.try_get(2))
+        && is(option, "version")
     {
         integer(version)?;
     }
@@ -51,17 +51,17 @@ fn drawing(rng: &mut Rng) -> String {
 /// Picks random columns for the slanted edges of one dovetail joint, measured on its middle row.
 fn edges(rng: &mut Rng) -> Vec<usize> {
     let mut edges = Vec::new();
-    let mut at = 0;
+    let mut column = 0;
     loop {
-        at += 7 + usize::try_from(rng.below(6)).unwrap_or(0);
-        if at + HEIGHT >= WIDTH {
+        column += 7 + usize::try_from(rng.below(6)).unwrap_or(0);
+        if column + HEIGHT >= WIDTH {
             return edges;
         }
         debug_assert!(
-            edges.last().is_none_or(|last| last + HEIGHT < at),
+            edges.last().is_none_or(|last| last + HEIGHT < column),
             "two slanted edges would cross"
         );
-        edges.push(at);
+        edges.push(column);
     }
 }
 
@@ -72,11 +72,11 @@ fn wood(edges: &[usize], row: usize, column: usize) -> char {
         // The edges of a tail lean outwards, alternating to the right and to the left.
         let leans_right = index % 2 == 0;
         let lean = if leans_right { row } else { HEIGHT - 1 - row };
-        let at = edge + lean - HEIGHT / 2;
-        if column == at {
+        let edge_column = edge + lean - HEIGHT / 2;
+        if column == edge_column {
             return if leans_right { '\\' } else { '/' };
         }
-        if column > at {
+        if column > edge_column {
             is_tail = !is_tail;
         }
     }

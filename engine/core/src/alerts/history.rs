@@ -13,7 +13,7 @@ const RECENT: usize = 60;
 /// A problem that exists now and that an operator should look at.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Alert {
-    /// Its name, which never changes, because alerts use it.
+    /// Its name, which never changes, because alerting rules use it.
     pub(crate) name: &'static str,
     /// The message for operators: the problem and the numbers that show it.
     pub(crate) text: String,
@@ -24,8 +24,8 @@ pub(crate) struct Alert {
 pub(crate) struct Alerts {
     present: Vec<Alert>,
     /// The names of the conditions of modules.
-    of_modules: Vec<&'static str>,
-    next_look: Micros,
+    module_names: Vec<&'static str>,
+    next_check: Micros,
     /// The counters at each check of the last minute.
     history: VecDeque<Counters>,
 }
@@ -62,7 +62,7 @@ impl Alerts {
     /// The names of all conditions, whether they hold or not.
     pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> {
         let own = super::CHECKS.iter().map(|(name, _)| *name);
-        own.chain(self.of_modules.iter().copied())
+        own.chain(self.module_names.iter().copied())
     }
 
     /// The counters of the checks of the last minute, the newest first.
@@ -73,12 +73,12 @@ impl Alerts {
     /// Whether it is time to check the conditions again.
     #[must_use]
     pub(crate) fn is_due(&self, now: Micros) -> bool {
-        now >= self.next_look
+        now >= self.next_check
     }
 
     /// Begins a check with the present counters. Returns the counters of a minute ago.
     pub(super) fn begin_check(&mut self, now: Counters) -> Counters {
-        self.next_look = now.at.plus(PERIOD);
+        self.next_check = now.at.plus(PERIOD);
         let before = *self.history.front().unwrap_or(&now);
         self.history.push_back(now);
         if self.history.len() > RECENT {
@@ -91,9 +91,9 @@ impl Alerts {
     pub(super) fn end_check(
         &mut self,
         present: Vec<Alert>,
-        of_modules: Vec<&'static str>,
+        module_names: Vec<&'static str>,
     ) -> Vec<Alert> {
-        self.of_modules = of_modules;
+        self.module_names = module_names;
         std::mem::replace(&mut self.present, present)
     }
 }

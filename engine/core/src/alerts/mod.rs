@@ -1,7 +1,8 @@
 //! Alerts: the problems that an operator should look at, shown by the status page, `/metrics`, INFO and the server's log.
 //!
-//! Shape: [`CHECKS`] has a row for each condition, and [`look`] checks them all once a second. A condition that
-//! counts the events of the last minute stays listed for a minute. The states of modules add conditions of their own.
+//! Shape: [`CHECKS`] has a row for each condition, and [`check_conditions`] checks them all once a
+//! second. A condition that counts the events of the last minute stays listed for a minute.
+//! The states of modules add conditions of their own.
 //! Code that shows the list only reads it.
 //! Invariant: the name of a condition never changes, because alerting rules use it. `docs/operations/messages.md` has a row
 //! for each.
@@ -39,7 +40,7 @@ const EXCESS_PERCENT: u64 = 1;
 const EXCESS_CHECKS: usize = 3;
 
 /// The input of each check: the state of the server and its counters.
-struct Look<'a, 'c> {
+struct CheckInput<'a, 'c> {
     ctx: &'a ServerCtx<'c>,
     now: Counters,
     /// The counters of a minute ago, or of the server's start if that was more recent.
@@ -51,7 +52,7 @@ struct Look<'a, 'c> {
     replica_stop: Option<Refusal>,
 }
 
-type Check = fn(&Look<'_, '_>) -> Option<String>;
+type Check = fn(&CheckInput<'_, '_>) -> Option<String>;
 
 /// The name and the check function of each condition, the most severe first.
 const CHECKS: &[(&str, Check)] = &[
@@ -88,17 +89,20 @@ const CHECKS: &[(&str, Check)] = &[
 ];
 
 /// Checks which conditions hold, and logs those that have begun or ended. `used_memory` is in bytes.
-fn look(ctx: &mut ServerCtx<'_>, used_memory: u64) {
+fn check_conditions(ctx: &mut ServerCtx<'_>, used_memory: u64) {
     let has_tls = ctx.config.tls.tls_port != 0;
     let certificates = has_tls.then(|| ctx.host.tls_certificates());
     let certificates = certificates
         .into_iter()
         .flat_map(|all| [all.server, all.client, all.authority]);
-    let certificate = certificates.flatten().map(|it| it.expires_unix_secs).min();
+    let certificate = certificates
+        .flatten()
+        .map(|certificate| certificate.expires_unix_secs)
+        .min();
     let now = read_counters(ctx);
     let replica_stop = reason_to_stop_replica(ctx);
     let before = ctx.server.stats.alerts_mut().begin_check(now);
-    let view = Look {
+    let view = CheckInput {
         ctx,
         now,
         before,
@@ -106,32 +110,39 @@ fn look(ctx: &mut ServerCtx<'_>, used_memory: u64) {
         certificate,
         replica_stop,
     };
-    let holds =
-        |(name, check): &(&'static str, Check)| check(&view).map(|text| Alert { name, text });
-    let mut present: Vec<Alert> = CHECKS.iter().filter_map(holds).collect();
-    let mut of_modules = Vec::new();
+
+    let mut present = Vec::new();
+    for &(name, check) in CHECKS {
+        if let Some(text) = check(&view) {
+            present.push(Alert { name, text });
+        }
+    }
+    let mut module_names = Vec::new();
     for state in ctx.modules.iter() {
         for Condition { name, text } in state.borrow_mut().conditions(ctx.keyspace) {
-            of_modules.push(name);
+            module_names.push(name);
             present.extend(text.map(|text| Alert { name, text }));
         }
     }
+
     let past = ctx
         .server
         .stats
         .alerts_mut()
-        .end_check(present.clone(), of_modules);
-    let lacks = |all: &[Alert], one: &Alert| all.iter().all(|it| it.name != one.name);
-    for begun in present.iter().filter(|it| lacks(&past, it)) {
+        .end_check(present.clone(), module_names);
+
+    let lacks = |all: &[Alert], one: &Alert| all.iter().all(|other| other.name != one.name);
+    for begun in present.iter().filter(|alert| lacks(&past, alert)) {
         let line = format!("Alert ({}): {}", begun.name, begun.text);
         ctx.host.log(log_event::CONDITION_BEGAN, &line);
     }
-    for ended in past.iter().filter(|it| lacks(&present, it)) {
+    for ended in past.iter().filter(|alert| lacks(&present, alert)) {
         let line = format!("Over ({}): {}", ended.name, ended.text);
         ctx.host.log(log_event::CONDITION_ENDED, &line);
     }
 }
 
+/// Takes a sample of the counters whose growth the checks look at.
 fn read_counters(ctx: &mut ServerCtx<'_>) -> Counters {
     let excess_memory = ctx.excess_memory();
     let stats = &ctx.server.stats;
@@ -141,6 +152,7 @@ fn read_counters(ctx: &mut ServerCtx<'_>) -> Counters {
     let writers = ctx.server.stats.tiered().writers();
     let tier = ctx.keyspace.tier();
     let now = ctx.now.monotonic;
+
     Counters {
         at: now,
         excess_memory,
@@ -160,7 +172,7 @@ fn read_counters(ctx: &mut ServerCtx<'_>) -> Counters {
     }
 }
 
-impl Look<'_, '_> {
+impl CheckInput<'_, '_> {
     /// How much `counter` has grown in the last minute. `None` if it has not grown.
     fn growth(&self, counter: fn(&Counters) -> u64) -> Option<u64> {
         // CONFIG RESETSTAT sets counters to 0.
@@ -177,7 +189,8 @@ impl Look<'_, '_> {
     }
 }
 
-fn clients_refused(view: &Look<'_, '_>) -> Option<String> {
+/// Holds while replication makes this server refuse the requests of clients.
+fn clients_refused(view: &CheckInput<'_, '_>) -> Option<String> {
     let replication = &view.ctx.server.replication;
     let text = match replication.restriction() {
         ReplicationRestriction::NoQuorum { .. } => {
@@ -200,7 +213,9 @@ fn clients_refused(view: &Look<'_, '_>) -> Option<String> {
     Some(text.to_owned())
 }
 
-fn not_linearizable(view: &Look<'_, '_>) -> Option<String> {
+/// Holds if a failover could lose acknowledged writes in spite of the quorum: during a key-by-key
+/// slot migration, or while there are replicas that do not vote.
+fn not_linearizable(view: &CheckInput<'_, '_>) -> Option<String> {
     let server = &view.ctx.server;
     if let Some(cluster) = server.cluster.as_deref().map(|bus| bus.present_view())
         && server.replication.is_linearizable()
@@ -209,6 +224,7 @@ fn not_linearizable(view: &Look<'_, '_>) -> Option<String> {
         let text = "A key-by-key slot migration is open, and a failover may lose its keys. redis-cli --cluster fix ends it";
         return Some(text.to_owned());
     }
+
     let replicas = foreign_replicas(server.replication, server.clients).join(", ");
     (!replicas.is_empty()).then(|| {
         format!(
@@ -218,7 +234,8 @@ fn not_linearizable(view: &Look<'_, '_>) -> Option<String> {
     })
 }
 
-fn slots_undecided(view: &Look<'_, '_>) -> Option<String> {
+/// Holds while nobody serves some slots, because the target of their migration has not answered.
+fn slots_undecided(view: &CheckInput<'_, '_>) -> Option<String> {
     let server = &view.ctx.server;
     if let Some((node, slots)) = server.migrations.silent_target() {
         return Some(format!(
@@ -227,6 +244,7 @@ fn slots_undecided(view: &Look<'_, '_>) -> Option<String> {
             slots.len()
         ));
     }
+
     let (node, slots) = server.migrations.unanswered_offer()?;
     let bus = server.cluster.as_deref()?;
     let first = slots.iter().find(|slot| bus.owns(*slot))?;
@@ -236,7 +254,7 @@ fn slots_undecided(view: &Look<'_, '_>) -> Option<String> {
     ))
 }
 
-fn members_chained(view: &Look<'_, '_>) -> Option<String> {
+fn members_chained(view: &CheckInput<'_, '_>) -> Option<String> {
     let server = &view.ctx.server;
     let members = chained_members(server.replication, server.clients).join(", ");
     (!members.is_empty()).then(|| {
@@ -244,11 +262,14 @@ fn members_chained(view: &Look<'_, '_>) -> Option<String> {
     })
 }
 
-fn writes_refused(view: &Look<'_, '_>) -> Option<String> {
+/// Holds while persistence or replication refuses writes, and for a minute after a write has timed
+/// out waiting for acknowledgements.
+fn writes_refused(view: &CheckInput<'_, '_>) -> Option<String> {
     let ctx = view.ctx;
     if ctx.server.persistence.restriction() == PersistenceRestriction::ReadOnly {
         return Some("Writes get errors, because changes cannot be stored on the disk".to_owned());
     }
+
     let why = match ctx.server.replication.restriction() {
         ReplicationRestriction::TooFewReplicas => {
             let config = &ctx.config.replication;
@@ -262,7 +283,7 @@ fn writes_refused(view: &Look<'_, '_>) -> Option<String> {
         ReplicationRestriction::Stalled => {
             "the process stood still, and another server may be the primary now"
         }
-        _ if view.growth(|it| it.ack_timeouts).is_some() => {
+        _ if view.growth(|counters| counters.ack_timeouts).is_some() => {
             "in the last minute, too few replicas have acknowledged them for replication-mode"
         }
         _ => return None,
@@ -270,54 +291,57 @@ fn writes_refused(view: &Look<'_, '_>) -> Option<String> {
     Some(format!("Writes get errors: {why}"))
 }
 
-fn memory_full(view: &Look<'_, '_>) -> Option<String> {
+/// Holds for a minute after an OOM error, and above 95% of `maxmemory` if nothing can be evicted or
+/// spilled.
+fn memory_full(view: &CheckInput<'_, '_>) -> Option<String> {
     let memory = &view.ctx.config.memory;
-    if let Some(count) = view.growth(|it| it.out_of_memory) {
+    if let Some(count) = view.growth(|counters| counters.out_of_memory) {
         return Some(format!(
             "{count} writes got errors in the last minute, because the data have reached maxmemory"
         ));
     }
+
     // With tiering it is normal that memory is full, as long as there are values to spill.
     if view.ctx.keyspace.cold_counts().movable > 0 {
         return None;
     }
+
     let used = view.used_memory;
-    let most = memory.maxmemory.bytes;
+    let maxmemory = memory.maxmemory.bytes;
     let tier = view.ctx.keyspace.tier();
-    let used = used.saturating_sub(tier.map_or(0, |it| it.buffer_memory() as u64));
-    let is_near = view.ctx.keyspace.maxmemory_policy().is_none() && used > most / 20 * 19;
-    (most > 0 && is_near).then(|| {
-        let percent = used * 100 / most;
+    let used = used.saturating_sub(tier.map_or(0, |tier| tier.buffer_memory() as u64));
+    let is_near = view.ctx.keyspace.maxmemory_policy().is_none() && used > maxmemory / 20 * 19;
+    (maxmemory > 0 && is_near).then(|| {
+        let percent = used * 100 / maxmemory;
         format!("Memory is at {percent}% of maxmemory; when it is full, writes get errors")
     })
 }
 
 /// Holds under any policy, also while no client writes: the policy may find no key to evict, or tiering no value to spill.
-fn memory_exceeded(view: &Look<'_, '_>) -> Option<String> {
-    let most = view.ctx.config.memory.maxmemory.bytes;
-    let recent = view
-        .ctx
-        .server
-        .stats
-        .alerts()
-        .newest_counters()
-        .take(EXCESS_CHECKS);
-    let beyond = recent.filter(|it| it.excess_memory > most / 100 * EXCESS_PERCENT);
+fn memory_exceeded(view: &CheckInput<'_, '_>) -> Option<String> {
+    let maxmemory = view.ctx.config.memory.maxmemory.bytes;
+    let alerts = view.ctx.server.stats.alerts();
+    let recent = alerts.newest_counters().take(EXCESS_CHECKS);
+    let beyond =
+        recent.filter(|counters| counters.excess_memory > maxmemory / 100 * EXCESS_PERCENT);
     if beyond.count() < EXCESS_CHECKS || memory_full(view).is_some() {
         return None;
     }
-    let percent = 100 + (view.now.excess_memory * 100 + most / 2).checked_div(most)?;
+
+    let percent = 100 + (view.now.excess_memory * 100 + maxmemory / 2).checked_div(maxmemory)?;
     Some(format!(
         "Memory stays at {percent}% of maxmemory, because too little can be evicted or spilled. Raise maxmemory, delete \
          data, or choose another maxmemory-policy"
     ))
 }
 
-fn cluster_incomplete(view: &Look<'_, '_>) -> Option<String> {
-    let figures = view.ctx.server.cluster.as_ref()?.stats();
-    let missing = 16_384 - figures.slots_served();
-    let down = figures.nodes_suspected + figures.nodes_failed;
-    if !figures.is_ok {
+/// Holds while the cluster is down for this node, or some slots or nodes are failing.
+fn cluster_incomplete(view: &CheckInput<'_, '_>) -> Option<String> {
+    let stats = view.ctx.server.cluster.as_ref()?.stats();
+    let missing = 16_384 - stats.slots_served();
+    let down = stats.nodes_suspected + stats.nodes_failed;
+
+    if !stats.is_ok {
         let why = match missing {
             0 => "it is cut off, or has only just started".to_owned(),
             _ => format!("{missing} slots have no working primary, or this node is cut off"),
@@ -333,20 +357,20 @@ fn cluster_incomplete(view: &Look<'_, '_>) -> Option<String> {
     }
 }
 
-fn replication_log(view: &Look<'_, '_>) -> Option<String> {
+fn replication_log(view: &CheckInput<'_, '_>) -> Option<String> {
     let mut links = view.ctx.server.replication.links().iter();
     let problem = links.find_map(|link| link.status().map(|status| status.problem))?;
     (!problem.is_empty()).then(|| format!("The log between the servers: {problem}"))
 }
 
-fn replica_stopped(view: &Look<'_, '_>) -> Option<String> {
+fn replica_stopped(view: &CheckInput<'_, '_>) -> Option<String> {
     // The reason may quote arguments, which HTTP clients must not see.
     let primary = view.ctx.server.replication.primary()?;
     let text = "This replica cannot execute a change of its primary, and needs a full resync. INFO and the log say why";
     primary.stop_reason().is_some().then(|| text.to_owned())
 }
 
-fn primary_lost(view: &Look<'_, '_>) -> Option<String> {
+fn primary_lost(view: &CheckInput<'_, '_>) -> Option<String> {
     let primary = view.ctx.server.replication.primary()?;
     // The first connection attempt and a full resync take time, so report them only after a failure: then they will
     // probably fail again.
@@ -361,81 +385,79 @@ fn primary_lost(view: &Look<'_, '_>) -> Option<String> {
     ))
 }
 
-fn log_failed(view: &Look<'_, '_>) -> Option<String> {
+fn log_failed(view: &CheckInput<'_, '_>) -> Option<String> {
     let failure = view.ctx.server.persistence.progress().failure.as_ref()?;
     Some(format!("The append-only file cannot be written: {failure}"))
 }
 
-fn save_failed(view: &Look<'_, '_>) -> Option<String> {
+fn save_failed(view: &CheckInput<'_, '_>) -> Option<String> {
     let why = view.ctx.server.persistence.snapshots().failure()?;
     Some(format!("The last snapshot has failed: {why}"))
 }
 
-fn disk_slow(view: &Look<'_, '_>) -> Option<String> {
-    let count = view.growth(|it| it.delayed_writes)?;
+fn disk_slow(view: &CheckInput<'_, '_>) -> Option<String> {
+    let count = view.growth(|counters| counters.delayed_writes)?;
     Some(format!(
         "The disk is slow: {count} times in the last minute, changes have waited for two seconds or longer"
     ))
 }
 
-fn cpu_starvation(view: &Look<'_, '_>) -> Option<String> {
-    let percent = view.percent(|it| it.cpu_wait.0, WITHOUT_CORE_PERCENT)?;
+fn cpu_starvation(view: &CheckInput<'_, '_>) -> Option<String> {
+    let percent = view.percent(|counters| counters.cpu_wait.0, WITHOUT_CORE_PERCENT)?;
     Some(format!(
         "The machine is busy: for {percent}% of the last minute, the server had work and no CPU"
     ))
 }
 
-fn busy(view: &Look<'_, '_>) -> Option<String> {
-    let percent = view.percent(|it| it.busy_us, BUSY_PERCENT)?;
+fn busy(view: &CheckInput<'_, '_>) -> Option<String> {
+    let percent = view.percent(|counters| counters.busy_us, BUSY_PERCENT)?;
     Some(format!(
         "The event loop was busy for {percent}% of the last minute"
     ))
 }
 
-fn connections_refused(view: &Look<'_, '_>) -> Option<String> {
+/// Holds for a minute after a connection was rejected, and above 90% of `maxclients`.
+fn connections_refused(view: &CheckInput<'_, '_>) -> Option<String> {
     let most = view.ctx.config.limits.maxclients;
-    if let Some(count) = view.growth(|it| it.rejected_connections) {
+    if let Some(count) = view.growth(|counters| counters.rejected_connections) {
         return Some(format!(
             "{count} connections were refused in the last minute; maxclients is {most}"
         ));
     }
+
     let connected = view.ctx.server.clients.counted();
     let is_near = connected as u64 * 10 > u64::from(most) * 9;
     is_near.then(|| format!("{connected} of at most {most} clients are connected"))
 }
 
-fn clients_ended(view: &Look<'_, '_>) -> Option<String> {
-    let count = view.growth(|it| it.ended_clients)?;
+fn clients_ended(view: &CheckInput<'_, '_>) -> Option<String> {
+    let count = view.growth(|counters| counters.ended_clients)?;
     Some(format!(
         "{count} clients were disconnected in the last minute, because all together use more than maxmemory-clients"
     ))
 }
 
-fn replica_behind(view: &Look<'_, '_>) -> Option<String> {
+/// Holds while a replica is in a full resync, or has been silent for too long.
+fn replica_behind(view: &CheckInput<'_, '_>) -> Option<String> {
     let ctx = view.ctx;
     let now = view.ctx.now.monotonic;
-    let problems = ctx
-        .server
-        .replication
-        .replicas()
-        .servers()
-        .filter_map(|replica| {
-            let address = replica_address(replica, ctx.server.clients).unwrap_or_default();
-            let port = replica.port();
-            let secs = replica.lag_secs(now);
-            match replica.is_follower() {
-                false => Some(format!("{address}:{port} is receiving a full copy")),
-                true if secs > SILENCE_SECS => {
-                    Some(format!("{address}:{port} has been silent for {secs} s"))
-                }
-                true => None,
-            }
-        });
-    let problems: Vec<String> = problems.collect();
+
+    let mut problems = Vec::new();
+    for replica in ctx.server.replication.replicas().servers() {
+        let address = replica_address(replica, ctx.server.clients).unwrap_or_default();
+        let port = replica.port();
+        let secs = replica.lag_secs(now);
+        if !replica.is_follower() {
+            problems.push(format!("{address}:{port} is receiving a full copy"));
+        } else if secs > SILENCE_SECS {
+            problems.push(format!("{address}:{port} has been silent for {secs} s"));
+        }
+    }
+
     (!problems.is_empty()).then(|| format!("Replicas: {}", problems.join(", ")))
 }
 
-fn certificate_expires(view: &Look<'_, '_>) -> Option<String> {
+fn certificate_expires(view: &CheckInput<'_, '_>) -> Option<String> {
     let left = view.certificate?.checked_sub(view.ctx.now.unix_secs());
     match left {
         None => Some("A certificate for TLS has expired".to_owned()),
@@ -449,13 +471,14 @@ fn certificate_expires(view: &Look<'_, '_>) -> Option<String> {
 
 /// A warning about the slow log entries of the last minute. `None` if the machine is overloaded: then any command
 /// may be slow, because it waits for a CPU core.
-fn slow_commands(view: &Look<'_, '_>) -> Option<String> {
+fn slow_commands(view: &CheckInput<'_, '_>) -> Option<String> {
     if cpu_starvation(view).is_some() {
         return None;
     }
     let now = view.ctx.now.unix_secs();
     let entries = view.ctx.server.stats.slowlog().iter();
     let recent = entries.take_while(|entry| now.saturating_sub(entry.unix_secs) < 60);
+
     let (count, slowest) = recent.fold((0, 0), |(count, slowest), entry| {
         (count + 1, entry.amount.max(slowest))
     });
@@ -470,7 +493,7 @@ pub(crate) fn on_cron(server: &mut ServerState) {
     let used = server.used_memory();
     server.stats.note_memory(used, server.now);
     if server.stats.alerts().is_due(server.now.monotonic) {
-        look(&mut server.ctx(), used);
+        check_conditions(&mut server.ctx(), used);
         server.host.cron();
     }
 }

@@ -1,6 +1,6 @@
 //! The alerts of tiering. None of them holds on a server without a store for cold values.
 
-use super::Look;
+use super::CheckInput;
 use crate::memory::memory_of_keys;
 use crate::stats::Gauge;
 use dovetail_seam::cold::Refusal;
@@ -15,7 +15,7 @@ const SLOW_WAIT_MILLIS: u64 = 50;
 /// Reads for which all clients wait are reported if they take this percentage of the last minute.
 const BLOCKING_PERCENT: u64 = 10;
 
-pub(super) fn replica_stopped(view: &Look<'_, '_>) -> Option<String> {
+pub(super) fn replica_stopped(view: &CheckInput<'_, '_>) -> Option<String> {
     let cause = match view.replica_stop.as_ref()? {
         Refusal::Failed(error) => {
             format!("cannot be written: {error}. Free some space in tiered-dir, or repair its disk")
@@ -31,21 +31,21 @@ pub(super) fn replica_stopped(view: &Look<'_, '_>) -> Option<String> {
 
 /// The condition stays listed for a minute after a failure. On a full disk, the store works again each time that it has
 /// reclaimed some space, so the condition would otherwise come and go.
-pub(super) fn failed(view: &Look<'_, '_>) -> Option<String> {
+pub(super) fn failed(view: &CheckInput<'_, '_>) -> Option<String> {
     const REMEDY: &str = "Free some space in tiered-dir, or repair its disk";
     if let Some(Refusal::Failed(error)) = view.ctx.keyspace.tier()?.refusal() {
         return Some(format!(
             "Cold values cannot be written, so writes get errors while memory is full: {error}. {REMEDY}"
         ));
     }
-    let count = view.growth(|it| it.cold_write_failures)?;
+    let count = view.growth(|counters| counters.cold_write_failures)?;
     Some(format!(
         "Writing cold values has failed {count} times in the last minute; the log says why. {REMEDY}"
     ))
 }
 
-pub(super) fn read_errors(view: &Look<'_, '_>) -> Option<String> {
-    let count = view.growth(|it| it.cold_read_errors)?;
+pub(super) fn read_errors(view: &CheckInput<'_, '_>) -> Option<String> {
+    let count = view.growth(|counters| counters.cold_read_errors)?;
     Some(format!(
         "{count} reads of cold values have failed in the last minute. Check the disk of tiered-dir. Switch to a \
          replica, or delete the keys that get IOERR: snapshots fail while they exist"
@@ -53,18 +53,19 @@ pub(super) fn read_errors(view: &Look<'_, '_>) -> Option<String> {
 }
 
 /// A full store is reported only if writes get errors. A cache that evicts keys at its limit works as intended.
-pub(super) fn full(view: &Look<'_, '_>) -> Option<String> {
+pub(super) fn full(view: &CheckInput<'_, '_>) -> Option<String> {
     const REMEDY: &str = "Raise tiered-max-disk, delete keys, or choose another maxmemory-policy";
     let tier = view.ctx.keyspace.tier()?;
     let config = &view.ctx.config;
     let refuses = view.ctx.keyspace.maxmemory_policy().is_none();
     if tier.refusal() == Some(Refusal::Full)
-        && (refuses || view.growth(|it| it.out_of_memory).is_some())
+        && (refuses || view.growth(|counters| counters.out_of_memory).is_some())
     {
         return Some(format!(
             "The cold values have reached tiered-max-disk, so they cannot make room in memory. {REMEDY}"
         ));
     }
+
     let percent = (tier.sizes().live_bytes * 100).checked_div(config.tiered.max_disk)?;
     (refuses && percent >= NEARLY_FULL_PERCENT).then(|| {
         format!(
@@ -73,7 +74,7 @@ pub(super) fn full(view: &Look<'_, '_>) -> Option<String> {
     })
 }
 
-pub(super) fn keys_fill_memory(view: &Look<'_, '_>) -> Option<String> {
+pub(super) fn keys_fill_memory(view: &CheckInput<'_, '_>) -> Option<String> {
     let ctx = view.ctx;
     ctx.keyspace.tier()?;
     let others =
@@ -89,9 +90,13 @@ pub(super) fn keys_fill_memory(view: &Look<'_, '_>) -> Option<String> {
 }
 
 /// Waits that have not ended count too, so a disk that does not answer at all is also reported as slow.
-pub(super) fn slow(view: &Look<'_, '_>) -> Option<String> {
-    let waits = view.growth(|it| it.cold_waits).unwrap_or(0) + view.before.cold_waits_running;
-    let millis = view.growth(|it| it.cold_wait_us)?.checked_div(waits)? / 1000;
+pub(super) fn slow(view: &CheckInput<'_, '_>) -> Option<String> {
+    let waits =
+        view.growth(|counters| counters.cold_waits).unwrap_or(0) + view.before.cold_waits_running;
+    let millis = view
+        .growth(|counters| counters.cold_wait_us)?
+        .checked_div(waits)?
+        / 1000;
     (millis >= SLOW_WAIT_MILLIS).then(|| {
         format!(
             "In the last minute, a wait for the disk of the cold values took {millis} ms on average. Find out what \
@@ -100,15 +105,15 @@ pub(super) fn slow(view: &Look<'_, '_>) -> Option<String> {
     })
 }
 
-pub(super) fn blocking(view: &Look<'_, '_>) -> Option<String> {
-    let percent = view.percent(|it| it.blocking_read_us, BLOCKING_PERCENT)?;
+pub(super) fn blocking(view: &CheckInput<'_, '_>) -> Option<String> {
+    let percent = view.percent(|counters| counters.blocking_read_us, BLOCKING_PERCENT)?;
     Some(format!(
         "For {percent}% of the last minute, all clients waited while cold values were read. Pass all keys of scripts \
          as KEYS, ask for fewer or smaller values at a time, or raise maxmemory"
     ))
 }
 
-pub(super) fn without_maxmemory(view: &Look<'_, '_>) -> Option<String> {
+pub(super) fn without_maxmemory(view: &CheckInput<'_, '_>) -> Option<String> {
     let config = &view.ctx.config;
     view.ctx.keyspace.tier()?;
     let text =
@@ -117,7 +122,7 @@ pub(super) fn without_maxmemory(view: &Look<'_, '_>) -> Option<String> {
 }
 
 /// Not reported if `maxmemory-policy` may evict keys: the operator of a cache accepts their loss.
-pub(super) fn unsaved(view: &Look<'_, '_>) -> Option<String> {
+pub(super) fn unsaved(view: &CheckInput<'_, '_>) -> Option<String> {
     let ctx = view.ctx;
     let config = &view.ctx.config;
     ctx.keyspace.tier()?;

@@ -9,6 +9,7 @@ use dovetail_cluster::ClusterBus;
 /// A client counts as active for this time after it has sent something.
 const ACTIVE_FOR: Micros = Micros(512_000);
 
+/// Writes the `clients` section of INFO, including the fields that iterate over all connections.
 pub(crate) fn clients(view: &View<'_, '_>, out: &mut InfoFields) {
     counts(view, out);
     let all = view.ctx.server.clients.all();
@@ -16,6 +17,7 @@ pub(crate) fn clients(view: &View<'_, '_>, out: &mut InfoFields) {
         .filter(|conn| !conn.session.transaction().watched().is_empty())
         .count();
     out.put("watching_clients", watching);
+
     let now = view.ctx.now.monotonic;
     let all = view.ctx.server.clients.all();
     let active = all.filter(|conn| now.minus(conn.session.last_active) < ACTIVE_FOR);
@@ -27,8 +29,9 @@ pub(crate) fn counts(view: &View<'_, '_>, out: &mut InfoFields) {
     let ctx = view.ctx;
     let stats = &ctx.server.stats;
     let watched: usize = ctx.keyspace.iter().map(|db| db.watched_keys()).sum();
-    let waited: usize = ctx.keyspace.iter().map(|db| db.blocking_keys()).sum();
+    let blocking: usize = ctx.keyspace.iter().map(|db| db.blocking_keys()).sum();
     let replicas = ctx.server.replication.replicas().count();
+
     out.export(
         gauge("connected_clients"),
         ctx.server.clients.len() - replicas,
@@ -37,6 +40,7 @@ pub(crate) fn counts(view: &View<'_, '_>, out: &mut InfoFields) {
     let connections = bus.map_or(0, ClusterBus::connections);
     out.export(gauge("cluster_connections"), connections);
     out.put("maxclients", ctx.config.limits.maxclients);
+
     out.export(
         gauge("client_recent_max_input_buffer").named("client_recent_max_input_buffer_bytes"),
         stats.gauge(Gauge::RecentMaxInput),
@@ -45,6 +49,7 @@ pub(crate) fn counts(view: &View<'_, '_>, out: &mut InfoFields) {
         gauge("client_recent_max_output_buffer").named("client_recent_max_output_buffer_bytes"),
         stats.gauge(Gauge::RecentMaxOutput),
     );
+
     out.export(gauge("blocked_clients"), view.blocked_clients());
     out.export(gauge("tracking_clients"), ctx.server.tracking.clients());
     out.put("pubsub_clients", ctx.server.pubsub.clients());
@@ -52,11 +57,12 @@ pub(crate) fn counts(view: &View<'_, '_>, out: &mut InfoFields) {
         gauge("clients_in_timeout_table"),
         ctx.server.clients.with_timeout,
     );
+
     out.put("total_watched_keys", watched);
-    out.put("total_blocking_keys", waited);
+    out.put("total_blocking_keys", blocking);
     let dbs = ctx.keyspace.iter();
-    let of_groups: usize = dbs.map(|db| db.keys_watched_for_removal()).sum();
-    out.put("total_blocking_keys_on_nokey", of_groups);
+    let blocking_on_removal: usize = dbs.map(|db| db.keys_watched_for_removal()).sum();
+    out.put("total_blocking_keys_on_nokey", blocking_on_removal);
     pause(view, out);
 }
 

@@ -88,12 +88,14 @@ impl HttpClients {
         let Some((conn, request)) = self.http.next_request(now.monotonic) else {
             return;
         };
+
         let begun = (server.clock_ns)();
         let response = match &request {
             Ok(request) => self.make_document(server, request),
             Err(status) => Response::error(*status),
         };
         let cost = Micros((server.clock_ns)().saturating_sub(begun) / 1000);
+
         self.http.rest(now.monotonic, cost);
         self.http.respond(
             now.monotonic,

@@ -53,8 +53,9 @@ pub(super) fn parse(input: &[u8]) -> Parsed {
     }
 }
 
+/// Checks a parsed head, and extracts the request. The error is the status to refuse it with.
 fn accept(request: &httparse::Request<'_, '_>) -> Result<Request, Status> {
-    let values = |name: &str| {
+    let header_values = |name: &str| {
         let headers = request.headers.iter();
         let named: Vec<&[u8]> = headers
             .filter(|header| header.name.eq_ignore_ascii_case(name))
@@ -62,40 +63,44 @@ fn accept(request: &httparse::Request<'_, '_>) -> Result<Request, Status> {
             .collect();
         named
     };
+
     let wants_body = match request.method {
         Some("GET") => true,
         Some("HEAD") => false,
         _ => return Err(Status::MethodNotAllowed),
     };
-    let has_body = values("content-length")
+    let has_body = header_values("content-length")
         .iter()
         .any(|length| *length != b"0")
-        || !values("transfer-encoding").is_empty();
-    let is_new = request.version == Some(1);
+        || !header_values("transfer-encoding").is_empty();
+    let is_http_1_1 = request.version == Some(1);
     // HTTP/1.1 requires exactly one Host.
-    if has_body || (is_new && values("host").len() != 1) {
+    if has_body || (is_http_1_1 && header_values("host").len() != 1) {
         return Err(Status::BadRequest);
     }
-    let options = values("connection").join(&b',');
+
+    let options = header_values("connection").join(&b',');
     let mut options = options.split(|byte| *byte == b',');
     let closes = options.any(|option| option.trim_ascii().eq_ignore_ascii_case(b"close"));
+
     let target = request.path.unwrap_or_default();
     // A proxy may send an absolute URL instead of a path.
     let address = target.strip_prefix("http://").map(|address| {
         let end = address.find('/').unwrap_or(address.len());
         address.split_at(end)
     });
-    let host = values("host")
+    let host = header_values("host")
         .first()
         .map_or(Ok(""), |host| std::str::from_utf8(host));
     let host = host.map_err(|_| Status::BadRequest)?;
     let (host, target) = address.unwrap_or((host, target));
     let path = target.split_once('?').map_or(target, |(path, _)| path);
+
     Ok(Request {
         path: if path.is_empty() { "/" } else { path }.to_owned(),
         host: without_port(host).to_owned(),
         wants_body,
-        keeps_connection: is_new && !closes,
+        keeps_connection: is_http_1_1 && !closes,
     })
 }
 

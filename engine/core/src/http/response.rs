@@ -77,6 +77,7 @@ impl Response {
             _ => "",
         };
         let connection = if closes { "Connection: close\r\n" } else { "" };
+
         let head = format!(
             "HTTP/1.1 {}\r\nContent-Type: {}\r\nContent-Length: {}\r\n{allow}{connection}{HEADERS}\r\n",
             self.status.line(),

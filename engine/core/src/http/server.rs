@@ -82,14 +82,21 @@ impl HttpServer {
         is_local: bool,
         actions: &mut Vec<Action>,
     ) {
+        // At the limit, close a connection that is ending anyway, or else the longest idle one.
         let open = self.connections.iter_mut();
-        let mut open: Vec<_> = open.filter(|(_, it)| !it.is_closed()).collect();
-        let first_to_go = |it: &Connection| (it.stage != Stage::Closing, it.last_active);
+        let mut open: Vec<_> = open
+            .filter(|(_, connection)| !connection.is_closed())
+            .collect();
+        let first_to_go =
+            |connection: &Connection| (connection.stage != Stage::Closing, connection.last_active);
         if open.len() >= CONNECTIONS_MAX
-            && let Some((id, quietest)) = open.iter_mut().min_by_key(|(_, it)| first_to_go(it))
+            && let Some((id, quietest)) = open
+                .iter_mut()
+                .min_by_key(|(_, connection)| first_to_go(connection))
         {
             quietest.close(Close::Now, **id, actions);
         }
+
         let connection = Connection {
             stage: Stage::Reading,
             is_local,
@@ -116,11 +123,13 @@ impl HttpServer {
         if connection.stage == Stage::Closing {
             return;
         }
+
         connection.last_active = now;
         if connection.is_free() && connection.input.is_empty() {
             connection.deadline = now.plus(REQUEST_TIME);
         }
         connection.input.extend_from_slice(bytes);
+
         if connection.is_free() {
             self.read_request(conn);
         } else if connection.input.len() > HEAD_BYTES_MAX {
@@ -149,6 +158,7 @@ impl HttpServer {
         if connection.stage != Stage::Reading {
             return;
         }
+
         connection.last_active = now;
         let time = match (unsent, connection.input.is_empty()) {
             (0, true) => IDLE_TIME,
@@ -186,6 +196,7 @@ impl HttpServer {
                 Err(status)
             }
         };
+
         connection.stage = Stage::Waiting;
         connection.deadline = Micros::NEVER;
         self.queue.push_back((conn, request));
@@ -196,7 +207,10 @@ impl HttpServer {
 impl HttpServer {
     /// When the HTTP server next has work, unless an HTTP client sends something first.
     pub(crate) fn due(&self) -> Micros {
-        let deadlines = self.connections.values().map(|it| it.deadline);
+        let deadlines = self
+            .connections
+            .values()
+            .map(|connection| connection.deadline);
         let response = (!self.queue.is_empty()).then_some(self.next_response);
         deadlines.chain(response).min().unwrap_or(Micros::NEVER)
     }
@@ -221,7 +235,7 @@ impl HttpServer {
         }
         while let Some((conn, request)) = self.queue.pop_front() {
             let connection = self.connections.get(&conn);
-            if connection.is_some_and(|it| it.stage == Stage::Waiting) {
+            if connection.is_some_and(|connection| connection.stage == Stage::Waiting) {
                 return Some((conn, request));
             }
         }
@@ -246,6 +260,7 @@ impl HttpServer {
         let Some(connection) = self.connections.get_mut(&conn) else {
             return;
         };
+
         let mut output = ReplyBuf::new();
         match request {
             Ok(request) => {
@@ -261,9 +276,11 @@ impl HttpServer {
                 response.write(&mut output, true, true);
                 connection.stage = Stage::Closing;
                 connection.deadline = now.plus(REFUSAL_TIME);
+                // Do not close yet: with unread input, the kernel would drop the response.
                 actions.push(Action::Pause(conn, Reading::Off));
             }
         }
+
         self.output.push((conn, output));
     }
 

@@ -13,9 +13,11 @@ pub(crate) fn memory(view: &View<'_, '_>, out: &mut InfoFields) {
     buffers(view, &usage, out);
 }
 
+/// Writes the used, resident and peak memory, and how it splits into overhead and dataset.
 fn used(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
     let facts = &view.facts;
     let percent = |part: u64, whole: u64| format!("{:.2}%", 100.0 * ratio(part, whole));
+
     out.export_size(
         gauge("used_memory").named("memory_used_bytes"),
         facts.used_memory,
@@ -32,6 +34,7 @@ fn used(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
     out.put("used_memory_peak_time", peak_time);
     let of_peak = percent(facts.used_memory, usage.peak);
     out.put("used_memory_peak_perc", of_peak);
+
     out.export(
         gauge("used_memory_overhead").named("memory_used_overhead_bytes"),
         usage.overhead(),
@@ -53,22 +56,23 @@ fn used(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
 fn scripts(view: &View<'_, '_>, out: &mut InfoFields) {
     let scripts = &view.ctx.server.scripts;
     let functions = &scripts.functions;
-    let machine = scripts.vm_memory() as u64;
-    let machines = machine + functions.vm_memory() as u64;
+    let eval_vm = scripts.vm_memory() as u64;
+    let all_vms = eval_vm + functions.vm_memory() as u64;
     let cache = scripts.cache_memory() as u64;
     let libraries = functions.memory() as u64;
+
     out.export(
         gauge("used_memory_lua").named("memory_used_lua_bytes"),
-        machine,
+        eval_vm,
     );
-    out.put("used_memory_vm_eval", machine);
-    out.put("used_memory_lua_human", human(machine));
+    out.put("used_memory_vm_eval", eval_vm);
+    out.put("used_memory_lua_human", human(eval_vm));
     out.put("used_memory_scripts_eval", cache);
     out.export(gauge("number_of_cached_scripts"), scripts.len());
     out.put("number_of_functions", functions.count());
     out.put("number_of_libraries", functions.libraries().len());
     out.put("used_memory_vm_functions", functions.vm_memory());
-    out.put_size("used_memory_vm_total", machines);
+    out.put_size("used_memory_vm_total", all_vms);
     out.put("used_memory_functions", libraries);
     out.export_size(
         gauge("used_memory_scripts").named("memory_used_scripts_bytes"),
@@ -76,6 +80,7 @@ fn scripts(view: &View<'_, '_>, out: &mut InfoFields) {
     );
 }
 
+/// Writes `maxmemory`, the statistics of the allocator, and the fragmentation.
 fn allocator(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
     let facts = &view.facts;
     let memory = &view.ctx.config.memory;
@@ -86,6 +91,7 @@ fn allocator(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
         memory.maxmemory.bytes,
     );
     out.export_label("maxmemory_policy", memory.maxmemory_policy.as_str());
+
     out.export(
         gauge("allocator_allocated").named("allocator_allocated_bytes"),
         allocated,
@@ -119,9 +125,11 @@ fn export_excess(prefix: &str, excess: (f64, i64), out: &mut InfoFields) {
     out.export(gauge(&format!("{prefix}_bytes")), bytes);
 }
 
+/// Writes the memory of buffers, and the state of defragmentation and lazy freeing.
 fn buffers(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
     let keyspace = &view.ctx.keyspace;
     let stats = &view.ctx.server.stats;
+
     out.export(
         gauge("mem_not_counted_for_evict").named("mem_not_counted_for_eviction_bytes"),
         usage.transient,
@@ -137,6 +145,7 @@ fn buffers(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
         out.put("mem_tiered_index", usage.tiered_index);
         out.put("mem_tiered_buffers", usage.tiered_buffers);
     }
+
     out.put("mem_allocator", &view.ctx.server.identity.allocator);
     out.put("mem_overhead_db_hashtable_rehashing", 0);
     out.export(

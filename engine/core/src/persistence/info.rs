@@ -11,6 +11,7 @@ pub(crate) fn persistence(view: &View<'_, '_>, out: &mut InfoFields) {
         u8::from(persistence.load.is_some()),
     );
     out.put("async_loading", u8::from(persistence.is_async_loading));
+
     child(view, out);
     snapshots(view, out);
     rewrites(view, out);
@@ -22,6 +23,7 @@ pub(crate) fn persistence(view: &View<'_, '_>, out: &mut InfoFields) {
     }
 }
 
+/// Writes the progress and the copy-on-write memory of the running save; zeros if none runs.
 fn child(view: &View<'_, '_>, out: &mut InfoFields) {
     let persistence = &*view.ctx.server.persistence;
     let now = view.ctx.now.monotonic;
@@ -32,25 +34,28 @@ fn child(view: &View<'_, '_>, out: &mut InfoFields) {
         0 => 0,
         _ => now.minus(facts.reported_at).as_secs(),
     };
+
     out.put("current_cow_peak", facts.cow_bytes[1]);
     out.put("current_cow_size", facts.cow_bytes[0]);
     out.put("current_cow_size_age", age);
     out.put("current_fork_perc", percent(facts.keys, keys));
     out.put("current_save_keys_processed", facts.keys);
     out.put("current_save_keys_total", keys);
-    let by = match persistence.running_save() {
+    let method = match persistence.running_save() {
         None => "none",
         Some(save) if save.is_in_slices() => "slices",
         Some(_) => "fork",
     };
-    out.put("current_save_by", by);
+    out.put("current_save_by", method);
 }
 
+/// Writes the `rdb_*` fields: the last and the running snapshot, and the last load.
 fn snapshots(view: &View<'_, '_>, out: &mut InfoFields) {
     let persistence = &*view.ctx.server.persistence;
     let record = &persistence.snapshots;
     let is_saving = persistence.is_saving_snapshot();
     let unsaved = persistence.unsaved(view.ctx.keyspace.change_count());
+
     out.export(gauge("rdb_changes_since_last_save"), unsaved);
     out.export(gauge("rdb_bgsave_in_progress"), u8::from(is_saving));
     out.export(
@@ -70,6 +75,7 @@ fn snapshots(view: &View<'_, '_>, out: &mut InfoFields) {
         gauge("rdb_current_bgsave_time_sec").named("rdb_current_bgsave_duration_sec"),
         running_secs(view, is_saving),
     );
+
     out.put("rdb_saves", record.count);
     out.put("rdb_saves_consecutive_failures", record.failures_in_a_row);
     out.export(
@@ -82,10 +88,12 @@ fn snapshots(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("rdb_last_load_keys_loaded", keys);
 }
 
+/// Writes whether the AOF is on, and the state of its last and its running rewrite.
 fn rewrites(view: &View<'_, '_>, out: &mut InfoFields) {
     let persistence = &*view.ctx.server.persistence;
     let record = &persistence.rewrites;
     let is_rewriting = persistence.is_rewriting();
+
     out.export(gauge("aof_enabled"), u8::from(persistence.keeps_aof()));
     let is_writing_back = persistence.write_back.is_some();
     out.export(
@@ -98,6 +106,7 @@ fn rewrites(view: &View<'_, '_>, out: &mut InfoFields) {
         gauge("aof_rewrite_scheduled"),
         u8::from(is_scheduled && !is_writing_back),
     );
+
     out.export(
         gauge("aof_last_rewrite_time_sec").named("aof_last_rewrite_duration_sec"),
         seconds(record.last_secs),
@@ -112,11 +121,12 @@ fn rewrites(view: &View<'_, '_>, out: &mut InfoFields) {
         record.failure.is_none(),
         out,
     );
+
     out.put("aof_rewrites", record.count);
     let failures = record.failures_in_a_row;
     out.put("aof_rewrites_consecutive_failures", failures);
-    let is_well = persistence.progress().failure.is_none();
-    export_status(gauge("aof_last_write_status"), is_well, out);
+    let is_write_ok = persistence.progress().failure.is_none();
+    export_status(gauge("aof_last_write_status"), is_write_ok, out);
     out.export(
         gauge("aof_last_cow_size").named("aof_last_cow_size_bytes"),
         record.cow_bytes,
@@ -125,6 +135,7 @@ fn rewrites(view: &View<'_, '_>, out: &mut InfoFields) {
     out.export(gauge("module_fork_last_cow_size"), 0);
 }
 
+/// Writes the size of the AOF, and how far its writes and fsyncs are behind.
 fn log(view: &View<'_, '_>, out: &mut InfoFields) {
     let persistence = &view.ctx.server.persistence;
     let progress = view.ctx.server.persistence.progress();
@@ -136,6 +147,7 @@ fn log(view: &View<'_, '_>, out: &mut InfoFields) {
         gauge("aof_base_size").named("aof_base_size_bytes"),
         progress.base_size,
     );
+
     out.export(
         gauge("aof_pending_rewrite"),
         u8::from(persistence.rewrite_scheduled),
@@ -147,6 +159,7 @@ fn log(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("persistence", persistence.name());
 }
 
+/// Writes the progress of loading the dataset, with an estimate of the remaining time.
 fn loading(view: &View<'_, '_>, load: &LoadProgress, out: &mut InfoFields) {
     let elapsed = view.ctx.now.monotonic.minus(load.since).as_secs();
     let left = load.total.saturating_sub(load.loaded);
@@ -161,12 +174,10 @@ fn loading(view: &View<'_, '_>, load: &LoadProgress, out: &mut InfoFields) {
 
 /// How many seconds the current save has been running. -1 if there is none, or if it is not of the wanted kind.
 fn running_secs(view: &View<'_, '_>, is_wanted: bool) -> i64 {
-    let save = view
-        .ctx
-        .server
-        .persistence
-        .running_save()
-        .filter(|_| is_wanted);
+    if !is_wanted {
+        return seconds(None);
+    }
+    let save = view.ctx.server.persistence.running_save();
     seconds(save.map(|save| view.ctx.now.monotonic.minus(save.since).as_secs()))
 }
 

@@ -10,6 +10,7 @@ use crate::admin::{InfoFields, SampleValue, View, gauge};
 pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
     let replication = &view.ctx.server.replication;
     let config = &view.ctx.config.replication;
+
     match &replication.primary {
         Some(primary) => {
             out.export_label("role", "slave");
@@ -18,17 +19,20 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
         None => out.export_label("role", "master"),
     }
     replicas(view, out);
+
     out.put("master_failover_state", replication.failover().name());
     let history = &replication.history;
     out.put("master_replid", history.id);
-    let before = history.previous.unwrap_or((ReplicationId::NONE, 0));
-    out.put("master_replid2", before.0);
+    let previous = history.previous.unwrap_or((ReplicationId::NONE, 0));
+    out.put("master_replid2", previous.0);
+
     let backlog = &replication.backlog;
     out.export(gauge("master_repl_offset"), backlog.end());
     match history.previous {
         Some((_, end)) => out.export(gauge("second_repl_offset"), end + 1),
         None => out.export(gauge("second_repl_offset"), -1),
     }
+
     if !replication.ancestors.is_empty() {
         out.put("master_replid_ancestors", replication.ancestors);
     }
@@ -38,6 +42,7 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
     if replication.blank_id == Some(history.id) {
         out.put("master_replid_origin", "empty");
     }
+
     let is_kept = replication.is_streaming;
     out.export(
         gauge("repl_backlog_active").named("repl_backlog_is_active"),
@@ -48,12 +53,14 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
         gauge("repl_backlog_size").named("replication_backlog_bytes"),
         size,
     );
+    // Like Redis, INFO counts the bytes of the replication stream from 1.
     let first = if is_kept { backlog.begin() + 1 } else { 0 };
     out.export(gauge("repl_backlog_first_byte_offset"), first);
     out.export(
         gauge("repl_backlog_histlen").named("repl_backlog_history_bytes"),
         backlog.len(),
     );
+
     let links = replication.added_links.iter();
     for status in links.filter_map(|link| link.status()) {
         let rows = replication.replicas.iter();
@@ -68,6 +75,7 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
             out.put("replication_log_problem", status.problem);
         }
     }
+
     let reason = &replication.resyncs.last_reason;
     if !reason.is_empty() {
         out.put("last_full_sync_reason", reason);
@@ -80,6 +88,7 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
     super::quorum::info(replication, out);
 }
 
+/// Writes the number of replicas, and a line `slave<N>` for each of them.
 fn replicas(view: &View<'_, '_>, out: &mut InfoFields) {
     let replication = &view.ctx.server.replication;
     let config = &view.ctx.config.replication;
@@ -90,6 +99,7 @@ fn replicas(view: &View<'_, '_>, out: &mut InfoFields) {
         let good = replication.good_replicas(now, lag);
         out.put("min_slaves_good_slaves", good);
     }
+
     for (index, replica) in replication.replicas.servers().enumerate() {
         let address = replica_address(replica, view.ctx.server.clients).unwrap_or_default();
         let line = format!(
@@ -101,11 +111,14 @@ fn replicas(view: &View<'_, '_>, out: &mut InfoFields) {
         );
         out.put(format_args!("slave{index}"), line);
     }
+
     let waiting = replication.replicas.servers();
     let waiting = waiting.filter(|replica| !replica.stage.has_offset());
     out.put("replicas_waiting_psync", waiting.count());
 }
 
+/// On a replica, writes the state of the link to its primary. Its metrics have the primary's
+/// address as labels.
 fn primary_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) {
     let config = &view.ctx.config.replication;
     let now = view.ctx.now.monotonic;
@@ -161,6 +174,7 @@ fn primary_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) 
     out.export_only(metric.labels(&labels), SampleValue::number(1));
 }
 
+/// Writes the progress of a full resync. The sizes are 0 unless a snapshot is being received.
 fn sync_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) {
     let (total, read) = match &primary.conn {
         PrimaryConn::Receiving(_, receiving) => {
@@ -169,6 +183,7 @@ fn sync_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) {
         }
         _ => (0, 0),
     };
+
     out.put("master_sync_total_bytes", total);
     out.put("master_sync_read_bytes", read);
     out.put("master_sync_left_bytes", total.saturating_sub(read));

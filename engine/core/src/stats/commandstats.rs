@@ -56,6 +56,7 @@ pub(crate) fn finish_command(
         ctx.server.stats.count_failed(command, 1);
         reply_with_failure(ctx, command, args, &error);
     }
+
     debug_assert!(
         !spec.flags.intersects(ACCESSES_KEYS)
             || ctx.server.effects.any()
@@ -64,6 +65,7 @@ pub(crate) fn finish_command(
         "{} has no reply: the client would take the next one for it",
         spec.name
     );
+
     let cost = RunCost {
         nanos,
         request_bytes: args.extent(),
@@ -134,6 +136,7 @@ fn report_run(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>, cost
     let Some(conn) = ctx.server.clients.get(ctx.conn) else {
         return;
     };
+
     let redacted = redacted(ctx.commands.row(command), args);
     let request = LoggedRun {
         args: &redacted.as_ref().map_or(*args, OwnedArgs::args),
@@ -150,9 +153,10 @@ fn report_run(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>, cost
     };
     let client = (!ctx.replays_records()).then_some(ctx.conn);
     ctx.server.stats.note(command, &request, client);
-    let period = u64::from(ctx.config.test_aids.watchdog_period_ms);
+
+    let watchdog_ms = u64::from(ctx.config.test_aids.watchdog_period_ms);
     let millis = request.stalled_ns / 1_000_000;
-    if period > 0 && millis >= period {
+    if watchdog_ms > 0 && millis >= watchdog_ms {
         let name = &ctx.commands.row(command).full_name;
         let client = &request.client;
         let line = format!(

@@ -116,25 +116,28 @@ impl Histogram {
     /// limits are powers of two; limits without new durations are omitted.
     #[must_use]
     pub(super) fn by_micros(&self) -> Vec<(u64, u64)> {
-        let mut found = Vec::new();
+        let mut cumulative = Vec::new();
         let mut bound = 1_u64;
         let mut seen = 0;
         let mut reported = 0;
+
         for (bucket, count) in self.counts.iter().enumerate() {
+            // A microsecond counts as 1024 ns here, so that bounds coincide with those of buckets.
             while upper_limit(bucket) > bound * 1024 {
                 if seen > reported {
-                    found.push((bound, seen));
+                    cumulative.push((bound, seen));
                     reported = seen;
                 }
                 bound *= 2;
             }
             seen += count;
         }
+
         if seen > reported {
-            found.push((bound, seen));
+            cumulative.push((bound, seen));
         }
         debug_assert_eq!(seen, self.total, "the buckets lack durations");
-        found
+        cumulative
     }
 }
 

@@ -11,13 +11,16 @@ use dovetail_dataset::keyspace::expire::Overdue;
 /// Writes the `stats` section of INFO: counters since the start or the last CONFIG RESETSTAT.
 pub(crate) fn stats(view: &View<'_, '_>, out: &mut InfoFields) {
     traffic(view, out);
-    keys(view, out);
+    expiry(view, out);
+    eviction(view, out);
+    features(view, out);
     replies(view, out);
     event_loop(view, out);
     requests(view, out);
     limits(view, out);
 }
 
+/// Writes the counters of connections, commands, network traffic and resyncs.
 fn traffic(view: &View<'_, '_>, out: &mut InfoFields) {
     let stats = &view.ctx.server.stats;
     let kilobytes = |bytes: u64| format!("{:.2}", bytes as f64 / 1024.0);
@@ -30,6 +33,7 @@ fn traffic(view: &View<'_, '_>, out: &mut InfoFields) {
         stats.counter(Counter::Commands),
     );
     out.put("instantaneous_ops_per_sec", stats.rates.commands.mean());
+
     out.export(
         counter("total_net_input_bytes").named("net_input_bytes_total"),
         stats.counter(Counter::BytesIn),
@@ -46,6 +50,7 @@ fn traffic(view: &View<'_, '_>, out: &mut InfoFields) {
         "total_net_repl_output_bytes",
         stats.counter(Counter::ReplBytesOut),
     );
+
     let rates = [
         ("instantaneous_input_kbps", &stats.rates.bytes_in),
         ("instantaneous_output_kbps", &stats.rates.bytes_out),
@@ -58,6 +63,7 @@ fn traffic(view: &View<'_, '_>, out: &mut InfoFields) {
     for (name, rate) in rates {
         out.put(name, kilobytes(rate.mean()));
     }
+
     out.export(
         counter("rejected_connections").named("rejected_connections_total"),
         stats.counter(Counter::RejectedConnections),
@@ -77,9 +83,10 @@ fn traffic(view: &View<'_, '_>, out: &mut InfoFields) {
     );
 }
 
-fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
+/// Writes the counters of expired keys and elements, and how far active expiry is behind.
+fn expiry(view: &View<'_, '_>, out: &mut InfoFields) {
     let ctx = view.ctx;
-    let keyspace = &view.ctx.keyspace.stats;
+    let keyspace = &ctx.keyspace.stats;
     out.put("expired_subkeys", keyspace.expired_elements);
     out.put("expired_subkeys_active", keyspace.elements_expired_actively);
     out.export(
@@ -87,10 +94,10 @@ fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
         keyspace.expired,
     );
     out.put("expired_keys_active", keyspace.expired_actively);
+
     let backlog = ctx.keyspace.overdue();
     let stats = &ctx.server.stats;
     let stale = stale_percent(view, backlog);
-    let millis = |job| stats.job_nanos(job) / 1_000_000;
     out.export(
         gauge("expired_stale_perc").named("expired_stale_percentage"),
         format_args!("{stale:.2}"),
@@ -99,20 +106,42 @@ fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
         gauge("expired_time_cap_reached_count").named("expired_time_cap_reached_total"),
         stats.counter(Counter::ExpireTimeCapReached),
     );
-    out.put("expire_cycle_cpu_milliseconds", millis(Job::Expiry));
-    out.put("expire_backlog", backlog.keys);
+    out.put(
+        "expire_cycle_cpu_milliseconds",
+        stats.job_nanos(Job::Expiry) / 1_000_000,
+    );
+    let metric = gauge("expire_backlog")
+        .own("expired_keys_waiting")
+        .help("Keys that have expired and still take memory.");
+    out.export(metric, backlog.keys);
     out.put("expire_oldest_overdue_ms", backlog.overdue_ms);
+}
+
+/// Writes the counters of eviction, and the milliseconds that memory was over `maxmemory`.
+fn eviction(view: &View<'_, '_>, out: &mut InfoFields) {
+    let ctx = view.ctx;
+    let stats = &ctx.server.stats;
+    let keyspace = &ctx.keyspace.stats;
     out.export(
         counter("evicted_keys").named("evicted_keys_total"),
         keyspace.evicted,
     );
     out.put("evicted_clients", stats.counter(Counter::EvictedClients));
     out.put("evicted_scripts", view.ctx.server.scripts.evicted);
+
     let since = stats.over_limit_since;
     let current = since.map_or(0, |since| ctx.now.monotonic.minus(since).0);
     let total = stats.counter(Counter::OverLimitMicros) + current;
     out.put("total_eviction_exceeded_time", total / 1000);
     out.put("current_eviction_exceeded_time", current / 1000);
+}
+
+/// Writes the counters of lookups, pub/sub, forks, MIGRATE, defragmentation and client tracking.
+/// Fields with the constant value 0 exist for compatibility with Redis.
+fn features(view: &View<'_, '_>, out: &mut InfoFields) {
+    let ctx = view.ctx;
+    let stats = &ctx.server.stats;
+    let keyspace = &ctx.keyspace.stats;
     out.export(
         counter("keyspace_hits").named("keyspace_hits_total"),
         keyspace.hits,
@@ -121,6 +150,7 @@ fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
         counter("keyspace_misses").named("keyspace_misses_total"),
         keyspace.misses,
     );
+
     out.export(
         gauge("pubsub_channels"),
         ctx.server.pubsub.count(Topic::Channel),
@@ -133,16 +163,18 @@ fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
         "pubsubshard_channels",
         ctx.server.pubsub.count(Topic::Shard),
     );
-    out.put(
-        "latest_fork_usec",
-        view.ctx.server.persistence.last_fork_us(),
-    );
+
+    let metric = gauge("latest_fork_usec")
+        .named("latest_fork_seconds")
+        .help("How long the last fork has taken.");
+    out.export_micros(metric, ctx.server.persistence.last_fork_us());
     out.put("total_forks", view.ctx.server.persistence.forks());
     out.export(
         gauge("migrate_cached_sockets").named("migrate_cached_sockets_total"),
         stats.gauge(Gauge::MigrateConnections),
     );
     out.export(gauge("slave_expires_tracked_keys"), 0);
+
     out.export(
         gauge("active_defrag_hits").named("defrag_hits"),
         stats.counter(Counter::DefragHits),
@@ -156,8 +188,12 @@ fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
         gauge("active_defrag_key_misses").named("defrag_key_misses"),
         0,
     );
-    out.put("total_active_defrag_time", millis(Job::Defrag));
+    out.put(
+        "total_active_defrag_time",
+        stats.job_nanos(Job::Defrag) / 1_000_000,
+    );
     out.put("current_active_defrag_time", 0);
+
     out.export(
         gauge("tracking_total_keys"),
         ctx.server.tracking.read_keys().len(),
@@ -172,6 +208,7 @@ fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
     );
 }
 
+/// Writes the counters of error replies, and of reads and writes on sockets.
 fn replies(view: &View<'_, '_>, out: &mut InfoFields) {
     let stats = &view.ctx.server.stats;
     out.export(
@@ -183,6 +220,7 @@ fn replies(view: &View<'_, '_>, out: &mut InfoFields) {
         stats.counter(Counter::Errors),
     );
     out.export(counter("dump_payload_sanitizations"), 0);
+
     out.export(
         counter("total_reads_processed"),
         stats.counter(Counter::Reads),
@@ -208,23 +246,35 @@ fn event_loop(view: &View<'_, '_>, out: &mut InfoFields) {
     let counters = stats.loop_counters();
     let per_wait = counters.events as f64 / counters.waits.max(1) as f64;
     let iterations = stats.iterations() - stats.event_loop.iterations_at_reset;
+
     out.put("eventloop_cycles", iterations);
-    out.put(
-        "eventloop_duration_sum",
-        stats.counter(Counter::IterationMicros),
-    );
+    let metric = counter("eventloop_duration_sum")
+        .own("loop_busy")
+        .help("Time that the event loop has worked, without waiting.");
+    out.export_micros(metric, stats.counter(Counter::IterationMicros));
     out.put(
         "eventloop_duration_cmd_sum",
         stats.counter(Counter::CommandNanos) / 1000,
     );
+
     let cycles = stats.rates.iterations.mean();
     let micros = stats.rates.iteration_us.mean();
     out.put("instantaneous_eventloop_cycles_per_sec", cycles);
     out.put("instantaneous_eventloop_duration_usec", micros);
-    out.put("poller_waits", counters.waits);
-    out.put("poller_events", counters.events);
+
+    let metric = counter("poller_waits")
+        .own("poller_waits")
+        .help("How many times the event loop has waited.");
+    out.export(metric, counters.waits);
+    let metric = counter("poller_events")
+        .own("poller_events")
+        .help("Events that the event loop has handled.");
+    out.export(metric, counters.events);
     out.put("poller_events_per_wait", format_args!("{per_wait:.2}"));
-    out.put("poller_syscalls", counters.calls.syscalls);
+    let metric = counter("poller_syscalls")
+        .own("poller_syscalls")
+        .help("System calls that the event loop has made for sockets.");
+    out.export(metric, counters.calls.syscalls);
     out.put("poller_sqes", counters.calls.sqes);
     out.put("poller_cqes", counters.calls.cqes);
 }
@@ -240,6 +290,7 @@ fn requests(view: &View<'_, '_>, out: &mut InfoFields) {
         "avg_pipeline_length",
         format_args!("{:.2}", ratio(sum, count)),
     );
+
     let millis = |micros| format!("{:.2}", ratio(micros, 1000));
     out.put(
         "slowlog_commands_count",
@@ -273,6 +324,7 @@ pub(crate) fn debug(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("eventloop_cmd_per_cycle_max", stats.iteration.commands_max);
 }
 
+/// Writes how often clients were disconnected at a buffer limit, or denied by an ACL.
 fn limits(view: &View<'_, '_>, out: &mut InfoFields) {
     let stats = &view.ctx.server.stats;
     let query = stats.counter(Counter::QueryLimitCloses);
@@ -281,6 +333,7 @@ fn limits(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("client_output_buffer_limit_disconnections", output);
     out.put("reply_buffer_shrinks", 0);
     out.put("reply_buffer_expands", 0);
+
     out.put(
         "acl_access_denied_auth",
         stats.counter(Counter::AuthFailures),
@@ -302,6 +355,7 @@ fn limits(view: &View<'_, '_>, out: &mut InfoFields) {
         "acl_access_denied_db",
         stats.counter(Counter::DeniedDatabases),
     );
+
     if let Some(commands) = view.ctx.server.stats.incompatible_commands() {
         out.put("cluster_incompatible_ops", commands);
     }
@@ -368,12 +422,12 @@ pub(crate) fn latencystats(view: &View<'_, '_>, out: &mut InfoFields) {
         let Some(times) = &view.ctx.server.stats.commands[usize::from(id)].times else {
             continue;
         };
-        let figures: Vec<String> = percentiles
+        let quantiles: Vec<String> = percentiles
             .iter()
             .map(|percent| format!("p{percent}={:.3}", times.quantile(*percent) as f64 / 1000.0))
             .collect();
         let name = format_args!("latency_percentiles_usec_{}", row.full_name);
-        out.put(name, figures.join(","));
+        out.put(name, quantiles.join(","));
     }
 }
 

@@ -71,6 +71,8 @@ fn write_to_monitors(ctx: &mut ServerCtx<'_>, args: &Args<'_>, origin: Option<&s
     }
 }
 
+/// Formats a command as MONITOR shows it: the time, the database, the origin, and each argument in
+/// quotes with escapes. The line is a complete RESP simple string.
 fn monitor_line(ctx: &mut ServerCtx<'_>, args: &Args<'_>, origin: Option<&str>) -> String {
     let now = ctx.now.unix_us;
     let secs = now / 1_000_000;
@@ -85,6 +87,7 @@ fn monitor_line(ctx: &mut ServerCtx<'_>, args: &Args<'_>, origin: Option<&str>) 
         }
         ip @ Endpoint::Ip(_) => ip.to_string(),
     };
+
     let mut line = format!("+{secs}.{micros:06} [{} {from}]", ctx.db.0);
     for arg in args.iter_from(0) {
         line.push_str(" \"");

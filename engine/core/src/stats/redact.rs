@@ -37,9 +37,10 @@ fn is_hello_password(args: &Args<'_>, index: usize) -> bool {
 /// Whether this argument of MIGRATE is a user or password for the target server.
 fn is_migrate_password(args: &Args<'_>, index: usize) -> bool {
     // All arguments after KEYS are keys, even if one is called "auth".
-    let mut at = 6;
-    while at < index {
-        let arg = args.get(at);
+    // The options follow MIGRATE host port key db timeout.
+    let mut option_index = 6;
+    while option_index < index {
+        let arg = args.get(option_index);
         let secrets = if is(arg, "auth") {
             1
         } else if is(arg, "auth2") {
@@ -49,10 +50,10 @@ fn is_migrate_password(args: &Args<'_>, index: usize) -> bool {
         } else {
             0
         };
-        if index <= at + secrets {
+        if index <= option_index + secrets {
             return true;
         }
-        at += 1 + secrets;
+        option_index += 1 + secrets;
     }
     false
 }

@@ -91,7 +91,11 @@ impl SlowReplies {
 
     /// Adds the time that the event loop spent writing to disk before it could send the replies of this iteration.
     pub(super) fn add_disk_time(&mut self, micros: u64) {
-        for watched in self.watched.iter_mut().filter(|it| it.until.is_none()) {
+        for watched in self
+            .watched
+            .iter_mut()
+            .filter(|watched| watched.until.is_none())
+        {
             watched.times.disk += micros;
         }
     }
@@ -103,25 +107,29 @@ impl SlowReplies {
         &mut self,
         now: Micros,
         end: u64,
-        (logged, released): (u64, u64),
+        logged: u64,
+        released: u64,
         is_delayed: &dyn Fn(ConnId) -> bool,
     ) -> Vec<Watched> {
         let limit = self.limit;
-        let answered = self.watched.extract_if(.., |it| {
-            if it.until.is_some() {
-                let waited = now.minus(it.since).0;
-                if it.was_logged {
-                    it.times.replicas += waited
+        let answered = self.watched.extract_if(.., |watched| {
+            // A request that was held back before has waited for the disk first, then for replicas.
+            if watched.until.is_some() {
+                let waited = now.minus(watched.since).0;
+                if watched.was_logged {
+                    watched.times.replicas += waited
                 } else {
-                    it.times.disk += waited
+                    watched.times.disk += waited
                 }
             }
-            let until = *it.until.get_or_insert(end);
-            it.since = now;
-            it.was_logged = logged >= until;
-            released >= until || !is_delayed(it.client)
+
+            let until = *watched.until.get_or_insert(end);
+            watched.since = now;
+            watched.was_logged = logged >= until;
+            released >= until || !is_delayed(watched.client)
         });
-        let answered = answered.filter(|it| it.times.total() >= limit);
+
+        let answered = answered.filter(|watched| watched.times.total() >= limit);
         answered.collect()
     }
 }

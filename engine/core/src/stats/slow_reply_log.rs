@@ -27,7 +27,7 @@ pub(crate) fn end_late_requests(stats: &mut Stats, clients: &mut Clients, client
     let queue = std::mem::take(&mut stats.slow_replies.paused);
     let disk = std::mem::take(&mut stats.slow_replies.for_store);
     let conn = clients.get(client);
-    let has_run = conn.is_some_and(|it| !it.session().has(SessionFlags::PAUSED));
+    let has_run = conn.is_some_and(|conn| !conn.session().has(SessionFlags::PAUSED));
     // In a pipeline of cold reads, the next request is waiting already when the last one has run.
     if (has_run || disk > 0) && stats.slow_replies.is_late(queue + disk) {
         let times = RequestTimes {
@@ -67,15 +67,16 @@ pub(crate) fn log_slow_replies(server: &mut ServerState, now: Now) {
         let conn = clients.get(client);
         conn.is_some_and(|conn| !conn.delayed().is_empty())
     };
-    let reached = (logged, logged.min(server.replication.released()));
+    let released = logged.min(server.replication.released());
+
     let slow_replies = &mut server.stats.slow_replies;
-    for Watched {
-        client,
-        entry,
-        times,
-        ..
-    } in slow_replies.take_answered(now.monotonic, end, reached, &is_delayed)
-    {
+    for watched in slow_replies.take_answered(now.monotonic, end, logged, released, &is_delayed) {
+        let Watched {
+            client,
+            entry,
+            times,
+            ..
+        } = watched;
         let Some(mut entry) = entry.or_else(|| last_request(server, client)) else {
             continue;
         };
@@ -92,10 +93,11 @@ fn last_request(server: &ServerState, client: ConnId) -> Option<SlowEntry> {
     if usize::from(command) >= server.commands.len() {
         return None;
     }
+
     let name = &server.commands.row(command).full_name;
-    let words = OwnedArgs::from_argv(&[name.as_bytes()]);
+    let argv = OwnedArgs::from_argv(&[name.as_bytes()]);
     let request = LoggedRun {
-        args: &words.args(),
+        args: &argv.args(),
         limits: EntryLimits::of(&server.config),
         cost: RunCost {
             nanos: 0,

@@ -291,9 +291,11 @@ impl Stats {
         let replies_max = observe.commandlog_large_reply_max_len;
         self.large_replies
             .set_len_max(usize::try_from(replies_max).unwrap_or(usize::MAX));
+
         self.latency
             .set_threshold(observe.latency_monitor_threshold_ms);
         self.has_histograms = observe.latency_tracking;
+
         let cluster = &config.cluster;
         let is_counted = cluster.cluster_enabled && cluster.cluster_slot_stats_enabled.is_on();
         let usages = self.slot_usages.take();
@@ -305,6 +307,8 @@ impl Stats {
         };
         let shows_all = self.slot_usages.is_some() || self.compatibility_samples > 0;
         self.hot_keys.show_all(shows_all);
+
+        // A command is compared with only one duration: the lowest threshold of all its users.
         let latency_micros = match observe.latency_monitor_threshold_ms {
             0 => u64::MAX,
             millis => millis.saturating_mul(1000),
@@ -313,10 +317,10 @@ impl Stats {
             0 => u64::MAX,
             millis => u64::from(millis) * 1000,
         };
-        let slowest_micros = self.slowlog_micros.min(latency_micros).min(watchdog_micros);
+        let lowest_micros = self.slowlog_micros.min(latency_micros).min(watchdog_micros);
         let bytes = |limit: i64| usize::try_from(limit).unwrap_or(usize::MAX);
         self.thresholds = RunCost {
-            nanos: slowest_micros.saturating_mul(1000),
+            nanos: lowest_micros.saturating_mul(1000),
             request_bytes: bytes(observe.commandlog_request_larger_than),
             reply_bytes: bytes(observe.commandlog_reply_larger_than),
         };
@@ -358,6 +362,7 @@ impl Stats {
             self.counter(Counter::Commands),
             "the calls of all commands together"
         );
+
         for command in &self.commands {
             let timed = command.times.as_ref().map_or(0, |times| times.total());
             assert!(
@@ -366,6 +371,7 @@ impl Stats {
                 command.calls
             );
         }
+
         self.errors.check(self.counter(Counter::Errors));
         self.latency.check();
         self.hot_keys.check();
@@ -415,11 +421,11 @@ impl Stats {
         if micros >= self.slowlog_micros {
             let entry = SlowEntry::new(request, micros);
             if let Some(client) = client {
-                let reading = (self.tiered.blocking_nanos() / 1000).min(micros);
+                let read_micros = (self.tiered.blocking_nanos() / 1000).min(micros);
                 let times = RequestTimes {
                     queue: self.queue_micros(request),
-                    execution: micros - reading,
-                    disk: self.slow_replies.for_store + reading,
+                    execution: micros - read_micros,
+                    disk: self.slow_replies.for_store + read_micros,
                     ..RequestTimes::default()
                 };
                 self.slow_replies.watch(client, Some(entry.clone()), times);
@@ -430,6 +436,7 @@ impl Stats {
             self.raise(Gauge::SlowestMicros, micros);
             self.commands[usize::from(command)].slow.add(micros);
         }
+
         if cost.request_bytes >= self.thresholds.request_bytes {
             let entry = SlowEntry::new(request, cost.request_bytes as u64);
             self.large_requests.add(entry);
@@ -438,6 +445,7 @@ impl Stats {
             let entry = SlowEntry::new(request, cost.reply_bytes as u64);
             self.large_replies.add(entry);
         }
+
         let event = if request.is_fast {
             "fast-command"
         } else {

@@ -30,18 +30,22 @@ pub(crate) fn tiered(view: &View<'_, '_>, out: &mut InfoFields) {
         out.put("tiered_store", "none");
         return;
     };
+
     out.put("tiered_store", &ctx.config.tiered.store);
     out.put("tiered_state", state(tier));
     let policy = ctx.keyspace.policy_name();
     out.put("tiered_policy", policy.unwrap_or("none"));
+
     sizes(ctx, tier, out);
     traffic(tier, out);
     requests(ctx, tier, out);
 }
 
+/// Writes how many values are hot and cold, and how much disk space and memory they take.
 fn sizes(ctx: &ServerCtx<'_>, tier: &Tier, out: &mut InfoFields) {
     let counts = ctx.keyspace.cold_counts();
     let sizes = tier.sizes();
+
     let metric = gauge("tiered_entries")
         .own("tiered_cold_values")
         .help("Values that are only on disk.");
@@ -54,6 +58,7 @@ fn sizes(ctx: &ServerCtx<'_>, tier: &Tier, out: &mut InfoFields) {
         .own("tiered_copied_values")
         .help("Values in memory that also have a copy on disk.");
     out.export(metric, counts.copied);
+
     let (pages, page_bytes) = tier.pages();
     let metric = gauge("tiered_pages")
         .own("tiered_pages")
@@ -63,6 +68,7 @@ fn sizes(ctx: &ServerCtx<'_>, tier: &Tier, out: &mut InfoFields) {
         .own("tiered_pages_bytes")
         .help("The bytes of these pages, before compression.");
     out.export_size(metric, page_bytes);
+
     let metric = gauge("tiered_entries_bytes")
         .own("tiered_live_bytes")
         .help("The space that cold values and copies need on disk.");
@@ -74,6 +80,7 @@ fn sizes(ctx: &ServerCtx<'_>, tier: &Tier, out: &mut InfoFields) {
     out.export_size(metric, raw_bytes);
     let factor = ratio(raw_bytes, sizes.live_bytes);
     out.put("tiered_compression_ratio", format_args!("{factor:.2}"));
+
     let metric = gauge("tiered_disk_bytes")
         .own("tiered_disk_bytes")
         .help("The space that the files take, including that of removed values.");
@@ -86,6 +93,7 @@ fn sizes(ctx: &ServerCtx<'_>, tier: &Tier, out: &mut InfoFields) {
         .own("tiered_max_disk_bytes")
         .help("The value of tiered-max-disk; 0 is no limit.");
     out.export(metric, ctx.config.tiered.max_disk);
+
     let metric = gauge("tiered_pending_stash_bytes")
         .own("tiered_unwritten_bytes")
         .help("The bytes of spilled values that wait for the disk.");
@@ -99,9 +107,11 @@ fn sizes(ctx: &ServerCtx<'_>, tier: &Tier, out: &mut InfoFields) {
     out.put("tiered_buffer_memory", tier.buffer_memory());
 }
 
+/// Writes how many values and bytes have moved between memory and the store.
 fn traffic(tier: &Tier, out: &mut InfoFields) {
     let stats = tier.stats();
     let (written, copied) = tier.disk_traffic();
+
     let metric = counter("tiered_total_stashes")
         .own("tiered_spills")
         .help("Values that were moved to disk by writing them.");
@@ -115,6 +125,7 @@ fn traffic(tier: &Tier, out: &mut InfoFields) {
         .help("Values that were brought back into memory.");
     out.export(metric, stats.fetched);
     out.put("tiered_total_deletes", stats.removed);
+
     let metric = counter("tiered_total_stashed_bytes")
         .own("tiered_spilled_bytes")
         .help("The bytes of the values that were given to the store.");
@@ -131,6 +142,7 @@ fn traffic(tier: &Tier, out: &mut InfoFields) {
     out.put("tiered_write_amplification", format_args!("{factor:.2}"));
 }
 
+/// Writes how often requests needed the store, how long they waited for it, and its errors.
 fn requests(ctx: &ServerCtx<'_>, tier: &Tier, out: &mut InfoFields) {
     let requests = ctx.server.stats.tiered();
     let now = ctx.now.monotonic;
@@ -147,6 +159,7 @@ fn requests(ctx: &ServerCtx<'_>, tier: &Tier, out: &mut InfoFields) {
         .own("tiered_misses")
         .help("Requests for which a value was read from disk.");
     out.export(metric, requests.misses);
+
     let metric = gauge("tiered_clients_waiting")
         .own("tiered_waiting_clients")
         .help("Clients that wait for the disk.");
@@ -155,6 +168,7 @@ fn requests(ctx: &ServerCtx<'_>, tier: &Tier, out: &mut InfoFields) {
         .own("tiered_read_waits")
         .help("Waits of a client for a cold value.");
     out.export(metric, readers.begun);
+
     let metric = counter("tiered_read_wait_usec")
         .own("tiered_read_wait")
         .help("The time that clients have waited for cold values.");
@@ -167,6 +181,7 @@ fn requests(ctx: &ServerCtx<'_>, tier: &Tier, out: &mut InfoFields) {
         .own("tiered_write_wait")
         .help("The time that clients have waited for memory.");
     out.export_micros(metric, writers.micros(now));
+
     let stats = tier.stats();
     let metric = counter("tiered_blocking_reads")
         .own("tiered_blocking_reads")

@@ -37,6 +37,7 @@ pub(super) fn quicklist(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let Some(ListRef::Large(list)) = ListRef::of(stored_entry(ctx, args.get(2))?) else {
         return refuse("ERR Not a quicklist encoded object.");
     };
+
     let mut text = format!("nodes:{} elements:{}\n", list.nodes(), list.len());
     let mut seen = 0;
     for (index, node) in list.stored_nodes(0).enumerate() {
@@ -52,6 +53,7 @@ pub(super) fn quicklist(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             }
             StoredNode::Cold { .. } => unreachable!("the list was made hot"),
         };
+
         let pack = pack.as_deref().map(Listpack::new);
         let elements = pack.map_or(1, Listpack::len);
         seen += elements;
@@ -60,22 +62,23 @@ pub(super) fn quicklist(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             text,
             "node {index}: {kind} bytes:{bytes} elements:{elements}"
         );
-        if let Some(pack) = pack.filter(|_| is_detailed) {
+        if is_detailed && let Some(pack) = pack {
             describe_elements(pack, &mut text);
         }
     }
     debug_assert_eq!(seen, list.len(), "the elements of all nodes");
+
     ctx.reply.verbatim("txt", text.as_bytes());
     Ok(())
 }
 
 /// Appends a line for each element of a listpack: its index, how many bytes it takes, and its value.
 fn describe_elements(pack: Listpack<'_>, text: &mut String) {
-    let mut at = pack.begin();
+    let mut offset = pack.begin();
     let mut index = 0;
-    while at < pack.end() {
-        let (item, next) = pack.step(at);
-        let bytes = next - at;
+    while offset < pack.end() {
+        let (item, next) = pack.step(offset);
+        let bytes = next - offset;
         let _ = match item {
             Item::Int(value) => writeln!(text, "{index}: bytes:{bytes} int:{value}"),
             Item::Bytes(value) => {
@@ -83,7 +86,7 @@ fn describe_elements(pack: Listpack<'_>, text: &mut String) {
                 writeln!(text, "{index}: bytes:{bytes} text:\"{value}\"")
             }
         };
-        at = next;
+        offset = next;
         index += 1;
     }
     debug_assert_eq!(index, pack.len(), "the number of elements in the header");
@@ -99,6 +102,7 @@ pub(super) fn sdslen(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         Body::Bytes(_) | Body::Object(_) => StringRef::of(entry),
     };
     let text = text.ok_or("ERR Not an sds encoded string.")?;
+
     let key_len = entry.key().len();
     let len = text.as_bytes().len();
     let record = entry.record_bytes();
@@ -108,6 +112,7 @@ pub(super) fn sdslen(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         "{len} bytes do not fit into the allocation of the string"
     );
     let free = capacity.map_or(0, |capacity| capacity.saturating_sub(len));
+
     ctx.reply.simple(&format!(
         "key_sds_len:{key_len}, key_sds_avail:0, val_sds_len:{len}, val_sds_avail:{free}, record_bytes:{record}"
     ));

@@ -18,20 +18,22 @@ use std::fmt::Write;
 pub(super) fn object(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let is_fast = match args.try_get(3) {
         None => false,
-        Some(word) if is(word, "fast") => true,
+        Some(arg) if is(arg, "fast") => true,
         Some(_) => return Err(ctx.usage_error(args)),
     };
     make_hot(ctx, args.get(2))?;
     let entry = stored_entry(ctx, args.get(2))?;
 
-    let length = match is_fast {
-        true => String::new(),
+    let length = if is_fast {
+        String::new()
+    } else if is_hollow(entry) {
         // A collection whose elements have all expired has no serialized form.
-        false if is_hollow(entry) => " serializedlength:0".to_owned(),
-        false => format!(
+        " serializedlength:0".to_owned()
+    } else {
+        format!(
             " serializedlength:{}",
             serialized_length(entry, compression(ctx))
-        ),
+        )
     };
     let line = format!(
         "Value at:{:p} refcount:1 encoding:{}{length} lru:{} lru_seconds_idle:{}",
@@ -75,6 +77,7 @@ fn describe_nodes(ctx: &ServerCtx<'_>, list: &List) -> String {
     )
 }
 
+/// DEBUG HTSTATS db [full]: describes the hash table of a database.
 pub(super) fn htstats(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let index = existing_db(ctx, integer(args.get(2))?).ok_or("ERR Out of range database")?;
     let db = ctx.keyspace.peek_db(index);
@@ -117,6 +120,7 @@ fn describe_table(fill: &[usize]) -> String {
     let elements: usize = chains().map(|(length, buckets)| length * buckets).sum();
     let longest = chains().next_back().map_or(0, |(length, _)| length);
     let used = size - fill.first().copied().unwrap_or(0);
+
     let mut text = format!(
         "Hash table 0 stats (main hash table):\n table size: {size}\n number of elements: {elements}\n \
          different slots: {used}\n max chain length: {longest}\n Chain length distribution:\n"

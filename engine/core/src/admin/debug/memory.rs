@@ -43,13 +43,15 @@ fn describe_classes(clients: impl Iterator<Item = usize>) -> String {
         *sum += bytes;
         *count += 1;
     }
+
     let mut text = String::new();
     let mut from = 0;
     for (class, (sum, count)) in classes.iter().enumerate() {
         let end = FIRST_CLASS_BYTES << class;
-        let range = match class {
-            _ if class + 1 == CLASSES => format!("{from:>10}+            "),
-            _ => format!("{from:>10} - {:>10}", end - 1),
+        let range = if class + 1 == CLASSES {
+            format!("{from:>10}+            ")
+        } else {
+            format!("{from:>10} - {:>10}", end - 1)
         };
         // Writing to a string cannot fail.
         let _ = writeln!(text, "bucket {range}: tot-mem: {sum:>10}, clients: {count}");
@@ -62,7 +64,7 @@ fn describe_classes(clients: impl Iterator<Item = usize>) -> String {
 /// old one.
 pub(super) fn mallctl(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let request = match args.try_get(3) {
-        Some(word) => AllocatorRequest::Set(integer(word)?),
+        Some(arg) => AllocatorRequest::Set(integer(arg)?),
         None => AllocatorRequest::Number,
     };
     reply_to_mallctl(ctx, args, request)
@@ -72,7 +74,7 @@ pub(super) fn mallctl(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 /// the key names.
 pub(super) fn mallctl_str(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let request = match args.try_get(3) {
-        Some(word) if is(word, "void") => AllocatorRequest::Run,
+        Some(arg) if is(arg, "void") => AllocatorRequest::Run,
         Some(_) => return refuse("ERR Texts of the allocator cannot be set"),
         None => AllocatorRequest::Text,
     };

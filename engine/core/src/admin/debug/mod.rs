@@ -37,7 +37,7 @@ struct Sub {
     syntax: &'static str,
     summary: &'static str,
     /// How many arguments the request may have.
-    words: RangeInclusive<usize>,
+    arg_count: RangeInclusive<usize>,
     run: ServerHandler,
 }
 
@@ -50,16 +50,16 @@ impl Sub {
     }
 }
 
-const fn sub(name: &'static str, words: RangeInclusive<usize>, run: ServerHandler) -> Sub {
+const fn sub(name: &'static str, arg_count: RangeInclusive<usize>, run: ServerHandler) -> Sub {
     assert!(
-        *words.start() >= 2 && *words.start() <= *words.end(),
+        *arg_count.start() >= 2 && *arg_count.start() <= *arg_count.end(),
         "a request has at least DEBUG and the subcommand"
     );
     Sub {
         name,
         syntax: "",
         summary: "",
-        words,
+        arg_count,
         run,
     }
 }
@@ -186,6 +186,7 @@ fn reload(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     request_reload(ctx, reload)
 }
 
+/// DEBUG subcommand [argument ...]: runs a row of [`SUBS`], if `enable-debug-command` allows it.
 fn debug(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let permission = ctx.config.security.enable_debug_command;
     if !permission.allows(super::locality(ctx)) {
@@ -195,8 +196,9 @@ fn debug(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
              configuration file, and then restart the server.",
         );
     }
+
     let found = SUBS.iter().find(|sub| is(args.get(1), sub.name));
-    match found.filter(|sub| sub.words.contains(&args.len())) {
+    match found.filter(|sub| sub.arg_count.contains(&args.len())) {
         Some(sub) => (sub.run)(ctx, args),
         None => Err(ctx.usage_error(args)),
     }
@@ -275,6 +277,7 @@ fn populate(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if size.is_some_and(|size| size as u64 > ctx.config.limits.proto_max_bulk_len) {
         return Err(CmdError::StringTooLong);
     }
+
     let mut name = Vec::new();
     for number in 0..count {
         name.clear();
@@ -291,6 +294,7 @@ fn populate(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             spill_if_full(ctx, &key);
         }
     }
+
     ctx.reply.ok();
     Ok(())
 }
@@ -339,10 +343,10 @@ fn stringmatch_test(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let mut pattern = [0; PATTERN_BYTES];
     let mut text = [0; PATTERN_BYTES];
     for _ in 0..RANDOM_MATCHES {
-        for (at, byte) in pattern.iter_mut().enumerate() {
+        for (index, byte) in pattern.iter_mut().enumerate() {
             let drawn = ctx.rng.below(PATTERN_LETTERS.len() as u64);
             *byte = PATTERN_LETTERS[usize::try_from(drawn).unwrap_or(0)];
-            text[at] = b'a' + u8::from(ctx.rng.bits() & 1 == 1);
+            text[index] = b'a' + u8::from(ctx.rng.bits() & 1 == 1);
         }
         std::hint::black_box(glob::matches(&pattern, &text, CaseFold::Sensitive));
     }

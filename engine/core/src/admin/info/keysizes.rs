@@ -52,7 +52,7 @@ impl Histograms {
         if entry.is_cold() {
             self.cold += 1;
         } else if let Some(len) = StringRef::of(entry)
-            .map(|it| it.as_bytes().len())
+            .map(|string| string.as_bytes().len())
             .or_else(|| elements_of(entry))
         {
             *self.by_type[row].entry(rounded(len)).or_default() += 1;

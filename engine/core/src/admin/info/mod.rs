@@ -124,9 +124,11 @@ fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if args.iter_from(1).any(|name| is(name, "keysizes")) {
         sizes = keysizes::count(ctx);
         if sizes.is_none() {
+            // The scan is suspended. The request runs again for its next slice.
             return Ok(());
         }
     }
+
     let mut out = InfoFields::appending_to(sections(ctx, args, |_| true));
     if let Some(sizes) = sizes {
         out.begin_section("Keysizes");
@@ -188,9 +190,12 @@ fn modules(view: &View<'_, '_>, out: &mut InfoFields) {
         let rest = "api=1,filters=0,usedby=[],using=[],options=[]";
         out.put("module", format_args!("name={name},ver={version},{rest}"));
     }
+
     let blocks = view.ctx.keyspace.module_blocks();
     let states = view.ctx.modules;
-    let carried = blocks.iter().filter(|it| !states.reads_block(it.data.id()));
+    let carried = blocks
+        .iter()
+        .filter(|block| !states.reads_block(block.data.id()));
     for (index, block) in carried.enumerate() {
         let id = block.data.id();
         let place = block.position.name();
@@ -204,13 +209,14 @@ fn modules(view: &View<'_, '_>, out: &mut InfoFields) {
     }
 }
 
+/// Whether the arguments of INFO select the section `title`.
 fn is_wanted(title: &str, shown: Shown, args: &Args<'_>, has_tier: bool) -> bool {
     let by_default = shown == Shown::ByDefault || (shown == Shown::WithTiering && has_tier);
     if args.len() == 1 {
         return by_default;
     }
     args.iter_from(1)
-        .any(|word| match word.to_ascii_lowercase().as_slice() {
+        .any(|arg| match arg.to_ascii_lowercase().as_slice() {
             b"default" => by_default,
             b"all" | b"everything" => by_default || shown == Shown::WithAll,
             name => name.eq_ignore_ascii_case(title.as_bytes()),

@@ -13,26 +13,29 @@ const ITEMS_MAX: usize = 100;
 
 /// Writes the sections that `args` names. As in Redis, `modules` and `everything` include them, and `all` does not.
 pub(super) fn put_wanted(ctx: &ServerCtx<'_>, args: &Args<'_>, out: &mut InfoFields) {
-    let names = |title: &str| args.iter_from(1).any(|word| is(word, title));
+    let names = |title: &str| args.iter_from(1).any(|arg| is(arg, title));
     let wants_all = names("modules") || names("everything");
-    let is_own = |word: &[u8]| {
-        is(word, "all") || is(word, "default") || SECTIONS.iter().any(|it| is(word, it.0))
+    let is_built_in = |arg: &[u8]| {
+        is(arg, "all") || is(arg, "default") || SECTIONS.iter().any(|section| is(arg, section.0))
     };
-    if !wants_all && args.iter_from(1).all(is_own) {
-        // A report takes time for each item.
+    if !wants_all && args.iter_from(1).all(is_built_in) {
+        // No argument can name a module. Skip the reports, which take time for each item.
         return;
     }
+
+    // A report names only the items whose key prefixes the user may read.
     let may_read = |prefixes: &[Vec<u8>]| {
         ctx.may_use_keys(DbIndex(0), |rules| {
             prefixes
                 .iter()
-                .all(|it| rules.allows_prefix(it, KeyAccess::READ))
+                .all(|prefix| rules.allows_prefix(prefix, KeyAccess::READ))
         })
     };
     let audience = Audience {
         items_max: ITEMS_MAX,
         may_read: &may_read,
     };
+
     for report in ctx.modules.reports(ctx.keyspace, audience) {
         if wants_all || names(report.name) {
             put(&report, out);
@@ -40,12 +43,14 @@ pub(super) fn put_wanted(ctx: &ServerCtx<'_>, args: &Args<'_>, out: &mut InfoFie
     }
 }
 
+/// Writes the section of one module: its own fields, and then a line for each listed item.
 fn put(report: &Report, out: &mut InfoFields) {
-    let (prefix, word) = (report.name, report.item_words[0]);
+    let (prefix, item_kind) = (report.name, report.item_words[0]);
     out.begin_section(prefix);
     for (name, value) in &report.info_fields {
         out.put(format_args!("{prefix}_{name}"), value);
     }
+
     for (number, item) in report.items.iter().enumerate() {
         let mut pairs = vec![format!("name={}", item.name())];
         for (metric, value) in report.metrics.iter().zip(&item.values) {
@@ -57,7 +62,14 @@ fn put(report: &Report, out: &mut InfoFields) {
             };
             pairs.push(format!("{}{suffix}={value}", metric.name));
         }
-        pairs.extend(item.last_error.iter().map(|it| format!("last_error={it}")));
-        out.put(format_args!("{prefix}_{word}{number}"), pairs.join(","));
+        pairs.extend(
+            item.last_error
+                .iter()
+                .map(|error| format!("last_error={error}")),
+        );
+        out.put(
+            format_args!("{prefix}_{item_kind}{number}"),
+            pairs.join(","),
+        );
     }
 }

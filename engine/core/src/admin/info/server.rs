@@ -10,16 +10,20 @@ pub(super) fn server(view: &View<'_, '_>, out: &mut InfoFields) {
     let network = &ctx.config.network;
     let identity = ctx.server.identity;
     let uptime = ctx.now.monotonic.minus(stats.started().monotonic).as_secs();
+
     out.export_label("redis_version", ctx.config.process.redis_version);
     out.put("server_name", "dovetail");
     out.put("dovetail_version", env!("CARGO_PKG_VERSION"));
     out.put("redis_git_sha1", "00000000");
     out.put("redis_git_dirty", 0);
     out.export_label("redis_build_id", "0");
-    let mode = match ctx.server.cluster.is_some() {
-        true => "cluster",
-        false if ctx.host.sentinel().is_some() => "sentinel",
-        false => "standalone",
+
+    let mode = if ctx.server.cluster.is_some() {
+        "cluster"
+    } else if ctx.host.sentinel().is_some() {
+        "sentinel"
+    } else {
+        "standalone"
     };
     out.export_label("redis_mode", mode);
     out.put("server_mode", mode);
@@ -27,6 +31,7 @@ pub(super) fn server(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("arch_bits", usize::BITS);
     out.put("monotonic_clock", "POSIX clock_gettime");
     out.put("multiplexing_api", stats.poller());
+
     out.export_label("process_id", identity.pid);
     out.export_only(gauge("process_id"), SampleValue::number(identity.pid));
     out.put("process_supervised", &identity.supervised);
@@ -37,31 +42,38 @@ pub(super) fn server(view: &View<'_, '_>, out: &mut InfoFields) {
         port => port,
     };
     out.export_label("tcp_port", port);
+
     out.put("server_time_usec", ctx.now.unix_us);
     out.export(gauge("uptime_in_seconds"), uptime);
     out.put("uptime_in_days", uptime / 86_400);
     out.put("hz", network.hz);
     out.put("configured_hz", network.hz);
     out.put("clients_hz", network.hz);
+    // The LRU clock of Redis has 24 bits.
     out.put("lru_clock", ctx.now.unix_secs() & 0x00ff_ffff);
+
     out.put("executable", &identity.executable);
     out.put("config_file", &identity.config_file);
     let io_threads = stats.loop_counters().calls.io_threads;
     out.export(gauge("io_threads_active"), u8::from(io_threads > 0));
-    if let Some(ending) = ctx.server.shutdown.pending() {
-        let left = ending.deadline().minus(ctx.now.monotonic);
+    if let Some(shutdown) = ctx.server.shutdown.pending() {
+        let left = shutdown.deadline().minus(ctx.now.monotonic);
         out.put("shutdown_in_milliseconds", left.as_millis());
     }
     out.put("availability_zone", network.availability_zone.to_text());
     listeners(view, out);
 }
 
+/// Writes a line `listener<N>` for each of TCP, the Unix socket and TLS that is configured.
 fn listeners(view: &View<'_, '_>, out: &mut InfoFields) {
     let network = &view.ctx.config.network;
     let tls = &view.ctx.config.tls;
+
     let mut lines = Vec::new();
     let binds = network.bind.0.iter();
-    let binds: String = binds.map(|it| format!(",bind={}", it.to_text())).collect();
+    let binds: String = binds
+        .map(|address| format!(",bind={}", address.to_text()))
+        .collect();
     if network.port != 0 {
         lines.push(format!("name=tcp{binds},port={}", network.port));
     }
@@ -71,6 +83,7 @@ fn listeners(view: &View<'_, '_>, out: &mut InfoFields) {
     if tls.tls_port != 0 {
         lines.push(format!("name=tls{binds},port={}", tls.tls_port));
     }
+
     for (index, line) in lines.iter().enumerate() {
         out.put(format_args!("listener{index}"), line);
     }
@@ -107,7 +120,10 @@ pub(super) fn tls(view: &View<'_, '_>, out: &mut InfoFields) {
         ("ca", &all.authority),
     ] {
         let (serial, expires) = match certificate {
-            Some(it) => (it.serial.as_str(), it.expires_unix_secs.saturating_sub(now)),
+            Some(certificate) => (
+                certificate.serial.as_str(),
+                certificate.expires_unix_secs.saturating_sub(now),
+            ),
             None => ("none", 0),
         };
         out.put(format_args!("tls_{name}_cert_serial"), serial);

@@ -9,7 +9,7 @@ use crate::admin::{MetricKind, Sample, SampleValue, View, samples};
 use crate::ctx::ServerCtx;
 use crate::memory::Usage;
 use crate::replication::{Replica, replica_address};
-use crate::stats::{CommandStats, Counter, Histogram};
+use crate::stats::{CommandStats, Histogram};
 use crate::tiering::{STATES, state};
 use dovetail_base::Micros;
 use dovetail_command::module::report::{Report, Unit};
@@ -41,8 +41,8 @@ impl MetricText {
     /// Writes one sample of a summary or a histogram. `suffix` is appended to the name of the metric.
     fn part(&mut self, suffix: &str, labels: &[Label<'_>], value: impl Display) {
         self.text.extend([&self.name, suffix]);
-        for (at, (label, text)) in labels.iter().enumerate() {
-            self.text.push(if at == 0 { '{' } else { ',' });
+        for (index, (label, text)) in labels.iter().enumerate() {
+            self.text.push(if index == 0 { '{' } else { ',' });
             self.text.push_str(label);
             self.text.push_str("=\"");
             self.escaped(text);
@@ -57,7 +57,8 @@ impl MetricText {
 
     fn escaped(&mut self, text: &str) {
         if !text.contains(['\n', '"', '\\']) {
-            return self.text.push_str(text);
+            self.text.push_str(text);
+            return;
         }
         for letter in text.chars() {
             match letter {
@@ -71,12 +72,6 @@ impl MetricText {
     /// Writes a gauge with one sample and no labels.
     fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
         self.metric(name, "gauge", help);
-        self.sample(&[], value);
-    }
-
-    /// Writes a counter with one sample and no labels.
-    fn counter(&mut self, name: &str, help: &str, value: impl Display) {
-        self.metric(name, "counter", help);
         self.sample(&[], value);
     }
 }
@@ -136,7 +131,7 @@ fn borrowed<'a>(labels: &'a [(&str, String)]) -> Vec<Label<'a>> {
     labels.iter().map(|(name, text)| (*name, &**text)).collect()
 }
 
-/// Writes `redis_instance_info` with `labels`, the start time, a few directives and the fork time.
+/// Writes `redis_instance_info` with `labels`, the start time and a few directives.
 fn identity(view: &View<'_, '_>, mut labels: Vec<(&str, String)>, out: &mut MetricText) {
     let ctx = view.ctx;
     labels.sort_unstable();
@@ -147,6 +142,7 @@ fn identity(view: &View<'_, '_>, mut labels: Vec<(&str, String)>, out: &mut Metr
     let started = ctx.server.stats.started().unix_secs();
     let help = "When the server started, in unix time.";
     out.gauge("redis_start_time_seconds", help, started);
+
     let config = &ctx.config;
     let help = "The value of the directive with this name.";
     let threads = ctx.host.socket_options(config).io_threads;
@@ -157,9 +153,6 @@ fn identity(view: &View<'_, '_>, mut labels: Vec<(&str, String)>, out: &mut Metr
         config.memory.maxmemory.bytes,
     );
     out.gauge("redis_config_io_threads", help, threads);
-    let fork = seconds(ctx.server.persistence.last_fork_us());
-    let help = "How long the last fork has taken.";
-    out.gauge("redis_latest_fork_seconds", help, fork);
 }
 
 /// Microseconds as seconds, without rounding.
@@ -170,52 +163,59 @@ fn seconds(micros: u64) -> String {
 /// `/metrics` always shows the databases with a number below this. It shows a later database only if that has keys.
 const ALWAYS_SHOWN_DATABASES: usize = 16;
 
+/// Writes the number of keys, the number of keys with a TTL, and the mean TTL of each database.
 fn databases(view: &View<'_, '_>, out: &mut MetricText) {
     let all = view.ctx.keyspace.iter().enumerate();
-    let shown = all.filter(|(index, db)| *index < ALWAYS_SHOWN_DATABASES || !db.is_empty());
-    let shown: Vec<_> = shown
+    let databases = all.filter(|(index, db)| *index < ALWAYS_SHOWN_DATABASES || !db.is_empty());
+    let databases: Vec<_> = databases
         .map(|(index, db)| (format!("db{index}"), db))
         .collect();
+
     out.metric("redis_db_keys", "gauge", "Number of keys.");
-    for (name, db) in &shown {
+    for (name, db) in &databases {
         out.sample(&[("db", name)], db.len());
     }
+
     let help = "Number of keys with an expire time.";
     out.metric("redis_db_keys_expiring", "gauge", help);
-    for (name, db) in &shown {
+    for (name, db) in &databases {
         out.sample(&[("db", name)], db.with_ttl());
     }
+
     let help = "The average time to live of the keys that expire.";
     out.metric("redis_db_avg_ttl_seconds", "gauge", help);
-    for (name, db) in shown.iter().filter(|(_, db)| !db.is_empty()) {
+    for (name, db) in databases.iter().filter(|(_, db)| !db.is_empty()) {
         let ttl = seconds(db.mean_ttl_ms() * 1000);
         out.sample(&[("db", name)], ttl);
     }
 }
 
+/// Writes the counters and the latencies of each command that was called or rejected.
 fn commands(view: &View<'_, '_>, out: &mut MetricText) {
     let used: Vec<_> = view.used_commands().collect();
-    let mut counter = |name, help, figure: fn(&CommandStats) -> String| {
+    let mut counter = |name, help, value_of: fn(&CommandStats) -> String| {
         out.metric(name, "counter", help);
         for (command, stats) in &used {
-            out.sample(&[("cmd", command)], figure(stats));
+            out.sample(&[("cmd", command)], value_of(stats));
         }
     };
-    counter("redis_commands_total", "Number of calls.", |it| {
-        it.calls.to_string()
+
+    counter("redis_commands_total", "Number of calls.", |stats| {
+        stats.calls.to_string()
     });
     let help = "The time that the calls have taken.";
-    counter("redis_commands_duration_seconds_total", help, |it| {
-        seconds(it.nanos / 1000)
+    counter("redis_commands_duration_seconds_total", help, |stats| {
+        seconds(stats.nanos / 1000)
     });
     let help = "Number of calls that were refused before they ran.";
-    counter("redis_commands_rejected_calls_total", help, |it| {
-        it.rejected.to_string()
+    counter("redis_commands_rejected_calls_total", help, |stats| {
+        stats.rejected.to_string()
     });
     let help = "Number of calls that ran and failed.";
-    counter("redis_commands_failed_calls_total", help, |it| {
-        it.failed.to_string()
+    counter("redis_commands_failed_calls_total", help, |stats| {
+        stats.failed.to_string()
     });
+
     let timed = used.iter();
     let timed = timed.filter_map(|(name, stats)| Some((*name, *stats, stats.times.as_deref()?)));
     let timed: Vec<_> = timed.collect();
@@ -226,9 +226,14 @@ fn commands(view: &View<'_, '_>, out: &mut MetricText) {
 /// A command's name, its statistics, and the histogram of its durations.
 type Timed<'a> = (&'a str, &'a CommandStats, &'a Histogram);
 
+/// Writes a summary for each command, with the percentiles of `latency-tracking-info-percentiles`.
 fn percentiles(view: &View<'_, '_>, timed: &[Timed<'_>], out: &mut MetricText) {
     let wanted = &view.ctx.config.observe.latency_tracking_info_percentiles.0;
-    let wanted: Vec<_> = wanted.iter().map(|it| (*it, it.to_string())).collect();
+    let wanted: Vec<_> = wanted
+        .iter()
+        .map(|percent| (*percent, percent.to_string()))
+        .collect();
+
     let help =
         "Durations of the calls in microseconds, since the start or the last CONFIG RESETSTAT.";
     out.metric("redis_latency_percentiles_usec", "summary", help);
@@ -247,12 +252,14 @@ fn percentiles(view: &View<'_, '_>, timed: &[Timed<'_>], out: &mut MetricText) {
 /// 1024 ns count as one microsecond.
 const LIMITS: std::ops::RangeInclusive<u32> = 0..=10;
 
+/// Writes a cumulative histogram of the durations of each command.
 fn histograms(timed: &[Timed<'_>], out: &mut MetricText) {
     let help = "Durations of the calls in microseconds.";
     out.metric("redis_commands_latencies_usec", "histogram", help);
     let limits: Vec<u64> = LIMITS.map(|power| 1 << (2 * power)).collect();
     let texts: Vec<_> = limits.iter().map(u64::to_string).collect();
     let limits: Vec<_> = limits.iter().map(|micros| micros * 1024).collect();
+
     for (command, stats, times) in timed {
         let mut bucket = |limit: &str, count: u64| {
             let labels = [("cmd", *command), ("le", limit)];
@@ -304,6 +311,7 @@ const ERROR_CODES: &[&str] = &[
     "WRONGTYPE",
 ];
 
+/// Writes the number of error replies for each of [`ERROR_CODES`], and the rest as `other`.
 fn errors(view: &View<'_, '_>, out: &mut MetricText) {
     let help = "Number of error replies by their first word.";
     out.metric("redis_errors_total", "counter", help);
@@ -337,6 +345,7 @@ fn slow_events(view: &View<'_, '_>, out: &mut MetricText) {
         help,
         seconds(newest.map_or(0, |entry| entry.amount)),
     );
+
     let events = stats.latency().events().iter();
     let events = events.filter_map(|times| Some((times.event, times.samples.last()?)));
     let events: Vec<_> = events.collect();
@@ -345,6 +354,7 @@ fn slow_events(view: &View<'_, '_>, out: &mut MetricText) {
     for (event, (second, _)) in &events {
         out.sample(&[("event_name", event)], second);
     }
+
     let help = "How long the event took when it was last recorded.";
     out.metric("redis_latency_spike_duration_seconds", "gauge", help);
     for (event, (_, millis)) in &events {
@@ -353,10 +363,11 @@ fn slow_events(view: &View<'_, '_>, out: &mut MetricText) {
     }
 }
 
+/// Writes the lag and the acknowledged offset of each replica.
 fn replicas(view: &View<'_, '_>, out: &mut MetricText) {
     let ctx = view.ctx;
     let now = view.ctx.now.monotonic;
-    let mut gauge = |name, help, figure: fn(&Replica, Micros) -> u64| {
+    let mut gauge = |name, help, value_of: fn(&Replica, Micros) -> u64| {
         out.metric(name, "gauge", help);
         for replica in ctx.server.replication.replicas().servers() {
             let ip = replica_address(replica, ctx.server.clients).unwrap_or_default();
@@ -367,18 +378,19 @@ fn replicas(view: &View<'_, '_>, out: &mut MetricText) {
                 ("slave_port", &port),
                 ("slave_state", state),
             ];
-            out.sample(&labels, figure(replica, now));
+            out.sample(&labels, value_of(replica, now));
         }
     };
+
     let help = "Time since the last acknowledgement of a replica.";
     gauge("redis_connected_slave_lag_seconds", help, Replica::lag_secs);
     let help = "The offset that a replica has acknowledged.";
-    gauge("redis_connected_slave_offset_bytes", help, |it, _| {
-        it.acked_offset()
+    gauge("redis_connected_slave_offset_bytes", help, |replica, _| {
+        replica.acked_offset()
     });
 }
 
-/// Writes the metrics with the prefix `dovetail_`, which Redis does not have.
+/// Writes the metrics with the prefix `dovetail_` that no section of INFO declares.
 fn own(view: &View<'_, '_>, out: &mut MetricText) {
     let ctx = view.ctx;
     let stats = &view.ctx.server.stats;
@@ -389,39 +401,30 @@ fn own(view: &View<'_, '_>, out: &mut MetricText) {
     let help = "The version, and how the server waits for sockets.";
     out.metric("dovetail_info", "gauge", help);
     out.sample(&labels, 1);
+
     let is_ready = readiness::obstacle(ctx).is_none();
     let help = "Whether the server is ready for clients, as /readyz reports it.";
     out.gauge("dovetail_ready", help, u8::from(is_ready));
+
     let help = "1 for each condition at which an operator should look.";
     out.metric("dovetail_condition", "gauge", help);
     let present = ctx.server.stats.alerts().present();
     for name in ctx.server.stats.alerts().names() {
-        let holds = present.iter().any(|it| it.name == name);
+        let holds = present.iter().any(|alert| alert.name == name);
         out.sample(&[("name", name)], u8::from(holds));
     }
+
     let help = "Used memory by its purpose.";
     out.metric("dovetail_memory_bytes", "gauge", help);
     for (purpose, bytes) in Usage::of(ctx, &view.facts).purposes() {
         out.sample(&[("purpose", purpose)], bytes);
     }
-    let help = "Keys that have expired and still take memory.";
-    let value = ctx.keyspace.overdue().keys;
-    out.gauge("dovetail_expired_keys_waiting", help, value);
+
     let percent = ctx.server.stats.hot_keys().hottest_percent();
     let help = "The part of all uses of keys that the hottest key gets. HOTKEYS LIST names it.";
     let ratio = format!("{}.{:02}", percent / 100, percent % 100);
     out.gauge("dovetail_hottest_key_ratio", help, ratio);
-    let counters = stats.loop_counters();
-    let help = "How many times the event loop has waited.";
-    out.counter("dovetail_poller_waits_total", help, counters.waits);
-    let help = "Events that the event loop has handled.";
-    out.counter("dovetail_poller_events_total", help, counters.events);
-    let help = "System calls that the event loop has made for sockets.";
-    let value = counters.calls.syscalls;
-    out.counter("dovetail_poller_syscalls_total", help, value);
-    let help = "Time that the event loop has worked, without waiting.";
-    let value = seconds(stats.counter(Counter::IterationMicros));
-    out.counter("dovetail_loop_busy_seconds_total", help, value);
+
     certificates(view, out);
 }
 
@@ -445,13 +448,14 @@ fn tiering(ctx: &ServerCtx<'_>, out: &mut MetricText) {
 /// Writes the report of a module: for each metric its total, and under another name its value for each listed item.
 fn module(report: &Report, out: &mut MetricText) {
     let prefix = format!("dovetail_{}", report.name);
-    let [word, plural] = report.item_words;
+    let [singular, plural] = report.item_words;
     out.gauge(
         &format!("{prefix}_{plural}"),
         &format!("Number of {plural}."),
         report.count,
     );
-    for (at, (metric, total)) in report.metrics.iter().zip(&report.totals).enumerate() {
+
+    for (index, (metric, total)) in report.metrics.iter().zip(&report.totals).enumerate() {
         let (suffix, kind) = match metric.unit {
             Unit::Things => ("", "gauge"),
             Unit::Bytes => ("_bytes", "gauge"),
@@ -464,22 +468,25 @@ fn module(report: &Report, out: &mut MetricText) {
             Unit::Micros => seconds(value),
             _ => value.to_string(),
         };
+
         let name = metric.name;
         out.metric(&format!("{prefix}_{name}{suffix}"), kind, metric.help);
         out.sample(&[], in_base_unit(*total));
+        // The samples of the items get a name of their own, so that a sum does not count the total.
         out.metric(
-            &format!("{prefix}_{word}_{name}{suffix}"),
+            &format!("{prefix}_{singular}_{name}{suffix}"),
             kind,
             metric.help,
         );
         for item in &report.items {
-            if let Some(value) = item.values.get(at) {
-                out.sample(&[(word, item.name())], in_base_unit(*value));
+            if let Some(value) = item.values.get(index) {
+                out.sample(&[(singular, item.name())], in_base_unit(*value));
             }
         }
     }
 }
 
+/// Writes the expiry time of each configured TLS certificate.
 fn certificates(view: &View<'_, '_>, out: &mut MetricText) {
     let all = &view.certificates;
     let all = [

@@ -17,10 +17,12 @@ const SLOW_ENTRIES: usize = 20;
 /// The overview shows this many of the databases that have keys.
 const DATABASES: usize = 16;
 
+/// Returns the text of `/overview.json`: one object, to which each function here adds fields.
 pub(super) fn write(ctx: &mut ServerCtx<'_>) -> String {
     let excess = ctx.excess_memory();
     let view = View::of(ctx);
     let mut json = JsonText::default();
+
     json.open('{');
     server(&view, &mut json);
     conditions(&view, &mut json);
@@ -37,13 +39,16 @@ pub(super) fn write(ctx: &mut ServerCtx<'_>) -> String {
     cluster(&view, &mut json);
     persistence(&view, &mut json);
     json.close('}');
+
     json.finish()
 }
 
+/// Writes the version, the readiness, the port and the clocks of the server.
 fn server(view: &View<'_, '_>, json: &mut JsonText) {
     let ctx = view.ctx;
     let stats = &view.ctx.server.stats;
     let state = readiness::obstacle(ctx).unwrap_or("ready");
+
     json.name("version").text(env!("CARGO_PKG_VERSION"));
     json.name("state").text(state);
     json.name("poller").text(stats.poller());
@@ -55,6 +60,7 @@ fn server(view: &View<'_, '_>, json: &mut JsonText) {
             ctx.now.monotonic.minus(stats.started().monotonic).0,
         ),
     ]);
+
     if let Some(certificate) = &view.certificates.server {
         let expires = certificate.expires_unix_secs;
         json.name("certificate_expires").value(expires);
@@ -86,11 +92,13 @@ fn event_loop(view: &View<'_, '_>, json: &mut JsonText) {
     json.close('}');
 }
 
+/// Writes the counters from which the page computes rates. `requests` includes rejected commands.
 fn totals(view: &View<'_, '_>, json: &mut JsonText) {
     let stats = &view.ctx.server.stats;
     let keys = &view.ctx.keyspace.stats;
     let commands = view.ctx.server.stats.commands().iter();
-    let refused: u64 = commands.map(|it| it.rejected).sum();
+    let refused: u64 = commands.map(|command| command.rejected).sum();
+
     json.name("totals").open('{').numbers(&[
         ("requests", stats.counter(Counter::Commands) + refused),
         ("errors", stats.counter(Counter::Errors)),
@@ -168,12 +176,14 @@ fn modules(ctx: &ServerCtx<'_>, json: &mut JsonText) {
         }
         json.close(']');
     };
+
     json.name("modules").open('[');
-    for report in reports(ctx).iter().filter(|it| it.count > 0) {
+    for report in reports(ctx).iter().filter(|report| report.count > 0) {
         json.open('{').name("name").text(report.name);
         json.name("item").text(report.item_words[0]);
         json.name("plural").text(report.item_words[1]);
         json.name("count").value(report.count);
+
         json.name("metrics").open('[');
         for metric in report.metrics {
             json.open('{').name("name").text(metric.name);
@@ -189,6 +199,7 @@ fn modules(ctx: &ServerCtx<'_>, json: &mut JsonText) {
         }
         json.close(']');
         values(json, "totals", &report.totals);
+
         json.name("items").open('[');
         for item in &report.items {
             json.open('{').name("name").text(item.name());
@@ -261,16 +272,18 @@ fn slow_log(view: &View<'_, '_>, json: &mut JsonText) {
 
 /// The name of a logged command, with its subcommand if it has one.
 fn command_name<'c>(ctx: &'c ServerCtx<'_>, entry: &SlowEntry) -> &'c str {
-    let words: Vec<&[u8]> = entry.words.iter().take(2).map(|word| &**word).collect();
-    let command = ctx.commands.resolve(&OwnedArgs::from_argv(&words).args());
+    let argv: Vec<&[u8]> = entry.args.iter().take(2).map(|arg| &**arg).collect();
+    let command = ctx.commands.resolve(&OwnedArgs::from_argv(&argv).args());
     command.map_or("unknown", |id| &ctx.commands.row(id).full_name)
 }
 
+/// Writes the link to the primary, if this server is a replica, and a list of its own replicas.
 fn replication(view: &View<'_, '_>, json: &mut JsonText) {
     let ctx = view.ctx;
     let now = view.ctx.now.monotonic;
     let replication = &ctx.server.replication;
     let end = replication.backlog().end();
+
     if let Some(primary) = replication.primary() {
         json.name("primary").open('{');
         json.name("host").text(&primary.host().to_text());
@@ -281,6 +294,7 @@ fn replication(view: &View<'_, '_>, json: &mut JsonText) {
         ]);
         json.close('}');
     }
+
     json.name("replicas").open('[');
     for replica in replication.replicas().servers() {
         let address = replica_address(replica, ctx.server.clients).unwrap_or_default();
@@ -316,11 +330,13 @@ fn cluster(view: &View<'_, '_>, json: &mut JsonText) {
     json.close('}');
 }
 
+/// Writes the state of the AOF and of snapshots, and the progress of a running load.
 fn persistence(view: &View<'_, '_>, json: &mut JsonText) {
     let persistence = &*view.ctx.server.persistence;
     let snapshots = persistence.snapshots();
     let has_log_failed = persistence.progress().failure.is_some();
     let unsaved = persistence.unsaved(view.ctx.keyspace.change_count());
+
     json.name("persistence").open('{');
     json.name("log").value(persistence.keeps_aof());
     json.name("log_failed").value(has_log_failed);
@@ -332,6 +348,7 @@ fn persistence(view: &View<'_, '_>, json: &mut JsonText) {
         ("saved_unix_secs", snapshots.last_good_unix_secs()),
         ("unsaved_changes", unsaved),
     ]);
+
     if let Some(load) = persistence.load() {
         json.numbers(&[("load_bytes", load.loaded()), ("load_total", load.total())]);
     }

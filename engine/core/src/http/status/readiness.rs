@@ -6,12 +6,14 @@ use crate::replication::PrimaryConn;
 /// Why clients should not be sent to this server now, in one word; `None` if it is ready.
 ///
 /// A replica that has lost its primary stays ready, because clients may still read from it, unless
-/// `replica-serve-stale-data` forbids that. One that cannot execute a change is not ready: its primary goes on without it.
+/// `replica-serve-stale-data` forbids that. A replica that cannot execute a change is not ready,
+/// because its primary continues without it.
 pub(super) fn obstacle(ctx: &ServerCtx<'_>) -> Option<&'static str> {
     let replication = &ctx.server.replication;
     if ctx.server.shutdown.pending().is_some() {
         return Some("stopping");
     }
+
     if let Some(primary) = replication.primary() {
         if primary.is_syncing() {
             return Some("syncing");
@@ -25,18 +27,15 @@ pub(super) fn obstacle(ctx: &ServerCtx<'_>) -> Option<&'static str> {
             return Some("connecting");
         }
     }
+
     if ctx.server.persistence.is_loading()
         || replication.awaits_log()
         || replication.is_copying_lost_data()
     {
         return Some("loading");
     }
-    if ctx
-        .server
-        .cluster
-        .as_ref()
-        .is_some_and(|bus| !bus.present_view().is_ok)
-    {
+    let cluster = ctx.server.cluster.as_ref();
+    if cluster.is_some_and(|bus| !bus.present_view().is_ok) {
         return Some("cluster");
     }
     if !ctx.modules.iter().all(|state| state.borrow().is_ready()) {

@@ -53,19 +53,23 @@ pub(crate) const SPECS: &[ServerSpec] = &[container("hotkeys", Group::Server, "8
         sub("stop", 2, stop).doc("", "Ends the session, and keeps its results."),
     ])];
 
+/// HOTKEYS START METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio]
+/// [SLOTS count slot ...]: starts a tracking session.
 fn start(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let session = ctx.server.stats.hot_keys.session.as_ref();
     if session.is_some_and(|session| session.is_active()) {
         return refuse("ERR hotkey tracking session already in progress");
     }
-    let mut words = Options::from(args, 2);
-    if !words.take("metrics") || words.left() == 0 {
+
+    let mut parser = Options::from(args, 2);
+    if !parser.take("metrics") || parser.left() == 0 {
         return refuse("ERR METRICS parameter is required");
     }
-    let mut options = metrics(&mut words)?;
-    while let Some(arg) = words.next() {
-        let mut number = |most: u64, refusal: &'static str| {
-            let number = parse_as(words.value()?).filter(|number| (1..=most).contains(number));
+    let mut options = metrics(&mut parser)?;
+
+    while let Some(arg) = parser.next() {
+        let mut number = |max: u64, refusal: &'static str| {
+            let number = parse_as(parser.value()?).filter(|number| (1..=max).contains(number));
             number.ok_or(CmdError::fixed(refusal))
         };
         if is(arg, "count") {
@@ -76,18 +80,19 @@ fn start(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             options.duration = Some(Micros::from_secs(number(DURATION_MAX, refusal)?));
         } else if is(arg, "sample") {
             options.sample_ratio = number(SAMPLE_MAX, "ERR SAMPLE ratio must be positive")?;
-        } else if is(arg, "slots") && words.left() > 0 {
+        } else if is(arg, "slots") && parser.left() > 0 {
             let Some(bus) = ctx.server.cluster.as_deref() else {
                 return refuse("ERR SLOTS parameter cannot be used in non-cluster mode");
             };
             if options.slots.is_some() {
                 return refuse("ERR SLOTS parameter already specified");
             }
-            options.slots = Some(slots(&mut words, bus.present_view())?);
+            options.slots = Some(slots(&mut parser, bus.present_view())?);
         } else {
             return Err(CmdError::Syntax);
         }
     }
+
     let cpu = ctx.host.process_stats().cpu;
     ctx.server
         .stats
@@ -105,22 +110,24 @@ fn metrics(options: &mut Options<'_>) -> Result<SessionOptions, CmdError> {
     if options.left() < count {
         return refuse("ERR METRICS count does not match number of metric types provided");
     }
+
     let mut cpu = false;
     let mut net = false;
     for _ in 0..count {
-        let word = options.value()?;
-        let (metric, twice) = if is(word, "cpu") {
+        let arg = options.value()?;
+        let (metric, duplicate_error) = if is(arg, "cpu") {
             (&mut cpu, "ERR METRICS CPU defined more than once!")
-        } else if is(word, "net") {
+        } else if is(arg, "net") {
             (&mut net, "ERR METRICS NET defined more than once!")
         } else {
             return refuse("ERR METRICS no valid metrics passed. Supported: CPU|NET");
         };
         if *metric {
-            return refuse(twice);
+            return refuse(duplicate_error);
         }
         *metric = true;
     }
+
     Ok(SessionOptions {
         cpu,
         net,

@@ -63,10 +63,11 @@ impl TopKeys {
     pub(crate) fn add(&mut self, db: DbIndex, name: &[u8], hash: u64, weight: u64) {
         let id = hash.wrapping_add(db.index() as u64);
         self.total += weight;
-        if let Some(at) = self.ids.iter().position(|known| *known == id) {
-            self.weights[at] += weight;
+        if let Some(index) = self.ids.iter().position(|kept_id| *kept_id == id) {
+            self.weights[index] += weight;
             return;
         }
+
         let name = &name[..name.len().min(NAME_BYTES_MAX)];
         if self.ids.len() < self.most {
             self.ids.push(id);
@@ -76,16 +77,20 @@ impl TopKeys {
             self.keys.push(KeptKey { db, name, error });
             return;
         }
+
+        // The table is full. The new key replaces the lightest one and inherits its weight, which
+        // is the most by which the new key's weight can be overestimated.
         let error = self
             .weights
             .iter()
-            .fold(u64::MAX, |least, it| least.min(*it));
-        let Some(at) = self.weights.iter().position(|weight| *weight == error) else {
+            .fold(u64::MAX, |least, weight| least.min(*weight));
+        let Some(index) = self.weights.iter().position(|weight| *weight == error) else {
             return;
         };
-        self.ids[at] = id;
-        self.weights[at] = error + weight;
-        let key = &mut self.keys[at];
+
+        self.ids[index] = id;
+        self.weights[index] = error + weight;
+        let key = &mut self.keys[index];
         key.db = db;
         key.error = error;
         // The old allocation is used again.

@@ -135,6 +135,7 @@ impl HotKeys {
             // commands.
             self.next_sampled = command + 1 + rng.below(2 * self.gap - 1);
         }
+
         let session = self.session.as_mut().filter(|session| session.is_active());
         let in_session = session.and_then(|session| session.count(keys, slot, cost, rng));
         self.schedule();
@@ -172,7 +173,10 @@ impl HotKeys {
     }
 
     fn schedule(&mut self) {
-        let is_counting = self.session.as_ref().is_some_and(|it| it.is_active());
+        let is_counting = self
+            .session
+            .as_ref()
+            .is_some_and(|session| session.is_active());
         self.next = if is_counting || self.shows_all {
             0
         } else {
@@ -188,6 +192,7 @@ impl HotKeys {
             .total()
             .div_ceil(HOT_SHARE)
             .max(REQUEST_FORGOTTEN);
+
         let span = self.span.plus(now.minus(self.faded.unwrap_or(now)));
         // Divide by at least one second: a rate over a shorter time would be unreliable.
         let span = u128::from(span.0.max(1_000_000));
@@ -195,6 +200,7 @@ impl HotKeys {
             let requests = u128::from(weight) * 1_000_000 / u128::from(REQUEST);
             u64::try_from(requests.div_ceil(span)).unwrap_or(u64::MAX)
         };
+
         let keys = self.recent.top(least, WATCHED_KEYS).into_iter();
         let hot = |TopKey { db, name, weight }| HotKey {
             db,

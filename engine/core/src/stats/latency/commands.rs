@@ -46,6 +46,7 @@ fn doctor(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// The text of LATENCY DOCTOR: a line with statistics and advice for each recorded event.
 fn report(ctx: &ServerCtx<'_>) -> String {
     let monitor = &ctx.server.stats.latency;
     if monitor.threshold_ms() == 0 {
@@ -56,6 +57,7 @@ fn report(ctx: &ServerCtx<'_>) -> String {
     if monitor.events().is_empty() {
         return "There has been no slow event so far.\n".to_owned();
     }
+
     let mut text = String::from("These events were slow:\n");
     for times in monitor.events() {
         let mean = times.sum_ms / times.count.max(1);
@@ -70,6 +72,7 @@ fn report(ctx: &ServerCtx<'_>) -> String {
     text
 }
 
+/// Advice for operators on how to avoid a latency event.
 fn advice(event: &str) -> &'static str {
     match event {
         "command" => {
@@ -145,12 +148,14 @@ fn draw_graph(times: &EventTimes, now: u64) -> String {
         times.event
     );
     let lowest = samples.iter().map(|(_, millis)| *millis).min().unwrap_or(0);
+
     let mut text = format!(
         "{} - high {highest} ms, low {lowest} ms (all time high {} ms)\n{}\n",
         times.event,
         times.max_ms,
         "-".repeat(COLUMNS)
     );
+
     let height = |millis: u32| u64::from(millis) * ROWS / u64::from(highest.max(1));
     for row in (1..=ROWS).rev() {
         let column = |(_, millis): &(u64, u32)| match height(*millis).max(1) {
@@ -161,8 +166,10 @@ fn draw_graph(times: &EventTimes, now: u64) -> String {
         text.extend(samples.iter().map(column));
         text.push('\n');
     }
+
     text.push('\n');
-    let age_of = |(at, _): &(u64, u32)| age(now.saturating_sub(*at));
+    // The ages are written vertically, one letter in each row.
+    let age_of = |(second, _): &(u64, u32)| age(now.saturating_sub(*second));
     let ages: Vec<String> = samples.iter().map(age_of).collect();
     for line in 0..ages.iter().map(String::len).max().unwrap_or(0) {
         let letter = |age: &String| age.chars().nth(line).unwrap_or(' ');
@@ -190,10 +197,14 @@ fn histogram(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() == 2 {
         wanted.extend(commands.rows().map(|(id, _)| id));
     }
-    for id in args.iter_from(2).filter_map(|it| commands.find_full(it)) {
+    for id in args
+        .iter_from(2)
+        .filter_map(|name| commands.find_full(name))
+    {
         wanted.push(id);
         wanted.extend(&commands.row(id).subcommands);
     }
+
     let mut found = Vec::new();
     for id in wanted {
         if let Some(times) = &ctx.server.stats.commands[usize::from(id)].times {

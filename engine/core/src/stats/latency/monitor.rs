@@ -46,30 +46,34 @@ impl LatencyMonitor {
         }
     }
 
+    /// Records an event that has reached the threshold. Each second keeps its longest sample.
     #[cold]
     fn add(&mut self, event: &'static str, micros: u64, unix_secs: u64) {
         debug_assert!(
             self.threshold_ms > 0,
             "the monitor is off, but records an event"
         );
+
         let millis = u32::try_from(micros / 1000).unwrap_or(u32::MAX);
-        let at = match self.events.binary_search_by(|known| known.event.cmp(event)) {
-            Ok(at) => at,
-            Err(at) => {
+        let index = match self.events.binary_search_by(|times| times.event.cmp(event)) {
+            Ok(index) => index,
+            Err(index) => {
                 self.events.insert(
-                    at,
+                    index,
                     EventTimes {
                         event,
                         ..EventTimes::default()
                     },
                 );
-                at
+                index
             }
         };
-        let times = &mut self.events[at];
+
+        let times = &mut self.events[index];
         times.max_ms = times.max_ms.max(millis);
         times.sum_ms += u64::from(millis);
         times.count += 1;
+
         match times.samples.last_mut() {
             Some((second, longest)) if *second == unix_secs => *longest = (*longest).max(millis),
             _ => {

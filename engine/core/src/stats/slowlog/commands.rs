@@ -108,6 +108,7 @@ fn times(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let count = optional_count(ctx, args)?;
     let reply = &mut ctx.reply;
     let log = &ctx.server.stats.slow_replies.log;
+
     reply.array(log.len().min(count));
     for entry in log.iter().take(count) {
         reply.map(10);
@@ -122,7 +123,7 @@ fn times(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         ] {
             reply.field(name).unsigned(number);
         }
-        reply.field("command").bulks(&entry.words);
+        reply.field("command").bulks(&entry.args);
         reply.field("client").bulk(entry.client.as_bytes());
         reply.field("client-name").bulk(&entry.name);
     }
@@ -181,7 +182,7 @@ fn show(reply: &mut Reply<'_>, log: &SlowLog, count: usize) -> Outcome {
         reply.unsigned(entry.id);
         reply.unsigned(entry.unix_secs);
         reply.unsigned(entry.amount);
-        reply.bulks(&entry.words);
+        reply.bulks(&entry.args);
         reply.bulk(entry.client.as_bytes());
         reply.bulk(&entry.name);
     }

@@ -12,7 +12,7 @@ const NAME_BYTES_MAX: usize = 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EntryLimits {
     /// The maximum number of arguments.
-    pub(in crate::stats) words: usize,
+    pub(in crate::stats) args: usize,
     /// The maximum length of an argument.
     pub(in crate::stats) bytes: usize,
 }
@@ -22,7 +22,7 @@ impl EntryLimits {
     #[must_use]
     pub(crate) fn of(config: &Config) -> Self {
         Self {
-            words: config.observe.slowlog_entry_max_argc as usize,
+            args: config.observe.slowlog_entry_max_argc as usize,
             bytes: usize::try_from(config.observe.slowlog_entry_max_string_len)
                 .unwrap_or(usize::MAX),
         }
@@ -93,7 +93,7 @@ pub(crate) struct SlowEntry {
     /// Duration in microseconds, or bytes in the logs of large requests and replies.
     pub(crate) amount: u64,
     /// The command with its arguments, shortened if they are long.
-    pub(crate) words: Vec<Box<[u8]>>,
+    pub(crate) args: Vec<Box<[u8]>>,
     /// The client's address.
     pub(in crate::stats) client: String,
     /// The client's name.
@@ -120,7 +120,7 @@ impl SlowEntry {
             id: 0,
             unix_secs: request.unix_secs,
             amount,
-            words: cut_words(request.args, request.limits),
+            args: truncate_args(request.args, request.limits),
             client: request.client.clone(),
             name,
             times: RequestTimes::default(),
@@ -187,23 +187,23 @@ impl SlowLog {
     }
 }
 
-fn cut_words(args: &Args<'_>, limits: EntryLimits) -> Vec<Box<[u8]>> {
-    let kept = args.len().min(limits.words);
-    let cut = |index| cut_word(args.get(index), limits.bytes);
-    let mut words: Vec<Box<[u8]>> = (0..kept).map(cut).collect();
-    if args.len() > limits.words {
-        let left = args.len() - limits.words + 1;
-        words[limits.words - 1] = format!("... ({left} more arguments)").into_bytes().into();
+fn truncate_args(args: &Args<'_>, limits: EntryLimits) -> Vec<Box<[u8]>> {
+    let kept = args.len().min(limits.args);
+    let cut = |index| truncate_arg(args.get(index), limits.bytes);
+    let mut logged: Vec<Box<[u8]>> = (0..kept).map(cut).collect();
+    if args.len() > limits.args {
+        let left = args.len() - limits.args + 1;
+        logged[limits.args - 1] = format!("... ({left} more arguments)").into_bytes().into();
     }
-    words
+    logged
 }
 
-fn cut_word(arg: &[u8], most: usize) -> Box<[u8]> {
-    if arg.len() <= most {
+fn truncate_arg(arg: &[u8], max_bytes: usize) -> Box<[u8]> {
+    if arg.len() <= max_bytes {
         return arg.into();
     }
-    let mut cut = arg[..most].to_vec();
-    cut.extend_from_slice(format!("... ({} more bytes)", arg.len() - most).as_bytes());
+    let mut cut = arg[..max_bytes].to_vec();
+    cut.extend_from_slice(format!("... ({} more bytes)", arg.len() - max_bytes).as_bytes());
     cut.into()
 }
 
@@ -240,7 +240,7 @@ mod tests {
         }
         let words: Vec<_> = log
             .iter()
-            .map(|entry| (entry.id, entry.words[0].to_vec()))
+            .map(|entry| (entry.id, entry.args[0].to_vec()))
             .collect();
         assert_eq!(words, [(2, b"c".to_vec()), (1, b"b".to_vec())]);
     }
@@ -254,8 +254,8 @@ mod tests {
         words.insert(0, &long);
         add(&mut log, &words);
         let entry = log.iter().next().unwrap();
-        assert_eq!(entry.words.len(), 32);
-        assert!(entry.words[0].ends_with(b"... (72 more bytes)"));
-        assert_eq!(&*entry.words[31], b"... (9 more arguments)");
+        assert_eq!(entry.args.len(), 32);
+        assert!(entry.args[0].ends_with(b"... (72 more bytes)"));
+        assert_eq!(&*entry.args[31], b"... (9 more arguments)");
     }
 }
