@@ -1,7 +1,7 @@
 //! The `clients` section of INFO.
 
 use super::pause::PauseScope;
-use crate::admin::{InfoFields, View};
+use crate::admin::{InfoFields, View, gauge};
 use crate::stats::Gauge;
 use dovetail_base::Micros;
 use dovetail_cluster::ClusterBus;
@@ -9,6 +9,7 @@ use dovetail_cluster::ClusterBus;
 /// A client counts as active for this time after it has sent something.
 const ACTIVE_FOR: Micros = Micros(512_000);
 
+/// Writes the `clients` section of INFO, including the fields that iterate over all connections.
 pub(crate) fn clients(view: &View<'_, '_>, out: &mut InfoFields) {
     counts(view, out);
     let all = view.ctx.server.clients.all();
@@ -16,6 +17,7 @@ pub(crate) fn clients(view: &View<'_, '_>, out: &mut InfoFields) {
         .filter(|conn| !conn.session.transaction().watched().is_empty())
         .count();
     out.put("watching_clients", watching);
+
     let now = view.ctx.now.monotonic;
     let all = view.ctx.server.clients.all();
     let active = all.filter(|conn| now.minus(conn.session.last_active) < ACTIVE_FOR);
@@ -27,30 +29,40 @@ pub(crate) fn counts(view: &View<'_, '_>, out: &mut InfoFields) {
     let ctx = view.ctx;
     let stats = &ctx.server.stats;
     let watched: usize = ctx.keyspace.iter().map(|db| db.watched_keys()).sum();
-    let waited: usize = ctx.keyspace.iter().map(|db| db.blocking_keys()).sum();
+    let blocking: usize = ctx.keyspace.iter().map(|db| db.blocking_keys()).sum();
     let replicas = ctx.server.replication.replicas().count();
-    out.put("connected_clients", ctx.server.clients.len() - replicas);
+
+    out.export(
+        gauge("connected_clients"),
+        ctx.server.clients.len() - replicas,
+    );
     let bus = ctx.server.cluster.as_deref();
     let connections = bus.map_or(0, ClusterBus::connections);
-    out.put("cluster_connections", connections);
+    out.export(gauge("cluster_connections"), connections);
     out.put("maxclients", ctx.config.limits.maxclients);
-    out.put(
-        "client_recent_max_input_buffer",
+
+    out.export(
+        gauge("client_recent_max_input_buffer").named("client_recent_max_input_buffer_bytes"),
         stats.gauge(Gauge::RecentMaxInput),
     );
-    out.put(
-        "client_recent_max_output_buffer",
+    out.export(
+        gauge("client_recent_max_output_buffer").named("client_recent_max_output_buffer_bytes"),
         stats.gauge(Gauge::RecentMaxOutput),
     );
-    out.put("blocked_clients", view.blocked_clients());
-    out.put("tracking_clients", ctx.server.tracking.clients());
+
+    out.export(gauge("blocked_clients"), view.blocked_clients());
+    out.export(gauge("tracking_clients"), ctx.server.tracking.clients());
     out.put("pubsub_clients", ctx.server.pubsub.clients());
-    out.put("clients_in_timeout_table", ctx.server.clients.with_timeout);
+    out.export(
+        gauge("clients_in_timeout_table"),
+        ctx.server.clients.with_timeout,
+    );
+
     out.put("total_watched_keys", watched);
-    out.put("total_blocking_keys", waited);
+    out.put("total_blocking_keys", blocking);
     let dbs = ctx.keyspace.iter();
-    let of_groups: usize = dbs.map(|db| db.keys_watched_for_removal()).sum();
-    out.put("total_blocking_keys_on_nokey", of_groups);
+    let blocking_on_removal: usize = dbs.map(|db| db.keys_watched_for_removal()).sum();
+    out.put("total_blocking_keys_on_nokey", blocking_on_removal);
     pause(view, out);
 }
 

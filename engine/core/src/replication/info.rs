@@ -4,31 +4,35 @@ use super::history::ReplicationId;
 use super::primary_state::{Primary, PrimaryConn};
 use super::received_stream::Stream;
 use super::roles::replica_address;
-use crate::admin::{InfoFields, View};
+use crate::admin::{InfoFields, SampleValue, View, gauge};
 
 /// Writes the `replication` section of INFO: the role, the primary, the replicas and their offsets.
 pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
     let replication = &view.ctx.server.replication;
     let config = &view.ctx.config.replication;
+
     match &replication.primary {
         Some(primary) => {
-            out.put("role", "slave");
+            out.export_label("role", "slave");
             primary_fields(view, primary, out);
         }
-        None => out.put("role", "master"),
+        None => out.export_label("role", "master"),
     }
     replicas(view, out);
+
     out.put("master_failover_state", replication.failover().name());
     let history = &replication.history;
     out.put("master_replid", history.id);
-    let before = history.previous.unwrap_or((ReplicationId::NONE, 0));
-    out.put("master_replid2", before.0);
+    let previous = history.previous.unwrap_or((ReplicationId::NONE, 0));
+    out.put("master_replid2", previous.0);
+
     let backlog = &replication.backlog;
-    out.put("master_repl_offset", backlog.end());
+    out.export(gauge("master_repl_offset"), backlog.end());
     match history.previous {
-        Some((_, end)) => out.put("second_repl_offset", end + 1),
-        None => out.put("second_repl_offset", -1),
+        Some((_, end)) => out.export(gauge("second_repl_offset"), end + 1),
+        None => out.export(gauge("second_repl_offset"), -1),
     }
+
     if !replication.ancestors.is_empty() {
         out.put("master_replid_ancestors", replication.ancestors);
     }
@@ -38,13 +42,25 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
     if replication.blank_id == Some(history.id) {
         out.put("master_replid_origin", "empty");
     }
+
     let is_kept = replication.is_streaming;
-    out.put("repl_backlog_active", u8::from(is_kept));
+    out.export(
+        gauge("repl_backlog_active").named("repl_backlog_is_active"),
+        u8::from(is_kept),
+    );
     let size = replication.backlog_bytes(view.ctx.config);
-    out.put("repl_backlog_size", size);
+    out.export(
+        gauge("repl_backlog_size").named("replication_backlog_bytes"),
+        size,
+    );
+    // Like Redis, INFO counts the bytes of the replication stream from 1.
     let first = if is_kept { backlog.begin() + 1 } else { 0 };
-    out.put("repl_backlog_first_byte_offset", first);
-    out.put("repl_backlog_histlen", backlog.len());
+    out.export(gauge("repl_backlog_first_byte_offset"), first);
+    out.export(
+        gauge("repl_backlog_histlen").named("repl_backlog_history_bytes"),
+        backlog.len(),
+    );
+
     let links = replication.added_links.iter();
     for status in links.filter_map(|link| link.status()) {
         let rows = replication.replicas.iter();
@@ -59,6 +75,7 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
             out.put("replication_log_problem", status.problem);
         }
     }
+
     let reason = &replication.resyncs.last_reason;
     if !reason.is_empty() {
         out.put("last_full_sync_reason", reason);
@@ -71,16 +88,18 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
     super::quorum::info(replication, out);
 }
 
+/// Writes the number of replicas, and a line `slave<N>` for each of them.
 fn replicas(view: &View<'_, '_>, out: &mut InfoFields) {
     let replication = &view.ctx.server.replication;
     let config = &view.ctx.config.replication;
     let now = view.ctx.now.monotonic;
-    out.put("connected_slaves", replication.replicas.count());
+    out.export(gauge("connected_slaves"), replication.replicas.count());
     let lag = config.min_replicas_max_lag_secs;
     if config.min_replicas_to_write > 0 && lag > 0 {
         let good = replication.good_replicas(now, lag);
         out.put("min_slaves_good_slaves", good);
     }
+
     for (index, replica) in replication.replicas.servers().enumerate() {
         let address = replica_address(replica, view.ctx.server.clients).unwrap_or_default();
         let line = format!(
@@ -92,26 +111,45 @@ fn replicas(view: &View<'_, '_>, out: &mut InfoFields) {
         );
         out.put(format_args!("slave{index}"), line);
     }
+
     let waiting = replication.replicas.servers();
     let waiting = waiting.filter(|replica| !replica.stage.has_offset());
     out.put("replicas_waiting_psync", waiting.count());
 }
 
+/// On a replica, writes the state of the link to its primary. Its metrics have the primary's
+/// address as labels.
 fn primary_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) {
     let config = &view.ctx.config.replication;
     let now = view.ctx.now.monotonic;
     let offset = view.ctx.server.replication.backlog.end();
     let is_up = primary.is_online();
-    out.put("master_host", primary.host.to_text());
-    out.put("master_port", primary.port);
-    out.put("master_link_status", if is_up { "up" } else { "down" });
+    let host = primary.host.to_text();
+    let port = primary.port.to_string();
+    let labels = [("master_host", &*host), ("master_port", &*port)];
+
+    out.put("master_host", &host);
+    out.put("master_port", &port);
+    let metric = gauge("master_link_status")
+        .named("master_link_up")
+        .help("Whether the primary sends its changes.");
+    out.export_status(
+        metric.labels(&labels),
+        if is_up { "up" } else { "down" },
+        is_up,
+    );
     let silence = now.minus(primary.last_heard).as_secs().cast_signed();
-    let silence = if is_up { silence } else { -1 };
-    out.put("master_last_io_seconds_ago", silence);
-    out.put("master_sync_in_progress", u8::from(primary.is_syncing()));
+    let metric = gauge("master_last_io_seconds_ago")
+        .help("Time since the primary last sent something; -1 without a connection.");
+    out.export(metric.labels(&labels), if is_up { silence } else { -1 });
+    let metric = gauge("master_sync_in_progress").help("Whether a full resync is in progress.");
+    out.export(metric.labels(&labels), u8::from(primary.is_syncing()));
+
     let unexecuted = primary.stream().map_or(0, Stream::pending_bytes);
     out.put("slave_read_repl_offset", offset + unexecuted as u64);
-    out.put("slave_repl_offset", offset);
+    let metric = gauge("slave_repl_offset").help("The offset of this replica.");
+    out.export(metric.labels(&labels), offset);
+
     if primary.is_syncing() {
         sync_fields(view, primary, out);
     }
@@ -124,11 +162,19 @@ fn primary_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) 
     if let Some(reason) = &primary.stop_reason {
         out.put("replica_stop_reason", reason);
     }
-    out.put("slave_priority", config.replica_priority);
-    out.put("slave_read_only", u8::from(config.replica_read_only));
+
+    out.export(gauge("slave_priority"), config.replica_priority);
+    let read_only = if config.replica_read_only { "1" } else { "0" };
+    out.put("slave_read_only", read_only);
     out.put("replica_announced", u8::from(config.replica_announced));
+
+    let [host, port] = labels;
+    let labels = [host, port, ("read_only", read_only)];
+    let metric = gauge("slave_info").help("The primary of this replica.");
+    out.export_only(metric.labels(&labels), SampleValue::number(1));
 }
 
+/// Writes the progress of a full resync. The sizes are 0 unless a snapshot is being received.
 fn sync_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) {
     let (total, read) = match &primary.conn {
         PrimaryConn::Receiving(_, receiving) => {
@@ -137,6 +183,7 @@ fn sync_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) {
         }
         _ => (0, 0),
     };
+
     out.put("master_sync_total_bytes", total);
     out.put("master_sync_read_bytes", read);
     out.put("master_sync_left_bytes", total.saturating_sub(read));

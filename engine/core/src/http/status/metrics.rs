@@ -4,12 +4,12 @@
 //! this server. Metrics that redis_exporter lacks have the prefix `dovetail_`.
 //! Source: prometheus.io/docs/instrumenting/exposition_formats
 
-use super::{names, readiness, reports, tiered};
-use crate::admin::{View, counters};
+use super::{readiness, reports};
+use crate::admin::{MetricKind, Sample, SampleValue, View, samples};
 use crate::ctx::ServerCtx;
 use crate::memory::Usage;
 use crate::replication::{Replica, replica_address};
-use crate::stats::{CommandStats, Counter, Histogram};
+use crate::stats::{CommandStats, Histogram};
 use crate::tiering::{STATES, state};
 use dovetail_base::Micros;
 use dovetail_command::module::report::{Report, Unit};
@@ -41,8 +41,8 @@ impl MetricText {
     /// Writes one sample of a summary or a histogram. `suffix` is appended to the name of the metric.
     fn part(&mut self, suffix: &str, labels: &[Label<'_>], value: impl Display) {
         self.text.extend([&self.name, suffix]);
-        for (at, (label, text)) in labels.iter().enumerate() {
-            self.text.push(if at == 0 { '{' } else { ',' });
+        for (index, (label, text)) in labels.iter().enumerate() {
+            self.text.push(if index == 0 { '{' } else { ',' });
             self.text.push_str(label);
             self.text.push_str("=\"");
             self.escaped(text);
@@ -57,7 +57,8 @@ impl MetricText {
 
     fn escaped(&mut self, text: &str) {
         if !text.contains(['\n', '"', '\\']) {
-            return self.text.push_str(text);
+            self.text.push_str(text);
+            return;
         }
         for letter in text.chars() {
             match letter {
@@ -73,35 +74,30 @@ impl MetricText {
         self.metric(name, "gauge", help);
         self.sample(&[], value);
     }
-
-    /// Writes a counter with one sample and no labels.
-    fn counter(&mut self, name: &str, help: &str, value: impl Display) {
-        self.metric(name, "counter", help);
-        self.sample(&[], value);
-    }
 }
 
 /// The initial capacity of the document: enough for a server whose clients use thirty different commands.
 const USUAL_BYTES: usize = 48 << 10;
 
-type Fields<'i> = [(&'i str, &'i str)];
-
+/// Returns the text of `/metrics`.
 pub(super) fn write(ctx: &mut ServerCtx<'_>) -> String {
     let view = View::of(ctx);
     let mut out = MetricText::default();
     out.text.reserve(USUAL_BYTES);
     out.gauge("redis_up", "Whether the server answers.", 1);
-    let info = counters(&view);
-    let info = info.lines().filter_map(|line| line.split_once(':'));
-    let info: Vec<_> = info.collect();
-    named_fields(&info, &mut out);
-    identity(&view, &info, &mut out);
+
+    let declared = samples(&view);
+    for sample in &declared.metrics {
+        declared_metric(sample, &mut out);
+    }
+    identity(&view, declared.instance_labels, &mut out);
+
+    // INFO has no single field for each of the remaining metrics.
     databases(&view, &mut out);
     commands(&view, &mut out);
     errors(&view, &mut out);
     slow_events(&view, &mut out);
     replicas(&view, &mut out);
-    primary(&view, &info, &mut out);
     own(&view, &mut out);
     tiering(view.ctx, &mut out);
     for report in reports(view.ctx) {
@@ -110,54 +106,43 @@ pub(super) fn write(ctx: &mut ServerCtx<'_>) -> String {
     out.text
 }
 
-/// Writes the metrics that come directly from a numeric field of INFO.
-fn named_fields(info: &Fields<'_>, out: &mut MetricText) {
-    for &(field, value) in info {
-        let Some(row) = names::find(field) else {
-            continue;
-        };
-        let name = format!("redis_{}", row.metric);
-        let help = format!("The field {field} of INFO.");
-        out.metric(&name, row.kind, &help);
-        let value = match value {
-            "ok" => "1",
-            "err" | "fail" => "0",
-            number => number,
-        };
-        debug_assert!(
-            value.parse::<f64>().is_ok(),
-            "{field} is no number: {value}"
-        );
-        out.sample(&[], value);
-    }
+/// Writes a metric that a section of INFO has declared.
+fn declared_metric(sample: &Sample, out: &mut MetricText) {
+    let (unit, value) = match &sample.value {
+        SampleValue::Number(digits) => ("", digits.clone()),
+        SampleValue::Micros(micros) => ("_seconds", seconds(*micros)),
+    };
+    let (kind, suffix) = match sample.kind {
+        MetricKind::Counter => ("counter", "_total"),
+        MetricKind::Gauge => ("gauge", ""),
+    };
+    // The names of redis_exporter follow no rule, so their declarations spell them out.
+    let name = if sample.is_own {
+        format!("dovetail_{}{unit}{suffix}", sample.name)
+    } else {
+        format!("redis_{}", sample.name)
+    };
+
+    out.metric(&name, kind, &sample.help);
+    out.sample(&borrowed(&sample.labels), value);
 }
 
-/// The value of a field; empty if there is none.
-fn field<'i>(info: &Fields<'i>, name: &str) -> &'i str {
-    let found = info.iter().find(|(field, _)| *field == name);
-    found.map_or("", |(_, value)| value)
+fn borrowed<'a>(labels: &'a [(&str, String)]) -> Vec<Label<'a>> {
+    labels.iter().map(|(name, text)| (*name, &**text)).collect()
 }
 
-fn identity(view: &View<'_, '_>, info: &Fields<'_>, out: &mut MetricText) {
+/// Writes `redis_instance_info` with `labels`, the start time and a few directives.
+fn identity(view: &View<'_, '_>, mut labels: Vec<(&str, String)>, out: &mut MetricText) {
     let ctx = view.ctx;
-    let labels = [
-        "maxmemory_policy",
-        "os",
-        "process_id",
-        "redis_build_id",
-        "redis_mode",
-        "redis_version",
-        "role",
-        "run_id",
-        "tcp_port",
-    ];
-    let labels = labels.map(|name| (name, field(info, name)));
+    labels.sort_unstable();
     let help = "The version, the role and the process of this server.";
     out.metric("redis_instance_info", "gauge", help);
-    out.sample(&labels, 1);
+    out.sample(&borrowed(&labels), 1);
+
     let started = ctx.server.stats.started().unix_secs();
     let help = "When the server started, in unix time.";
     out.gauge("redis_start_time_seconds", help, started);
+
     let config = &ctx.config;
     let help = "The value of the directive with this name.";
     let threads = ctx.host.socket_options(config).io_threads;
@@ -168,9 +153,6 @@ fn identity(view: &View<'_, '_>, info: &Fields<'_>, out: &mut MetricText) {
         config.memory.maxmemory.bytes,
     );
     out.gauge("redis_config_io_threads", help, threads);
-    let fork = seconds(ctx.server.persistence.last_fork_us());
-    let help = "How long the last fork has taken.";
-    out.gauge("redis_latest_fork_seconds", help, fork);
 }
 
 /// Microseconds as seconds, without rounding.
@@ -181,52 +163,59 @@ fn seconds(micros: u64) -> String {
 /// `/metrics` always shows the databases with a number below this. It shows a later database only if that has keys.
 const ALWAYS_SHOWN_DATABASES: usize = 16;
 
+/// Writes the number of keys, the number of keys with a TTL, and the mean TTL of each database.
 fn databases(view: &View<'_, '_>, out: &mut MetricText) {
     let all = view.ctx.keyspace.iter().enumerate();
-    let shown = all.filter(|(index, db)| *index < ALWAYS_SHOWN_DATABASES || !db.is_empty());
-    let shown: Vec<_> = shown
+    let databases = all.filter(|(index, db)| *index < ALWAYS_SHOWN_DATABASES || !db.is_empty());
+    let databases: Vec<_> = databases
         .map(|(index, db)| (format!("db{index}"), db))
         .collect();
+
     out.metric("redis_db_keys", "gauge", "Number of keys.");
-    for (name, db) in &shown {
+    for (name, db) in &databases {
         out.sample(&[("db", name)], db.len());
     }
+
     let help = "Number of keys with an expire time.";
     out.metric("redis_db_keys_expiring", "gauge", help);
-    for (name, db) in &shown {
+    for (name, db) in &databases {
         out.sample(&[("db", name)], db.with_ttl());
     }
+
     let help = "The average time to live of the keys that expire.";
     out.metric("redis_db_avg_ttl_seconds", "gauge", help);
-    for (name, db) in shown.iter().filter(|(_, db)| !db.is_empty()) {
+    for (name, db) in databases.iter().filter(|(_, db)| !db.is_empty()) {
         let ttl = seconds(db.mean_ttl_ms() * 1000);
         out.sample(&[("db", name)], ttl);
     }
 }
 
+/// Writes the counters and the latencies of each command that was called or rejected.
 fn commands(view: &View<'_, '_>, out: &mut MetricText) {
     let used: Vec<_> = view.used_commands().collect();
-    let mut counter = |name, help, figure: fn(&CommandStats) -> String| {
+    let mut counter = |name, help, value_of: fn(&CommandStats) -> String| {
         out.metric(name, "counter", help);
         for (command, stats) in &used {
-            out.sample(&[("cmd", command)], figure(stats));
+            out.sample(&[("cmd", command)], value_of(stats));
         }
     };
-    counter("redis_commands_total", "Number of calls.", |it| {
-        it.calls.to_string()
+
+    counter("redis_commands_total", "Number of calls.", |stats| {
+        stats.calls.to_string()
     });
     let help = "The time that the calls have taken.";
-    counter("redis_commands_duration_seconds_total", help, |it| {
-        seconds(it.nanos / 1000)
+    counter("redis_commands_duration_seconds_total", help, |stats| {
+        seconds(stats.nanos / 1000)
     });
     let help = "Number of calls that were refused before they ran.";
-    counter("redis_commands_rejected_calls_total", help, |it| {
-        it.rejected.to_string()
+    counter("redis_commands_rejected_calls_total", help, |stats| {
+        stats.rejected.to_string()
     });
     let help = "Number of calls that ran and failed.";
-    counter("redis_commands_failed_calls_total", help, |it| {
-        it.failed.to_string()
+    counter("redis_commands_failed_calls_total", help, |stats| {
+        stats.failed.to_string()
     });
+
     let timed = used.iter();
     let timed = timed.filter_map(|(name, stats)| Some((*name, *stats, stats.times.as_deref()?)));
     let timed: Vec<_> = timed.collect();
@@ -237,9 +226,14 @@ fn commands(view: &View<'_, '_>, out: &mut MetricText) {
 /// A command's name, its statistics, and the histogram of its durations.
 type Timed<'a> = (&'a str, &'a CommandStats, &'a Histogram);
 
+/// Writes a summary for each command, with the percentiles of `latency-tracking-info-percentiles`.
 fn percentiles(view: &View<'_, '_>, timed: &[Timed<'_>], out: &mut MetricText) {
     let wanted = &view.ctx.config.observe.latency_tracking_info_percentiles.0;
-    let wanted: Vec<_> = wanted.iter().map(|it| (*it, it.to_string())).collect();
+    let wanted: Vec<_> = wanted
+        .iter()
+        .map(|percent| (*percent, percent.to_string()))
+        .collect();
+
     let help =
         "Durations of the calls in microseconds, since the start or the last CONFIG RESETSTAT.";
     out.metric("redis_latency_percentiles_usec", "summary", help);
@@ -258,12 +252,14 @@ fn percentiles(view: &View<'_, '_>, timed: &[Timed<'_>], out: &mut MetricText) {
 /// 1024 ns count as one microsecond.
 const LIMITS: std::ops::RangeInclusive<u32> = 0..=10;
 
+/// Writes a cumulative histogram of the durations of each command.
 fn histograms(timed: &[Timed<'_>], out: &mut MetricText) {
     let help = "Durations of the calls in microseconds.";
     out.metric("redis_commands_latencies_usec", "histogram", help);
     let limits: Vec<u64> = LIMITS.map(|power| 1 << (2 * power)).collect();
     let texts: Vec<_> = limits.iter().map(u64::to_string).collect();
     let limits: Vec<_> = limits.iter().map(|micros| micros * 1024).collect();
+
     for (command, stats, times) in timed {
         let mut bucket = |limit: &str, count: u64| {
             let labels = [("cmd", *command), ("le", limit)];
@@ -315,6 +311,7 @@ const ERROR_CODES: &[&str] = &[
     "WRONGTYPE",
 ];
 
+/// Writes the number of error replies for each of [`ERROR_CODES`], and the rest as `other`.
 fn errors(view: &View<'_, '_>, out: &mut MetricText) {
     let help = "Number of error replies by their first word.";
     out.metric("redis_errors_total", "counter", help);
@@ -348,6 +345,7 @@ fn slow_events(view: &View<'_, '_>, out: &mut MetricText) {
         help,
         seconds(newest.map_or(0, |entry| entry.amount)),
     );
+
     let events = stats.latency().events().iter();
     let events = events.filter_map(|times| Some((times.event, times.samples.last()?)));
     let events: Vec<_> = events.collect();
@@ -356,6 +354,7 @@ fn slow_events(view: &View<'_, '_>, out: &mut MetricText) {
     for (event, (second, _)) in &events {
         out.sample(&[("event_name", event)], second);
     }
+
     let help = "How long the event took when it was last recorded.";
     out.metric("redis_latency_spike_duration_seconds", "gauge", help);
     for (event, (_, millis)) in &events {
@@ -364,10 +363,11 @@ fn slow_events(view: &View<'_, '_>, out: &mut MetricText) {
     }
 }
 
+/// Writes the lag and the acknowledged offset of each replica.
 fn replicas(view: &View<'_, '_>, out: &mut MetricText) {
     let ctx = view.ctx;
     let now = view.ctx.now.monotonic;
-    let mut gauge = |name, help, figure: fn(&Replica, Micros) -> u64| {
+    let mut gauge = |name, help, value_of: fn(&Replica, Micros) -> u64| {
         out.metric(name, "gauge", help);
         for replica in ctx.server.replication.replicas().servers() {
             let ip = replica_address(replica, ctx.server.clients).unwrap_or_default();
@@ -378,46 +378,19 @@ fn replicas(view: &View<'_, '_>, out: &mut MetricText) {
                 ("slave_port", &port),
                 ("slave_state", state),
             ];
-            out.sample(&labels, figure(replica, now));
+            out.sample(&labels, value_of(replica, now));
         }
     };
+
     let help = "Time since the last acknowledgement of a replica.";
     gauge("redis_connected_slave_lag_seconds", help, Replica::lag_secs);
     let help = "The offset that a replica has acknowledged.";
-    gauge("redis_connected_slave_offset_bytes", help, |it, _| {
-        it.acked_offset()
+    gauge("redis_connected_slave_offset_bytes", help, |replica, _| {
+        replica.acked_offset()
     });
 }
 
-/// On a replica, writes the metrics about the connection to its primary.
-fn primary(view: &View<'_, '_>, info: &Fields<'_>, out: &mut MetricText) {
-    if view.ctx.server.replication.primary().is_none() {
-        return;
-    }
-    let labels = ["master_host", "master_port"].map(|name| (name, field(info, name)));
-    let mut gauge = |name, help, value: &str| {
-        out.metric(name, "gauge", help);
-        out.sample(&labels, value);
-    };
-    let is_up = field(info, "master_link_status") == "up";
-    let help = "Whether the primary sends its changes.";
-    gauge("redis_master_link_up", help, if is_up { "1" } else { "0" });
-    let help = "Time since the primary last sent something; -1 without a connection.";
-    let silence = field(info, "master_last_io_seconds_ago");
-    gauge("redis_master_last_io_seconds_ago", help, silence);
-    let help = "Whether a full resync is in progress.";
-    let is_syncing = field(info, "master_sync_in_progress");
-    gauge("redis_master_sync_in_progress", help, is_syncing);
-    let help = "The offset of this replica.";
-    let offset = field(info, "slave_repl_offset");
-    gauge("redis_slave_repl_offset", help, offset);
-    let [host, port] = labels;
-    let read_only = ("read_only", field(info, "slave_read_only"));
-    out.metric("redis_slave_info", "gauge", "The primary of this replica.");
-    out.sample(&[host, port, read_only], 1);
-}
-
-/// Writes the metrics with the prefix `dovetail_`, which Redis does not have.
+/// Writes the metrics with the prefix `dovetail_` that no section of INFO declares.
 fn own(view: &View<'_, '_>, out: &mut MetricText) {
     let ctx = view.ctx;
     let stats = &view.ctx.server.stats;
@@ -428,43 +401,34 @@ fn own(view: &View<'_, '_>, out: &mut MetricText) {
     let help = "The version, and how the server waits for sockets.";
     out.metric("dovetail_info", "gauge", help);
     out.sample(&labels, 1);
+
     let is_ready = readiness::obstacle(ctx).is_none();
     let help = "Whether the server is ready for clients, as /readyz reports it.";
     out.gauge("dovetail_ready", help, u8::from(is_ready));
+
     let help = "1 for each condition at which an operator should look.";
     out.metric("dovetail_condition", "gauge", help);
     let present = ctx.server.stats.alerts().present();
     for name in ctx.server.stats.alerts().names() {
-        let holds = present.iter().any(|it| it.name == name);
+        let holds = present.iter().any(|alert| alert.name == name);
         out.sample(&[("name", name)], u8::from(holds));
     }
+
     let help = "Used memory by its purpose.";
     out.metric("dovetail_memory_bytes", "gauge", help);
     for (purpose, bytes) in Usage::of(ctx, &view.facts).purposes() {
         out.sample(&[("purpose", purpose)], bytes);
     }
-    let help = "Keys that have expired and still take memory.";
-    let value = ctx.keyspace.overdue().keys;
-    out.gauge("dovetail_expired_keys_waiting", help, value);
+
     let percent = ctx.server.stats.hot_keys().hottest_percent();
     let help = "The part of all uses of keys that the hottest key gets. HOTKEYS LIST names it.";
     let ratio = format!("{}.{:02}", percent / 100, percent % 100);
     out.gauge("dovetail_hottest_key_ratio", help, ratio);
-    let counters = stats.loop_counters();
-    let help = "How many times the event loop has waited.";
-    out.counter("dovetail_poller_waits_total", help, counters.waits);
-    let help = "Events that the event loop has handled.";
-    out.counter("dovetail_poller_events_total", help, counters.events);
-    let help = "System calls that the event loop has made for sockets.";
-    let value = counters.calls.syscalls;
-    out.counter("dovetail_poller_syscalls_total", help, value);
-    let help = "Time that the event loop has worked, without waiting.";
-    let value = seconds(stats.counter(Counter::IterationMicros));
-    out.counter("dovetail_loop_busy_seconds_total", help, value);
+
     certificates(view, out);
 }
 
-/// Writes the metrics with the prefix `dovetail_tiered_`, if the server has a store for cold values.
+/// Writes the name and the state of the store for cold values, if the server has one.
 fn tiering(ctx: &ServerCtx<'_>, out: &mut MetricText) {
     let Some(tier) = ctx.keyspace.tier() else {
         return;
@@ -479,30 +443,19 @@ fn tiering(ctx: &ServerCtx<'_>, out: &mut MetricText) {
     for name in STATES {
         out.sample(&[("state", name)], u8::from(name == state(tier)));
     }
-    let in_base_unit = |name: &str, value: u64| match name.strip_suffix("_us") {
-        Some(name) => (format!("dovetail_tiered_{name}_seconds"), seconds(value)),
-        None => (format!("dovetail_tiered_{name}"), value.to_string()),
-    };
-    for (name, value, help) in tiered::gauges(ctx, tier) {
-        let (name, value) = in_base_unit(name, value);
-        out.gauge(&name, help, value);
-    }
-    for (name, value, help) in tiered::counters(ctx, tier) {
-        let (name, value) = in_base_unit(name, value);
-        out.counter(&(name + "_total"), help, value);
-    }
 }
 
 /// Writes the report of a module: for each metric its total, and under another name its value for each listed item.
 fn module(report: &Report, out: &mut MetricText) {
     let prefix = format!("dovetail_{}", report.name);
-    let [word, plural] = report.item_words;
+    let [singular, plural] = report.item_words;
     out.gauge(
         &format!("{prefix}_{plural}"),
         &format!("Number of {plural}."),
         report.count,
     );
-    for (at, (metric, total)) in report.metrics.iter().zip(&report.totals).enumerate() {
+
+    for (index, (metric, total)) in report.metrics.iter().zip(&report.totals).enumerate() {
         let (suffix, kind) = match metric.unit {
             Unit::Things => ("", "gauge"),
             Unit::Bytes => ("_bytes", "gauge"),
@@ -515,22 +468,25 @@ fn module(report: &Report, out: &mut MetricText) {
             Unit::Micros => seconds(value),
             _ => value.to_string(),
         };
+
         let name = metric.name;
         out.metric(&format!("{prefix}_{name}{suffix}"), kind, metric.help);
         out.sample(&[], in_base_unit(*total));
+        // The samples of the items get a name of their own, so that a sum does not count the total.
         out.metric(
-            &format!("{prefix}_{word}_{name}{suffix}"),
+            &format!("{prefix}_{singular}_{name}{suffix}"),
             kind,
             metric.help,
         );
         for item in &report.items {
-            if let Some(value) = item.values.get(at) {
-                out.sample(&[(word, item.name())], in_base_unit(*value));
+            if let Some(value) = item.values.get(index) {
+                out.sample(&[(singular, item.name())], in_base_unit(*value));
             }
         }
     }
 }
 
+/// Writes the expiry time of each configured TLS certificate.
 fn certificates(view: &View<'_, '_>, out: &mut MetricText) {
     let all = &view.certificates;
     let all = [
