@@ -3,7 +3,7 @@
 //! The dispatcher fetches the values of all named keys before the handler runs, so most handlers do not need this module.
 
 use super::module::may_suspend;
-use super::{CmdError, Ctx, Wait};
+use super::{CmdError, Ctx, Wait, Waiting};
 use dovetail_dataset::keyspace::cold::{ReadBatch, Share, Spilled, TieredKeyspace};
 use dovetail_dataset::keyspace::{Entry, Key, Keyspace};
 use dovetail_seam::cold::{ColdError, Handle, Refusal};
@@ -74,38 +74,54 @@ pub fn make_hot(ctx: &mut Ctx<'_>, name: &[u8]) -> Result<(), CmdError> {
         .map_err(|error| unreadable(name, &error))
 }
 
-/// Starts to fetch the cold values of the keys `names`, so that other clients need not wait while they are read.
+/// Fetches the cold values of the keys `names` in the background, so that other clients need not
+/// wait for the disk.
 ///
-/// If it returns true, the handler must return without a reply and without any change, and the request runs again when
-/// the values have arrived. Otherwise some values may still be cold, because the command cannot wait or there are too
+/// After `Ok`, some values may still be cold, because the command cannot wait or there are too
 /// many: read them with [`with_value`].
-pub fn await_values(ctx: &mut Ctx<'_>, names: impl Iterator<Item = Vec<u8>>) -> bool {
+///
+/// # Errors
+/// [`Waiting`] while values are being read. The request then runs again from its start, so call
+/// this before any change.
+pub fn await_values(
+    ctx: &mut Ctx<'_>,
+    names: impl Iterator<Item = Vec<u8>>,
+) -> Result<(), Waiting> {
     let Some(tier) = ctx.keyspace.tier().map(Rc::clone) else {
-        return false;
+        return Ok(());
     };
     if !may_await(ctx) {
-        return false;
+        return Ok(());
     }
+
     let db = ctx.keyspace.peek_db(ctx.db);
     let handles = names.filter_map(|name| db.cold_handle(&ctx.keyspace.key(&name)));
     let mut share = Share::default();
     let mut last = None;
     let mut has_started = false;
-    for handle in handles
-        .take(READS_MAX)
-        .take_while(|handle| share.take(&tier, *handle))
-    {
+    for handle in handles.take(READS_MAX) {
+        if !share.take(&tier, handle) {
+            break;
+        }
         has_started |= tier.start_fetch(ctx.db, handle);
         last = Some(handle);
     }
-    last.map(|handle| await_read(ctx, handle, has_started))
-        .is_some()
+
+    match last {
+        Some(handle) => Err(await_read(ctx, handle, has_started)),
+        None => Ok(()),
+    }
 }
 
 /// Like [`await_values`], for the reads of `batch`.
-pub fn await_batch(ctx: &mut Ctx<'_>, batch: &ReadBatch) -> bool {
-    let awaited = batch.awaited().filter(|_| may_suspend(ctx));
-    awaited.map(|it| await_read(ctx, it, false)).is_some()
+///
+/// # Errors
+/// [`Waiting`] while one of the reads is running, unless the command cannot wait.
+pub fn await_batch(ctx: &mut Ctx<'_>, batch: &ReadBatch) -> Result<(), Waiting> {
+    match batch.awaited() {
+        Some(handle) if may_suspend(ctx) => Err(await_read(ctx, handle, false)),
+        _ => Ok(()),
+    }
 }
 
 /// Whether the running request may wait for the store once more.
@@ -114,12 +130,12 @@ pub(crate) fn may_await(ctx: &mut Ctx<'_>) -> bool {
 }
 
 /// Makes the request run again when the running read of `handle` has ended. `counts` says whether the wait counts towards the limit.
-pub(crate) fn await_read(ctx: &mut Ctx<'_>, handle: Handle, counts: bool) {
+pub(crate) fn await_read(ctx: &mut Ctx<'_>, handle: Handle, counts: bool) -> Waiting {
     if let Some(tier) = ctx.keyspace.tier() {
         tier.wait_for(handle, ctx.conn);
     }
     ctx.server.note_cold_wait(ctx.conn, counts, ctx.now);
-    ctx.server.wait(Wait::Store);
+    ctx.server.wait(Wait::Store)
 }
 
 /// Spills the value of `key` if memory is over `maxmemory`. For a command that creates any number of keys. If the disk is

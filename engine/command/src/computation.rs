@@ -1,7 +1,7 @@
 //! Long computations on strings, such as BITOP of 100 MB. In one piece they would stall the server.
 //!
 //! Shape: a handler passes the strings and the steps of its computation to `Ctx::compute`. If the strings are long,
-//! there is no result yet: the handler returns without a reply, and its client waits. The executor computes the
+//! there is no result yet: the request waits, and has changed nothing. The executor computes the
 //! result in slices, between the requests of other clients. Then it runs the command again from the start, and this
 //! time the result is ready. So the command itself stays atomic, and an event in between, such as a role change,
 //! affects it like a request that arrives after the event.
@@ -9,7 +9,7 @@
 //! Invariant: a result is used only for a request equal to the one it was computed for, and only if the strings are
 //! still the same. Other clients' writes to these strings wait, because they would have to copy the whole string first.
 
-use super::{Ctx, Wait};
+use super::{Ctx, Wait, Waiting};
 use crate::Server;
 use bytes::Bytes;
 use dovetail_base::{ConnId, DbIndex};
@@ -29,15 +29,16 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
     /// Runs the computation `steps` on `strings`: the values of the keys at the indexes `keys`, followed by other
     /// arguments. Returns the finished `steps`, which hold the result.
     ///
-    /// Returns `None` if the computation takes long. The handler must then return without a reply and without any
-    /// change. The command runs again when the result is ready.
+    /// # Errors
+    /// [`Waiting`] if the computation takes long. The command runs again from its start when the
+    /// result is ready, so call this before any change.
     pub fn compute<T: Steps>(
         &mut self,
         args: &Args<'_>,
         keys: Range<usize>,
         strings: Vec<Bytes>,
         mut steps: T,
-    ) -> Option<T> {
+    ) -> Result<T, Waiting> {
         debug_assert!(keys.len() <= strings.len(), "each key has one string");
         let mut attempt = 1;
         if let Some(done) = self.server.take_computation(self.conn) {
@@ -46,7 +47,7 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
             let result: Box<dyn Any> = done.steps;
             if is_current && let Ok(result) = result.downcast() {
                 self.server.set_earlier_ns(done.nanos);
-                return Some(*result);
+                return Ok(*result);
             }
         }
         let bytes = strings.iter().map(Bytes::len).sum::<usize>();
@@ -58,7 +59,7 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
         let may_wait = may_wait && attempt <= ATTEMPTS_MAX;
         if bytes <= AT_ONCE_BYTES || !may_wait {
             while !steps.advance(&strings) {}
-            return Some(steps);
+            return Ok(steps);
         }
         let mut hashes = Vec::new();
         let db = self.keyspace.peek_db(self.db);
@@ -71,7 +72,7 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
             }
         }
         hashes.sort_unstable();
-        self.server.wait(Wait::Computation(Box::new(Computation {
+        let computation = Box::new(Computation {
             client: self.conn,
             request: OwnedArgs::copy_of(args),
             db: self.db,
@@ -81,8 +82,8 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
             attempt,
             nanos: 0,
             is_complete: false,
-        })));
-        None
+        });
+        Err(self.server.wait(Wait::Computation(computation)))
     }
 }
 

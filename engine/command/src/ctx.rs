@@ -8,8 +8,8 @@ use super::module::ModuleStates;
 use super::module::shards::Fanout;
 use super::propagation::{Propagation, RemovalCommand};
 use super::table::CommandTable;
-use crate::Server;
 use crate::computation::Computation;
+use crate::{Outcome, Server};
 use dovetail_acl::Acl;
 use dovetail_base::ids::{IMPORTER, LOADER, PRIMARY};
 use dovetail_base::rng::Rng;
@@ -303,23 +303,27 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
 
     /// Blocks the client until one of the keys at the indexes `keys` has changed as `wake` says, or until
     /// `deadline`. In a transaction or a script it replies `null_reply` at once.
+    ///
+    /// # Errors
+    /// [`CmdError::Waits`] when the client is blocked.
     pub fn block_on_keys(
         &mut self,
         keys: Range<usize>,
         wake: WakeOn,
         null_reply: NullReply,
         deadline: Option<Micros>,
-    ) {
+    ) -> Outcome {
         debug_assert!(
             keys.start > 0 && !keys.is_empty(),
             "a client that waits for no key waits forever"
         );
-        if self.may_block() {
-            self.server
-                .wait(Wait::Event(BlockedOn::Keys { keys, wake }, deadline));
-        } else {
+        if !self.may_block() {
             null_reply.write(&mut self.reply);
+            return Ok(());
         }
+
+        let wait = Wait::Event(BlockedOn::Keys { keys, wake }, deadline);
+        Err(self.server.wait(wait).into())
     }
 
     /// Full name of the running command.

@@ -5,7 +5,8 @@
 use std::borrow::Cow;
 use std::fmt;
 
-/// An error reply. `Display` writes the whole line, prefix included.
+/// Why a handler has ended without writing a reply: an error for the client, or [`Self::Waits`].
+/// `Display` writes the whole line of the error reply, prefix included.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CmdError {
@@ -43,6 +44,8 @@ pub enum CmdError {
     Arity(Box<str>),
     /// The client must authenticate first.
     NoAuth,
+    /// Not a failure: the request is [`Waiting`](crate::Waiting), and gets its reply later.
+    Waits,
     /// Any other error text, including its prefix, such as `ERR`.
     Text(Cow<'static, str>),
     /// Any other error, as bytes because it quotes the request. Includes the prefix.
@@ -60,6 +63,12 @@ impl CmdError {
             Some(value) => Ok(value),
             None => Err(Self::WrongType),
         }
+    }
+
+    /// Whether the request only waits, and has not failed.
+    #[must_use]
+    pub const fn is_waiting(&self) -> bool {
+        matches!(self, Self::Waits)
     }
 
     /// The command needs the dataset, which is being loaded.
@@ -153,6 +162,8 @@ impl fmt::Display for CmdError {
             Self::SameObject => "ERR source and destination objects are the same",
             Self::InvalidCursor => "ERR invalid cursor",
             Self::NoAuth => "NOAUTH Authentication required.",
+            // A client sees this only if a handler returns `Waits` without having begun a wait.
+            Self::Waits => "ERR the command has ended without a reply",
             Self::InvalidExpire(command) => {
                 return write!(out, "ERR invalid expire time in '{command}' command");
             }

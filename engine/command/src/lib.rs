@@ -32,6 +32,7 @@ pub mod sorted_sets;
 pub mod spec;
 pub mod string_edits;
 pub mod table;
+mod waiting;
 
 pub use ctx::{Ctx, Wait};
 pub use error::{CmdError, refuse};
@@ -42,6 +43,8 @@ pub use propagation::Propagation;
 pub use server::Server;
 pub use spec::{Categories, CommandInfo, Flags, Group, KeyFlags, Keys, Spec};
 pub use table::{CommandId, CommandTable};
+pub use waiting::Waiting;
 
-/// The result of a handler: `Ok` when it has written its reply, or the error to reply with.
+/// The result of a handler: `Ok` when it has written its reply. Otherwise the error to reply with,
+/// or [`CmdError::Waits`] if the request is [`Waiting`].
 pub type Outcome = Result<(), CmdError>;

@@ -8,11 +8,13 @@
 //! | learns which pages it needs as it goes | [`await_pages`], [`await_pages_of`] |
 //! | goes through the pages itself | [`pause`] |
 //!
-//! The request may wait, and then runs again from its start. Commands that cannot wait read while all clients wait.
+//! Each of them may end the handler with [`Waiting`]. The request then runs again from its start, so
+//! call them before any change. A command that cannot wait, as in a transaction, reads its pages
+//! while all clients wait. On a server without tiering, a call costs one inlined check.
 
 use crate::cold::{await_read, may_await, unreadable};
 use crate::module::{keep, may_suspend, resume, suspend};
-use crate::{CmdError, Ctx, Outcome};
+use crate::{CmdError, Ctx, Outcome, Waiting};
 use dovetail_base::Micros;
 use dovetail_dataset::keyspace::cold::{
     FrozenElements, PageFetch, Pause, ReadMode, Slices, TieredKeyspace, paged_value,
@@ -39,11 +41,14 @@ pub fn too_many_pages(bytes: u64) -> CmdError {
     ))
 }
 
-/// Whether any value may have cold pages. If not, a handler needs nothing of this module.
-#[inline]
-#[must_use]
-pub fn is_possible(ctx: &Ctx<'_>) -> bool {
-    ctx.keyspace.tier().is_some()
+/// Whether a function has answered the request, or has left that to the handler.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use = "after `Yes`, the handler would write a second reply"]
+pub enum Replied {
+    /// The whole reply is written.
+    Yes,
+    /// The key has another type, or the reply needs no cold pages.
+    No,
 }
 
 /// The value of `key` if it has cold pages. That does not count as an access.
@@ -52,14 +57,14 @@ pub fn value_of<'c>(ctx: &'c Ctx<'_>, key: &Key<'_>) -> Option<&'c Value> {
     paged_value(ctx.keyspace.peek_db(ctx.db).peek(key)?)
 }
 
-/// Ends a slice. The handler must return `Ok` without a reply and without any change. In its next run it gets `progress` from
-/// [`resume`].
-pub fn pause<T: Any>(ctx: &mut Ctx<'_>, pause: Pause, progress: T) {
+/// Ends a slice. In its next run, the handler gets `progress` from [`resume`].
+pub fn pause<T: Any>(ctx: &mut Ctx<'_>, pause: Pause, progress: T) -> Waiting {
     match pause {
         Pause::Turn => suspend(ctx, progress),
         Pause::Read(handle) => {
-            await_read(ctx, handle, false);
+            let waiting = await_read(ctx, handle, false);
             keep(ctx, progress);
+            waiting
         }
     }
 }
@@ -70,34 +75,34 @@ pub fn may_reply_later(ctx: &mut Ctx<'_>) -> bool {
     may_suspend(ctx) && !ctx.server.is_tracking(ctx.conn)
 }
 
-/// Pages in what `plan` asks for in the value of `key`. If it returns true, the handler must return without a reply and without any
-/// change, and the request runs again when the pages have arrived.
+/// Pages in what `plan` asks for in the value of `key`.
 ///
 /// # Errors
-/// When a page cannot be read, or the pages do not fit into memory.
+/// [`CmdError::Waits`] while the pages are being read. Another error when a page cannot be read, or
+/// the pages do not fit into memory.
 pub fn await_pages(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
     plan: &dyn Fn(&mut Value, &mut dyn PageReader),
-) -> Result<bool, CmdError> {
+) -> Outcome {
     await_pages_of(ctx, &[*key], &|_, value, from| plan(value, from))
 }
 
 /// Like [`await_pages`] for several `keys`, whose reads overlap. `plan` also gets the index of the key.
 ///
 /// # Errors
-/// When a page cannot be read, or the pages do not fit into memory together.
+/// Those of [`await_pages`]. The pages of all keys must fit into memory together.
 pub fn await_pages_of(
     ctx: &mut Ctx<'_>,
     keys: &[Key<'_>],
     plan: &dyn Fn(usize, &mut Value, &mut dyn PageReader),
-) -> Result<bool, CmdError> {
+) -> Outcome {
     let Some(tier) = ctx.keyspace.tier().cloned() else {
-        return Ok(false);
+        return Ok(());
     };
 
     // Also returns the name of the key at which a failure or a limit has ended the attempt.
-    let ask = |ctx: &mut Ctx<'_>, mode| {
+    let run_plan = |ctx: &mut Ctx<'_>, mode| {
         let mut fetch = PageFetch::new(&tier, mode);
         for (index, key) in keys.iter().enumerate() {
             if let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace)
@@ -112,22 +117,24 @@ pub fn await_pages_of(
         (fetch, &[][..])
     };
 
-    let bytes = ask(ctx, ReadMode::Measure).0.missing_bytes;
+    // A replayed change was accepted once already, so it cannot be refused here.
+    let bytes = run_plan(ctx, ReadMode::Measure).0.missing_bytes;
     if tier.ensure_fits(bytes).is_err() && !ctx.replays_records() {
         return Err(too_many_pages(bytes));
     }
+
     if may_await(ctx) {
-        let (fetch, _) = ask(ctx, ReadMode::Background);
-        let last = fetch.reads.last();
-        return Ok(last
-            .map(|it| await_read(ctx, *it, fetch.has_started))
-            .is_some());
+        let (fetch, _) = run_plan(ctx, ReadMode::Background);
+        return match fetch.reads.last() {
+            Some(&handle) => Err(await_read(ctx, handle, fetch.has_started).into()),
+            None => Ok(()),
+        };
     }
 
-    let (fetch, name) = ask(ctx, ReadMode::Blocking);
+    let (fetch, name) = run_plan(ctx, ReadMode::Blocking);
     match fetch.failure {
         Some(error) => Err(unreadable(name, &error)),
-        None => Ok(false),
+        None => Ok(()),
     }
 }
 
@@ -141,35 +148,71 @@ struct PagingOut {
     until: Micros,
 }
 
-/// Pages out a slice of the key at argument 1, if that is mostly cold and `is_wanted` returns true for it. A copy shares cold pages,
-/// but all clients wait while the elements in memory are copied. If it returns true, the handler must return `Ok` without a reply.
+/// Prepares a copy of the value at argument 1: pages it out if it is large, mostly cold, and
+/// `is_wanted` returns true for it. A copy shares the cold pages, but all clients wait while the
+/// elements in memory are copied.
+///
+/// # Errors
+/// [`Waiting`] after each slice that was paged out.
+#[inline]
+pub fn page_out_first(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    is_wanted: fn(&Value) -> bool,
+) -> Result<(), Waiting> {
+    if ctx.keyspace.tier().is_none() {
+        return Ok(());
+    }
+    page_out_slice(ctx, args, is_wanted)
+}
+
 #[cold]
-pub fn page_out_first(ctx: &mut Ctx<'_>, args: &Args<'_>, is_wanted: fn(&Value) -> bool) -> bool {
+fn page_out_slice(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    is_wanted: fn(&Value) -> bool,
+) -> Result<(), Waiting> {
     let (key, db, now) = (ctx.key(args.get(1)), ctx.db, ctx.now.monotonic);
-    let kept = resume::<PagingOut>(ctx);
+    let resumed = resume::<PagingOut>(ctx);
+
+    // Progress of another type means that the handler is past this step.
     let request = ctx.server.request_number(ctx.conn);
     if ctx.server.continuations_mut().has(ctx.conn, request) || !may_reply_later(ctx) {
-        return false;
+        return Ok(());
     }
+
     let (Some(tier), Some(mut tiering)) = (
         ctx.keyspace.tier().cloned(),
         TieredKeyspace::of(ctx.keyspace),
     ) else {
-        return false;
+        return Ok(());
     };
-    let Some(value) = tiering.paged_value(db, &key).filter(|it| is_wanted(it)) else {
-        return false;
+    let Some(value) = tiering
+        .paged_value(db, &key)
+        .filter(|value| is_wanted(value))
+    else {
+        return Ok(());
     };
-    let begin = || {
-        let (memory, mut cold) = (value.memory(), PageFetch::new(&tier, ReadMode::Measure));
-        value.page_in(&mut cold);
-        let until = now.plus(PAGING_OUT_MAX);
-        (memory > COPIED_BYTES_MAX && cold.missing_bytes >= memory as u64)
-            .then_some(PagingOut { until })
+
+    let progress = match resumed {
+        Some(progress) => progress,
+        None => {
+            let hot_bytes = value.memory();
+            let mut cold = PageFetch::new(&tier, ReadMode::Measure);
+            value.page_in(&mut cold);
+            if hot_bytes <= COPIED_BYTES_MAX || cold.missing_bytes < hot_bytes as u64 {
+                return Ok(());
+            }
+            PagingOut {
+                until: now.plus(PAGING_OUT_MAX),
+            }
+        }
     };
-    let progress = kept.or_else(begin);
-    let progress = progress.filter(|it| now < it.until && tiering.spill_slice(db, &key));
-    progress.map(|it| suspend(ctx, it)).is_some()
+
+    if now < progress.until && tiering.spill_slice(db, &key) {
+        return Err(suspend(ctx, progress));
+    }
+    Ok(())
 }
 
 /// A reply that is written in slices.
@@ -182,12 +225,47 @@ struct PartialReply {
 }
 
 impl PartialReply {
+    /// Freezes the elements that `select` chooses in the value at argument 1, and writes the header
+    /// of the reply. `None` if the value has no cold pages, or `select` returns `None`.
+    fn begin(
+        ctx: &Ctx<'_>,
+        args: &Args<'_>,
+        select: &dyn Fn(&Value) -> Option<FrozenElements>,
+        write_header: &dyn Fn(&mut Reply<'_>, usize),
+    ) -> Option<Self> {
+        let (key, tier) = (ctx.key(args.get(1)), ctx.keyspace.tier()?);
+        let (db, value) = (ctx.keyspace.peek_db(ctx.db), value_of(ctx, &key)?);
+        let mut elements = select(value)?;
+        if let Value::Hash(table) | Value::Set(table) = value {
+            elements.hide(table.due_elements(db.now_ms()));
+        }
+
+        // `value_of` has not counted the access.
+        db.read(&key);
+
+        let mut buf = ReplyBuf::new();
+        let slices = Slices::new(tier);
+        buf.limit(slices.reply_bytes_max().min(ctx.reply.buf.most()).max(1));
+        let len = elements.left();
+        let mut reply = Reply {
+            buf: &mut buf,
+            protocol: ctx.reply.protocol,
+        };
+        write_header(&mut reply, len);
+        Some(Self {
+            elements,
+            len,
+            buf,
+            slices,
+        })
+    }
+
     /// Makes room for the whole reply, judging by its beginning. Growing a large buffer would copy it.
     fn reserve(&mut self) {
         const SAMPLE_BYTES: usize = 64 << 10;
-        let (bytes, shown) = (self.buf.len(), self.len - self.elements.left());
-        if bytes >= SAMPLE_BYTES && shown > 0 && self.buf.capacity() - bytes < 4 * SAMPLE_BYTES {
-            let rest = (bytes / shown + 1).saturating_mul(self.elements.left());
+        let (bytes, written) = (self.buf.len(), self.len - self.elements.left());
+        if bytes >= SAMPLE_BYTES && written > 0 && self.buf.capacity() - bytes < 4 * SAMPLE_BYTES {
+            let rest = (bytes / written + 1).saturating_mul(self.elements.left());
             let room = self.buf.most().saturating_sub(bytes);
             self.buf
                 .tail()
@@ -196,134 +274,136 @@ impl PartialReply {
     }
 }
 
-/// Replies with elements of the key at argument 1 if that has cold pages, as they are in the first slice. Otherwise it returns
-/// `None`, and the handler goes on as usual. The row of the command asks for its pages with `page_in_if_few`.
+/// Replies with elements of the key at argument 1 if it has cold pages, as they are in the first
+/// slice. The row of the command asks for its pages with `page_in_if_few`.
 ///
-/// `select` returns the elements, or `None` for another type. `head` begins the reply for their number, and `show` writes each.
-#[cold]
+/// `select` returns the elements, or `None` for another type. `write_header` begins the reply for
+/// their number, and `write_element` writes each.
+///
+/// # Errors
+/// [`CmdError::Waits`] between the slices. Another error when a page cannot be read, or the reply
+/// is too large.
+#[inline]
 pub fn reply_elements(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
     select: &dyn Fn(&Value) -> Option<FrozenElements>,
-    head: &dyn Fn(&mut Reply<'_>, usize),
-    show: &dyn Fn(&mut Reply<'_>, Element<'_>),
-) -> Option<Outcome> {
-    let protocol = ctx.reply.protocol;
-    let mut partial = resume::<PartialReply>(ctx).or_else(|| {
-        let (key, tier) = (ctx.key(args.get(1)), ctx.keyspace.tier()?);
-        let (db, value) = (ctx.keyspace.peek_db(ctx.db), value_of(ctx, &key)?);
-        let mut elements = select(value)?;
-        if let Value::Hash(table) | Value::Set(table) = value {
-            elements.hide(table.due_elements(db.now_ms()));
-        }
-        db.read(&key);
-        let mut buf = ReplyBuf::new();
-        let slices = Slices::new(tier);
-        buf.limit(slices.reply_bytes_max().min(ctx.reply.buf.most()).max(1));
-        let len = elements.left();
-        head(
-            &mut Reply {
-                buf: &mut buf,
-                protocol,
-            },
-            len,
-        );
-        Some(PartialReply {
-            elements,
-            len,
-            buf,
-            slices,
-        })
-    })?;
+    write_header: &dyn Fn(&mut Reply<'_>, usize),
+    write_element: &dyn Fn(&mut Reply<'_>, Element<'_>),
+) -> Result<Replied, CmdError> {
+    if ctx.keyspace.tier().is_none() {
+        return Ok(Replied::No);
+    }
+    reply_in_slices(ctx, args, select, write_header, write_element)
+}
+
+#[cold]
+fn reply_in_slices(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    select: &dyn Fn(&Value) -> Option<FrozenElements>,
+    write_header: &dyn Fn(&mut Reply<'_>, usize),
+    write_element: &dyn Fn(&mut Reply<'_>, Element<'_>),
+) -> Result<Replied, CmdError> {
+    let partial = resume(ctx).or_else(|| PartialReply::begin(ctx, args, select, write_header));
+    let Some(mut partial) = partial else {
+        return Ok(Replied::No);
+    };
+
     partial.slices.begin(may_reply_later(ctx));
     while partial.elements.left() > 0 && !partial.buf.is_cut() {
         let reply = &mut Reply {
             buf: &mut partial.buf,
-            protocol,
+            protocol: ctx.reply.protocol,
         };
-        match partial
+        let visited = partial
             .elements
-            .visit_piece(&mut partial.slices, &mut |it| show(reply, it))
-        {
-            Ok(None) => {}
-            Ok(Some(reason)) => {
-                partial.reserve();
-                partial
-                    .slices
-                    .set_memory(partial.elements.memory() + partial.buf.memory());
-                pause(ctx, reason, partial);
-                return Some(Ok(()));
-            }
-            Err(error) => return Some(Err(unreadable(args.get(1), &error))),
+            .visit_piece(&mut partial.slices, &mut |element| {
+                write_element(reply, element)
+            });
+        if let Some(reason) = visited.map_err(|error| unreadable(args.get(1), &error))? {
+            partial.reserve();
+            let memory = partial.elements.memory() + partial.buf.memory();
+            partial.slices.set_memory(memory);
+            return Err(pause(ctx, reason, partial).into());
         }
     }
     if partial.buf.is_cut() {
-        return Some(Err(REPLY_TOO_LARGE));
+        return Err(REPLY_TOO_LARGE);
     }
-    // The connection's buffer would get the lower limit.
+
+    // Otherwise the connection's buffer would get the lower limit.
     partial.buf.limit(usize::MAX);
     ctx.reply.buf.append(&mut partial.buf);
-    Some(Ok(()))
+    Ok(Replied::Yes)
 }
 
-/// The result of [`draw`].
-#[derive(Debug)]
-pub enum Drawing {
-    /// The key has no cold pages (any longer), or another type. The handler goes on as usual.
-    NotPaged,
-    /// The handler must return `Ok` without a reply.
-    Waits,
-    /// The elements are in memory.
-    Done(Draw),
-}
-
-/// Draws `count` random elements of `key`, if that is of this `kind` and has cold pages. The row of the command asks for all
-/// pages unless the count [suits](Draw::suits) the value.
+/// Draws `count` random elements of `key` and pages them in. `None` if the key is of another `kind`,
+/// or has no cold pages (any longer). The row of the command asks for all pages unless the count
+/// [suits](Draw::suits) the value.
 ///
 /// # Errors
-/// When a page cannot be read.
-#[cold]
+/// Those of [`await_pages`].
+#[inline]
 pub fn draw(
     ctx: &mut Ctx<'_>,
-    (key, kind): (&Key<'_>, Kind),
+    key: &Key<'_>,
+    kind: Kind,
     count: usize,
     is_distinct: bool,
-) -> Result<Drawing, CmdError> {
-    let fits = |entry: &Entry<'_>| kind_of(*entry) == kind;
+) -> Result<Option<Draw>, CmdError> {
+    if ctx.keyspace.tier().is_none() {
+        return Ok(None);
+    }
+    draw_from_pages(ctx, key, kind, count, is_distinct)
+}
+
+#[cold]
+fn draw_from_pages(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    kind: Kind,
+    count: usize,
+    is_distinct: bool,
+) -> Result<Option<Draw>, CmdError> {
+    let has_kind = |entry: &Entry<'_>| kind_of(*entry) == kind;
+
     // Drawing again after a wait would favour the elements that are in memory.
-    let mut kept = resume::<Draw>(ctx);
-    let mut drawn = kept.as_ref().map_or(count, Draw::count);
+    let mut resumed = resume::<Draw>(ctx);
+    let mut candidates = resumed.as_ref().map_or(count, Draw::count);
     loop {
-        let Some(entry) = ctx.keyspace.peek_db(ctx.db).peek(key).filter(fits) else {
-            return Ok(Drawing::NotPaged);
+        let Some(entry) = ctx.keyspace.peek_db(ctx.db).peek(key).filter(has_kind) else {
+            return Ok(None);
         };
-        let new = || {
+        let new_draw = || {
             let random = &mut || ctx.rng.bits();
-            Draw::new(paged_value(entry)?, count, drawn, is_distinct, random)
+            Draw::new(paged_value(entry)?, count, candidates, is_distinct, random)
         };
-        let Some(mut draw) = kept.take().or_else(new) else {
-            // The row of the command cannot know that so many elements have expired.
-            let waits = drawn > count && await_pages(ctx, key, &|value, from| value.page_in(from))?;
-            return Ok(if waits {
-                Drawing::Waits
-            } else {
-                Drawing::NotPaged
-            });
+        let Some(mut draw) = resumed.take().or_else(new_draw) else {
+            if candidates > count {
+                // The row of the command cannot know that so many elements have expired.
+                await_pages(ctx, key, &|value, from| value.page_in(from))?;
+            }
+            return Ok(None);
         };
-        if await_pages(ctx, key, &|value, from| draw.page_in(value, from))? {
-            keep(ctx, draw);
-            return Ok(Drawing::Waits);
+
+        if let Err(error) = await_pages(ctx, key, &|value, from| draw.page_in(value, from)) {
+            if error.is_waiting() {
+                keep(ctx, draw);
+            }
+            return Err(error);
         }
 
         let db = ctx.keyspace.peek_db(ctx.db);
         let Some(value) = db.peek(key).and_then(object_in_memory) else {
-            return Ok(Drawing::NotPaged);
+            return Ok(None);
         };
         if draw.is_valid(value) {
             if draw.skip_expired(value, db.now_ms()) {
-                return Ok(Drawing::Done(draw));
+                return Ok(Some(draw));
             }
-            drawn *= 2;
+            // Too many of the candidates have expired.
+            candidates *= 2;
         }
     }
 }

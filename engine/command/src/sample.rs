@@ -3,7 +3,7 @@
 use super::collections::notify_key_miss;
 use super::options::{integer_within, is};
 use super::{CmdError, Ctx, Outcome};
-use crate::paged::{self, Drawing};
+use crate::paged::{self, Replied};
 use crate::refuse;
 use dovetail_base::rng::Rng;
 use dovetail_dataset::keyspace::Entry;
@@ -97,30 +97,51 @@ impl SampleRequest {
         found(entry, sampler)
     }
 
-    /// Like [`Self::sample`], if the key is of this `kind` and has cold pages; otherwise it returns `None`. `show` writes an element.
-    #[cold]
+    /// Like [`Self::sample`], but replies only if the key is of this `kind` and has cold pages.
+    ///
+    /// # Errors
+    /// Those of [`paged::draw`].
+    #[inline]
     pub fn sample_paged(
         self,
         ctx: &mut Ctx<'_>,
         args: &Args<'_>,
         kind: Kind,
-        show: &dyn Fn(&mut Reply<'_>, Element<'_>),
-    ) -> Option<Outcome> {
+        write_element: &dyn Fn(&mut Reply<'_>, Element<'_>),
+    ) -> Result<Replied, CmdError> {
+        if ctx.keyspace.tier().is_none() {
+            return Ok(Replied::No);
+        }
+        self.sample_from_pages(ctx, args, kind, write_element)
+    }
+
+    #[cold]
+    fn sample_from_pages(
+        self,
+        ctx: &mut Ctx<'_>,
+        args: &Args<'_>,
+        kind: Kind,
+        write_element: &dyn Fn(&mut Reply<'_>, Element<'_>),
+    ) -> Result<Replied, CmdError> {
         let key = ctx.key(args.get(1));
-        let count = usize::try_from(self.count.map_or(1, i64::unsigned_abs)).ok()?;
-        let draw = match paged::draw(ctx, (&key, kind), count, self.count >= Some(0)) {
-            Ok(Drawing::NotPaged) => return None,
-            Ok(Drawing::Waits) => return Some(Ok(())),
-            Ok(Drawing::Done(draw)) => draw,
-            Err(error) => return Some(Err(error)),
+        let Ok(count) = usize::try_from(self.count.map_or(1, i64::unsigned_abs)) else {
+            return Ok(Replied::No);
         };
-        let value = object_in_memory(ctx.keyspace.peek_db(ctx.db).read(&key)?)?;
+        let is_distinct = self.count.is_some_and(|count| count >= 0);
+        let Some(draw) = paged::draw(ctx, &key, kind, count, is_distinct)? else {
+            return Ok(Replied::No);
+        };
+        let entry = ctx.keyspace.peek_db(ctx.db).read(&key);
+        let Some(value) = entry.and_then(object_in_memory) else {
+            return Ok(Replied::No);
+        };
+
         if self.count.is_some() {
             let is_flat = self.is_paired && !ctx.reply.is_resp3();
-            ctx.reply.array(count << u32::from(is_flat));
+            ctx.reply.array(if is_flat { 2 * count } else { count });
         }
-        draw.visit(value, &mut |element| show(&mut ctx.reply, element));
-        Some(Ok(()))
+        draw.visit(value, &mut |element| write_element(&mut ctx.reply, element));
+        Ok(Replied::Yes)
     }
 
     /// Refuses a count whose reply would be too large even if all elements were empty. A count that passes may still

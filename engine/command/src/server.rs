@@ -3,7 +3,7 @@
 use crate::computation::Computation;
 use crate::continuation::Continuations;
 use crate::module::shards::{Shard, SlotSet};
-use crate::{CmdError, Propagation, Wait};
+use crate::{CmdError, Propagation, Wait, Waiting};
 use dovetail_acl::User;
 use dovetail_base::{ConnId, DbIndex, Now};
 use dovetail_dataset::keyspace::{Key, Keyspace};
@@ -42,8 +42,8 @@ pub trait Server {
     /// For client-side caching: notes that a connection has read a key that its request does not name.
     fn track_read(&mut self, conn: ConnId, db: DbIndex, key: &Key<'_>);
 
-    /// Makes the running command wait. Its handler must then return `Ok` without a reply.
-    fn wait(&mut self, wait: Wait);
+    /// Makes the running command wait, once its handler has ended.
+    fn wait(&mut self, wait: Wait) -> Waiting;
     /// Sets the request that runs instead of the original when the blocked client is woken.
     fn retry_as(&mut self, request: OwnedArgs);
     /// The nanoseconds that the running command took before it ran again.

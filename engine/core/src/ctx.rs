@@ -25,7 +25,9 @@ use dovetail_command::computation::Computation;
 use dovetail_command::continuation::Continuations;
 use dovetail_command::module::shards::{Shard, SlotSet};
 use dovetail_command::spec::Run;
-use dovetail_command::{CmdError, Ctx, Group, Outcome, Propagation, Server, Spec, Wait, rows};
+use dovetail_command::{
+    CmdError, Ctx, Group, Outcome, Propagation, Server, Spec, Wait, Waiting, rows,
+};
 use dovetail_dataset::keyspace::{Key, Keyspace};
 use dovetail_dataset::rdb::VerifyChecksum;
 use dovetail_lua::Scripts;
@@ -234,8 +236,8 @@ impl Server for Subsystems<'_> {
         }
     }
 
-    fn wait(&mut self, wait: Wait) {
-        self.effects.wait(wait);
+    fn wait(&mut self, wait: Wait) -> Waiting {
+        self.effects.wait(wait)
     }
 
     fn retry_as(&mut self, request: OwnedArgs) {

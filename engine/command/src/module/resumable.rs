@@ -1,16 +1,17 @@
 //! How a long request yields, and continues in a later iteration of the event loop.
 
 use crate::budget::OverBudget;
-use crate::{CmdError, Ctx, Outcome, module};
+use crate::{CmdError, Ctx, Outcome, Waiting, module};
 use dovetail_resp::Args;
 use std::any::Any;
 
-/// Why a request has no result at the end of this time slice.
+/// Why a request has no result at the end of this time slice. It travels up to the function that
+/// owns the progress, and [`Self::outcome`] turns it into the result of the handler.
 #[derive(Debug)]
 pub enum Stop {
     /// The steps of this time slice are used up.
     Yield,
-    /// The handler has already called `Ctx::wait`, for example for cold values or for other nodes.
+    /// The request is already [`Waiting`], for example for cold values or for other nodes.
     Waits,
     /// The client gets this error.
     Failed(CmdError),
@@ -27,7 +28,16 @@ pub type SliceFn = fn(&mut Ctx<'_>, &Args<'_>, &mut Continuation) -> SliceResult
 
 impl From<CmdError> for Stop {
     fn from(error: CmdError) -> Self {
-        Self::Failed(error)
+        match error {
+            CmdError::Waits => Self::Waits,
+            error => Self::Failed(error),
+        }
+    }
+}
+
+impl From<Waiting> for Stop {
+    fn from(_: Waiting) -> Self {
+        Self::Waits
     }
 }
 
@@ -38,18 +48,21 @@ impl From<String> for Stop {
 }
 
 impl Stop {
-    /// The outcome that the handler must return. After a pause, the request runs again and can resume `progress`.
+    /// Ends this run of the handler. After a pause, the request runs again and can resume `progress`.
     ///
     /// # Errors
-    /// When the request has failed, or must yield in a transaction or a script.
-    pub fn outcome<T: Any>(self, ctx: &mut Ctx<'_>, progress: T) -> Outcome {
-        match self {
-            Self::Yield if !module::may_suspend(ctx) => return Err(OverBudget::Steps.into()),
-            Self::Yield => module::suspend(ctx, progress),
-            Self::Waits => module::keep(ctx, progress),
-            Self::Failed(error) => return Err(error),
-        }
-        Ok(())
+    /// Always: [`CmdError::Waits`] after a pause. Another error when the request has failed, or must
+    /// yield in a transaction or a script.
+    pub fn outcome<T>(self, ctx: &mut Ctx<'_>, progress: impl Any) -> Result<T, CmdError> {
+        Err(match self {
+            Self::Yield if !module::may_suspend(ctx) => OverBudget::Steps.into(),
+            Self::Yield => module::suspend(ctx, progress).into(),
+            Self::Waits => {
+                module::keep(ctx, progress);
+                CmdError::Waits
+            }
+            Self::Failed(error) => error,
+        })
     }
 }
 

@@ -1,7 +1,7 @@
 //! How a handler yields, to spread long work over several iterations of the event loop; see [`crate::continuation`].
 
 use crate::continuation::Progress;
-use crate::{Ctx, Wait};
+use crate::{Ctx, Wait, Waiting};
 use std::any::Any;
 
 /// Whether the running command may call [`suspend`]. Those of transactions and scripts may not, nor replayed changes.
@@ -10,15 +10,15 @@ pub fn may_suspend(ctx: &mut Ctx<'_>) -> bool {
     !ctx.replays_records() && ctx.may_block()
 }
 
-/// Lets other clients go on. The handler must return `Ok` without a reply; a change is propagated at once. Its request soon runs
-/// again from the start, and gets `progress` from [`resume`]. If it cannot run, `progress` is dropped.
-pub fn suspend<T: Any>(ctx: &mut Ctx<'_>, progress: T) {
+/// Lets other clients run. The request soon runs again from its start, and gets `progress` from
+/// [`resume`]. If it cannot run, `progress` is dropped. The changes so far are propagated at once.
+pub fn suspend<T: Any>(ctx: &mut Ctx<'_>, progress: T) -> Waiting {
     keep(ctx, progress);
-    ctx.server.wait(Wait::Slice);
+    ctx.server.wait(Wait::Slice)
 }
 
-/// Like [`suspend`], for a request that runs again because [`await_values`](crate::cold::await_values) has
-/// returned true, or after [`ask`](super::shards::ask).
+/// Keeps `progress` for the next run of a request that is already [`Waiting`], for example for cold
+/// values or for other nodes.
 pub fn keep<T: Any>(ctx: &mut Ctx<'_>, progress: T) {
     debug_assert!(may_suspend(ctx), "the request would not run again");
     let progress = Progress {

@@ -113,14 +113,14 @@ fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     ctx.afford_each_key(args, args.iter_from(3))?;
     let mut short = [0; INLINE_BYTES_MAX];
     let combined = combine_all(ctx, args, operator, &mut short);
-    if let Ok(None) = combined {
-        return Ok(());
+    // A request that waits runs again, and would notify its misses twice.
+    if combined.as_ref().is_err_and(CmdError::is_waiting) {
+        return Err(CmdError::Waits);
     }
     notify_key_misses(ctx, args);
     let (result, long) = match combined? {
-        Some(Combined::Long(bytes)) => (&[][..], bytes),
-        Some(Combined::Short(len)) => (&short[..len], Vec::new()),
-        None => return Ok(()),
+        Combined::Long(bytes) => (&[][..], bytes),
+        Combined::Short(len) => (&short[..len], Vec::new()),
     };
     let len = result.len().max(long.len());
     let target = ctx.key(args.get(2));
@@ -191,14 +191,14 @@ fn propagate_bitop<'a>(
     ctx.propagate_as(&argv.collect::<Vec<_>>());
 }
 
-/// Computes the result of BITOP from its source keys. Returns `None` if that needs several steps: the command runs
-/// again when the result is ready. A missing key counts as an empty string.
+/// Computes the result of BITOP from its source keys. A missing key counts as an empty string.
+/// The request waits while a long result is computed in steps.
 fn combine_all(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
     operator: Operator,
     short: &mut [u8; INLINE_BYTES_MAX],
-) -> Result<Option<Combined>, CmdError> {
+) -> Result<Combined, CmdError> {
     let db = ctx.keyspace.peek_db(ctx.db);
     let source = |arg| match db.read(&ctx.keyspace.key(arg)) {
         None => Ok(StringRef::Inline(b"")),
@@ -209,7 +209,7 @@ fn combine_all(
     let len = lens.max().unwrap_or(0);
     if len <= INLINE_BYTES_MAX {
         combine(operator, &sources, 0, &mut short[..len]);
-        return Ok(Some(Combined::Short(len)));
+        return Ok(Combined::Short(len));
     }
     let strings = sources.iter().map(StringRef::to_bytes).collect();
     let steps = Combination {
@@ -217,8 +217,8 @@ fn combine_all(
         len,
         result: Vec::new(),
     };
-    let done = ctx.compute(args, 3..args.len(), strings, steps);
-    Ok(done.map(|done| Combined::Long(done.result)))
+    let done = ctx.compute(args, 3..args.len(), strings, steps)?;
+    Ok(Combined::Long(done.result))
 }
 
 /// The state of a BITOP on long strings, which is computed in several steps.

@@ -59,9 +59,8 @@ fn bitcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Ok(())
     };
     read(ctx, args, |reply| reply.integer(0), found)?;
-    if let Some((text, count)) = long
-        && let Some(done) = ctx.compute(args, 1..2, vec![text], count)
-    {
+    if let Some((text, count)) = long {
+        let done = ctx.compute(args, 1..2, vec![text], count)?;
         ctx.reply.count(done.ones);
     }
     Ok(())
@@ -127,9 +126,8 @@ fn bitpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Ok(())
     };
     read(ctx, args, |reply| reply.integer(missing), found)?;
-    if let Some((text, search, behind)) = long
-        && let Some(done) = ctx.compute(args, 1..2, vec![text], search)
-    {
+    if let Some((text, search, behind)) = long {
+        let done = ctx.compute(args, 1..2, vec![text], search)?;
         reply_position(&mut ctx.reply, done.found.or(behind));
     }
     Ok(())

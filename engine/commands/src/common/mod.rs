@@ -94,8 +94,7 @@ pub(crate) fn pop_or_wait<E: PopEnd>(ctx: &mut Ctx<'_>, args: &Args<'_>, end: E)
     let deadline = wait_deadline(ctx, args.get(last))?;
     let Some((key, _)) = first_existing::<E>(ctx, args, 1..last)? else {
         let wake = WakeOn::Value(E::KIND);
-        ctx.block_on_keys(1..last, wake, NullReply::NullArray, deadline);
-        return Ok(());
+        return ctx.block_on_keys(1..last, wake, NullReply::NullArray, deadline);
     };
     ctx.reply.array(1 + E::WIDTH);
     ctx.reply.bulk(key.bytes);
@@ -123,7 +122,7 @@ pub(crate) fn multi_pop<E: PopEnd>(ctx: &mut Ctx<'_>, args: &Args<'_>, blocks: b
     let Some((key, len)) = first_existing::<E>(ctx, args, keys.clone())? else {
         let wake = WakeOn::Value(E::KIND);
         match deadline {
-            Some(deadline) => ctx.block_on_keys(keys, wake, NullReply::NullArray, deadline),
+            Some(deadline) => ctx.block_on_keys(keys, wake, NullReply::NullArray, deadline)?,
             None => ctx.reply.null_array(),
         }
         return Ok(());

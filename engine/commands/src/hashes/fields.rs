@@ -4,13 +4,15 @@ use super::{hash_of, row, set_fields};
 use crate::common::pages;
 use dovetail_command::collections::{read, read_number, remove_elements, reply_item};
 use dovetail_command::elements::{self, FIELDS};
+use dovetail_command::paged::{self, Replied};
 use dovetail_command::rows::{
     DELETE, FAST_GROW, FAST_READ, FAST_WRITE, INSERT, READ, UNORDERED, UPDATE,
 };
 use dovetail_command::spec::NO_PAGES;
 use dovetail_command::spec::{Handler, Traits};
-use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec, paged};
+use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses};
+use dovetail_dataset::value::pieces::Element;
 use dovetail_dataset::value::{Item, Value, hash, with_text};
 use dovetail_resp::{Args, Reply};
 
@@ -226,18 +228,15 @@ fn reply_all(ctx: &mut Ctx<'_>, args: &Args<'_>, halves: Halves) -> Outcome {
         Value::Hash(table) => Some(pages::frozen(table)),
         _ => None,
     };
-    if paged::is_possible(ctx)
-        && paged::page_out_first(ctx, args, |it| matches!(it, Value::Hash(_)))
-    {
+    let write_element = |reply: &mut Reply<'_>, element: Element<'_>| {
+        halves.show(reply, element.name, Item::Bytes(element.value));
+    };
+
+    paged::page_out_first(ctx, args, |value| matches!(value, Value::Hash(_)))?;
+    if paged::reply_elements(ctx, args, &select, &head, &write_element)? == Replied::Yes {
         return Ok(());
     }
-    if paged::is_possible(ctx)
-        && let Some(outcome) = paged::reply_elements(ctx, args, &select, &head, &|reply, it| {
-            halves.show(reply, it.name, Item::Bytes(it.value));
-        })
-    {
-        return outcome;
-    }
+
     let missing = |reply: &mut Reply<'_>| head(reply, 0);
     read(ctx, args, missing, |entry, reply| {
         let hash = hash_of(entry)?;

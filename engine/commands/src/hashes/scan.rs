@@ -4,13 +4,15 @@ use super::{hash_of, row};
 use crate::common::pages;
 use dovetail_base::rng::Rng;
 use dovetail_command::collections::{read, reply_item};
+use dovetail_command::paged::Replied;
 use dovetail_command::rows::{READ, VARIES};
 use dovetail_command::sample::SampleRequest;
 use dovetail_command::scan::{
     ScanCommand, ScanOptions, parse_cursor, reply_empty_scan, reply_scan,
 };
-use dovetail_command::{Ctx, Flags, Keys, Outcome, Spec, paged};
+use dovetail_command::{Ctx, Flags, Keys, Outcome, Spec};
 use dovetail_dataset::value::hash::HashRef;
+use dovetail_dataset::value::pieces::Element;
 use dovetail_dataset::value::{Item, Kind, with_text};
 use dovetail_resp::{Args, Reply};
 
@@ -93,13 +95,14 @@ fn hrandfield(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             reply_item(reply, value);
         }
     };
-    if paged::is_possible(ctx)
-        && let Some(outcome) = request.sample_paged(ctx, args, Kind::Hash, &|reply, it| {
-            show(reply, it.name, Item::Bytes(it.value));
-        })
-    {
-        return outcome;
+
+    let write_element = |reply: &mut Reply<'_>, element: Element<'_>| {
+        show(reply, element.name, Item::Bytes(element.value));
+    };
+    if request.sample_paged(ctx, args, Kind::Hash, &write_element)? == Replied::Yes {
+        return Ok(());
     }
+
     request.sample(ctx, args, |entry, sampler| {
         let hash = hash_of(entry)?;
         let mut all = Vec::new();

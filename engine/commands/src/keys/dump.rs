@@ -73,12 +73,8 @@ const CHECKED_BYTES: usize = 1024;
 /// Replies: the payload, or null when the key does not exist.
 fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
-    if paged::is_possible(ctx) && paged::page_out_first(ctx, args, |_| true) {
-        return Ok(());
-    }
-    if paged::is_possible(ctx)
-        && let Some(dumping) = resume(ctx).or_else(|| Dumping::of(ctx, &key))
-    {
+    paged::page_out_first(ctx, args, |_| true)?;
+    if let Some(dumping) = resume(ctx).or_else(|| Dumping::of(ctx, &key)) {
         return dumping.go_on(ctx, &key);
     }
     let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&key) else {
@@ -136,8 +132,7 @@ impl Dumping {
                 None => break,
                 Some(reason) if may_pause => {
                     self.slices.set_memory(self.bytes + self.dump.memory());
-                    paged::pause(ctx, reason, self);
-                    return Ok(());
+                    return Err(paged::pause(ctx, reason, self).into());
                 }
                 Some(_) => {}
             }
@@ -197,12 +192,8 @@ impl Steps for Decoding {
     }
 }
 
-/// Decodes the payload of RESTORE. Returns `None` if that needs several steps: the command then runs again later.
-fn decode(
-    ctx: &mut Ctx<'_>,
-    args: &Args<'_>,
-    limits: Limits,
-) -> Result<Option<Restored>, CmdError> {
+/// Decodes the payload of RESTORE. The request waits while a large payload is decoded in steps.
+fn decode(ctx: &mut Ctx<'_>, args: &Args<'_>, limits: Limits) -> Result<Restored, CmdError> {
     let unreadable = |error| match error {
         PayloadError::Footer => UNREADABLE_FOOTER,
         PayloadError::Value(error) if error.reason == RdbErrorKind::ExpandsTooFar => GROWS_TOO_MUCH,
@@ -212,14 +203,13 @@ fn decode(
     let expansion = ctx.growth_limit(lzf::longest_expansion(args.get(3).len() as u64));
     if !args.is_large(3) {
         let value = restore_within(args.get(3), limits, check, expansion);
-        return value.map(Some).map_err(unreadable);
+        return value.map_err(unreadable);
     }
     let payload = args.keep(3);
     let mut steps = PartialRestore::new(payload.clone(), limits, check).map_err(unreadable)?;
     steps.limit_expansion(expansion);
-    let done = ctx.compute(args, 0..0, vec![payload], Decoding(steps));
-    let value = done.map(|Decoding(steps)| steps.finish());
-    value.transpose().map_err(unreadable)
+    let Decoding(steps) = ctx.compute(args, 0..0, vec![payload], Decoding(steps))?;
+    steps.finish().map_err(unreadable)
 }
 
 /// Errors: the key exists and REPLACE is not given; the payload is damaged. Effects: notifies
@@ -237,9 +227,7 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return refuse("ERR Invalid TTL value, must be >= 0");
     }
     let limits = ctx.keyspace.limits(&ctx.config.encodings);
-    let Some(value) = decode(ctx, args, limits)? else {
-        return Ok(());
-    };
+    let value = decode(ctx, args, limits)?;
     let unit = if options.is_absolute {
         Unit::PXAT
     } else {

@@ -14,7 +14,7 @@ use dovetail_command::options::is;
 use dovetail_command::rows::{GROW, OVERWRITE, READ};
 use dovetail_command::sorted_sets::zset_of;
 use dovetail_command::spec::Traits;
-use dovetail_command::{Categories, CmdError, Ctx, Flags, Keys, Options, Outcome, Spec};
+use dovetail_command::{Categories, CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, Waiting};
 use dovetail_dataset::keyspace::{Entry, EventClasses, Stored};
 use dovetail_dataset::value::hash::HashRef;
 use dovetail_dataset::value::list::{self, End, ListRef};
@@ -197,9 +197,7 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
             let orders_sets = request.store.is_some() || ctx.server.is_in_script();
             let elements = elements_of(entry, request, orders_sets)?;
             afford_lookups(&budget, &elements, request.by.as_slice())?;
-            if must_wait(ctx, &elements, request.by.as_slice()) {
-                return Ok(());
-            }
+            await_lookups(ctx, &elements, request.by.as_slice())?;
             let count = elements.len();
             let sorted = order(ctx, &budget, elements, request)?;
             debug_assert_eq!(sorted.len(), count, "sorting loses no element");
@@ -213,9 +211,9 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
     let range = request.range(sorted.len());
     let wanted = &sorted[range];
     afford_lookups(&budget, wanted, &request.gets)?;
-    if must_wait(ctx, wanted, &request.gets) {
+    if let Err(waiting) = await_lookups(ctx, wanted, &request.gets) {
         uncount_weight_lookups(ctx, &sorted, request);
-        return Ok(());
+        return Err(waiting.into());
     }
     match request.store {
         None => {
@@ -250,18 +248,22 @@ fn afford_lookups(budget: &Budget, elements: &[Element], patterns: &[&[u8]]) -> 
     Ok(budget.spend(steps.saturating_add(element_steps.saturating_mul(patterns.len())) as u64)?)
 }
 
-/// Starts to fetch the cold values of the keys that `patterns` name for `elements`. Returns true if the request must
-/// wait for them: it runs again when they have arrived.
-fn must_wait(ctx: &mut Ctx<'_>, elements: &[Element], patterns: &[&[u8]]) -> bool {
+/// Waits for the cold values of the keys that `patterns` name for `elements`.
+fn await_lookups(
+    ctx: &mut Ctx<'_>,
+    elements: &[Element],
+    patterns: &[&[u8]],
+) -> Result<(), Waiting> {
     let names = elements.iter().flat_map(|element| {
         let named = patterns.iter().filter_map(|it| key_and_field(it, element));
         named.map(|(name, _)| name)
     });
-    let waits = await_values(ctx, names);
-    if waits {
+    let fetched = await_values(ctx, names);
+    if fetched.is_err() {
+        // The request runs again, and would count the hit of the sorted key twice.
         ctx.keyspace.peek_db(ctx.db).uncount_lookup(true);
     }
-    waits
+    fetched
 }
 
 /// Takes back the hits and misses of BY, because the request runs again and would count them twice.

@@ -71,11 +71,7 @@ fn copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if to_db == ctx.db && from.bytes == to.bytes {
         return Err(CmdError::SameObject);
     }
-    if paged::is_possible(ctx)
-        && paged::page_out_first(ctx, args, |it| !matches!(it, Value::Module(_)))
-    {
-        return Ok(());
-    }
+    paged::page_out_first(ctx, args, |value| !matches!(value, Value::Module(_)))?;
     expire_destination(ctx, to_db, &to);
     let Some(source) = ctx.keyspace.peek_db(ctx.db).read(&from) else {
         notify_key_miss(ctx, &from);

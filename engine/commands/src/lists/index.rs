@@ -1,12 +1,13 @@
 //! Lists: reading and changing elements by index or value.
 
-use super::paged::{self, Purpose, Searched};
+use super::paged::{self, Purpose};
 use super::pages;
 use super::{has_len, limits, list_of, row};
 use dovetail_command::collections::{
     finish_removal, has_elements, notify_key_miss, range_of, read, read_number, reply_item,
 };
 use dovetail_command::options::{choice, integer, integer_within, is, parse_as};
+use dovetail_command::paged::Replied;
 use dovetail_command::rows::{DELETE, FAST_READ, GROW, INSERT, READ, UPDATE};
 use dovetail_command::spec::NO_PAGES;
 use dovetail_command::spec::Traits;
@@ -107,11 +108,10 @@ fn lindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn lrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let start = integer(args.get(2))?;
     let stop = integer(args.get(3))?;
-    if dovetail_command::paged::is_possible(ctx)
-        && let Some(outcome) = paged::reply_range(ctx, args, start, stop)
-    {
-        return outcome;
+    if paged::reply_range(ctx, args, start, stop)? == Replied::Yes {
+        return Ok(());
     }
+
     let missing = |reply: &mut Reply<'_>| reply.array(0);
     read(ctx, args, missing, |entry, reply| {
         let list = list_of(entry)?;
@@ -204,9 +204,9 @@ fn lrem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         matches_max: most,
         elements_max: usize::MAX,
     };
-    if let Searched::Waits = paged::search(ctx, &key, &query, Purpose::Change)? {
-        return Ok(());
-    }
+    // Only pages in the nodes that have matches. The removal finds them again.
+    paged::search(ctx, &key, &query, Purpose::Change)?;
+
     let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&key) else {
         ctx.reply.integer(0);
         return Ok(());
@@ -230,11 +230,8 @@ fn linsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         matches_max: 1,
         elements_max: usize::MAX,
     };
-    let known = match paged::search(ctx, &key, &query, Purpose::Change)? {
-        Searched::NotPaged => None,
-        Searched::Waits => return Ok(()),
-        Searched::Found(indexes) => Some(indexes.first().copied()),
-    };
+    let paged_matches = paged::search(ctx, &key, &query, Purpose::Change)?;
+
     let db = ctx.keyspace.db(ctx.db);
     let Some(mut entry) = db.edit(&key) else {
         ctx.reply.integer(0);
@@ -242,7 +239,11 @@ fn linsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let list = list_of(entry.as_ref())?;
     let len = list.len();
-    let Some(at) = known.unwrap_or_else(|| first_index(list, args.get(3))) else {
+    let pivot_index = match paged_matches {
+        Some(indexes) => indexes.first().copied(),
+        None => first_index(list, args.get(3)),
+    };
+    let Some(at) = pivot_index else {
         ctx.reply.integer(-1);
         return Ok(());
     };
@@ -361,13 +362,9 @@ fn lpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             search.most
         },
     };
-    let known = match paged::search(ctx, &key, &query, Purpose::Count)? {
-        Searched::NotPaged => None,
-        Searched::Waits => return Ok(()),
-        Searched::Found(indexes) => Some(indexes.into_iter().skip(skip).collect()),
-    };
-    let positions = match (ctx.keyspace.peek_db(ctx.db).read(&key), known) {
-        (Some(_), Some(positions)) => positions,
+    let paged_matches = paged::search(ctx, &key, &query, Purpose::Count)?;
+    let positions = match (ctx.keyspace.peek_db(ctx.db).read(&key), paged_matches) {
+        (Some(_), Some(indexes)) => indexes.into_iter().skip(skip).collect(),
         (Some(entry), None) => search.run(list_of(entry)?, args.get(2)),
         (None, _) => {
             notify_key_miss(ctx, &key);

@@ -50,7 +50,7 @@ fn blmovem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let deadline = wait_deadline(ctx, args.get(5))?;
     if !move_elements(ctx, args, request)? {
         let wake = WakeOn::Elements(Kind::List, request.at_least);
-        ctx.block_on_keys(1..2, wake, NullReply::NullArray, deadline);
+        return ctx.block_on_keys(1..2, wake, NullReply::NullArray, deadline);
     }
     Ok(())
 }

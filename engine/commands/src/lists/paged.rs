@@ -3,22 +3,22 @@
 use dovetail_command::cold::unreadable;
 use dovetail_command::collections::{range_of, reply_item};
 use dovetail_command::module::{keep, may_suspend, resume};
-use dovetail_command::paged::{await_pages, pause, reply_elements, value_of};
-use dovetail_command::{CmdError, Ctx, Outcome};
+use dovetail_command::paged::{Replied, await_pages, pause, reply_elements, value_of};
+use dovetail_command::{CmdError, Ctx};
 use dovetail_dataset::keyspace::Key;
 use dovetail_dataset::keyspace::cold::{FrozenElements, ListQuery, ListSearch, Slices};
 use dovetail_dataset::value::Value;
 use dovetail_resp::{Args, Reply};
 use dovetail_seam::value_type::PageReader;
 
-/// Replies to LRANGE if the range has cold elements; otherwise it returns `None`.
-#[cold]
+/// Replies to LRANGE if the range has cold elements.
+#[inline]
 pub(super) fn reply_range(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
     start: i64,
     stop: i64,
-) -> Option<Outcome> {
+) -> Result<Replied, CmdError> {
     let select = |value: &Value| {
         let Value::List(list) = value else {
             return None;
@@ -28,19 +28,9 @@ pub(super) fn reply_range(
         is_cold.then(|| FrozenElements::new(list.pieces(range)))
     };
     let head = |reply: &mut Reply<'_>, len| reply.array(len);
-    reply_elements(ctx, args, &select, &head, &|reply, it| {
-        reply_item(reply, it.name)
+    reply_elements(ctx, args, &select, &head, &|reply, element| {
+        reply_item(reply, element.name)
     })
-}
-
-/// The result of [`search`].
-pub(super) enum Searched {
-    /// The key is no list with cold pages. The handler goes on as usual.
-    NotPaged,
-    /// The handler must return `Ok` without a reply.
-    Waits,
-    /// The indexes of the matches, in the order of the search.
-    Found(Vec<usize>),
 }
 
 /// What a command does with the elements that it finds.
@@ -51,51 +41,58 @@ pub(super) enum Purpose {
     Change,
 }
 
-/// Searches the list at `key`, if that has cold pages.
+/// Searches the list at `key` in slices, and returns the indexes of the matches in the order of the
+/// search. `None` if the key is not a list with cold pages.
 #[inline]
 pub(super) fn search(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
     query: &ListQuery<'_>,
     purpose: Purpose,
-) -> Result<Searched, CmdError> {
-    match ctx.keyspace.tier() {
-        None => Ok(Searched::NotPaged),
-        Some(tier) => {
-            let slices = Slices::new(tier);
-            search_in_slices(ctx, key, (query, purpose), slices)
-        }
-    }
+) -> Result<Option<Vec<usize>>, CmdError> {
+    let Some(tier) = ctx.keyspace.tier() else {
+        return Ok(None);
+    };
+    let slices = Slices::new(tier);
+    search_in_slices(ctx, key, query, purpose, slices)
 }
 
 #[cold]
 fn search_in_slices(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
-    (query, purpose): (&ListQuery<'_>, Purpose),
+    query: &ListQuery<'_>,
+    purpose: Purpose,
     slices: Slices,
-) -> Result<Searched, CmdError> {
-    let (kept, may_pause) = (resume::<ListSearch>(ctx), may_suspend(ctx));
+) -> Result<Option<Vec<usize>>, CmdError> {
+    let (resumed, may_pause) = (resume::<ListSearch>(ctx), may_suspend(ctx));
     let Some(Value::List(list)) = value_of(ctx, key) else {
-        return Ok(Searched::NotPaged);
+        return Ok(None);
     };
-    let mut search = kept.unwrap_or_else(|| ListSearch::new(slices));
+
+    let mut search = resumed.unwrap_or_else(|| ListSearch::new(slices));
     let failed = |error| unreadable(key.bytes, &error);
     if let Some(reason) = search.advance(list, query, may_pause).map_err(failed)? {
-        pause(ctx, reason, search);
-        return Ok(Searched::Waits);
+        return Err(pause(ctx, reason, search).into());
     }
-    let found = search.matches(list, query).map_err(failed)?;
-    let plan = |value: &mut Value, from: &mut dyn PageReader| {
+    let matches = search.matches(list, query).map_err(failed)?;
+
+    let page_in_matches = |value: &mut Value, from: &mut dyn PageReader| {
         if let Value::List(list) = value {
-            for same in found.chunk_by(|one, other| one.node == other.node) {
-                list.page_in_nodes(same[0].node..same[0].node + 1, from);
+            for same_node in matches.chunk_by(|one, other| one.node == other.node) {
+                let node = same_node[0].node;
+                list.page_in_nodes(node..node + 1, from);
             }
         }
     };
-    if purpose == Purpose::Change && await_pages(ctx, key, &plan)? {
-        keep(ctx, search);
-        return Ok(Searched::Waits);
+    if purpose == Purpose::Change
+        && let Err(error) = await_pages(ctx, key, &page_in_matches)
+    {
+        if error.is_waiting() {
+            keep(ctx, search);
+        }
+        return Err(error);
     }
-    Ok(Searched::Found(found.iter().map(|it| it.index).collect()))
+
+    Ok(Some(matches.iter().map(|found| found.index).collect()))
 }

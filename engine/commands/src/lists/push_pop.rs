@@ -323,7 +323,7 @@ fn move_element(
     let Some(source) = db.find(&from) else {
         let wake = WakeOn::Value(Kind::List);
         match block {
-            Some(deadline) => ctx.block_on_keys(1..2, wake, NullReply::Null, deadline),
+            Some(deadline) => ctx.block_on_keys(1..2, wake, NullReply::Null, deadline)?,
             None => ctx.reply.null(),
         }
         return Ok(());

@@ -5,14 +5,16 @@ use crate::common::pages;
 use dovetail_command::collections::{
     finish_removal, has_elements, notify_write, read, read_number, remove_elements, reply_item,
 };
+use dovetail_command::paged::{self, Replied};
 use dovetail_command::rows::{
     DELETE, FAST_GROW, FAST_READ, FAST_WRITE, INSERT, MOVED, READ, UNORDERED,
 };
 use dovetail_command::spec::NO_PAGES;
 use dovetail_command::spec::Traits;
-use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec, paged};
+use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Stored};
 use dovetail_dataset::value::Value;
+use dovetail_dataset::value::pieces::Element;
 use dovetail_dataset::value::set::{self, SetRef};
 use dovetail_memory::Lookup;
 use dovetail_resp::{Args, Reply};
@@ -179,17 +181,14 @@ fn smembers(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         _ => None,
     };
     let head = |reply: &mut Reply<'_>, len| reply.set(len);
-    if paged::is_possible(ctx) && paged::page_out_first(ctx, args, |it| matches!(it, Value::Set(_)))
-    {
+    let write_element =
+        |reply: &mut Reply<'_>, element: Element<'_>| reply_item(reply, element.name);
+
+    paged::page_out_first(ctx, args, |value| matches!(value, Value::Set(_)))?;
+    if paged::reply_elements(ctx, args, &select, &head, &write_element)? == Replied::Yes {
         return Ok(());
     }
-    if paged::is_possible(ctx)
-        && let Some(outcome) = paged::reply_elements(ctx, args, &select, &head, &|reply, it| {
-            reply_item(reply, it.name)
-        })
-    {
-        return outcome;
-    }
+
     let missing = |reply: &mut Reply<'_>| reply.set(0);
     read(ctx, args, missing, |entry, reply| {
         reply_members(reply, set_of(entry)?);

@@ -6,7 +6,7 @@ use dovetail_base::rng::Rng;
 use dovetail_command::collections::{
     finish_removal, non_negative, propagate_list, read, reply_item,
 };
-use dovetail_command::paged::{self, Drawing};
+use dovetail_command::paged::{self, Replied};
 use dovetail_command::rows::{FAST_WRITE, READ, TAKE, VARIES};
 use dovetail_command::sample::SampleRequest;
 use dovetail_command::scan::{
@@ -15,6 +15,7 @@ use dovetail_command::scan::{
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::draw::Draw;
+use dovetail_dataset::value::pieces::Element;
 use dovetail_dataset::value::set::{self, SetRef};
 use dovetail_dataset::value::{Item, Kind, object_in_memory, with_text};
 use dovetail_resp::{Args, Reply};
@@ -95,13 +96,13 @@ fn srandmember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Err(CmdError::Syntax);
     }
     let request = SampleRequest::read_count(args)?;
-    if paged::is_possible(ctx)
-        && let Some(outcome) = request.sample_paged(ctx, args, Kind::Set, &|reply, it| {
-            reply_item(reply, it.name)
-        })
-    {
-        return outcome;
+
+    let write_element =
+        |reply: &mut Reply<'_>, element: Element<'_>| reply_item(reply, element.name);
+    if request.sample_paged(ctx, args, Kind::Set, &write_element)? == Replied::Yes {
+        return Ok(());
     }
+
     request.sample(ctx, args, |entry, sampler| {
         let set = set_of(entry)?;
         let mut all = Vec::new();
@@ -145,14 +146,8 @@ fn spop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let len = set_of(entry)?.len();
     let taken = len.min(count.unwrap_or(1));
-    let mut draw = None;
-    if paged::is_possible(ctx) {
-        match paged::draw(ctx, (&key, Kind::Set), count.unwrap_or(1), true)? {
-            Drawing::NotPaged => {}
-            Drawing::Waits => return Ok(()),
-            Drawing::Done(done) => draw = Some(done),
-        }
-    }
+    let draw = paged::draw(ctx, &key, Kind::Set, count.unwrap_or(1), true)?;
+
     if count.is_some() {
         ctx.reply.set(taken);
     }

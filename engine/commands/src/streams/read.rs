@@ -151,8 +151,7 @@ fn xread(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         found.extend(first.map(|first| (arg, first)));
     }
     if found.is_empty() {
-        wait(ctx, args, request, &starts);
-        return Ok(());
+        return wait(ctx, args, request, &starts);
     }
     let start = ctx.reply.position();
     let mut room = request.room(start);
@@ -181,7 +180,7 @@ fn xread(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Blocks the client until new entries arrive. `$` is resolved now, because it would mean a later id when the
 /// command runs again.
-fn wait(ctx: &mut Ctx<'_>, args: &Args<'_>, request: ReadRequest<'_>, starts: &[Start]) {
+fn wait(ctx: &mut Ctx<'_>, args: &Args<'_>, request: ReadRequest<'_>, starts: &[Start]) -> Outcome {
     if request.block.is_some() && starts.contains(&Start::End) {
         let mut argv: Vec<Vec<u8>> = args.iter_from(0).map(<[u8]>::to_vec).collect();
         for (at, start) in request.keys.clone().zip(starts) {
@@ -195,5 +194,5 @@ fn wait(ctx: &mut Ctx<'_>, args: &Args<'_>, request: ReadRequest<'_>, starts: &[
         let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
         ctx.server.retry_as(OwnedArgs::from_argv(&argv));
     }
-    request.wait(ctx, WakeOn::Value(Kind::Stream));
+    request.wait(ctx, WakeOn::Value(Kind::Stream))
 }

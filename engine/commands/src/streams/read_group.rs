@@ -142,8 +142,7 @@ fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         readers: ctx.keyspace.hasher().hash_one((group, reader.min_idle_ms)),
         retry_at: reader.retry_at(ctx),
     };
-    request.wait(ctx, wake);
-    Ok(())
+    request.wait(ctx, wake)
 }
 
 impl Reader<'_> {

@@ -154,11 +154,12 @@ impl<'a> ReadRequest<'a> {
 
     /// Blocks the client if it has given BLOCK, or else replies null. `wake` says which event runs the command
     /// again.
-    pub(super) fn wait(self, ctx: &mut Ctx<'_>, wake: WakeOn) {
+    pub(super) fn wait(self, ctx: &mut Ctx<'_>, wake: WakeOn) -> Outcome {
         match self.block {
-            Some(deadline) => ctx.block_on_keys(self.keys, wake, NullReply::NullArray, deadline),
+            Some(deadline) => ctx.block_on_keys(self.keys, wake, NullReply::NullArray, deadline)?,
             None => ctx.reply.null_array(),
         }
+        Ok(())
     }
 }
 

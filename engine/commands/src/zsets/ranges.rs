@@ -4,10 +4,11 @@ use super::bounds::{LexRange, ScoreRange};
 use super::{pages, reply_member, reply_ranks, row};
 use dovetail_command::collections::{notify_key_miss, range_of, read};
 use dovetail_command::options::{integer, is};
+use dovetail_command::paged::{self, Replied};
 use dovetail_command::rows::{GROW, OVERWRITE, READ};
 use dovetail_command::sorted_sets::{store_result, zset_of};
 use dovetail_command::spec::{Handler, Traits};
-use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, paged, refuse};
+use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::cold::FrozenElements;
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::zset::Direction::{Ascending, Descending};
@@ -249,9 +250,13 @@ impl<'a> RangeRequest<'a> {
     }
 }
 
-/// [`reply_range`] for a sorted set with cold pages; `None` for any other key.
-#[cold]
-fn reply_paged(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &RangeRequest<'_>) -> Option<Outcome> {
+/// Like [`reply_range`], but replies only if the range has cold members.
+#[inline]
+fn reply_paged(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    request: &RangeRequest<'_>,
+) -> Result<Replied, CmdError> {
     let select = |value: &Value| {
         let Value::Zset(zset) = value else {
             return None;
@@ -261,21 +266,21 @@ fn reply_paged(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &RangeRequest<'_>) -
         is_cold.then(|| FrozenElements::new(zset.pieces(ranks, request.direction)))
     };
     let head = |reply: &mut Reply<'_>, len: usize| {
-        reply.array(len << u32::from(request.with_scores && !reply.is_resp3()));
+        let is_flat = request.with_scores && !reply.is_resp3();
+        reply.array(if is_flat { 2 * len } else { len });
     };
-    paged::reply_elements(ctx, args, &select, &head, &|reply, it| {
-        reply_member(reply, it.name, it.score, request.with_scores);
+    paged::reply_elements(ctx, args, &select, &head, &|reply, element| {
+        reply_member(reply, element.name, element.score, request.with_scores);
     })
 }
 
 /// Replies: an array of members, with their scores if WITHSCORES is given. With XX, null when the key does not exist.
 fn reply_range(ctx: &mut Ctx<'_>, args: &Args<'_>, fixed: Option<(By, Direction)>) -> Outcome {
     let request = RangeRequest::read(args, 1, fixed)?;
-    if paged::is_possible(ctx)
-        && let Some(outcome) = reply_paged(ctx, args, &request)
-    {
-        return outcome;
+    if reply_paged(ctx, args, &request)? == Replied::Yes {
+        return Ok(());
     }
+
     let missing = |reply: &mut Reply<'_>| {
         if request.tells_missing {
             reply.null_array()

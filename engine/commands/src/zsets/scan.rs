@@ -6,13 +6,15 @@ use dovetail_base::double::DoubleText;
 use dovetail_base::map::set;
 use dovetail_base::rng::Rng;
 use dovetail_command::collections::{read, reply_item};
+use dovetail_command::paged::Replied;
 use dovetail_command::rows::{READ, VARIES};
 use dovetail_command::sample::SampleRequest;
 use dovetail_command::scan::{
     ScanCommand, ScanOptions, parse_cursor, reply_empty_scan, reply_scan,
 };
 use dovetail_command::sorted_sets::zset_of;
-use dovetail_command::{Ctx, Flags, Keys, Outcome, Spec, paged};
+use dovetail_command::{Ctx, Flags, Keys, Outcome, Spec};
+use dovetail_dataset::value::pieces::Element;
 use dovetail_dataset::value::sampling::{SelectionSampler, random_index};
 use dovetail_dataset::value::zset::{Direction, ZsetRef};
 use dovetail_dataset::value::{Item, Kind, with_text};
@@ -45,13 +47,14 @@ pub(crate) const SPECS: &[Spec] = &[
 /// Replies: a member or null; with a count an array, where a negative count allows repetitions.
 fn zrandmember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = SampleRequest::read_with_pairs(args, "withscores")?;
-    if paged::is_possible(ctx)
-        && let Some(outcome) = request.sample_paged(ctx, args, Kind::SortedSet, &|reply, it| {
-            reply_member(reply, it.name, it.score, request.is_paired);
-        })
-    {
-        return outcome;
+
+    let write_element = |reply: &mut Reply<'_>, element: Element<'_>| {
+        reply_member(reply, element.name, element.score, request.is_paired);
+    };
+    if request.sample_paged(ctx, args, Kind::SortedSet, &write_element)? == Replied::Yes {
+        return Ok(());
     }
+
     request.sample(ctx, args, |entry, sampler| {
         let zset = zset_of(entry)?;
         let one = |reply: &mut Reply<'_>, rng: &mut Rng| {

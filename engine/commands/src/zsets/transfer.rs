@@ -80,7 +80,7 @@ fn bzmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let deadline = wait_deadline(ctx, args.get(4))?;
     if !move_selected(ctx, args, selection, count)? {
         let wake = WakeOn::Value(Kind::SortedSet);
-        ctx.block_on_keys(1..2, wake, NullReply::NullArray, deadline);
+        return ctx.block_on_keys(1..2, wake, NullReply::NullArray, deadline);
     }
     Ok(())
 }

@@ -69,9 +69,9 @@ fn flushall(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         ctx.keyspace.iter().all(Db::is_empty),
         "FLUSHALL leaves no key"
     );
-    finish(ctx, is_lazy);
+    let outcome = finish(ctx, is_lazy);
     save_empty_snapshot(ctx);
-    Ok(())
+    outcome
 }
 
 fn flushdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
@@ -86,8 +86,7 @@ fn flushdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         ctx.keyspace.peek_db(ctx.db).is_empty(),
         "FLUSHDB leaves no key"
     );
-    finish(ctx, is_lazy);
-    Ok(())
+    finish(ctx, is_lazy)
 }
 
 fn swapdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
@@ -128,7 +127,7 @@ fn is_lazy(ctx: &ServerCtx<'_>, args: &Args<'_>) -> Result<bool, CmdError> {
 
 /// Replies, after the removed values are freed unless `is_lazy`. The flush is propagated even if it removed
 /// nothing here, because operators use it to empty the replicas too.
-fn finish(ctx: &mut ServerCtx<'_>, is_lazy: bool) {
+fn finish(ctx: &mut ServerCtx<'_>, is_lazy: bool) -> Outcome {
     ctx.propagation.force();
     // Fail all running slot imports, because the flush has removed their keys. Slot exports detect the flush
     // themselves.
@@ -139,16 +138,16 @@ fn finish(ctx: &mut ServerCtx<'_>, is_lazy: bool) {
     // No client waits for a change of the primary, so a replica need not stop its own clients for it.
     if is_lazy || (ctx.conn == PRIMARY && ctx.host.has_lazy_free()) {
         ctx.reply.ok();
-        return;
+        return Ok(());
     }
 
     // A transaction, a script and the replay of the AOF cannot wait.
     let may_wait = ctx.may_block() && !ctx.replays_records();
     if may_wait && is_worth_waiting_for(ctx.keyspace, ctx.host) {
-        ctx.server.wait(Wait::Event(BlockedOn::Flush, None));
-        return;
+        return Err(ctx.server.wait(Wait::Event(BlockedOn::Flush, None)).into());
     }
 
     free_all_now(ctx.keyspace);
     ctx.reply.ok();
+    Ok(())
 }

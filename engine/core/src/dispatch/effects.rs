@@ -1,6 +1,6 @@
 //! The work that a handler leaves to the dispatcher, because it runs other commands or makes the client wait.
 
-use dovetail_command::ctx::Wait;
+use dovetail_command::{Wait, Waiting};
 use dovetail_resp::OwnedArgs;
 
 /// What the dispatcher does after the handler has returned.
@@ -53,7 +53,7 @@ impl Effects {
     }
 
     /// Makes the client wait for its reply.
-    pub(crate) fn wait(&mut self, wait: Wait) {
+    pub(crate) fn wait(&mut self, wait: Wait) -> Waiting {
         debug_assert!(
             self.wait.is_none(),
             "the command waits for {:?} already",
@@ -61,6 +61,7 @@ impl Effects {
         );
         self.any = true;
         self.wait = Some(wait);
+        Waiting
     }
 
     /// Runs `request` instead of the original one when the blocked client is woken.

@@ -92,12 +92,13 @@ fn run_logged(
         fetch_now(ctx, dispatcher.eviction, command, args).map_err(ReplayError::Refused)?;
     }
     let spec = ctx.commands.row(command).spec;
-    let mut outcome =
-        call_handler(ctx, ctx.commands.row(command).run, args).map_err(|error| match spec.group {
-            // The script is unknown, or does not compile.
-            Group::Scripting => ReplayError::Refused(error),
-            _ => ReplayError::Failed(error),
-        });
+    let mut outcome = match call_handler(ctx, ctx.commands.row(command).run, args) {
+        // Nothing waits while the AOF loads: the wait is dropped below, with the other effects.
+        Ok(()) | Err(CmdError::Waits) => Ok(()),
+        // The script is unknown, or does not compile.
+        Err(error) if spec.group == Group::Scripting => Err(ReplayError::Refused(error)),
+        Err(error) => Err(ReplayError::Failed(error)),
+    };
     let mut has_script_failed = false;
     // Redis 6 and older propagate a script itself, not its changes.
     if ctx.server.effects.run_script {

@@ -155,8 +155,6 @@ fn migrate(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if is_in_unit {
         ctx.server.migrate.in_unit = UnitMigration::Sending;
     }
-    ctx.server
-        .effects
-        .wait(Wait::Event(BlockedOn::Migration, None));
-    Ok(())
+    let wait = Wait::Event(BlockedOn::Migration, None);
+    Err(ctx.server.effects.wait(wait).into())
 }

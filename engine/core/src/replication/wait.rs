@@ -48,7 +48,7 @@ fn wait(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         Ok(wanted) if (count as u64) < wanted && ctx.may_block() => {
             let on = BlockedOn::Replicas { offset, wanted };
             ctx.server.replication.wants_acks = true;
-            ctx.server.wait(Wait::Event(on, deadline));
+            return Err(ctx.server.wait(Wait::Event(on, deadline)).into());
         }
         _ => ctx.reply.count(count),
     }
@@ -89,11 +89,11 @@ fn waitaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             local,
             replicas,
         };
-        ctx.server.wait(Wait::Event(on, deadline));
-    } else {
-        ctx.reply.array(2);
-        ctx.reply.integer(i64::from(is_durable));
-        ctx.reply.count(durable);
+        return Err(ctx.server.wait(Wait::Event(on, deadline)).into());
     }
+
+    ctx.reply.array(2);
+    ctx.reply.integer(i64::from(is_durable));
+    ctx.reply.count(durable);
     Ok(())
 }

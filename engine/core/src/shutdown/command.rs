@@ -52,7 +52,8 @@ fn shutdown(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             ctx.server.shutdown.pending().is_some(),
             "the client would wait for a shutdown that never comes"
         );
-        ctx.server.wait(Wait::Event(BlockedOn::Shutdown, None));
+        let wait = Wait::Event(BlockedOn::Shutdown, None);
+        return Err(ctx.server.wait(wait).into());
     } else {
         prepare_shutdown(ctx, options).map_err(|()| SHUTDOWN_FAILED)?;
         ctx.server.shutdown.request();

@@ -76,10 +76,9 @@ fn told(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 fn slow(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let slices = module::resume::<i64>(ctx).unwrap_or(0) + 1;
     if slices < 3 && module::may_suspend(ctx) {
-        module::suspend(ctx, slices)
-    } else {
-        ctx.reply.integer(slices)
+        return Err(module::suspend(ctx, slices).into());
     }
+    ctx.reply.integer(slices);
     Ok(())
 }
 

@@ -23,6 +23,9 @@ pub const BAD_ANSWER: CmdError =
 /// What each shard has answered, in the order of their ids.
 pub type Answers = Vec<(NodeId, Value)>;
 
+/// The shards to ask, each with the arguments of its request.
+type Requests = Vec<(NodeId, Vec<Vec<u8>>)>;
+
 /// The answers to the last call of `ask`.
 fn received(ctx: &mut Ctx<'_>) -> Result<Answers, CmdError> {
     let answers = take_answers(ctx).into_iter();
@@ -170,9 +173,10 @@ impl Exchange {
     pub fn advance(&mut self, ctx: &mut Ctx<'_>) -> SliceResult<Answers> {
         match self.stage {
             Stage::Ask => {
-                if self.send(ctx)? {
+                let requests = self.begin_attempt(ctx)?;
+                if !requests.is_empty() {
                     self.stage = Stage::Receive;
-                    return Err(Stop::Waits);
+                    return Err(ask(ctx, requests, Micros(0)).into());
                 }
             }
             Stage::Receive => self.answers = received(ctx)?,
@@ -189,15 +193,14 @@ impl Exchange {
         if answers.iter().any(|it| is_error(&it.1, "TRYAGAIN"))
             && now < *self.deadline.get_or_insert(now.plus(PATIENCE))
         {
-            ask(ctx, Vec::new(), RETRY);
-            return Err(Stop::Waits);
+            return Err(ask(ctx, Vec::new(), RETRY).into());
         }
         answers.sort_by_key(|it| it.0);
         Ok(answers)
     }
 
-    /// Begins an attempt. Returns whether it has asked other nodes.
-    fn send(&mut self, ctx: &mut Ctx<'_>) -> Result<bool, CmdError> {
+    /// Prepares this node's own part, and returns the requests for the other shards.
+    fn begin_attempt(&mut self, ctx: &mut Ctx<'_>) -> Result<Requests, CmdError> {
         let mut asked = reachable(ctx)?;
         if let Some(only) = &self.only {
             asked.retain(|it| only.contains(&it.id));
@@ -227,10 +230,6 @@ impl Exchange {
                 requests.push((shard.id, [&head[..], &slots, &self.argv].concat()));
             }
         }
-        let asks = !requests.is_empty();
-        if asks {
-            ask(ctx, requests, Micros(0));
-        }
-        Ok(asks)
+        Ok(requests)
     }
 }

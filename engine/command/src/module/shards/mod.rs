@@ -13,7 +13,7 @@ pub use exchange::{Answers, BAD_ANSWER, Exchange, RETRY, aside, is_error, withou
 pub use part::{INTERNAL, Part};
 
 use super::may_suspend;
-use crate::{CmdError, Ctx, Wait};
+use crate::{CmdError, Ctx, Wait, Waiting};
 use dovetail_base::Micros;
 
 pub use crate::continuation::Answer;
@@ -81,15 +81,15 @@ pub fn served_slots(ctx: &Ctx<'_>) -> SlotSet {
     ctx.server.served_slots()
 }
 
-/// Sends each node its request, in RESP2. The handler must then call [`keep`](super::keep) and return `Ok` without a reply.
-/// Its request runs again when all nodes have answered or failed, and `delay` has passed.
-pub fn ask(ctx: &mut Ctx<'_>, requests: Vec<(NodeId, Vec<Vec<u8>>)>, delay: Micros) {
+/// Sends each node its request, in RESP2. The client's request runs again when all nodes have
+/// answered or failed, and `delay` has passed. [`keep`](super::keep) saves its progress until then.
+pub fn ask(ctx: &mut Ctx<'_>, requests: Vec<(NodeId, Vec<Vec<u8>>)>, delay: Micros) -> Waiting {
     debug_assert!(may_suspend(ctx), "the request would not run again");
     let not_before = ctx.now.monotonic.plus(delay);
     ctx.server.wait(Wait::Nodes(Box::new(Fanout {
         requests,
         not_before,
-    })));
+    })))
 }
 
 /// Takes the answers to the last [`ask`] of the running request, in the order of its requests.

@@ -6,8 +6,8 @@
 use super::InfoFields;
 use crate::memory::bytes_of;
 use dovetail_base::DbIndex;
-use dovetail_command::Ctx;
 use dovetail_command::module::{may_suspend, resume, suspend};
+use dovetail_command::{Ctx, Waiting};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::string::StringRef;
 use dovetail_dataset::value::{Kind, elements_of, kind_of};
@@ -84,8 +84,8 @@ pub(super) struct KeySizes {
     cursor: u64,
 }
 
-/// Scans more keys. `None` if the request is suspended, to go on later. Transactions and scripts scan all keys at once.
-pub(super) fn count(ctx: &mut Ctx<'_>) -> Option<KeySizes> {
+/// Scans the keys, and suspends the request after each slice. Transactions and scripts scan all keys at once.
+pub(super) fn count(ctx: &mut Ctx<'_>) -> Result<KeySizes, Waiting> {
     let mut sizes: KeySizes = resume(ctx).unwrap_or_default();
     let cluster = &ctx.config.cluster;
     let has_slot_memory =
@@ -95,8 +95,7 @@ pub(super) fn count(ctx: &mut Ctx<'_>) -> Option<KeySizes> {
     let mut buckets = 0;
     while sizes.db.index() < ctx.keyspace.count() {
         if buckets == SLICE_BUCKETS && may_suspend(ctx) {
-            suspend(ctx, sizes);
-            return None;
+            return Err(suspend(ctx, sizes));
         }
         let db = ctx.keyspace.peek_db(sizes.db);
         sizes.cursor = if db.is_empty() {
@@ -115,7 +114,7 @@ pub(super) fn count(ctx: &mut Ctx<'_>) -> Option<KeySizes> {
             sizes.db = DbIndex(sizes.db.0 + 1);
         }
     }
-    Some(sizes)
+    Ok(sizes)
 }
 
 impl KeySizes {

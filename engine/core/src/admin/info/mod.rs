@@ -141,10 +141,7 @@ const SECTIONS: &[Section] = &[
 fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let mut sizes = None;
     if args.iter_from(1).any(|name| is(name, "keysizes")) {
-        sizes = keysizes::count(ctx);
-        if sizes.is_none() {
-            return Ok(());
-        }
+        sizes = Some(keysizes::count(ctx)?);
     }
     let mut out = InfoFields(sections(ctx, args, |_| true));
     if let Some(sizes) = sizes {

@@ -188,9 +188,8 @@ fn import_slot(ctx: &mut ServerCtx<'_>, slot: u16, source: NodeId) -> Outcome {
     let nodes = [source, view.me().id];
     let job = Job::new(name, Operation::Import, slots, nodes, ctx.now.unix_ms());
     add_job(ctx, job);
-    ctx.server
-        .wait(Wait::Event(BlockedOn::SlotImport { slot }, None));
-    Ok(())
+    let wait = Wait::Event(BlockedOn::SlotImport { slot }, None);
+    Err(ctx.server.wait(wait).into())
 }
 
 /// CLUSTER ADDSLOTS overrules the record: the operator knows that the owner of the slots is gone for good.

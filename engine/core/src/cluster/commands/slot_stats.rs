@@ -140,8 +140,7 @@ pub(super) fn slot_stats(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         None => read_request(ctx, args, &metrics)?,
     };
     if enabled.includes("mem") && !request.measure(ctx) {
-        suspend(ctx, request);
-        return Ok(());
+        return Err(suspend(ctx, request).into());
     }
     if let Some(order) = request.final_order {
         order.apply(ctx, &mut request.rows);

@@ -81,9 +81,8 @@ pub(super) fn flush_keys(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let is_large = counts.sum::<usize>() > REMOVED_AT_ONCE;
     if is_large && ctx.may_block() && !ctx.server.replication.is_replica() {
         ctx.server.migrations.flushes.push_back(slot);
-        ctx.server
-            .wait(Wait::Event(BlockedOn::SlotFlush { slot }, None));
-        return Ok(());
+        let wait = Wait::Event(BlockedOn::SlotFlush { slot }, None);
+        return Err(ctx.server.wait(wait).into());
     }
     for index in db_indexes(ctx.keyspace) {
         while ctx.keyspace.remove_in_slot(index, slot, REMOVED_AT_ONCE) > 0 {}
@@ -195,8 +194,7 @@ pub(super) fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             ctx.server.replication.request_acks();
             let arrived = is_late.then_some(slot);
             let on = BlockedOn::SlotChange { offset: 0, arrived };
-            ctx.server.wait(Wait::Event(on, deadline));
-            return Ok(());
+            return Err(ctx.server.wait(Wait::Event(on, deadline)).into());
         }
     }
     ctx.reply.ok();

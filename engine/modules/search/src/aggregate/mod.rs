@@ -49,7 +49,7 @@ use dovetail_base::Micros;
 use dovetail_command::budget::Budget;
 use dovetail_command::module::shards::{self, NodeId};
 use dovetail_command::module::state;
-use dovetail_command::{CmdError, Ctx, Outcome};
+use dovetail_command::{CmdError, Ctx, Outcome, Waiting};
 use dovetail_seam::index::{DocId, Progress, Steps};
 use feed::Feed;
 use plan::Plan;
@@ -463,8 +463,8 @@ impl Aggregation {
         Ok(progress)
     }
 
-    /// Reads the cold values for the next time slice ahead. Returns whether the request must wait for them.
-    pub(crate) fn awaits_values(&mut self, ctx: &mut Ctx<'_>) -> bool {
+    /// Waits for the cold values that the next time slice will read.
+    pub(crate) fn await_values(&mut self, ctx: &mut Ctx<'_>) -> Result<(), Waiting> {
         let view = self.search.shared_view();
         let second = self
             .vector_search
@@ -472,7 +472,10 @@ impl Aggregation {
             .filter(|_| self.search.is_done());
         let search = second.unwrap_or(&mut self.search);
         let upcoming = |count| self.pipeline.upcoming(search, count);
-        self.feed.is_none() && self.ahead.must_wait(ctx, &view, upcoming)
+        if self.feed.is_some() {
+            return Ok(());
+        }
+        self.ahead.await_values(ctx, &view, upcoming)
     }
 
     /// Must be called before other commands can change the index.

@@ -1,9 +1,9 @@
 //! Reads the cold values of documents in batches, so that no other client waits for the disk: for a scan, and for a query.
 
 use super::{DB, View};
-use dovetail_command::Ctx;
 use dovetail_command::cold::await_batch;
 use dovetail_command::module::may_suspend;
+use dovetail_command::{Ctx, Waiting};
 use dovetail_dataset::keyspace::cold::ReadBatch;
 use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_seam::index::DocId;
@@ -69,23 +69,22 @@ pub(crate) struct QueryAhead {
 }
 
 impl QueryAhead {
-    /// Call it before each time slice. `upcoming` returns up to so many documents whose values the query will read next. If it
-    /// returns true, the request must stop with `Stop::Waits`.
-    pub(crate) fn must_wait(
+    /// Call it before each time slice. `upcoming` returns up to so many documents whose values the query will read next.
+    pub(crate) fn await_values(
         &mut self,
         ctx: &mut Ctx<'_>,
         view: &View,
         upcoming: impl FnOnce(usize) -> Vec<DocId>,
-    ) -> bool {
+    ) -> Result<(), Waiting> {
         let index = view.index.borrow();
         if ctx.keyspace.tier().is_none() || !may_suspend(ctx) || index.is_dropped() {
-            return false;
+            return Ok(());
         }
         if !self.is_waiting {
             self.batch = new_batch(ctx.keyspace);
         }
         let Some(batch) = &mut self.batch else {
-            return false;
+            return Ok(());
         };
         if !self.is_waiting {
             let (keyspace, docs) = (&*ctx.keyspace, upcoming(ReadBatch::VALUES));
@@ -93,7 +92,8 @@ impl QueryAhead {
             let entries = keys.filter_map(|it| keyspace.peek_db(DB).peek(&keyspace.key(it.key)));
             entries.for_each(|entry| batch.add(entry));
         }
-        self.is_waiting = await_batch(ctx, batch);
-        self.is_waiting
+        let fetched = await_batch(ctx, batch);
+        self.is_waiting = fetched.is_err();
+        fetched
     }
 }

@@ -158,9 +158,9 @@ impl Running {
         common::check_use(ctx, self.aggregation.index.borrow().schema())?;
         self.time_limit.check(ctx)?;
 
-        if self.aggregation.awaits_values(ctx) {
+        if let Err(waiting) = self.aggregation.await_values(ctx) {
             self.aggregation.before_pause(ctx);
-            return Err(Stop::Waits);
+            return Err(waiting.into());
         }
         let mut steps = common::slice_steps(ctx, &self.aggregation.index);
         let progress = self.aggregation.advance(ctx, &mut self.page, &mut steps)?;
@@ -209,7 +209,7 @@ impl Running {
                 let round = ShardRequest::End.to_round(&mut self.aggregation, ctx.now.monotonic);
                 self.round = Some((ShardRequest::End, round));
                 self.failure = Some(error);
-                module::suspend(ctx, self);
+                return Err(module::suspend(ctx, self).into());
             }
             (_, Some(error)) | (Err(Stop::Failed(error)), None) => {
                 self.discard(ctx);
@@ -279,8 +279,8 @@ fn aggregate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Runs or continues the aggregation of a client.
 pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
     let is_spread = shards::is_spread(ctx);
-    if !is_spread && cluster::is_behind(ctx) {
-        return Ok(());
+    if !is_spread {
+        cluster::await_slots(ctx)?;
     }
     if let Some(running) = module::resume::<Running>(ctx) {
         if is_spread && running.aggregation.side == Side::Whole {

@@ -6,7 +6,7 @@ use super::{common, time_limit};
 use crate::catalog::Catalog;
 use dovetail_base::Micros;
 use dovetail_command::cold::await_batch;
-use dovetail_command::module::resumable::{Continuation, SliceResult, Stop, pause, resumed};
+use dovetail_command::module::resumable::{Continuation, SliceResult, pause, resumed};
 use dovetail_command::module::{may_suspend, state};
 use dovetail_command::{CmdError, Ctx};
 use dovetail_seam::index::Progress;
@@ -59,13 +59,11 @@ pub(super) fn await_index(
     if now >= deadline.0 || !may_suspend(ctx) {
         return Err(LOADING.into());
     }
-    if index
-        .borrow()
-        .awaited_batch()
-        .is_some_and(|it| await_batch(ctx, it))
+    if let Some(batch) = index.borrow().awaited_batch()
+        && let Err(waiting) = await_batch(ctx, batch)
     {
         *continuation = Some(Box::new(deadline));
-        return Err(Stop::Waits);
+        return Err(waiting.into());
     }
     pause(continuation, deadline)
 }

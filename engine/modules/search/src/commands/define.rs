@@ -218,12 +218,11 @@ fn drop_index(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let deletes = (deletes || is_temporary) && !has("_FORCEKEEPDOCS");
     common::check_acl(ctx, index.borrow().schema(), deletes)?;
-    if deletes && cluster::is_behind(ctx) {
-        return Ok(());
+    if deletes {
+        cluster::await_slots(ctx)?;
     }
     if deletes && may_suspend(ctx) && catalog.borrow_mut().thin_out(ctx, &index) == Progress::More {
-        suspend(ctx, ());
-        return Ok(());
+        return Err(suspend(ctx, ()).into());
     }
     if deletes && ctx.replays_records() {
         catalog.borrow_mut().finish_scan(ctx.keyspace, &index);

@@ -40,8 +40,8 @@ fn hybrid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if valkey::is_glide(ctx) || !has_cursors(ctx, args) {
         return aggregate::run(ctx, args, Form::Hybrid);
     }
-    if !shards::is_spread(ctx) && cluster::is_behind(ctx) {
-        return Ok(());
+    if !shards::is_spread(ctx) {
+        cluster::await_slots(ctx)?;
     }
     let mut opening: Opening = module::resume(ctx).unwrap_or_default();
     match opening.advance(ctx, args) {

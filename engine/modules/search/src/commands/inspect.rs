@@ -103,14 +103,15 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let missing = valkey::unknown_index(ctx);
     if shards::is_spread(ctx) {
         let gathered = cluster::gather(ctx, "INFO", args, Some(missing(args.get(1))))?;
-        if let Some((answers, Some(index))) = gathered {
+        if let (answers, Some(index)) = gathered {
             let mut stats = IndexStats::default();
             for (_, answer) in answers {
                 stats.add_answer(answer).ok_or(BAD_ANSWER)?;
             }
             describe(ctx, &index.borrow(), stats);
         }
-    } else if !cluster::is_behind(ctx) {
+    } else {
+        cluster::await_slots(ctx)?;
         let index = common::open(ctx, args.get(1), missing)?;
         let stats = IndexStats::of(ctx, &index.borrow());
         describe(ctx, &index.borrow(), stats);

@@ -522,11 +522,9 @@ fn check(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             Ok(check_here(ctx, args, continuation)?.reply(args, &mut ctx.reply)?)
         });
     }
-    let gathered = cluster::gather(ctx, "SPELLCHECK", args, Some(UNKNOWN_INDEX_CAPITAL))?;
-    gathered.map_or(Ok(()), |(answers, _)| {
-        let check = Check::merged(answers).ok_or(BAD_ANSWER)?;
-        check.reply(args, &mut ctx.reply)
-    })
+    let (answers, _) = cluster::gather(ctx, "SPELLCHECK", args, Some(UNKNOWN_INDEX_CAPITAL))?;
+    let check = Check::merged(answers).ok_or(BAD_ANSWER)?;
+    check.reply(args, &mut ctx.reply)
 }
 
 /// `SPELLCHECK index query ...`: see [`Check::answer`].

@@ -3,7 +3,7 @@
 use crate::catalog::{Catalog, Failures, Index};
 use crate::schema::FieldKind;
 use dovetail_command::spec::Handler;
-use dovetail_command::{Ctx, Outcome, module};
+use dovetail_command::{CmdError, Ctx, Outcome, module};
 use dovetail_resp::{Args, Reply, Value};
 use dovetail_seam::index::Sizes;
 
@@ -11,8 +11,12 @@ use dovetail_seam::index::Sizes;
 pub(super) fn counted(ctx: &mut Ctx<'_>, args: &Args<'_>, at: usize, query: Handler) -> Outcome {
     let before = ctx.reply.buf.len();
     let outcome = super::valkey::adapt(ctx, args, query);
+    if outcome == Err(CmdError::Waits) {
+        // The query is counted when its last run ends.
+        return outcome;
+    }
+
     let has_failed = outcome.is_err() || ctx.reply.buf.is_cut();
-    // A request that will run again has written no reply.
     if has_failed || ctx.reply.buf.len() > before {
         let nanos = module::elapsed_nanos(ctx);
         let catalog = module::state::<Catalog>(ctx);

@@ -144,9 +144,7 @@ pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let sample = parse_sample(ctx, args, 2)?;
     let options: Vec<&[u8]> = args.iter_from(4).collect();
     let policy = option(&options, "ON_DUPLICATE", parse_policy)?;
-    if await_for_samples(ctx, &[(key.bytes, sample.time)])? {
-        return Ok(());
-    }
+    await_for_samples(ctx, &[(key.bytes, sample.time)])?;
 
     let limits = ctx.limits();
     let added = match add_sample(ctx, &key, sample, policy, limits)? {
@@ -181,9 +179,7 @@ pub(super) fn madd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     afford_samples(ctx, args)?;
     if pages::are_possible(ctx) {
         let samples = keys_and_times(ctx, args);
-        if await_for_samples(ctx, &samples)? {
-            return Ok(());
-        }
+        await_for_samples(ctx, &samples)?;
     }
 
     // The samples that the AOF and the replicas get, each with the index of its key.
@@ -301,9 +297,7 @@ pub(super) fn increase(
     if before.value.is_nan() {
         return Err(error("cannot increment/decrement NaN value"));
     }
-    if await_for_samples(ctx, &[(key.bytes, time)])? {
-        return Ok(());
-    }
+    await_for_samples(ctx, &[(key.bytes, time)])?;
 
     if newest.is_none() {
         create_for_sample(ctx, &key, &options)?;
@@ -338,9 +332,7 @@ pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let budget = ctx.budget(args);
     budget.add_input(series.input());
     budget.spend(series.change_steps(from, 0) + series.change_steps(to, 0))?;
-    if await_for_deletion(ctx, key.bytes, (from, to))? {
-        return Ok(());
-    }
+    await_for_deletion(ctx, key.bytes, (from, to))?;
 
     let mut updates = Vec::new();
     let removed = edit_series(ctx.keyspace.db(ctx.db), &key, |it| {

@@ -98,8 +98,7 @@ pub(super) fn read(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         && ctx.may_block()
         && series.map_or(Ok(0), count)? < block.min_count
     {
-        wait(ctx, args, from, options.max_count, block);
-        return Ok(());
+        return wait(ctx, args, from, options.max_count, block);
     }
     let Some(series) = series else {
         notify_key_miss(ctx, &key);
@@ -121,7 +120,7 @@ pub(super) fn read(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 /// Blocks the client. Its request runs again with the number `from`, because `+` and `$` would move with each sample.
-fn wait(ctx: &mut Ctx<'_>, args: &Args<'_>, from: u64, max_count: usize, block: Block) {
+fn wait(ctx: &mut Ctx<'_>, args: &Args<'_>, from: u64, max_count: usize, block: Block) -> Outcome {
     let numbers = [from, max_count as u64, block.min_count as u64].map(Digits::of_u64);
     let [from, most, least] = numbers.each_ref().map(Digits::as_bytes);
     let plain = [args.get(0), args.get(1), from, b"MAX_COUNT", most];
@@ -131,5 +130,5 @@ fn wait(ctx: &mut Ctx<'_>, args: &Args<'_>, from: u64, max_count: usize, block: 
     let wake = WakeOn::Batch {
         plain_args: plain.len(),
     };
-    ctx.block_on_keys(1..2, wake, NullReply::NullArray, block.deadline);
+    ctx.block_on_keys(1..2, wake, NullReply::NullArray, block.deadline)
 }

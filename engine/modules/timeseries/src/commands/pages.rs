@@ -1,7 +1,7 @@
 //! Gets the cold chunks that a command needs, also those of series that it does not name: destinations of rules, and matches of a filter.
 //!
-//! If a function here returns true, the handler must return without a reply and without any change. The request runs again when the
-//! chunks have arrived.
+//! The request may wait for the chunks. It then runs again from its start, so handlers call these
+//! functions before any change.
 
 use super::filter::Match;
 use super::hot_series;
@@ -12,7 +12,7 @@ use crate::series::Series;
 use dovetail_command::cold::unreadable;
 use dovetail_command::paged::await_pages_of;
 use dovetail_command::spec::PagePlan;
-use dovetail_command::{CmdError, Ctx, Outcome};
+use dovetail_command::{Ctx, Outcome};
 use dovetail_dataset::keyspace::cold::page_in_if_few;
 use dovetail_dataset::value::Value;
 use dovetail_seam::value_type::Pageable as _;
@@ -110,7 +110,7 @@ impl Needed {
         }
     }
 
-    fn fetch(self, ctx: &mut Ctx<'_>) -> Result<bool, CmdError> {
+    fn fetch(self, ctx: &mut Ctx<'_>) -> Outcome {
         let (names, mut ranges): (Vec<_>, Vec<_>) = self.0.into_iter().unzip();
         let keys: Vec<_> = names.iter().map(|name| ctx.key(name)).collect();
         for ranges in &mut ranges {
@@ -151,12 +151,9 @@ enum Change {
 }
 
 /// Fetches the chunks for adding `samples` in this order. Each is given as its key and its time.
-pub(super) fn await_for_samples(
-    ctx: &mut Ctx<'_>,
-    samples: &[(&[u8], u64)],
-) -> Result<bool, CmdError> {
+pub(super) fn await_for_samples(ctx: &mut Ctx<'_>, samples: &[(&[u8], u64)]) -> Outcome {
     if !are_possible(ctx) {
-        return Ok(false);
+        return Ok(());
     }
 
     let mut needed = Needed::default();
@@ -185,12 +182,12 @@ pub(super) fn await_for_deletion(
     ctx: &mut Ctx<'_>,
     name: &[u8],
     (from, to): (u64, u64),
-) -> Result<bool, CmdError> {
+) -> Outcome {
     if !are_possible(ctx) {
-        return Ok(false);
+        return Ok(());
     }
     let Some(series) = series_at(ctx, name) else {
-        return Ok(false);
+        return Ok(());
     };
 
     let mut needed = Needed::default();
@@ -205,9 +202,9 @@ pub(super) fn await_for_query(
     ctx: &mut Ctx<'_>,
     names: &[impl AsRef<[u8]>],
     query: &Query,
-) -> Result<bool, CmdError> {
+) -> Outcome {
     if !are_possible(ctx) {
-        return Ok(false);
+        return Ok(());
     }
 
     let mut needed = Needed::default();
@@ -226,7 +223,7 @@ pub(super) fn await_for_query(
             chunks += 1;
             bytes += page.bytes();
             if chunks > FETCHED_CHUNKS_MAX || bytes > FETCHED_BYTES_MAX {
-                return Ok(false);
+                return Ok(());
             }
         }
         needed.add((name, series), indexes);

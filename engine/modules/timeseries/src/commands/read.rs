@@ -108,9 +108,8 @@ pub(super) fn range(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcome
     // An invalid query is reported after a missing key.
     if pages::are_possible(ctx)
         && let Ok(query) = parse_query(&argv, 1, order, command)
-        && await_for_query(ctx, &[args.get(1)], &query)?
     {
-        return Ok(());
+        await_for_query(ctx, &[args.get(1)], &query)?;
     }
 
     let budget = ctx.budget(args);
@@ -150,9 +149,7 @@ pub(super) fn nrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcom
     let (names, options) = argv.split_at(keys);
     let query = parse_query(options, keys, order, ctx.command_name())?;
     let has_latest = position(options, "LATEST").is_some();
-    if await_for_query(ctx, names, &query)? {
-        return Ok(());
-    }
+    await_for_query(ctx, names, &query)?;
 
     let cold = ColdReads::new(ctx.keyspace.tier());
     let budget = ctx.budget(args);

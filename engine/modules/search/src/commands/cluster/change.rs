@@ -138,8 +138,7 @@ impl Change {
         let mut reply = ReplyBuf::new();
         let changes = ctx.keyspace.change_count();
         let own = match aside(ctx, &mut reply, |ctx| define::apply(ctx, args)) {
-            // `apply` has asked for the next slice already.
-            Ok(()) if reply.is_empty() => return Err(Stop::Waits),
+            Err(CmdError::Waits) => return Err(Stop::Waits),
             Ok(()) => {
                 let mut reader = ValueReader::new(usize::MAX);
                 reader.push(&reply.to_vec());
@@ -156,8 +155,7 @@ impl Change {
         argv.extend([ctx.command_name().into(), subject]);
         argv.extend(args.iter_from(2).map(Vec::from));
         let requests = others.map(|it| (it.id, argv.clone())).collect();
-        shards::ask(ctx, requests, Micros(0));
-        Err(Stop::Waits)
+        Err(shards::ask(ctx, requests, Micros(0)).into())
     }
 
     /// The first argument for the other shards. An index gets its real name: on a shard, an alias may lead to another one.

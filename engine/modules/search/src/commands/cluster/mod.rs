@@ -14,5 +14,5 @@ mod round;
 
 pub(super) use change::{SPECS as CHANGE_SPECS, change};
 pub(super) use lookup::{Lookup, SPECS as COPY_SPECS};
-pub(super) use part::{SPECS, is_behind, run_alone};
+pub(super) use part::{SPECS, await_slots, run_alone};
 pub(super) use round::{Round, gather, reply_union};

@@ -11,7 +11,7 @@ use dovetail_command::module::shards::{self, Exchange, INTERNAL, Part};
 use dovetail_command::module::{self, state};
 use dovetail_command::options::is;
 use dovetail_command::spec::Traits;
-use dovetail_command::{CmdError, Ctx, Flags, Group, Outcome, Spec, Wait};
+use dovetail_command::{CmdError, Ctx, Flags, Group, Outcome, Spec, Wait, Waiting};
 use dovetail_resp::Args;
 use dovetail_seam::index::Progress;
 
@@ -109,23 +109,19 @@ fn follow_slots(ctx: &Ctx<'_>) -> Progress {
         .follow_slots(ctx.keyspace, &served)
 }
 
-/// On the only shard of a cluster: whether the indexes still have to hide or show documents after a change of slots. If
-/// so, the handler must return `Ok` at once. Its request runs again, and keeps the progress of earlier runs.
-pub(in super::super) fn is_behind(ctx: &mut Ctx<'_>) -> bool {
+/// On the only shard of a cluster: waits until the indexes hide or show the right documents after a
+/// change of slots. The request keeps the progress of its earlier runs.
+pub(in super::super) fn await_slots(ctx: &mut Ctx<'_>) -> Result<(), Waiting> {
     while ctx.server.is_cluster_node() && follow_slots(ctx) == Progress::More {
         if module::may_suspend(ctx) {
-            ctx.server.wait(Wait::Slice);
-            return true;
+            return Err(ctx.server.wait(Wait::Slice));
         }
     }
-    false
+    Ok(())
 }
 
 /// Runs or continues `part` for a client, on a node that needs no other shards for the query.
 pub(in super::super) fn run_alone(ctx: &mut Ctx<'_>, args: &Args<'_>, part: SliceFn) -> Outcome {
-    if is_behind(ctx) {
-        Ok(())
-    } else {
-        resumable::run(ctx, args, part)
-    }
+    await_slots(ctx)?;
+    resumable::run(ctx, args, part)
 }

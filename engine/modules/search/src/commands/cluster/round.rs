@@ -85,22 +85,21 @@ impl Round {
             ));
         }
         self.lookup = Some(Lookup::new(&self.name));
-        shards::ask(ctx, Vec::new(), RETRY);
-        Stop::Waits
+        shards::ask(ctx, Vec::new(), RETRY).into()
     }
 }
 
 /// The answers of all shards, and the index that they are about, if any.
 type Gathered = (Answers, Option<SharedIndex>);
 
-/// Runs or continues a round of `subcommand` with the arguments of the request. After `None`, the round has paused, and
-/// the handler must return `Ok`. `missing` replaces the usual error for an index that does not exist.
+/// Runs or continues a round of `subcommand` with the arguments of the request. `missing` replaces
+/// the usual error for an index that does not exist.
 pub(in super::super) fn gather(
     ctx: &mut Ctx<'_>,
     subcommand: &str,
     args: &Args<'_>,
     missing: Option<CmdError>,
-) -> Result<Option<Gathered>, CmdError> {
+) -> Result<Gathered, CmdError> {
     let mut round = module::resume(ctx).unwrap_or_else(|| {
         let head = [subcommand.as_bytes(), args.try_get(1).unwrap_or_default()];
         let argv = head.into_iter().chain(args.iter_from(args.len().min(2)));
@@ -111,8 +110,8 @@ pub(in super::super) fn gather(
         }
     });
     match round.advance(ctx) {
-        Ok(answers) => Ok(Some((answers, round.index))),
-        Err(stop) => stop.outcome(ctx, round).map(|()| None),
+        Ok(answers) => Ok((answers, round.index)),
+        Err(stop) => stop.outcome(ctx, round),
     }
 }
 
@@ -125,9 +124,7 @@ pub(in super::super) fn reply_union(
     missing: Option<CmdError>,
     write: fn(&mut Reply<'_>, &[u8]),
 ) -> Outcome {
-    let Some((answers, _)) = gather(ctx, subcommand, args, missing)? else {
-        return Ok(());
-    };
+    let (answers, _) = gather(ctx, subcommand, args, missing)?;
     let mut all = BTreeSet::new();
     for (_, answer) in answers {
         let Value::Array(strings) = answer else {

@@ -192,12 +192,9 @@ impl Job {
         let page = &mut self.page;
         let view = search.shared_view();
         let reads_hits = page.columns.sorts_by_key();
-        if (reads_hits || search.reads_keys())
-            && self
-                .ahead
-                .must_wait(ctx, &view, |count| search.upcoming(count, reads_hits))
-        {
-            return Err(Stop::Waits);
+        if reads_hits || search.reads_keys() {
+            let upcoming = |count| search.upcoming(count, reads_hits);
+            self.ahead.await_values(ctx, &view, upcoming)?;
         }
         let steps = &mut common::slice_steps(ctx, &view.index);
         let mut failure = None;
@@ -222,11 +219,8 @@ impl Job {
         }
         let index = view.index.borrow();
         loop {
-            if ctx.keyspace.tier().is_some()
-                && page.columns.reads_values()
-                && await_values(ctx, ranking.keys_to_fetch(&index))
-            {
-                return Err(Stop::Waits);
+            if ctx.keyspace.tier().is_some() && page.columns.reads_values() {
+                await_values(ctx, ranking.keys_to_fetch(&index))?;
             }
             let Some(row) = ranking.take_best() else {
                 return Ok(());

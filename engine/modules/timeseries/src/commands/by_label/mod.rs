@@ -35,9 +35,7 @@ pub(super) fn query(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if shards::is_spread(ctx) {
         return cluster::coordinate(ctx, &query, &argv);
     }
-    if query.await_chunks(ctx, args)? {
-        return Ok(());
-    }
+    query.await_chunks(ctx, args)?;
 
     let (db, budget) = (ctx.db, ctx.budget(args));
     query.run(ctx, db, Recipient::Client, &budget)
@@ -110,13 +108,13 @@ impl<'w> LabelQuery<'w> {
         Ok(Self { filter, wanted })
     }
 
-    /// Fetches the cold chunks of the matching series, if they are few. Returns true if the request must wait for them.
-    fn await_chunks(&self, ctx: &mut Ctx<'_>, args: &Args<'_>) -> Result<bool, CmdError> {
+    /// Waits for the cold chunks of the matching series, if they are few.
+    fn await_chunks(&self, ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let Wanted::Samples(range) = &self.wanted else {
-            return Ok(false);
+            return Ok(());
         };
         if !pages::are_possible(ctx) {
-            return Ok(false);
+            return Ok(());
         }
 
         let mut matches = self.filter.find(ctx.keyspace, ctx.db, &ctx.budget(args))?;
