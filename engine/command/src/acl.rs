@@ -57,16 +57,19 @@ impl Request<'_> {
         if !selector.allows_command(self.command, self.args.try_get(1)) {
             return denial(DeniedFor::Command, 0);
         }
+
         if !selector.allows_all_databases()
             && let Some(index) = self.forbidden_database(selector)
         {
             return denial(DeniedFor::Database, index);
         }
+
         if !selector.allows_all_keys()
             && let Some(index) = self.forbidden_key(selector)
         {
             return denial(DeniedFor::Key, index);
         }
+
         match self.row.spec.channels {
             Channels::None => None,
             channels => {
@@ -112,6 +115,7 @@ impl Request<'_> {
             let number = self.args.try_get(*index).and_then(parse_as);
             number.is_some_and(|number| !selector.allows_database(DbIndex(number)))
         };
+
         let named = match self.row.spec.databases {
             Databases::All => return Some(0),
             Databases::Named(first, last) => {
@@ -120,10 +124,13 @@ impl Request<'_> {
             Databases::Selected | Databases::SelectedAlways => None,
             Databases::SelectedAnd(index) => Some(usize::from(index)).filter(is_forbidden),
             Databases::SelectedAndAfter(keyword) => {
-                let at = find_option(self.row.spec, keyword, false, self.args);
-                at.map(|at| at + 1).filter(is_forbidden)
+                let option_index = find_option(self.row.spec, keyword, false, self.args);
+                option_index
+                    .map(|option_index| option_index + 1)
+                    .filter(is_forbidden)
             }
         };
+
         let is_selected_forbidden = self.uses_database() && !selector.allows_database(self.db);
         named.or_else(|| is_selected_forbidden.then_some(0))
     }
@@ -214,7 +221,10 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
             return false;
         };
         let selectors = self.user().map(|user| user.selectors());
-        selectors.is_none_or(|all| all.iter().any(|it| it.allows_command(command, None)))
+        selectors.is_none_or(|all| {
+            all.iter()
+                .any(|selector| selector.allows_command(command, None))
+        })
     }
 
     /// Whether the running command may use keys of `db` that its request does not name, as `allows` says of a selector. As

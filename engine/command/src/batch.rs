@@ -23,24 +23,30 @@ pub fn each_key<'a>(
         !indexes.is_empty() && indexes.end <= args.len(),
         "the keys are not all words of the request"
     );
+
     let mut from = indexes.start;
+    // A single key gains nothing from prefetching.
     if indexes.len() <= step {
         let key = ctx.key(args.get(from));
-        return each(ctx, &key, from);
+        each(ctx, &key, from);
+        return;
     }
+
     while from < indexes.end {
         let mut group = [Key {
             bytes: &[],
             hash: 0,
         }; AHEAD];
         let count = (indexes.end - from).div_ceil(step).min(AHEAD);
-        for (at, slot) in group[..count].iter_mut().enumerate() {
-            *slot = ctx.key(args.get(from + at * step));
+        for (offset, slot) in group[..count].iter_mut().enumerate() {
+            *slot = ctx.key(args.get(from + offset * step));
         }
+
         ctx.keyspace.peek_db(ctx.db).prefetch(&group[..count]);
-        for (at, key) in group[..count].iter().enumerate() {
-            each(ctx, key, from + at * step);
+        for (offset, key) in group[..count].iter().enumerate() {
+            each(ctx, key, from + offset * step);
         }
+
         from += count * step;
     }
 }

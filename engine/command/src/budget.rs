@@ -67,12 +67,13 @@ pub fn value_input(entry: Entry<'_>) -> u64 {
 }
 
 impl<S: Server + ?Sized> Ctx<'_, S> {
-    /// What the running command may use if its input is small.
+    /// The steps and the memory that the running command may use if its input is small.
     #[must_use]
     pub fn limits(&self) -> Limits {
         if self.replays_records() {
             return Limits::NONE;
         }
+
         let limits = &self.config.limits;
         let maxmemory = self.config.memory.maxmemory.bytes;
         let memory = match limits.command_max_memory {
@@ -85,6 +86,7 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
             MemoryOrPercent::Auto(_) => (maxmemory / AUTO_SHARE).max(SHARE_MIN),
             percent => percent.bytes(maxmemory).max(SHARE_MIN),
         };
+
         let or_none = |limit| if limit == 0 { u64::MAX } else { limit };
         Limits {
             steps: or_none(limits.command_max_steps),
@@ -190,8 +192,8 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
     #[must_use]
     pub fn input_with_unnamed_keys(&mut self, args: &Args<'_>) -> u64 {
         let keys = self.commands.row(self.command).spec.keys;
-        let names_all =
-            keys.iter().any(|it| it.are_real()) && keys.iter().all(|it| it.begin != Begin::Unknown);
+        let names_all = keys.iter().any(|key_spec| key_spec.are_real())
+            && keys.iter().all(|key_spec| key_spec.begin != Begin::Unknown);
         if names_all {
             return self.input(args);
         }

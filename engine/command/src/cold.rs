@@ -67,11 +67,11 @@ pub fn with_fields<R>(
 /// When the value cannot be read.
 pub fn make_hot(ctx: &mut Ctx<'_>, name: &[u8]) -> Result<(), CmdError> {
     let key = ctx.keyspace.key(name);
-    let fetched =
-        TieredKeyspace::of(ctx.keyspace).map(|mut tiering| tiering.fetch_now(ctx.db, &key));
-    fetched
-        .unwrap_or(Ok(()))
-        .map_err(|error| unreadable(name, &error))
+    let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace) else {
+        return Ok(());
+    };
+    let fetched = tiering.fetch_now(ctx.db, &key);
+    fetched.map_err(|error| unreadable(name, &error))
 }
 
 /// Fetches the cold values of the keys `names` in the background, so that other clients need not

@@ -37,9 +37,9 @@ pub fn propagate_stored(
     let is_lazy = ctx.config.memory.lazyfree_lazy_server_del;
     ctx.propagate_removal(key.bytes, is_lazy);
     let elements: Vec<_> = elements.collect();
-    for some in elements.chunks(ELEMENTS_PER_RECORD) {
+    for chunk in elements.chunks(ELEMENTS_PER_RECORD) {
         let head = [name.as_bytes(), key.bytes];
-        propagate_list(ctx, &head, some.iter().map(AsRef::as_ref));
+        propagate_list(ctx, &head, chunk.iter().map(AsRef::as_ref));
     }
 }
 
@@ -116,7 +116,8 @@ pub fn read_number(
 pub fn remove_elements(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
-    event: (EventClasses, &'static str),
+    class: EventClasses,
+    event: &'static str,
     len_of: impl FnOnce(Entry<'_>) -> Result<usize, CmdError>,
     mut remove: impl FnMut(&mut Edited<'_>, &[u8]) -> bool,
 ) -> Outcome {
@@ -127,6 +128,7 @@ pub fn remove_elements(
     };
     let len = len_of(entry.as_ref())?;
     debug_assert!(len > 0, "a key holds an empty collection");
+
     let mut removed = 0;
     for arg in args.iter_from(2) {
         removed += usize::from(remove(&mut entry, arg));
@@ -134,7 +136,8 @@ pub fn remove_elements(
             break;
         }
     }
-    finish_removal(ctx, &key, event, removed, len);
+
+    finish_removal(ctx, &key, class, event, removed, len);
     ctx.reply.count(removed);
     Ok(())
 }
@@ -146,7 +149,8 @@ pub fn remove_elements(
 pub fn finish_removal(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
-    (class, event): (EventClasses, &'static str),
+    class: EventClasses,
+    event: &'static str,
     removed: usize,
     len: usize,
 ) {
@@ -158,6 +162,7 @@ pub fn finish_removal(
     if removed == len {
         remove_emptied(ctx, key);
     }
+
     debug_assert!(
         has_elements(ctx, key, len - removed),
         "{event} has removed another number of elements than {removed} of {len}"
@@ -189,7 +194,7 @@ pub fn notify_write(
 ) {
     // Most servers send no notifications, so only this test is inlined into the callers.
     if !ctx.keyspace.notifies().is_empty() {
-        add_write_events(ctx, key, stored, (class, event));
+        add_write_events(ctx, key, stored, class, event);
     }
 }
 
@@ -197,7 +202,8 @@ fn add_write_events(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
     stored: Stored,
-    (class, event): (EventClasses, &'static str),
+    class: EventClasses,
+    event: &'static str,
 ) {
     if stored == Stored::Created {
         ctx.notify(EventClasses::NEW, "new", key.bytes);

@@ -40,6 +40,8 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
         mut steps: T,
     ) -> Result<T, Waiting> {
         debug_assert!(keys.len() <= strings.len(), "each key has one string");
+
+        // If the request has waited before, its result is ready, unless an input has changed.
         let mut attempt = 1;
         if let Some(done) = self.server.take_computation(self.conn) {
             attempt = done.attempt + 1;
@@ -50,6 +52,7 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
                 return Ok(*result);
             }
         }
+
         let bytes = strings.iter().map(Bytes::len).sum::<usize>();
         let may_wait = if self.replays_records() {
             self.server.is_lone_change(self.conn)
@@ -61,6 +64,8 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
             while !steps.advance(&strings) {}
             return Ok(steps);
         }
+
+        // Writes to the keys of long strings must wait until the computation has ended.
         let mut hashes = Vec::new();
         let db = self.keyspace.peek_db(self.db);
         for (index, string) in keys.zip(&strings) {
@@ -72,6 +77,7 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
             }
         }
         hashes.sort_unstable();
+
         let computation = Box::new(Computation {
             client: self.conn,
             request: OwnedArgs::copy_of(args),
@@ -201,14 +207,14 @@ impl Computation {
             && argv
                 .iter_from(0)
                 .zip(request.iter_from(0))
-                .all(is_same_word)
+                .all(|(own, other)| is_same_arg(own, other))
             && self.strings.len() == strings.len()
             && self.strings.iter().zip(strings).all(|(a, b)| is_same(a, b))
     }
 }
 
 /// Whether two arguments are equal. Compares their addresses first, so that a long argument need not be read.
-fn is_same_word((a, b): (&[u8], &[u8])) -> bool {
+fn is_same_arg(a: &[u8], b: &[u8]) -> bool {
     std::ptr::eq(a, b) || a == b
 }
 

@@ -14,14 +14,14 @@ use std::collections::BTreeMap;
 /// A node that was asked, with its reply or the reason why there is none.
 pub type Answer = (NodeId, Result<Value, String>);
 
-/// What a request has done so far.
+/// The work that a request has done so far.
 #[derive(Debug)]
 pub struct Progress {
     /// The number of the request among those of its client.
     pub request: u64,
     /// How long its slices have taken, in nanoseconds.
     pub nanos: u64,
-    /// What the handler needs to go on.
+    /// The state that the handler needs to continue.
     pub value: Box<dyn Any>,
 }
 
@@ -56,7 +56,7 @@ impl Continuations {
     pub fn has(&self, conn: ConnId, request: u64) -> bool {
         self.progress
             .get(&conn)
-            .is_some_and(|it| it.request == request)
+            .is_some_and(|progress| progress.request == request)
     }
 
     /// Keeps the answers of other nodes for `request` of a client.
@@ -66,8 +66,10 @@ impl Continuations {
 
     /// Takes the answers for a client, if they belong to `request`.
     pub fn take_answers(&mut self, conn: ConnId, request: u64) -> Vec<Answer> {
-        let found = self.answers.remove(&conn).filter(|it| it.0 == request);
-        found.map_or_else(Vec::new, |(_, answers)| answers)
+        match self.answers.remove(&conn) {
+            Some((asked_by, answers)) if asked_by == request => answers,
+            _ => Vec::new(),
+        }
     }
 
     /// Drops the progress and the answers of a client if they belong to one of its first `ended` requests. A request that is refused
@@ -77,7 +79,7 @@ impl Continuations {
         if self
             .progress
             .get(&conn)
-            .is_some_and(|it| it.request <= ended)
+            .is_some_and(|progress| progress.request <= ended)
         {
             self.progress.remove(&conn);
         }

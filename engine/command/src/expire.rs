@@ -97,9 +97,12 @@ impl ExpireCondition {
 /// When it is not an integer, not positive, or too large.
 pub fn expire_time(ctx: &Ctx<'_>, arg: &[u8], unit: Unit) -> Result<u64, CmdError> {
     let number = integer(arg)?;
-    let at = to_unix_ms(ctx, number, unit).filter(|_| number > 0);
-    let at = at.and_then(|at| u64::try_from(at).ok());
-    at.ok_or_else(|| CmdError::InvalidExpire(ctx.command_name().into()))
+    let invalid = || CmdError::InvalidExpire(ctx.command_name().into());
+    if number <= 0 {
+        return Err(invalid());
+    }
+    let unix_ms = to_unix_ms(ctx, number, unit).and_then(|unix_ms| u64::try_from(unix_ms).ok());
+    unix_ms.ok_or_else(invalid)
 }
 
 /// Adds the random delay of `expire-jitter` to the expire time `at` (unix milliseconds). An absolute
@@ -113,9 +116,10 @@ pub fn add_jitter(ctx: &mut Ctx<'_>, at: u64, unit: Unit) -> u64 {
     if percent == 0 || !unit.is_relative {
         return at;
     }
+
     let ttl = u128::from(at.saturating_sub(ctx.now.unix_ms()));
-    let most = u64::try_from(ttl * u128::from(percent) / 100).unwrap_or(0);
-    let later = at.saturating_add(ctx.rng.below(most + 1));
+    let jitter_max = u64::try_from(ttl * u128::from(percent) / 100).unwrap_or(0);
+    let later = at.saturating_add(ctx.rng.below(jitter_max + 1));
     let later = later.min(i64::MAX.cast_unsigned());
     debug_assert!(at <= later, "a key would expire before its time");
     later

@@ -86,11 +86,13 @@ pub fn write_key_part<O: CommandOutput>(
         Some(StringRef::Shared(text)) if text.len() > STRING_PART_BYTES => text,
         _ => return write_value_part(out, entry, from),
     };
+
     let last = (text.len() - 1) / STRING_PART_BYTES;
     let written = match from {
         PartStart::Element(parts) => parts,
         _ => 0,
     };
+
     // Write the last part first, so that the other server allocates the whole string once instead of copying it as
     // it grows.
     let begin = (last - written) * STRING_PART_BYTES;
@@ -98,6 +100,7 @@ pub fn write_key_part<O: CommandOutput>(
     let offset = Digits::of_u64(begin as u64);
     let args = [b"SETRANGE".as_slice(), entry.key(), offset.as_bytes(), part];
     log::command(out.buffer(), args);
+
     if written == last {
         write_expire_time(out, entry);
     }
@@ -115,6 +118,7 @@ fn write_value_part<O: CommandOutput>(
     if is_hollow(entry) {
         return None;
     }
+
     let key = entry.key();
     let mut batch = CommandBatch {
         out,
@@ -127,6 +131,7 @@ fn write_value_part<O: CommandOutput>(
         batch.command.elements, 0,
         "the last command has fewer words than its header says"
     );
+
     if next.is_none() {
         write_expire_time(out, entry);
     }
@@ -153,10 +158,13 @@ pub struct StringBatch {
 impl StringBatch {
     /// Adds a key. Returns false if it needs a command of its own.
     pub fn add(&mut self, entry: Entry<'_>) -> bool {
-        let text = StringRef::of(entry).filter(|_| entry.expire_time().is_none());
-        let Some(text) = text.filter(|text| text.as_bytes().len() <= BATCHED_BYTES) else {
+        let Some(text) = StringRef::of(entry) else {
             return false;
         };
+        if entry.expire_time().is_some() || text.as_bytes().len() > BATCHED_BYTES {
+            return false;
+        }
+
         log::bulk(&mut self.args, entry.key());
         log::bulk(&mut self.args, text.as_bytes());
         self.keys += 1;
@@ -208,6 +216,7 @@ impl<O: CommandOutput> CommandSink for CommandBatch<'_, O> {
             log::bulk(out, command.name.as_bytes());
             log::bulk(out, self.key);
         }
+
         self.room -= 1;
         command.elements -= 1;
         for arg in args {

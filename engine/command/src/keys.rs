@@ -91,7 +91,7 @@ pub fn legacy_range(spec: &CommandInfo) -> Option<(i64, i64, i64)> {
             None => (first, last, i64::from(step)),
             // Adjacent single keys form one range.
             Some((begin, end, 1)) if end >= 0 && first == end + 1 => (begin, last, 1),
-            Some(known) => known,
+            Some(range) => range,
         });
     }
     whole
@@ -106,6 +106,7 @@ pub fn keys_of(spec: &CommandInfo, args: &Args<'_>) -> Result<Vec<KeyArg>, KeysE
         spec.accepts(args),
         "the caller has checked the number of words"
     );
+
     let mut found = condition_keys(spec, args);
     for keys in spec.keys {
         let first = found.len();
@@ -137,17 +138,20 @@ pub fn find_key(
         let key = (index < args.len()).then_some(KeyArg { index, flags });
         return Ok(key.filter(|key| is_wanted(*key)));
     }
+
     let mut specified = spec.keys.iter();
     if specified.any(|keys| keys.flags.intersects(KeyFlags::INCOMPLETE)) {
         // The specification is incomplete: only `keys_of`, which sees all arguments, can tell which are keys.
         let keys = keys_of(spec, args)?;
         return Ok(keys.into_iter().find(|key| is_wanted(*key)));
     }
+
     for keys in spec.keys {
         if let Some(found) = key_indexes(spec, keys, args)?.find(|key| is_wanted(*key)) {
             return Ok(Some(found));
         }
     }
+
     let mut conditions = condition_keys(spec, args).into_iter();
     Ok(conditions.find(|key| is_wanted(*key)))
 }
@@ -159,16 +163,17 @@ fn condition_keys(spec: &CommandInfo, args: &Args<'_>) -> Vec<KeyArg> {
     if !spec.traits.intersects(Traits::RUNS_QUEUE) {
         return found;
     }
-    let mut at = 1;
-    while let Some(arg) = args.try_get(at) {
+
+    let mut index = 1;
+    while let Some(arg) = args.try_get(index) {
         let values = values_of_option(spec, arg);
-        if values > 0 && at + 1 < args.len() {
+        if values > 0 && index + 1 < args.len() {
             found.push(KeyArg {
-                index: at + 1,
+                index: index + 1,
                 flags: READ,
             });
         }
-        at += 1 + values;
+        index += 1 + values;
     }
     found
 }
@@ -190,12 +195,13 @@ fn variable_flags(spec: &CommandInfo, flags: KeyFlags, request: &Args<'_>) -> Ke
         "the key flags of {} depend on its arguments, but nothing derives them",
         spec.name
     );
-    let has = |arg: &str| request.iter_from(3).any(|argument| is(argument, arg));
+    let has = |keyword: &str| request.iter_from(3).any(|arg| is(arg, keyword));
     let reveals_old = || {
         ["get", "ifeq", "ifne", "ifdeq", "ifdne"]
             .into_iter()
             .any(has)
     };
+
     match spec.name {
         // With GET or a comparison such as IFEQ, the reply reveals something about the old value, so SET also counts
         // as a read.
@@ -212,10 +218,10 @@ fn variable_flags(spec: &CommandInfo, flags: KeyFlags, request: &Args<'_>) -> Ke
 fn only_reads(request: &Args<'_>) -> bool {
     let mut next = 2;
     while next < request.len() {
-        let behind = request.len() - next - 1;
+        let args_left = request.len() - next - 1;
         next += match request.get(next) {
-            arg if is(arg, "get") && behind >= 2 => 3,
-            arg if is(arg, "overflow") && behind >= 1 => 2,
+            arg if is(arg, "get") && args_left >= 2 => 3,
+            arg if is(arg, "overflow") && args_left >= 1 => 2,
             _ => return false,
         };
     }
@@ -229,19 +235,27 @@ fn key_indexes(
     keys: &Keys,
     args: &Args<'_>,
 ) -> Result<impl Iterator<Item = KeyArg> + use<>, KeysError> {
-    let (first, last, step) = match begin_of(spec, keys, args) {
+    let Span { first, last, step } = match begin_of(spec, keys, args) {
         Some(begin) => span_of(keys, begin, args)?,
         None => NO_ARGS,
     };
     let flags = keys.flags.without(KeyFlags::INCOMPLETE);
-    let argv = (first..=last).step_by(step.max(1));
-    Ok(argv.map(move |index| KeyArg { index, flags }))
+    let indexes = (first..=last).step_by(step.max(1));
+    Ok(indexes.map(move |index| KeyArg { index, flags }))
 }
 
-/// The index of the first key, the index of the last key, and the step between keys.
-type Span = (usize, usize, usize);
+/// The indexes of some keys among the arguments: from `first` to `last`, both included.
+struct Span {
+    first: usize,
+    last: usize,
+    step: usize,
+}
 
-const NO_ARGS: Span = (1, 0, 1);
+const NO_ARGS: Span = Span {
+    first: 1,
+    last: 0,
+    step: 1,
+};
 
 /// The index in the request at which the keys of one key specification begin.
 fn begin_of(spec: &CommandInfo, keys: &Keys, args: &Args<'_>) -> Option<usize> {
@@ -249,7 +263,7 @@ fn begin_of(spec: &CommandInfo, keys: &Keys, args: &Args<'_>) -> Option<usize> {
         Begin::Index(index) => Some(usize::from(index)),
         Begin::Keyword(keyword, _) | Begin::HiddenKeyword(keyword, _) => {
             let takes_rest = matches!(keys.find, Find::Range { last: -1, .. });
-            find_option(spec, keyword, takes_rest, args).map(|at| at + 1)
+            find_option(spec, keyword, takes_rest, args).map(|index| index + 1)
         }
         Begin::Unknown => None,
     };
@@ -269,21 +283,22 @@ pub(super) fn find_option(
     let begins_with_option = !spec
         .syntax
         .starts_with(|first: char| first.is_ascii_lowercase());
-    let mut at = if begins_with_option {
+    let mut index = if begins_with_option {
         1
     } else {
         // The options begin after the mandatory arguments.
         usize::from(spec.arity.unsigned_abs())
     };
+
     let mut found = None;
-    while let Some(arg) = args.try_get(at) {
+    while let Some(arg) = args.try_get(index) {
         if is(arg, keyword) {
-            found = Some(at);
+            found = Some(index);
             if takes_rest {
                 break;
             }
         }
-        at += 1 + values_of_option(spec, arg);
+        index += 1 + values_of_option(spec, arg);
     }
     found
 }
@@ -300,6 +315,8 @@ fn values_of_option(spec: &CommandInfo, arg: &[u8]) -> usize {
     }
 }
 
+/// The keys that one key specification selects, given the index at which they `begin`. Fails if
+/// they would extend beyond the request.
 fn span_of(keys: &Keys, begin: usize, args: &Args<'_>) -> Result<Span, KeysError> {
     let (first, last, step) = match keys.find {
         Find::Unknown => return Ok(NO_ARGS),
@@ -320,6 +337,7 @@ fn span_of(keys: &Keys, begin: usize, args: &Args<'_>) -> Result<Span, KeysError
             if count == 0 {
                 return Ok(NO_ARGS);
             }
+
             let first = begin + usize::from(first);
             let step = usize::from(step);
             let span = (count - 1).checked_mul(step).ok_or(KeysError::Invalid)?;
@@ -327,9 +345,10 @@ fn span_of(keys: &Keys, begin: usize, args: &Args<'_>) -> Result<Span, KeysError
             (first, last, step)
         }
     };
+
     debug_assert!(step > 0, "the keys have no distance from each other");
     if last < args.len() {
-        Ok((first, last, step))
+        Ok(Span { first, last, step })
     } else {
         Err(KeysError::Invalid)
     }

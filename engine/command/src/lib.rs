@@ -1,5 +1,5 @@
-//! What all commands need: their declaration, the context of handlers, arguments, errors, and shared
-//! code.
+//! The basics of all commands: their declaration, the context of handlers, arguments, errors, and
+//! shared code.
 
 #![forbid(unsafe_code)]
 

@@ -25,14 +25,15 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
     #[inline]
     pub fn excess_memory_after(&mut self, growth: u64) -> u64 {
         let limit = self.config.memory.maxmemory.bytes;
-        let held = self.host.used_memory().saturating_add(growth);
+        let used = self.host.used_memory().saturating_add(growth);
         if limit == 0
-            || held <= limit
+            || used <= limit
             || (self.ignores_maxmemory() && self.keyspace.tier().is_none())
         {
             return 0;
         }
-        let beyond = (held - limit).saturating_sub(self.transient_memory());
+
+        let beyond = (used - limit).saturating_sub(self.transient_memory());
         if beyond == 0 {
             return 0;
         }

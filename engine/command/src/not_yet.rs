@@ -32,12 +32,12 @@ const LEFT_OUT: &[&str] = &[
 
 /// Whether `name` in an ACL rule, in lower case, means only commands that this server does not have yet.
 pub(crate) fn is_missing_in_rule(name: &[u8]) -> bool {
-    is_not_yet_here(name) || IN_RULES.iter().any(|known| known.as_bytes() == name)
+    is_not_yet_here(name) || IN_RULES.iter().any(|missing| missing.as_bytes() == name)
 }
 
 /// Whether Redis or Valkey have a command `name` that this server does not have yet, ignoring case.
 #[must_use]
 pub fn is_not_yet_here(name: &[u8]) -> bool {
     let mut names = NAMES.iter().chain(LEFT_OUT);
-    names.any(|known| known.as_bytes().eq_ignore_ascii_case(name))
+    names.any(|missing| missing.as_bytes().eq_ignore_ascii_case(name))
 }

@@ -80,11 +80,21 @@ pub fn module_with_type<'m>(modules: &[&'m Module], name: TypeName) -> Option<&'
 /// The name of the module that has the type `name`: one of `modules`, or a widely used one.
 #[must_use]
 pub fn module_name(modules: &[&Module], name: TypeName) -> Option<&'static str> {
-    let has_it = |module: &&Foreign| module.types.split(' ').any(|it| it == name.as_str());
+    let has_type = |module: &&Foreign| {
+        module
+            .types
+            .split(' ')
+            .any(|listed| listed == name.as_str())
+    };
     let mut own = modules.iter();
-    let own = own.find(|module| module.types.iter().any(|it| it.name == name));
+    let own = own.find(|module| {
+        module
+            .types
+            .iter()
+            .any(|value_type| value_type.name == name)
+    });
     own.map(|module| module.name)
-        .or_else(|| Some(FOREIGN.iter().find(has_it)?.name))
+        .or_else(|| Some(FOREIGN.iter().find(has_type)?.name))
 }
 
 /// Names an opaque type, and says why a server with `modules` cannot read it. The text begins with "the type".
@@ -108,8 +118,8 @@ const UNNAMED: &str = "a module that this server does not have";
 
 fn missing(module: &str) -> String {
     let text = format!("the module '{module}', which this server does not have");
-    let row = FOREIGN.iter().find(|it| it.name == module);
-    match row.and_then(|it| it.feature) {
+    let row = FOREIGN.iter().find(|foreign| foreign.name == module);
+    match row.and_then(|foreign| foreign.feature) {
         Some(feature) => format!("{text}: build it with the cargo feature '{feature}'"),
         None => text,
     }
@@ -117,20 +127,23 @@ fn missing(module: &str) -> String {
 
 /// The row of [`FOREIGN`] that has the command `name`. `None` also if that module is among `modules`.
 fn foreign_with_command(modules: &[&Module], name: &[u8]) -> Option<&'static Foreign> {
-    let is_it = |known: &str| {
-        if known.ends_with('.') {
-            name.get(..known.len()).is_some_and(|it| is(it, known))
+    let is_match = |listed: &str| {
+        if listed.ends_with('.') {
+            name.get(..listed.len())
+                .is_some_and(|prefix| is(prefix, listed))
         } else {
-            is(name, known)
+            is(name, listed)
         }
     };
-    let found = FOREIGN.iter().find(|it| it.commands.split(' ').any(is_it));
-    found.filter(|it| modules.iter().all(|module| module.name != it.name))
+    let found = FOREIGN
+        .iter()
+        .find(|foreign| foreign.commands.split(' ').any(is_match));
+    found.filter(|foreign| modules.iter().all(|module| module.name != foreign.name))
 }
 
 /// Whether the command `name` belongs to a module of Dovetail that is not among `modules`.
 pub(crate) fn needs_feature(modules: &[&Module], name: &[u8]) -> bool {
-    foreign_with_command(modules, name).is_some_and(|it| it.feature.is_some())
+    foreign_with_command(modules, name).is_some_and(|foreign| foreign.feature.is_some())
 }
 
 /// For a command `name` that a server with `modules` does not know, a text such as "the module 'graph', which this
@@ -140,11 +153,12 @@ pub fn module_of_command(modules: &[&Module], name: &[u8]) -> Option<String> {
     if let Some(foreign) = foreign_with_command(modules, name) {
         return Some(missing(foreign.name));
     }
+
     // By convention, the commands of a module share a prefix that ends with a dot.
     let prefix = &name[..=name.iter().position(|byte| *byte == b'.')?];
     let families = modules.iter().flat_map(|module| module.families);
-    let mut known = families.copied().flatten();
-    let is_own = known.any(|spec| {
+    let mut specs = families.copied().flatten();
+    let is_own = specs.any(|spec| {
         let start = spec.info.name.as_bytes().get(..prefix.len());
         start.is_some_and(|start| start.eq_ignore_ascii_case(prefix))
     });
@@ -155,7 +169,9 @@ pub fn module_of_command(modules: &[&Module], name: &[u8]) -> Option<String> {
 fn about_key(ctx: &Ctx<'_>, key: &[u8]) -> Option<String> {
     let entry = ctx.keyspace.peek_db(ctx.db).peek(&ctx.keyspace.key(key))?;
     // Opaque values are never cold.
-    let entry = Some(entry).filter(|entry| !entry.is_cold())?;
+    if entry.is_cold() {
+        return None;
+    }
     let carried = StoredType::carried(boxed::<Opaque>(entry)?.id());
     let what = describe(ctx.commands.modules(), carried);
     Some(format!("the key holds a value of {what}"))
@@ -175,6 +191,7 @@ pub fn reason_for_error(
     if row.module.is_none() && !error.line().starts_with(b"WRONGTYPE") {
         return None;
     }
+
     let mut reason = None;
     let found = find_key(row.spec, args, |key| {
         reason = about_key(ctx, args.get(key.index));
@@ -194,7 +211,8 @@ pub fn reason_for_unknown_command(
     if let Some(foreign) = foreign_with_command(ctx.commands.modules(), args.get(0)) {
         return Some(format!("it needs {}", missing(foreign.name)));
     }
+
     let key = args.try_get(1)?;
     let may_read = is_authenticated && ctx.user().is_none_or(|user| user.may_read(ctx.db, key));
-    may_read.then(|| about_key(ctx, key))?
+    if may_read { about_key(ctx, key) } else { None }
 }

@@ -75,7 +75,10 @@ impl<'a> Options<'a> {
     /// # Errors
     /// [`CmdError::Syntax`] when an argument is left.
     pub fn end(&self) -> Result<(), CmdError> {
-        self.peek().map_or(Ok(()), |_| Err(CmdError::Syntax))
+        match self.peek() {
+            Some(_) => Err(CmdError::Syntax),
+            None => Ok(()),
+        }
     }
 
     /// Reads the value of an option.

@@ -8,8 +8,8 @@
 //! | learns which pages it needs as it goes | [`await_pages`], [`await_pages_of`] |
 //! | goes through the pages itself | [`pause`] |
 //!
-//! Each of them may end the handler with [`Waiting`]. The request then runs again from its start, so
-//! call them before any change. A command that cannot wait, as in a transaction, reads its pages
+//! Each of them may end the handler with [`Waiting`]. The request then runs again from its start,
+//! so call them before any change. A command that cannot wait, as in a transaction, reads its pages
 //! while all clients wait. On a server without tiering, a call costs one inlined check.
 
 use crate::cold::{await_read, may_await, unreadable};
@@ -166,6 +166,7 @@ pub fn page_out_first(
     page_out_slice(ctx, args, is_wanted)
 }
 
+/// The work of [`page_out_first`] on a server with tiering.
 #[cold]
 fn page_out_slice(
     ctx: &mut Ctx<'_>,
@@ -260,7 +261,8 @@ impl PartialReply {
         })
     }
 
-    /// Makes room for the whole reply, judging by its beginning. Growing a large buffer would copy it.
+    /// Makes room for the whole reply, judging by its beginning. Growing a large buffer would copy
+    /// it.
     fn reserve(&mut self) {
         const SAMPLE_BYTES: usize = 64 << 10;
         let (bytes, written) = (self.buf.len(), self.len - self.elements.left());
@@ -297,6 +299,8 @@ pub fn reply_elements(
     reply_in_slices(ctx, args, select, write_header, write_element)
 }
 
+/// The work of [`reply_elements`] on a server with tiering: writes one slice of the reply to a
+/// buffer of its own, and hands that to the client after the last slice.
 #[cold]
 fn reply_in_slices(
     ctx: &mut Ctx<'_>,
@@ -338,9 +342,9 @@ fn reply_in_slices(
     Ok(Replied::Yes)
 }
 
-/// Draws `count` random elements of `key` and pages them in. `None` if the key is of another `kind`,
-/// or has no cold pages (any longer). The row of the command asks for all pages unless the count
-/// [suits](Draw::suits) the value.
+/// Draws `count` random elements of `key` and pages them in. `None` if the key is of another
+/// `kind`, or has no cold pages (any longer). The row of the command asks for all pages unless the
+/// count [suits](Draw::suits) the value.
 ///
 /// # Errors
 /// Those of [`await_pages`].
@@ -358,6 +362,8 @@ pub fn draw(
     draw_from_pages(ctx, key, kind, count, is_distinct)
 }
 
+/// The work of [`draw`] on a server with tiering. It draws again until it has `count` elements that
+/// are still in the collection and have not expired.
 #[cold]
 fn draw_from_pages(
     ctx: &mut Ctx<'_>,

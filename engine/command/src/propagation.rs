@@ -8,7 +8,7 @@
 //! Newer commands go into optional records, which older servers skip. Only a type that they lack needs its own commands.
 //!
 //! Offsets count the bytes that replicas get. Where a script sends different records to the append-only file
-//! ([`ChangeTargets`]), a `AofEdit` holds the difference.
+//! ([`ChangeTargets`]), an `AofEdit` holds the difference.
 
 use crate::key_commands::write_key;
 use dovetail_aof::write;
@@ -77,8 +77,8 @@ pub struct Propagation {
     /// The database of the last `SELECT`; `None`: the next record needs a `SELECT`.
     db: Option<DbIndex>,
     unit: Option<Unit>,
-    /// Who gets the records of the next commands: the append-only file, the replicas, or both. Both always get the
-    /// DEL of an expired or evicted key, because no other record would remove that key.
+    /// The targets of the next commands: the append-only file, the replicas, or both. Both always
+    /// get the DEL of an expired or evicted key, because no other record would remove that key.
     pub targets: ChangeTargets,
     /// The ranges where the append-only file gets different bytes than the replicas, in order.
     aof_edits: Vec<AofEdit>,
@@ -166,6 +166,7 @@ impl Propagation {
         if complete_bytes > 0 {
             self.last_record_end = self.start_offset;
         }
+
         if let Some(unit) = &mut self.unit {
             self.bytes.drain(..complete_bytes);
             unit.start = 0;
@@ -180,6 +181,7 @@ impl Propagation {
             self.bytes.clear();
             self.bytes.shrink_to(KEPT_BYTES);
         }
+
         debug_assert_eq!(
             self.end_offset(),
             end_offset,
@@ -205,6 +207,7 @@ impl Propagation {
         if self.aof_edits.is_empty() {
             return Cow::Borrowed(complete);
         }
+
         let mut edited = Vec::new();
         let mut from = 0;
         let edits = self.aof_edits.iter();
@@ -400,6 +403,7 @@ impl Propagation {
             self.replacement.is_empty(),
             "the number of records differs from what was written"
         );
+
         if is_needed && (targets.log || targets.replicas) {
             self.select(db);
             let start = self.bytes.len();
@@ -413,6 +417,7 @@ impl Propagation {
             }
             self.count(self.replacement_records.max(1));
         }
+
         self.begin_command();
     }
 
@@ -425,6 +430,7 @@ impl Propagation {
                 .is_none_or(|edit| edit.range.end <= start),
             "the log would get a part of an older record"
         );
+
         let replacement = if targets.log {
             let records = self.bytes.split_off(start);
             // Delayed replies wait for an offset, and offsets count only the bytes for replicas. So send the
@@ -434,6 +440,7 @@ impl Propagation {
         } else {
             Vec::new()
         };
+
         let range = start..self.bytes.len();
         self.aof_edits.push(AofEdit { range, replacement });
         self.has_diverged = true;
@@ -467,16 +474,19 @@ impl Propagation {
         if !self.is_recording {
             return;
         }
-        let at = self.complete_units().len();
+
+        let insert_at = self.complete_units().len();
         let end = self.bytes.len();
+        // Append the command, and rotate it in front of the open unit.
         write::command(&mut self.bytes, argv);
         let len = self.bytes.len() - end;
-        self.bytes[at..].rotate_right(len);
+        self.bytes[insert_at..].rotate_right(len);
+
         if let Some(unit) = &mut self.unit {
             unit.start += len;
         }
         let later = self.aof_edits.iter_mut();
-        for edit in later.filter(|edit| edit.range.start >= at) {
+        for edit in later.filter(|edit| edit.range.start >= insert_at) {
             edit.range = edit.range.start + len..edit.range.end + len;
         }
     }

@@ -52,10 +52,11 @@ impl SampleRequest {
             Some(_) => return Err(CmdError::Syntax),
             None => false,
         };
-        let most = i64::MAX / 2;
+
+        let count_max = i64::MAX / 2;
         let is_in_range = wanted
             .count
-            .is_none_or(|count| (-most..=most).contains(&count));
+            .is_none_or(|count| (-count_max..=count_max).contains(&count));
         if wanted.is_paired && !is_in_range {
             return refuse("ERR value is out of range");
         }
@@ -84,11 +85,16 @@ impl SampleRequest {
             notify_key_miss(ctx, &key);
             return Ok(());
         };
-        if self.count.is_some_and(|count| count < 0) {
+
+        if let Some(count) = self.count
+            && count < 0
+        {
+            // With repetitions, the count alone decides the size of the reply.
             self.check_size(&ctx.reply)?;
-            let draws = self.count.map_or(0, i64::unsigned_abs);
+            let draws = count.unsigned_abs();
             ctx.afford(args, draws.saturating_mul(DRAW_STEPS), 0)?;
         }
+
         let sampler = Sampler {
             wanted: self,
             reply: &mut ctx.reply,
@@ -115,6 +121,7 @@ impl SampleRequest {
         self.sample_from_pages(ctx, args, kind, write_element)
     }
 
+    /// The work of [`Self::sample_paged`] on a server with tiering.
     #[cold]
     fn sample_from_pages(
         self,
@@ -180,9 +187,12 @@ impl<'r> Sampler<'_, 'r> {
             !self.wanted.is_paired || self.wanted.count.is_some(),
             "values are only returned with a count"
         );
+
         let Some(count) = self.wanted.count else {
-            return one(reply, rng);
+            one(reply, rng);
+            return;
         };
+
         let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
         let drawn = if count < 0 {
             wanted
@@ -191,10 +201,12 @@ impl<'r> Sampler<'_, 'r> {
             debug_assert!(len > 0, "a key holds an empty collection");
             wanted.min(len)
         };
+
         let is_flat = self.wanted.is_paired && !reply.is_resp3();
         reply.array(if is_flat { 2 * drawn } else { drawn });
         if count >= 0 {
-            return several(drawn, reply, rng);
+            several(drawn, reply, rng);
+            return;
         }
         for _ in 0..drawn {
             one(reply, rng);

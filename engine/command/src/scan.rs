@@ -99,7 +99,7 @@ impl<'a> ScanOptions<'a> {
     ///
     /// # Errors
     /// An option that the command does not take, or a count below 1.
-    pub fn read(args: &Args<'a>, from: usize, of: ScanCommand) -> Result<Self, CmdError> {
+    pub fn read(args: &Args<'a>, from: usize, command: ScanCommand) -> Result<Self, CmdError> {
         let mut found = Self {
             pattern: None,
             kind: None,
@@ -107,6 +107,7 @@ impl<'a> ScanOptions<'a> {
             count: COUNT_DEFAULT,
             names_only: false,
         };
+
         let mut options = Options::from(args, from);
         while let Some(arg) = options.next() {
             if is(arg, "count") {
@@ -116,17 +117,17 @@ impl<'a> ScanOptions<'a> {
                 }
             } else if is(arg, "match") {
                 found.pattern = Some(options.value()?).filter(|pattern| *pattern != b"*");
-            } else if is(arg, "type") && matches!(of, ScanCommand::Keys | ScanCommand::Slots) {
+            } else if is(arg, "type") && matches!(command, ScanCommand::Keys | ScanCommand::Slots) {
                 found.kind = Some(options.value()?);
-            } else if is(arg, "slot") && of == ScanCommand::Slots {
+            } else if is(arg, "slot") && command == ScanCommand::Slots {
                 found.slot = Some(options.value()?);
             } else if is(arg, "novalues") {
-                if of != ScanCommand::Fields {
+                if command != ScanCommand::Fields {
                     return refuse("ERR NOVALUES option can only be used in HSCAN");
                 }
                 found.names_only = true;
             } else if is(arg, "noscores") {
-                if of != ScanCommand::Scores {
+                if command != ScanCommand::Scores {
                     return refuse("ERR NOSCORES option can only be used in ZSCAN");
                 }
                 found.names_only = true;
@@ -164,27 +165,28 @@ impl<'a> ScanOptions<'a> {
     }
 }
 
-/// Inserts the next cursor and the array header at position `start` of the reply, before the `shown` elements:
-/// neither is known until the scan has ended.
-pub fn reply_scan(reply: &mut Reply<'_>, start: usize, cursor: u64, shown: usize) {
-    reply_scan_at(reply, start, Digits::of_u64(cursor).as_bytes(), shown);
+/// Inserts the next cursor and the array header at position `start` of the reply, before the
+/// `count` elements: neither is known until the scan has ended.
+pub fn reply_scan(reply: &mut Reply<'_>, start: usize, cursor: u64, count: usize) {
+    reply_scan_at(reply, start, Digits::of_u64(cursor).as_bytes(), count);
 }
 
 /// Like [`reply_scan`], for a cursor that is not a number.
-pub fn reply_scan_at(reply: &mut Reply<'_>, start: usize, cursor: &[u8], shown: usize) {
+pub fn reply_scan_at(reply: &mut Reply<'_>, start: usize, cursor: &[u8], count: usize) {
     debug_assert!(
         start <= reply.position(),
         "the elements begin after the end of the reply"
     );
+
     let len = Digits::of_u64(cursor.len() as u64);
-    let shown = Digits::of_u64(shown as u64);
+    let count = Digits::of_u64(count as u64);
     let head = [
         b"*2\r\n$",
         len.as_bytes(),
         b"\r\n",
         cursor,
         b"\r\n*",
-        shown.as_bytes(),
+        count.as_bytes(),
         b"\r\n",
     ];
     reply.insert(start, &head.concat());

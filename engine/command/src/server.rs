@@ -33,7 +33,7 @@ pub trait Server {
     fn may_block(&self, conn: ConnId) -> bool;
     /// Whether a replayed change is outside a transaction, so that it may wait for a long computation.
     fn is_lone_change(&self, conn: ConnId) -> bool;
-    /// What a connection has sent as `CLIENT SETINFO LIB-NAME`; empty if nothing.
+    /// The name that a connection has sent with `CLIENT SETINFO LIB-NAME`; empty if none.
     fn library(&self, conn: ConnId) -> &[u8];
     /// Whether a script has called the running command.
     fn is_in_script(&self) -> bool;
@@ -50,7 +50,7 @@ pub trait Server {
     fn earlier_ns(&self) -> u64;
     /// Sets [`Self::earlier_ns`], for the statistics and the slow log.
     fn set_earlier_ns(&mut self, nanos: u64);
-    /// What the requests that have yielded need to continue.
+    /// The progress of the requests that have yielded.
     fn continuations(&self) -> &Continuations;
     /// Like [`Self::continuations`], for a change.
     fn continuations_mut(&mut self) -> &mut Continuations;

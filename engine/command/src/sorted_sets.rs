@@ -71,6 +71,7 @@ impl AddOptions {
         if self.only_new {
             return Ok(None);
         }
+
         let score = if self.is_increment {
             old + given
         } else {
@@ -80,12 +81,13 @@ impl AddOptions {
             debug_assert!(self.is_increment, "the given score was not checked");
             return refuse("ERR resulting score is not a number (NaN)");
         }
+
         let is_kept = self.only_greater && score <= old || self.only_less && score >= old;
         Ok((!is_kept).then_some(score))
     }
 }
 
-/// What [`add_members`] has changed.
+/// The changes that [`add_members`] has made.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tally {
     /// How many members are new.
@@ -113,6 +115,7 @@ pub fn add_members<'m>(
         count == 1 || !add_options.is_increment,
         "an error at the second member would leave the first one changed"
     );
+
     let longest = (0..count).map(|index| member(index).0.len());
     let expected = zset::NewMembers {
         count,
@@ -121,13 +124,15 @@ pub fn add_members<'m>(
     let rules = rules(ctx);
     let mut tally = Tally::default();
     let mut stored = Stored::Replaced;
+
     let db = ctx.keyspace.db(ctx.db);
     match db.entry(key) {
         Lookup::Occupied(mut entry) => {
             let len = zset_of(entry.as_ref())?.len();
             zset::expect_members(&mut entry, expected, &rules);
             for index in 0..count {
-                add_one(&mut entry, member(index), add_options, &rules, &mut tally)?;
+                let (name, score) = member(index);
+                add_one(&mut entry, name, score, add_options, &rules, &mut tally)?;
             }
             debug_assert!(
                 has_len(&entry, len + tally.added),
@@ -141,6 +146,7 @@ pub fn add_members<'m>(
             tally = create(vacant, member, expected, add_options, &rules)?;
         }
     }
+
     debug_assert!(
         tally.added + tally.changed <= count,
         "{count} members have made {tally:?}"
@@ -169,6 +175,8 @@ fn create<'m>(
         changed: 0,
         score: Some(member(count - 1).1),
     };
+
+    // Without repeated members, the sorted set can be built in one pass.
     if count > 1
         && let Some(sorted) = sorted_if_distinct(count, &member, rules)
     {
@@ -178,10 +186,13 @@ fn create<'m>(
             ..tally
         });
     }
+
     let mut entry = zset::create(vacant, member(0), expected, rules);
     for index in 1..count {
-        add_one(&mut entry, member(index), add_options, rules, &mut tally)?;
+        let (name, score) = member(index);
+        add_one(&mut entry, name, score, add_options, rules, &mut tally)?;
     }
+
     debug_assert!(
         has_len(&entry, tally.added),
         "the reply counts {} new members",
@@ -209,16 +220,19 @@ fn sorted_if_distinct<'m>(
     Some(members)
 }
 
+/// Adds `member` or updates its score, if the options allow that, and counts it in `tally`.
 #[inline]
 fn add_one(
     entry: &mut EntryMut<'_, Value>,
-    (member, given): (&[u8], f64),
+    member: &[u8],
+    given: f64,
     add_options: AddOptions,
     rules: &Limits,
     tally: &mut Tally,
 ) -> Outcome {
     let mut score = given;
     tally.score = None;
+
     if add_options.needs_old_score() {
         let old = zset_of(entry.as_ref())?.score(member);
         let Some(wanted) = add_options.score(old, given)? else {
@@ -226,6 +240,7 @@ fn add_one(
         };
         score = wanted;
     }
+
     debug_assert!(
         !score.is_nan(),
         "a score that is no number has no place in the order"
@@ -253,6 +268,7 @@ pub fn store_result(ctx: &mut Ctx<'_>, key: &Key<'_>, result: Zset, event: &'sta
     } else {
         remove_if_exists(ctx, key);
     }
+
     debug_assert!(
         has_elements(ctx, key, count),
         "the destination of {event} does not have the {count} members of the result"

@@ -411,7 +411,7 @@ pub enum Databases {
 /// The declaration of one command or subcommand. `H` is [`Handler`], except for the commands of the server itself.
 #[derive(Clone, Copy, Debug)]
 pub struct Spec<H: 'static = Handler> {
-    /// All that is known of the command without running it.
+    /// The description of the command, without its handler.
     pub info: CommandInfo,
     /// The handler.
     pub run: H,
@@ -428,7 +428,7 @@ pub enum Run {
     Server(&'static dyn Any),
 }
 
-/// What COMMAND INFO, COMMAND DOCS, ACL rules and the dispatcher know of a command.
+/// The description of a command, for COMMAND INFO, COMMAND DOCS, ACL rules and the dispatcher.
 #[derive(Clone, Copy, Debug)]
 pub struct CommandInfo {
     /// The name in lower case; for a subcommand without the container's name.
@@ -439,7 +439,7 @@ pub struct CommandInfo {
     pub last_keyword: &'static str,
     /// How the command behaves.
     pub flags: Flags,
-    /// What the executor must know about it beyond the flags.
+    /// Special properties that only the executor needs.
     pub traits: Traits,
     /// ACL categories besides those that follow from flags and group.
     pub categories: Categories,
@@ -670,13 +670,14 @@ impl CommandInfo {
         let count = args.len();
         let wanted = self.arity.unsigned_abs() as usize;
         if self.arity < 0 {
-            count >= wanted && (self.last_keyword.is_empty() || self.ends_well(args, wanted))
+            count >= wanted && (self.last_keyword.is_empty() || self.has_valid_ending(args, wanted))
         } else {
             count == wanted
         }
     }
 
-    fn ends_well(&self, args: &Args<'_>, wanted: usize) -> bool {
+    /// Whether nothing but `last_keyword` follows the `wanted` mandatory arguments.
+    fn has_valid_ending(&self, args: &Args<'_>, wanted: usize) -> bool {
         let is_last = |arg: &[u8]| arg.eq_ignore_ascii_case(self.last_keyword.as_bytes());
         args.len() <= wanted + 1 && args.try_get(wanted).is_none_or(is_last)
     }
@@ -685,12 +686,14 @@ impl CommandInfo {
     #[must_use]
     pub fn all_categories(&self) -> Categories {
         let mut all = self.categories;
+
         // A container command gets no category from its group; its subcommands do. Neither do WAIT and SORT, which
         // declare `@connection` and `@sortedset` themselves.
         let elsewhere = Categories::CONNECTION.union(Categories::SORTEDSET);
         if !self.is_container && !self.categories.intersects(elsewhere) {
             all = all.union(self.group.facts().1);
         }
+
         let implied = [
             (Flags::WRITE, Categories::WRITE),
             (Flags::ADMIN, Categories::ADMIN.union(Categories::DANGEROUS)),
@@ -706,6 +709,7 @@ impl CommandInfo {
         if self.flags.intersects(Flags::READONLY) && !all.intersects(Categories::SCRIPTING) {
             all = all.union(Categories::READ);
         }
+
         if all.intersects(Categories::FAST) {
             all
         } else {
@@ -717,12 +721,12 @@ impl CommandInfo {
 /// Whether `name` has the form that the command table needs: not empty, and without capital letters.
 const fn is_lower_case(name: &str) -> bool {
     let bytes = name.as_bytes();
-    let mut at = 0;
-    while at < bytes.len() {
-        if bytes[at].is_ascii_uppercase() {
+    let mut index = 0;
+    while index < bytes.len() {
+        if bytes[index].is_ascii_uppercase() {
             return false;
         }
-        at += 1;
+        index += 1;
     }
-    at > 0
+    index > 0
 }

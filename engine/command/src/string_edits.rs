@@ -53,7 +53,11 @@ impl LengthLimit {
             // A huge offset in a damaged AOF must not crash the process, so test whether the allocation succeeds.
             Self::Memory => len <= TRIED_BYTES || Vec::<u8>::new().try_reserve_exact(len).is_ok(),
         };
-        fits.then_some(len).ok_or(CmdError::StringTooLong)
+        if fits {
+            Ok(len)
+        } else {
+            Err(CmdError::StringTooLong)
+        }
     }
 }
 
@@ -76,6 +80,7 @@ pub fn afford_length(ctx: &mut Ctx<'_>, key: &Key<'_>, len: usize) -> Outcome {
 pub fn create_padded(ctx: &mut Ctx<'_>, key: &Key<'_>, offset: usize, value: &[u8]) -> Stored {
     static ZEROES: [u8; INLINE_BYTES_MAX] = [0; INLINE_BYTES_MAX];
     debug_assert!(!value.is_empty(), "an edit of nothing creates no key");
+
     let len = offset + value.len();
     let parts;
     let body = if len <= INLINE_BYTES_MAX {
@@ -86,6 +91,7 @@ pub fn create_padded(ctx: &mut Ctx<'_>, key: &Key<'_>, offset: usize, value: &[u
         bytes[offset..].copy_from_slice(value);
         body_of_shared(Bytes::from(bytes))
     };
+
     let db = ctx.keyspace.db(ctx.db);
     db.put(key, TAG_STRING_EDITED, body, ExpireTime::Clear)
 }

@@ -93,8 +93,10 @@ pub struct CommandTable {
     modules: &'static [&'static Module],
 }
 
+/// Marks a slot of the index that has no command.
 const FREE: u16 = u16::MAX;
 
+/// An entry of the hash index: a name, as its [`fold`] and its length, and the id of its command.
 #[derive(Clone, Copy, Debug)]
 struct Slot {
     folded: u64,
@@ -135,6 +137,7 @@ impl CommandTable {
             renamed: Vec::new(),
             modules,
         };
+
         table.add_families(server, |run| Run::Server(run), None);
         table.add_families(families, |run| Run::Data(*run), None);
         for module in modules {
@@ -166,6 +169,7 @@ impl CommandTable {
         self.modules
     }
 
+    /// Appends the row of a command, or of a subcommand of `container`, and returns its id.
     fn push(
         &mut self,
         spec: &'static CommandInfo,
@@ -180,6 +184,7 @@ impl CommandTable {
             "{} is a subcommand: nothing would find its own ones",
             spec.name
         );
+
         let full_name = match container {
             Some(container) => format!("{}|{}", self.row(container).full_name, spec.name),
             None => spec.name.to_owned(),
@@ -203,9 +208,12 @@ impl CommandTable {
         id
     }
 
+    /// Rebuilds the hash index over the current names of the top-level commands, with linear
+    /// probing.
     fn reindex(&mut self) {
         let size = (self.top_level * 8).next_power_of_two();
         self.index = vec![EMPTY; size];
+
         for (id, row) in (0..FREE).zip(&self.rows) {
             if row.container.is_some() || row.current_name.is_empty() {
                 continue;
@@ -215,14 +223,15 @@ impl CommandTable {
                 "two commands are called {}",
                 row.current_name
             );
+
             let folded = fold(row.current_name.as_bytes());
             let len = row.current_name.len();
-            let mut at = self.start_of(folded, len);
-            while self.index[at].row != FREE {
-                at = (at + 1) & (size - 1);
+            let mut slot_index = self.start_of(folded, len);
+            while self.index[slot_index].row != FREE {
+                slot_index = (slot_index + 1) & (size - 1);
             }
             let len = u16::try_from(len).unwrap_or(u16::MAX);
-            self.index[at] = Slot {
+            self.index[slot_index] = Slot {
                 folded,
                 len,
                 row: id,
@@ -230,6 +239,7 @@ impl CommandTable {
         }
     }
 
+    /// The slot at which the search for a name begins (Fibonacci hashing).
     #[inline]
     fn start_of(&self, folded: u64, len: usize) -> usize {
         let hash = (folded ^ len as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -241,19 +251,20 @@ impl CommandTable {
     #[inline(always)]
     pub fn find(&self, name: &[u8]) -> Option<CommandId> {
         let folded = fold(name);
-        let mut at = self.start_of(folded, name.len());
+        let mut slot_index = self.start_of(folded, name.len());
         loop {
-            let position = self.index[at];
-            if position.row == FREE {
+            let slot = self.index[slot_index];
+            if slot.row == FREE {
                 return None;
             }
-            if position.folded == folded
-                && usize::from(position.len) == name.len()
-                && (name.len() <= 8 || self.is_called(position.row, name))
+            // Up to eight bytes, `folded` has the whole name.
+            if slot.folded == folded
+                && usize::from(slot.len) == name.len()
+                && (name.len() <= 8 || self.is_called(slot.row, name))
             {
-                return Some(position.row);
+                return Some(slot.row);
             }
-            at = (at + 1) & (self.index.len() - 1);
+            slot_index = (slot_index + 1) & (self.index.len() - 1);
         }
     }
 
@@ -264,7 +275,7 @@ impl CommandTable {
             return own.eq_ignore_ascii_case(name);
         }
         // The first and the last eight bytes cover the name, and are compared without a loop.
-        let lower = |word: &[u8; 8]| word.map(|byte| byte.to_ascii_lowercase());
+        let lower = |chunk: &[u8; 8]| chunk.map(|byte| byte.to_ascii_lowercase());
         name.first_chunk().map(lower).as_ref() == own.first_chunk()
             && name.last_chunk().map(lower).as_ref() == own.last_chunk()
     }
@@ -311,7 +322,7 @@ impl CommandTable {
         }
         match args.try_get(1) {
             None => Ok(id),
-            Some(word) => self.find_sub(id, word).ok_or(LookupError::Subcommand(id)),
+            Some(name) => self.find_sub(id, name).ok_or(LookupError::Subcommand(id)),
         }
     }
 
@@ -320,7 +331,7 @@ impl CommandTable {
     pub fn find_full(&self, name: &[u8]) -> Option<CommandId> {
         match name.iter().position(|byte| *byte == b'|') {
             None => self.find(name),
-            Some(at) => self.find_sub(self.find(&name[..at])?, &name[at + 1..]),
+            Some(bar) => self.find_sub(self.find(&name[..bar])?, &name[bar + 1..]),
         }
     }
 
@@ -378,8 +389,8 @@ impl CommandTable {
             return None;
         }
         let rows = self.rows.iter();
-        let known = rows.filter(|row| row.container.is_none() && !row.spec.internal);
-        let names = known.map(|row| &*row.current_name);
+        let public = rows.filter(|row| row.container.is_none() && !row.spec.internal);
+        let names = public.map(|row| &*row.current_name);
         nearest(name, names.filter(|name| !name.is_empty()))
     }
 
@@ -395,9 +406,11 @@ impl CommandTable {
             None if needs_feature(self.modules, from.as_bytes()) => return Ok(()),
             None => return Err(RenameError::NoSuchCommand),
         };
+
         if !to.is_empty() && self.find(to.as_bytes()).is_some() {
             return Err(RenameError::NameExists);
         }
+
         let row = &mut self.rows[usize::from(id)];
         row.current_name = to.to_lowercase().into();
         if !std::mem::replace(&mut row.is_renamed, true) {
@@ -420,10 +433,13 @@ fn is_newer(version: &str) -> bool {
 #[inline]
 fn fold(name: &[u8]) -> u64 {
     const CASE: u64 = 0x2020_2020_2020_2020;
-    let half = |at: usize| {
-        let bytes = name.get(at..at + 4).and_then(|bytes| bytes.try_into().ok());
+    let half = |offset: usize| {
+        let bytes = name
+            .get(offset..offset + 4)
+            .and_then(|bytes| bytes.try_into().ok());
         u64::from(u32::from_le_bytes(bytes.unwrap_or_default()))
     };
+
     let word = match name.len() {
         0 => 0,
         len @ 1..=3 => {

@@ -79,12 +79,13 @@ pub(crate) const SPECS: &[Spec] = &[
         .doc("", "Tests the code for HyperLogLogs."),
 ];
 
-/// Replies: 1 if the key is new or a register has changed, else 0.
+/// `PFADD key [element ...]`. Replies: 1 if the key is new or a register has changed, else 0.
 fn pfadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let elements = args.iter_from(2).map(Element::of);
     let bytes_max = sparse_bytes_max(ctx);
     let key = ctx.key(args.get(1));
     let db = ctx.keyspace.db(ctx.db);
+
     let stored = match db.edit(&key) {
         Some(mut entry) => {
             if !add(&mut entry, elements, bytes_max)? {
@@ -101,11 +102,13 @@ fn pfadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             db.put(&key, TAG_STRING_EDITED, body, ExpireTime::Clear)
         }
     };
+
     notify_write(ctx, &key, stored, EventClasses::STRING, "pfadd");
     ctx.reply.integer(1);
     Ok(())
 }
 
+/// `PFCOUNT key [key ...]`. Replies: the estimated number of distinct elements in their union.
 /// Effects: with one key, the estimate is stored in the header of the value, and the command is propagated.
 fn pfcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 2 {
@@ -113,12 +116,14 @@ fn pfcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.integer(union.estimate().cast_signed());
         return Ok(());
     }
+
     let key = ctx.key(args.get(1));
     let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&key) else {
         ctx.reply.integer(0);
         notify_key_miss(ctx, &key);
         return Ok(());
     };
+
     let text = text_of(entry)?;
     let value = read(text.as_bytes())?;
     let estimate = match value.cached_estimate() {
@@ -149,6 +154,7 @@ fn pfmerge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// `PFDEBUG <ENCODING | DECODE | GETREG | TODENSE> key`: shows the internals of a HyperLogLog.
 /// Effects: GETREG and TODENSE make the value dense.
 fn pfdebug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(2));
@@ -159,6 +165,7 @@ fn pfdebug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let value = read(text.as_bytes())?;
     let is_sparse = value.form() == Form::Sparse;
     let subcommand = args.get(1).to_ascii_lowercase();
+
     match subcommand.as_slice() {
         b"encoding" => ctx.reply.simple(if is_sparse { "sparse" } else { "dense" }),
         b"decode" if is_sparse => {
@@ -180,6 +187,7 @@ fn pfdebug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             } else {
                 ctx.reply.integer(is_sparse.into());
             }
+
             if let Some(mut dense) = dense {
                 entry.set(TAG_STRING_EDITED, body_of(&mut dense));
                 db.changed(key.bytes);

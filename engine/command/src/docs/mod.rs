@@ -15,10 +15,12 @@ use syntax::Argument;
 pub fn help(ctx: &mut Ctx<'_>, container: &str) {
     // Do not look the container up by name: `rename-command` may have changed the name.
     let Some(id) = ctx.commands.row(ctx.command).container else {
-        return ctx.reply.array(0);
+        ctx.reply.array(0);
+        return;
     };
     let row = ctx.commands.row(id);
     debug_assert_eq!(&*row.full_name, container, "HELP explains another command");
+
     let upper = row.current_name.to_uppercase();
     let mut lines = vec![format!(
         "{upper} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"
@@ -29,6 +31,7 @@ pub fn help(ctx: &mut Ctx<'_>, container: &str) {
         lines.push(call.trim_end().to_owned());
         lines.push(format!("    {}", spec.summary));
     }
+
     ctx.reply.array(lines.len());
     for line in &lines {
         ctx.reply.simple(line);
@@ -80,6 +83,7 @@ pub fn write_all(reply: &mut Reply<'_>, commands: &CommandTable, ids: &[CommandI
     }
 }
 
+/// Writes the name of one command, and the map with its documentation.
 fn write_one(reply: &mut Reply<'_>, commands: &CommandTable, id: CommandId) {
     let row = commands.row(id);
     let spec = row.spec;
@@ -87,7 +91,8 @@ fn write_one(reply: &mut Reply<'_>, commands: &CommandTable, id: CommandId) {
     let mut doc_flags = Vec::new();
     doc_flags.extend(spec.deprecated.map(|_| "deprecated"));
     doc_flags.extend(spec.internal.then_some("syscmd"));
-    let optional = [
+
+    let has_optional_field = [
         row.module.is_some(),
         !doc_flags.is_empty(),
         spec.deprecated.is_some(),
@@ -97,11 +102,17 @@ fn write_one(reply: &mut Reply<'_>, commands: &CommandTable, id: CommandId) {
         !row.subcommands.is_empty(),
     ];
     reply.bulk(row.full_name.as_bytes());
-    reply.map(4 + optional.iter().filter(|there| **there).count());
+    reply.map(
+        4 + has_optional_field
+            .iter()
+            .filter(|is_present| **is_present)
+            .count(),
+    );
     field(reply, "summary", spec.summary);
     field(reply, "since", spec.since);
     field(reply, "group", spec.group.name());
     field(reply, "complexity", spec.cost);
+
     if let Some(module) = row.module {
         field(reply, "module", module.name);
     }
@@ -144,20 +155,28 @@ fn write_arguments(reply: &mut Reply<'_>, arguments: &[Argument]) {
     }
 }
 
+/// Writes the map that describes one argument, including its inner arguments.
 fn write_argument(reply: &mut Reply<'_>, argument: &Argument) {
     let flags = argument.flags();
-    let is_shown = argument.arguments.is_empty();
-    let optional = [
-        is_shown,
+    let is_leaf = argument.arguments.is_empty();
+
+    let has_optional_field = [
+        is_leaf,
         argument.key_spec.is_some(),
         argument.token.is_some(),
         !flags.is_empty(),
         !argument.arguments.is_empty(),
     ];
-    reply.map(2 + optional.iter().filter(|there| **there).count());
+    reply.map(
+        2 + has_optional_field
+            .iter()
+            .filter(|is_present| **is_present)
+            .count(),
+    );
     field(reply, "name", &argument.name);
     field(reply, "type", argument.kind.name());
-    if is_shown {
+
+    if is_leaf {
         field(reply, "display_text", &argument.name);
     }
     if let Some(index) = argument.key_spec {
@@ -188,6 +207,7 @@ pub fn render_markdown(table: &CommandTable) -> String {
     let rows = table.rows().map(|(_, row)| row);
     let mut rows: Vec<&Row> = rows.filter(|row| !row.spec.internal).collect();
     rows.sort_by_key(|row| (row.spec.group.name(), &row.full_name));
+
     let mut text = MARKDOWN_HEAD.to_owned();
     for rows in rows.chunk_by(|one, next| one.spec.group == next.spec.group) {
         let group = rows[0].spec.group.name();
@@ -199,6 +219,7 @@ pub fn render_markdown(table: &CommandTable) -> String {
     text
 }
 
+/// The row of a command in the table of docs/commands.md.
 fn markdown_line(row: &Row) -> String {
     let spec = row.spec;
     let call = format!(
@@ -209,6 +230,7 @@ fn markdown_line(row: &Row) -> String {
     let instead = spec.deprecated.map_or(String::new(), |(since, instead)| {
         format!(" Deprecated since {since}; instead: {instead}.")
     });
+
     let cells = [
         format!("`{}`", call.trim_end()),
         format!("{}{instead}", spec.summary),

@@ -91,7 +91,7 @@ enum Node {
     Optional(Vec<Vec<Self>>),
     Choice(Vec<Vec<Self>>),
     Dots,
-    /// What [`join_repetitions`] makes of `x [x ...]`.
+    /// A repetition `x [x ...]`, as [`join_repetitions`] builds it.
     Repeated(Vec<Self>),
 }
 
@@ -117,18 +117,20 @@ fn lexemes(syntax: &str) -> Vec<&str> {
     let mut found = Vec::new();
     let mut start = None;
     let mut is_quoted = false;
-    for (at, letter) in syntax.char_indices() {
+
+    for (offset, letter) in syntax.char_indices() {
         let is_bracket = !is_quoted && "[]<>|".contains(letter);
         if is_bracket || letter == ' ' {
-            found.extend(start.take().map(|start| &syntax[start..at]));
+            found.extend(start.take().map(|start| &syntax[start..offset]));
         } else {
-            start = start.or(Some(at));
+            start = start.or(Some(offset));
         }
         if is_bracket {
-            found.push(&syntax[at..=at]);
+            found.push(&syntax[offset..=offset]);
         }
         is_quoted ^= letter == '"';
     }
+
     debug_assert!(!is_quoted, "a quotation has no end: {syntax}");
     found.extend(start.map(|start| &syntax[start..]));
     found
@@ -137,11 +139,12 @@ fn lexemes(syntax: &str) -> Vec<&str> {
 /// Parses sequences separated by bars, up to a closing bracket or the end.
 fn alternatives(rest: &mut &[&str]) -> Result<Vec<Vec<Node>>, &'static str> {
     let mut all = vec![Vec::new()];
-    while let Some((&lexeme, behind)) = rest.split_first() {
+    while let Some((&lexeme, after)) = rest.split_first() {
         if matches!(lexeme, "]" | ">") {
             break;
         }
-        *rest = behind;
+        *rest = after;
+
         let node = match lexeme {
             "|" => {
                 all.push(Vec::new());
@@ -156,6 +159,7 @@ fn alternatives(rest: &mut &[&str]) -> Result<Vec<Vec<Node>>, &'static str> {
             last.push(node);
         }
     }
+
     if all.len() > 1 && all.iter().any(Vec::is_empty) {
         return Err("an alternative is empty");
     }
@@ -165,8 +169,8 @@ fn alternatives(rest: &mut &[&str]) -> Result<Vec<Vec<Node>>, &'static str> {
 fn bracketed(rest: &mut &[&str], closing: &str) -> Result<Vec<Vec<Node>>, &'static str> {
     let inner = alternatives(rest)?;
     match rest.split_first() {
-        Some((lexeme, behind)) if *lexeme == closing => {
-            *rest = behind;
+        Some((lexeme, after)) if *lexeme == closing => {
+            *rest = after;
             Ok(inner)
         }
         _ => Err("a bracket is not closed"),
@@ -192,24 +196,25 @@ fn join_repetitions(nodes: &[Node]) -> Vec<Node> {
     joined
 }
 
+/// Converts a sequence of nodes to arguments. A token takes the values that follow it.
 fn sequence(nodes: &[Node]) -> Vec<Argument> {
     let items = join_repetitions(nodes);
     let mut arguments = Vec::new();
-    let mut at = 0;
-    while let Some(item) = items.get(at) {
-        at += 1;
+    let mut next = 0;
+    while let Some(item) = items.get(next) {
+        next += 1;
         match token_of(item) {
             Some(token) => {
                 let is_value =
                     |item: &&Node| token_of(item).is_none() && !matches!(item, Node::Optional(_));
-                let values = items[at..].iter().take_while(is_value);
+                let values = items[next..].iter().take_while(is_value);
                 let taken: Vec<Argument> = values.clone().filter_map(argument).collect();
                 debug_assert_eq!(
                     taken.len(),
                     values.count(),
                     "an argument would be listed twice"
                 );
-                at += taken.len();
+                next += taken.len();
                 arguments.push(under_token(token, taken));
             }
             None => arguments.extend(argument(item)),
@@ -231,6 +236,8 @@ fn is_token(word: &str) -> bool {
     !word.chars().any(|letter| letter.is_ascii_lowercase())
 }
 
+/// Builds the argument for `token` and the values that it has `taken`: a pure token, a single
+/// value, or a block.
 fn under_token(token: &str, mut taken: Vec<Argument>) -> Argument {
     debug_assert!(is_token(token), "{token} is the name of a value");
     let name = token_name(token);

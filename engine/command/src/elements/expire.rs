@@ -11,6 +11,11 @@ use dovetail_dataset::value::expiring::{expire_time_of, expire_times_of, is_expi
 use dovetail_resp::Args;
 use std::ops::Range;
 
+/// The reply for an element that does not exist.
+const NO_ELEMENT: i64 = -2;
+/// The reply for an element that has no expire time.
+const NO_EXPIRE_TIME: i64 = -1;
+
 /// HEXPIRE key time [NX | XX | GT | LT] FIELDS numfields field [field ...]
 ///
 /// Replies for each element: 1 if the expire time was set, 2 if the expire time is in the past and the element was
@@ -21,47 +26,52 @@ use std::ops::Range;
 pub fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family, unit: Unit) -> Outcome {
     let key = ctx.key(args.get(1));
     let is_there = has_collection(ctx, &key, family)?;
-    let at = element_expire_time(ctx, args.get(2), unit)?;
+    let expire_time = element_expire_time(ctx, args.get(2), unit)?;
     let (conditions, range) = read_conditions(ctx, args, family)?;
     let elements = args.iter_from(range.start).take(range.len());
+
     // `old` is `None` for a missing element, and `Some(None)` for an element without an expire time.
-    let is_meant = |old: Option<Option<u64>>| {
-        old.is_some_and(|old| conditions.iter().all(|it| it.allows(old, at.into())))
+    let is_affected = |old: Option<Option<u64>>| {
+        old.is_some_and(|old| {
+            conditions
+                .iter()
+                .all(|condition| condition.allows(old, expire_time.into()))
+        })
     };
-    let unchanged = |old: Option<Option<u64>>| if old.is_some() { 0 } else { -2 };
+    let unchanged = |old: Option<Option<u64>>| if old.is_some() { 0 } else { NO_ELEMENT };
 
     let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
     debug_assert!(is_there || entry.is_none(), "the key was just looked up");
     let olds = || elements.clone().map(expire_times_of(entry));
     ctx.reply.array(elements.len());
     // A command without an effect must not change the encoding, so it does not edit the collection.
-    if !olds().any(is_meant) {
+    if !olds().any(is_affected) {
         olds().for_each(|old| ctx.reply.integer(unchanged(old)));
         return Ok(());
     }
 
     let mut changed = ChangedElements::default();
     let mut answers = Vec::new();
-    if ctx.keyspace.is_past(at) {
+    if ctx.keyspace.is_past(expire_time) {
         changed.removed = remove_where(ctx, &key, elements, |entry, element| {
             let old = expire_time_of(entry, element);
-            answers.push(if is_meant(old) { 2 } else { unchanged(old) });
-            is_meant(old)
+            answers.push(if is_affected(old) { 2 } else { unchanged(old) });
+            is_affected(old)
         });
         ctx.keyspace.stats.expired_elements += changed.removed.len() as u64;
     } else {
         edit_elements(ctx, &key, family, |editor, limits| {
             for element in elements {
                 let old = editor.expire_time(element);
-                answers.push(if is_meant(old) { 1 } else { unchanged(old) });
-                if is_meant(old) {
-                    editor.set_expire_time(element, Some(at), limits);
+                answers.push(if is_affected(old) { 1 } else { unchanged(old) });
+                if is_affected(old) {
+                    editor.set_expire_time(element, Some(expire_time), limits);
                     changed.expiring.push(element);
                 }
             }
         });
     }
-    finish(ctx, &key, family, &changed, at);
+    finish(ctx, &key, family, &changed, expire_time);
     answers.iter().for_each(|answer| ctx.reply.integer(*answer));
     Ok(())
 }
@@ -105,19 +115,26 @@ pub fn persist(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) -> Outcome {
     let is_there = has_collection(ctx, &key, family)?;
     let elements = elements_at(family, args, 2)?;
     ctx.reply.array(elements.len());
+
     let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
-    let entry = entry.filter(|_| is_there);
+    let entry = if is_there { entry } else { None };
+    // If no element has an expire time, the command must not change the encoding.
     if !entry.is_some_and(|entry| is_expiring_tag(entry.tag())) {
         for found in elements.map(expire_times_of(entry)) {
-            ctx.reply.integer(if found.is_some() { -1 } else { -2 });
+            ctx.reply.integer(if found.is_some() {
+                NO_EXPIRE_TIME
+            } else {
+                NO_ELEMENT
+            });
         }
         return Ok(());
     }
+
     let mut changed = ChangedElements::default();
     let answers: Vec<i64> = edit_elements(ctx, &key, family, |editor, limits| {
         let answer = |element| match editor.expire_time(element) {
-            None => -2,
-            Some(None) => -1,
+            None => NO_ELEMENT,
+            Some(None) => NO_EXPIRE_TIME,
             Some(Some(_)) => {
                 editor.set_expire_time(element, None, limits);
                 changed.persistent.push(element);
@@ -126,6 +143,7 @@ pub fn persist(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) -> Outcome {
         };
         elements.map(answer).collect()
     });
+
     answers.iter().for_each(|answer| ctx.reply.integer(*answer));
     finish(ctx, &key, family, &changed, 0);
     Ok(())
@@ -154,13 +172,13 @@ pub fn reply_expire_times(
     let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
     debug_assert_eq!(entry.is_some(), is_there, "the key was just looked up");
     let origin = unit.origin_ms(ctx);
-    let shown = |at: u64| at.saturating_sub(origin).div_ceil(unit.millis);
+    let in_unit = |unix_ms: u64| unix_ms.saturating_sub(origin).div_ceil(unit.millis);
     ctx.reply.array(elements.len());
     for expire_time in elements.map(expire_times_of(entry)) {
         ctx.reply.integer(match expire_time {
-            None => -2,
-            Some(None) => -1,
-            Some(Some(at)) => i64::try_from(shown(at)).unwrap_or(i64::MAX),
+            None => NO_ELEMENT,
+            Some(None) => NO_EXPIRE_TIME,
+            Some(Some(unix_ms)) => i64::try_from(in_unit(unix_ms)).unwrap_or(i64::MAX),
         });
     }
     Ok(())

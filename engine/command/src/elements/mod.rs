@@ -114,8 +114,9 @@ fn element_expire_time(ctx: &Ctx<'_>, arg: &[u8], unit: Unit) -> Result<u64, Cmd
     let number =
         u64::try_from(integer(arg)?).map_err(|_| "ERR invalid expire time, must be >= 0")?;
     let millis = number.checked_mul(unit.millis);
-    let at = millis.and_then(|millis| millis.checked_add(unit.origin_ms(ctx)));
-    at.filter(|at| *at <= EXPIRE_TIME_MAX)
+    let unix_ms = millis.and_then(|millis| millis.checked_add(unit.origin_ms(ctx)));
+    unix_ms
+        .filter(|unix_ms| *unix_ms <= EXPIRE_TIME_MAX)
         .ok_or_else(|| CmdError::InvalidExpire(ctx.command_name().into()))
 }
 
@@ -149,22 +150,22 @@ fn edit_elements<R>(
     family: &Family,
     change: impl FnOnce(&mut Editor<'_, '_>, &hash::Limits) -> R,
 ) -> R {
-    let (limits, of_set) = limits_of(ctx, family);
+    let (limits, set_limits) = limits_of(ctx, family);
     let db = ctx.keyspace.db(ctx.db);
     let mut entry = db.edit(key).expect("the caller has found the key");
-    if let Some(of_set) = &of_set {
-        set::prepare_for_expire_times(&mut entry, of_set);
+    if let Some(set_limits) = &set_limits {
+        set::prepare_for_expire_times(&mut entry, set_limits);
     }
     edit(&mut entry, |editor| change(editor, &limits))
 }
 
-/// Removes those of `elements` from the collection at `key` for which `is_meant` returns true. Call [`finish`]
-/// afterwards.
+/// Removes those of `elements` from the collection at `key` for which `should_remove` returns true.
+/// Call [`finish`] afterwards.
 fn remove_where<'a>(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
     elements: impl Iterator<Item = &'a [u8]>,
-    mut is_meant: impl FnMut(Entry<'_>, &[u8]) -> bool,
+    mut should_remove: impl FnMut(Entry<'_>, &[u8]) -> bool,
 ) -> Vec<&'a [u8]> {
     let db = ctx.keyspace.db(ctx.db);
     let mut entry = db.edit(key).expect("the caller has found the key");
@@ -172,9 +173,14 @@ fn remove_where<'a>(
         Kind::Hash => hash::remove,
         _ => set::remove,
     };
-    elements
-        .filter(|element| is_meant(entry.as_ref(), element) && remove(&mut entry, element))
-        .collect()
+
+    let mut removed = Vec::new();
+    for element in elements {
+        if should_remove(entry.as_ref(), element) && remove(&mut entry, element) {
+            removed.push(element);
+        }
+    }
+    removed
 }
 
 /// Adds the keyspace notification `event`, which concerns `elements` of the collection at `key`.
@@ -235,12 +241,14 @@ pub fn finish(
     if expiring.is_empty() && persistent.is_empty() && removed.is_empty() {
         return;
     }
+
     ctx.keyspace.db(ctx.db).changed(key.bytes);
     let [_, expired_event, persisted_event, removed_event] = family.events;
     if !expiring.is_empty() {
         record_expire_time(ctx, key, family, expiring, Some(expire_time));
         notify(ctx, key, family, expired_event, expiring.iter().copied());
     }
+
     if !persistent.is_empty() {
         record_expire_time(ctx, key, family, persistent, None);
         notify(
@@ -251,6 +259,7 @@ pub fn finish(
             persistent.iter().copied(),
         );
     }
+
     if !removed.is_empty() {
         let [_, _, remove, _] = family.records;
         let head = [remove.as_bytes(), key.bytes];
@@ -275,14 +284,15 @@ fn record_expire_time(
     if !ctx.propagation.is_recording() {
         return;
     }
+
     let [expire, persist, ..] = family.records;
     let keyword = family.keyword.to_uppercase();
-    let at = expire_time.map(Digits::of_u64);
+    let digits = expire_time.map(Digits::of_u64);
     for part in elements.chunks(OPTIONAL_ELEMENTS_MAX) {
         let count = Digits::of_u64(part.len() as u64);
-        let name = at.as_ref().map_or(persist, |_| expire);
+        let name = if digits.is_some() { expire } else { persist };
         let mut argv = vec![name.as_bytes(), key.bytes];
-        argv.extend(at.as_ref().map(Digits::as_bytes));
+        argv.extend(digits.as_ref().map(Digits::as_bytes));
         argv.extend([keyword.as_bytes(), count.as_bytes()]);
         argv.extend(part);
         ctx.propagate_optional(&argv);
@@ -302,8 +312,8 @@ pub fn record_kept_expire_times<'a>(
     for field in fields {
         let entry = ctx.keyspace.peek_db(ctx.db).peek(key);
         let entry = entry.filter(|entry| is_expiring_tag(entry.tag()));
-        if let Some(Some(at)) = entry.and_then(|entry| expire_time_of(entry, field)) {
-            record_expire_time(ctx, key, FIELDS, &[field], Some(at));
+        if let Some(Some(expire_time)) = entry.and_then(|entry| expire_time_of(entry, field)) {
+            record_expire_time(ctx, key, FIELDS, &[field], Some(expire_time));
         }
     }
 }

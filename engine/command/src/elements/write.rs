@@ -58,6 +58,7 @@ impl WriteOptions {
         Ok((found, list.finish()?))
     }
 
+    /// Reads one option, with its value if it has one.
     fn read_option(
         &mut self,
         ctx: &Ctx<'_>,
@@ -69,6 +70,7 @@ impl WriteOptions {
         if unit.is_none() && !is(arg, "keepttl") {
             return self.read_condition(arg, family, ctx.replays_records());
         }
+
         // Valkey propagates repeated options.
         if self.expire_time.is_some() && !ctx.replays_records() {
             return Err(TWO_EXPIRE_TIMES);
@@ -80,6 +82,7 @@ impl WriteOptions {
         Ok(())
     }
 
+    /// Reads a condition on the key (NX, XX) or on the elements (FNX, FXX, MNX, MXX).
     fn read_condition(
         &mut self,
         arg: &[u8],
@@ -90,6 +93,7 @@ impl WriteOptions {
             Kind::Hash => ("fnx", "fxx"),
             _ => ("mnx", "mxx"),
         };
+
         if is(arg, absent) || is(arg, present) {
             if self.elements.replace(is(arg, present)).is_some() && !may_repeat {
                 return refuse(match family.kind {
@@ -122,17 +126,21 @@ pub fn add_with_ttl(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) -> Outc
     let key = ctx.key(args.get(1));
     let is_there = has_collection(ctx, &key, family)?;
     let elements = argv.clone().step_by(family.width);
+
     let all_are = |wanted| {
         let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
         let mut old = expire_times_of(entry);
-        elements.clone().all(|it| old(it).is_some() == wanted)
+        elements
+            .clone()
+            .all(|element| old(element).is_some() == wanted)
     };
-    let fits =
+    let conditions_hold =
         options.key.is_none_or(|wanted| wanted == is_there) && options.elements.is_none_or(all_are);
-    if !fits {
+    if !conditions_hold {
         ctx.reply.integer(0);
         return Ok(());
     }
+
     let expire_time = options.expire_time.unwrap_or_default();
     let is_changed = match expire_time {
         NewExpireTime::At(at) if ctx.keyspace.is_past(at) => {
@@ -141,6 +149,7 @@ pub fn add_with_ttl(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) -> Outc
         }
         _ => write(ctx, &key, family, is_there, expire_time, argv),
     };
+
     // For a hash the reply is always 1: writing a field counts as a change even if its value stays the same.
     ctx.reply
         .integer((is_changed || family.kind == Kind::Hash).into());
@@ -159,8 +168,10 @@ fn remove_written(
         if !is_there {
             ctx.notify(EventClasses::NEW, "new", key.bytes);
         }
-        notify(ctx, key, family, family.events[0], elements.iter().copied());
+        let [written_event, ..] = family.events;
+        notify(ctx, key, family, written_event, elements.iter().copied());
     }
+
     let mut changed = ChangedElements::default();
     if is_there {
         changed.removed = remove_where(ctx, key, elements.iter().copied(), |_, _| true);
@@ -173,9 +184,11 @@ fn remove_written(
         finish(ctx, key, family, &changed, 0);
         return true;
     }
+
     // Like Redis, send the notification even if the fields never existed.
     if family.kind == Kind::Hash {
-        notify(ctx, key, family, family.events[3], elements.into_iter());
+        let [.., removed_event] = family.events;
+        notify(ctx, key, family, removed_event, elements.into_iter());
         if !is_there {
             ctx.notify(EventClasses::GENERIC, "del", key.bytes);
         }
@@ -195,16 +208,19 @@ fn write<'a>(
 ) -> bool {
     let is_new = !is_there && create(ctx, key, family, argv.clone());
     let mut is_changed = is_new || family.kind == Kind::Hash;
-    let mut freed = Vec::new();
+    let mut made_persistent = Vec::new();
     let has_new_expire_time = matches!(expire_time, NewExpireTime::At(_));
     let is_plain_set = |entry| kind_of(entry) == Kind::Set && !is_expiring_tag(entry.tag());
+
     let db = ctx.keyspace.peek_db(ctx.db);
     if !is_new && !has_new_expire_time && db.peek(key).is_some_and(is_plain_set) {
         // No member has or gets an expire time, so the set keeps its encoding, as with SADD.
-        let (_, of_set) = limits_of(ctx, family);
-        let set = ctx.keyspace.db(ctx.db).edit(key).zip(of_set);
-        is_changed =
-            set.is_some_and(|(mut set, limits)| set::add(&mut set, argv.clone(), &limits) > 0);
+        let (_, set_limits) = limits_of(ctx, family);
+        if let Some(mut set) = ctx.keyspace.db(ctx.db).edit(key)
+            && let Some(limits) = set_limits
+        {
+            is_changed = set::add(&mut set, argv.clone(), &limits) > 0;
+        }
     } else if !is_new || has_new_expire_time {
         // For a new collection, `create` has already stored the elements: only their expire times remain to be set.
         edit_elements(ctx, key, family, |editor, limits| {
@@ -218,6 +234,7 @@ fn write<'a>(
                     1 => &[][..],
                     _ => argv.next().unwrap_or_default(),
                 };
+
                 let old = editor.expire_time(element);
                 editor.set(element, value, kept, limits);
                 if let NewExpireTime::At(at) = expire_time {
@@ -226,7 +243,7 @@ fn write<'a>(
                 is_changed = is_changed || old != editor.expire_time(element);
                 if family.kind == Kind::Set && old.flatten().is_some() && kept == KeptExpireTime::No
                 {
-                    freed.push(element);
+                    made_persistent.push(element);
                 }
             }
         });
@@ -234,15 +251,25 @@ fn write<'a>(
     if !is_changed {
         return false;
     }
+
     ctx.keyspace.db(ctx.db).changed(key.bytes);
-    record(ctx, key, family, expire_time, argv.clone(), &freed);
+    record(
+        ctx,
+        key,
+        family,
+        expire_time,
+        argv.clone(),
+        &made_persistent,
+    );
     if !is_there {
         ctx.notify(EventClasses::NEW, "new", key.bytes);
     }
+
+    let [written_event, expire_event, ..] = family.events;
     let elements = argv.step_by(family.width);
-    notify(ctx, key, family, family.events[0], elements.clone());
+    notify(ctx, key, family, written_event, elements.clone());
     if has_new_expire_time {
-        notify(ctx, key, family, family.events[1], elements);
+        notify(ctx, key, family, expire_event, elements);
     }
     true
 }
@@ -254,30 +281,32 @@ fn create<'a>(
     family: &Family,
     argv: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
 ) -> bool {
-    let (limits, of_set) = limits_of(ctx, family);
+    let (limits, set_limits) = limits_of(ctx, family);
     ctx.keyspace.db(ctx.db).create(key, |vacant| {
-        match of_set {
+        match set_limits {
             Some(limits) => set::create(vacant, argv, &limits),
             None => hash::create(vacant, argv, &limits),
         };
     })
 }
 
-/// Propagates the write as a plain HSET or SADD, which every server knows, followed by the expire times. `freed` are
-/// the members that have lost their expire time.
+/// Propagates the write as a plain HSET or SADD, which every server knows, followed by the expire
+/// times. `made_persistent` are the members that have lost their expire time.
 fn record<'a>(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
     family: &Family,
     expire_time: NewExpireTime,
     argv: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
-    freed: &[&[u8]],
+    made_persistent: &[&[u8]],
 ) {
     if !ctx.propagation.is_recording() {
         return;
     }
+
     let [.., add] = family.records;
     propagate_list(ctx, &[add.as_bytes(), key.bytes], argv.clone());
+
     let elements = argv.step_by(family.width);
     match expire_time {
         NewExpireTime::At(at) => {
@@ -290,7 +319,7 @@ fn record<'a>(
             record_kept_expire_times(ctx, key, elements)
         }
         NewExpireTime::None | NewExpireTime::Kept => {
-            record_expire_time(ctx, key, family, freed, None)
+            record_expire_time(ctx, key, family, made_persistent, None)
         }
     }
 }

@@ -42,7 +42,7 @@ pub struct Module {
 pub fn last_of_each_name(modules: &[&'static Module]) -> Vec<&'static Module> {
     let mut kept: Vec<&'static Module> = Vec::new();
     for module in modules {
-        match kept.iter_mut().find(|it| it.name == module.name) {
+        match kept.iter_mut().find(|other| other.name == module.name) {
             Some(earlier) => *earlier = module,
             None => kept.push(module),
         }

@@ -73,11 +73,13 @@ impl Item {
                 let _ = write!(text, "%{byte:02X}");
             }
         }
+
         if name.len() > NAME_BYTES_MAX {
             let mut hasher = DefaultHasher::new();
             hasher.write(name);
             let _ = write!(text, "...{:016x}", hasher.finish());
         }
+
         Self {
             name: text,
             values,

@@ -48,11 +48,12 @@ impl From<String> for Stop {
 }
 
 impl Stop {
-    /// Ends this run of the handler. After a pause, the request runs again and can resume `progress`.
+    /// Ends this run of the handler. After a pause, the request runs again and can resume
+    /// `progress`.
     ///
     /// # Errors
-    /// Always: [`CmdError::Waits`] after a pause. Another error when the request has failed, or must
-    /// yield in a transaction or a script.
+    /// Always: [`CmdError::Waits`] after a pause. Another error when the request has failed, or
+    /// must yield in a transaction or a script.
     pub fn outcome<T>(self, ctx: &mut Ctx<'_>, progress: impl Any) -> Result<T, CmdError> {
         Err(match self {
             Self::Yield if !module::may_suspend(ctx) => OverBudget::Steps.into(),
@@ -86,5 +87,9 @@ pub fn pause<T>(continuation: &mut Continuation, progress: impl Any) -> SliceRes
 
 /// Takes the progress of the previous time slice. `None` in the first time slice.
 pub fn resumed<T: Any>(continuation: &mut Continuation) -> Option<T> {
-    continuation.take()?.downcast().ok().map(|it| *it)
+    continuation
+        .take()?
+        .downcast()
+        .ok()
+        .map(|progress| *progress)
 }

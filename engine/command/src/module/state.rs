@@ -1,8 +1,8 @@
 //! The state that a module keeps beside the keys, such as the indexes of search.
 //!
-//! Shape: the state follows the keys of database 0, and does its long work in the background. What must outlast the
-//! process it gives to each snapshot as [blocks](ModuleState::blocks). After a load it finds them in
-//! [`Keyspace::module_blocks`].
+//! Shape: the state follows the keys of database 0, and does its long work in the background. It
+//! gives its persistent parts to each snapshot as [blocks](ModuleState::blocks). After a load it
+//! finds them in [`Keyspace::module_blocks`].
 //! Invariant: no state is borrowed between two commands.
 
 use super::Module;
@@ -19,7 +19,7 @@ use std::fmt::Debug;
 use std::marker::PhantomData;
 use std::rc::Rc;
 
-/// What the server tells the state of a module, and asks of it.
+/// The calls that the server makes to the state of a module.
 ///
 /// A state that remembers which key has changed last:
 ///
@@ -101,8 +101,8 @@ pub trait ModuleState: Any + Debug {
     /// snapshot. They run in database 0, before it has keys.
     fn commands(&self, out: &mut dyn FnMut(&[&[u8]]));
 
-    /// What snapshots should have so that the state is built faster after a load. The parts are made later, while the
-    /// state is not borrowed, and perhaps in a child process.
+    /// Extra data for snapshots, from which the state is built faster after a load. The parts are
+    /// made later, while the state is not borrowed, and perhaps in a child process.
     fn cache(&self) -> CacheParts {
         Box::new(std::iter::empty())
     }
@@ -176,7 +176,7 @@ impl ModuleStates {
 
     /// All states, in the order of their modules.
     pub fn iter(&self) -> impl Iterator<Item = &SharedState> {
-        self.0.iter().map(|it| &it.state)
+        self.0.iter().map(|opened| &opened.state)
     }
 
     /// Whether a state reads the blocks with `id`. If not, they are opaque.
@@ -215,7 +215,11 @@ impl ModuleStates {
     pub fn block_ids(&self, keyspace: &Keyspace) -> Vec<ModuleId> {
         let blocks = keyspace.module_blocks();
         let own = self.iter().flat_map(|state| state.borrow().block_ids());
-        blocks.iter().map(|it| it.data.id()).chain(own).collect()
+        blocks
+            .iter()
+            .map(|block| block.data.id())
+            .chain(own)
+            .collect()
     }
 
     /// Gives `out` the commands that build all states.
@@ -278,7 +282,7 @@ impl<T: ModuleState> StateRef<T> {
 #[must_use]
 pub fn state<T: ModuleState>(ctx: &Ctx<'_>) -> StateRef<T> {
     let mut all = ctx.modules.0.iter();
-    let found = all.find(|it| it.type_id == TypeId::of::<T>());
+    let found = all.find(|opened| opened.type_id == TypeId::of::<T>());
     let found = found.expect("a handler asks for the state of its own module");
     StateRef(Rc::clone(&found.state), PhantomData)
 }

@@ -43,6 +43,7 @@ const OPERATIONS: &[(&str, Operation)] = &[
     ("used", Operation::Used),
 ];
 
+/// `AROP key start end operation [value]`.
 /// Replies: a string for SUM, MIN and MAX, else an integer; null if there is no number to compute with.
 fn arop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (from, to) = bounds(args)?;
@@ -53,6 +54,7 @@ fn arop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         (_, 5) => {}
         _ => return Err(ctx.arity_error()),
     }
+
     let budget = budget(ctx, args);
     read(ctx, args, |array, reply| {
         let elements = array.into_iter().flat_map(|array| array.between(from, to));
@@ -60,7 +62,7 @@ fn arop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         match operation {
             Operation::Used => reply.count(texts.count()),
             Operation::Match => {
-                reply.count(texts.filter(|it| it.as_bytes() == args.get(5)).count())
+                reply.count(texts.filter(|text| text.as_bytes() == args.get(5)).count())
             }
             Operation::Bits(combine) => {
                 match reduce(texts, &budget, LongDouble::truncated, combine)? {
@@ -69,16 +71,22 @@ fn arop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
                 }
             }
             Operation::Extreme(order) => {
-                let better =
-                    |best, it: LongDouble| if it.compare(best) == order { it } else { best };
+                let better = |best, number: LongDouble| {
+                    if number.compare(best) == order {
+                        number
+                    } else {
+                        best
+                    }
+                };
                 let best = reduce(texts, &budget, Some, better)?;
                 reply.bulk_or_null(best.map(LongDouble::general));
             }
             Operation::Sum => {
                 // `None` stands for NaN.
-                let add = |sum: Option<LongDouble>, it: Option<LongDouble>| sum?.sum(it?);
-                let sum = reduce(texts, &budget, |it| Some(Some(it)), add)?;
-                reply.bulk_or_null(sum.map(|it| it.map_or("nan".to_owned(), LongDouble::general)));
+                let add = |sum: Option<LongDouble>, number: Option<LongDouble>| sum?.sum(number?);
+                let sum = reduce(texts, &budget, |number| Some(Some(number)), add)?;
+                reply
+                    .bulk_or_null(sum.map(|sum| sum.map_or("nan".to_owned(), LongDouble::general)));
             }
         }
         Ok(())
@@ -97,6 +105,7 @@ fn reduce<'a, T>(
         if may_be_long_number(text.as_bytes()) {
             budget.spend(LONG_NUMBER_STEPS)?;
         }
+
         // Redis computes with the double if it keeps one, and its replies show that.
         let number = match as_double(text.as_bytes()) {
             Some(double) => LongDouble::of_double(double),
@@ -118,7 +127,9 @@ fn may_be_long_number(text: &[u8]) -> bool {
     let exponent = text
         .rsplit(is_marker)
         .next()
-        .filter(|it| it.len() < text.len());
-    let digits = exponent.map_or(0, |it| it.iter().filter(|it| it.is_ascii_digit()).count());
-    (text.len() > 300 || digits > 3) && text.iter().all(|it| b"0123456789.+-eE".contains(it))
+        .filter(|exponent| exponent.len() < text.len());
+    let digits = exponent.map_or(0, |exponent| {
+        exponent.iter().filter(|byte| byte.is_ascii_digit()).count()
+    });
+    (text.len() > 300 || digits > 3) && text.iter().all(|byte| b"0123456789.+-eE".contains(byte))
 }

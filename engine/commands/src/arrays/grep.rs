@@ -50,6 +50,8 @@ struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
+    /// Reads the predicates and options of ARGREP, which follow the range. It needs one predicate
+    /// at least.
     fn parse(args: &Args<'a>) -> Result<Self, CmdError> {
         let mut request = Self {
             predicates: Vec::new(),
@@ -58,18 +60,20 @@ impl<'a> Request<'a> {
             with_values: false,
             fold: CaseFold::Sensitive,
         };
+
         let mut options = Options::from(args, 4);
-        while let Some(word) = options.next() {
-            match choice(word, KEYWORDS) {
+        while let Some(arg) = options.next() {
+            match choice(arg, KEYWORDS) {
                 Some(keyword) => request.add(keyword, options.value()?)?,
-                None if is(word, "and") => request.needs_all = true,
-                None if is(word, "or") => request.needs_all = false,
-                None if is(word, "limit") => request.limit = limit(options.value()?)?,
-                None if is(word, "withvalues") => request.with_values = true,
-                None if is(word, "nocase") => request.fold = CaseFold::Insensitive,
+                None if is(arg, "and") => request.needs_all = true,
+                None if is(arg, "or") => request.needs_all = false,
+                None if is(arg, "limit") => request.limit = limit(options.value()?)?,
+                None if is(arg, "withvalues") => request.with_values = true,
+                None if is(arg, "nocase") => request.fold = CaseFold::Insensitive,
                 None => return Err(CmdError::Syntax),
             }
         }
+
         if request.predicates.is_empty() {
             return Err(CmdError::Syntax);
         }
@@ -106,6 +110,7 @@ struct Filter<'a> {
 }
 
 impl<'a> Filter<'a> {
+    /// Compiles the predicates of `request`.
     fn new(request: &Request<'a>, budget: &Budget) -> Result<Self, CmdError> {
         let fold = request.fold;
         let compile = |&(keyword, pattern): &(Keyword, &'a [u8])| {
@@ -121,6 +126,7 @@ impl<'a> Filter<'a> {
                 (Keyword::Re, _) => Predicate::Re(Box::new(Regex::new(pattern, fold, budget)?)),
             })
         };
+
         let predicates: Result<_, CmdError> = request.predicates.iter().map(compile).collect();
         Ok(Self {
             predicates: predicates?,
@@ -130,6 +136,7 @@ impl<'a> Filter<'a> {
         })
     }
 
+    /// Whether `text` satisfies all predicates (AND), or one of them (OR).
     fn accepts(&mut self, text: &[u8], budget: &Budget) -> Result<bool, OverBudget> {
         let folds = self.fold == CaseFold::Insensitive;
         for predicate in &mut self.predicates {
@@ -148,6 +155,8 @@ impl<'a> Filter<'a> {
                 Predicate::Glob(pattern) => glob::matches_within(pattern, text, self.fold, budget)?,
                 Predicate::Re(regex) => regex.is_match(text, budget)?,
             };
+
+            // The first false predicate decides an AND, and the first true one decides an OR.
             if is_true != self.needs_all {
                 return Ok(is_true);
             }
@@ -165,18 +174,21 @@ fn bound(arg: &[u8]) -> Result<Option<u64>, CmdError> {
     }
 }
 
+/// `ARGREP key start end predicate [predicate ...] [option ...]`.
 /// Replies: the indexes; with WITHVALUES pairs of index and element.
 fn argrep(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let bounds = [bound(args.get(2))?, bound(args.get(3))?];
     let request = Request::parse(args)?;
     let budget = budget(ctx, args);
     let mut filter = Filter::new(&request, &budget)?;
+
     read(ctx, args, |array, reply| {
         let last = array.map_or(0, Array::end).saturating_sub(1);
         let [from, to] = bounds.map(|bound| bound.unwrap_or(last));
+
         // The budget may end at any element, so the reply is written afterwards.
         let mut found = Vec::new();
-        for (index, text) in array.into_iter().flat_map(|it| it.between(from, to)) {
+        for (index, text) in array.into_iter().flat_map(|array| array.between(from, to)) {
             if filter.accepts(text.as_bytes(), &budget)? {
                 budget.hold(2 * size_of::<u64>() as u64)?;
                 found.push(index);
@@ -185,10 +197,11 @@ fn argrep(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
                 break;
             }
         }
+
         reply.array(found.len());
         for index in found {
             if request.with_values
-                && let Some(text) = array.and_then(|it| it.get(index))
+                && let Some(text) = array.and_then(|array| array.get(index))
             {
                 reply_pair(reply, index, text.as_bytes());
             } else {

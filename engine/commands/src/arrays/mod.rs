@@ -71,15 +71,17 @@ fn unsigned(arg: &[u8]) -> Option<u64> {
     parse_u64(arg).or_else(|| unsigned_as_in_c(arg))
 }
 
-/// Parses what only `strtoull` takes for a number. Redis accepts that, and sends it to its replicas.
+/// Parses the forms of a number that only `strtoull` accepts. Redis accepts them, and sends them to
+/// its replicas.
 #[cold]
 fn unsigned_as_in_c(arg: &[u8]) -> Option<u64> {
     let text = after_space(arg.split(|byte| *byte == 0).next()?);
     let parse = |digits| str::from_utf8(digits).ok()?.parse::<u64>().ok();
     match text {
         [b'-', b'+', ..] => None,
-        // Redis looks for a minus sign only in the first byte. Behind a space, `strtoull` wraps the number around.
-        [b'-', digits @ ..] if arg.starts_with(b"-") => parse(digits).filter(|it| *it == 0),
+        // Redis looks for a minus sign only in the first byte. After a space, `strtoull` wraps the
+        // number around.
+        [b'-', digits @ ..] if arg.starts_with(b"-") => parse(digits).filter(|number| *number == 0),
         [b'-', digits @ ..] => parse(digits).map(u64::wrapping_neg),
         digits => parse(digits),
     }

@@ -52,7 +52,7 @@ pub(crate) const SPECS: &[Spec] = &[
     .keys(KEY)
     .doc("key", "Returns the highest index of an array, plus 1."),
     row("arcount", 2, FAST_READ, |ctx, args| {
-        number(ctx, args, |it| it.count() as u64)
+        number(ctx, args, |array| array.count() as u64)
     })
     .keys(KEY)
     .doc("key", "Returns the number of elements of an array."),
@@ -107,19 +107,21 @@ fn argetrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
+/// `ARSCAN key start end [LIMIT count]`. Replies: pairs of index and element, without the holes.
 fn arscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (from, to) = bounds(args)?;
-    let most = match args.len() {
+    let count_max = match args.len() {
         4 => usize::MAX,
         6 if is(args.get(4), "limit") => limit(args.get(5))?,
         6 => return Err(CmdError::Syntax),
         _ => return Err(ctx.arity_error()),
     };
+
     read(ctx, args, |array, reply| {
         let start = reply.position();
         let mut count = 0;
         if let Some(array) = array {
-            for (index, text) in array.between(from, to).take(most) {
+            for (index, text) in array.between(from, to).take(count_max) {
                 reply_pair(reply, index, text.as_bytes());
                 count += 1;
             }
@@ -129,22 +131,26 @@ fn arscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// Replies: what is at the indexes before the cursor, holes too, but no more indexes than the array has elements.
+/// `ARLASTITEMS key count [REV]`. Replies: the elements at the indexes before the cursor, holes
+/// included, but no more of them than the array has elements.
 fn arlastitems(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let wanted = parse_i64(args.get(2)).ok_or("ERR invalid COUNT")?;
     let Ok(wanted @ 1..) = usize::try_from(wanted) else {
         ctx.reply.array(0);
         return Ok(());
     };
+
     let is_newest_first = match args.len() {
         3 => false,
         4 if is(args.get(3), "rev") => true,
         4 => return Err(CmdError::Syntax),
         _ => return Err(ctx.arity_error()),
     };
+
     read(ctx, args, |array, reply| {
         let count = array.map_or(0, Array::count).min(wanted);
         let (newest, end) = array.map_or((0, 0), |array| (array.newest(), array.end()));
+
         reply.array(count);
         for step in 0..count {
             let age = if is_newest_first {
@@ -181,12 +187,14 @@ fn arnext(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
+/// `ARINFO key [FULL]`. Replies: a map of the array's sizes; with FULL also those of its slices.
 fn arinfo(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let is_full = match args.len() {
         2 => false,
         3 if is(args.get(2), "full") => true,
         _ => return Err(CmdError::Syntax),
     };
+
     read(ctx, args, |array, reply| {
         let array = array.ok_or(CmdError::NoSuchKey)?;
         let directory = array.directory_size();
@@ -199,6 +207,7 @@ fn arinfo(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         );
         reply.field("slices").count(directory.slices);
         reply.field("directory-size").count(directory.capacity);
+
         // One chunk is a flat directory.
         let chunks = if directory.chunks > 1 {
             directory.chunks
@@ -207,9 +216,10 @@ fn arinfo(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         };
         reply.field("super-dir-entries").count(chunks);
         reply.field("slice-size").unsigned(array.slice_size());
+
         if is_full {
             let SliceForms { dense, sparse } = array.slice_forms();
-            let mean = |sum: f64, of: SliceCounts| sum / of.slices.max(1) as f64;
+            let mean = |sum: f64, counts: SliceCounts| sum / counts.slices.max(1) as f64;
             reply.field("dense-slices").count(dense.slices);
             reply.field("sparse-slices").count(sparse.slices);
             reply

@@ -84,6 +84,7 @@ fn write(
     let key = ctx.key(args.get(1));
     let limits = Limits::of(&ctx.config.encodings);
     let db = ctx.keyspace.db(ctx.db);
+
     let (mut entry, stored) = match db.entry(&key) {
         Lookup::Occupied(entry) => (entry, Stored::Replaced),
         Lookup::Vacant(vacant) => {
@@ -94,6 +95,7 @@ fn write(
             )
         }
     };
+
     let number = fill(array_mut(&mut entry)?, limits)?;
     db.changed(key.bytes);
     notify_write(ctx, &key, stored, EventClasses::ARRAY, event);
@@ -195,11 +197,13 @@ fn remove(
         ctx.reply.integer(0);
         return Ok(());
     };
+
     let array = array_mut(&mut entry)?;
     let count = array.count();
     remove(array, limits);
     let removed = count - array.count();
-    finish_removal(ctx, &key, (EventClasses::ARRAY, event), removed, count);
+
+    finish_removal(ctx, &key, EventClasses::ARRAY, event, removed, count);
     ctx.reply.count(removed);
     Ok(())
 }

@@ -76,7 +76,7 @@ fn read_fields(
     })
 }
 
-/// Runs operations of which at least one writes.
+/// Runs the operations of a BITFIELD of which at least one writes. A missing key is created.
 fn write_fields(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
@@ -85,6 +85,7 @@ fn write_fields(
 ) -> Outcome {
     let key = ctx.key(args.get(1));
     afford_length(ctx, &key, extent.written_bytes)?;
+
     let db = ctx.keyspace.db(ctx.db);
     let is_written = if let Some(mut entry) = db.edit(&key) {
         let is_longer = extent.written_bytes > text_of(entry.as_ref())?.as_bytes().len();
@@ -104,6 +105,7 @@ fn write_fields(
         let entry = entry.as_mut().expect("the key was just created");
         run(entry, operations, extent, true, &mut ctx.reply)?
     };
+
     if is_written {
         ctx.notify(EventClasses::STRING, "setbit", key.bytes);
     }
@@ -124,12 +126,15 @@ fn run(
         operations.visit(|operation| {
             let old = operation.field.load(bytes);
             let Some(new) = operation.result(old) else {
-                return reply.null();
+                reply.null();
+                return;
             };
+
             if operation.action != Action::Get {
                 operation.field.store(bytes, new);
                 is_written |= has_grown || new != old;
             }
+            // SET replies with the old value, and INCRBY with the new one.
             let is_set = matches!(operation.action, Action::Set(_));
             reply.integer(if is_set { old } else { new });
         })
@@ -184,8 +189,9 @@ impl<'a> Operations<'a> {
                 overflow = mode.ok_or("ERR Invalid OVERFLOW type specified")?;
                 continue;
             }
-            let needed = choice(arg, &[("get", 2), ("set", 3), ("incrby", 3)]);
-            if needed.is_none_or(|needed| options.left() < needed) {
+
+            let arg_count = choice(arg, &[("get", 2), ("set", 3), ("incrby", 3)]);
+            if arg_count.is_none_or(|arg_count| options.left() < arg_count) {
                 return Err(CmdError::Syntax);
             }
             let field = Field::read(options, self.limit)?;
@@ -194,6 +200,7 @@ impl<'a> Operations<'a> {
                 _ if is(arg, "set") => Action::Set(options.integer()?),
                 _ => Action::Increase(options.integer()?),
             };
+
             visit(Operation {
                 field,
                 action,
@@ -253,6 +260,7 @@ impl Operation {
             Action::Set(value) => i128::from(value),
             Action::Increase(by) => i128::from(old) + i128::from(by),
         };
+
         let (least, greatest) = self.field.bounds();
         let nearest = wanted.clamp(least.into(), greatest.into());
         match self.overflow {
@@ -293,10 +301,12 @@ impl Field {
         let bits = bits.ok_or(
             "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.",
         )?;
+
         let offset = match options.value()? {
             [b'#', index @ ..] => bit_offset(limit, index, bits)?,
             arg => bit_offset(limit, arg, 1)?,
         };
+
         Ok(Self {
             offset,
             bits,

@@ -42,6 +42,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .doc("key offset", "Returns one bit of the string at a key."),
 ];
 
+/// `SETBIT key offset value`.
 /// Replies: the old bit. Effects: the string grows up to this bit; notifies `setbit` if it has changed.
 fn setbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let limit = LengthLimit::of(ctx);
@@ -51,23 +52,26 @@ fn setbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         b"1" => true,
         _ => return refuse("ERR bit is not an integer or out of range"),
     };
-    let at = offset / 8;
+
+    let byte_index = offset / 8;
     let mask = 0x80_u8 >> (offset % 8);
     let new = if bit { mask } else { 0 };
     let key = ctx.key(args.get(1));
-    afford_length(ctx, &key, at + 1)?;
+    afford_length(ctx, &key, byte_index + 1)?;
+
     let db = ctx.keyspace.db(ctx.db);
     let (old, stored) = match db.edit(&key) {
         Some(mut entry) => {
-            let is_longer = at >= text_of(entry.as_ref())?.as_bytes().len();
+            let is_longer = byte_index >= text_of(entry.as_ref())?.as_bytes().len();
             if is_longer {
-                check_growth(limit, at + 1)?;
+                check_growth(limit, byte_index + 1)?;
             }
-            let old = edit(&mut entry, at + 1, |bytes| {
-                let old = bytes[at] & mask != 0;
-                bytes[at] = (bytes[at] & !mask) | new;
+            let old = edit(&mut entry, byte_index + 1, |bytes| {
+                let old = bytes[byte_index] & mask != 0;
+                bytes[byte_index] = (bytes[byte_index] & !mask) | new;
                 old
             });
+
             if old == bit && !is_longer {
                 ctx.reply.integer(i64::from(old));
                 return Ok(());
@@ -76,10 +80,11 @@ fn setbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             (old, Stored::Replaced)
         }
         None => {
-            check_growth(limit, at + 1)?;
-            (false, create_padded(ctx, &key, at, &[new]))
+            check_growth(limit, byte_index + 1)?;
+            (false, create_padded(ctx, &key, byte_index, &[new]))
         }
     };
+
     notify_write(ctx, &key, stored, EventClasses::STRING, "setbit");
     ctx.reply.integer(i64::from(old));
     Ok(())

@@ -106,11 +106,13 @@ enum Combined {
     Long(Vec<u8>),
 }
 
+/// `BITOP operator destkey key [key ...]`.
 /// Replies: the length of the result, which is that of the longest source. Shorter sources are padded with zeros.
 /// Effects: an empty result removes the destination. Notifies `set` or `del`.
 fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let operator = Operator::read(args)?;
     ctx.afford_each_key(args, args.iter_from(3))?;
+
     let mut short = [0; INLINE_BYTES_MAX];
     let combined = combine_all(ctx, args, operator, &mut short);
     // A request that waits runs again, and would notify its misses twice.
@@ -118,11 +120,14 @@ fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Err(CmdError::Waits);
     }
     notify_key_misses(ctx, args);
+
+    // Exactly one of the two has the result, unless that is empty.
     let (result, long) = match combined? {
         Combined::Long(bytes) => (&[][..], bytes),
         Combined::Short(len) => (&short[..len], Vec::new()),
     };
     let len = result.len().max(long.len());
+
     let target = ctx.key(args.get(2));
     if len == 0 {
         remove_if_exists(ctx, &target);
@@ -132,6 +137,7 @@ fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.integer(0);
         return Ok(());
     }
+
     // If expired keys are not being deleted, propagate the result: the replicas would still use those keys as
     // sources.
     let sends_result = long.is_empty() || ctx.keyspace.keeps_expired;
@@ -139,6 +145,7 @@ fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let result = if long.is_empty() { result } else { &long };
         ctx.propagate_as(&[b"SET", target.bytes, result]);
     }
+
     let body = if long.is_empty() {
         NewBody::Bytes(result)
     } else {
@@ -157,12 +164,14 @@ fn propagate_with_old_operators(ctx: &mut Ctx<'_>, operator: Operator, args: &Ar
     let target = args.get(2);
     let first = args.get(3);
     if operator == Operator::One {
+        // With at most two sources, "set in exactly one" is the same as XOR.
         let is_xor = args.len() <= 5;
         if is_xor {
             propagate_bitop(ctx, b"XOR", target, args.iter_from(3));
         }
         return is_xor;
     }
+
     // With A as the first source and B as the union of the others: A without B is A XOR (A AND B), and B without A is
     // A XOR (A OR B).
     if target == first {
@@ -205,12 +214,14 @@ fn combine_all(
         Some(entry) => text_of(entry),
     };
     let sources: Vec<_> = args.iter_from(3).map(source).collect::<Result<_, _>>()?;
+
     let lens = sources.iter().map(|source| source.as_bytes().len());
     let len = lens.max().unwrap_or(0);
     if len <= INLINE_BYTES_MAX {
         combine(operator, &sources, 0, &mut short[..len]);
         return Ok(Combined::Short(len));
     }
+
     let strings = sources.iter().map(StringRef::to_bytes).collect();
     let steps = Combination {
         operator,
@@ -262,13 +273,14 @@ fn notify_key_misses(ctx: &mut Ctx<'_>, args: &Args<'_>) {
     }
 }
 
-/// Computes the part of the result that begins at byte `at`.
-fn combine<S: AsRef<[u8]>>(operator: Operator, sources: &[S], at: usize, out: &mut [u8]) {
+/// Computes the part of the result that begins at byte `offset`.
+fn combine<S: AsRef<[u8]>>(operator: Operator, sources: &[S], offset: usize, out: &mut [u8]) {
     let len = out.len();
-    let part = |source| part_of(source, at, len);
+    let part = |source| part_of(source, offset, len);
     let Some((first, others)) = sources.split_first() else {
         return;
     };
+
     match operator {
         Operator::And => {
             load(out, part(first));
@@ -291,6 +303,7 @@ fn combine<S: AsRef<[u8]>>(operator: Operator, sources: &[S], at: usize, out: &m
         }
         Operator::One => {
             load(out, part(first));
+            // `out` has the bits that were seen once so far, and `repeated` those seen more often.
             let mut repeated = [0; BLOCK_BYTES];
             for other in others {
                 let pairs = out.iter_mut().zip(&mut repeated);

@@ -33,6 +33,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .history(&[("7.0.0", "`BYTE` and `BIT`.")]),
 ];
 
+/// `BITCOUNT key [start [end [BYTE | BIT]]]`.
 /// Replies: 0 for a missing key. As in Valkey, `end` is optional.
 fn bitcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 5 {
@@ -42,6 +43,7 @@ fn bitcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let end = args.try_get(3).map_or(Ok(-1), integer)?;
     let unit = unit_bits(args, 4)?;
 
+    // A long range is counted afterwards, in steps, when the value is no longer borrowed.
     let mut long = None;
     let found = |entry: Entry<'_>, reply: &mut Reply<'_>| {
         let text = text_of(entry)?;
@@ -59,6 +61,7 @@ fn bitcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Ok(())
     };
     read(ctx, args, |reply| reply.integer(0), found)?;
+
     if let Some((text, count)) = long {
         let done = ctx.compute(args, 1..2, vec![text], count)?;
         ctx.reply.count(done.ones);
@@ -87,6 +90,7 @@ impl Steps for Count {
     }
 }
 
+/// `BITPOS key bit [start [end [BYTE | BIT]]]`.
 /// Replies: the position of the bit, or -1. Without `end`, the string counts as padded with zeros, so a 0 is always
 /// found, unless `start` is after the end of the string. A missing key has a 0 at position 0, whatever the range is.
 fn bitpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -108,27 +112,29 @@ fn bitpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let text = text_of(entry)?;
         let len = text.as_bytes().len();
         let mut bits = bit_range(start, end, unit, len);
-        let has_zeros_behind = !is_set && args.len() < 5 && !bits.is_empty();
-        let behind = has_zeros_behind.then_some(len * 8);
+        let is_padded = !is_set && args.len() < 5 && !bits.is_empty();
+        let first_padding_bit = is_padded.then_some(len * 8);
+
         // Search the first part at once: most searches find their bit there, even in a long string.
         let first = take_part(&mut bits, AT_ONCE_BYTES);
         let found = bits::find(text.as_bytes(), is_set, first);
         if found.is_some() || bits.is_empty() {
-            reply_position(reply, found.or(behind));
+            reply_position(reply, found.or(first_padding_bit));
         } else {
             let search = Search {
                 is_set,
                 bits,
                 found,
             };
-            long = Some((text.to_bytes(), search, behind));
+            long = Some((text.to_bytes(), search, first_padding_bit));
         }
         Ok(())
     };
     read(ctx, args, |reply| reply.integer(missing), found)?;
-    if let Some((text, search, behind)) = long {
+
+    if let Some((text, search, first_padding_bit)) = long {
         let done = ctx.compute(args, 1..2, vec![text], search)?;
-        reply_position(&mut ctx.reply, done.found.or(behind));
+        reply_position(&mut ctx.reply, done.found.or(first_padding_bit));
     }
     Ok(())
 }

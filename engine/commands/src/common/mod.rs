@@ -25,6 +25,7 @@ pub(crate) fn propagate_zadd(
     if !ctx.propagation.is_recording() {
         return;
     }
+
     let scores: Vec<DoubleText> = members
         .iter()
         .map(|(_, score)| DoubleText::of(*score))
@@ -110,15 +111,17 @@ pub(crate) fn multi_pop<E: PopEnd>(ctx: &mut Ctx<'_>, args: &Args<'_>, blocks: b
     let keys = first..first.saturating_add(key_count(args, first - 1)?);
     let mut options = Options::from(args, keys.end);
     let end = E::named(options.value()?)?;
-    let most = if options.take("count") {
+    let count_max = if options.take("count") {
         pop_count(options.value()?)?
     } else {
         1
     };
     options.end()?;
+
     let deadline = blocks
         .then(|| wait_deadline(ctx, args.get(1)))
         .transpose()?;
+
     let Some((key, len)) = first_existing::<E>(ctx, args, keys.clone())? else {
         let wake = WakeOn::Value(E::KIND);
         match deadline {
@@ -127,12 +130,14 @@ pub(crate) fn multi_pop<E: PopEnd>(ctx: &mut Ctx<'_>, args: &Args<'_>, blocks: b
         }
         return Ok(());
     };
-    let count = len.min(most);
+
+    let count = len.min(count_max);
     debug_assert!(count > 0, "a collection that exists has an element to pop");
     ctx.reply.array(2);
     ctx.reply.bulk(key.bytes);
     ctx.reply.array(count);
     end.pop(ctx, &key, count, true);
+
     let count = Digits::of_u64(count as u64);
     ctx.propagate_as(&[end.pop_event().as_bytes(), key.bytes, count.as_bytes()]);
     Ok(())

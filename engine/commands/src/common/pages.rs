@@ -126,7 +126,7 @@ pub(crate) fn frozen(table: &Table) -> FrozenElements {
 /// SPOP, SRANDMEMBER and similar commands. For a small count, the handler draws first and then asks for the pages.
 pub(crate) fn drawn(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
     let count = args.try_get(2).map_or(Some(1), parse_i64);
-    let count = count.map(|it| usize::try_from(it.unsigned_abs()).unwrap_or(usize::MAX));
+    let count = count.map(|count| usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX));
     if matches!(value, Value::Hash(_) | Value::Set(_) | Value::Zset(_))
         && count.is_some_and(|count| !Draw::suits(value, count))
     {

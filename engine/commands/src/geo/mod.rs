@@ -69,6 +69,7 @@ pub(crate) const SPECS: &[Spec] = &[
         ),
 ];
 
+/// `GEOADD key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]`.
 /// Replies: how many members are new; with CH how many are new or were moved.
 /// Effects: propagated as ZADD, so that rounding on other machines does not matter.
 fn geoadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -85,16 +86,19 @@ fn geoadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         *option = true;
         first += 1;
     }
+
     let count = args.len() - first;
     let is_contradiction = add_options.only_new && add_options.only_existing;
     if count == 0 || !count.is_multiple_of(3) || is_contradiction {
         return Err(CmdError::Syntax);
     }
+
     let mut points = Vec::with_capacity(count / 3);
-    for at in (first..args.len()).step_by(3) {
-        let point = point_at(args.get(at), args.get(at + 1))?;
-        points.push((args.get(at + 2), point.score()));
+    for index in (first..args.len()).step_by(3) {
+        let point = point_at(args.get(index), args.get(index + 1))?;
+        points.push((args.get(index + 2), point.score()));
     }
+
     let key = ctx.key(args.get(1));
     let tally = add_members(ctx, &key, points.len(), |index| points[index], add_options)?;
     if tally.added + tally.changed > 0 {
@@ -102,6 +106,7 @@ fn geoadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let condition = add_options.only_new.then_some("NX").or(only_existing);
         propagate_zadd(ctx, key.bytes, condition, &points);
     }
+
     ctx.reply.count(if counts_changed {
         tally.added + tally.changed
     } else {
@@ -128,6 +133,7 @@ fn reply_each(
         reply.array(members);
         (0..members).for_each(|_| missing.write(reply));
     };
+
     read(ctx, args, all_missing, |entry, reply| {
         let zset = zset_of(entry)?;
         reply.array(members);
@@ -190,12 +196,15 @@ fn reply_distance(reply: &mut Reply<'_>, distance: f64) {
     /// Up to this value, an `f64` holds every whole number exactly.
     const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
     debug_assert!(distance >= 0.0, "a distance of {distance}");
+
     let units = distance * DECIMALS as f64;
     // The product has a rounding error, so a fraction near 0.5 could be rounded the wrong way.
-    let is_clear = (units.fract() - 0.5).abs() > 0.001;
-    if !is_clear || units >= EXACT_MAX {
-        return reply.bulk(format!("{distance:.4}").as_bytes());
+    let rounds_safely = (units.fract() - 0.5).abs() > 0.001;
+    if !rounds_safely || units >= EXACT_MAX {
+        reply.bulk(format!("{distance:.4}").as_bytes());
+        return;
     }
+
     #[expect(
         clippy::cast_possible_truncation,
         reason = "a whole number within the limit"
@@ -204,9 +213,11 @@ fn reply_distance(reply: &mut Reply<'_>, distance: f64) {
     let whole = units / DECIMALS;
     let decimals = units % DECIMALS;
     let whole = Digits::of(whole);
+    // Adding `DECIMALS` keeps the leading zeros. Its digit 1 is cut off below.
     let decimals = Digits::of(DECIMALS + decimals);
     let whole = whole.as_bytes();
     let decimals = &decimals.as_bytes()[1..];
+
     let mut text = [b'.'; 24];
     text[..whole.len()].copy_from_slice(whole);
     let len = whole.len() + 1 + decimals.len();

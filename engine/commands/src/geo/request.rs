@@ -107,6 +107,8 @@ impl<'a> AreaQuery<'a> {
         if form == Form::SearchStore {
             reader.store_at(args.get(1), false);
         }
+
+        // The GEORADIUS commands have their center and radius at fixed positions.
         match form {
             Form::Search | Form::SearchStore => {}
             Form::Radius | Form::RadiusReadOnly => {
@@ -121,6 +123,7 @@ impl<'a> AreaQuery<'a> {
                 }
             }
         }
+
         while let Some(arg) = reader.options.next() {
             if !reader.read_option(arg)? && !reader.read_area(arg)? {
                 return Err(CmdError::Syntax);
@@ -168,7 +171,11 @@ impl<'a> Reader<'a, '_> {
             _ if is(arg, "desc") => query.order = Some(Order::FarthestFirst),
             _ if is(arg, "count") => {
                 let count = usize::try_from(self.options.integer()?).ok();
-                query.count = Some(count.filter(|it| *it > 0).ok_or("ERR COUNT must be > 0")?);
+                query.count = Some(
+                    count
+                        .filter(|count| *count > 0)
+                        .ok_or("ERR COUNT must be > 0")?,
+                );
             }
             _ if (is(arg, "store") || is(arg, "storedist")) && self.form.has_store() => {
                 let key = self.options.value()?;
@@ -193,6 +200,7 @@ impl<'a> Reader<'a, '_> {
         let left = self.options.left();
         let origin = self.origin;
         let outline = self.outline.as_ref();
+
         // An option may be repeated, but not be mixed with another option of its kind. A polygon has no center.
         let is_polygon = matches!(outline, Some(Outline::Polygon(_)));
         let allows_member = !is_polygon && !matches!(origin, Some(Origin::Place(_)));
@@ -200,6 +208,7 @@ impl<'a> Reader<'a, '_> {
         let allows_circle = matches!(outline, None | Some(Outline::Circle(_)));
         let allows_box = matches!(outline, None | Some(Outline::Rectangle(..)));
         let allows_polygon = origin.is_none() && (outline.is_none() || is_polygon);
+
         match arg {
             _ if !self.form.is_search() => return Ok(false),
             _ if is(arg, "frommember") && left >= 1 && allows_member => self.read_member()?,
@@ -290,6 +299,7 @@ impl<'a> Reader<'a, '_> {
                 }
             }));
         }
+
         let missing = |text| Err(CmdError::quoting(text, args.get(0), ""));
         let center = match self.origin {
             Some(Origin::Place(point) | Origin::Member(Some(point))) => Some(point),
@@ -301,6 +311,7 @@ impl<'a> Reader<'a, '_> {
                 );
             }
         };
+
         query.shape = match self.outline {
             Some(Outline::Circle(radius)) => center.map(|center| Shape::circle(center, radius)),
             Some(Outline::Rectangle(width, height)) => {
@@ -309,6 +320,7 @@ impl<'a> Reader<'a, '_> {
             Some(Outline::Polygon(corners)) => Some(Shape::polygon(corners)),
             None => return missing("ERR exactly one of BYRADIUS and BYBOX can be specified for "),
         };
+
         if query.is_any && query.count.is_none() {
             return refuse("ERR the ANY argument requires COUNT argument");
         }

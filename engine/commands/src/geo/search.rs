@@ -128,10 +128,13 @@ fn search(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
     let zset = ctx.keyspace.peek_db(ctx.db).read(&source);
     let zset = zset.map(zset_of).transpose()?;
     let request = AreaQuery::read(args, form, zset)?;
+
     let hits = match (zset, &request.shape) {
         (Some(zset), Some(shape)) => find(zset, shape, &request, &ctx.budget(args))?,
         _ => Vec::new(),
     };
+
+    // The hits borrow the keyspace, so the result is built first, and stored afterwards.
     let result = match request.target {
         None => {
             reply_hits(&mut ctx.reply, &hits, &request);
@@ -143,6 +146,7 @@ fn search(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
                 // date line.
                 propagate(ctx.propagation, target, &hits, request.unit);
             }
+
             let mut result = Zset::new(ctx.keyspace.hasher().clone());
             for hit in &hits {
                 let score = hit.score_in(target, request.unit);
@@ -151,6 +155,7 @@ fn search(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
             Some((ctx.key(target.key), result))
         }
     };
+
     if let Some((target, result)) = result {
         let event = match form {
             Form::SearchStore => "geosearchstore",
@@ -190,14 +195,18 @@ fn find<'z>(
     request: &AreaQuery<'_>,
     budget: &Budget,
 ) -> Result<Vec<Hit<'z>>, OverBudget> {
-    let wanted = request.count.filter(|_| request.is_any);
-    let wanted = wanted.unwrap_or(usize::MAX);
+    // With ANY, the search ends as soon as it has COUNT hits.
+    let wanted = match request.count {
+        Some(count) if request.is_any => count,
+        _ => usize::MAX,
+    };
     let mut hits = Vec::new();
     let steps = shape.test_steps();
     budget.add_input(zset.len() as u64 * ELEMENT_BYTES);
-    let mut paid = Ok(());
+    let mut within_budget = Ok(());
+
     for area in shape.areas() {
-        let mut look = |scores: RangeInclusive<f64>| {
+        let mut visit_scores = |scores: RangeInclusive<f64>| {
             zset.visit_from(*scores.start(), |member, score| {
                 if score > *scores.end() || hits.len() >= wanted {
                     return false;
@@ -205,8 +214,8 @@ fn find<'z>(
                 if !area.has(score) {
                     return true;
                 }
-                paid = paid.and_then(|()| budget.spend(steps));
-                if paid.is_ok() && shape.has(Point::of_score(score)) {
+                within_budget = within_budget.and_then(|()| budget.spend(steps));
+                if within_budget.is_ok() && shape.has(Point::of_score(score)) {
                     hits.push(Hit {
                         member,
                         score,
@@ -214,16 +223,18 @@ fn find<'z>(
                         index: hits.len(),
                     });
                 }
-                paid.is_ok()
+                within_budget.is_ok()
             });
         };
         if zset.len() <= FEW_MEMBERS {
-            look(Area::all_scores());
+            visit_scores(Area::all_scores());
         } else {
-            area.score_ranges().for_each(look);
+            area.score_ranges().for_each(visit_scores);
         }
     }
-    paid?;
+    within_budget?;
+
+    // COUNT without ANY means the nearest hits, even if no order is given.
     let wants_nearest = request.count.is_some() && !request.is_any;
     let order = request
         .order
@@ -234,6 +245,7 @@ fn find<'z>(
             hit.meters = shape.distance(Point::of_score(hit.score));
         }
     }
+
     if let Some(order) = order {
         sort(&mut hits, order, request.count);
     }
@@ -261,6 +273,7 @@ fn sort(hits: &mut Vec<Hit<'_>>, order: Order, limit: Option<usize>) {
     hits.sort_unstable_by(compare);
 }
 
+/// Writes the hits: only their names, or for each an array with the requested details.
 fn reply_hits(reply: &mut Reply<'_>, hits: &[Hit<'_>], request: &AreaQuery<'_>) {
     let Details {
         distance,
@@ -268,6 +281,7 @@ fn reply_hits(reply: &mut Reply<'_>, hits: &[Hit<'_>], request: &AreaQuery<'_>) 
         position,
     } = request.details;
     let details = usize::from(distance) + usize::from(hash) + usize::from(position);
+
     reply.array(hits.len());
     for hit in hits {
         if details > 0 {

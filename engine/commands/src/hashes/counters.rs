@@ -45,12 +45,14 @@ fn field_of<'c>(
 fn store_number(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
-    (field, text): (&[u8], &[u8]),
+    field: &[u8],
+    text: &[u8],
     event: &'static str,
 ) -> Result<(), CmdError> {
     let entry = ctx.keyspace.peek_db(ctx.db).peek(key);
     let entry = entry.filter(|entry| is_expiring_tag(entry.tag()));
     let expire_time = entry.and_then(|entry| expire_time_of(entry, field));
+
     if expire_time.flatten().is_none() {
         set_fields(ctx, key, [field, text].into_iter(), event)?;
     } else {
@@ -62,6 +64,7 @@ fn store_number(
         db.changed(key.bytes);
         notify(ctx, key, FIELDS, event, [field].into_iter());
     }
+
     debug_assert!(
         has_value(ctx, key, field, text),
         "the reply is not the number that the field has now"
@@ -88,17 +91,18 @@ fn hincrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let sum = old.checked_add(by).ok_or(CmdError::Overflow)?;
     let digits = Digits::of(sum);
-    store_number(ctx, &key, (field, digits.as_bytes()), "hincrby")?;
+    store_number(ctx, &key, field, digits.as_bytes(), "hincrby")?;
     ctx.reply.integer(sum);
     Ok(())
 }
 
-/// Replies: the sum, as it is stored.
+/// `HINCRBYFLOAT key field increment`. Replies: the sum, as it is stored.
 fn hincrbyfloat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let by = LongDouble::parse(args.get(3)).ok_or(CmdError::NotFloat)?;
     if LongDouble::ZERO.plus(by).is_none() {
         return refuse("ERR value is NaN or Infinity");
     }
+
     let key = ctx.key(args.get(1));
     let field = args.get(2);
     let old = match field_of(ctx, &key, field)? {
@@ -107,6 +111,7 @@ fn hincrbyfloat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             with_text(value, LongDouble::parse).ok_or("ERR hash value is not a float")?
         }
     };
+
     let sum = old.plus(by).ok_or(CmdError::NanOrInfinity)?;
     let mut text = Vec::new();
     sum.write(&mut text);
@@ -114,7 +119,9 @@ fn hincrbyfloat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         LongDouble::parse(&text).is_some(),
         "the next HINCRBYFLOAT could not read the sum"
     );
-    store_number(ctx, &key, (field, &text), "hincrbyfloat")?;
+
+    store_number(ctx, &key, field, &text, "hincrbyfloat")?;
+    // Propagate the result, because other servers may round differently.
     ctx.propagate_as(&[b"HSET", key.bytes, field, &text]);
     record_kept_expire_times(ctx, &key, [field].into_iter());
     ctx.reply.bulk(&text);

@@ -177,9 +177,8 @@ fn hdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.count(removed);
         return Ok(());
     }
-    let event = (EventClasses::HASH, "hdel");
     let len_of = |entry: Entry<'_>| Ok(hash_of(entry)?.len());
-    remove_elements(ctx, args, event, len_of, hash::remove)
+    remove_elements(ctx, args, EventClasses::HASH, "hdel", len_of, hash::remove)
 }
 
 fn hlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

@@ -59,6 +59,7 @@ fn set_fields<'w>(
         argv.len() > 0 && argv.len().is_multiple_of(2),
         "a field has no value, or a new hash would be empty"
     );
+
     let limits = limits(ctx);
     let pairs = argv.len() / 2;
     let db = ctx.keyspace.db(ctx.db);
@@ -75,6 +76,7 @@ fn set_fields<'w>(
         Lookup::Vacant(vacant) => (hash::create(vacant, argv.clone(), &limits), Stored::Created),
     };
     debug_assert!(added <= pairs, "{added} of {pairs} fields are new");
+
     db.changed_elements(key.bytes, pairs);
     if !ctx.keyspace.notifies().is_empty() {
         if stored == Stored::Created {

@@ -37,6 +37,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .tips(VARIES),
 ];
 
+/// `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]`.
 /// Replies: the next cursor, "0" at the end, and an array of fields with their values. A hash in its
 /// compact form is returned in one call.
 fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -46,18 +47,20 @@ fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let hash = hash_of(entry)?;
         let options = ScanOptions::read(args, 3, ScanCommand::Fields)?;
         let filter = options.filter(&budget);
+
         let start = reply.position();
-        let mut shown = 0;
+        let mut written = 0;
         let mut show = |field: Item<'_>, value: Item<'_>| {
             if with_text(field, |field| filter.accepts(field)) {
                 reply_item(reply, field);
-                shown += 1;
+                written += 1;
                 if !options.names_only {
                     reply_item(reply, value);
-                    shown += 1;
+                    written += 1;
                 }
             }
         };
+
         let next = match hash {
             HashRef::Small(_) => {
                 hash.for_each(show);
@@ -74,11 +77,12 @@ fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             }
         };
         debug_assert!(
-            options.names_only || shown % 2 == 0,
+            options.names_only || written % 2 == 0,
             "a field in the reply has no value"
         );
+
         filter.finish()?;
-        reply_scan(reply, start, next, shown);
+        reply_scan(reply, start, next, written);
         Ok(())
     })
 }

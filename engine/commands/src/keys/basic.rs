@@ -74,6 +74,7 @@ fn exists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     count_found(ctx, args, |db, key| db.inspect(key).is_some())
 }
 
+/// Replies with the number of arguments whose key `finds` finds. A repeated key counts each time.
 fn count_found(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
@@ -87,6 +88,7 @@ fn count_found(
             notify_key_miss(ctx, key);
         }
     });
+
     debug_assert!(
         found < args.len(),
         "a key counts more often than it is named"

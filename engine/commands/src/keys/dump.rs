@@ -70,18 +70,22 @@ pub(crate) const SPECS: &[Spec] = &[
 /// Debug builds check that a DUMP payload can be restored, but only up to this length, to keep the tests fast.
 const CHECKED_BYTES: usize = 1024;
 
-/// Replies: the payload, or null when the key does not exist.
+/// `DUMP key`. Replies: the payload, or null when the key does not exist.
 fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
+
+    // A value with cold pages is dumped in slices.
     paged::page_out_first(ctx, args, |_| true)?;
     if let Some(dumping) = resume(ctx).or_else(|| Dumping::of(ctx, &key)) {
-        return dumping.go_on(ctx, &key);
+        return dumping.advance(ctx, &key);
     }
+
     let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&key) else {
         ctx.reply.null();
         notify_key_miss(ctx, &key);
         return Ok(());
     };
+
     let payload = payload_of(entry, compression(ctx));
     debug_assert!(
         payload.len() > CHECKED_BYTES || {
@@ -117,8 +121,10 @@ impl Dumping {
         })
     }
 
+    /// Serializes more of the value, and replies when the payload is complete. The request waits
+    /// between the slices, if it may.
     #[cold]
-    fn go_on(mut self, ctx: &mut Ctx<'_>, key: &Key<'_>) -> Outcome {
+    fn advance(mut self, ctx: &mut Ctx<'_>, key: &Key<'_>) -> Outcome {
         let may_pause = self.slices.begin(paged::may_reply_later(ctx));
         loop {
             let before = self.pieces.len();
@@ -128,6 +134,7 @@ impl Dumping {
             if self.bytes > self.slices.reply_bytes_max().min(ctx.reply.buf.most()) {
                 return Err(REPLY_TOO_LARGE);
             }
+
             match pause {
                 None => break,
                 Some(reason) if may_pause => {
@@ -137,10 +144,11 @@ impl Dumping {
                 Some(_) => {}
             }
         }
+
         ctx.reply.raw(format!("${}\r\n", self.bytes).as_bytes());
-        self.pieces
-            .into_iter()
-            .for_each(|piece| ctx.reply.buf.splice(piece));
+        for piece in self.pieces {
+            ctx.reply.buf.splice(piece);
+        }
         ctx.reply.raw(b"\r\n");
         Ok(())
     }
@@ -155,6 +163,7 @@ struct RestoreOptions {
 }
 
 impl RestoreOptions {
+    /// Reads the options of RESTORE. IDLETIME and FREQ exclude each other.
     fn read(args: &Args<'_>) -> Result<Self, CmdError> {
         let mut found = Self::default();
         let mut options = Options::from(args, 4);
@@ -174,6 +183,7 @@ impl RestoreOptions {
                 return Err(CmdError::Syntax);
             }
         }
+
         debug_assert!(
             found.idle_secs.is_none() || found.frequency.is_none(),
             "an access clock shows the idle time or the frequency"
@@ -199,12 +209,14 @@ fn decode(ctx: &mut Ctx<'_>, args: &Args<'_>, limits: Limits) -> Result<Restored
         PayloadError::Value(error) if error.reason == RdbErrorKind::ExpandsTooFar => GROWS_TOO_MUCH,
         PayloadError::Value(_) => UNREADABLE_VALUE,
     };
+
     let check = ctx.footer_check();
     let expansion = ctx.growth_limit(lzf::longest_expansion(args.get(3).len() as u64));
     if !args.is_large(3) {
         let value = restore_within(args.get(3), limits, check, expansion);
         return value.map_err(unreadable);
     }
+
     let payload = args.keep(3);
     let mut steps = PartialRestore::new(payload.clone(), limits, check).map_err(unreadable)?;
     steps.limit_expansion(expansion);
@@ -212,22 +224,25 @@ fn decode(ctx: &mut Ctx<'_>, args: &Args<'_>, limits: Limits) -> Result<Restored
     steps.finish().map_err(unreadable)
 }
 
+/// `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]`.
 /// Errors: the key exists and REPLACE is not given; the payload is damaged. Effects: notifies
 /// `restore`. If the expire time has already passed, nothing is stored, and an existing key is removed
 /// with the notification `del`.
 fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let options = RestoreOptions::read(args)?;
     let key = ctx.key(args.get(1));
-    let is_there = ctx.keyspace.peek_db(ctx.db).find(&key).is_some();
-    if is_there && !options.replaces {
+    let exists = ctx.keyspace.peek_db(ctx.db).find(&key).is_some();
+    if exists && !options.replaces {
         return refuse("BUSYKEY Target key name already exists.");
     }
+
     let ttl = integer(args.get(2))?;
     if ttl < 0 {
         return refuse("ERR Invalid TTL value, must be >= 0");
     }
     let limits = ctx.keyspace.limits(&ctx.config.encodings);
     let value = decode(ctx, args, limits)?;
+
     let unit = if options.is_absolute {
         Unit::PXAT
     } else {
@@ -236,11 +251,12 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let expire_time = match (ttl > 0).then(|| to_unix_ms(ctx, ttl, unit)) {
         None => ExpireTime::Clear,
         // If the expire time overflows an `i64`, use the largest time, so that the key never expires.
-        Some(at) => ExpireTime::At(u64::try_from(at.unwrap_or(i64::MAX)).unwrap_or(0)),
+        Some(unix_ms) => ExpireTime::At(u64::try_from(unix_ms.unwrap_or(i64::MAX)).unwrap_or(0)),
     };
-    if matches!(expire_time, ExpireTime::At(at) if ctx.keyspace.is_past(at)) {
+
+    if matches!(expire_time, ExpireTime::At(unix_ms) if ctx.keyspace.is_past(unix_ms)) {
         ctx.keyspace.stats.expired += 1;
-        if is_there {
+        if exists {
             super::delete(ctx, &key);
             let is_lazy = ctx.config.memory.lazyfree_lazy_server_del;
             ctx.propagate_removal(key.bytes, is_lazy);
@@ -255,13 +271,14 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     });
     debug_assert_eq!(
         stored == Stored::Replaced,
-        is_there,
+        exists,
         "whether RESTORE has replaced a key"
     );
     let idle = options.idle_secs.map(Usage::Idle);
     if let Some(usage) = idle.or(options.frequency.map(Usage::Frequency)) {
         ctx.keyspace.peek_db(ctx.db).set_usage(&key, usage);
     }
+
     record(ctx, &key, args.get(3), expire_time, options.replaces);
     ctx.notify(EventClasses::NEW, "new", key.bytes);
     ctx.notify(EventClasses::GENERIC, "restore", key.bytes);
@@ -282,24 +299,29 @@ fn record(
     if !ctx.propagation.is_recording() {
         return;
     }
+
     let Some(payload) = for_older_servers(payload) else {
         let entry = ctx.keyspace.peek_db(ctx.db).peek(key);
-        return ctx.propagation.replace_with_value(key.bytes, entry);
+        ctx.propagation.replace_with_value(key.bytes, entry);
+        return;
     };
-    let at = match expire_time {
-        ExpireTime::At(at) => at,
+
+    let unix_ms = match expire_time {
+        ExpireTime::At(unix_ms) => unix_ms,
+        // With its own payload and no expire time, the request is propagated as it is.
         _ if matches!(payload, Cow::Borrowed(_)) => return,
         _ => 0,
     };
-    let at = Digits::of_u64(at);
+
+    let unix_ms = Digits::of_u64(unix_ms);
     let argv = [
         b"RESTORE",
         key.bytes,
-        at.as_bytes(),
+        unix_ms.as_bytes(),
         &payload,
         b"ABSTTL",
         b"REPLACE",
     ];
-    ctx.propagation
-        .replace_with(&argv[..5 + usize::from(replaces)]);
+    let len = if replaces { argv.len() } else { argv.len() - 1 };
+    ctx.propagation.replace_with(&argv[..len]);
 }

@@ -134,21 +134,26 @@ fn conditions<'a>(
 fn set_expire_time(ctx: &mut Ctx<'_>, args: &Args<'_>, unit: Unit) -> Outcome {
     let mut conditions = conditions(args)?;
     let number = integer(args.get(2))?;
-    let at = to_unix_ms(ctx, number, unit);
-    let at = at.ok_or_else(|| CmdError::InvalidExpire(ctx.command_name().into()))?;
+    let unix_ms = to_unix_ms(ctx, number, unit);
+    let unix_ms = unix_ms.ok_or_else(|| CmdError::InvalidExpire(ctx.command_name().into()))?;
+
     let key = ctx.key(args.get(1));
     let entry = ctx.keyspace.peek_db(ctx.db).find(&key);
-    if !entry.is_some_and(|entry| conditions.all(|it| it.allows(entry.expire_time(), at.into()))) {
+    let is_allowed = entry.is_some_and(|entry| {
+        conditions.all(|condition| condition.allows(entry.expire_time(), unix_ms.into()))
+    });
+    if !is_allowed {
         ctx.reply.integer(0);
         return Ok(());
     }
-    match u64::try_from(at) {
-        Ok(at) if !ctx.keyspace.is_past(at) => {
-            let at = add_jitter(ctx, at, unit);
-            let is_set = ctx.keyspace.db(ctx.db).set_expire_time(&key, Some(at));
+
+    match u64::try_from(unix_ms) {
+        Ok(unix_ms) if !ctx.keyspace.is_past(unix_ms) => {
+            let unix_ms = add_jitter(ctx, unix_ms, unit);
+            let is_set = ctx.keyspace.db(ctx.db).set_expire_time(&key, Some(unix_ms));
             debug_assert!(is_set, "the reply confirms a change that was not made");
             ctx.notify(EventClasses::GENERIC, "expire", key.bytes);
-            ctx.propagate_as(&[b"PEXPIREAT", key.bytes, Digits::of_u64(at).as_bytes()]);
+            ctx.propagate_as(&[b"PEXPIREAT", key.bytes, Digits::of_u64(unix_ms).as_bytes()]);
         }
         // The expire time is in the past: remove the key now.
         _ => {
@@ -158,6 +163,7 @@ fn set_expire_time(ctx: &mut Ctx<'_>, args: &Args<'_>, unit: Unit) -> Outcome {
             ctx.propagate_removal(key.bytes, is_lazy);
         }
     }
+
     ctx.reply.integer(1);
     Ok(())
 }

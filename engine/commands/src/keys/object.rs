@@ -77,6 +77,7 @@ fn idletime(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let Some(idle) = look_up(ctx, args, Db::idle_secs) else {
         return Ok(());
     };
+
     if ctx.keyspace.has_lfu_policy() {
         return refuse(
             "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that \
@@ -91,6 +92,7 @@ fn idletime(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
              time to adjust.",
         );
     }
+
     ctx.reply.integer(idle.cast_signed());
     Ok(())
 }

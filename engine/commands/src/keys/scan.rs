@@ -41,9 +41,12 @@ const STEPS_MIN: u64 = 128;
 /// How many random picks of RANDOMKEY may hit expired keys before it scans the database instead.
 const DRAWS: usize = 100;
 
+/// `KEYS pattern`. Replies: all keys that match.
 fn keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let pattern = args.get(1);
     let db = ctx.keyspace.peek_db(ctx.db);
+
+    // A pattern without wildcards names one key, so a lookup is enough.
     if !is_pattern(pattern) && !pattern.contains(&b'\\') {
         let found = db.peek(&ctx.key(pattern)).is_some() && !ctx.keyspace.is_hidden(pattern);
         ctx.reply.array(usize::from(found));
@@ -52,12 +55,14 @@ fn keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
         return Ok(());
     }
+
     let budget = ctx.budget(args);
     let filter = NameFilter::new(
-        Some(pattern).filter(|it| *it != b"*"),
+        Some(pattern).filter(|pattern| *pattern != b"*"),
         CaseFold::Sensitive,
         &budget,
     );
+
     let mark = ctx.reply.buf.mark();
     let start = ctx.reply.position();
     let mut count = 0;
@@ -73,6 +78,7 @@ fn keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             break;
         }
     }
+
     filter
         .finish()
         .inspect_err(|_| ctx.reply.buf.truncate(mark))?;
@@ -84,17 +90,20 @@ fn keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: a key; null in an empty database.
 fn randomkey(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let db = ctx.keyspace.peek_db(ctx.db);
+
     for _ in 0..DRAWS {
         let Some(drawn) = db.sample(ctx.rng.bits()) else {
             break;
         };
         // `peek` does not return an expired key, and marks it for removal.
-        let is_shown = !ctx.keyspace.is_hidden(drawn.key());
-        if is_shown && db.peek(&ctx.keyspace.key(drawn.key())).is_some() {
+        let is_visible = !ctx.keyspace.is_hidden(drawn.key());
+        if is_visible && db.peek(&ctx.keyspace.key(drawn.key())).is_some() {
             ctx.reply.bulk(drawn.key());
             return Ok(());
         }
     }
+
+    // The draws have found no visible key, so take the first one that a scan finds.
     let mut found = false;
     let mut cursor = 0;
     loop {
@@ -108,12 +117,14 @@ fn randomkey(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
             break;
         }
     }
+
     if !found {
         ctx.reply.null();
     }
     Ok(())
 }
 
+/// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.
 /// Replies: the next cursor, "0" at the end, and an array of keys. A key that exists during the whole
 /// scan is returned at least once.
 fn scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -121,21 +132,23 @@ fn scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let options = ScanOptions::read(args, 2, ScanCommand::Keys)?;
     let budget = ctx.budget(args);
     let filter = options.filter(&budget);
+
     let db = ctx.keyspace.peek_db(ctx.db);
     let start = ctx.reply.position();
-    let mut shown = 0;
+    let mut written = 0;
     let cursor = options.walk(cursor, STEPS_MIN, |cursor, seen| {
         db.scan(cursor, &mut |entry| {
             *seen += 1;
             let is_wanted = filter.accepts(entry.key()) && !ctx.keyspace.is_hidden(entry.key());
             if is_wanted && is_of_kind(entry, options.kind) {
                 ctx.reply.bulk(entry.key());
-                shown += 1;
+                written += 1;
             }
         })
     });
+
     filter.finish()?;
-    reply_scan(&mut ctx.reply, start, cursor, shown);
+    reply_scan(&mut ctx.reply, start, cursor, written);
     Ok(())
 }
 

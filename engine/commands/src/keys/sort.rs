@@ -80,6 +80,7 @@ struct SortOptions<'a> {
 }
 
 impl<'a> SortOptions<'a> {
+    /// Reads the options of SORT. Without `may_store`, as for SORT_RO, STORE is a syntax error.
     fn read(args: &Args<'a>, may_store: bool) -> Result<Self, CmdError> {
         let mut request = Self::default();
         let mut options = Options::from(args, 2);
@@ -172,15 +173,17 @@ fn sort(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// The slot of all keys that a pattern of SORT can name; `None` if the slot depends on the elements.
 fn slot_of_all(pattern: &[u8]) -> Option<u16> {
-    let position = |byte| pattern.iter().position(|it| *it == byte);
+    let position = |byte| pattern.iter().position(|found| *found == byte);
     let Some(star) = position(b'*') else {
         return Some(slot_of(pattern));
     };
     let open = position(b'{')?;
-    let close = open + pattern[open..].iter().position(|it| *it == b'}')?;
+    let close = open + pattern[open..].iter().position(|found| *found == b'}')?;
     (close > open + 1 && close < star).then(|| slot_of(pattern))
 }
 
+/// Runs SORT or SORT_RO: sorts the elements, applies LIMIT, and replies with the result or stores
+/// it.
 fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome {
     request.check_slots(ctx, args.get(1))?;
     request.check_acl(ctx, args)?;
@@ -188,6 +191,7 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
     if request.by.is_some() || !request.gets.is_empty() {
         budget.add_input(ctx.input_with_unnamed_keys(args));
     }
+
     let key = ctx.key(args.get(1));
     let entry = ctx.keyspace.peek_db(ctx.db).read(&key);
     let sorted = match entry {
@@ -208,6 +212,7 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
             Vec::new()
         }
     };
+
     let range = request.range(sorted.len());
     let wanted = &sorted[range];
     afford_lookups(&budget, wanted, &request.gets)?;
@@ -215,17 +220,19 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
         uncount_weight_lookups(ctx, &sorted, request);
         return Err(waiting.into());
     }
+
     match request.store {
         None => {
             let start = ctx.reply.buf.mark();
-            answer(ctx, &budget, wanted, request).inspect_err(|_| ctx.reply.buf.truncate(start))?;
+            reply_sorted(ctx, &budget, wanted, request)
+                .inspect_err(|_| ctx.reply.buf.truncate(start))?;
         }
         Some(target) => {
             // Propagate the result if SORT may have skipped expired elements: the AOF and the replicas still have
             // them.
             let is_result_recorded = ctx.keyspace.has_expired_elements()
                 && (request.reads_fields() || ctx.keyspace.hides_elements(ctx.db, &key));
-            let found = found_for(ctx, &budget, wanted, request)?;
+            let found = list_to_store(ctx, &budget, wanted, request)?;
             if is_result_recorded {
                 let key = ctx.key(target);
                 propagate_stored(ctx, "RPUSH", &key, found.iter());
@@ -242,8 +249,11 @@ fn afford_lookups(budget: &Budget, elements: &[Element], patterns: &[&[u8]]) -> 
     if patterns.is_empty() {
         return Ok(());
     }
-    let per_element: usize = patterns.iter().map(|it| LOOKUP_STEPS + it.len() / 8).sum();
-    let element_steps: usize = elements.iter().map(|it| it.len() / 32).sum();
+    let per_element: usize = patterns
+        .iter()
+        .map(|pattern| LOOKUP_STEPS + pattern.len() / 8)
+        .sum();
+    let element_steps: usize = elements.iter().map(|element| element.len() / 32).sum();
     let steps = per_element.saturating_mul(elements.len());
     Ok(budget.spend(steps.saturating_add(element_steps.saturating_mul(patterns.len())) as u64)?)
 }
@@ -255,7 +265,9 @@ fn await_lookups(
     patterns: &[&[u8]],
 ) -> Result<(), Waiting> {
     let names = elements.iter().flat_map(|element| {
-        let named = patterns.iter().filter_map(|it| key_and_field(it, element));
+        let named = patterns
+            .iter()
+            .filter_map(|pattern| key_and_field(pattern, element));
         named.map(|(name, _)| name)
     });
     let fetched = await_values(ctx, names);
@@ -305,11 +317,13 @@ fn elements_of(
             true
         });
     }
+
     debug_assert_eq!(
         Some(elements.len()),
         dovetail_dataset::value::elements_of(entry),
         "the elements to sort"
     );
+
     let has_order = orders_sets || SetRef::of(entry).is_none();
     if has_order && request.keeps_order() && request.descending {
         elements.reverse();
@@ -327,6 +341,7 @@ fn order(
     if request.keeps_order() {
         return Ok(elements);
     }
+
     let weight = |element: &Element| match request.by {
         Some(by) => look_up(ctx, budget, by, element),
         None => Ok(None),
@@ -338,10 +353,12 @@ fn order(
             order
         }
     };
+
     if request.alpha && request.by.is_none() {
         elements.sort_unstable_by(|one, other| directed(one.cmp(other)));
         return Ok(elements);
     }
+
     if request.alpha {
         let mut weighed = Vec::with_capacity(elements.len());
         for element in elements {
@@ -350,6 +367,8 @@ fn order(
         weighed.sort_by(|one, other| directed(one.0.cmp(&other.0)));
         return Ok(weighed.into_iter().map(|(_, element)| element).collect());
     }
+
+    // Numeric order. Elements with equal weights are ordered by their bytes.
     let mut weighed = Vec::with_capacity(elements.len());
     for element in elements {
         let number = match request.by {
@@ -398,15 +417,18 @@ fn look_up(
             .reserve(text.len() as u64)
             .map(|()| Element::from(text))
     };
+
     if pattern == b"#" {
         return Ok(Some(copy(element)?));
     }
+
     let Some((name, field)) = key_and_field(pattern, element) else {
         return Ok(None);
     };
     let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&ctx.keyspace.key(&name)) else {
         return Ok(None);
     };
+
     let copied = with_fields(ctx.keyspace, entry, field.as_slice(), |entry| match field {
         Some(field) => {
             let value = HashRef::of(entry)?.get(field)?;
@@ -417,7 +439,8 @@ fn look_up(
     Ok(copied.transpose()?)
 }
 
-fn answer(
+/// Replies with the elements in `wanted`, or with the values of their GET patterns.
+fn reply_sorted(
     ctx: &mut Ctx<'_>,
     budget: &Budget,
     wanted: &[Element],
@@ -445,7 +468,7 @@ fn answer(
 /// # Errors
 /// When the GET patterns produce more bytes than the dataset may grow by, or several of them more than a reply to the
 /// client may have; or when a cold value cannot be read.
-fn found_for(
+fn list_to_store(
     ctx: &mut Ctx<'_>,
     budget: &Budget,
     wanted: &[Element],
@@ -454,6 +477,7 @@ fn found_for(
     if request.gets.is_empty() {
         return Ok(wanted.to_vec());
     }
+
     // Ask before copying, because the copies count as used memory.
     let growth_limit = ctx.growth_limit(u64::MAX);
     let mut found = Vec::new();
@@ -485,9 +509,11 @@ fn store(ctx: &mut Ctx<'_>, target: &[u8], found: &[Element]) {
     } else {
         let overwrite = Overwrite::of(ctx.keyspace, ctx.db, &target);
         let db = ctx.keyspace.db(ctx.db);
-        let stored = db
-            .find(&target)
-            .map_or(Stored::Created, |_| Stored::Replaced);
+        let stored = if db.find(&target).is_some() {
+            Stored::Replaced
+        } else {
+            Stored::Created
+        };
         db.remove_emptied(&target);
         if let Lookup::Vacant(vacant) = db.entry(&target) {
             list::create(vacant, End::Tail, found.iter().map(AsRef::as_ref), limits);
@@ -496,6 +522,7 @@ fn store(ctx: &mut Ctx<'_>, target: &[u8], found: &[Element]) {
         overwrite.notify(ctx.keyspace);
         notify_write(ctx, &target, stored, EventClasses::LIST, "sortstore");
     }
+
     debug_assert!(
         has_elements(ctx, &target, found.len()),
         "the destination does not have the {} elements of the result",

@@ -51,6 +51,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .history(&[("3.2.0", "No error when both names are the same.")]),
 ];
 
+/// `COPY source destination [DB destination-db] [REPLACE]`.
 /// Replies: 1 when it was copied. Effects: notifies `copy_to` for the destination.
 fn copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut to_db = ctx.db;
@@ -66,12 +67,14 @@ fn copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             return Err(CmdError::Syntax);
         }
     }
+
     let from = ctx.key(args.get(1));
     let to = ctx.key(args.get(2));
     if to_db == ctx.db && from.bytes == to.bytes {
         return Err(CmdError::SameObject);
     }
     paged::page_out_first(ctx, args, |value| !matches!(value, Value::Module(_)))?;
+
     expire_destination(ctx, to_db, &to);
     let Some(source) = ctx.keyspace.peek_db(ctx.db).read(&from) else {
         notify_key_miss(ctx, &from);
@@ -82,6 +85,7 @@ fn copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.integer(0);
         return Ok(());
     }
+
     let is_module = kind_of(source) == Kind::Module;
     let contents = Contents::copy_of(source);
     let overwrite = Overwrite::of(ctx.keyspace, to_db, &to);
@@ -93,6 +97,7 @@ fn copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         is_stored(ctx.keyspace, ctx.db, &from) && is_stored(ctx.keyspace, to_db, &to),
         "COPY keeps the source and creates the destination"
     );
+
     ctx.keyspace
         .notify(EventClasses::NEW, "new", to_db, to.bytes);
     ctx.keyspace
@@ -136,6 +141,7 @@ fn expire_destination(ctx: &mut Ctx<'_>, to_db: DbIndex, to: &Key<'_>) {
     }
 }
 
+/// `MOVE key db [REPLACE]`.
 /// Replies: 1 when it was moved; 0 when the key does not exist, or exists in the other database and may not be
 /// replaced. Effects: notifies `move_from` in this database and `move_to` in the other one.
 fn move_key(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -149,30 +155,34 @@ fn move_key(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             CmdError::SameObject
         });
     }
+
     let key = ctx.key(args.get(1));
     expire_destination(ctx, to_db, &key);
-    let is_here = ctx.keyspace.peek_db(ctx.db).find(&key).is_some();
-    let is_there = ctx.keyspace.peek_db(to_db).find(&key).is_some();
-    if !is_here || is_there && !replaces {
+    let is_in_source = ctx.keyspace.peek_db(ctx.db).find(&key).is_some();
+    let is_in_target = ctx.keyspace.peek_db(to_db).find(&key).is_some();
+    if !is_in_source || (is_in_target && !replaces) {
         ctx.reply.integer(0);
         return Ok(());
     }
+
     let contents = ctx.keyspace.db(ctx.db).take(&key);
     let contents = contents.expect("the key was just found");
     let stored = ctx.keyspace.db(to_db).put_contents(&key, contents);
     debug_assert_eq!(
         stored == Stored::Replaced,
-        is_there,
+        is_in_target,
         "MOVE overwrites no key without REPLACE"
     );
     debug_assert!(
         !is_stored(ctx.keyspace, ctx.db, &key),
         "the key is in both databases"
     );
+
     if replaces {
-        propagate_move(ctx, args, is_there);
+        propagate_move(ctx, args, is_in_target);
     }
-    if !is_there {
+
+    if !is_in_target {
         ctx.keyspace
             .notify(EventClasses::NEW, "new", to_db, key.bytes);
     }

@@ -181,27 +181,29 @@ fn ltrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// `LREM key count element`.
 /// Replies: how many elements were removed. A negative count searches from the tail, 0 removes all
 /// matches.
 fn lrem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     // Redis 7.0 also accepts and propagates the one count that cannot be negated.
-    let least = if ctx.replays_records() {
+    let count_min = if ctx.replays_records() {
         i64::MIN
     } else {
         -i64::MAX
     };
-    let count = integer_within(args.get(2), least, i64::MAX)?;
+    let count = integer_within(args.get(2), count_min, i64::MAX)?;
     let end = if count < 0 { End::Tail } else { End::Head };
-    let most = match count {
+    let matches_max = match count {
         0 => usize::MAX,
         _ => usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX),
     };
+
     let limits = limits(ctx);
     let key = ctx.key(args.get(1));
     let query = ListQuery {
         element: args.get(3),
         end,
-        matches_max: most,
+        matches_max,
         elements_max: usize::MAX,
     };
     // Only pages in the nodes that have matches. The removal finds them again.
@@ -212,16 +214,21 @@ fn lrem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     };
     let len = list_of(entry.as_ref())?.len();
-    let removed = list::remove_equal(&mut entry, args.get(3), end, most, limits);
-    debug_assert!(removed <= most, "LREM has removed {removed} of {most}");
-    finish_removal(ctx, &key, (EventClasses::LIST, "lrem"), removed, len);
+    let removed = list::remove_equal(&mut entry, args.get(3), end, matches_max, limits);
+    debug_assert!(
+        removed <= matches_max,
+        "LREM has removed {removed} of {matches_max}"
+    );
+
+    finish_removal(ctx, &key, EventClasses::LIST, "lrem", removed, len);
     ctx.reply.count(removed);
     Ok(())
 }
 
+/// `LINSERT key <BEFORE | AFTER> pivot element`.
 /// Replies: the length of the list; 0 if the key does not exist, -1 if the pivot is not found.
 fn linsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let behind = choice(args.get(2), &[("before", 0), ("after", 1)]).ok_or(CmdError::Syntax)?;
+    let offset = choice(args.get(2), &[("before", 0), ("after", 1)]).ok_or(CmdError::Syntax)?;
     let limits = limits(ctx);
     let key = ctx.key(args.get(1));
     let query = ListQuery {
@@ -243,12 +250,13 @@ fn linsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Some(indexes) => indexes.first().copied(),
         None => first_index(list, args.get(3)),
     };
-    let Some(at) = pivot_index else {
+    let Some(pivot_index) = pivot_index else {
         ctx.reply.integer(-1);
         return Ok(());
     };
-    debug_assert!(at < len, "the pivot is no element of the list");
-    list::insert(&mut entry, at + behind, args.get(4), limits);
+
+    debug_assert!(pivot_index < len, "the pivot is no element of the list");
+    list::insert(&mut entry, pivot_index + offset, args.get(4), limits);
     debug_assert!(has_len(&entry, len + 1), "LINSERT adds one element");
     db.changed(key.bytes);
     ctx.notify(EventClasses::LIST, "linsert", key.bytes);
@@ -279,6 +287,7 @@ struct Search {
 }
 
 impl Search {
+    /// Reads the options of LPOS: RANK, COUNT and MAXLEN.
     fn read(args: &Args<'_>) -> Result<Self, CmdError> {
         let mut search = Self {
             skip: 0,
@@ -286,6 +295,7 @@ impl Search {
             count: None,
             most: 0,
         };
+
         let mut options = Options::from(args, 3);
         while let Some(arg) = options.next() {
             if is(arg, "rank") {
@@ -326,6 +336,7 @@ impl Search {
         let mut matches = 0;
         let mut compared = 0;
         let positions = self.positions();
+
         list.visit_from(self.end, &mut |item| {
             if item == wanted {
                 if matches >= self.skip {
@@ -339,6 +350,7 @@ impl Search {
             compared += 1;
             found.len() < positions && compared != self.most
         });
+
         debug_assert!(
             found.len() <= positions && found.iter().all(|position| *position < list.len()),
             "LPOS finds at most {positions} elements, all of them in the list"
@@ -347,7 +359,8 @@ impl Search {
     }
 }
 
-/// Replies: an index or null; with COUNT an array of indexes.
+/// `LPOS key element [RANK rank] [COUNT count] [MAXLEN len]`. Replies: an index or null; with COUNT
+/// an array of indexes.
 fn lpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let search = Search::read(args)?;
     let key = ctx.key(args.get(1));
@@ -362,6 +375,7 @@ fn lpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             search.most
         },
     };
+
     let paged_matches = paged::search(ctx, &key, &query, Purpose::Count)?;
     let positions = match (ctx.keyspace.peek_db(ctx.db).read(&key), paged_matches) {
         (Some(_), Some(indexes)) => indexes.into_iter().skip(skip).collect(),
@@ -371,12 +385,13 @@ fn lpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             Vec::new()
         }
     };
+
     match (search.count, positions.first()) {
         (Some(_), _) => {
             ctx.reply.array(positions.len());
-            positions
-                .into_iter()
-                .for_each(|position| ctx.reply.count(position));
+            for position in positions {
+                ctx.reply.count(position);
+            }
         }
         (None, Some(position)) => ctx.reply.count(*position),
         (None, None) => ctx.reply.null(),

@@ -70,8 +70,8 @@ struct BatchMove {
 }
 
 impl BatchMove {
-    /// Reads both ends, and the options from argument `at` on.
-    fn read(args: &Args<'_>, at: usize) -> Result<Self, CmdError> {
+    /// Reads both ends, and the options from argument `first_option` on.
+    fn read(args: &Args<'_>, first_option: usize) -> Result<Self, CmdError> {
         let from = End::named(args.get(3))?;
         let to = End::named(args.get(4))?;
         let mut request = Self {
@@ -81,10 +81,12 @@ impl BatchMove {
             at_least: 0,
             one_by_one: true,
         };
-        let mut options = Options::from(args, at);
+
+        let mut options = Options::from(args, first_option);
         let Some(arg) = options.next() else {
             return Ok(request);
         };
+
         let is_exact = is(arg, "exactly");
         if !is_exact && !is(arg, "count") {
             return Err(CmdError::Syntax);
@@ -154,22 +156,25 @@ fn move_elements(ctx: &mut Ctx<'_>, args: &Args<'_>, request: BatchMove) -> Resu
     if len < request.at_least {
         return Ok(false);
     }
+
     let count = request.count.min(len);
     let range = match request.from {
         End::Head => 0..count,
         End::Tail => len - count..len,
     };
     let batch = Batch::copy_of(source, range.clone());
-    let is_within = from.bytes == to.bytes;
+
+    // A move within one list that leaves its order as it is changes nothing.
+    let is_same_list = from.bytes == to.bytes;
     let reorders = if request.from == request.to {
         request.one_by_one && count > 1
     } else {
         count < len
     };
-    if !is_within || reorders {
+    if !is_same_list || reorders {
         // When elements move to the end that they came from, leave the first one in the list and push the others past
         // it. So the list is never empty in between, and its key keeps its expire time.
-        let kept = usize::from(is_within && request.from == request.to);
+        let kept = usize::from(is_same_list && request.from == request.to);
         let range = match request.from {
             End::Head => range.start + kept..range.end,
             End::Tail => range.start..range.end - kept,
@@ -179,21 +184,30 @@ fn move_elements(ctx: &mut Ctx<'_>, args: &Args<'_>, request: BatchMove) -> Resu
         if let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&from) {
             list::remove(&mut entry, range, limits);
         }
-        let source = (&from, request.from);
-        let target = (&to, request.to);
+
         let elements = pushed(&batch, request).skip(kept);
-        finish_move(ctx, source, target, elements, is_emptied)?;
-        if is_within && count == len {
+        finish_move(
+            ctx,
+            &from,
+            request.from,
+            &to,
+            request.to,
+            elements,
+            is_emptied,
+        )?;
+        if is_same_list && count == len {
             propagate_reversal(ctx, from.bytes, &batch)
         } else {
             propagate(ctx, args, request, &batch)
         }
-        let moved = if is_within { 0 } else { count };
+
+        let moved = if is_same_list { 0 } else { count };
         debug_assert!(
             has_elements(ctx, &from, len - moved) && has_elements(ctx, &to, target_len + moved),
             "the source has not lost exactly the {moved} elements that have arrived"
         );
     }
+
     ctx.reply.bulks(batch.elements(request.reverses()));
     Ok(true)
 }

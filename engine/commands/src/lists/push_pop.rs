@@ -97,7 +97,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Moves an element from one list to another.",
         ),
     mover("rpoplpush", 3, "1.2.0", |ctx, args| {
-        move_element(ctx, args, (End::Tail, End::Head), None)
+        move_element(ctx, args, End::Tail, End::Head, None)
     })
     .pages(pages::ends)
     .flags(GROW)
@@ -204,6 +204,7 @@ fn push_to<'w>(
 ) -> Result<usize, CmdError> {
     let pushed = argv.len();
     debug_assert!(pushed > 0, "a new list would be empty");
+
     let limits = limits(ctx);
     let db = ctx.keyspace.db(ctx.db);
     let (len, stored) = match db.entry(key) {
@@ -219,17 +220,20 @@ fn push_to<'w>(
             (len, Stored::Created)
         }
     };
+
     db.changed_elements(key.bytes, pushed);
     notify_write(ctx, key, stored, EventClasses::LIST, push_event(end));
     Ok(len)
 }
 
+/// Runs LPOP or RPOP: `key [count]`.
 /// Replies: an element; with a count an array of at most that many; null when the key does not exist.
 fn pop(ctx: &mut Ctx<'_>, args: &Args<'_>, end: End) -> Outcome {
     if args.len() > 3 {
         return Err(ctx.arity_error());
     }
     let count = args.try_get(2).map(non_negative).transpose()?;
+
     let key = ctx.key(args.get(1));
     let Some(entry) = ctx.keyspace.peek_db(ctx.db).find(&key) else {
         match count {
@@ -238,6 +242,7 @@ fn pop(ctx: &mut Ctx<'_>, args: &Args<'_>, end: End) -> Outcome {
         }
         return Ok(());
     };
+
     let len = list_of(entry)?.len();
     let taken = len.min(count.unwrap_or(1));
     if count.is_some() {
@@ -281,15 +286,14 @@ impl PopEnd for End {
             shown += 1;
         });
         debug_assert_eq!(shown, count, "the elements in the reply");
-        let event = (EventClasses::LIST, self.pop_event());
-        finish_removal(ctx, key, event, count, len);
+        finish_removal(ctx, key, EventClasses::LIST, self.pop_event(), count, len);
     }
 }
 
 fn lmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let from = End::named(args.get(3))?;
     let to = End::named(args.get(4))?;
-    move_element(ctx, args, (from, to), None)
+    move_element(ctx, args, from, to, None)
 }
 
 fn blmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -298,13 +302,13 @@ fn blmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let deadline = wait_deadline(ctx, args.get(5))?;
     let [a, b, c, d] = [1, 2, 3, 4].map(|index| args.get(index));
     ctx.propagate_as(&[b"LMOVE", a, b, c, d]);
-    move_element(ctx, args, (from, to), Some(deadline))
+    move_element(ctx, args, from, to, Some(deadline))
 }
 
 fn brpoplpush(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let deadline = wait_deadline(ctx, args.get(3))?;
     ctx.propagate_as(&[b"RPOPLPUSH", args.get(1), args.get(2)]);
-    move_element(ctx, args, (End::Tail, End::Head), Some(deadline))
+    move_element(ctx, args, End::Tail, End::Head, Some(deadline))
 }
 
 /// Moves an element from the list at argument 1 to the list at argument 2. If the source does not exist, a
@@ -314,7 +318,8 @@ fn brpoplpush(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn move_element(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
-    (from_end, to_end): (End, End),
+    from_end: End,
+    to_end: End,
     block: Option<Option<Micros>>,
 ) -> Outcome {
     let from = ctx.key(args.get(1));
@@ -328,18 +333,21 @@ fn move_element(
         }
         return Ok(());
     };
+
     let source = list_of(source)?;
-    let mut len_of_target = 0;
+    let mut target_len = 0;
     if from.bytes != to.bytes {
         let target = db.find(&to).map(list_of).transpose()?;
-        len_of_target = target.map_or(0, ListRef::len);
+        target_len = target.map_or(0, ListRef::len);
     }
+
     let len = source.len();
     let mut element = Vec::new();
     source.visit_from(from_end, &mut |item| {
         with_text(item, |text| element.extend_from_slice(text));
         false
     });
+
     if from.bytes == to.bytes && len == 1 {
         // Source and destination are the same one-element list. Only notify, and do not pop: that would remove the
         // key.
@@ -352,14 +360,15 @@ fn move_element(
             list::pop(&mut entry, from_end, 1, limits, |_| {});
         }
         let moved = std::iter::once(&element[..]);
-        finish_move(ctx, (&from, from_end), (&to, to_end), moved, len == 1)?;
+        finish_move(ctx, &from, from_end, &to, to_end, moved, len == 1)?;
     }
+
     debug_assert!(
         has_elements(ctx, &from, len - usize::from(from.bytes != to.bytes)),
         "the source has not lost exactly the element that has moved"
     );
     debug_assert!(
-        from.bytes == to.bytes || has_elements(ctx, &to, len_of_target + 1),
+        from.bytes == to.bytes || has_elements(ctx, &to, target_len + 1),
         "the element has not arrived"
     );
     ctx.reply.bulk(&element);
@@ -377,8 +386,10 @@ fn push_event(end: End) -> &'static str {
 /// notifications for both lists, and removes the source if it `is_emptied`.
 pub(super) fn finish_move<'w>(
     ctx: &mut Ctx<'_>,
-    (from, from_end): (&Key<'_>, End),
-    (to, to_end): (&Key<'_>, End),
+    from: &Key<'_>,
+    from_end: End,
+    to: &Key<'_>,
+    to_end: End,
     elements: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
     is_emptied: bool,
 ) -> Outcome {

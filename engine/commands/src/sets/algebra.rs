@@ -108,6 +108,7 @@ fn reply_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, combine: Combine) -> Outco
     Ok(())
 }
 
+/// Runs SUNIONSTORE, SINTERSTORE or SDIFFSTORE: `destination key [key ...]`.
 /// Replies: how many members the destination has. An empty result removes the destination.
 fn store(ctx: &mut Ctx<'_>, args: &Args<'_>, combine: Combine, event: &'static str) -> Outcome {
     let limits = limits(ctx);
@@ -117,6 +118,9 @@ fn store(ctx: &mut Ctx<'_>, args: &Args<'_>, combine: Combine, event: &'static s
     let result = combine(&sets, &limits);
     let target = ctx.key(args.get(1));
     let count = result.len();
+
+    // Propagate the result if a source has expired members: the AOF and the replicas still have
+    // them.
     let mut sources = args.iter_from(2);
     if sources.any(|source| ctx.keyspace.hides_elements(ctx.db, &ctx.key(source))) {
         let mut members: Vec<Box<[u8]>> = Vec::new();
@@ -126,6 +130,7 @@ fn store(ctx: &mut Ctx<'_>, args: &Args<'_>, combine: Combine, event: &'static s
         });
         propagate_stored(ctx, "SADD", &target, members.iter());
     }
+
     if count > 0 {
         let db = ctx.keyspace.db(ctx.db);
         let stored = result.store(|tag, body| db.put(&target, tag, body, ExpireTime::Clear));
@@ -137,6 +142,7 @@ fn store(ctx: &mut Ctx<'_>, args: &Args<'_>, combine: Combine, event: &'static s
         has_elements(ctx, &target, count),
         "the destination of {event} does not have the {count} members of the result"
     );
+
     ctx.reply.count(count);
     Ok(())
 }
@@ -220,9 +226,10 @@ pub(super) fn subtract<'l>(sets: &[Option<SetRef<'_>>], limits: &'l Limits) -> S
     let Some((Some(first), others)) = sets.split_first() else {
         return result;
     };
+
     let mut others: Vec<SetRef<'_>> = others.iter().flatten().copied().collect();
-    let all: usize = others.iter().map(|set| set.len()).sum();
-    if first.len().saturating_mul(others.len()) <= first.len() + all {
+    let others_len: usize = others.iter().map(|set| set.len()).sum();
+    if first.len().saturating_mul(others.len()) <= first.len() + others_len {
         // Probe the largest set first: it most likely has the member.
         others.sort_by_key(|set| std::cmp::Reverse(set.len()));
         first.visit(|member| {
@@ -233,6 +240,7 @@ pub(super) fn subtract<'l>(sets: &[Option<SetRef<'_>>], limits: &'l Limits) -> S
         });
         return result;
     }
+
     first.visit(|member| {
         result.add_item(member);
         true

@@ -79,8 +79,9 @@ fn add_to<'w>(
     members: impl ExactSizeIterator<Item = &'w [u8]>,
 ) -> Result<usize, CmdError> {
     debug_assert!(members.len() > 0, "a new set would be empty");
+
     let limits = limits(ctx);
-    let most = members.len();
+    let given = members.len();
     let db = ctx.keyspace.db(ctx.db);
     let (added, stored) = match db.entry(key) {
         Lookup::Occupied(mut entry) => {
@@ -94,7 +95,8 @@ fn add_to<'w>(
         }
         Lookup::Vacant(vacant) => (set::create(vacant, members, &limits), Stored::Created),
     };
-    debug_assert!(added <= most, "{added} of {most} members are new");
+    debug_assert!(added <= given, "{added} of {given} members are new");
+
     if added > 0 {
         db.changed_elements(key.bytes, added);
         notify_write(ctx, key, stored, EventClasses::SET, "sadd");
@@ -104,11 +106,11 @@ fn add_to<'w>(
 
 /// Replies: how many members were removed.
 fn srem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let event = (EventClasses::SET, "srem");
     let len_of = |entry: Entry<'_>| Ok(set_of(entry)?.len());
-    remove_elements(ctx, args, event, len_of, set::remove)
+    remove_elements(ctx, args, EventClasses::SET, "srem", len_of, set::remove)
 }
 
+/// `SMOVE source destination member`.
 /// Replies: 1 when the source had the member. Errors: the types of both keys are checked before
 /// anything changes.
 fn smove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -120,25 +122,28 @@ fn smove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.integer(0);
         return Ok(());
     };
+
     let source = set_of(source)?;
     let target = db.find(&to).map(set_of).transpose()?;
-    let is_there = source.contains(member);
-    if !is_there || from.bytes == to.bytes {
-        ctx.reply.integer(i64::from(is_there));
+    let has_member = source.contains(member);
+    if !has_member || from.bytes == to.bytes {
+        ctx.reply.integer(i64::from(has_member));
         return Ok(());
     }
+
     let len = source.len();
     let is_new = target.is_none_or(|set| !set.contains(member));
-    let len_of_target = target.map_or(0, SetRef::len);
+    let target_len = target.map_or(0, SetRef::len);
     if let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&from) {
         set::remove(&mut entry, member);
     }
-    finish_removal(ctx, &from, (EventClasses::SET, "srem"), 1, len);
+    finish_removal(ctx, &from, EventClasses::SET, "srem", 1, len);
     if is_new {
         add_to(ctx, &to, std::iter::once(member))?;
     }
+
     debug_assert!(
-        has_elements(ctx, &to, len_of_target + usize::from(is_new)),
+        has_elements(ctx, &to, target_len + usize::from(is_new)),
         "the member has not arrived"
     );
     ctx.reply.integer(1);

@@ -49,6 +49,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .history(&[("3.2.0", "`count`.")]),
 ];
 
+/// `SSCAN key cursor [MATCH pattern] [COUNT count]`.
 /// Replies: the next cursor, "0" at the end, and an array of members. A set in a compact form is
 /// returned in one call.
 fn sscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -58,14 +59,16 @@ fn sscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let set = set_of(entry)?;
         let options = ScanOptions::read(args, 3, ScanCommand::Members)?;
         let filter = options.filter(&budget);
+
         let start = reply.position();
-        let mut shown = 0;
+        let mut written = 0;
         let mut show = |member: Item<'_>| {
             if with_text(member, |member| filter.accepts(member)) {
                 reply_item(reply, member);
-                shown += 1;
+                written += 1;
             }
         };
+
         let next = match set {
             SetRef::Large(table) => options.walk(cursor, 1, |cursor, seen| {
                 table.scan(cursor, &mut |member, _| {
@@ -84,8 +87,9 @@ fn sscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
                 0
             }
         };
+
         filter.finish()?;
-        reply_scan(reply, start, next, shown);
+        reply_scan(reply, start, next, written);
         Ok(())
     })
 }
@@ -118,12 +122,12 @@ fn srandmember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             }
         };
         let several = |count, reply: &mut Reply<'_>, rng: &mut Rng| {
-            let mut shown = 0;
+            let mut written = 0;
             set.sample_distinct(count, &mut || rng.bits(), |member| {
                 reply_item(reply, member);
-                shown += 1;
+                written += 1;
             });
-            debug_assert_eq!(shown, count, "the members in the reply");
+            debug_assert_eq!(written, count, "the members in the reply");
         };
         sampler.answer(|| set.len(), one, several);
         Ok(())
@@ -152,18 +156,13 @@ fn spop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.set(taken);
     }
     if taken > 0 {
-        pop_members(ctx, &key, (taken, len), draw.as_ref());
+        pop_members(ctx, &key, taken, len, draw.as_ref());
     }
     Ok(())
 }
 
 /// Pops `count` random members from a set of `len` members and writes them to the reply. `draw` has them if the set is paged.
-fn pop_members(
-    ctx: &mut Ctx<'_>,
-    key: &Key<'_>,
-    (count, len): (usize, usize),
-    draw: Option<&Draw>,
-) {
+fn pop_members(ctx: &mut Ctx<'_>, key: &Key<'_>, count: usize, len: usize, draw: Option<&Draw>) {
     debug_assert!(count <= len, "a set of {len} members has no {count}");
     let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(key) else {
         return;
@@ -171,30 +170,34 @@ fn pop_members(
     let Some(set) = SetRef::of(entry.as_ref()) else {
         return;
     };
+
     let reply = &mut ctx.reply;
     let rng = &mut *ctx.rng;
-    let (mut taken, mut shown): (Vec<Box<[u8]>>, _) = (Vec::new(), 0);
+    let (mut taken, mut written): (Vec<Box<[u8]>>, _) = (Vec::new(), 0);
     let mut take = |member: Item<'_>| {
         reply_item(reply, member);
-        shown += 1;
+        written += 1;
         // Remove members one by one only if some remain; otherwise the whole key is removed.
         if count < len {
             taken.push(with_text(member, |text| text.into()));
         }
     };
     match draw.and_then(|draw| Some((draw, object_in_memory(entry.as_ref())?))) {
-        Some((draw, value)) => draw.visit(value, &mut |it| take(it.name)),
+        Some((draw, value)) => draw.visit(value, &mut |element| take(element.name)),
         None => set.sample_distinct(count, &mut || rng.bits(), take),
     }
-    debug_assert_eq!(shown, count, "the members in the reply");
+    debug_assert_eq!(written, count, "the members in the reply");
+
     for member in &taken {
         set::remove(&mut entry, member);
     }
+
+    // Propagate the result, because a replica would draw other members.
     if count == len {
         let is_lazy = ctx.config.memory.lazyfree_lazy_server_del;
         ctx.propagate_removal(key.bytes, is_lazy);
     } else {
         propagate_list(ctx, &[b"SREM", key.bytes], taken.iter().map(AsRef::as_ref));
     }
-    finish_removal(ctx, key, (EventClasses::SET, "spop"), count, len);
+    finish_removal(ctx, key, EventClasses::SET, "spop", count, len);
 }

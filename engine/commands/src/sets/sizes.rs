@@ -77,6 +77,7 @@ fn reply_count(
     if keys > args.len() - 2 {
         return refuse("ERR Number of keys can't be greater than number of args");
     }
+
     let mut counter = Counter::default();
     let mut options = Options::from(args, 2 + keys);
     while let Some(arg) = options.next() {
@@ -88,6 +89,7 @@ fn reply_count(
             return Err(CmdError::Syntax);
         }
     }
+
     notify_key_misses(ctx, args, 2..2 + keys);
     ctx.afford_each_key(args, args.iter_from(2).take(keys))?;
     let sets = sets_at(ctx.keyspace, ctx.db, args, 2..2 + keys)?;
@@ -111,26 +113,28 @@ fn sunioncard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             counter.add(estimate_union(sets));
             return;
         }
+
         let mut present: Vec<SetRef<'_>> = sets.iter().flatten().copied().collect();
         if present.len() > COMPARED_SETS_MAX {
             counter.add(unite(sets, &limits(ctx)).len());
             return;
         }
+
         // Put the largest set first: the members of the first set are counted without any lookup.
         present.sort_by_key(|set| Reverse(set.len()));
         for (index, set) in present.iter().enumerate() {
             let before = &present[..index];
-            let mut goes_on = true;
+            let mut is_below_limit = true;
             if before.is_empty() {
-                goes_on = counter.add(set.len());
+                is_below_limit = counter.add(set.len());
             } else {
                 set.visit(|member| {
                     let is_new = !before.iter().any(|other| other.contains_item(member));
-                    goes_on = !is_new || counter.add(1);
-                    goes_on
+                    is_below_limit = !is_new || counter.add(1);
+                    is_below_limit
                 });
             }
-            if !goes_on {
+            if !is_below_limit {
                 return;
             }
         }
@@ -155,12 +159,16 @@ fn sdiffcard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let Some((Some(first), others)) = sets.split_first() else {
             return;
         };
+
         let mut others: Vec<SetRef<'_>> = others.iter().flatten().copied().collect();
-        let all: usize = others.iter().map(|set| set.len()).sum();
-        if others.len() > 1 && first.len().saturating_mul(others.len()) > first.len() + all {
+        let others_len: usize = others.iter().map(|set| set.len()).sum();
+        // If looking up each member in all other sets is more work, build the difference.
+        if others.len() > 1 && first.len().saturating_mul(others.len()) > first.len() + others_len {
             counter.add(subtract(sets, &limits(ctx)).len());
             return;
         }
+
+        // With one smaller set, count the common members by going through that set.
         if let [other] = others[..]
             && other.len() < first.len()
         {
@@ -172,6 +180,7 @@ fn sdiffcard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             counter.add(first.len() - common);
             return;
         }
+
         // Probe the largest set first: it most likely has the member.
         others.sort_by_key(|set| Reverse(set.len()));
         first.visit(|member| {

@@ -52,7 +52,7 @@ fn xack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     }
     let ids = ids_at(args, 3..args.len())?;
-    let acknowledged = edit_group(ctx, (&key, group), |group| {
+    let acknowledged = edit_group(ctx, &key, group, |group| {
         ids.iter().filter_map(|id| group.acknowledge(*id)).count()
     });
     let acknowledged = acknowledged.unwrap_or(0);
@@ -93,6 +93,7 @@ fn xackdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// `XNACK key group <SILENT | FAIL | FATAL> IDS numids id [id ...] [RETRYCOUNT count] [FORCE]`.
 /// Replies: how many of the entries were pending. Effects: they are released for other consumers to claim; entries
 /// that were deleted from the stream stop being pending.
 fn xnack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -104,12 +105,13 @@ fn xnack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         mode if is(mode, "fatal") => Deliveries::Exactly(DELIVERIES_MAX),
         _ => return refuse("ERR mode must be SILENT, FAIL, or FATAL"),
     };
+
     let mut options = Options::from(args, 4);
-    let mut argv = None;
+    let mut id_indexes = None;
     while let Some(arg) = options.next() {
         let has_value = options.left() > 0;
         if is(arg, "ids") && has_value {
-            argv = Some(counted_ids(&mut options, &XNACK_ERRORS)?);
+            id_indexes = Some(counted_ids(&mut options, &XNACK_ERRORS)?);
         } else if is(arg, "retrycount") && has_value {
             let count = u64::try_from(options.integer()?).ok();
             let count = count.ok_or("ERR Invalid RETRYCOUNT value, must be >= 0")?;
@@ -121,9 +123,11 @@ fn xnack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             return Err(CmdError::quoting(before, arg, "'"));
         }
     }
-    let argv = argv.ok_or("ERR syntax error, expected IDS keyword")?;
-    let ids = ids_at(args, argv)?;
+
+    let id_indexes = id_indexes.ok_or("ERR syntax error, expected IDS keyword")?;
+    let ids = ids_at(args, id_indexes)?;
     claimer.afford_records(ctx, args, ids.len() as u64)?;
+
     let mut found = 0;
     for id in ids {
         found += usize::from(claimer.claim(ctx, id) != Claim::Skipped);

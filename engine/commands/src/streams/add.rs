@@ -113,12 +113,13 @@ impl NewId {
     }
 }
 
-/// Propagates XADD with the entry's actual id, an exact trim threshold, and no other options. `fields` is the index
-/// of the argument where the fields begin.
+/// Propagates XADD with the entry's actual id, an exact trim threshold, and no other options.
+/// `first_field` is the index of the argument where the fields begin.
 fn record(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
-    (id, fields): (StreamId, usize),
+    id: StreamId,
+    first_field: usize,
     trimmed: Option<&Trimmed>,
     origin: Option<&Origin<'_>>,
 ) {
@@ -130,8 +131,9 @@ fn record(
         argv.extend([name, b"=".as_slice(), value]);
     }
     argv.push(id.as_bytes());
-    argv.extend(args.iter_from(fields));
+    argv.extend(args.iter_from(first_field));
     ctx.propagation.replace_with(&argv);
+
     if let Some(trimmed) = trimmed {
         trimmed.removed.record(ctx, key);
     }
@@ -142,26 +144,29 @@ fn record(
     }
 }
 
+/// `XADD key [NOMKSTREAM] [trimming and IDMP options] <* | id> field value [field value ...]`.
 /// Replies: the id of the new entry; null if the stream does not exist and NOMKSTREAM is given.
 fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let options = TrimOptions::parse(args)?;
-    let id_at = options.end;
-    let first = id_at + 1;
+    let id_index = options.end;
+    let first_field = id_index + 1;
     let no_fields = || CmdError::Arity("xadd".into());
-    let new_id = NewId::parse(args.try_get(id_at).ok_or_else(no_fields)?)?;
+    let new_id = NewId::parse(args.try_get(id_index).ok_or_else(no_fields)?)?;
     if options.origin.is_some() && !is_addition(ctx, new_id == NewId::Auto)? {
         ctx.reply.null();
         return Ok(());
     }
+
     let trim = options.trim(ctx)?;
-    let fields = args.len() - first;
+    let fields = args.len() - first_field;
     if fields == 0 || !fields.is_multiple_of(2) {
         return Err(no_fields());
     }
     if matches!(new_id, NewId::Given(StreamId::MIN)) {
         return refuse("ERR The ID specified in XADD must be greater than 0-0");
     }
-    let origin = options.origin.map(|argv| argv.read(ctx, args, first));
+
+    let origin = options.origin.map(|argv| argv.read(ctx, args, first_field));
     let key = ctx.key(args.get(1));
     let limits = node_limits(ctx);
     let now_ms = ctx.now.unix_ms();
@@ -173,31 +178,43 @@ fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             return Ok(());
         }
         Lookup::Vacant(vacant) => {
+            // Check the id first, so that an error leaves no empty stream.
             new_id.after(StreamId::MIN, now_ms)?;
             let stream = NewBody::Object(Box::new(Value::Stream(Box::default())));
             (vacant.insert(TAG_STREAM, stream, None), Stored::Created)
         }
     };
+
     let stream = stream_mut(&mut entry)?;
     if new_id == NewId::Auto
         && let Some(origin) = &origin
-        && let Some(known) = origin.find_duplicate(stream, now_ms)
+        && let Some(earlier_id) = origin.find_duplicate(stream, now_ms)
     {
-        reply_id(&mut ctx.reply, known);
+        reply_id(&mut ctx.reply, earlier_id);
         return Ok(());
     }
+
     let id = new_id.after(stream.last_id(), now_ms)?;
-    stream.append(id, args.iter_from(first), limits);
+    stream.append(id, args.iter_from(first_field), limits);
     match &origin {
         Some(origin) => origin.remember(stream, id, now_ms),
         None => stream.forget_expired_producers(now_ms),
     }
     let trimmed = trim.map(|trim| trim.run(stream));
     db.changed(key.bytes);
-    let has_options = id_at > 2 || !matches!(new_id, NewId::Given(_));
+
+    let has_options = id_index > 2 || !matches!(new_id, NewId::Given(_));
     if has_options && ctx.propagation.is_recording() {
-        record(ctx, args, (id, first), trimmed.as_ref(), origin.as_ref());
+        record(
+            ctx,
+            args,
+            id,
+            first_field,
+            trimmed.as_ref(),
+            origin.as_ref(),
+        );
     }
+
     reply_id(&mut ctx.reply, id);
     if !ctx.keyspace.notifies().is_empty() {
         notify_write(ctx, &key, stored, EventClasses::STREAM, "xadd");
@@ -208,6 +225,7 @@ fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// `XTRIM key <MAXLEN | MINID> [= | ~] threshold [option ...]`.
 /// Replies: how many entries were removed.
 fn xtrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let options = TrimOptions::parse(args)?;
@@ -215,12 +233,14 @@ fn xtrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Err(CmdError::Syntax);
     }
     let trim = options.trim(ctx)?.ok_or(CmdError::Syntax)?;
+
     let key = ctx.key(args.get(1));
     let db = ctx.keyspace.db(ctx.db);
     let Some(mut entry) = db.edit(&key) else {
         ctx.reply.integer(0);
         return Ok(());
     };
+
     let stream = stream_mut(&mut entry)?;
     let trimmed = trim.run(stream);
     if trimmed.count > 0 {
@@ -331,6 +351,8 @@ fn xdelex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// `XSETID key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]`: sets the
+/// counters of a stream, unless they would contradict its entries.
 fn xsetid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let last_id = id(args.get(2))?;
     let mut options = Options::from(args, 3);
@@ -353,11 +375,13 @@ fn xsetid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             return Err(CmdError::Syntax);
         }
     }
+
     let key = ctx.key(args.get(1));
     let is_replayed = ctx.replays_records();
     let db = ctx.keyspace.db(ctx.db);
     let mut entry = db.edit(&key).ok_or(CmdError::NoSuchKey)?;
     let stream = stream_of(entry.as_ref())?;
+
     if last_id < stream.max_deleted_id() {
         if !is_replayed {
             return refuse(
@@ -375,6 +399,7 @@ fn xsetid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             "ERR The entries_added specified in XSETID is smaller than the target stream length",
         );
     }
+
     stream_mut(&mut entry)?.set_counters(last_id, added, deleted);
     db.count_change(key.bytes);
     ctx.reply.ok();

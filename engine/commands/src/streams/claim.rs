@@ -160,6 +160,7 @@ impl<'a> Claimer<'a> {
     pub(super) fn claim(&self, ctx: &mut Ctx<'_>, id: StreamId) -> Claim {
         let claim = edit(ctx, &self.key, |stream| self.take(stream, id));
         let claim = claim.unwrap_or(Claim::Skipped);
+
         match claim {
             Claim::Skipped => return claim,
             Claim::Deleted => {
@@ -169,15 +170,11 @@ impl<'a> Claimer<'a> {
             Claim::Taken { count, .. } if self.is_release() => self.record_release(ctx, id, count),
             Claim::Taken { count, last } => {
                 let names = [self.key.bytes, self.group, self.consumer];
-                record_delivery(
-                    ctx,
-                    names,
-                    id,
-                    (self.time_ms, count),
-                    self.is_activity.then_some(last),
-                );
+                let last = self.is_activity.then_some(last);
+                record_delivery(ctx, names, id, self.time_ms, count, last);
             }
         }
+
         ctx.keyspace.db(ctx.db).count_change(self.key.bytes);
         claim
     }
@@ -199,11 +196,14 @@ impl<'a> Claimer<'a> {
         ]);
     }
 
+    /// Applies the claim to the pending entry `id`, unless that has not been idle long enough. If
+    /// the entry was deleted from the stream, it stops being pending.
     fn take(&self, stream: &mut Stream, id: StreamId) -> Claim {
         let exists = stream.get(id).is_some();
         let Some(group) = stream.group_mut(self.group) else {
             return Claim::Skipped;
         };
+
         // XNACK of Redis leaves a deleted entry pending. That of Dovetail is then propagated as XACK.
         let stays_pending = exists || (self.is_replayed && self.is_release());
         let former = match group.pending().get(id) {
@@ -219,17 +219,22 @@ impl<'a> Claimer<'a> {
             },
             None => return Claim::Skipped,
         };
+
         let idle_ms = self.now_ms.saturating_sub(former.time_ms);
         if former.consumer.is_some() && idle_ms < self.min_idle_ms {
             return Claim::Skipped;
         }
-        let consumer = (!self.is_release()).then(|| {
-            let (consumer, _) = group.add_consumer(self.consumer, self.now_ms);
+
+        // A released entry has no consumer.
+        let mut consumer = None;
+        if !self.is_release() {
+            let (claimer, _) = group.add_consumer(self.consumer, self.now_ms);
             if self.is_activity {
-                group.consumer_mut(consumer).active_ms = Some(self.now_ms);
+                group.consumer_mut(claimer).active_ms = Some(self.now_ms);
             }
-            consumer
-        });
+            consumer = Some(claimer);
+        }
+
         let count = self.deliveries.after(former.count);
         let delivery = Delivery {
             consumer,
@@ -264,26 +269,30 @@ impl<'a> Claimer<'a> {
     }
 }
 
-/// Replies: the entries that were taken over, or their ids. It releases entries if a server without XNACK has recorded them
-/// so: see [`is_release`].
+/// `XCLAIM key group consumer min-idle-time id [id ...] [option ...]`.
+/// Replies: the entries that were taken over, or their ids. XNACK is propagated as a special
+/// XCLAIM for servers that lack it, and that one releases the entries: see [`is_release`].
 fn xclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     count_read(ctx, args.get(1));
     let mut claimer = Claimer::new(ctx, args);
     claimer.check(ctx)?;
     afford_consumer(ctx, claimer.key.bytes, claimer.group, claimer.consumer)?;
     claimer.set_min_idle(args.get(4), "XCLAIM")?;
+
     let ids = args.iter_from(5).map_while(|arg| StreamId::parse(arg, 0));
     let mut ids: Vec<StreamId> = ids.collect();
     let last = claimer.options(args, 5 + ids.len(), ctx.replays_records())?;
     claimer.is_activity = claimer.is_forced || !ctx.replays_records();
     claimer.afford_reply(ctx, args, &ids)?;
     claimer.afford_records(ctx, args, ids.len() as u64)?;
+
     if !claimer.is_release() {
         note_seen(ctx, &claimer.key, claimer.group, claimer.consumer);
     }
     if let Some(last) = last {
         claimer.raise_last_id(ctx, last);
     }
+
     ids.retain(|id| matches!(claimer.claim(ctx, *id), Claim::Taken { .. }));
     claimer.wake_claimers(ctx, ids.len());
     claimer.reply(ctx, &ids);
@@ -296,11 +305,15 @@ impl Claimer<'_> {
         if self.only_ids || ids.is_sorted_by(|one, next| one < next) {
             return Ok(());
         }
+
         let stream = peek(ctx.keyspace, ctx.db, &self.key);
         let mut sorted = ids.to_vec();
         sorted.sort_unstable();
         let mut bytes = 0;
-        for equal in sorted.chunk_by(StreamId::eq).filter(|it| it.len() > 1) {
+        for equal in sorted
+            .chunk_by(StreamId::eq)
+            .filter(|equal| equal.len() > 1)
+        {
             let entry = stream.and_then(|stream| stream.get(equal[0]));
             let fields = entry.iter().flat_map(|entry| entry.fields());
             let entry_bytes: u64 = fields
@@ -356,6 +369,7 @@ impl Claimer<'_> {
                 return Err(CmdError::quoting(before, arg, "'"));
             }
         }
+
         // Recognize a propagated XCLAIM by RETRYCOUNT, FORCE and JUSTID, not by its sender: a client may also replay
         // an AOF file.
         let is_record = count.is_some() && self.is_forced && self.only_ids;
@@ -364,6 +378,7 @@ impl Claimer<'_> {
             // XNACK has released.
             self.time_ms = self.time_ms.max(1);
         }
+
         self.deliveries = match count {
             Some(count) => Deliveries::Exactly(count),
             None if self.only_ids => Deliveries::Same,
@@ -374,14 +389,14 @@ impl Claimer<'_> {
 
     /// Sets the group's last delivered id to `last` if that is higher, and propagates the change.
     fn raise_last_id(&self, ctx: &mut Ctx<'_>, last: StreamId) {
-        let raised = edit_group(ctx, (&self.key, self.group), |group| {
+        let raised = edit_group(ctx, &self.key, self.group, |group| {
             let is_higher = last > group.last_delivered;
             group.last_delivered = group.last_delivered.max(last);
             is_higher.then_some(group.entries_read)
         });
         if let Some(read) = raised.flatten() {
             ctx.keyspace.db(ctx.db).count_change(self.key.bytes);
-            record_progress(ctx, self.key.bytes, self.group, (last, read));
+            record_progress(ctx, self.key.bytes, self.group, last, read);
         }
     }
 }
@@ -391,12 +406,14 @@ pub(super) const ATTEMPTS: usize = 10;
 /// How many entries XAUTOCLAIM takes without COUNT.
 pub(super) const DEFAULT_COUNT: usize = 100;
 
+/// `XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID]`.
 /// Replies: the cursor for the next call, the entries that were taken over, and the ids of deleted ones.
 fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     count_read(ctx, args.get(1));
     let mut claimer = Claimer::new(ctx, args);
     claimer.set_min_idle(args.get(4), "XAUTOCLAIM")?;
     let start = range_start(args.get(5))?;
+
     let mut count = DEFAULT_COUNT;
     let mut options = Options::from(args, 6);
     while let Some(arg) = options.next() {
@@ -411,23 +428,26 @@ fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             return Err(CmdError::Syntax);
         }
     }
+
     claimer.check(ctx)?;
     afford_consumer(ctx, claimer.key.bytes, claimer.group, claimer.consumer)?;
     let group = find_group(ctx, &claimer.key, claimer.group)?;
-    let most = group.map_or(0, |group| group.pending().len()).min(count);
-    claimer.afford_records(ctx, args, most as u64)?;
+    let claims_max = group.map_or(0, |group| group.pending().len()).min(count);
+    claimer.afford_records(ctx, args, claims_max as u64)?;
+
     note_seen(ctx, &claimer.key, claimer.group, claimer.consumer);
     let group = find_group(ctx, &claimer.key, claimer.group)?;
     let pending = group.map(|group| group.pending().range(start..=StreamId::MAX));
     // Fetch one more entry than is examined: its id is the next cursor.
-    let looked_at = count.saturating_mul(ATTEMPTS);
-    let ids = pending.into_iter().flatten().map(|it| it.id);
-    let ids: Vec<StreamId> = ids.take(looked_at.saturating_add(1)).collect();
+    let examined_max = count.saturating_mul(ATTEMPTS);
+    let ids = pending.into_iter().flatten().map(|pending| pending.id);
+    let ids: Vec<StreamId> = ids.take(examined_max.saturating_add(1)).collect();
+
     let mut taken = Vec::new();
     let mut deleted = Vec::new();
     let mut next = StreamId::MIN;
-    for (at, id) in ids.into_iter().enumerate() {
-        if at == looked_at || taken.len() + deleted.len() == count {
+    for (examined, id) in ids.into_iter().enumerate() {
+        if examined == examined_max || taken.len() + deleted.len() == count {
             next = id;
             break;
         }
@@ -437,6 +457,7 @@ fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             Claim::Skipped => {}
         }
     }
+
     ctx.reply.array(3);
     reply_id(&mut ctx.reply, next);
     claimer.reply(ctx, &taken);

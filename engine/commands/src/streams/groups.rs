@@ -133,6 +133,7 @@ fn group_id(arg: &[u8], stream: Option<&Stream>) -> Result<StreamId, CmdError> {
     }
 }
 
+/// `XGROUP CREATE key group <id | $> [MKSTREAM] [ENTRIESREAD entries-read]`.
 fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let options = GroupOptions::parse(ctx, args, true)?;
     let key = ctx.key(args.get(2));
@@ -142,11 +143,13 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Err(NEEDS_KEY);
     }
     check_args(ctx, args)?;
+
     let is_taken = stream.is_some_and(|stream| stream.groups().get(name).is_some());
     let last = group_id(args.get(4), stream)?;
     if is_taken {
         return refuse("BUSYGROUP Consumer Group name already exists");
     }
+
     let added = stream.map(Stream::entries_added);
     let group = stream::Group::new(last, options.read_of(ctx, args, added.unwrap_or(0)));
     if added.is_none() {
@@ -162,12 +165,14 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// `XGROUP SETID key group <id | $> [ENTRIESREAD entries-read]`.
 fn set_id(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let options = GroupOptions::parse(ctx, args, false)?;
     let key = ctx.key(args.get(2));
     let name = args.get(3);
     let stream = check_group(ctx, &key, name)?;
     check_args(ctx, args)?;
+
     let last = match args.get(4) {
         b"-" => StreamId::MIN,
         b"+" => StreamId::MAX,
@@ -175,7 +180,8 @@ fn set_id(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let added = stream.entries_added();
     let read = options.read_of(ctx, args, added);
-    edit_group(ctx, (&key, name), |group| {
+
+    edit_group(ctx, &key, name, |group| {
         group.last_delivered = last;
         group.entries_read = read;
     });
@@ -215,7 +221,7 @@ fn create_consumer(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let name = args.get(3);
     check_group(ctx, &key, name)?;
     let now_ms = ctx.now.unix_ms();
-    let consumer = edit_group(ctx, (&key, name), |group| {
+    let consumer = edit_group(ctx, &key, name, |group| {
         group.add_consumer(args.get(4), now_ms)
     });
     let is_new = consumer.is_some_and(|(_, is_new)| is_new);
@@ -231,9 +237,7 @@ fn delete_consumer(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(2));
     let name = args.get(3);
     check_group(ctx, &key, name)?;
-    let removed = edit_group(ctx, (&key, name), |group| {
-        group.remove_consumer(args.get(4))
-    });
+    let removed = edit_group(ctx, &key, name, |group| group.remove_consumer(args.get(4)));
     let removed = removed.flatten();
     if removed.is_some() {
         note_change(ctx, &key, "xgroup-delconsumer");

@@ -44,21 +44,24 @@ pub(super) struct OriginArgs {
 }
 
 impl OriginArgs {
-    /// Reads IDMP or IDMPAUTO at index `at`; `None` if that argument is neither, or the option's values are missing.
-    pub(super) fn parse(args: &Args<'_>, at: usize) -> Result<Option<Self>, CmdError> {
-        let arg = args.get(at);
+    /// Reads IDMP or IDMPAUTO at `index`; `None` if that argument is neither, or the option's
+    /// values are missing.
+    pub(super) fn parse(args: &Args<'_>, index: usize) -> Result<Option<Self>, CmdError> {
+        let arg = args.get(index);
         let has_id = is(arg, "idmp");
         if !has_id && !is(arg, "idmpauto") {
             return Ok(None);
         }
-        let argv = Self {
-            producer: at + 1,
-            id: has_id.then_some(at + 2),
+
+        let origin = Self {
+            producer: index + 1,
+            id: has_id.then_some(index + 2),
         };
-        let Some(last) = args.try_get(argv.end() - 1) else {
+        let Some(last) = args.try_get(origin.end() - 1) else {
             return Ok(None);
         };
-        if args.get(argv.producer).is_empty() {
+
+        if args.get(origin.producer).is_empty() {
             return Err(CmdError::fixed(if has_id {
                 "ERR syntax error, IDMP requires a non-empty producer ID"
             } else {
@@ -68,7 +71,7 @@ impl OriginArgs {
         if last.is_empty() {
             return refuse("ERR syntax error, IDMP requires a non-empty idempotent ID");
         }
-        Ok(Some(argv))
+        Ok(Some(origin))
     }
 
     /// The index of the first argument after the option and its values.
@@ -121,13 +124,14 @@ fn derived_ids<'a>(mut argv: impl Iterator<Item = &'a [u8]>) -> ([u8; 16], [u8; 
             xxh3_128(&pair)
         };
         let hash = hash_of([name, &len, value]).to_le_bytes();
-        for (at, half) in hash.as_chunks().0.iter().enumerate() {
+        for (index, half) in hash.as_chunks().0.iter().enumerate() {
             let half = u64::from_le_bytes(*half);
-            sums[at] = sums[at].wrapping_add(half);
-            xors[at] ^= half;
+            sums[index] = sums[index].wrapping_add(half);
+            xors[index] ^= half;
         }
         former = former.wrapping_add(hash_of([&len, name, value]));
     }
+
     let low = sums[0] ^ xors[1].rotate_left(1);
     let high = sums[1] ^ xors[0].rotate_left(1);
     let id = u128::from(high) << 64 | u128::from(low);
@@ -209,11 +213,13 @@ impl Setting {
     }
 }
 
+/// `XCFGSET key [IDMP-DURATION seconds] [IDMP-MAXSIZE size]`.
 /// Sets the retention of idempotent ids. If it changes, the stream forgets the ids that it remembers.
 fn xcfgset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let stream = find(ctx, &key)?.ok_or(CmdError::NoSuchKey)?;
-    let known = stream.producers().map(Producers::retention);
+    let stored = stream.producers().map(Producers::retention);
+
     let mut options = Options::from(args, 2);
     let mut secs = None;
     let mut ids = None;
@@ -229,15 +235,17 @@ fn xcfgset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if secs.is_none() && ids.is_none() {
         return refuse("ERR At least one parameter must be specified");
     }
-    let former = known.unwrap_or_else(|| retention(ctx));
+
+    let former = stored.unwrap_or_else(|| retention(ctx));
     let wanted = Retention {
         secs: secs.unwrap_or(former.secs),
         ids: ids.unwrap_or(former.ids),
     };
     let set = |stream: &mut Stream| stream.producers_mut(wanted).set_retention(wanted);
     let has_changed = super::edit(ctx, &key, set) == Some(true);
+
     // If the stream had no retention setting yet, XCFGSET is a change even if it sets the current defaults.
-    if has_changed || known.is_none() {
+    if has_changed || stored.is_none() {
         ctx.keyspace.db(ctx.db).count_change(key.bytes);
         // Propagate both values, because a replica may have other defaults.
         let [secs, ids] = [wanted.secs, wanted.ids].map(|value| Digits::of_u64(value.into()));
@@ -254,6 +262,8 @@ fn xcfgset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// `XIDMPRECORD key producer-id idempotent-id entry-id`: makes the stream remember that the
+/// producer has added this entry. XADD with IDMP is propagated with this command.
 fn xidmprecord(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let producer = args.get(2);
@@ -265,6 +275,7 @@ fn xidmprecord(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if name.is_empty() {
         return refuse("ERR idempotent ID must be non-empty");
     }
+
     let now_ms = ctx.now.unix_ms();
     let retention = retention(ctx);
     // A command from the AOF or the primary may name a deleted entry: its idempotent id still matters, as the
@@ -276,9 +287,10 @@ fn xidmprecord(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if needs_entry && stream.range(entry, entry).next().is_none() {
         return refuse("ERR No such message in stream");
     }
+
     let producers = stream.producers_mut(retention);
     match producers.find(producer, name, now_ms) {
-        Some(known) if known == entry => {}
+        Some(recorded) if recorded == entry => {}
         Some(_) if needs_entry => {
             return refuse("ERR IID already exists for this producer with a different stream ID");
         }

@@ -73,11 +73,15 @@ fn existing<'k>(db: &'k Db, key: &Key<'_>) -> Result<&'k Stream, CmdError> {
     stream_of(db.read(key).ok_or(CmdError::NoSuchKey)?)
 }
 
+/// `XINFO STREAM key [FULL [COUNT count]]`. Replies: a map with the counters of the stream, and its
+/// first and last entry; with FULL up to `count` entries, and all groups.
 fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(2));
     let retention = retention(ctx);
     notify_if_missing(ctx, &key);
     let stream = existing(ctx.keyspace.peek_db(ctx.db), &key)?;
+
+    // With FULL, the maximum length of the lists in the reply.
     let full = match args.len() {
         3 => None,
         4 | 6 if is(args.get(3), "full") => Some(match args.try_get(5) {
@@ -95,6 +99,7 @@ fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let bytes = repeated_name_bytes(stream, count);
         ctx.afford(args, bytes / BYTES_PER_STEP, bytes)?;
     }
+
     let version = ctx.config.process.redis_version;
     let has_producers = version.has(8, 6);
     let reply = &mut ctx.reply;
@@ -114,15 +119,17 @@ fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if has_producers {
         reply_producers(reply, stream, retention);
     }
+
     if let Some(count) = full {
         reply.bulk(b"entries");
         reply_entries(reply, stream.range(StreamId::MIN, StreamId::MAX), count);
         reply.field("groups").array(stream.groups().len());
         for (group_name, group) in stream.groups().iter() {
-            reply_full_group(reply, stream, (group_name, group), count, version);
+            reply_full_group(reply, stream, group_name, group, count, version);
         }
         return Ok(());
     }
+
     reply.field("groups").count(stream.groups().len());
     for (field, entry) in [
         ("first-entry", stream.first()),
@@ -145,9 +152,9 @@ fn repeated_name_bytes(stream: &Stream, count: usize) -> u64 {
         .groups()
         .iter()
         .flat_map(|(_, group)| group.consumers());
-    let bytes = consumers.map(|(_, it)| {
-        let excess = it.name.len().saturating_sub(USUAL_BYTES) as u64;
-        excess.saturating_mul(it.pending.min(count) as u64)
+    let bytes = consumers.map(|(_, consumer)| {
+        let excess = consumer.name.len().saturating_sub(USUAL_BYTES) as u64;
+        excess.saturating_mul(consumer.pending.min(count) as u64)
     });
     bytes.fold(0, u64::saturating_add)
 }
@@ -176,10 +183,13 @@ fn reply_producers(reply: &mut Reply<'_>, stream: &Stream, retention: Retention)
 /// consumer.
 pub(super) const DEFAULT_COUNT: usize = 10;
 
+/// Writes one group for XINFO STREAM FULL: its counters, up to `count` of its pending entries, and
+/// its consumers with theirs.
 fn reply_full_group(
     reply: &mut Reply<'_>,
     stream: &Stream,
-    (group_name, group): (&[u8], &stream::Group),
+    group_name: &[u8],
+    group: &stream::Group,
     count: usize,
     version: ClaimedVersion,
 ) {
@@ -195,6 +205,7 @@ fn reply_full_group(
     if has_released {
         reply.field("nacked-count").count(group.released());
     }
+
     reply.field("pending").array(pending.len().min(count));
     for entry in pending.range(all.clone()).take(count) {
         reply.array(4);
@@ -202,15 +213,16 @@ fn reply_full_group(
         reply.bulk(group.owner(entry.delivery));
         reply_delivery(reply, entry.delivery);
     }
+
     reply.field("consumers").array(group.consumers().len());
-    for (number_of, consumer) in group.consumers() {
+    for (consumer_id, consumer) in group.consumers() {
         reply.map(5);
         reply.field("name").bulk(&consumer.name);
         reply.field("seen-time").unsigned(consumer.seen_ms);
         reply_millis(reply.field("active-time"), consumer.active_ms);
         reply.field("pel-count").count(consumer.pending);
         reply.field("pending").array(consumer.pending.min(count));
-        for entry in group.pending_of(number_of, all.clone()).take(count) {
+        for entry in group.pending_of(consumer_id, all.clone()).take(count) {
             reply.array(3);
             reply_id(reply, entry.id);
             reply_delivery(reply, entry.delivery);

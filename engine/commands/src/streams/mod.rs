@@ -106,7 +106,8 @@ fn edit<T>(ctx: &mut Ctx<'_>, key: &Key<'_>, edit: impl FnOnce(&mut Stream) -> T
 /// Calls `edit_group` with the group `name` of the stream at `key`. Returns `None` if either does not exist.
 fn edit_group<T>(
     ctx: &mut Ctx<'_>,
-    (key, name): (&Key<'_>, &[u8]),
+    key: &Key<'_>,
+    name: &[u8],
     edit_group: impl FnOnce(&mut Group) -> T,
 ) -> Option<T> {
     edit(ctx, key, |stream| stream.group_mut(name).map(edit_group)).flatten()
@@ -130,7 +131,7 @@ fn afford_consumer(ctx: &mut Ctx<'_>, key: &[u8], group: &[u8], consumer: &[u8])
 /// Sets the `seen-time` of a consumer to now. Creates the consumer if it is new.
 fn note_seen(ctx: &mut Ctx<'_>, key: &Key<'_>, group: &[u8], consumer: &[u8]) {
     let now_ms = ctx.now.unix_ms();
-    let is_new = edit_group(ctx, (key, group), |group| {
+    let is_new = edit_group(ctx, key, group, |group| {
         let (number, is_new) = group.add_consumer(consumer, now_ms);
         group.consumer_mut(number).seen_ms = now_ms;
         is_new
@@ -147,12 +148,7 @@ fn report_new_consumer(ctx: &mut Ctx<'_>, key: &Key<'_>, group: &[u8], consumer:
 }
 
 /// Propagates a group's last delivered id and its count of read entries, as XGROUP SETID.
-fn record_progress(
-    ctx: &mut Ctx<'_>,
-    key: &[u8],
-    group: &[u8],
-    (last, read): (StreamId, Option<u64>),
-) {
+fn record_progress(ctx: &mut Ctx<'_>, key: &[u8], group: &[u8], last: StreamId, read: Option<u64>) {
     let last = last.text();
     let read = read.map_or(Digits::of(-1), Digits::of_u64);
     let last = last.as_bytes();

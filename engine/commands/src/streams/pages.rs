@@ -88,12 +88,15 @@ pub(super) fn info(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn 
 /// XAUTOCLAIM.
 pub(super) fn claimed(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
     if let (Value::Stream(stream), Ok(start)) = (value, range_start(args.get(5))) {
-        let most = count(args, 6)
+        let examined_max = count(args, 6)
             .unwrap_or(DEFAULT_COUNT)
             .saturating_mul(ATTEMPTS);
         let group = stream.groups().get(args.get(2)).into_iter();
         let pending = group.flat_map(|group| group.pending().range(start..=StreamId::MAX));
-        let ids: Vec<StreamId> = pending.take(most).map(|it| it.id).collect();
+        let ids: Vec<StreamId> = pending
+            .take(examined_max)
+            .map(|pending| pending.id)
+            .collect();
         ids.iter().for_each(|id| stream.page_in_entry(*id, from));
     }
 }
@@ -113,24 +116,30 @@ pub(super) fn xreadgroup(
     read(args, key, true, value, from);
 }
 
-fn read(args: &Args<'_>, key: usize, is_group: bool, value: &mut Value, from: &mut dyn PageReader) {
+/// Pages in the entries that XREAD or XREADGROUP will read from the stream at argument `key_index`.
+fn read(
+    args: &Args<'_>,
+    key_index: usize,
+    is_group: bool,
+    value: &mut Value,
+    from: &mut dyn PageReader,
+) {
     let request = ReadRequest::parse_options(args, is_group, &|_| Ok(None));
     let (Value::Stream(stream), Ok(request)) = (value, request) else {
         return;
     };
+
     let ids = request
         .streams(args)
-        .filter(|(name, _)| *name == args.get(key));
+        .filter(|(name, _)| *name == args.get(key_index));
     // With a group, the second mention of a key goes on where the first has ended.
     let count = request.entries_max().saturating_mul(ids.clone().count());
     for (_, id) in ids {
         match request.group {
-            Some(reader) => read_group(
-                stream,
-                reader,
-                (id, count, request.min_idle_ms.is_some()),
-                from,
-            ),
+            Some((group, consumer)) => {
+                let claims = request.min_idle_ms.is_some();
+                read_group(stream, group, consumer, id, count, claims, from);
+            }
             None if id == b"+" => stream.page_in_reverse_range(ALL, 0, from),
             None => page_in_after(stream, StreamId::parse(id, 0), count, from),
         }
@@ -148,33 +157,41 @@ fn page_in_after(
     }
 }
 
+/// Pages in the entries that XREADGROUP will deliver for the argument `id`: the consumer's pending
+/// entries, or for `>` the new ones. With the option CLAIM (`claims`), also all pending entries.
 fn read_group(
     stream: &mut Stream,
-    (group, consumer): (&[u8], &[u8]),
-    (id, count, claims): (&[u8], usize, bool),
+    group: &[u8],
+    consumer: &[u8],
+    id: &[u8],
+    count: usize,
+    claims: bool,
     from: &mut dyn PageReader,
 ) {
     let Some(group) = stream.groups().get(group) else {
         return;
     };
+
     let last_delivered = group.last_delivered;
     let first = StreamId::parse(id, 0).and_then(StreamId::next);
     let pending: Vec<StreamId> = match (first, group.find_consumer(consumer)) {
         (Some(first), Some(consumer)) => {
             let own = group.pending_of(consumer, first..=StreamId::MAX);
-            own.take(count).map(|it| it.id).collect()
+            own.take(count).map(|pending| pending.id).collect()
         }
-        // Which entries are idle depends on the time at which the command runs.
+        // Take all pending entries, because it is not known yet which will be idle when the command
+        // runs.
         _ if claims && id == b">" => group
             .pending()
             .range(ALL.0..=ALL.1)
-            .map(|it| it.id)
+            .map(|pending| pending.id)
             .collect(),
         _ => Vec::new(),
     };
-    pending
-        .iter()
-        .for_each(|id| stream.page_in_entry(*id, from));
+
+    for pending_id in pending {
+        stream.page_in_entry(pending_id, from);
+    }
     if id == b">" {
         page_in_after(stream, Some(last_delivered), count, from);
     }

@@ -1,4 +1,4 @@
-//! Streams: XPENDING, the pending entries list (PEL) of a consumer group: what no consumer has acknowledged.
+//! Streams: XPENDING, the pending entries list (PEL) of a consumer group: the entries that no consumer has acknowledged.
 
 use super::{no_group, range_end, range_start, reply_id, reply_millis, row, stream_of};
 use dovetail_base::number::Digits;
@@ -20,12 +20,15 @@ pub(crate) const SPECS: &[Spec] = &[row("xpending", -3, "5.0.0", Flags::READONLY
     )
     .history(&[("6.2.0", "`IDLE` and exclusive ranges.")])];
 
+/// `XPENDING key group [[IDLE min-idle-time] start end count [consumer]]`. Replies: a summary of
+/// the pending entries; with a range, the entries in it.
 fn xpending(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let range = match args.len() {
         3 => None,
         6..=9 => Some(PendingRange::parse(args)?),
         _ => return Err(CmdError::Syntax),
     };
+
     let key = ctx.key(args.get(1));
     let name = args.get(2);
     let now_ms = ctx.now.unix_ms();
@@ -34,6 +37,7 @@ fn xpending(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let stream = entry.map(stream_of).transpose()?;
     let group = stream.and_then(|stream| stream.groups().get(name));
     let group = group.ok_or_else(|| no_group(key.bytes, name, ""))?;
+
     match range {
         Some(range) => range.reply(&mut ctx.reply, group, now_ms),
         None => reply_summary(&mut ctx.reply, group),
@@ -54,7 +58,12 @@ fn reply_summary(reply: &mut Reply<'_>, group: &stream::Group) {
     };
     reply_id(reply, first);
     reply_id(reply, last);
-    let busy = || group.consumers().filter(|(_, it)| it.pending > 0);
+
+    let busy = || {
+        group
+            .consumers()
+            .filter(|(_, consumer)| consumer.pending > 0)
+    };
     reply.array(busy().count());
     for (_, consumer) in busy() {
         reply.array(2);
@@ -94,6 +103,8 @@ impl<'a> PendingRange<'a> {
         })
     }
 
+    /// Writes the pending entries in the range, each with its consumer, idle time and delivery
+    /// count.
     fn reply(&self, reply: &mut Reply<'_>, group: &stream::Group, now_ms: u64) {
         let start = reply.position();
         let mut written = 0;
@@ -109,10 +120,12 @@ impl<'a> PendingRange<'a> {
             reply.unsigned(delivery.count);
             written += 1;
         };
+
         let until_ms = now_ms.saturating_sub(self.min_idle_ms);
         let range = self.from..=self.to;
         match self.consumer.map(|name| group.find_consumer(name)) {
             _ if self.from > self.to => {}
+            // The request names a consumer that does not exist.
             Some(None) => {}
             Some(Some(consumer)) => {
                 let pending = group.pending_of(consumer, range);

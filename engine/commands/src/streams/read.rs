@@ -81,19 +81,20 @@ fn reply_range(
     write: impl FnOnce(&Stream, &mut Reply<'_>, usize),
 ) -> Outcome {
     let mut options = Options::from(args, 4);
-    let mut most = usize::MAX;
+    let mut count_max = usize::MAX;
     while let Some(arg) = options.next() {
         if !is(arg, "count") {
             return Err(CmdError::Syntax);
         }
-        most = usize::try_from(options.integer()?).unwrap_or(0);
+        count_max = usize::try_from(options.integer()?).unwrap_or(0);
     }
+
     let missing = |reply: &mut Reply<'_>| reply.array(0);
     read(ctx, args, missing, |entry, reply| {
         let stream = stream_of(entry)?;
-        match most {
+        match count_max {
             0 => reply.null_array(),
-            _ => write(stream, reply, most),
+            _ => write(stream, reply, count_max),
         }
         Ok(())
     })
@@ -135,9 +136,12 @@ impl Start {
     }
 }
 
+/// `XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]`.
 /// Replies: the entries of each stream that has some; null if there are none.
 fn xread(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = ReadRequest::parse(ctx, args, false)?;
+
+    // Find the first id to read in each stream, before anything is written.
     let mut starts = Vec::with_capacity(request.keys.len());
     let mut found = Vec::new();
     for (arg, id) in request.streams(args) {
@@ -153,6 +157,7 @@ fn xread(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if found.is_empty() {
         return wait(ctx, args, request, &starts);
     }
+
     let start = ctx.reply.position();
     let mut room = request.room(start);
     let mut count = 0;
@@ -174,6 +179,7 @@ fn xread(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         });
         count += usize::from(is_added);
     }
+
     begin_streams(&mut ctx.reply, start, count);
     Ok(())
 }

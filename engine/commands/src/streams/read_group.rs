@@ -93,6 +93,7 @@ struct Reading {
     progress: Option<(StreamId, Option<u64>)>,
 }
 
+/// `XREADGROUP GROUP group consumer [option ...] STREAMS key [key ...] id [id ...]`.
 /// Replies: the entries of each stream that has some; null if there are none. A stream whose pending entries were
 /// requested is always in the reply, even without entries.
 fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -107,11 +108,13 @@ fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         min_idle_ms: request.min_idle_ms,
         retry_at_ms: u64::MAX,
     };
+
     // Check all streams first, so that no stream changes if one of them causes an error.
     for (arg, id) in request.streams(args) {
         let key = ctx.key(arg);
         reader.check(ctx, &key, id)?;
     }
+
     if ctx.propagation.is_recording() {
         let bytes = request.streams(args).map(|(key, _)| {
             excess_record_bytes([key, group, consumer], || {
@@ -124,6 +127,7 @@ fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     for (key, _) in request.streams(args) {
         afford_consumer(ctx, key, group, consumer)?;
     }
+
     let start = ctx.reply.position();
     let mut room = request.room(start);
     let mut count = 0;
@@ -138,6 +142,7 @@ fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         begin_streams(&mut ctx.reply, start, count);
         return Ok(());
     }
+
     let wake = WakeOn::Group {
         readers: ctx.keyspace.hasher().hash_one((group, reader.min_idle_ms)),
         retry_at: reader.retry_at(ctx),
@@ -174,20 +179,22 @@ impl Reader<'_> {
         let group = stream.group_mut(self.group);
         let group = group.ok_or_else(|| self.no_group(key))?;
         let wanted = Wanted::parse(arg)?;
+
         let (consumer, is_new) = group.add_consumer(self.consumer, self.now_ms);
         group.consumer_mut(consumer).seen_ms = self.now_ms;
+
         let mut reading = Reading {
             is_history: wanted != Wanted::New,
             ..Reading::default()
         };
-        let is_shown = add_stream(&mut ctx.reply, key.bytes, |reply| {
+        let is_in_reply = add_stream(&mut ctx.reply, key.bytes, |reply| {
             match wanted {
                 Wanted::New => {
                     self.read_idle(stream, reply, room, &mut reading);
                     self.read_new(stream, reply, room, &mut reading);
                 }
-                Wanted::Pending(behind) => {
-                    self.read_pending(stream, (consumer, behind), reply, room, &mut reading);
+                Wanted::Pending(after) => {
+                    self.read_pending(stream, consumer, after, reply, room, &mut reading);
                 }
             }
             // An empty array means "nothing is pending". So if the reply is full (MAXCOUNT, MAXSIZE), omit the
@@ -195,20 +202,22 @@ impl Reader<'_> {
             let has_no_history = wanted != Wanted::New && !room.is_full(reply);
             (reading.shown > 0 || has_no_history).then_some(reading.shown)
         });
-        let group = stream.group_mut(self.group);
-        let last = group.map_or(StreamId::MIN, |group| {
+
+        let mut last = StreamId::MIN;
+        if let Some(group) = stream.group_mut(self.group) {
             if !reading.is_history && !reading.delivered.is_empty() {
                 group.consumer_mut(consumer).active_ms = Some(self.now_ms);
             }
             self.deliver(group, consumer, &reading);
             self.note_oldest(group);
-            group.last_delivered
-        });
+            last = group.last_delivered;
+        }
+
         if is_new {
             report_new_consumer(ctx, key, self.group, self.consumer);
         }
         self.record(ctx, key, &reading, last);
-        Ok(is_shown)
+        Ok(is_in_reply)
     }
 
     /// For the option CLAIM: claims entries of any consumer that have been idle long enough, and adds them to the
@@ -223,12 +232,13 @@ impl Reader<'_> {
         let Some(min_idle_ms) = self.min_idle_ms else {
             return;
         };
+
         let until_ms = self.now_ms.saturating_sub(min_idle_ms);
         let mut searched = self.count;
         for _ in 0..SEARCHES_MAX {
             let group = stream.group_mut(self.group);
             let idle = group.map(|group| group.first_idle(until_ms, searched));
-            let known = reading.deleted.len();
+            let deleted_before = reading.deleted.len();
             for pending in idle.unwrap_or_default() {
                 let Some(entry) = stream.get(pending.id) else {
                     reading.deleted.push(pending.id);
@@ -243,7 +253,10 @@ impl Reader<'_> {
                 let count = (count + 1).min(DELIVERIES_MAX);
                 reading.delivered.push((pending.id, count));
             }
-            let deleted = &reading.deleted[known..];
+
+            // Entries that were deleted from the stream stop being pending. If the search has found
+            // only such entries, it is repeated.
+            let deleted = &reading.deleted[deleted_before..];
             if let Some(group) = stream.group_mut(self.group) {
                 for id in deleted {
                     group.acknowledge(*id);
@@ -267,11 +280,15 @@ impl Reader<'_> {
         let Some(group) = stream.groups().get(self.group) else {
             return;
         };
-        let mut at = group.last_delivered;
-        let mut read = group.entries_read;
-        let Some(next) = at.next().filter(|next| *next <= stream.last_id()) else {
+        let mut last_delivered = group.last_delivered;
+        let mut entries_read = group.entries_read;
+        let Some(next) = last_delivered
+            .next()
+            .filter(|next| *next <= stream.last_id())
+        else {
             return;
         };
+
         for entry in stream.range(next, StreamId::MAX) {
             if reading.shown == self.count || !room.take(reply) {
                 break;
@@ -284,24 +301,27 @@ impl Reader<'_> {
             if !self.without_ack {
                 reading.delivered.push((entry.id, 1));
             }
-            read = stream.entries_read_after(at, read, entry.id);
-            at = entry.id;
-            reading.progress = Some((at, read));
+
+            entries_read = stream.entries_read_after(last_delivered, entries_read, entry.id);
+            last_delivered = entry.id;
+            reading.progress = Some((last_delivered, entries_read));
         }
     }
 
-    /// Delivers again the consumer's own pending entries that follow a given id.
+    /// Delivers again the consumer's own pending entries that come `after` an id.
     fn read_pending(
         &self,
         stream: &Stream,
-        (consumer, behind): (u32, StreamId),
+        consumer: u32,
+        after: StreamId,
         reply: &mut Reply<'_>,
         room: &mut Room,
         reading: &mut Reading,
     ) {
-        let (Some(group), Some(from)) = (stream.groups().get(self.group), behind.next()) else {
+        let (Some(group), Some(from)) = (stream.groups().get(self.group), after.next()) else {
             return;
         };
+
         let pending = group.pending_of(consumer, from..=StreamId::MAX);
         for pending in pending.take(self.count) {
             if !room.take(reply) {
@@ -309,6 +329,7 @@ impl Reader<'_> {
             }
             reading.shown += 1;
             let Some(entry) = stream.get(pending.id) else {
+                // The entry was deleted from the stream, so the reply has only its id.
                 reply.array(2);
                 reply_id(reply, pending.id);
                 reply.null_array();
@@ -366,18 +387,20 @@ impl Reader<'_> {
         if !ctx.propagation.is_recording() {
             return;
         }
+
         if !reading.deleted.is_empty() {
             let ids: Vec<_> = reading.deleted.iter().map(|id| id.text()).collect();
             let ids = ids.iter().map(|id| id.as_bytes());
             propagate_list(ctx, &[b"XACK", key.bytes, self.group], ids);
         }
+
         for (id, count) in &reading.delivered {
             let names = [key.bytes, self.group, self.consumer];
             let last = (!reading.is_history).then_some(last);
-            record_delivery(ctx, names, *id, (self.now_ms, *count), last);
+            record_delivery(ctx, names, *id, self.now_ms, *count, last);
         }
-        if let Some(progress) = reading.progress {
-            record_progress(ctx, key.bytes, self.group, progress);
+        if let Some((last_delivered, entries_read)) = reading.progress {
+            record_progress(ctx, key.bytes, self.group, last_delivered, entries_read);
         }
     }
 }
@@ -390,8 +413,8 @@ fn reply_claimable(reply: &mut Reply<'_>, entry: &stream::Entry<'_>, idle_ms: u6
     reply.unsigned(count);
 }
 
-/// What the budget pays for calling [`record_delivery`] up to `entries` times. Each call repeats `names`; those of a usual
-/// length are free.
+/// The cost in the budget of calling [`record_delivery`] up to `entries` times. Each call repeats
+/// `names`; those of a usual length are free.
 pub(super) fn excess_record_bytes(names: [&[u8]; 3], entries: impl FnOnce() -> u64) -> u64 {
     const USUAL_BYTES: u64 = 1024;
     let bytes: u64 = names.iter().map(|name| name.len() as u64).sum();
@@ -408,12 +431,14 @@ pub(super) fn record_delivery(
     ctx: &mut Ctx<'_>,
     [key, group, consumer]: [&[u8]; 3],
     id: StreamId,
-    (time_ms, count): (u64, u64),
+    time_ms: u64,
+    count: u64,
     last: Option<StreamId>,
 ) {
     if !ctx.propagation.is_recording() {
         return;
     }
+
     let id = id.text();
     let time = Digits::of_u64(time_ms);
     let count = Digits::of_u64(count);
@@ -429,11 +454,13 @@ pub(super) fn record_delivery(
         b"RETRYCOUNT",
         count.as_bytes(),
     ];
+
     let last = last.map(|last| last.text());
     let options: &[&[u8]] = match &last {
         Some(last) => &[b"FORCE", b"JUSTID", b"LASTID", last.as_bytes()],
         None => &[b"JUSTID"],
     };
+
     let mut argv = [b"".as_slice(); 14];
     let len = claim.len() + options.len();
     argv[..claim.len()].copy_from_slice(&claim);

@@ -64,14 +64,16 @@ impl<'a> ReadRequest<'a> {
             max_size: usize::MAX,
             ..Self::default()
         };
+
         let mut options = Options::from(args, 1);
         loop {
-            let index = options.value()?;
-            if is(index, "streams") && options.left() > 0 {
+            let arg = options.value()?;
+            if is(arg, "streams") && options.left() > 0 {
                 break;
             }
-            request.read_option(deadline, index, &mut options, is_group)?;
+            request.read_option(deadline, arg, &mut options, is_group)?;
         }
+
         let streams = options.left();
         if !streams.is_multiple_of(2) {
             return refuse(if is_group {
@@ -82,6 +84,7 @@ impl<'a> ReadRequest<'a> {
         }
         let first = options.position();
         request.keys = first..first + streams / 2;
+
         if is_group && request.group.is_none() {
             return refuse("ERR Missing GROUP option for XREADGROUP");
         }
@@ -91,6 +94,7 @@ impl<'a> ReadRequest<'a> {
         Ok(request)
     }
 
+    /// Reads the option `arg` of XREAD or XREADGROUP, and its values.
     fn read_option(
         &mut self,
         deadline: ReadDeadline<'_>,
@@ -107,6 +111,7 @@ impl<'a> ReadRequest<'a> {
                 )))
             }
         };
+
         let has_value = options.left() > 0;
         if is(arg, "block") && has_value {
             self.block = Some(deadline(options.value()?)?);

@@ -74,25 +74,29 @@ impl TrimOptions {
         Ok(options)
     }
 
-    /// Reads the option at argument `at`. Returns where the next one begins, or `None` if this is no option.
-    fn option(&mut self, args: &Args<'_>, at: usize) -> Result<Option<usize>, CmdError> {
-        let Some(arg) = args.try_get(at) else {
+    /// Reads the option at argument `index`. Returns where the next one begins, or `None` if this
+    /// is no option.
+    fn option(&mut self, args: &Args<'_>, index: usize) -> Result<Option<usize>, CmdError> {
+        let Some(arg) = args.try_get(index) else {
             return Ok(None);
         };
+
         if let Some(references) = References::parse(arg)
             && self.references.is_none()
         {
             self.references = Some(references);
-            return Ok(Some(at + 1));
+            return Ok(Some(index + 1));
         }
         if is(arg, "nomkstream") {
             self.needs_stream = true;
-            return Ok(Some(at + 1));
+            return Ok(Some(index + 1));
         }
-        let Some(mut value) = args.try_get(at + 1) else {
+
+        // All other options have a value.
+        let Some(mut value) = args.try_get(index + 1) else {
             return Ok(None);
         };
-        if let Some(origin) = OriginArgs::parse(args, at)? {
+        if let Some(origin) = OriginArgs::parse(args, index)? {
             if self.origin.replace(origin).is_some() {
                 return refuse("ERR syntax error, IDMP/IDMPAUTO specified multiple times");
             }
@@ -101,8 +105,9 @@ impl TrimOptions {
         if is(arg, "limit") {
             let limit = u64::try_from(integer(value)?).ok();
             self.limit = Some(limit.ok_or("ERR The LIMIT argument must be >= 0.")?);
-            return Ok(Some(at + 2));
+            return Ok(Some(index + 2));
         }
+
         let is_length = is(arg, "maxlen");
         if !is_length && !is(arg, "minid") {
             return Ok(None);
@@ -110,19 +115,20 @@ impl TrimOptions {
         if self.threshold.is_some() {
             return Err(INCOMPATIBLE);
         }
-        let mut at = at + 1;
-        if let (b"=" | b"~", Some(next)) = (value, args.try_get(at + 1)) {
+
+        let mut index = index + 1;
+        if let (b"=" | b"~", Some(next)) = (value, args.try_get(index + 1)) {
             self.is_approximate = value == b"~";
             value = next;
-            at += 1;
+            index += 1;
         }
         self.threshold = Some(if is_length {
-            let most = u64::try_from(integer(value)?).ok();
-            Threshold::MaxLen(most.ok_or("ERR The MAXLEN argument must be >= 0.")?)
+            let max_len = u64::try_from(integer(value)?).ok();
+            Threshold::MaxLen(max_len.ok_or("ERR The MAXLEN argument must be >= 0.")?)
         } else {
             Threshold::MinId(id(value)?)
         });
-        Ok(Some(at + 1))
+        Ok(Some(index + 1))
     }
 
     /// Validates the trimming options. Returns `None` if there is neither MAXLEN nor MINID.
@@ -135,10 +141,12 @@ impl TrimOptions {
                 None => Ok(None),
             };
         };
+
         // Accept this from an AOF or a primary: Redis propagates an exact threshold together with the client's LIMIT.
         if self.limit.is_some() && !self.is_approximate && !ctx.replays_records() {
             return refuse("ERR syntax error, LIMIT cannot be used without the special ~ option");
         }
+
         let default = match node_limits(ctx).entries {
             0 => 10_000,
             entries => entries.saturating_mul(100),
@@ -157,7 +165,7 @@ impl TrimOptions {
         }))
     }
 
-    /// Pages in what trimming looks at, after `added` more entries.
+    /// Pages in the entries that trimming looks at, after `added` more entries.
     pub(super) fn page_in(&self, stream: &mut Stream, added: u64, from: &mut dyn PageReader) {
         let Some(threshold) = self.threshold else {
             return;
@@ -165,28 +173,33 @@ impl TrimOptions {
         if !self.is_approximate {
             stream.page_in_threshold(threshold, added, from);
         }
+
         let (last, surplus) = match threshold {
-            Threshold::MaxLen(most) => (StreamId::MAX, (stream.len() + added).saturating_sub(most)),
+            Threshold::MaxLen(max_len) => (
+                StreamId::MAX,
+                (stream.len() + added).saturating_sub(max_len),
+            ),
             Threshold::MinId(lowest) => (lowest, u64::MAX),
         };
         let limit = self.limit.filter(|limit| self.is_approximate && *limit > 0);
         let limited =
             |count: u64| usize::try_from(count.min(limit.unwrap_or(count))).unwrap_or(usize::MAX);
-        // With these policies, it lists the entries before it removes them.
-        match self
-            .references
-            .filter(|_| !stream.groups().is_empty() && surplus > 0)
-        {
+
+        // With these policies, trimming lists the entries before it removes them.
+        if stream.groups().is_empty() || surplus == 0 {
+            return;
+        }
+        match self.references {
             Some(References::Delete) => {
                 stream.page_in_range((StreamId::MIN, last), limited(surplus), from);
             }
             Some(References::Acknowledged) => {
                 let read = stream.groups().read_by_all().min(last);
-                // It passes over the entries that are pending.
+                // Trimming skips the pending entries, so it may have to look at that many more.
                 let pending = stream
                     .groups()
                     .iter()
-                    .map(|(_, it)| it.pending().len() as u64);
+                    .map(|(_, group)| group.pending().len() as u64);
                 let count = limited(surplus.saturating_add(pending.sum()));
                 stream.page_in_range((StreamId::MIN, read), count, from);
                 stream.page_in_range((read, last), 1, from);
@@ -218,6 +231,8 @@ impl Trimmed {
 }
 
 impl Trim {
+    /// Trims `stream`. The result has an exact threshold that removes the same entries on a
+    /// replica, even if the trimming was approximate.
     pub(super) fn run(&self, stream: &mut Stream) -> Trimmed {
         let mut removed = Removed::default();
         let count = match self.references {
@@ -229,6 +244,7 @@ impl Trim {
             }
             _ => stream.trim(self.threshold, self.accuracy),
         };
+
         let exact = match (self.accuracy, self.threshold) {
             (Accuracy::Exact, exact) => exact,
             (_, Threshold::MaxLen(_)) => Threshold::MaxLen(stream.len()),
@@ -237,6 +253,7 @@ impl Trim {
             }
             (_, Threshold::MinId(_)) => Threshold::MinId(stream.first_id()),
         };
+
         Trimmed {
             count,
             threshold: (count > 0).then_some(exact),
@@ -281,6 +298,9 @@ impl Trim {
         let candidates = self.candidates(stream).take_while(|id| *id <= read);
         let free = candidates.take(self.limit()).filter(|id| !groups.need(*id));
         let free: Vec<StreamId> = free.take(surplus).collect();
+
+        // One MINID trim removes the free entries at the start of the stream. The others are
+        // deleted one by one.
         let oldest = free.iter().zip(self.candidates(stream));
         let oldest = oldest.take_while(|(free, id)| id == *free && *id < StreamId::MAX);
         let (oldest, others) = free.split_at(oldest.count());
@@ -289,6 +309,7 @@ impl Trim {
         if let Some(threshold) = threshold {
             stream.trim(threshold, Accuracy::Exact);
         }
+
         let mut removed = Removed::default();
         for id in others {
             removed.delete(stream, *id);

@@ -48,12 +48,14 @@ fn decrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     add(ctx, args, by.ok_or("ERR decrement would overflow")?)
 }
 
+/// `INCRBYFLOAT key increment`.
 /// Replies: the sum, with at most 17 digits after the decimal point.
 fn incrbyfloat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let by = || LongDouble::parse(args.get(2)).ok_or(CmdError::NotFloat);
     let db = ctx.keyspace.db(ctx.db);
     let mut text = Vec::new();
+
     let stored = match db.edit(&key) {
         Some(mut entry) => {
             let old = LongDouble::parse(text_of(entry.as_ref())?.as_bytes());
@@ -71,6 +73,7 @@ fn incrbyfloat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             stored
         }
     };
+
     notify_write(ctx, &key, stored, EventClasses::STRING, "incrbyfloat");
     debug_assert!(
         LongDouble::parse(&text).is_some(),
@@ -85,6 +88,7 @@ fn incrbyfloat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn add(ctx: &mut Ctx<'_>, args: &Args<'_>, by: i64) -> Outcome {
     let key = ctx.key(args.get(1));
     let db = ctx.keyspace.db(ctx.db);
+
     let (sum, stored) = match db.edit(&key) {
         Some(mut entry) => {
             let old = match entry.body() {
@@ -106,6 +110,7 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>, by: i64) -> Outcome {
             (by, stored)
         }
     };
+
     notify_write(ctx, &key, stored, EventClasses::STRING, "incrby");
     ctx.reply.integer(sum);
     Ok(())

@@ -51,10 +51,12 @@ pub(crate) const SPECS: &[Spec] = &[
         ),
 ];
 
+/// `APPEND key value`. Replies: the new length.
 fn append(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let more = args.get(2);
     let limit = LengthLimit::of(ctx);
+
     let db = ctx.keyspace.db(ctx.db);
     let (len, stored) = match db.edit(&key) {
         Some(mut entry) => {
@@ -71,23 +73,26 @@ fn append(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             (more.len(), stored)
         }
     };
+
     notify_write(ctx, &key, stored, EventClasses::STRING, "append");
     ctx.reply.count(len);
     Ok(())
 }
 
-/// Replies: the new length. An empty value changes nothing.
+/// `SETRANGE key offset value`. Replies: the new length. An empty value changes nothing.
 fn setrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let offset = usize::try_from(integer(args.get(2))?);
     let offset = offset.map_err(|_| CmdError::OffsetOutOfRange)?;
     let value = args.get(3);
     let key = ctx.key(args.get(1));
     let limit = LengthLimit::of(ctx);
+
     if !value.is_empty()
         && let Ok(end) = limit.check_sum(offset, value.len())
     {
         afford_length(ctx, &key, end)?;
     }
+
     let db = ctx.keyspace.db(ctx.db);
     let (len, stored) = match db.edit(&key) {
         Some(mut entry) => {
@@ -96,6 +101,7 @@ fn setrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
                 ctx.reply.count(old_len);
                 return Ok(());
             }
+
             let end = limit.check_sum(offset, value.len())?;
             edit(&mut entry, end, |bytes| {
                 bytes[offset..end].copy_from_slice(value)
@@ -114,6 +120,7 @@ fn setrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             (end, create_padded(ctx, &key, offset, value))
         }
     };
+
     notify_write(ctx, &key, stored, EventClasses::STRING, "setrange");
     ctx.reply.count(len);
     Ok(())

@@ -35,13 +35,14 @@ fn increx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if request.only_first_expire_time && request.timing == Timing::Plain {
         return refuse("ERR ENX flag requires an expiration");
     }
-    let at = match request.timing {
+    let unix_ms = match request.timing {
         Timing::Set(unit, arg) => {
-            let at = expire_time(ctx, arg, unit)?;
-            Some(add_jitter(ctx, at, unit))
+            let unix_ms = expire_time(ctx, arg, unit)?;
+            Some(add_jitter(ctx, unix_ms, unit))
         }
         _ => None,
     };
+
     let key = ctx.key(args.get(1));
     let entry = ctx.keyspace.peek_db(ctx.db).find(&key);
     let exists = entry.is_some();
@@ -52,22 +53,24 @@ fn increx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         _ => counter.step(old, request.saturates)?,
     };
     let (sum, added) = step.unwrap_or((old, counter.zero()));
+
     ctx.reply.array(2);
     sum.reply(&mut ctx.reply);
     added.reply(&mut ctx.reply);
     if step.is_none() {
         return Ok(());
     }
-    let expire_time = match (at, request.timing) {
+
+    let expire_time = match (unix_ms, request.timing) {
         (Some(_), _) if request.only_first_expire_time && had_ttl => ExpireTime::Keep,
-        (Some(at), _) => ExpireTime::At(at),
+        (Some(unix_ms), _) => ExpireTime::At(unix_ms),
         (None, Timing::Persist) => ExpireTime::Clear,
         _ => ExpireTime::Keep,
     };
-    if !matches!(expire_time, ExpireTime::At(at) if ctx.keyspace.is_past(at)) {
-        store(ctx, &key, sum, expire_time, had_ttl);
-    } else {
+    if matches!(expire_time, ExpireTime::At(unix_ms) if ctx.keyspace.is_past(unix_ms)) {
         expire_at_once(ctx, &key);
+    } else {
+        store(ctx, &key, sum, expire_time, had_ttl);
     }
     Ok(())
 }
@@ -85,9 +88,11 @@ fn store(ctx: &mut Ctx<'_>, key: &Key<'_>, sum: Number, expire_time: ExpireTime,
             (text_body_of(&text), "incrbyfloat")
         }
     };
+
     let stored = quietly(ctx.keyspace, ctx.db, |db| {
         db.put(key, TAG_STRING, body, expire_time)
     });
+
     notify_write(ctx, key, stored, EventClasses::STRING, event);
     match expire_time {
         ExpireTime::At(_) => ctx.notify(EventClasses::GENERIC, "expire", key.bytes),
@@ -146,6 +151,7 @@ impl<'a> IncrexOptions<'a> {
                 return Err(CmdError::Syntax);
             }
         }
+
         if request.only_first_expire_time && request.timing == Timing::Persist {
             return Err(CmdError::Syntax);
         }
@@ -156,7 +162,7 @@ impl<'a> IncrexOptions<'a> {
     fn counter(&self) -> Result<Counter, CmdError> {
         let counter = match self.by_float {
             None => {
-                let bound = |name, arg: Option<&[u8]>| arg.map(|it| named_integer(name, it));
+                let bound = |name, arg: Option<&[u8]>| arg.map(|arg| named_integer(name, arg));
                 Counter::Int {
                     by: self.by_int.unwrap_or(1),
                     low: bound("LBOUND", self.low).unwrap_or(Ok(i64::MIN))?,
@@ -164,7 +170,7 @@ impl<'a> IncrexOptions<'a> {
                 }
             }
             Some(by) => {
-                let bound = |name, arg: Option<&[u8]>| arg.map(|it| named_float(name, it));
+                let bound = |name, arg: Option<&[u8]>| arg.map(|arg| named_float(name, arg));
                 Counter::Float {
                     by,
                     low: bound("LBOUND", self.low).unwrap_or(Ok(LongDouble::MAX.negated()))?,
@@ -172,6 +178,7 @@ impl<'a> IncrexOptions<'a> {
                 }
             }
         };
+
         if counter.has_reversed_bounds() {
             refuse("ERR LBOUND can't be greater than UBOUND")
         } else {
@@ -204,6 +211,7 @@ enum Number {
 }
 
 impl Number {
+    /// Writes the number to the reply.
     fn reply(self, reply: &mut Reply<'_>) {
         match self {
             Self::Int(number) => reply.integer(number),
@@ -283,6 +291,7 @@ impl Counter {
                 if sum != exact && !saturates {
                     return Ok(None);
                 }
+
                 let narrow = |number| {
                     i64::try_from(number).map_err(|_| "ERR applied increment would overflow")
                 };
@@ -301,6 +310,7 @@ impl Counter {
                 if sum != exact && !saturates {
                     return Ok(None);
                 }
+
                 let added = sum.plus(old.negated()).ok_or(CmdError::NanOrInfinity)?;
                 Ok(Some((Number::Float(sum), Number::Float(added))))
             }

@@ -41,6 +41,7 @@ struct Run {
     len: usize,
 }
 
+/// `LCS key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]`.
 /// Replies: the subsequence; with LEN its length; with IDX the length and the positions of the runs,
 /// last run first.
 fn lcs(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -48,12 +49,14 @@ fn lcs(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let db = ctx.keyspace.peek_db(ctx.db);
     let entries = [db.read(&keys[0]), db.read(&keys[1])];
     let is_missing = entries.map(|entry| entry.is_none());
+
     let answer = compute(ctx, args, entries);
     for (key, is_missing) in keys.iter().zip(is_missing) {
         if is_missing {
             notify_key_miss(ctx, key);
         }
     }
+
     let (request, common) = answer?;
     if request.length {
         ctx.reply.count(common.len);
@@ -78,6 +81,7 @@ fn compute(
     let [Some(a), Some(b)] = entries.map(text) else {
         return refuse("ERR The specified keys must contain string values");
     };
+
     let request = read_options(args)?;
     let pairs = (a.len() as u64 + 1).saturating_mul(b.len() as u64 + 1);
     if pairs.saturating_mul(PAIR_BYTES) > ctx.config.limits.proto_max_bulk_len {
@@ -85,6 +89,7 @@ fn compute(
             "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
         );
     }
+
     let detail = if request.length {
         Detail::Length
     } else {
@@ -101,6 +106,7 @@ fn compute(
     Ok((request, common(&a, &b, detail)))
 }
 
+/// Reads the options of LCS, which follow the two keys.
 fn read_options(args: &Args<'_>) -> Result<LcsRequest, CmdError> {
     let mut request = LcsRequest::default();
     let mut options = Options::from(args, 3);
@@ -117,15 +123,19 @@ fn read_options(args: &Args<'_>) -> Result<LcsRequest, CmdError> {
             return Err(CmdError::Syntax);
         }
     }
+
     if request.positions && request.length {
         return refuse("ERR If you want both the length and indexes, please just use IDX.");
     }
     Ok(request)
 }
 
+/// Writes the reply for IDX: the positions of each long enough run in both strings, and the total
+/// length.
 fn reply_runs(ctx: &mut Ctx<'_>, request: LcsRequest, common: &Common) {
     let is_long = |run: &&Run| i64::try_from(run.len).is_ok_and(|len| len >= request.length_min);
     let reply = &mut ctx.reply;
+
     reply.map(2);
     reply
         .field("matches")
@@ -164,13 +174,14 @@ struct Common {
 /// Computes 64 cells of the table at a time, as in Crochemore and others, "A fast and practical bit-vector algorithm for the
 /// longest common subsequence problem" (2001).
 fn common(a: &[u8], b: &[u8], detail: Detail) -> Common {
-    let row_args = b.len().div_ceil(64);
+    let row_words = b.len().div_ceil(64);
     let kept_rows = if detail == Detail::Runs { a.len() } else { 0 };
     // One bit for each cell of the table. Where the bytes differ, a set bit means: walk back in `a`, not in `b`.
-    let mut directions = Vec::with_capacity(row_args * kept_rows);
+    let mut directions = Vec::with_capacity(row_words * kept_rows);
     let masks = masks_of(a, b);
+
     // A bit is clear where the LCS length of the bytes of `a` so far grows with that byte of `b`.
-    let mut row = vec![u64::MAX; row_args];
+    let mut row = vec![u64::MAX; row_words];
     for byte in a {
         let mut carry = false;
         for (word, mask) in row.iter_mut().zip(&masks[usize::from(*byte)]) {
@@ -182,6 +193,7 @@ fn common(a: &[u8], b: &[u8], detail: Detail) -> Common {
             directions.extend(row.iter().map(|word| !word));
         }
     }
+
     let len: usize = row.iter().map(|word| word.count_zeros() as usize).sum();
     debug_assert!(
         len <= a.len().min(b.len()),
@@ -214,11 +226,12 @@ fn masks_of(a: &[u8], b: &[u8]) -> Vec<Vec<u64>> {
 /// Collects the `found.len` bytes of the subsequence and their runs, starting at the end.
 fn walk_back(a: &[u8], b: &[u8], directions: &[u64], found: &mut Common) {
     let len = found.len;
-    let row_args = b.len().div_ceil(64);
+    let row_words = b.len().div_ceil(64);
     found.bytes.reserve_exact(len);
     let mut i = a.len();
     let mut j = b.len();
     let mut run: Option<Run> = None;
+
     while found.bytes.len() < len {
         if a[i - 1] == b[j - 1] {
             found.bytes.push(a[i - 1]);
@@ -232,13 +245,15 @@ fn walk_back(a: &[u8], b: &[u8], directions: &[u64], found: &mut Common) {
             j -= 1;
             continue;
         }
+
         found.runs.extend(run.take());
-        if directions[(i - 1) * row_args + (j - 1) / 64] >> ((j - 1) % 64) & 1 == 1 {
+        if directions[(i - 1) * row_words + (j - 1) / 64] >> ((j - 1) % 64) & 1 == 1 {
             i -= 1;
         } else {
             j -= 1;
         }
     }
+
     found.runs.extend(run);
     debug_assert_eq!(
         found.runs.iter().map(|run| run.len).sum::<usize>(),

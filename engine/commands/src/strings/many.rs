@@ -89,6 +89,7 @@ fn msetnx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// `MSETEX numkeys key value [key value ...] [NX | XX] [expiration]`.
 /// Replies: 1 when all were stored, 0 when the condition did not hold for all.
 fn msetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let count = parse_positive(args.get(1)).filter(|count| i32::try_from(*count).is_ok());
@@ -97,6 +98,7 @@ fn msetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if end > args.len() {
         return refuse("ERR wrong number of key-value pairs");
     }
+
     let options = SetOptions::read(ctx, args, end, Accepts::Presence)?;
     let expire_time = options.expire_time(ctx)?;
     let may_write = match options.when {
@@ -104,19 +106,26 @@ fn msetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         When::Present => count_existing(ctx, args, 2..end) == count,
         When::Always | When::Compared(_) => true,
     };
+
     if may_write {
         store_all_until(ctx, args, 2..end, expire_time);
         // Older servers do not know MSETEX, so propagate one SET for each key.
         let has_expired = is_expired_on_arrival(ctx, expire_time);
-        for key in (2..end).step_by(2) {
+        for key_index in (2..end).step_by(2) {
             if has_expired {
                 // If the old value had expired too, its removal takes the new one along, but is propagated first.
-                ctx.propagate_removal(args.get(key), false);
+                ctx.propagate_removal(args.get(key_index), false);
             } else {
-                propagate_set(ctx, args.get(key), args.get(key + 1), expire_time);
+                propagate_set(
+                    ctx,
+                    args.get(key_index),
+                    args.get(key_index + 1),
+                    expire_time,
+                );
             }
         }
     }
+
     ctx.reply.integer(i64::from(may_write));
     Ok(())
 }

@@ -71,6 +71,8 @@ fn getdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// `GETEX key [EX seconds | PX milliseconds | EXAT time | PXAT time | PERSIST]`. Replies: the
+/// value.
 /// Effects: the expire time changes; one in the past removes the key. Notifies `expire`, `persist` or
 /// `del`. Errors: an invalid expire time is only an error if the key exists.
 fn getex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -80,27 +82,29 @@ fn getex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         reply_missing(ctx, &key);
         return Ok(());
     };
+
     let text = text_of(entry)?;
     let had_ttl = entry.expire_time().is_some();
     let wanted = match options.timing {
         Timing::Set(unit, arg) => Some(expire_time(ctx, arg, unit)?),
         _ => None,
     };
+
     reply_text(&mut ctx.reply, &text);
     match (wanted, options.timing) {
-        (Some(at), _) if ctx.keyspace.is_past(at) => {
+        (Some(unix_ms), _) if ctx.keyspace.is_past(unix_ms) => {
             let is_lazy = ctx.config.memory.lazyfree_lazy_expire;
             delete(ctx, &key, is_lazy);
         }
-        (Some(at), Timing::Set(unit, _)) => {
-            let at = add_jitter(ctx, at, unit);
-            let is_set = ctx.keyspace.db(ctx.db).set_expire_time(&key, Some(at));
+        (Some(unix_ms), Timing::Set(unit, _)) => {
+            let unix_ms = add_jitter(ctx, unix_ms, unit);
+            let is_set = ctx.keyspace.db(ctx.db).set_expire_time(&key, Some(unix_ms));
             debug_assert!(
                 is_set,
                 "replicas would set an expire time that is not set here"
             );
             ctx.notify(EventClasses::GENERIC, "expire", key.bytes);
-            ctx.propagate_as(&[b"PEXPIREAT", key.bytes, Digits::of_u64(at).as_bytes()]);
+            ctx.propagate_as(&[b"PEXPIREAT", key.bytes, Digits::of_u64(unix_ms).as_bytes()]);
         }
         (None, Timing::Persist) if had_ttl => {
             let is_removed = ctx.keyspace.db(ctx.db).set_expire_time(&key, None);
@@ -184,6 +188,7 @@ fn store(
         .keyspace
         .db(ctx.db)
         .put(key, TAG_STRING, body, expire_time);
+
     if !ctx.keyspace.notifies().is_empty() {
         notify_write(ctx, key, stored, EventClasses::STRING, "set");
         if matches!(expire_time, ExpireTime::At(_)) {

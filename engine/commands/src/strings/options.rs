@@ -64,11 +64,13 @@ impl<'a> SetOptions<'a> {
             is_replayed: ctx.replays_records(),
             ..Self::default()
         };
+
         let mut options = Options::from(args, from);
         while let Some(arg) = options.next() {
             if accepts != Accepts::Persist && found.read_condition(arg, accepts, &mut options)? {
                 continue;
             }
+
             let is_getex = accepts == Accepts::Persist;
             let timing = match Unit::named(arg) {
                 Some(unit) => Timing::Set(unit, options.value()?),
@@ -76,9 +78,10 @@ impl<'a> SetOptions<'a> {
                 None if is(arg, "persist") && is_getex => Timing::Persist,
                 None => return Err(CmdError::Syntax),
             };
+
             let is_repeated = match (found.timing, timing) {
-                (Timing::Set(known, _), Timing::Set(unit, _)) => known == unit,
-                (known, _) => known == timing,
+                (Timing::Set(earlier_unit, _), Timing::Set(unit, _)) => earlier_unit == unit,
+                (earlier, _) => earlier == timing,
             };
             // In a propagated command, only the last of several expire times has become PXAT.
             let may_replace = found.is_replayed || is_repeated;
@@ -87,6 +90,7 @@ impl<'a> SetOptions<'a> {
             }
             found.timing = timing;
         }
+
         debug_assert!(
             accepts == Accepts::Everything
                 || (!found.returns_old && !matches!(found.when, When::Compared(_))),
@@ -103,7 +107,7 @@ impl<'a> SetOptions<'a> {
         options: &mut Options<'a>,
     ) -> Result<bool, CmdError> {
         let extended = accepts == Accepts::Everything;
-        // Redis 8.8 also propagates NX, XX or the same comparison behind a comparison.
+        // Redis 8.8 also propagates NX, XX or the same comparison after a comparison.
         if extended && self.is_replayed {
             if let Some(comparison) = Comparison::read(arg, options)? {
                 self.when = When::Compared(comparison);
@@ -114,6 +118,7 @@ impl<'a> SetOptions<'a> {
                 return Ok(true);
             }
         }
+
         let allows = |when: When<'_>| self.when == When::Always || self.when == when;
         if is(arg, "nx") && allows(When::Absent) {
             self.when = When::Absent;

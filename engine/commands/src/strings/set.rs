@@ -61,6 +61,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .deprecated("6.2.0", "`SET` with `GET`"),
 ];
 
+/// `SET key value [NX | XX | IFEQ value | ...] [GET] [EX seconds | ... | KEEPTTL]`.
 /// Replies: OK; null when the condition did not hold; with GET the old value or null.
 /// Effects: notifies `set`, and `expire` if it sets an expire time. One in the past removes the key instead.
 fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -70,8 +71,11 @@ fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.ok();
         return Ok(());
     }
+
     let options = SetOptions::read(ctx, args, 3, Accepts::Everything)?;
     let expire_time = options.expire_time(ctx)?;
+
+    // Only GET counts as a read of the key. Without it or a condition, no lookup is needed.
     let db = ctx.keyspace.peek_db(ctx.db);
     let old = match (options.returns_old, options.when) {
         (true, _) => db.read(&key),
@@ -89,12 +93,14 @@ fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             comparison.holds(old)?
         }
     };
+
     if options.returns_old {
         match old {
             None => reply_missing(ctx, &key),
             Some(entry) => reply_text(&mut ctx.reply, &text_of(entry)?),
         }
     }
+
     if may_write && is_expired_on_arrival(ctx, expire_time) {
         expire_at_once(ctx, &key);
     } else if may_write {
@@ -109,6 +115,7 @@ fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         );
         propagate_set(ctx, args.get(1), args.get(2), expire_time);
     }
+
     match (options.returns_old, may_write) {
         (true, _) => {}
         (false, true) => ctx.reply.ok(),

@@ -115,6 +115,7 @@ fn reply_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op) -> Outcome {
     Ok(())
 }
 
+/// Runs ZUNIONSTORE, ZINTERSTORE or ZDIFFSTORE: `destination numkeys key [key ...] [option ...]`.
 /// Replies: how many members the destination has. An empty result removes the destination.
 fn store_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op) -> Outcome {
     let request = Combination::read(ctx, args, op, Form::Store)?;
@@ -126,6 +127,7 @@ fn store_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op) -> Outcome {
     let hasher = ctx.keyspace.hasher().clone();
     let result = Zset::from_sorted(&request.combine(ctx.keyspace, ctx.db, args), hasher);
     let target = ctx.key(args.get(1));
+
     let mut sources = request.keys.clone().map(|index| ctx.key(args.get(index)));
     // Propagate the result if a source set has expired members: the AOF and the replicas still have them.
     let skips_expired = sources.any(|source| ctx.keyspace.hides_elements(ctx.db, &source));
@@ -138,6 +140,7 @@ fn store_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op) -> Outcome {
             propagate_zadd(ctx, target.bytes, None, &members);
         }
     }
+
     store_result(ctx, &target, result, event);
     Ok(())
 }
@@ -246,25 +249,27 @@ struct Input<'a> {
 impl Combination {
     /// Reads all arguments. The types of the keys are checked before the options, as Redis does.
     fn read(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op, form: Form) -> Result<Self, CmdError> {
-        let at = if form == Form::Store { 2 } else { 1 };
-        let count = integer(args.get(at))?;
+        let numkeys_index = if form == Form::Store { 2 } else { 1 };
+        let count = integer(args.get(numkeys_index))?;
         let Some(count) = usize::try_from(count).ok().filter(|count| *count > 0) else {
             let name = ctx.command_name();
             return Err(CmdError::text(format!(
                 "ERR at least 1 input key is needed for '{name}' command"
             )));
         };
-        if count > args.len() - at - 1 {
+        if count > args.len() - numkeys_index - 1 {
             return Err(CmdError::Syntax);
         }
+
         let mut request = Self {
             op,
-            keys: at + 1..at + 1 + count,
+            keys: numkeys_index + 1..numkeys_index + 1 + count,
             weights: None,
             aggregate: Aggregate::Sum,
             with_scores: false,
             limit: 0,
         };
+
         for index in request.keys.clone() {
             let key = ctx.key(args.get(index));
             match ctx.keyspace.peek_db(ctx.db).read(&key) {
@@ -272,11 +277,14 @@ impl Combination {
                 None => notify_key_miss(ctx, &key),
             }
         }
+
         request.read_options(args, form)?;
         ctx.afford_each_key(args, request.keys.clone().map(|index| args.get(index)))?;
         Ok(request)
     }
 
+    /// Reads the options after the keys. The operation and the `form` of the command decide which
+    /// ones it accepts.
     fn read_options(&mut self, args: &Args<'_>, form: Form) -> Outcome {
         let mut options = Options::from(args, self.keys.end);
         let has_weights = self.op != Op::Diff && form != Form::Count;
@@ -321,6 +329,7 @@ impl Combination {
                 weight: weight.and_then(Result::ok).unwrap_or(1.0),
             })
         };
+
         let mut inputs: Vec<_> = self.keys.clone().enumerate().map(input).collect();
         if self.op != Op::Diff {
             inputs.sort_by_key(|input| input.map_or(0, |input| input.members.len()));
@@ -365,13 +374,14 @@ fn unite<'a>(
         .max();
     let mut result = Members::with_capacity(largest.unwrap_or(0));
     positions.reserve(result.capacity());
+
     for input in inputs.iter().flatten() {
         input.members.visit(&mut |member, score| {
             let score = number_or_0(aggregate.weighted(score, input.weight));
             let member = text_of(member);
-            let at = *positions.entry(member.clone()).or_insert(result.len());
-            match result.get_mut(at) {
-                Some((_, held)) => *held = aggregate.of(*held, score),
+            let position = *positions.entry(member.clone()).or_insert(result.len());
+            match result.get_mut(position) {
+                Some((_, total)) => *total = aggregate.of(*total, score),
                 None => result.push((member, score)),
             }
             true
@@ -395,11 +405,12 @@ fn intersect<'a>(
     let Some((smallest, others)) = inputs.split_first() else {
         return;
     };
+
     smallest.members.visit(&mut |member, score| {
         let first = number_or_0(aggregate.weighted(score, smallest.weight));
-        let score = others.iter().try_fold(first, |held, other| {
+        let score = others.iter().try_fold(first, |total, other| {
             let score = other.members.score(member)?;
-            Some(aggregate.of(held, aggregate.weighted(score, other.weight)))
+            Some(aggregate.of(total, aggregate.weighted(score, other.weight)))
         });
         score.is_none_or(|score| visit(member, score))
     });
@@ -414,11 +425,12 @@ fn subtract<'a>(inputs: &[Option<Input<'a>>], mut positions: Positions<'a>) -> M
     let Some((Some(first), others)) = inputs.split_first() else {
         return result;
     };
+
     let others = others.iter().flatten().map(|input| input.members);
     let mut others: Vec<ScoredMembers<'a>> = others.collect();
-    let all: usize = others.iter().map(|other| other.len()).sum();
+    let others_len: usize = others.iter().map(|other| other.len()).sum();
     let first = first.members;
-    if first.len().saturating_mul(others.len()) <= first.len() + all {
+    if first.len().saturating_mul(others.len()) <= first.len() + others_len {
         // Probe the largest set first: it most likely has the member.
         others.sort_by_key(|other| Reverse(other.len()));
         first.visit(&mut |member, score| {
@@ -429,6 +441,7 @@ fn subtract<'a>(inputs: &[Option<Input<'a>>], mut positions: Positions<'a>) -> M
         });
         return result;
     }
+
     first.visit(&mut |member, score| {
         positions.insert(text_of(member), result.len());
         result.push((text_of(member), score));

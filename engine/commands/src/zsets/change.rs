@@ -101,6 +101,7 @@ impl AddRequest {
         request
     }
 
+    /// Reads the options of ZADD, and checks that pairs of score and member follow them.
     #[inline]
     pub(super) fn read(args: &Args<'_>) -> Result<Self, CmdError> {
         let mut request = Self::default();
@@ -121,6 +122,7 @@ impl AddRequest {
             *option = true;
             request.option_count += 1;
         }
+
         let count = args.len() - 2 - request.option_count;
         if count == 0 || !count.is_multiple_of(2) {
             return Err(CmdError::Syntax);
@@ -154,6 +156,8 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>, request: AddRequest) -> Outcome {
         pairs > 0 && first + 2 * pairs == args.len(),
         "a score has no member"
     );
+
+    // Parse all scores before anything changes. A request with one pair allocates nothing.
     let leading = score_at(args.get(first))?;
     let mut others = Vec::with_capacity(pairs - 1);
     for pair in 1..pairs {
@@ -163,8 +167,10 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>, request: AddRequest) -> Outcome {
         let score = pair.checked_sub(1).map_or(leading, |other| others[other]);
         (args.get(first + 2 * pair + 1), score)
     };
+
     let key = ctx.key(args.get(1));
     let tally = add_members(ctx, &key, pairs, pair, request.options)?;
+
     match (request.options.is_increment, tally.score) {
         (true, Some(score)) => ctx.reply.double(score),
         (true, None) => ctx.reply.null(),
@@ -176,11 +182,15 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>, request: AddRequest) -> Outcome {
 
 /// Replies: how many members were removed.
 fn zrem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let event = (EventClasses::ZSET, "zrem");
     let len_of = |entry: Entry<'_>| Ok(zset_of(entry)?.len());
-    remove_elements(ctx, args, event, len_of, |entry, member| {
-        zset::remove(entry, member).is_some()
-    })
+    remove_elements(
+        ctx,
+        args,
+        EventClasses::ZSET,
+        "zrem",
+        len_of,
+        |entry, member| zset::remove(entry, member).is_some(),
+    )
 }
 
 fn zremrangebyrank(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -201,6 +211,7 @@ fn zremrangebylex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     remove_range(ctx, args, "zremrangebylex", |zset| range.ranks(zset))
 }
 
+/// Removes the members at the `ranks` from the sorted set at argument 1.
 /// Replies: how many members were removed.
 fn remove_range(
     ctx: &mut Ctx<'_>,
@@ -220,8 +231,9 @@ fn remove_range(
         if removed < len {
             zset::remove_range(&mut entry, ranks);
         }
-        finish_removal(ctx, &key, (EventClasses::ZSET, event), removed, len);
+        finish_removal(ctx, &key, EventClasses::ZSET, event, removed, len);
     }
+
     ctx.reply.count(removed);
     Ok(())
 }

@@ -54,7 +54,8 @@ fn text_of(member: Item<'_>) -> Cow<'_, [u8]> {
 fn reply_ranks(
     reply: &mut Reply<'_>,
     zset: ZsetRef<'_>,
-    (ranks, direction): (Range<usize>, Direction),
+    ranks: Range<usize>,
+    direction: Direction,
     with_scores: bool,
 ) {
     let count = ranks.len();

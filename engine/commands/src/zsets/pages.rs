@@ -63,7 +63,8 @@ pub(super) fn listed(
 /// The commands that store or remove a range. `fixed` and `key` are those of [`RangeRequest::read`].
 pub(super) fn range(
     args: &Args<'_>,
-    (key, fixed): (usize, Option<(By, Direction)>),
+    key: usize,
+    fixed: Option<(By, Direction)>,
     value: &mut Value,
     from: &mut dyn PageReader,
 ) {
@@ -78,7 +79,8 @@ pub(super) fn range(
 pub(super) fn scores(args: &Args<'_>, key: usize, value: &mut Value, from: &mut dyn PageReader) {
     range(
         args,
-        (key, Some((By::Score, Direction::Ascending))),
+        key,
+        Some((By::Score, Direction::Ascending)),
         value,
         from,
     );
@@ -88,7 +90,8 @@ pub(super) fn scores(args: &Args<'_>, key: usize, value: &mut Value, from: &mut 
 pub(super) fn names(args: &Args<'_>, key: usize, value: &mut Value, from: &mut dyn PageReader) {
     range(
         args,
-        (key, Some((By::Lex, Direction::Ascending))),
+        key,
+        Some((By::Lex, Direction::Ascending)),
         value,
         from,
     );

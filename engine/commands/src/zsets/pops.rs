@@ -89,23 +89,27 @@ pub(crate) const SPECS: &[Spec] = &[
     ),
 ];
 
+/// Runs ZPOPMIN or ZPOPMAX: `key [count]`.
 /// Replies: an array of members with scores; in RESP3 with a count, an array of pairs.
 fn pop(ctx: &mut Ctx<'_>, args: &Args<'_>, end: Direction) -> Outcome {
     if args.len() > 3 {
         return Err(CmdError::Syntax);
     }
     let count = args.try_get(2).map(non_negative).transpose()?;
+
     let key = ctx.key(args.get(1));
     let Some(entry) = ctx.keyspace.peek_db(ctx.db).find(&key) else {
         ctx.reply.array(0);
         return Ok(());
     };
+
     let len = zset_of(entry)?.len();
     let taken = len.min(count.unwrap_or(1));
     debug_assert!(
         count.is_some() || taken == 1,
         "the reply announces a member, but there is none"
     );
+
     let nests = count.is_some() && ctx.reply.is_resp3();
     ctx.reply.array(if nests { taken } else { 2 * taken });
     if taken > 0 {
@@ -141,27 +145,29 @@ impl PopEnd for Direction {
         let Some(zset) = ZsetRef::of(entry.as_ref()) else {
             return;
         };
+
         let len = zset.len();
         let ranks = match self {
             Self::Ascending => 0..count,
             Self::Descending => len - count..len,
         };
+
         let reply = &mut ctx.reply;
-        let mut shown = 0;
+        let mut written = 0;
         zset.range(ranks.clone(), self, |member, score| {
-            shown += 1;
+            written += 1;
             if nests {
                 reply.array(2);
             }
             reply_item(reply, member);
             reply.double(score);
         });
-        debug_assert_eq!(shown, count, "the members in the reply");
+        debug_assert_eq!(written, count, "the members in the reply");
+
         // Remove members one by one only if some remain; otherwise the whole key is removed.
         if count < len {
             zset::remove_range(&mut entry, ranks);
         }
-        let event = (EventClasses::ZSET, self.pop_event());
-        finish_removal(ctx, key, event, count, len);
+        finish_removal(ctx, key, EventClasses::ZSET, self.pop_event(), count, len);
     }
 }

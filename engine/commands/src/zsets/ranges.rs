@@ -39,7 +39,7 @@ pub(crate) const SPECS: &[Spec] = &[
             ("9.2.0", "`XX`."),
         ]),
     row("zrangestore", -5, "6.2.0", GROW, zrangestore)
-        .pages(|args, _, value, from| pages::range(args, (2, None), value, from))
+        .pages(|args, _, value, from| pages::range(args, 2, None, value, from))
         .cost(
             "O(log(N)+M) where N is the size of the sorted set and M the number of members stored",
         )
@@ -97,10 +97,12 @@ pub(crate) const SPECS: &[Spec] = &[
     .deprecated("6.2.0", "`ZRANGE` with `REV` and `BYLEX`"),
 ];
 
+/// `ZRANGESTORE dst src min max [option ...]`. Replies: how many members were stored.
 fn zrangestore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = RangeRequest::read(args, 2, None)?;
     let target = ctx.key(args.get(1));
     let source = ctx.key(args.get(2));
+
     let hasher = ctx.keyspace.hasher().clone();
     let result = if let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&source) {
         let zset = zset_of(entry)?;
@@ -114,6 +116,7 @@ fn zrangestore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         notify_key_miss(ctx, &source);
         Zset::new(hasher)
     };
+
     store_result(ctx, &target, result, "zrangestore");
     Ok(())
 }
@@ -146,20 +149,22 @@ pub(super) struct RangeRequest<'a> {
 }
 
 impl<'a> RangeRequest<'a> {
-    /// Reads the arguments after the key at index `key`, which is 2 only for ZRANGESTORE. `fixed` is what the name of a
-    /// command such as ZREVRANGEBYSCORE says. If it is `None`, the options BYSCORE, BYLEX and REV decide.
+    /// Reads the arguments after the key at `key_index`, which is 2 only for ZRANGESTORE. `fixed`
+    /// is the order that the name of a command such as ZREVRANGEBYSCORE implies. If it is `None`,
+    /// the options BYSCORE, BYLEX and REV decide.
     pub(super) fn read(
         args: &Args<'a>,
-        key: usize,
+        key_index: usize,
         fixed: Option<(By, Direction)>,
     ) -> Result<Self, CmdError> {
         let (mut by, mut direction) = fixed.unzip();
-        let stores = key == 2;
+        let stores = key_index == 2;
         let mut offset = 0;
         let mut count = -1;
         let mut with_scores = false;
         let mut tells_missing = false;
-        let mut options = Options::from(args, key + 3);
+
+        let mut options = Options::from(args, key_index + 3);
         while let Some(arg) = options.next() {
             if !stores && is(arg, "withscores") {
                 with_scores = true;
@@ -178,6 +183,7 @@ impl<'a> RangeRequest<'a> {
                 return Err(CmdError::Syntax);
             }
         }
+
         let by = by.unwrap_or(By::Rank);
         let direction = direction.unwrap_or(Ascending);
         if by == By::Rank && count != -1 {
@@ -189,8 +195,9 @@ impl<'a> RangeRequest<'a> {
         if by == By::Lex && with_scores {
             return refuse("ERR syntax error, WITHSCORES not supported in combination with BYLEX");
         }
-        let first = args.get(key + 1);
-        let second = args.get(key + 2);
+
+        let first = args.get(key_index + 1);
+        let second = args.get(key_index + 2);
         let (min, max) = match direction {
             Ascending => (first, second),
             Descending => (second, first),
@@ -200,6 +207,7 @@ impl<'a> RangeRequest<'a> {
             By::Score => Bounds::Scores(ScoreRange::read(min, max)?),
             By::Lex => Bounds::Names(LexRange::read(min, max)?),
         };
+
         Ok(Self {
             bounds,
             direction,
@@ -233,6 +241,7 @@ impl<'a> RangeRequest<'a> {
             Bounds::Scores(range) => range.ranks(zset),
             Bounds::Names(range) => range.ranks(zset),
         };
+
         // A negative offset skips all members, and a negative count takes all of them.
         let skipped = usize::try_from(self.offset).unwrap_or(usize::MAX);
         let skipped = skipped.min(ranks.len());
@@ -269,6 +278,7 @@ fn reply_paged(
         let is_flat = request.with_scores && !reply.is_resp3();
         reply.array(if is_flat { 2 * len } else { len });
     };
+
     paged::reply_elements(ctx, args, &select, &head, &|reply, element| {
         reply_member(reply, element.name, element.score, request.with_scores);
     })
@@ -290,8 +300,8 @@ fn reply_range(ctx: &mut Ctx<'_>, args: &Args<'_>, fixed: Option<(By, Direction)
     };
     read(ctx, args, missing, |entry, reply| {
         let zset = zset_of(entry)?;
-        let ranks = (request.ranks(zset), request.direction);
-        reply_ranks(reply, zset, ranks, request.with_scores);
+        let ranks = request.ranks(zset);
+        reply_ranks(reply, zset, ranks, request.direction, request.with_scores);
         Ok(())
     })
 }

@@ -116,6 +116,7 @@ fn zlexcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read_number(ctx, args, |entry| Ok(range.ranks(zset_of(entry)?).len()))
 }
 
+/// Runs ZRANK or ZREVRANK: `key member [WITHSCORE]`.
 /// Replies: the rank; with WITHSCORE an array of rank and score; null when the member does not exist.
 fn rank(ctx: &mut Ctx<'_>, args: &Args<'_>, direction: Direction) -> Outcome {
     if args.len() > 4 {
@@ -124,6 +125,7 @@ fn rank(ctx: &mut Ctx<'_>, args: &Args<'_>, direction: Direction) -> Outcome {
     let mut options = Options::from(args, 3);
     let has_score = options.take("withscore");
     options.end()?;
+
     let missing = |reply: &mut Reply<'_>| {
         if has_score {
             reply.null_array()
@@ -137,11 +139,13 @@ fn rank(ctx: &mut Ctx<'_>, args: &Args<'_>, direction: Direction) -> Outcome {
             missing(reply);
             return Ok(());
         };
+
         debug_assert!(rank < zset.len(), "a member has a rank after the last one");
         let rank = match direction {
             Direction::Ascending => rank,
             Direction::Descending => zset.len() - 1 - rank,
         };
+
         if has_score {
             reply.array(2);
         }

@@ -85,15 +85,17 @@ fn choose(zset: ZsetRef<'_>, wanted: usize, rng: &mut Rng, mut show: impl FnMut(
         wanted <= len,
         "{len} members have no {wanted} different ones: the search would not end"
     );
+
     if wanted.saturating_mul(3) > len || matches!(zset, ZsetRef::Small(_)) {
-        let mut passing = SelectionSampler::new(wanted, len);
+        let mut sampler = SelectionSampler::new(wanted, len);
         zset.range(0..len, Direction::Ascending, |member, score| {
-            if passing.selects(&mut || rng.bits()) {
+            if sampler.selects(&mut || rng.bits()) {
                 show(member, score);
             }
         });
         return;
     }
+
     let mut drawn = set(rng.bits());
     while drawn.len() < wanted {
         let Some(rank) = random_index(len, &mut || rng.bits()) else {
@@ -107,6 +109,7 @@ fn choose(zset: ZsetRef<'_>, wanted: usize, rng: &mut Rng, mut show: impl FnMut(
     }
 }
 
+/// `ZSCAN key cursor [MATCH pattern] [COUNT count] [NOSCORES]`.
 /// Replies: the next cursor, "0" at the end, and an array of members, each followed by its score unless
 /// NOSCORES is given. A member that exists during the whole scan is returned at least once.
 fn zscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -116,8 +119,9 @@ fn zscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let zset = zset_of(entry)?;
         let options = ScanOptions::read(args, 3, ScanCommand::Scores)?;
         let filter = options.filter(&budget);
+
         let start = reply.position();
-        let mut shown = 0;
+        let mut written = 0;
         let next = options.walk(cursor, 1, |cursor, seen| {
             zset.scan(cursor, &mut |member, score| {
                 *seen += 1;
@@ -125,23 +129,24 @@ fn zscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
                     return;
                 }
                 reply_item(reply, member);
-                shown += 1;
+                written += 1;
                 if !options.names_only {
                     let text = match zset {
                         ZsetRef::Small(_) => DoubleText::of(score),
                         ZsetRef::Large(_) => DoubleText::long(score),
                     };
                     reply.bulk(text.as_bytes());
-                    shown += 1;
+                    written += 1;
                 }
             })
         });
+
         debug_assert!(
-            options.names_only || shown % 2 == 0,
+            options.names_only || written % 2 == 0,
             "a member in the reply has no score"
         );
         filter.finish()?;
-        reply_scan(reply, start, next, shown);
+        reply_scan(reply, start, next, written);
         Ok(())
     })
 }

@@ -110,6 +110,7 @@ fn move_selected(
     let Some((source, _)) = source_and_target(ctx, &from, &to)? else {
         return Ok(false);
     };
+
     let len = source.len();
     let (ranks, direction) = match selection {
         Selection::End(Direction::Ascending) => (0..most.min(len), Direction::Ascending),
@@ -124,6 +125,7 @@ fn move_selected(
         ctx.reply.null_array();
         return Ok(true);
     }
+
     let mut copies: Vec<(Box<[u8]>, f64)> = Vec::with_capacity(ranks.len());
     source.range(ranks.clone(), direction, |member, score| {
         copies.push((with_text(member, |name| name.into()), score));
@@ -134,8 +136,12 @@ fn move_selected(
     {
         zset::remove_range(&mut entry, ranks);
     }
-    let moved: Vec<_> = copies.iter().map(|it| (&*it.0, it.1)).collect();
-    finish_move(ctx, (&from, &to), &moved, len - moved.len())?;
+
+    let moved: Vec<_> = copies
+        .iter()
+        .map(|(name, score)| (&**name, *score))
+        .collect();
+    finish_move(ctx, &from, &to, &moved, len - moved.len())?;
     Ok(true)
 }
 
@@ -154,14 +160,18 @@ fn source_and_target<'c>(
     Ok(Some((source, db.find(to).map(zset_of).transpose()?)))
 }
 
+/// `ZMOVEMEMBER source destination [NX | XX] MEMBERS nummembers member [member ...]`.
 /// Replies: an array of member-score pairs; null when nothing has moved.
 fn zmovemember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut options = Options::from(args, 3);
-    let must_be_there = match () {
-        () if options.take("nx") => Some(false),
-        () if options.take("xx") => Some(true),
-        () => None,
+    let must_be_in_target = if options.take("nx") {
+        Some(false)
+    } else if options.take("xx") {
+        Some(true)
+    } else {
+        None
     };
+
     if !options.take("members") {
         return Err(CmdError::Syntax);
     }
@@ -170,16 +180,23 @@ fn zmovemember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return refuse("ERR The `nummembers` parameter must match the number of arguments");
     }
     let names = args.iter_from(options.position());
+
     let from = ctx.key(args.get(1));
     let to = ctx.key(args.get(2));
     let found = source_and_target(ctx, &from, &to)?;
-    let Some((source, target)) = found.filter(|_| from.bytes != to.bytes) else {
+    let Some((source, target)) = found else {
         ctx.reply.null_array();
         return Ok(());
     };
-    let is_there = |name: &[u8]| target.is_some_and(|target| target.score(name).is_some());
-    let is_wanted = |name: &&[u8]| must_be_there.is_none_or(|must| must == is_there(name));
+    if from.bytes == to.bytes {
+        ctx.reply.null_array();
+        return Ok(());
+    }
+
+    let is_in_target = |name: &[u8]| target.is_some_and(|target| target.score(name).is_some());
+    let is_wanted = |name: &&[u8]| must_be_in_target.is_none_or(|must| must == is_in_target(name));
     let wanted: Vec<&[u8]> = names.filter(is_wanted).collect();
+
     let len = source.len();
     let mut moved = Vec::with_capacity(wanted.len());
     if let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&from) {
@@ -191,28 +208,37 @@ fn zmovemember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             }
         }
     }
+
     if moved.is_empty() {
         ctx.reply.null_array();
         return Ok(());
     }
-    finish_move(ctx, (&from, &to), &moved, len - moved.len())
+    finish_move(ctx, &from, &to, &moved, len - moved.len())
 }
 
 /// Adds the members that were removed from `from` to the sorted set at `to`. `left` members remain in the source.
 /// Then adds the notifications, propagates the result, and replies.
 fn finish_move(
     ctx: &mut Ctx<'_>,
-    (from, to): (&Key<'_>, &Key<'_>),
+    from: &Key<'_>,
+    to: &Key<'_>,
     moved: &[(&[u8], f64)],
     left: usize,
 ) -> Outcome {
     ctx.keyspace.db(ctx.db).changed(from.bytes);
-    let tally = add_members(ctx, to, moved.len(), |at| moved[at], AddOptions::default())?;
+    let tally = add_members(
+        ctx,
+        to,
+        moved.len(),
+        |index| moved[index],
+        AddOptions::default(),
+    )?;
     if tally.added + tally.changed == 0 {
         // Unlike ZADD, a move counts as a change even if the destination had all members with the same scores.
         ctx.keyspace.db(ctx.db).changed(to.bytes);
         ctx.notify(EventClasses::ZSET, "zadd", to.bytes);
     }
+
     ctx.notify(EventClasses::ZSET, "zrem", from.bytes);
     if left == 0 {
         remove_emptied(ctx, from);
@@ -221,9 +247,11 @@ fn finish_move(
         has_elements(ctx, from, left),
         "the source has lost other members than those that have moved"
     );
+
     let names = moved.iter().map(|(name, _)| *name);
     propagate_list(ctx, &[b"ZREM", from.bytes], names);
     propagate_zadd(ctx, to.bytes, None, moved);
+
     ctx.reply.array(moved.len());
     for (name, score) in moved {
         ctx.reply.array(2);

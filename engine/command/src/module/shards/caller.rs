@@ -14,7 +14,7 @@ pub fn on_behalf(ctx: &Ctx<'_>, name: &str, db: DbIndex) -> Vec<Vec<u8>> {
     let mut argv = vec![name.into()];
     if let Some(rules) = ctx
         .user()
-        .and_then(|it| it.delegated_rules(ctx.command, db))
+        .and_then(|user| user.delegated_rules(ctx.command, db))
     {
         argv.extend([b"FOR".into(), rules]);
     }
@@ -35,8 +35,13 @@ pub fn run_for_node(
     if !is(args.get(1), "FOR") {
         return handler(ctx, args, 1);
     }
+
     let rules = ctx.acl.parse_delegated(args.get(2));
-    ctx.acl.delegated = Some(rules.filter(|_| args.len() > 3).ok_or(CmdError::Syntax)?);
+    if rules.is_none() || args.len() <= 3 {
+        return Err(CmdError::Syntax);
+    }
+
+    ctx.acl.delegated = rules;
     let outcome = handler(ctx, args, 3);
     ctx.acl.delegated = None;
     outcome
@@ -53,11 +58,15 @@ pub fn refuse_all_but_nodes(ctx: &mut Ctx<'_>) -> Outcome {
             "ERR only the nodes of a cluster send this command",
         ));
     }
+
     let psync = ctx.commands.find_full(b"psync");
     let is_trusted = ctx
         .user()
-        .is_none_or(|user| psync.is_some_and(|it| user.may_run(it)));
-    is_trusted.then_some(()).ok_or(CmdError::fixed(
-        "NOPERM only a user who may run PSYNC can act as a node of the cluster; see masteruser",
-    ))
+        .is_none_or(|user| psync.is_some_and(|psync| user.may_run(psync)));
+    if !is_trusted {
+        return Err(CmdError::fixed(
+            "NOPERM only a user who may run PSYNC can act as a node of the cluster; see masteruser",
+        ));
+    }
+    Ok(())
 }

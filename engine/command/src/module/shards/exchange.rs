@@ -20,7 +20,7 @@ const PARSED_BYTES: usize = 32 << 10;
 pub const BAD_ANSWER: CmdError =
     CmdError::fixed("ERR a shard has sent an answer that this node does not understand");
 
-/// What each shard has answered, in the order of their ids.
+/// The answer of each shard, in the order of their ids.
 pub type Answers = Vec<(NodeId, Value)>;
 
 /// The shards to ask, each with the arguments of its request.
@@ -30,7 +30,7 @@ type Requests = Vec<(NodeId, Vec<Vec<u8>>)>;
 fn received(ctx: &mut Ctx<'_>) -> Result<Answers, CmdError> {
     let answers = take_answers(ctx).into_iter();
     let silent = |id, why| CmdError::text(format!("ERR the shard {id} has not answered: {why}"));
-    let checked = answers.map(|(id, it)| match it {
+    let checked = answers.map(|(id, result)| match result {
         // The client would take this error for one about its own login.
         Ok(answer) if is_error(&answer, "NOAUTH") => {
             Err(silent(id, "it wants a login; set masterauth".to_owned()))
@@ -56,7 +56,7 @@ pub fn is_error(answer: &Value, code: &str) -> bool {
 /// # Errors
 /// The first error among them.
 pub fn without_errors(answers: Answers) -> Result<Answers, CmdError> {
-    let checked = answers.into_iter().map(|it| match it {
+    let checked = answers.into_iter().map(|answer| match answer {
         (_, Value::Error(line)) => Err(CmdError::Bytes(line.into())),
         answer => Ok(answer),
     });
@@ -92,6 +92,8 @@ pub struct Exchange {
     own: Option<Own>,
 }
 
+/// The next step of an attempt: send the requests, take the answers of the other shards, or run
+/// this node's own part.
 #[derive(Debug)]
 enum Stage {
     Ask,
@@ -113,6 +115,8 @@ struct Own {
 }
 
 impl Own {
+    /// Runs the part in slices, then parses its reply in slices, and returns it as a shard's
+    /// answer.
     fn advance(&mut self, ctx: &mut Ctx<'_>, part: Part) -> SliceResult<Value> {
         if self.reply.is_empty() {
             let args = self.argv.args();
@@ -124,6 +128,7 @@ impl Own {
                 result => result?,
             }
         }
+
         let mut next = [IoSlice::new(&[])];
         self.reply.slices(self.parsed, &mut next);
         let bytes = &next[0][..next[0].len().min(PARSED_BYTES)];
@@ -182,20 +187,25 @@ impl Exchange {
             Stage::Receive => self.answers = received(ctx)?,
             Stage::Own => {}
         }
+
         self.stage = Stage::Own;
         if let Some(own) = &mut self.own {
             self.answers.push((own.id, own.advance(ctx, self.part)?));
         }
+
         let mut answers = std::mem::take(&mut self.answers);
         self.stage = Stage::Ask;
         self.own = None;
+
         let now = ctx.now.monotonic;
-        if answers.iter().any(|it| is_error(&it.1, "TRYAGAIN"))
-            && now < *self.deadline.get_or_insert(now.plus(PATIENCE))
-        {
+        // While slots change their owner, ask again after a short delay.
+        let must_retry = answers
+            .iter()
+            .any(|(_, answer)| is_error(answer, "TRYAGAIN"));
+        if must_retry && now < *self.deadline.get_or_insert(now.plus(PATIENCE)) {
             return Err(ask(ctx, Vec::new(), RETRY).into());
         }
-        answers.sort_by_key(|it| it.0);
+        answers.sort_by_key(|(id, _)| *id);
         Ok(answers)
     }
 
@@ -203,15 +213,17 @@ impl Exchange {
     fn begin_attempt(&mut self, ctx: &mut Ctx<'_>) -> Result<Requests, CmdError> {
         let mut asked = reachable(ctx)?;
         if let Some(only) = &self.only {
-            asked.retain(|it| only.contains(&it.id));
+            asked.retain(|shard| only.contains(&shard.id));
             if asked.len() < only.len() {
                 return Err(OTHER_SLOTS);
             }
         }
+
         let head = match self.client_db {
             Some(db) => on_behalf(ctx, self.part.command, db),
             None => vec![self.part.command.into()],
         };
+
         let mut requests = Vec::new();
         for shard in asked {
             if shard.is_myself {

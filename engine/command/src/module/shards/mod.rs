@@ -31,7 +31,7 @@ pub struct Shard {
     pub slots: u64,
 }
 
-/// What a handler wants to know from other nodes.
+/// The requests that a handler sends to other nodes.
 #[derive(Debug)]
 pub struct Fanout {
     /// The nodes, each with the arguments of its request.

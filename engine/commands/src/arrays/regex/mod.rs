@@ -35,8 +35,10 @@ fn invalid(reason: &str) -> CmdError {
 }
 
 impl Regex {
+    /// Compiles `pattern` to a lazy DFA, and takes the time and the memory for that from `budget`.
     pub(super) fn new(pattern: &[u8], fold: CaseFold, budget: &Budget) -> Result<Self, CmdError> {
         budget.spend(2000 + 50 * pattern.len() as u64)?;
+
         let syntax = syntax::Config::new()
             .unicode(false)
             .utf8(false)
@@ -56,6 +58,7 @@ impl Regex {
             .thompson(nfa.nfa_size_limit(Some(NFA_BYTES_MAX)))
             .build(&translate::translate(pattern)?)
             .map_err(|_| invalid("it is too large, or nested too deeply"))?;
+
         let nfa = dfa.get_nfa();
         budget.reserve(4 * nfa.memory_usage() as u64)?;
         let transition_steps = (20 + nfa.states().len() + dfa.byte_classes().alphabet_len()) as u64;
@@ -74,6 +77,7 @@ impl Regex {
             transition_steps,
         } = self;
         budget.spend(text.len() as u64 / BYTES_PER_STEP)?;
+
         let mut state = dfa
             .start_state(cache, &start::Config::new())
             .expect(NEVER_FAILS);
@@ -83,6 +87,7 @@ impl Regex {
                 break;
             }
             let mut next = dfa.next_state_untagged(cache, state, byte);
+            // The DFA is lazy: a transition that is not cached yet costs steps and memory.
             if next.is_unknown() {
                 budget.spend(*transition_steps)?;
                 let before = cache.memory_usage();
@@ -92,6 +97,7 @@ impl Regex {
             }
             state = next;
         }
+
         if !state.is_tagged() {
             state = dfa.next_eoi_state(cache, state).expect(NEVER_FAILS);
         }

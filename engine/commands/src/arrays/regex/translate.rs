@@ -16,19 +16,19 @@ pub(super) fn translate(pattern: &[u8]) -> Result<String, CmdError> {
     if pattern.is_empty() {
         return refuse("ERR regular expression is empty");
     }
-    let mut it = Translator {
+    let mut translator = Translator {
         rest: pattern,
         out: String::new(),
         depth: 0,
         has_operand: false,
     };
-    while let Some(byte) = it.next() {
-        it.token(byte)?;
+    while let Some(byte) = translator.next() {
+        translator.token(byte)?;
     }
-    if it.depth > 0 {
+    if translator.depth > 0 {
         return Err(invalid("Missing ')'"));
     }
-    Ok(it.out)
+    Ok(translator.out)
 }
 
 struct Translator<'a> {
@@ -61,10 +61,12 @@ impl<'a> Translator<'a> {
         self.out += &format!("\\x{byte:02x}");
     }
 
+    /// Translates the token that begins with `byte`, and consumes the rest of it.
     fn token(&mut self, byte: u8) -> Result<(), CmdError> {
         let had_operand = std::mem::replace(&mut self.has_operand, !b"(|".contains(&byte));
         match byte {
             b'*' | b'+' | b'?' | b'{' => {
+                // A repetition without an operand repeats an empty group.
                 if !had_operand {
                     self.out += "(?:)";
                 }
@@ -96,54 +98,60 @@ impl<'a> Translator<'a> {
         Ok(())
     }
 
+    /// Consumes a decimal number, which saturates. `None` if there is no digit.
     fn number(&mut self) -> Option<u32> {
         let len = self
             .rest
             .iter()
-            .take_while(|it| it.is_ascii_digit())
+            .take_while(|byte| byte.is_ascii_digit())
             .count();
         let digits = self
             .rest
             .split_off(..len)?
             .iter()
-            .map(|it| u32::from(it - b'0'));
+            .map(|byte| u32::from(byte - b'0'));
         digits.reduce(|number, digit| number.saturating_mul(10).saturating_add(digit))
     }
 
-    /// `{n}`, `{n,}`, `{,m}` or `{n,m}`, behind the brace.
+    /// Translates `{n}`, `{n,}`, `{,m}` or `{n,m}`. The opening brace is already consumed.
     fn bounds(&mut self) -> Result<(), CmdError> {
-        let least = self.number();
+        let min_count = self.number();
         let has_comma = self.take(b",");
-        let most = if has_comma { self.number() } else { least };
+        let max_count = if has_comma { self.number() } else { min_count };
+
         if self.rest.is_empty() {
             return Err(invalid("Missing '}'"));
         }
-        let is_reversed = most.is_some() && least > most;
-        if !is_reversed && least.max(most) > Some(REPEATS_MAX) {
+        let is_reversed = max_count.is_some() && min_count > max_count;
+        if !is_reversed && min_count.max(max_count) > Some(REPEATS_MAX) {
             return Err(invalid("Maximum repetition in {} larger than 255"));
         }
-        if is_reversed || !self.take(b"}") || (least.is_none() && !has_comma) {
+        if is_reversed || !self.take(b"}") || (min_count.is_none() && !has_comma) {
             return Err(invalid("Invalid contents of {}"));
         }
-        let most = most.map(|it| it.to_string()).unwrap_or_default();
-        self.out += &format!("{{{},{most}}}", least.unwrap_or(0));
+
+        let max_count = max_count.map(|count| count.to_string()).unwrap_or_default();
+        self.out += &format!("{{{},{max_count}}}", min_count.unwrap_or(0));
         Ok(())
     }
 
-    /// A group, or a change of the option `i`, behind the parenthesis.
+    /// Translates the start of a group, or a change of the option `i`. The parenthesis is already
+    /// consumed.
     fn group(&mut self) -> Result<(), CmdError> {
         let starts = ["?:", "?i:", "?-i:", "?i)", "?-i)"];
-        let start = match starts.into_iter().find(|it| self.take(it.as_bytes())) {
+        let start = match starts.into_iter().find(|start| self.take(start.as_bytes())) {
             Some(start) => start,
             None if self.take(b"?") => return Err(invalid("Invalid regexp")),
             None => "?:",
         };
+
         self.depth += usize::from(start.ends_with(':'));
         self.out.push('(');
         self.out += start;
         Ok(())
     }
 
+    /// Translates an escape sequence. The backslash is already consumed.
     fn escape(&mut self) -> Result<(), CmdError> {
         match self.next().ok_or_else(|| invalid("Trailing backslash"))? {
             b'0'..=b'9' => {
@@ -177,7 +185,7 @@ impl<'a> Translator<'a> {
             self.take_until(b"}")?
         } else {
             let digits = self.rest.iter().take(2);
-            let len = digits.take_while(|it| it.is_ascii_hexdigit()).count();
+            let len = digits.take_while(|byte| byte.is_ascii_hexdigit()).count();
             self.rest.split_off(..len)?
         };
         digits.iter().try_fold(0_u8, |byte, digit| {
@@ -186,10 +194,12 @@ impl<'a> Translator<'a> {
         })
     }
 
-    /// A bracket expression, behind the bracket.
+    /// Translates a bracket expression. The opening bracket is already consumed.
     fn bracket(&mut self) -> Result<(), CmdError> {
         let start = if self.take(b"^") { "[^" } else { "[" };
         self.out += start;
+
+        // In the first position, `]` is a literal.
         let mut is_first = true;
         while is_first || !self.take(b"]") {
             match *self.rest {
@@ -203,8 +213,8 @@ impl<'a> Translator<'a> {
                 }
                 [b'[', b'.' | b'=', ..] => return Err(invalid("Unknown collating element")),
                 [b'[', b':', ..] => {
-                    let name = self.take_until(b":]").and_then(|it| it.get(2..));
-                    let class = CLASSES.iter().find(|it| Some(it.as_bytes()) == name);
+                    let name = self.take_until(b":]").and_then(|text| text.get(2..));
+                    let class = CLASSES.iter().find(|class| Some(class.as_bytes()) == name);
                     let class = class.ok_or_else(|| invalid("Unknown character class name"))?;
                     self.out += &format!("[:{class}:]");
                 }
@@ -218,6 +228,7 @@ impl<'a> Translator<'a> {
             }
             is_first = false;
         }
+
         self.out.push(']');
         Ok(())
     }

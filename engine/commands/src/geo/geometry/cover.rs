@@ -38,23 +38,25 @@ impl Area {
             south: south.saturating_sub(1),
             north: (north + 1).min(CELLS),
         };
+
         let west = bounds.west;
         let east = bounds.east;
         let min = -LONGITUDE_MAX;
         let max = LONGITUDE_MAX;
-        let turn = 2.0 * LONGITUDE_MAX;
+        let full_circle = 2.0 * LONGITUDE_MAX;
         let whole = area(min, max);
         let across_date_line = |west, east| match (area(west, max), area(min, east)) {
             // The parts on both sides of the date line overlap, so use one rectangle around the whole globe.
             (left, right) if left.west <= right.east => [Some(whole), None],
             (left, right) => [Some(left), Some(right)],
         };
-        let areas = if east - west >= turn {
+
+        let areas = if east - west >= full_circle {
             [Some(whole), None]
         } else if west <= min {
-            across_date_line((west + turn).min(max), east.max(min))
+            across_date_line((west + full_circle).min(max), east.max(min))
         } else if east >= max {
-            across_date_line(west.min(max), (east - turn).max(min))
+            across_date_line(west.min(max), (east - full_circle).max(min))
         } else {
             [Some(area(west, east)), None]
         };
@@ -117,6 +119,7 @@ impl Area {
                 bits += 1;
                 continue;
             }
+
             let mut len = 0;
             for column in columns {
                 for row in rows.clone() {

@@ -62,11 +62,14 @@ impl Shape {
     pub(in crate::geo) fn polygon(mut corners: Vec<Point>) -> Self {
         debug_assert!(corners.len() >= 3, "a polygon has an area");
         let center = Center::new(middle_of(&corners));
+
+        // Shift the longitudes by whole circles, so that no edge jumps at the date line.
         let mut last = corners[0].longitude;
         for corner in &mut corners {
             corner.longitude = nearest_turn(corner.longitude, last);
             last = corner.longitude;
         }
+
         let turned = nearest_turn(corners[0].longitude, last) - corners[0].longitude;
         if turned != 0.0 {
             // The polygon encircles a pole. Close it along the top or bottom edge of the map, beyond which no point
@@ -84,6 +87,7 @@ impl Shape {
                 corner(start, pole),
             ]);
         }
+
         let bounds = bounds_of(&corners);
         let outline = Outline::Polygon { corners, bounds };
         Self { center, outline }
@@ -136,6 +140,7 @@ impl Shape {
     pub(super) fn bounds(&self) -> Bounds {
         let longitude = self.center.point.longitude;
         let latitude = self.center.point.latitude;
+        // The distances from the center to the edges: `up` in degrees, `across` in radians.
         let (up, across) = match &self.outline {
             Outline::Polygon { bounds, .. } => return *bounds,
             Outline::Circle { meters, .. } => {
@@ -163,6 +168,7 @@ impl Shape {
                 (up, across)
             }
         };
+
         let across = across.to_degrees();
         Bounds {
             west: longitude - across,
