@@ -3,7 +3,7 @@
 use super::collections::notify_key_miss;
 use super::options::{integer_within, is};
 use super::{CmdError, Ctx, Outcome};
-use crate::paged::{self, Drawing};
+use crate::paged::{self, Replied};
 use crate::refuse;
 use dovetail_base::rng::Rng;
 use dovetail_dataset::keyspace::Entry;
@@ -52,10 +52,11 @@ impl SampleRequest {
             Some(_) => return Err(CmdError::Syntax),
             None => false,
         };
-        let most = i64::MAX / 2;
+
+        let count_max = i64::MAX / 2;
         let is_in_range = wanted
             .count
-            .is_none_or(|count| (-most..=most).contains(&count));
+            .is_none_or(|count| (-count_max..=count_max).contains(&count));
         if wanted.is_paired && !is_in_range {
             return refuse("ERR value is out of range");
         }
@@ -84,11 +85,16 @@ impl SampleRequest {
             notify_key_miss(ctx, &key);
             return Ok(());
         };
-        if self.count.is_some_and(|count| count < 0) {
+
+        if let Some(count) = self.count
+            && count < 0
+        {
+            // With repetitions, the count alone decides the size of the reply.
             self.check_size(&ctx.reply)?;
-            let draws = self.count.map_or(0, i64::unsigned_abs);
+            let draws = count.unsigned_abs();
             ctx.afford(args, draws.saturating_mul(DRAW_STEPS), 0)?;
         }
+
         let sampler = Sampler {
             wanted: self,
             reply: &mut ctx.reply,
@@ -97,30 +103,52 @@ impl SampleRequest {
         found(entry, sampler)
     }
 
-    /// Like [`Self::sample`], if the key is of this `kind` and has cold pages; otherwise it returns `None`. `show` writes an element.
-    #[cold]
+    /// Like [`Self::sample`], but replies only if the key is of this `kind` and has cold pages.
+    ///
+    /// # Errors
+    /// Those of [`paged::draw`].
+    #[inline]
     pub fn sample_paged(
         self,
         ctx: &mut Ctx<'_>,
         args: &Args<'_>,
         kind: Kind,
-        show: &dyn Fn(&mut Reply<'_>, Element<'_>),
-    ) -> Option<Outcome> {
+        write_element: &dyn Fn(&mut Reply<'_>, Element<'_>),
+    ) -> Result<Replied, CmdError> {
+        if ctx.keyspace.tier().is_none() {
+            return Ok(Replied::No);
+        }
+        self.sample_from_pages(ctx, args, kind, write_element)
+    }
+
+    /// The work of [`Self::sample_paged`] on a server with tiering.
+    #[cold]
+    fn sample_from_pages(
+        self,
+        ctx: &mut Ctx<'_>,
+        args: &Args<'_>,
+        kind: Kind,
+        write_element: &dyn Fn(&mut Reply<'_>, Element<'_>),
+    ) -> Result<Replied, CmdError> {
         let key = ctx.key(args.get(1));
-        let count = usize::try_from(self.count.map_or(1, i64::unsigned_abs)).ok()?;
-        let draw = match paged::draw(ctx, (&key, kind), count, self.count >= Some(0)) {
-            Ok(Drawing::NotPaged) => return None,
-            Ok(Drawing::Waits) => return Some(Ok(())),
-            Ok(Drawing::Done(draw)) => draw,
-            Err(error) => return Some(Err(error)),
+        let Ok(count) = usize::try_from(self.count.map_or(1, i64::unsigned_abs)) else {
+            return Ok(Replied::No);
         };
-        let value = object_in_memory(ctx.keyspace.peek_db(ctx.db).read(&key)?)?;
+        let is_distinct = self.count.is_some_and(|count| count >= 0);
+        let Some(draw) = paged::draw(ctx, &key, kind, count, is_distinct)? else {
+            return Ok(Replied::No);
+        };
+        let entry = ctx.keyspace.peek_db(ctx.db).read(&key);
+        let Some(value) = entry.and_then(object_in_memory) else {
+            return Ok(Replied::No);
+        };
+
         if self.count.is_some() {
             let is_flat = self.is_paired && !ctx.reply.is_resp3();
-            ctx.reply.array(count << u32::from(is_flat));
+            ctx.reply.array(if is_flat { 2 * count } else { count });
         }
-        draw.visit(value, &mut |element| show(&mut ctx.reply, element));
-        Some(Ok(()))
+        draw.visit(value, &mut |element| write_element(&mut ctx.reply, element));
+        Ok(Replied::Yes)
     }
 
     /// Refuses a count whose reply would be too large even if all elements were empty. A count that passes may still
@@ -159,9 +187,12 @@ impl<'r> Sampler<'_, 'r> {
             !self.wanted.is_paired || self.wanted.count.is_some(),
             "values are only returned with a count"
         );
+
         let Some(count) = self.wanted.count else {
-            return one(reply, rng);
+            one(reply, rng);
+            return;
         };
+
         let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
         let drawn = if count < 0 {
             wanted
@@ -170,10 +201,12 @@ impl<'r> Sampler<'_, 'r> {
             debug_assert!(len > 0, "a key holds an empty collection");
             wanted.min(len)
         };
+
         let is_flat = self.wanted.is_paired && !reply.is_resp3();
         reply.array(if is_flat { 2 * drawn } else { drawn });
         if count >= 0 {
-            return several(drawn, reply, rng);
+            several(drawn, reply, rng);
+            return;
         }
         for _ in 0..drawn {
             one(reply, rng);

@@ -3,7 +3,7 @@
 use crate::computation::Computation;
 use crate::continuation::Continuations;
 use crate::module::shards::{Shard, SlotSet};
-use crate::{CmdError, Propagation, Wait};
+use crate::{CmdError, Propagation, Wait, Waiting};
 use dovetail_acl::User;
 use dovetail_base::{ConnId, DbIndex, Now};
 use dovetail_dataset::keyspace::{Key, Keyspace};
@@ -33,7 +33,7 @@ pub trait Server {
     fn may_block(&self, conn: ConnId) -> bool;
     /// Whether a replayed change is outside a transaction, so that it may wait for a long computation.
     fn is_lone_change(&self, conn: ConnId) -> bool;
-    /// What a connection has sent as `CLIENT SETINFO LIB-NAME`; empty if nothing.
+    /// The name that a connection has sent with `CLIENT SETINFO LIB-NAME`; empty if none.
     fn library(&self, conn: ConnId) -> &[u8];
     /// Whether a script has called the running command.
     fn is_in_script(&self) -> bool;
@@ -42,15 +42,15 @@ pub trait Server {
     /// For client-side caching: notes that a connection has read a key that its request does not name.
     fn track_read(&mut self, conn: ConnId, db: DbIndex, key: &Key<'_>);
 
-    /// Makes the running command wait. Its handler must then return `Ok` without a reply.
-    fn wait(&mut self, wait: Wait);
+    /// Makes the running command wait, once its handler has ended.
+    fn wait(&mut self, wait: Wait) -> Waiting;
     /// Sets the request that runs instead of the original when the blocked client is woken.
     fn retry_as(&mut self, request: OwnedArgs);
     /// The nanoseconds that the running command took before it ran again.
     fn earlier_ns(&self) -> u64;
     /// Sets [`Self::earlier_ns`], for the statistics and the slow log.
     fn set_earlier_ns(&mut self, nanos: u64);
-    /// What the requests that have yielded need to continue.
+    /// The progress of the requests that have yielded.
     fn continuations(&self) -> &Continuations;
     /// Like [`Self::continuations`], for a change.
     fn continuations_mut(&mut self) -> &mut Continuations;

@@ -4,13 +4,15 @@ use super::{hash_of, row};
 use crate::common::pages;
 use dovetail_base::rng::Rng;
 use dovetail_command::collections::{read, reply_item};
+use dovetail_command::paged::Replied;
 use dovetail_command::rows::{READ, VARIES};
 use dovetail_command::sample::SampleRequest;
 use dovetail_command::scan::{
     ScanCommand, ScanOptions, parse_cursor, reply_empty_scan, reply_scan,
 };
-use dovetail_command::{Ctx, Flags, Keys, Outcome, Spec, paged};
+use dovetail_command::{Ctx, Flags, Keys, Outcome, Spec};
 use dovetail_dataset::value::hash::HashRef;
+use dovetail_dataset::value::pieces::Element;
 use dovetail_dataset::value::{Item, Kind, with_text};
 use dovetail_resp::{Args, Reply};
 
@@ -35,6 +37,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .tips(VARIES),
 ];
 
+/// `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]`.
 /// Replies: the next cursor, "0" at the end, and an array of fields with their values. A hash in its
 /// compact form is returned in one call.
 fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -44,18 +47,20 @@ fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let hash = hash_of(entry)?;
         let options = ScanOptions::read(args, 3, ScanCommand::Fields)?;
         let filter = options.filter(&budget);
+
         let start = reply.position();
-        let mut shown = 0;
+        let mut written = 0;
         let mut show = |field: Item<'_>, value: Item<'_>| {
             if with_text(field, |field| filter.accepts(field)) {
                 reply_item(reply, field);
-                shown += 1;
+                written += 1;
                 if !options.names_only {
                     reply_item(reply, value);
-                    shown += 1;
+                    written += 1;
                 }
             }
         };
+
         let next = match hash {
             HashRef::Small(_) => {
                 hash.for_each(show);
@@ -72,11 +77,12 @@ fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             }
         };
         debug_assert!(
-            options.names_only || shown % 2 == 0,
+            options.names_only || written % 2 == 0,
             "a field in the reply has no value"
         );
+
         filter.finish()?;
-        reply_scan(reply, start, next, shown);
+        reply_scan(reply, start, next, written);
         Ok(())
     })
 }
@@ -93,13 +99,14 @@ fn hrandfield(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             reply_item(reply, value);
         }
     };
-    if paged::is_possible(ctx)
-        && let Some(outcome) = request.sample_paged(ctx, args, Kind::Hash, &|reply, it| {
-            show(reply, it.name, Item::Bytes(it.value));
-        })
-    {
-        return outcome;
+
+    let write_element = |reply: &mut Reply<'_>, element: Element<'_>| {
+        show(reply, element.name, Item::Bytes(element.value));
+    };
+    if request.sample_paged(ctx, args, Kind::Hash, &write_element)? == Replied::Yes {
+        return Ok(());
     }
+
     request.sample(ctx, args, |entry, sampler| {
         let hash = hash_of(entry)?;
         let mut all = Vec::new();

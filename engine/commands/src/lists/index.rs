@@ -1,12 +1,13 @@
 //! Lists: reading and changing elements by index or value.
 
-use super::paged::{self, Purpose, Searched};
+use super::paged::{self, Purpose};
 use super::pages;
 use super::{has_len, limits, list_of, row};
 use dovetail_command::collections::{
     finish_removal, has_elements, notify_key_miss, range_of, read, read_number, reply_item,
 };
 use dovetail_command::options::{choice, integer, integer_within, is, parse_as};
+use dovetail_command::paged::Replied;
 use dovetail_command::rows::{DELETE, FAST_READ, GROW, INSERT, READ, UPDATE};
 use dovetail_command::spec::NO_PAGES;
 use dovetail_command::spec::Traits;
@@ -107,11 +108,10 @@ fn lindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn lrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let start = integer(args.get(2))?;
     let stop = integer(args.get(3))?;
-    if dovetail_command::paged::is_possible(ctx)
-        && let Some(outcome) = paged::reply_range(ctx, args, start, stop)
-    {
-        return outcome;
+    if paged::reply_range(ctx, args, start, stop)? == Replied::Yes {
+        return Ok(());
     }
+
     let missing = |reply: &mut Reply<'_>| reply.array(0);
     read(ctx, args, missing, |entry, reply| {
         let list = list_of(entry)?;
@@ -181,47 +181,54 @@ fn ltrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// `LREM key count element`.
 /// Replies: how many elements were removed. A negative count searches from the tail, 0 removes all
 /// matches.
 fn lrem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     // Redis 7.0 also accepts and propagates the one count that cannot be negated.
-    let least = if ctx.replays_records() {
+    let count_min = if ctx.replays_records() {
         i64::MIN
     } else {
         -i64::MAX
     };
-    let count = integer_within(args.get(2), least, i64::MAX)?;
+    let count = integer_within(args.get(2), count_min, i64::MAX)?;
     let end = if count < 0 { End::Tail } else { End::Head };
-    let most = match count {
+    let matches_max = match count {
         0 => usize::MAX,
         _ => usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX),
     };
+
     let limits = limits(ctx);
     let key = ctx.key(args.get(1));
     let query = ListQuery {
         element: args.get(3),
         end,
-        matches_max: most,
+        matches_max,
         elements_max: usize::MAX,
     };
-    if let Searched::Waits = paged::search(ctx, &key, &query, Purpose::Change)? {
-        return Ok(());
-    }
+    // Only pages in the nodes that have matches. The removal finds them again.
+    paged::search(ctx, &key, &query, Purpose::Change)?;
+
     let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&key) else {
         ctx.reply.integer(0);
         return Ok(());
     };
     let len = list_of(entry.as_ref())?.len();
-    let removed = list::remove_equal(&mut entry, args.get(3), end, most, limits);
-    debug_assert!(removed <= most, "LREM has removed {removed} of {most}");
-    finish_removal(ctx, &key, (EventClasses::LIST, "lrem"), removed, len);
+    let removed = list::remove_equal(&mut entry, args.get(3), end, matches_max, limits);
+    debug_assert!(
+        removed <= matches_max,
+        "LREM has removed {removed} of {matches_max}"
+    );
+
+    finish_removal(ctx, &key, EventClasses::LIST, "lrem", removed, len);
     ctx.reply.count(removed);
     Ok(())
 }
 
+/// `LINSERT key <BEFORE | AFTER> pivot element`.
 /// Replies: the length of the list; 0 if the key does not exist, -1 if the pivot is not found.
 fn linsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let behind = choice(args.get(2), &[("before", 0), ("after", 1)]).ok_or(CmdError::Syntax)?;
+    let offset = choice(args.get(2), &[("before", 0), ("after", 1)]).ok_or(CmdError::Syntax)?;
     let limits = limits(ctx);
     let key = ctx.key(args.get(1));
     let query = ListQuery {
@@ -230,11 +237,8 @@ fn linsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         matches_max: 1,
         elements_max: usize::MAX,
     };
-    let known = match paged::search(ctx, &key, &query, Purpose::Change)? {
-        Searched::NotPaged => None,
-        Searched::Waits => return Ok(()),
-        Searched::Found(indexes) => Some(indexes.first().copied()),
-    };
+    let paged_matches = paged::search(ctx, &key, &query, Purpose::Change)?;
+
     let db = ctx.keyspace.db(ctx.db);
     let Some(mut entry) = db.edit(&key) else {
         ctx.reply.integer(0);
@@ -242,12 +246,17 @@ fn linsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let list = list_of(entry.as_ref())?;
     let len = list.len();
-    let Some(at) = known.unwrap_or_else(|| first_index(list, args.get(3))) else {
+    let pivot_index = match paged_matches {
+        Some(indexes) => indexes.first().copied(),
+        None => first_index(list, args.get(3)),
+    };
+    let Some(pivot_index) = pivot_index else {
         ctx.reply.integer(-1);
         return Ok(());
     };
-    debug_assert!(at < len, "the pivot is no element of the list");
-    list::insert(&mut entry, at + behind, args.get(4), limits);
+
+    debug_assert!(pivot_index < len, "the pivot is no element of the list");
+    list::insert(&mut entry, pivot_index + offset, args.get(4), limits);
     debug_assert!(has_len(&entry, len + 1), "LINSERT adds one element");
     db.changed(key.bytes);
     ctx.notify(EventClasses::LIST, "linsert", key.bytes);
@@ -278,6 +287,7 @@ struct Search {
 }
 
 impl Search {
+    /// Reads the options of LPOS: RANK, COUNT and MAXLEN.
     fn read(args: &Args<'_>) -> Result<Self, CmdError> {
         let mut search = Self {
             skip: 0,
@@ -285,6 +295,7 @@ impl Search {
             count: None,
             most: 0,
         };
+
         let mut options = Options::from(args, 3);
         while let Some(arg) = options.next() {
             if is(arg, "rank") {
@@ -325,6 +336,7 @@ impl Search {
         let mut matches = 0;
         let mut compared = 0;
         let positions = self.positions();
+
         list.visit_from(self.end, &mut |item| {
             if item == wanted {
                 if matches >= self.skip {
@@ -338,6 +350,7 @@ impl Search {
             compared += 1;
             found.len() < positions && compared != self.most
         });
+
         debug_assert!(
             found.len() <= positions && found.iter().all(|position| *position < list.len()),
             "LPOS finds at most {positions} elements, all of them in the list"
@@ -346,7 +359,8 @@ impl Search {
     }
 }
 
-/// Replies: an index or null; with COUNT an array of indexes.
+/// `LPOS key element [RANK rank] [COUNT count] [MAXLEN len]`. Replies: an index or null; with COUNT
+/// an array of indexes.
 fn lpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let search = Search::read(args)?;
     let key = ctx.key(args.get(1));
@@ -361,25 +375,23 @@ fn lpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             search.most
         },
     };
-    let known = match paged::search(ctx, &key, &query, Purpose::Count)? {
-        Searched::NotPaged => None,
-        Searched::Waits => return Ok(()),
-        Searched::Found(indexes) => Some(indexes.into_iter().skip(skip).collect()),
-    };
-    let positions = match (ctx.keyspace.peek_db(ctx.db).read(&key), known) {
-        (Some(_), Some(positions)) => positions,
+
+    let paged_matches = paged::search(ctx, &key, &query, Purpose::Count)?;
+    let positions = match (ctx.keyspace.peek_db(ctx.db).read(&key), paged_matches) {
+        (Some(_), Some(indexes)) => indexes.into_iter().skip(skip).collect(),
         (Some(entry), None) => search.run(list_of(entry)?, args.get(2)),
         (None, _) => {
             notify_key_miss(ctx, &key);
             Vec::new()
         }
     };
+
     match (search.count, positions.first()) {
         (Some(_), _) => {
             ctx.reply.array(positions.len());
-            positions
-                .into_iter()
-                .for_each(|position| ctx.reply.count(position));
+            for position in positions {
+                ctx.reply.count(position);
+            }
         }
         (None, Some(position)) => ctx.reply.count(*position),
         (None, None) => ctx.reply.null(),

@@ -5,14 +5,16 @@ use crate::common::pages;
 use dovetail_command::collections::{
     finish_removal, has_elements, notify_write, read, read_number, remove_elements, reply_item,
 };
+use dovetail_command::paged::{self, Replied};
 use dovetail_command::rows::{
     DELETE, FAST_GROW, FAST_READ, FAST_WRITE, INSERT, MOVED, READ, UNORDERED,
 };
 use dovetail_command::spec::NO_PAGES;
 use dovetail_command::spec::Traits;
-use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec, paged};
+use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Stored};
 use dovetail_dataset::value::Value;
+use dovetail_dataset::value::pieces::Element;
 use dovetail_dataset::value::set::{self, SetRef};
 use dovetail_memory::Lookup;
 use dovetail_resp::{Args, Reply};
@@ -77,8 +79,9 @@ fn add_to<'w>(
     members: impl ExactSizeIterator<Item = &'w [u8]>,
 ) -> Result<usize, CmdError> {
     debug_assert!(members.len() > 0, "a new set would be empty");
+
     let limits = limits(ctx);
-    let most = members.len();
+    let given = members.len();
     let db = ctx.keyspace.db(ctx.db);
     let (added, stored) = match db.entry(key) {
         Lookup::Occupied(mut entry) => {
@@ -92,7 +95,8 @@ fn add_to<'w>(
         }
         Lookup::Vacant(vacant) => (set::create(vacant, members, &limits), Stored::Created),
     };
-    debug_assert!(added <= most, "{added} of {most} members are new");
+    debug_assert!(added <= given, "{added} of {given} members are new");
+
     if added > 0 {
         db.changed_elements(key.bytes, added);
         notify_write(ctx, key, stored, EventClasses::SET, "sadd");
@@ -102,11 +106,11 @@ fn add_to<'w>(
 
 /// Replies: how many members were removed.
 fn srem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let event = (EventClasses::SET, "srem");
     let len_of = |entry: Entry<'_>| Ok(set_of(entry)?.len());
-    remove_elements(ctx, args, event, len_of, set::remove)
+    remove_elements(ctx, args, EventClasses::SET, "srem", len_of, set::remove)
 }
 
+/// `SMOVE source destination member`.
 /// Replies: 1 when the source had the member. Errors: the types of both keys are checked before
 /// anything changes.
 fn smove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -118,25 +122,28 @@ fn smove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.integer(0);
         return Ok(());
     };
+
     let source = set_of(source)?;
     let target = db.find(&to).map(set_of).transpose()?;
-    let is_there = source.contains(member);
-    if !is_there || from.bytes == to.bytes {
-        ctx.reply.integer(i64::from(is_there));
+    let has_member = source.contains(member);
+    if !has_member || from.bytes == to.bytes {
+        ctx.reply.integer(i64::from(has_member));
         return Ok(());
     }
+
     let len = source.len();
     let is_new = target.is_none_or(|set| !set.contains(member));
-    let len_of_target = target.map_or(0, SetRef::len);
+    let target_len = target.map_or(0, SetRef::len);
     if let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&from) {
         set::remove(&mut entry, member);
     }
-    finish_removal(ctx, &from, (EventClasses::SET, "srem"), 1, len);
+    finish_removal(ctx, &from, EventClasses::SET, "srem", 1, len);
     if is_new {
         add_to(ctx, &to, std::iter::once(member))?;
     }
+
     debug_assert!(
-        has_elements(ctx, &to, len_of_target + usize::from(is_new)),
+        has_elements(ctx, &to, target_len + usize::from(is_new)),
         "the member has not arrived"
     );
     ctx.reply.integer(1);
@@ -179,17 +186,14 @@ fn smembers(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         _ => None,
     };
     let head = |reply: &mut Reply<'_>, len| reply.set(len);
-    if paged::is_possible(ctx) && paged::page_out_first(ctx, args, |it| matches!(it, Value::Set(_)))
-    {
+    let write_element =
+        |reply: &mut Reply<'_>, element: Element<'_>| reply_item(reply, element.name);
+
+    paged::page_out_first(ctx, args, |value| matches!(value, Value::Set(_)))?;
+    if paged::reply_elements(ctx, args, &select, &head, &write_element)? == Replied::Yes {
         return Ok(());
     }
-    if paged::is_possible(ctx)
-        && let Some(outcome) = paged::reply_elements(ctx, args, &select, &head, &|reply, it| {
-            reply_item(reply, it.name)
-        })
-    {
-        return outcome;
-    }
+
     let missing = |reply: &mut Reply<'_>| reply.set(0);
     read(ctx, args, missing, |entry, reply| {
         reply_members(reply, set_of(entry)?);

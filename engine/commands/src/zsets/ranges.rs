@@ -4,10 +4,11 @@ use super::bounds::{LexRange, ScoreRange};
 use super::{pages, reply_member, reply_ranks, row};
 use dovetail_command::collections::{notify_key_miss, range_of, read};
 use dovetail_command::options::{integer, is};
+use dovetail_command::paged::{self, Replied};
 use dovetail_command::rows::{GROW, OVERWRITE, READ};
 use dovetail_command::sorted_sets::{store_result, zset_of};
 use dovetail_command::spec::{Handler, Traits};
-use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, paged, refuse};
+use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::cold::FrozenElements;
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::zset::Direction::{Ascending, Descending};
@@ -38,7 +39,7 @@ pub(crate) const SPECS: &[Spec] = &[
             ("9.2.0", "`XX`."),
         ]),
     row("zrangestore", -5, "6.2.0", GROW, zrangestore)
-        .pages(|args, _, value, from| pages::range(args, (2, None), value, from))
+        .pages(|args, _, value, from| pages::range(args, 2, None, value, from))
         .cost(
             "O(log(N)+M) where N is the size of the sorted set and M the number of members stored",
         )
@@ -96,10 +97,12 @@ pub(crate) const SPECS: &[Spec] = &[
     .deprecated("6.2.0", "`ZRANGE` with `REV` and `BYLEX`"),
 ];
 
+/// `ZRANGESTORE dst src min max [option ...]`. Replies: how many members were stored.
 fn zrangestore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = RangeRequest::read(args, 2, None)?;
     let target = ctx.key(args.get(1));
     let source = ctx.key(args.get(2));
+
     let hasher = ctx.keyspace.hasher().clone();
     let result = if let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&source) {
         let zset = zset_of(entry)?;
@@ -113,6 +116,7 @@ fn zrangestore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         notify_key_miss(ctx, &source);
         Zset::new(hasher)
     };
+
     store_result(ctx, &target, result, "zrangestore");
     Ok(())
 }
@@ -145,20 +149,22 @@ pub(super) struct RangeRequest<'a> {
 }
 
 impl<'a> RangeRequest<'a> {
-    /// Reads the arguments after the key at index `key`, which is 2 only for ZRANGESTORE. `fixed` is what the name of a
-    /// command such as ZREVRANGEBYSCORE says. If it is `None`, the options BYSCORE, BYLEX and REV decide.
+    /// Reads the arguments after the key at `key_index`, which is 2 only for ZRANGESTORE. `fixed`
+    /// is the order that the name of a command such as ZREVRANGEBYSCORE implies. If it is `None`,
+    /// the options BYSCORE, BYLEX and REV decide.
     pub(super) fn read(
         args: &Args<'a>,
-        key: usize,
+        key_index: usize,
         fixed: Option<(By, Direction)>,
     ) -> Result<Self, CmdError> {
         let (mut by, mut direction) = fixed.unzip();
-        let stores = key == 2;
+        let stores = key_index == 2;
         let mut offset = 0;
         let mut count = -1;
         let mut with_scores = false;
         let mut tells_missing = false;
-        let mut options = Options::from(args, key + 3);
+
+        let mut options = Options::from(args, key_index + 3);
         while let Some(arg) = options.next() {
             if !stores && is(arg, "withscores") {
                 with_scores = true;
@@ -177,6 +183,7 @@ impl<'a> RangeRequest<'a> {
                 return Err(CmdError::Syntax);
             }
         }
+
         let by = by.unwrap_or(By::Rank);
         let direction = direction.unwrap_or(Ascending);
         if by == By::Rank && count != -1 {
@@ -188,8 +195,9 @@ impl<'a> RangeRequest<'a> {
         if by == By::Lex && with_scores {
             return refuse("ERR syntax error, WITHSCORES not supported in combination with BYLEX");
         }
-        let first = args.get(key + 1);
-        let second = args.get(key + 2);
+
+        let first = args.get(key_index + 1);
+        let second = args.get(key_index + 2);
         let (min, max) = match direction {
             Ascending => (first, second),
             Descending => (second, first),
@@ -199,6 +207,7 @@ impl<'a> RangeRequest<'a> {
             By::Score => Bounds::Scores(ScoreRange::read(min, max)?),
             By::Lex => Bounds::Names(LexRange::read(min, max)?),
         };
+
         Ok(Self {
             bounds,
             direction,
@@ -232,6 +241,7 @@ impl<'a> RangeRequest<'a> {
             Bounds::Scores(range) => range.ranks(zset),
             Bounds::Names(range) => range.ranks(zset),
         };
+
         // A negative offset skips all members, and a negative count takes all of them.
         let skipped = usize::try_from(self.offset).unwrap_or(usize::MAX);
         let skipped = skipped.min(ranks.len());
@@ -249,9 +259,13 @@ impl<'a> RangeRequest<'a> {
     }
 }
 
-/// [`reply_range`] for a sorted set with cold pages; `None` for any other key.
-#[cold]
-fn reply_paged(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &RangeRequest<'_>) -> Option<Outcome> {
+/// Like [`reply_range`], but replies only if the range has cold members.
+#[inline]
+fn reply_paged(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    request: &RangeRequest<'_>,
+) -> Result<Replied, CmdError> {
     let select = |value: &Value| {
         let Value::Zset(zset) = value else {
             return None;
@@ -261,21 +275,22 @@ fn reply_paged(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &RangeRequest<'_>) -
         is_cold.then(|| FrozenElements::new(zset.pieces(ranks, request.direction)))
     };
     let head = |reply: &mut Reply<'_>, len: usize| {
-        reply.array(len << u32::from(request.with_scores && !reply.is_resp3()));
+        let is_flat = request.with_scores && !reply.is_resp3();
+        reply.array(if is_flat { 2 * len } else { len });
     };
-    paged::reply_elements(ctx, args, &select, &head, &|reply, it| {
-        reply_member(reply, it.name, it.score, request.with_scores);
+
+    paged::reply_elements(ctx, args, &select, &head, &|reply, element| {
+        reply_member(reply, element.name, element.score, request.with_scores);
     })
 }
 
 /// Replies: an array of members, with their scores if WITHSCORES is given. With XX, null when the key does not exist.
 fn reply_range(ctx: &mut Ctx<'_>, args: &Args<'_>, fixed: Option<(By, Direction)>) -> Outcome {
     let request = RangeRequest::read(args, 1, fixed)?;
-    if paged::is_possible(ctx)
-        && let Some(outcome) = reply_paged(ctx, args, &request)
-    {
-        return outcome;
+    if reply_paged(ctx, args, &request)? == Replied::Yes {
+        return Ok(());
     }
+
     let missing = |reply: &mut Reply<'_>| {
         if request.tells_missing {
             reply.null_array()
@@ -285,8 +300,8 @@ fn reply_range(ctx: &mut Ctx<'_>, args: &Args<'_>, fixed: Option<(By, Direction)
     };
     read(ctx, args, missing, |entry, reply| {
         let zset = zset_of(entry)?;
-        let ranks = (request.ranks(zset), request.direction);
-        reply_ranks(reply, zset, ranks, request.with_scores);
+        let ranks = request.ranks(zset);
+        reply_ranks(reply, zset, ranks, request.direction, request.with_scores);
         Ok(())
     })
 }

@@ -6,13 +6,15 @@ use dovetail_base::double::DoubleText;
 use dovetail_base::map::set;
 use dovetail_base::rng::Rng;
 use dovetail_command::collections::{read, reply_item};
+use dovetail_command::paged::Replied;
 use dovetail_command::rows::{READ, VARIES};
 use dovetail_command::sample::SampleRequest;
 use dovetail_command::scan::{
     ScanCommand, ScanOptions, parse_cursor, reply_empty_scan, reply_scan,
 };
 use dovetail_command::sorted_sets::zset_of;
-use dovetail_command::{Ctx, Flags, Keys, Outcome, Spec, paged};
+use dovetail_command::{Ctx, Flags, Keys, Outcome, Spec};
+use dovetail_dataset::value::pieces::Element;
 use dovetail_dataset::value::sampling::{SelectionSampler, random_index};
 use dovetail_dataset::value::zset::{Direction, ZsetRef};
 use dovetail_dataset::value::{Item, Kind, with_text};
@@ -45,13 +47,14 @@ pub(crate) const SPECS: &[Spec] = &[
 /// Replies: a member or null; with a count an array, where a negative count allows repetitions.
 fn zrandmember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = SampleRequest::read_with_pairs(args, "withscores")?;
-    if paged::is_possible(ctx)
-        && let Some(outcome) = request.sample_paged(ctx, args, Kind::SortedSet, &|reply, it| {
-            reply_member(reply, it.name, it.score, request.is_paired);
-        })
-    {
-        return outcome;
+
+    let write_element = |reply: &mut Reply<'_>, element: Element<'_>| {
+        reply_member(reply, element.name, element.score, request.is_paired);
+    };
+    if request.sample_paged(ctx, args, Kind::SortedSet, &write_element)? == Replied::Yes {
+        return Ok(());
     }
+
     request.sample(ctx, args, |entry, sampler| {
         let zset = zset_of(entry)?;
         let one = |reply: &mut Reply<'_>, rng: &mut Rng| {
@@ -82,15 +85,17 @@ fn choose(zset: ZsetRef<'_>, wanted: usize, rng: &mut Rng, mut show: impl FnMut(
         wanted <= len,
         "{len} members have no {wanted} different ones: the search would not end"
     );
+
     if wanted.saturating_mul(3) > len || matches!(zset, ZsetRef::Small(_)) {
-        let mut passing = SelectionSampler::new(wanted, len);
+        let mut sampler = SelectionSampler::new(wanted, len);
         zset.range(0..len, Direction::Ascending, |member, score| {
-            if passing.selects(&mut || rng.bits()) {
+            if sampler.selects(&mut || rng.bits()) {
                 show(member, score);
             }
         });
         return;
     }
+
     let mut drawn = set(rng.bits());
     while drawn.len() < wanted {
         let Some(rank) = random_index(len, &mut || rng.bits()) else {
@@ -104,6 +109,7 @@ fn choose(zset: ZsetRef<'_>, wanted: usize, rng: &mut Rng, mut show: impl FnMut(
     }
 }
 
+/// `ZSCAN key cursor [MATCH pattern] [COUNT count] [NOSCORES]`.
 /// Replies: the next cursor, "0" at the end, and an array of members, each followed by its score unless
 /// NOSCORES is given. A member that exists during the whole scan is returned at least once.
 fn zscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -113,8 +119,9 @@ fn zscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let zset = zset_of(entry)?;
         let options = ScanOptions::read(args, 3, ScanCommand::Scores)?;
         let filter = options.filter(&budget);
+
         let start = reply.position();
-        let mut shown = 0;
+        let mut written = 0;
         let next = options.walk(cursor, 1, |cursor, seen| {
             zset.scan(cursor, &mut |member, score| {
                 *seen += 1;
@@ -122,23 +129,24 @@ fn zscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
                     return;
                 }
                 reply_item(reply, member);
-                shown += 1;
+                written += 1;
                 if !options.names_only {
                     let text = match zset {
                         ZsetRef::Small(_) => DoubleText::of(score),
                         ZsetRef::Large(_) => DoubleText::long(score),
                     };
                     reply.bulk(text.as_bytes());
-                    shown += 1;
+                    written += 1;
                 }
             })
         });
+
         debug_assert!(
-            options.names_only || shown % 2 == 0,
+            options.names_only || written % 2 == 0,
             "a member in the reply has no score"
         );
         filter.finish()?;
-        reply_scan(reply, start, next, shown);
+        reply_scan(reply, start, next, written);
         Ok(())
     })
 }

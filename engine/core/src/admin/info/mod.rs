@@ -122,11 +122,7 @@ const SECTIONS: &[Section] = &[
 fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let mut sizes = None;
     if args.iter_from(1).any(|name| is(name, "keysizes")) {
-        sizes = keysizes::count(ctx);
-        if sizes.is_none() {
-            // The scan is suspended. The request runs again for its next slice.
-            return Ok(());
-        }
+        sizes = Some(keysizes::count(ctx)?);
     }
 
     let mut out = InfoFields::appending_to(sections(ctx, args, |_| true));
