@@ -17,6 +17,7 @@ pub(crate) fn everything(programs: &Programs, all: bool) -> Result<()> {
     let line = |kind: &str, name: &str, text: &str| {
         print_text(format!("{kind:<10} {name:<16} {text}").trim_end())
     };
+
     line("suite", NOTES, "Eleven experiments on how Redis works");
     line("suite", REPORT, "Dovetail beside Redis and Valkey");
     for listed in CATALOG {
@@ -24,20 +25,22 @@ pub(crate) fn everything(programs: &Programs, all: bool) -> Result<()> {
             Listed::Single(benchmark) => line("benchmark", benchmark.name, benchmark.title),
             Listed::Group(name, tests) => {
                 line("benchmark", name, "");
-                tests
-                    .iter()
-                    .for_each(|test| line("", &format!("  {}", test.name), test.title));
+                for test in *tests {
+                    line("", &format!("  {}", test.name), test.title);
+                }
             }
         }
     }
+
     if all {
-        INTERNAL
-            .iter()
-            .for_each(|it| line("internal", it.name, it.title));
+        for benchmark in INTERNAL {
+            line("internal", benchmark.name, benchmark.title);
+        }
         for (name, commands) in SUITES {
             line("internal", name, &commands.join("; "));
         }
     }
+
     line("workloads", &workload::names().join(" "), "");
     let pollers: Vec<&str> = plugins::backends()
         .pollers()
@@ -48,6 +51,7 @@ pub(crate) fn everything(programs: &Programs, all: bool) -> Result<()> {
     for system in variants::combine(programs.find_systems()?, &[])? {
         line("server", &system.name, &system.command.join(" "));
     }
+
     print_text("\n`dovetail-bench list NAME` shows the parameters of a benchmark or suite.");
     Ok(())
 }
@@ -62,6 +66,7 @@ pub(crate) fn parameters(names: &[String]) -> Result<()> {
             let text = benchmark.text;
             let name = benchmark.name;
             print_text(&format!("{name}: {title}; rounds: {rounds}\n{text}\n"));
+
             for param in benchmark.params {
                 let values = values_of(&invocation.params, param.name).join(",");
                 let default = format!("{}={values}", param.name);
@@ -73,6 +78,7 @@ pub(crate) fn parameters(names: &[String]) -> Result<()> {
                 };
                 print_text(&format!("  {default:<24} {}{allowed}", param.help));
             }
+
             for text in texts_of(&invocation.server_parameters()) {
                 print_text(&format!("  {text}"));
             }

@@ -99,10 +99,12 @@ impl Default for NullResponder {
 }
 
 impl NullResponder {
+    /// Answers the complete requests in `bytes`, and keeps an incomplete one for the next call.
     fn receive(&mut self, conn: ConnId, bytes: &[u8], out: &mut Outbox) {
         let Some(Connection { tail, reply }) = self.connections.get_mut(conn.index()) else {
             return;
         };
+
         let was_empty = reply.is_empty();
         let outcome = if tail.is_empty() {
             let used = answer_all(bytes, &mut self.bulk, reply.tail());
@@ -111,6 +113,7 @@ impl NullResponder {
             tail.extend_from_slice(bytes);
             answer_all(tail, &mut self.bulk, reply.tail()).map(|used| drop(tail.drain(..used)))
         };
+
         if outcome.is_err() {
             tail.clear();
             out.actions.push(Action::Close(conn, Close::Graceful));
@@ -187,32 +190,35 @@ fn answer_one(
     bulk_reply: &mut Vec<u8>,
     out: &mut Vec<u8>,
 ) -> Result<Option<usize>, MalformedRequest> {
-    let Some((args, mut at)) = header(bytes, b'*', ARGS_MAX)? else {
+    let Some((arg_count, mut offset)) = header(bytes, b'*', ARGS_MAX)? else {
         return Ok(None);
     };
+
     let mut name = &bytes[..0];
-    let mut last = 0;
-    let mut ends = [&bytes[..0]; 2];
-    for index in 0..args {
-        let Some((length, head)) = header(&bytes[at..], b'$', ARG_BYTES_MAX)? else {
+    let mut last_len = 0;
+    let mut last_args = [&bytes[..0]; 2];
+    for index in 0..arg_count {
+        let Some((length, head)) = header(&bytes[offset..], b'$', ARG_BYTES_MAX)? else {
             return Ok(None);
         };
-        let from = at + head;
-        at = from + length + 2;
-        if at > bytes.len() {
+        let from = offset + head;
+        offset = from + length + 2;
+        if offset > bytes.len() {
             return Ok(None);
         }
         if index == 0 {
             name = &bytes[from..from + length];
         }
-        last = length;
-        ends = [ends[1], &bytes[from..from + length]];
+        last_len = length;
+        last_args = [last_args[1], &bytes[from..from + length]];
     }
+
     if name.eq_ignore_ascii_case(b"GET") {
         out.extend_from_slice(bulk_reply);
     } else if name.eq_ignore_ascii_case(b"SET") {
-        if args == 3 && bulk_len(last) != bulk_reply.len() {
-            *bulk_reply = bulk(last);
+        // Later GETs get a value as long as the one of this SET.
+        if arg_count == 3 && bulk_len(last_len) != bulk_reply.len() {
+            *bulk_reply = bulk(last_len);
         }
         out.extend_from_slice(b"+OK\r\n");
     } else if name.eq_ignore_ascii_case(b"PING") {
@@ -220,12 +226,12 @@ fn answer_one(
     } else if name.eq_ignore_ascii_case(b"INCR") {
         out.extend_from_slice(b":1\r\n");
     } else if name.eq_ignore_ascii_case(b"MGET") {
-        out.extend_from_slice(format!("*{}\r\n", args - 1).as_bytes());
+        out.extend_from_slice(format!("*{}\r\n", arg_count - 1).as_bytes());
         (1..args).for_each(|_| out.extend_from_slice(bulk_reply));
     } else {
-        answer_other(name, ends, bulk_reply, out);
+        answer_other(name, last_args, bulk_reply, out);
     }
-    Ok(Some(at))
+    Ok(Some(offset))
 }
 
 /// Commands that are answered with one number.
@@ -243,14 +249,15 @@ const NUMBERS: [&[u8]; 11] = [
     b"ARINSERT",
 ];
 
-/// Answers the less frequent commands. `ends` are the last two arguments.
-fn answer_other(name: &[u8], ends: [&[u8]; 2], bulk_reply: &[u8], out: &mut Vec<u8>) {
+/// Answers the less frequent commands. `last_args` are the last two arguments.
+fn answer_other(name: &[u8], last_args: [&[u8]; 2], bulk_reply: &[u8], out: &mut Vec<u8>) {
     let is = |other: &[u8]| name.eq_ignore_ascii_case(other);
     let number = |arg: &[u8]| {
         let text = std::str::from_utf8(arg).ok();
         text.and_then(|text| text.parse::<usize>().ok())
     };
-    let [first, last] = ends.map(number);
+    let [first, last] = last_args.map(number);
+
     if NUMBERS.iter().any(|other| is(other)) {
         out.extend_from_slice(b":1\r\n");
     } else if is(b"HGET") || is(b"LPOP") || is(b"ARGET") {
@@ -280,21 +287,22 @@ pub(crate) fn can_answer(name: &[u8]) -> bool {
 /// Parses a header line. Returns its number and the length of the line, or `None` if the line is
 /// incomplete.
 #[inline]
-fn header(bytes: &[u8], kind: u8, most: usize) -> Result<Option<(usize, usize)>, MalformedRequest> {
+fn header(bytes: &[u8], kind: u8, max: usize) -> Result<Option<(usize, usize)>, MalformedRequest> {
     match bytes.first() {
         None => return Ok(None),
         Some(&first) if first != kind => return Err(MalformedRequest),
         Some(_) => {}
     }
+
     let mut number = 0;
-    for (at, &byte) in bytes.iter().enumerate().skip(1) {
+    for (index, &byte) in bytes.iter().enumerate().skip(1) {
         if byte.is_ascii_digit() {
             number = number * 10 + usize::from(byte - b'0');
-            if number > most {
+            if number > max {
                 return Err(MalformedRequest);
             }
-        } else if byte == b'\r' && at > 1 {
-            return Ok((bytes.len() > at + 1).then_some((number, at + 2)));
+        } else if byte == b'\r' && index > 1 {
+            return Ok((bytes.len() > index + 1).then_some((number, index + 2)));
         } else {
             return Err(MalformedRequest);
         }

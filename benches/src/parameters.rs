@@ -21,8 +21,9 @@ pub(crate) fn parse_parameters<'a>(texts: impl IntoIterator<Item = &'a str>) -> 
         let (param, list) =
             parts.with_context(|| format!("'{text}' is not of the form NAME=VALUE,VALUE"))?;
         let param = aliases::parameter(param);
-        let is_one = list.contains(' ');
-        let values = list.split(|letter| letter == ',' && !is_one);
+
+        let is_single_value = list.contains(' ');
+        let values = list.split(|letter| letter == ',' && !is_single_value);
         let values: Vec<String> = values
             .map(|value| aliases::value(param, value).to_owned())
             .collect();
@@ -30,9 +31,10 @@ pub(crate) fn parse_parameters<'a>(texts: impl IntoIterator<Item = &'a str>) -> 
             !values.iter().any(String::is_empty),
             "'{text}' has an empty value"
         );
-        match params.iter_mut().find(|(known, _)| known == param) {
+
+        match params.iter_mut().find(|(name, _)| name == param) {
             None => params.push((param.to_owned(), values)),
-            Some((_, known)) if is_one => known.extend(values),
+            Some((_, earlier)) if is_single_value => earlier.extend(values),
             Some(_) => bail!("'{param}' is given twice: separate its values with commas"),
         }
     }
@@ -225,20 +227,22 @@ impl Parameter {
         Ok(checked)
     }
 
+    /// Checks a value of this parameter, and returns its canonical spelling.
     fn normalized(&self, text: &str) -> Result<String> {
         let param = self.name;
-        let (least, most, is_integer) = match self.values {
-            Values::Integer(least, most) => (least, most, true),
-            Values::Number(least, most) => (least, most, false),
+        let (min, max, is_integer) = match self.values {
+            Values::Integer(min, max) => (min, max, true),
+            Values::Number(min, max) => (min, max, false),
             Values::Text => return Ok(text.to_owned()),
             Values::OneOf(names) => {
                 let names = names();
-                let Some(&found) = names.iter().find(|it| it.eq_ignore_ascii_case(text)) else {
+                let Some(&found) = names.iter().find(|name| name.eq_ignore_ascii_case(text)) else {
                     bail!("unknown {param} '{text}'; known are {}", names.join(", "));
                 };
                 return Ok(found.to_owned());
             }
         };
+
         // Allow a small rounding error: in floating point, `1.1k` may not come out as exactly 1100.
         let whole = |value: f64| ((value - value.round()).abs() < 1e-3).then(|| value.round());
         let value = number(text).and_then(|value| {
@@ -248,11 +252,12 @@ impl Parameter {
                 Some(value)
             }
         });
-        let Some(value) = value.filter(|value| (least..=most).contains(value)) else {
+
+        let Some(value) = value.filter(|value| (min..=max).contains(value)) else {
             let kind = if is_integer { "whole number" } else { "number" };
-            let least = with_unit(least);
-            let most = with_unit(most);
-            bail!("{param}={text} is not a {kind} from {least} to {most}");
+            let min = with_unit(min);
+            let max = with_unit(max);
+            bail!("{param}={text} is not a {kind} from {min} to {max}");
         };
         Ok(with_unit(value))
     }

@@ -58,12 +58,12 @@ pub(crate) fn backends() -> &'static Backends {
 
 /// Whether another crate has added a backend that can be measured only in a server: all but policies and indexes.
 pub(crate) fn needs_server() -> bool {
-    let count = |it: &Backends| {
-        it.pollers().len()
-            + it.persistence().len()
-            + it.ack_policies().len()
-            + it.links().len()
-            + it.cold_stores().len()
+    let count = |backends: &Backends| {
+        backends.pollers().len()
+            + backends.persistence().len()
+            + backends.ack_policies().len()
+            + backends.links().len()
+            + backends.cold_stores().len()
     };
     count(backends()) > count(&Backends::default())
 }

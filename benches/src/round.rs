@@ -108,24 +108,26 @@ impl Round {
         if let Some(plan) = &self.plan {
             return plan.clone();
         }
+
         let mut params: Vec<&Parameter> = self.benchmark.params.iter().collect();
         params.retain(|param| {
             param.role != Role::List && !values_of(&self.params, param.name).is_empty()
         });
-        let first = |param: &&Parameter| (param.name.to_owned(), String::new());
-        let mut scenarios = vec![Scenario(params.iter().map(first).collect())];
+        let without_value = |param: &&Parameter| (param.name.to_owned(), String::new());
+        let mut scenarios = vec![Scenario(params.iter().map(without_value).collect())];
+
         let mut positions: Vec<usize> = (0..params.len()).collect();
         positions.sort_by_key(|&position| params[position].role != Role::Data);
         for position in positions {
             let values = values_of(&self.params, params[position].name);
-            let with = |scenario: Scenario| {
+            let with_each_value = |scenario: Scenario| {
                 values.iter().map(move |value| {
                     let mut scenario = scenario.clone();
                     scenario.0[position].1.clone_from(value);
                     scenario
                 })
             };
-            scenarios = scenarios.into_iter().flat_map(with).collect();
+            scenarios = scenarios.into_iter().flat_map(with_each_value).collect();
         }
         scenarios
     }
@@ -174,6 +176,7 @@ impl Round {
             !self.systems.is_empty(),
             "nothing to measure: no server was found"
         );
+
         let scenarios = self.scenarios();
         let bar = progress(scenarios.len() * self.systems.len());
         let mut kept: Vec<Option<T>> = self.systems.iter().map(|_| None).collect();
@@ -184,24 +187,37 @@ impl Round {
                 self.results.remarks.push(remark);
                 continue;
             }
+
             let params = || self.benchmark.params.iter();
-            let is_data = |name: &str| params().any(|it| it.name == name && it.role == Role::Data);
-            if std::mem::replace(&mut data, scenario.only(is_data)) != data {
+            let is_data =
+                |name: &str| params().any(|param| param.name == name && param.role == Role::Data);
+            let needed_data = scenario.only(is_data);
+            if needed_data != data {
+                data = needed_data;
                 kept.fill_with(|| None);
             }
+
             let order = order(self.systems.len(), self.number, self.seed);
             // Remote systems may be variants of one server, which can hold the data and the directives of only one.
             let is_remote = |system: &System| system.remote.is_some();
-            let remotes = self.systems.iter().filter(|it| is_remote(it)).count();
-            let takes_turns =
-                Vec::from_iter(self.systems.iter().map(|it| remotes > 1 && is_remote(it)));
-            for &index in order.iter().filter(|&&index| !takes_turns[index]) {
+            let remotes = self
+                .systems
+                .iter()
+                .filter(|system| is_remote(system))
+                .count();
+            let must_run_alone = Vec::from_iter(
+                self.systems
+                    .iter()
+                    .map(|system| remotes > 1 && is_remote(system)),
+            );
+            for &index in order.iter().filter(|&&index| !must_run_alone[index]) {
                 let earlier = kept[index].take();
                 kept[index] =
                     self.attempt(scenario, index, &bar, |trial, _| prepare(trial, earlier));
             }
+
             for &index in &order {
-                if takes_turns[index] {
+                if must_run_alone[index] {
                     kept[index] =
                         self.attempt(scenario, index, &bar, |trial, _| prepare(trial, None));
                 }
@@ -210,11 +226,14 @@ impl Round {
                         measure(trial, &mut state, row)
                     });
                     // After an error the server is not used again, because it may still be busy.
-                    kept[index] = measured.map(|()| state).filter(|_| !takes_turns[index]);
+                    if measured.is_some() && !must_run_alone[index] {
+                        kept[index] = Some(state);
+                    }
                 }
                 bar.inc(1);
             }
         }
+
         bar.finish_and_clear();
         // Tables list the systems in the order in which the user gave them.
         let position = |row: &Row| {
@@ -244,6 +263,7 @@ impl Round {
         if self.failed.contains(&key) {
             return None;
         }
+
         let differing = scenario.only(|param| values_of(&self.params, param).len() > 1);
         let name = format!("{} {differing}", system.name).trim_end().to_owned();
         bar.set_message(name.clone());
@@ -254,6 +274,7 @@ impl Round {
             seed: self.seed.wrapping_add(u64::from(self.number)),
             is_first: self.number == 0,
         };
+
         let mut row = Row::new(scenario, system);
         let result = step(trial, &mut row);
         match &result {

@@ -77,6 +77,7 @@ pub(crate) fn compare(workspace: &Workspace) -> Result<()> {
             Err(error) => stale.push(format!("{path}: {error}")),
         }
     }
+
     for (file, name) in PACKAGED {
         let text = text(workspace, name)?;
         ensure!(
@@ -84,6 +85,7 @@ pub(crate) fn compare(workspace: &Workspace) -> Result<()> {
             "{file} does not name its program"
         );
     }
+
     if !stale.is_empty() {
         bail!("not up to date, run `cargo x docs`:\n{}", stale.join("\n"));
     }

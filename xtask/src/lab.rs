@@ -16,6 +16,7 @@ pub(crate) fn run(root: &Path, folder: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Creates the crate in `folder`, which must not exist: its sources, manifest and cargo settings.
 fn make(root: &Path, folder: &Path) -> Result<()> {
     ensure!(!folder.exists(), "it exists already: name a new folder");
     fs::create_dir_all(folder.join("src"))?;
@@ -24,10 +25,12 @@ fn make(root: &Path, folder: &Path) -> Result<()> {
         let entry = entry?;
         fs::copy(entry.path(), folder.join("src").join(entry.file_name()))?;
     }
+
     // The same compiler, versions of crates and settings as Dovetail, so that the results are comparable.
     for name in ["rust-toolchain.toml", "Cargo.lock"] {
         fs::copy(root.join(name), folder.join(name))?;
     }
+
     let manifest = fs::read_to_string(root.join("Cargo.toml"))?;
     let settings = fs::read_to_string(root.join(".cargo/config.toml"))?;
     let quoted = |path: &str| serde_json::to_string(&root.join(path));
@@ -42,6 +45,7 @@ fn make(root: &Path, folder: &Path) -> Result<()> {
          [patch.crates-io]\ncriterion = {{ path = {no_criterion} }}\n\n{}",
         paragraphs(&manifest, "[profile.")
     );
+
     fs::write(folder.join("Cargo.toml"), manifest)?;
     let settings = paragraphs(&settings, "[env]");
     fs::write(folder.join(".cargo/config.toml"), settings)?;

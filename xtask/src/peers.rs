@@ -39,11 +39,13 @@ pub(crate) fn install(dir: Option<PathBuf>) -> Result<()> {
     let dir = dir.canonicalize()?;
     require("debootstrap", "debootstrap")?;
     require("patchelf", "patchelf")?;
+
     let root = dir.join("root");
     if !root.join("usr/bin/valkey-server").is_file() {
         unpack(&dir, &root)?;
     }
     let (libraries, loader) = libraries(&root)?;
+
     for (folder, prefix, major) in KINDS {
         let folder = dir.join(folder);
         fs::create_dir_all(&folder)?;
@@ -56,6 +58,7 @@ pub(crate) fn install(dir: Option<PathBuf>) -> Result<()> {
         let server = folder.join(format!("{prefix}-server"));
         check_version(&server, prefix, major)?;
     }
+
     install_redis810(&dir, &libraries, &loader)?;
     crate::peers_with_modules::install(&dir)
 }
@@ -91,6 +94,7 @@ fn default_dir() -> Result<PathBuf> {
     Ok(Path::new(&home).join(".cache/dovetail-peers"))
 }
 
+/// Unpacks a minimal Debian unstable with the packages of all servers into `root`.
 fn unpack(dir: &Path, root: &Path) -> Result<()> {
     ensure!(
         is_root()?,
@@ -98,21 +102,24 @@ fn unpack(dir: &Path, root: &Path) -> Result<()> {
     );
     // An interrupted run may have left an incomplete tree.
     remove_folder(root)?;
+
     let mut include = Vec::new();
     for (_, prefix, _) in KINDS {
         include.extend(["server", "tools", "sentinel"].map(|part| format!("{prefix}-{part}")));
     }
     let log = dir.join("debootstrap.log");
     println!("unpacking Debian unstable into {}", root.display());
+
     // An older Debian does not have the newest signing keys, so signatures cannot be checked.
     let mut command = program("debootstrap", "--no-check-gpg --variant=minbase");
     let include = format!("--include={}", include.join(","));
     command.args([&include, "sid"]).arg(root);
     let out = File::create(&log)?;
     let status = command.stderr(out.try_clone()?).stdout(out).status();
+
     if !status.context("cannot start debootstrap")?.success() {
-        let said = fs::read_to_string(&log).unwrap_or_default();
-        let lines: Vec<&str> = said.lines().collect();
+        let output = fs::read_to_string(&log).unwrap_or_default();
+        let lines: Vec<&str> = output.lines().collect();
         let last = lines[lines.len().saturating_sub(5)..].join("\n");
         bail!("debootstrap failed, see {}\n{last}", log.display());
     }

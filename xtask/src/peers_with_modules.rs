@@ -56,12 +56,14 @@ pub(crate) fn install(dir: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Writes `dir/bin/NAME`, a script that starts `server` with OpenSSL 1.1 and all modules.
 fn write_script(dir: &Path, name: &str, server: &Path) -> Result<()> {
     let make_executable = |path: &Path| {
         fs::set_permissions(path, Permissions::from_mode(0o755))
             .with_context(|| format!("no {}", path.display()))
     };
     make_executable(server)?;
+
     let libraries = dir.join("ssl/usr/lib/x86_64-linux-gnu");
     let mut text = format!(
         "#!/bin/sh\nLD_LIBRARY_PATH='{}' exec '{}' \"$@\"",
@@ -73,6 +75,7 @@ fn write_script(dir: &Path, name: &str, server: &Path) -> Result<()> {
         make_executable(&module)?;
         text += &format!(" --loadmodule '{}'", module.display());
     }
+
     let script = dir.join("bin").join(name);
     fs::write(&script, text + "\n")?;
     make_executable(&script)
@@ -86,6 +89,7 @@ fn unpack_openssl(dir: &Path) -> Result<()> {
     let is_debian = |site: &&str| site.trim_end_matches('/').ends_with("debian");
     let mirror = sites.lines().find(is_debian);
     let mirror = mirror.context("apt knows no mirror of Debian: run `apt-get update`")?;
+
     let apt = dir.join("apt");
     for folder in ["lists/partial", "cache/archives/partial"] {
         fs::create_dir_all(apt.join(folder))?;
@@ -93,7 +97,8 @@ fn unpack_openssl(dir: &Path) -> Result<()> {
     let keys = "/usr/share/keyrings/debian-archive-keyring.gpg";
     let source = format!("deb [signed-by={keys}] {mirror} bullseye main\n");
     fs::write(apt.join("list"), source)?;
-    for words in [&["update"][..], &["download", "libssl1.1"]] {
+
+    for args in [&["update"][..], &["download", "libssl1.1"]] {
         let mut command = Command::new("apt-get");
         for (option, name) in [
             ("Dir::Etc::sourcelist", "list"),
@@ -107,10 +112,11 @@ fn unpack_openssl(dir: &Path) -> Result<()> {
             "-oAPT::Sandbox::User=root",
             "-oAcquire::Check-Valid-Until=false",
         ]);
-        output_of(command.arg("-qq").args(words).current_dir(&apt))?;
+        output_of(command.arg("-qq").args(args).current_dir(&apt))?;
     }
+
     let mut files = fs::read_dir(&apt)?.filter_map(|entry| Some(entry.ok()?.path()));
-    let package = files.find(|path| path.extension().is_some_and(|it| it == "deb"));
+    let package = files.find(|path| path.extension().is_some_and(|extension| extension == "deb"));
     let package = package.context("apt has not downloaded libssl1.1")?;
     output_of(program("dpkg-deb", "-x").args([package, dir.join("ssl")])).map(drop)
 }

@@ -67,10 +67,12 @@ fn version_in(folder: &Path, series: &str) -> Result<String> {
     Ok(version.to_owned())
 }
 
+/// Unpacks Debian's packages of Redis and its libraries into `folder`, and adds launchers in `bin`.
 fn from_debian(folder: &Path) -> Result<()> {
     start_afresh(folder)?;
     let downloads = folder.join("downloads");
     fs::create_dir_all(downloads.join("lists/partial"))?;
+
     // With lists of its own, apt needs no root.
     let apt = |arguments: &str| {
         let mut apt = program(
@@ -85,6 +87,7 @@ fn from_debian(folder: &Path) -> Result<()> {
         "download redis-tools=5:{SERIES}* {}",
         LIBRARIES.join(" ")
     ))?;
+
     for entry in fs::read_dir(&downloads)? {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "deb") {
@@ -92,6 +95,7 @@ fn from_debian(folder: &Path) -> Result<()> {
         }
     }
     fs::remove_dir_all(downloads)?;
+
     // The package `redis-server` has only this link and a service.
     symlink("redis-check-rdb", folder.join("usr/bin/redis-server"))?;
     fs::create_dir_all(folder.join("bin"))?;

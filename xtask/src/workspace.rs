@@ -110,6 +110,7 @@ pub(crate) fn apt_install(packages: &[&str]) -> Result<()> {
         is_installed("apt-get"),
         "missing: {names}; there is no apt-get here, install them by hand"
     );
+
     let prefix: &[&str] = if is_root()? {
         &[]
     } else {
@@ -118,10 +119,11 @@ pub(crate) fn apt_install(packages: &[&str]) -> Result<()> {
             .with_context(|| format!("missing: {names}; run as root: apt-get install {names}"))?;
         &["sudo", "-n"]
     };
+
     println!("installing {names}");
-    let apt = |words: &[&str]| {
+    let apt = |args: &[&str]| {
         let apt = ["env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-qq"];
-        let line = [prefix, &apt, words].concat();
+        let line = [prefix, &apt, args].concat();
         output_of(Command::new(line[0]).args(&line[1..])).map(drop)
     };
     apt(&["update"])?;

@@ -26,12 +26,12 @@ fn numbers(vector: &[u8]) -> impl Iterator<Item = f32> {
         .as_chunks()
         .0
         .iter()
-        .map(|it| f32::from_le_bytes(*it))
+        .map(|bytes| f32::from_le_bytes(*bytes))
 }
 
 /// A bit for each of the last 128 components.
 fn signs_of(vector: &[u8]) -> u128 {
-    numbers(vector).fold(0, |bits, it| (bits << 1) | u128::from(it < 0.0))
+    numbers(vector).fold(0, |bits, number| (bits << 1) | u128::from(number < 0.0))
 }
 
 fn cosine_distance(one: &[u8], other: &[u8]) -> f64 {
@@ -60,12 +60,14 @@ impl FieldIndex for Signs {
             .filter(|(doc, _)| search.among.is_none_or(|among| among.contains(**doc)))
             .map(|(&doc, (signs, vector))| ((signs ^ wanted).count_ones(), doc, vector))
             .collect();
+
         // The benchmark raises the effort step by step, which gives the curve of recall against time.
         let effort = search.effort.unwrap_or(0).max(search.count);
         if effort < candidates.len() {
             candidates.select_nth_unstable(effort);
             candidates.truncate(effort);
         }
+
         for (_, doc, vector) in candidates {
             found.push((doc, cosine_distance(vector, search.vector)));
         }

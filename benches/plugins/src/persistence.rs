@@ -164,6 +164,7 @@ impl Persistence for OneFile {
         let wants_sync =
             is_behind && self.settings.fsync != Fsync::No && self.progress.failure.is_none();
         let is_always = self.settings.fsync == Fsync::Always && !self.progress.needs_base;
+
         self.progress.next_deadline = None;
         if wants_sync && (is_always || now.monotonic >= self.next_sync) {
             self.next_sync = Micros(now.monotonic.0 + SECOND);
@@ -171,6 +172,7 @@ impl Persistence for OneFile {
         } else if wants_sync {
             self.progress.next_deadline = Some(self.next_sync);
         }
+
         self.progress.delays_reads = is_always;
         self.progress.released = if is_always {
             self.progress.durable_offset

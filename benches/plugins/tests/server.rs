@@ -144,7 +144,10 @@ fn config_set_chooses_backends_of_another_crate_and_built_in_ones_again() {
     // No replica confirms it. The first error comes until the shard is founded, and after the first timeout.
     let reply = server.call("SET k v");
     let errors = ["READONLY No majority", "UNCERTAIN "];
-    assert!(errors.iter().any(|it| reply.starts_with(it)), "{reply}");
+    assert!(
+        errors.iter().any(|error| reply.starts_with(error)),
+        "{reply}"
+    );
 
     // A quorum of one copy needs no replica.
     server.set("poller poll persistence-backend hybrid replication-mode quorum");

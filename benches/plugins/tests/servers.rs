@@ -91,7 +91,8 @@ fn peer_gets_the_directives_that_it_has() {
 #[test]
 fn remote_server_is_left_as_it_was_and_its_password_is_not_shown() {
     let certificates = Certificates::new().unwrap();
-    let [ca, cert, key] = ["ca.crt", "server.crt", "server.key"].map(|it| certificates.text(it));
+    let [ca, cert, key] =
+        ["ca.crt", "server.crt", "server.key"].map(|name| certificates.text(name));
     let port = free_port().unwrap().to_string();
     let files = [
         "--tls-ca-cert-file",
@@ -103,7 +104,7 @@ fn remote_server_is_left_as_it_was_and_its_password_is_not_shown() {
     ];
     let (_server, mut client) = start(&[&files[..], &["--tls-port", &port, "--hz", "11"]].concat());
     let url = format!("far=rediss://default:{PASSWORD}@localhost:{port}/2");
-    let [cert, key] = ["client.crt", "client.key"].map(|it| certificates.text(it));
+    let [cert, key] = ["client.crt", "client.key"].map(|name| certificates.text(name));
     let options = [
         "--remote", &url, "--cacert", &ca, "--cert", &cert, "--key", &key,
     ];

@@ -157,6 +157,7 @@ pub(super) fn generator(
         }
         Traffic::Recorded(_) => bail!("only requests and latency replay a recording"),
     };
+
     let mut generator = Generator::connect(addr, clients, source)?;
     generator.waits = ack::waits(trial.system);
     if workload.has_subscribers {
@@ -172,10 +173,12 @@ pub(super) fn put_outcome(trial: Trial<'_>, row: &mut Row, outcome: &Outcome, us
     let seconds = outcome.elapsed.as_secs_f64();
     let cpu_us = 1e6 * usage.cpu / requests;
     let generator_s = outcome.generator_cpu_ns as f64 / 1e9;
+
     row.latency_details("", outcome.latencies.percentiles());
-    let ticked = usage.user + usage.system;
-    row.detail("user CPU us", cpu_us * usage.user / ticked);
-    row.detail("system CPU us", cpu_us * usage.system / ticked);
+    // The kernel counts user and system time in ticks, so they only give the proportion.
+    let tick_cpu = usage.user + usage.system;
+    row.detail("user CPU us", cpu_us * usage.user / tick_cpu);
+    row.detail("system CPU us", cpu_us * usage.system / tick_cpu);
     row.detail("main thread CPU us", 1e6 * usage.main_thread / requests);
     row.detail(
         "other threads CPU us",
@@ -183,6 +186,7 @@ pub(super) fn put_outcome(trial: Trial<'_>, row: &mut Row, outcome: &Outcome, us
     );
     row.detail("ops/wakeup", requests / usage.sleeps);
     row.detail("client CPU us", 1e6 * generator_s / requests);
+
     put_replies(row, &outcome.counts);
     if is_generator_bound(trial, generator_s, usage, seconds) && !trial.testbed.pinning.is_shared()
     {
@@ -217,6 +221,7 @@ pub(super) fn put_recording(row: &mut Row, workload: &Workload, outcome: &mut Ou
     let Some(recording) = workload.recording() else {
         return;
     };
+
     row.detail("replayed", outcome.requests as f64);
     let counts = &mut outcome.counts;
     let skipped = &recording.skipped;
@@ -230,6 +235,7 @@ pub(super) fn put_recording(row: &mut Row, workload: &Workload, outcome: &mut Ou
             Vec::from_iter(names).join(", ")
         ));
     }
+
     let are_few = counts.errors as f64 <= MAX_RECORDED_ERRORS * counts.replies as f64;
     if let Some(first) = counts.first_error.take_if(|_| are_few) {
         row.total("errors", counts.errors as f64);

@@ -75,16 +75,18 @@ const fn conn(slot: u32) -> ConnId {
 }
 
 impl Bench {
+    /// Starts an engine, connects the clients, and writes the data that the workload needs.
     fn filled(trial: Trial<'_>) -> Result<Self> {
         let mut engine = Engine::new(options(trial.seed)).map_err(|why| anyhow!(why))?;
         let mut out = Outbox::default();
         let connections = trial.scenario.u32_of("clients");
         engine.start(NOW, "none", &mut out);
+
         for slot in 0..connections {
-            let here = Endpoint::Unix(String::new());
+            let endpoint = Endpoint::Unix(String::new());
             let socket_info = Box::new(SocketInfo {
-                peer: here.clone(),
-                local: here,
+                peer: endpoint.clone(),
+                local: endpoint,
                 descriptor: -1,
             });
             let event = Event::Accepted {
@@ -95,6 +97,7 @@ impl Bench {
             };
             engine.on_event(NOW, event, &mut out);
         }
+
         let mut bench = Self {
             engine,
             out,

@@ -76,14 +76,17 @@ const MAX_PREEMPTED: f64 = 0.02;
 /// How often a measurement is made at most, while the generator spoils it.
 const ATTEMPTS: u32 = 3;
 
+/// Measures each server at each rate of the plan. A run that the generator spoils is repeated.
 fn round(round: &mut Round) -> Result<()> {
     if round.plan.is_none() {
         round.plan = Some(plan(round)?);
     }
+
     round.measure_prepared(&mut prepare, &mut |trial, filled, row| {
         if !filled.is_measurable(trial) {
             return Ok(());
         }
+
         let mut attempts = 1;
         let (mut run, mut usage) = measure(trial, filled)?;
         // A stall of the generator says nothing about the server. A recording needs a new server for each replay.
@@ -96,6 +99,7 @@ fn round(round: &mut Round) -> Result<()> {
             filled.fill(trial)?;
             (run, usage) = measure(trial, filled)?;
         }
+
         if is_generator_bound(trial, &run, usage) {
             row.invalidate("the load generator was saturated");
         }
@@ -110,14 +114,17 @@ fn round(round: &mut Round) -> Result<()> {
 /// The scenarios of all rounds. Those that have no rate yet get a ladder of rates.
 fn plan(round: &mut Round) -> Result<Vec<Scenario>> {
     let scenarios = workload::fitted(round.scenarios());
-    let lacks_rate = |it: &Scenario| it.given("rate").or(it.given("speed")).is_none();
+    let lacks_rate =
+        |scenario: &Scenario| scenario.given("rate").or(scenario.given("speed")).is_none();
     round.plan = Some(
         scenarios
             .iter()
-            .filter(|it| lacks_rate(it))
+            .filter(|scenario| lacks_rate(scenario))
             .cloned()
             .collect(),
     );
+
+    // A short closed loop finds each server's peak throughput, from which the rates are derived.
     let mut peaks = Vec::new();
     round.measure_prepared(&mut prepare, &mut |trial, filled, _| {
         if filled.is_measurable(trial) {
@@ -129,14 +136,15 @@ fn plan(round: &mut Round) -> Result<Vec<Scenario>> {
         }
         Ok(())
     })?;
+
     let mut plan = Vec::new();
     for scenario in scenarios {
         if !lacks_rate(&scenario) {
             plan.push(scenario);
             continue;
         }
-        let own = peaks.iter().filter(|peak| peak.0 == scenario);
-        for rate in ladder(&Vec::from_iter(own.map(|peak| peak.1)))? {
+        let own_peaks = peaks.iter().filter(|peak| peak.0 == scenario);
+        for rate in ladder(&Vec::from_iter(own_peaks.map(|peak| peak.1)))? {
             let mut rung = scenario.clone();
             rung.0.insert(1, (RATE.name.to_owned(), rate));
             plan.push(rung);
@@ -178,6 +186,7 @@ fn measure(trial: Trial<'_>, filled: &mut Filled) -> Result<(OpenOutcome, Usage)
             ));
             return server.usage_during(|| OpenOutcome::of(|| replay.run_timed(speed)));
         }
+
         let schedule = Schedule {
             rate: scenario.number_of("rate"),
             arrivals: match scenario.text_of("arrivals") {
@@ -195,6 +204,7 @@ fn measure(trial: Trial<'_>, filled: &mut Filled) -> Result<(OpenOutcome, Usage)
         })?;
         server.usage_during(|| OpenOutcome::of(|| generator.run_open(schedule)))
     })?;
+
     ensure!(
         run.outcome.requests > 0,
         "no request was sent in time: raise rate or seconds"
@@ -229,6 +239,7 @@ fn is_generator_bound(trial: Trial<'_>, run: &OpenOutcome, usage: Usage) -> bool
     common::is_generator_bound(trial, run.busy.as_secs_f64(), usage, run.seconds())
 }
 
+/// Adds the results of an open-loop run to the row, or marks it invalid if the generator failed.
 fn put_run(row: &mut Row, run: &OpenOutcome, usage: Usage) {
     let latencies = &run.outcome.latencies;
     for percent in supported(run, &PERCENTILES) {
@@ -236,6 +247,7 @@ fn put_run(row: &mut Row, run: &OpenOutcome, usage: Usage) {
         row.lower_is_better(&label, latencies.micros_at(percent));
     }
     row.lower_is_better(CPU, 1e6 * usage.cpu / run.outcome.requests as f64);
+
     row.detail("offered k ops/s", run.offered() / 1e3);
     row.detail("achieved k ops/s", run.achieved() / 1e3);
     row.highest("max ms", latencies.percentiles().max / 1e3);
@@ -243,6 +255,7 @@ fn put_run(row: &mut Row, run: &OpenOutcome, usage: Usage) {
     let busy = run.busy.as_secs_f64() / run.seconds();
     row.detail("generator busy %", 100.0 * busy);
     row.total(SATURATED_ROUNDS, run.is_saturated().then_some(1.0));
+
     if run.unanswered > 0 {
         row.total("unanswered", run.unanswered as f64);
         row.note("unanswered requests count with their wait so far: latencies are lower bounds");

@@ -39,7 +39,11 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
     has_servers: true,
     rounds: 1,
     measure: |round| {
-        round.measure_each(|trial, row| trial.start_target(&[])?.watched(|it| keys(trial, it, row)))
+        round.measure_each(|trial, row| {
+            trial
+                .start_target(&[])?
+                .watched(|server| keys(trial, server, row))
+        })
     },
 };
 
@@ -85,17 +89,21 @@ const SHAPES: &[Shape] = &[
     ("json-floats1000", "JSON.SET", 1, |_| format!("$ {}", array(1_000, |n| f64::from(n + 1).sin().to_string()))),
 ];
 
+/// Fills the server with keys of the scenario's shape, and reports how much it grows per key.
 fn keys(trial: Trial<'_>, server: &Target, row: &mut Row) -> Result<()> {
     let mut shapes = SHAPES.iter();
     let shape = shapes.find(|shape| shape.0 == trial.scenario.text_of("shape"));
     let &(_, command, elements, element) = shape.context("the shape is unknown")?;
+
+    // Large keys are fewer, which limits the size of the dataset.
     let divisor = match elements {
         1 => u32::try_from(element(0).len() / 16)?.max(1),
         2..=10 => elements,
         _ => elements / 2,
     };
     let keys = (trial.scenario.u32_of("keys") / divisor).max(1);
-    let long = value(100);
+
+    let long_value = value(100);
     let write = |key: u32, out: &mut Vec<u8>| {
         let arguments = match elements {
             1 => element(key),
@@ -104,16 +112,18 @@ fn keys(trial: Trial<'_>, server: &Target, row: &mut Row) -> Result<()> {
         let name = key_name(key);
         let mut args = vec![command, &name];
         args.extend(arguments.split(' ').map(|arg| match arg {
-            "#" => &long[..16],
-            "##" => &long,
+            "#" => &long_value[..16],
+            "##" => &long_value,
             other => other,
         }));
         write_request(&args, out);
     };
+
     let mut client = server.client()?;
     // Warm up: the first keys also allocate buffers and tables, which must not count as memory per key.
     client.send_each((WARM_KEYS / divisor).max(1), write)?;
     client.call(&["FLUSHALL"])?;
+
     let empty = Memory::read(server, &mut client)?;
     let ((), usage) = server.usage_during(|| client.send_each(keys, write))?;
     let per_key = Memory::read(server, &mut client)?.put_growth(empty, keys, "key", row);
@@ -121,9 +131,13 @@ fn keys(trial: Trial<'_>, server: &Target, row: &mut Row) -> Result<()> {
     if let count @ 1.. = trial.scenario.u32_of("tracking") {
         track(server, keys, count, row)?;
     }
+
     row.detail("keys", f64::from(keys));
     row.detail("peak B/key", growth_of_each(empty.resident, peak, keys));
-    row.detail("B/element", per_key.map(|it| it / f64::from(elements)));
+    row.detail(
+        "B/element",
+        per_key.map(|bytes| bytes / f64::from(elements)),
+    );
     row.detail("CPU us/key", 1e6 * usage.cpu / f64::from(keys));
     let reply = client.ask(&["OBJECT", "ENCODING", &key_name(0)])?;
     if !reply.is_error() && !reply.is_null() {
@@ -141,16 +155,19 @@ fn track(server: &Target, keys: u32, count: u32, row: &mut Row) -> Result<()> {
     control.configure("tracking-table-max-keys", "0")?;
     let redirect = receiver.call_for_number(&["CLIENT", "ID"])?.to_string();
     receiver.call(&["SUBSCRIBE", "__redis__:invalidate"])?;
+
     // TYPE reads a key of any shape.
     let read_all = |client: &mut Client| client.repeat_command(keys, "TYPE key:__key__", 0);
     let clients = (0..count).map(|_| server.client());
     let mut clients = clients.collect::<Result<Vec<_>>>()?;
     clients.iter_mut().try_for_each(read_all)?;
+
     let before = Memory::read(server, &mut control)?;
     for client in &mut clients {
         client.call(&["CLIENT", "TRACKING", "ON", "REDIRECT", &redirect])?;
         read_all(client)?;
     }
+
     let items = control.info("stats")?.integer("tracking_total_items")?;
     let expected = u64::from(keys) * u64::from(count);
     ensure!(

@@ -143,18 +143,21 @@ impl Filled {
             // The null responder stores nothing, but takes the length of its replies from the last SET.
             return common::fill_strings(trial, &self.server, 1).map(drop);
         }
+
         let mut times = Times::Keys;
         match self.workload.traffic {
             Traffic::Mix => {}
             Traffic::Ycsb(_) => {
-                let load = |it: &Target| Ycsb::load(&mut it.client()?, scenario.u32_of("keys"));
+                let load =
+                    |server: &Target| Ycsb::load(&mut server.client()?, scenario.u32_of("keys"));
                 self.server.watched(load)?;
             }
             Traffic::Recorded(_) => times = Times::Fixed(1),
         }
-        let of_user = scenario.text_of("preload").split_terminator(" ; ");
+
+        let user_preloads = scenario.text_of("preload").split_terminator(" ; ");
         let mut preloads = self.workload.preloads.clone();
-        preloads.extend(of_user.map(|command| (command.to_owned(), times)));
+        preloads.extend(user_preloads.map(|command| (command.to_owned(), times)));
         for preload in preloads {
             if matches!(preload.1, Times::Always(_)) || !self.written.contains(&preload) {
                 let write = |server: &Target| common::preload(scenario, server, &preload);
@@ -174,6 +177,7 @@ impl Filled {
     }
 }
 
+/// Runs the workload in a closed loop, and adds throughput and CPU time to the row.
 fn measure(trial: Trial<'_>, server: &Target, workload: &Workload, row: &mut Row) -> Result<()> {
     let scenario = trial.scenario;
     let clients = trial.scenario.usize_of("clients");
@@ -186,10 +190,13 @@ fn measure(trial: Trial<'_>, server: &Target, workload: &Workload, row: &mut Row
         is_plain_mix || !ack::waits(trial.system),
         "ack=wait needs a plain mix of commands"
     );
+
     let nodes = server.endpoint.each_node();
     let idle = nodes.map(|node| idle_connections(&node, scenario.u32_of("idle")));
     let _idle = idle.collect::<Result<Vec<_>>>()?;
+    // `rtt` is in milliseconds, and each direction gets half of it.
     let (endpoint, _proxies) = delayed(&server.endpoint, scenario.duration_of("rtt") / 2000)?;
+
     if let Some(recording) = workload.recording() {
         let replay = recording.connect(&endpoint)?;
         let run = || replay.run_closed(scenario.usize_of("pipeline"));
@@ -198,9 +205,12 @@ fn measure(trial: Trial<'_>, server: &Target, workload: &Workload, row: &mut Row
         put_metrics(trial, row, &outcome, usage);
         return Ok(());
     }
+
     let mut generator = common::warm_generator(trial, endpoint, workload, clients)?;
     let (outcome, usage) = server.usage_during(|| generator.run_until(limit))?;
     put_metrics(trial, row, &outcome, usage);
+
+    // System calls are counted in a separate run, because counting slows the server down.
     if trial.is_first
         && scenario.text_of("syscalls") == "yes"
         && let Some(counter) = *COUNTER
@@ -235,18 +245,20 @@ fn delayed(endpoint: &Endpoint, one_way: Duration) -> Result<(Endpoint, Vec<Prox
 
 /// Opens connections, and waits until the server has accepted them all.
 fn idle_connections(node: &Endpoint, count: u32) -> Result<Vec<Client>> {
-    let mut all: Vec<Client> = Vec::new();
+    let mut clients: Vec<Client> = Vec::new();
     // With poll, each wake-up costs time for every connection. So PINGs go out in waves that fit into the listen backlog.
     for wave in Vec::from_iter(0..count).chunks(100) {
-        let first = all.len();
+        let first = clients.len();
         for _ in wave {
-            all.push(Client::connect(node)?);
+            clients.push(Client::connect(node)?);
         }
+
         // A connection that the server has refused may fail here already. Its reply says why.
-        all[first..]
-            .iter_mut()
-            .for_each(|it| drop(it.send_requests(b"PING\r\n")));
-        for (number, client) in wave.iter().zip(&mut all[first..]) {
+        for client in &mut clients[first..] {
+            drop(client.send_requests(b"PING\r\n"));
+        }
+
+        for (number, client) in wave.iter().zip(&mut clients[first..]) {
             let mut counts = ReplyCounts::default();
             let accepted = client
                 .count_replies(1, &mut counts)
@@ -254,7 +266,7 @@ fn idle_connections(node: &Endpoint, count: u32) -> Result<Vec<Client>> {
             accepted.with_context(|| format!("the server takes only {number} connections"))?;
         }
     }
-    Ok(all)
+    Ok(clients)
 }
 
 /// The latencies of a closed loop are details only: they depend on the throughput that each server reaches.

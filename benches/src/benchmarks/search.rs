@@ -31,7 +31,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
             "index build, full scan, a query, or a write",
         )
         .one_of(|| {
-            let queries = QUERIES.iter().map(|it| it.0);
+            let queries = QUERIES.iter().map(|query| query.0);
             let reads = ["create", "scan"].into_iter().chain(queries);
             reads.chain(["add", "replace"]).collect()
         }),
@@ -89,7 +89,7 @@ struct Built {
 /// The term with this frequency rank.
 fn term(rank: u32) -> String {
     let bits = u64::from(rank).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    let letters = bits.to_be_bytes().map(|it| char::from(b'a' + it % 26));
+    let letters = bits.to_be_bytes().map(|byte| char::from(b'a' + byte % 26));
     letters[..6].iter().collect()
 }
 
@@ -137,7 +137,7 @@ fn info(client: &mut Client, name: &str) -> Result<i64> {
     let pair = reply
         .elements()
         .chunks_exact(2)
-        .find(|it| it[0].text() == name);
+        .find(|pair| pair[0].text() == name);
     match pair.with_context(|| format!("FT.INFO has no {name}"))?[1].clone() {
         Value::Integer(number) => Ok(number),
         other => Ok(other.text().parse()?),
@@ -153,6 +153,7 @@ fn index(trial: Trial<'_>) -> Result<(Server, Built)> {
         let empty = client.used_memory()?;
         write(&mut client, 0, keys, trial.seed)?;
         let filled = client.used_memory()?;
+
         let build = || {
             client.call(&CREATE.split(',').collect::<Vec<_>>())?;
             while info(&mut client, "indexing")? != 0 {
@@ -162,6 +163,7 @@ fn index(trial: Trial<'_>) -> Result<(Server, Built)> {
         };
         let watched = || ping_latency_during(server, build);
         let (samples, usage) = server.process.usage_during(watched)?;
+
         let indexed = info(&mut client, "num_docs")?;
         ensure!(
             indexed == i64::from(keys),
@@ -182,6 +184,7 @@ fn put_latency(row: &mut Row, samples: Percentiles) {
     row.detail("PING p99 us", samples.p99);
 }
 
+/// Measures the scenario's phase: building the index, scans, writes, or one kind of query.
 fn measure(trial: Trial<'_>, server: &Server, built: &Built, row: &mut Row) -> Result<()> {
     let process = server.process;
     let mut client = server.client()?;
@@ -194,7 +197,7 @@ fn measure(trial: Trial<'_>, server: &Server, built: &Built, row: &mut Row) -> R
         }
         "scan" => {
             let mut scans = SCANS.repeat(3).into_iter();
-            let scan = || scans.try_for_each(|it| client.call(&args_of(it)).map(drop));
+            let scan = || scans.try_for_each(|query| client.call(&args_of(query)).map(drop));
             put_latency(row, ping_latency_during(server, scan)?);
         }
         phase @ ("add" | "replace") => {
@@ -209,6 +212,7 @@ fn measure(trial: Trial<'_>, server: &Server, built: &Built, row: &mut Row) -> R
             if let [Value::Integer(hits), ..] = client.call(&args_of(&query(0)))?.elements() {
                 row.detail("hits", *hits as f64);
             }
+
             let end = Instant::now() + trial.scenario.duration_of("seconds");
             let mut sent = 0;
             let ((), usage) = process.usage_during(|| {

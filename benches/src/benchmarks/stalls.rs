@@ -77,10 +77,12 @@ const SETTLING: Duration = Duration::from_millis(300);
 const NO_PRIORITY: &str =
     "not ranked: without real-time priority, stalls can include time slices of the scheduler";
 
+/// Runs the work that `during` names on a thread with real-time priority, and reports the stalls.
 fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let work = chosen(trial, "during", WORK)?;
     let scenario = trial.scenario;
     let mut stalls = Stalls::connect(server, trial.seed)?;
+
     // The priority ends with this thread, so no server inherits it.
     let run = || {
         if !take_real_time_priority() {
@@ -91,14 +93,16 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let ended = thread::scope(|scope| scope.spawn(run).join());
     ended.unwrap_or_else(|cause| panic::resume_unwind(cause))?;
     stalls.counts.ensure_found()?;
+
     let cpu = stalls.cpu.percentiles();
     row.lower_is_better("max stall in server CPU time, us", cpu.max);
     row.lower_is_better("p99.9 stall in server CPU time, us", cpu.p999);
     if row.notes.iter().any(|note| note == NO_PRIORITY) {
-        row.metrics
-            .iter_mut()
-            .for_each(|metric| metric.kind = MetricKind::Median);
+        for metric in &mut row.metrics {
+            metric.kind = MetricKind::Median;
+        }
     }
+
     row.detail("CPU p99 us", cpu.p99);
     row.detail("CPU p50 us", cpu.p50);
     row.detail("max with blocking us", micros(stalls.longest_with_blocking));
@@ -141,7 +145,9 @@ fn snapshot(scenario: &Scenario, stalls: &mut Stalls, row: &mut Row) -> Result<(
     stalls.writer.repeat_command(keys, SET, bytes)?;
     let saves = saves_in(&await_idle(&mut stalls.writer)?);
     let end = Instant::now() + SNAPSHOT_TIMEOUT;
-    let is_running = |stalls: &mut Stalls| -> Result<(Duration, Option<bool>)> {
+
+    // Returns the stall of an INFO, and whether the snapshot runs: `None` if it has not begun.
+    let poll = |stalls: &mut Stalls| -> Result<(Duration, Option<bool>)> {
         ensure!(Instant::now() < end, "the snapshot has not ended");
         let (stall, info) = stalls.ask(&["INFO", "persistence"])?;
         let info = Fields(info);
@@ -149,15 +155,17 @@ fn snapshot(scenario: &Scenario, stalls: &mut Stalls, row: &mut Row) -> Result<(
         let has_begun = is_running || saves_in(&info) > saves;
         Ok((stall, has_begun.then_some(is_running)))
     };
+
     stalls.begin()?;
     // A server may reply before it forks, so the start lasts until INFO shows the snapshot.
     let mut at_start = stalls.ask(&["BGSAVE"])?.0;
     let mut state = None;
     while state.is_none() {
         let stall;
-        (stall, state) = is_running(stalls)?;
+        (stall, state) = poll(stalls)?;
         at_start = at_start.max(stall);
     }
+
     let mut afterwards = None;
     while state == Some(true) {
         for _ in 1..INFO_EVERY {
@@ -167,9 +175,10 @@ fn snapshot(scenario: &Scenario, stalls: &mut Stalls, row: &mut Row) -> Result<(
             afterwards = afterwards.max(Some(stall));
         }
         let stall;
-        (stall, state) = is_running(stalls)?;
+        (stall, state) = poll(stalls)?;
         afterwards = afterwards.max(Some(stall));
     }
+
     // This fails if the snapshot has failed.
     await_idle(&mut stalls.writer)?;
     let label = |when| format!("max stall {when} of a snapshot in server CPU time, us");
@@ -203,12 +212,14 @@ fn json(scenario: &Scenario, stalls: &mut Stalls, layout: Layout) -> Result<()> 
         bytes <= 500_000_000,
         "a document of keys x bytes = {bytes} bytes is above the limit of 500 MB"
     );
+
     let elements = u32::try_from(bytes / element_bytes)?.max(1);
     let text = document(elements);
     stalls.writer.send_each(1, |_, out| {
         write_request(&["JSON.SET", "large", "$", &text], out);
     })?;
     thread::sleep(SETTLING);
+
     stalls.begin()?;
     for _ in 0..UPDATES {
         stalls.write(scenario.u32_of("batch"), |_, rng, out| {

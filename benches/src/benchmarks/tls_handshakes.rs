@@ -85,6 +85,7 @@ fn round(round: &mut Round) -> Result<()> {
     })
 }
 
+/// Measures the memory of idle TLS connections, or the CPU time of one kind of handshake.
 fn measure(
     trial: Trial<'_>,
     server: &Server,
@@ -108,7 +109,9 @@ fn measure(
         Test::Handshakes(handshake, key_exchange) => {
             let client = client_config(certificates, handshake, key_exchange)?;
             let count = scenario.u32_of("handshakes");
+            // The first handshake is not measured. It gives the client a session to resume.
             ping(port, &client)?;
+
             let connect = |_| {
                 let kind = ping(port, &client)?.conn.handshake_kind();
                 if (kind == Some(HandshakeKind::Resumed)) != (handshake == Handshake::Resumed) {

@@ -45,10 +45,12 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
     if let Some(folder) = &args.export {
         fs::create_dir_all(folder).with_context(|| format!("creating {}", folder.display()))?;
     }
+
     let mut recorded = Vec::new();
     for file in files {
         recorded.push((file, Record::read_from(Path::new(file))?));
     }
+
     let mut record = if texts.is_empty() && args.suite.is_none() && !recorded.is_empty() {
         recorded.remove(0).1
     } else {
@@ -62,6 +64,7 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
     for (file, earlier) in recorded {
         record.join_run(earlier).context(file.to_owned())?;
     }
+
     let remarks = record.sections.iter().flat_map(|one| one.remarks.clone());
     let remarks: Vec<String> = remarks.collect();
     ensure!(
@@ -69,6 +72,7 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
         "nothing was measured: {}",
         remarks.join("; ")
     );
+
     save(args, &record)?;
     print_text(&overview::text(&record));
     print_text(&format!("\nwritten: {}", args.page().display()));
@@ -121,6 +125,7 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
         systems: Vec::new(),
         sections,
     };
+
     let time_of = |minutes| Duration::try_from_secs_f64(60.0 * minutes).context("--minutes");
     let time = args.minutes.map(time_of).transpose()?;
     let end = time.map(|time| Instant::now() + time);
@@ -130,6 +135,7 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
         jobs.push(Job::new(args, invocation, &servers)?);
     }
     print_text(&overview::about(&record.machine).join("\n"));
+
     let is_single = jobs.len() == 1;
     // The highest ratio so far of the actual time of a round to its expected time.
     let mut slowness = 1.0_f64;
@@ -141,7 +147,7 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
             let expected = job.invocation.entry.seconds.map(|each| each * systems);
             let rounds = args.rounds.unwrap_or(job.invocation.default_rounds());
             let left = end.map(|end| end.saturating_duration_since(Instant::now()).as_secs_f64());
-            let (fits, rest) = match left {
+            let (fits, status) = match left {
                 None => (number < rounds, format!("round {} of {rounds}", number + 1)),
                 Some(left) => {
                     let needed = match number {
@@ -155,8 +161,9 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
             if job.has_ended || !fits {
                 continue;
             }
+
             has_run = true;
-            print_text(&format!("== {} ({rest})", section.title));
+            print_text(&format!("== {} ({status})", section.title));
             // Without a time estimate, the first round gets a deadline, because it may not fit into the time limit.
             let deadline = end.filter(|_| number == 0 && expected.is_none());
             let ended = job.run_round(args, number, deadline, &mut record, index)?;
@@ -182,6 +189,7 @@ fn section(args: &CompareArgs, invocation: &Invocation) -> Section {
     let options = args.machine_options();
     let mut line = vec!["dovetail-bench".to_owned(), benchmark.name.to_owned()];
     line.extend(texts_of(&invocation.given));
+
     let rounds = args
         .rounds
         .or(entry.rounds.filter(|_| args.minutes.is_none()));
@@ -190,6 +198,7 @@ fn section(args: &CompareArgs, invocation: &Invocation) -> Section {
     line.extend(minutes.map(|minutes| format!("--minutes={minutes}")));
     line.extend((args.seed != 1).then(|| format!("--seed={}", args.seed)));
     line.extend_from_slice(&options);
+
     Section {
         name: invocation.section_name(),
         title: entry.title.as_deref().unwrap_or(benchmark.title).to_owned(),
@@ -204,6 +213,7 @@ fn section(args: &CompareArgs, invocation: &Invocation) -> Section {
 }
 
 impl Job {
+    /// Chooses the systems and the cores for an invocation.
     fn new(args: &CompareArgs, invocation: Invocation, servers: &[System]) -> Result<Self> {
         let setting = |param| values_of(&invocation.params, param).concat();
         let mut systems = Vec::new();
@@ -212,6 +222,7 @@ impl Job {
             systems.retain(|system| !system.kind.is_null() || setting("null") == "yes");
             systems = variants::combine(systems, &invocation.server_parameters())?;
         }
+
         let given = Pinning {
             server: args.cpu_server,
             client: args.cpu_client,
@@ -245,6 +256,7 @@ impl Job {
             testbed.note_version("dovetail-bench", version, Some(Process::current()));
             systems.push(System::new("dovetail", Kind::Dovetail(String::new()), []));
         }
+
         let mut round = Round {
             benchmark,
             params: self.invocation.params.clone(),
@@ -259,6 +271,7 @@ impl Job {
         };
         let remarks = self.systems.iter().flat_map(|one| one.remarks.clone());
         round.results.remarks.extend(remarks);
+
         let begin = Instant::now();
         let measure = || (benchmark.measure)(&mut round);
         let ended = self.pinning.on_client_core(measure)?;
@@ -267,19 +280,22 @@ impl Job {
         self.has_ended = ended.is_err() || round.results.rows.is_empty();
         self.failed = round.failed;
         self.plan = round.plan;
+
         let section = &mut record.sections[section];
         section.seconds = begin.elapsed().as_secs_f64();
         section.runs += 1;
         section.add_results(round.results);
+
         // The rounds that went well would be a biased sample.
         let has_failed = |row: &&mut Row| {
             self.failed
                 .iter()
-                .any(|it| it.0 == row.scenario && it.1 == row.system)
+                .any(|(scenario, system)| *scenario == row.scenario && *system == row.system)
         };
         for row in section.rows.iter_mut().filter(has_failed) {
             row.invalidate("a round has failed");
         }
+
         for system in round.testbed.into_versions() {
             record.add_system(system)?;
         }

@@ -103,7 +103,7 @@ pub(crate) fn named(name: &str) -> Result<Vec<Entry>> {
     if let Some(tests) = benchmarks::group(aliases::benchmark(name)) {
         return Ok(tests.iter().map(|test| entry(test.name)).collect());
     }
-    Ok(match SUITES.iter().find(|(known, _)| *known == name) {
+    Ok(match SUITES.iter().find(|(suite, _)| *suite == name) {
         Some((_, commands)) => commands.iter().copied().map(entry).collect(),
         None => vec![entry(name)],
     })
@@ -114,13 +114,15 @@ pub(crate) fn selected_by(params: &Parameters) -> Entry {
     let has = |param: &&str| !values_of(params, param).is_empty();
     let row = SELECTED_BY.iter().find(|(group, _)| group.iter().all(has));
     let command = row.map_or("requests", |(_, command)| command);
+
     // Values of `maxmemory-policy` are compared in servers, unless the size of a simulated cache is given.
     let is_directive = values_of(params, "policy")
         .iter()
-        .any(|it| cache::is_directive_value(it));
+        .any(|policy| cache::is_directive_value(policy));
     if command == "miss-ratio" && is_directive && !has(&"cache") {
         return entry(&format!("cache {SERVER}=dovetail"));
     }
+
     // If the user compares Dovetail's own variants, leave out other servers by default: they take most of the time.
     let is_backend = |param: &str| param == "ack" || variants::is_known(param);
     let compares_backends = params.iter().any(|(param, _)| is_backend(param));
@@ -156,6 +158,8 @@ pub(crate) fn invocations(entries: Vec<Entry>, params: &Parameters) -> Result<Ve
 }
 
 impl Invocation {
+    /// Combines the parameters of a suite's entry with those of the user, which take precedence.
+    /// Parameters that neither gives get their defaults.
     fn new(entry: Entry, of_user: &Parameters) -> Result<Self> {
         let mut texts = entry.command.split_whitespace();
         let benchmark = benchmark(texts.next().unwrap_or_default())?;
@@ -166,6 +170,7 @@ impl Invocation {
         {
             bail!(unknown_parameter(benchmark, param));
         }
+
         for spec in benchmark.params {
             let is_given = |name| !values_of(of_user, name).is_empty();
             ensure!(
@@ -175,6 +180,7 @@ impl Invocation {
                 spec.replaces
             );
         }
+
         let is_replaced = |name: &str, by: &Parameters| {
             by.iter().any(|(param, _)| {
                 param == name
@@ -184,10 +190,12 @@ impl Invocation {
         given.retain(|(param, _)| !is_replaced(param, of_user));
         let understood = |(param, _): &&(String, _)| understands(benchmark, param);
         given.extend(of_user.iter().filter(understood).cloned());
+
         let mut params = given.clone();
         let spec = benchmark.params.iter();
         let missing = spec.filter(|param| !is_replaced(param.name, &given));
         params.extend(missing.map(|param| (param.name.to_owned(), param.default_values())));
+
         for (param, values) in &mut params {
             if let Some(spec) = declared(benchmark, param) {
                 *values = spec.checked(values)?;

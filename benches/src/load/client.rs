@@ -109,7 +109,10 @@ impl Client {
     /// The sum of `used_memory` in the INFO of all nodes; `None` if the server does not report it.
     pub(crate) fn used_memory(&mut self) -> Result<Option<u64>> {
         let all = self.info_of_each("memory")?;
-        Ok(all.iter().map(|it| it.integer("used_memory").ok()).sum())
+        Ok(all
+            .iter()
+            .map(|info| info.integer("used_memory").ok())
+            .sum())
     }
 
     /// The server's own version from `INFO`, in preference to the Redis version that compatible servers also report.
@@ -225,6 +228,7 @@ impl Client {
         let mut counts = ReplyCounts::default();
         let mut requests = Vec::with_capacity(2 * CHUNK_BYTES);
         let mut next = 0;
+
         while next < times {
             requests.clear();
             let from = next;
@@ -232,6 +236,7 @@ impl Client {
                 write(next, &mut requests);
                 next += 1;
             }
+
             self.send_requests(&requests)?;
             self.count_replies(u64::from(next - from), &mut counts)?;
             counts.ensure_accepted()?;
@@ -244,6 +249,7 @@ impl Client {
         self.call(&["REPLCONF", "capa", "eof"])?;
         self.call(&["REPLCONF", "rdb-only", "1"])?;
         self.send_requests(b"SYNC\r\n")?;
+
         // The primary sends line feeds until the snapshot begins with the line `$EOF:MARK`. It ends with the same mark.
         let mut tail = Vec::new();
         let mark = loop {
@@ -257,6 +263,7 @@ impl Client {
                     .to_vec();
             }
         };
+
         // The mark in the first line is not the end.
         tail.drain(..tail.len() - tail.trim_ascii_start().len() + b"$EOF:".len() + mark.len());
         while !tail.ends_with(&mark) {
@@ -272,7 +279,10 @@ impl Client {
 
 /// The strings among the elements of an array reply.
 pub(crate) fn texts(reply: &Value) -> Vec<String> {
-    let strings = reply.elements().iter().filter(|it| it.bytes().is_some());
+    let strings = reply
+        .elements()
+        .iter()
+        .filter(|element| element.bytes().is_some());
     strings.map(Value::text).collect()
 }
 

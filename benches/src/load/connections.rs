@@ -75,13 +75,14 @@ impl Connections {
             cluster: None,
             failure: None,
         };
+
         for first in (0..total).step_by(MAX_CONNECTING) {
-            for at in first..total.min(first + MAX_CONNECTING) {
-                let node = &endpoint.nodes[at % nodes];
+            for index in first..total.min(first + MAX_CONNECTING) {
+                let node = &endpoint.nodes[index % nodes];
                 let conn = opened.poller.connect(&poller::Endpoint::Ip(node.addr))?;
                 let slots = opened.socket_by_slot.len().max(conn.index() + 1);
                 opened.socket_by_slot.resize(slots, usize::MAX);
-                opened.socket_by_slot[conn.index()] = at;
+                opened.socket_by_slot[conn.index()] = index;
                 opened.sockets.push(Socket {
                     conn,
                     scanner: Scanner::default(),
@@ -92,6 +93,7 @@ impl Connections {
             opened.await_connected(opened.sockets.len() - first)?;
             opened.log_in(&endpoint, first)?;
         }
+
         opened.cluster = Router::of(&endpoint)?.map(|router| {
             Box::new(Cluster {
                 router,
@@ -129,17 +131,21 @@ impl Connections {
             // Its reply proves that the server has finished the handshake, too.
             commands.push(vec!["PING".to_owned()]);
         }
+
         let sockets = first..self.sockets.len();
         for socket in &mut self.sockets[sockets.clone()] {
             for command in &commands {
                 write_request(command, socket.output.tail());
             }
         }
+
         let begin = Instant::now();
         let mut counts = ReplyCounts::default();
         while counts.replies < (commands.len() * sockets.len()) as u64 {
             ensure_answers(begin)?;
-            sockets.clone().for_each(|at| self.send_socket(at));
+            for index in sockets.clone() {
+                self.send_socket(index);
+            }
             self.await_events(LONG_WAIT)?;
             while let Some(arrival) = self.arrival(&mut counts)? {
                 if let Some(error) = &counts.first_error {
@@ -215,20 +221,21 @@ impl Connections {
         while let Some(event) = self.poller.next() {
             match event {
                 Event::Received { conn, bytes } => {
-                    let at = self.socket_by_slot[conn.index()];
-                    let Socket { scanner, tls, .. } = &mut self.sockets[at];
+                    let index = self.socket_by_slot[conn.index()];
+                    let Socket { scanner, tls, .. } = &mut self.sockets[index];
                     let nodes = self.cluster.as_ref().map_or(1, |cluster| cluster.nodes);
                     let mut feed = |plain: &[u8]| {
-                        read(at / nodes, plain);
+                        read(index / nodes, plain);
                         scanner.feed(plain, counts)
                     };
                     let replies = match tls {
                         None => feed(bytes)?,
                         Some(tls) => decrypt(tls, bytes, feed)?,
                     };
+
                     return Ok(Some(match &mut self.cluster {
-                        None => Arrival::Replies(at, replies),
-                        Some(cluster) => cluster.arrived(at, replies),
+                        None => Arrival::Replies(index, replies),
+                        Some(cluster) => cluster.arrived(index, replies),
                     }));
                 }
                 Event::EndOfInput { conn } | Event::Closed { conn, .. } => {

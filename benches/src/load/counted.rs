@@ -37,13 +37,15 @@ impl CountedLoad {
         mut write: impl FnMut(usize, &mut Vec<u8>) -> u64,
     ) -> Result<Outcome> {
         let mut outcome = Outcome::default();
-        let own_before = thread_cpu_ns();
+        let cpu_before = thread_cpu_ns();
         let begin = Instant::now();
         let mut last_reply = begin;
+
         // For each connection: the number of outstanding replies, and when its batch was sent.
         let mut pending = vec![(0, begin); self.count];
         let mut ready = Vec::from_iter(0..self.count);
         let mut waiting = 0_usize;
+
         loop {
             for index in ready.drain(..) {
                 if batches[index] > 0 {
@@ -57,22 +59,24 @@ impl CountedLoad {
             if waiting == 0 {
                 break;
             }
+
             self.connections.await_events(LONG_WAIT)?;
             while let Some(arrival) = self.connections.arrival(&mut outcome.counts)? {
-                let (index, came) = match arrival {
+                let (index, replies) = match arrival {
                     Arrival::Replies(_, 0) => continue,
-                    Arrival::Replies(index, came) => (index, came),
+                    Arrival::Replies(index, replies) => (index, replies),
                     Arrival::End(index) => bail!("the server closed connection {index}"),
                 };
                 let (missing, sent) = &mut pending[index];
                 ensure!(
-                    came <= *missing,
+                    replies <= *missing,
                     "the server sent more replies than there were requests"
                 );
-                *missing -= came;
+
+                *missing -= replies;
                 last_reply = Instant::now();
-                outcome.requests += came;
-                outcome.latencies.record(last_reply - *sent, came);
+                outcome.requests += replies;
+                outcome.latencies.record(last_reply - *sent, replies);
                 if *missing == 0 {
                     ready.push(index);
                     waiting -= 1;
@@ -80,8 +84,9 @@ impl CountedLoad {
             }
             ensure_answers(last_reply)?;
         }
+
         outcome.elapsed = last_reply - begin;
-        outcome.generator_cpu_ns = thread_cpu_ns().saturating_sub(own_before);
+        outcome.generator_cpu_ns = thread_cpu_ns().saturating_sub(cpu_before);
         Ok(outcome)
     }
 }

@@ -119,13 +119,14 @@ impl Generator {
     /// Runs a closed loop until `limit`. Fails if the server closes a connection or stops answering.
     pub(crate) fn run_until(&mut self, limit: Limit) -> Result<Outcome> {
         let mut outcome = Outcome::default();
-        let own_before = thread_cpu_ns();
+        let cpu_before = thread_cpu_ns();
         let begin = self.begin_run();
         let mut issued = 0;
+
         loop {
             let is_over = match limit {
                 Limit::Time(span) => begin.elapsed() >= span,
-                Limit::Requests(most) => issued >= most,
+                Limit::Requests(max) => issued >= max,
             };
             while !is_over && let Some(index) = self.take_connection() {
                 self.send_batch(index, None);
@@ -136,8 +137,9 @@ impl Generator {
             }
             self.receive_replies(&mut outcome, LONG_WAIT)?;
         }
+
         outcome.elapsed = self.last_reply.duration_since(begin);
-        outcome.generator_cpu_ns = thread_cpu_ns().saturating_sub(own_before);
+        outcome.generator_cpu_ns = thread_cpu_ns().saturating_sub(cpu_before);
         Ok(outcome)
     }
 
@@ -149,6 +151,7 @@ impl Generator {
             ..OpenOutcome::default()
         };
         let batch = self.batch_size();
+
         // Two cursors in the same schedule. The `backlog` batches between them are due and not sent.
         let mut coming = schedule.due_times(batch).peekable();
         let mut unsent = schedule.due_times(batch);
@@ -156,6 +159,7 @@ impl Generator {
         let mut last_without_backlog = Duration::ZERO;
         let quarter = schedule.length / 4;
         let begin = self.begin_run();
+
         loop {
             let iteration = Instant::now();
             let mut now = iteration - begin;
@@ -177,6 +181,7 @@ impl Generator {
                 }
                 break;
             }
+
             if self.is_idle() && coming.peek().is_none() && now >= schedule.length {
                 for due in unsent {
                     run.outcome.latencies.record(now - due, batch);
@@ -188,6 +193,7 @@ impl Generator {
                 run.busy += iteration.elapsed();
             }
         }
+
         run.has_backlog = last_without_backlog + quarter < schedule.length;
         run.outcome.elapsed = self.last_reply.duration_since(begin);
         Ok(run)
@@ -236,7 +242,9 @@ impl Generator {
                 1
             }
         };
+
         if self.waits {
+            // `WAIT 1 0`
             output.extend_from_slice(b"*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$1\r\n0\r\n");
         }
         let pending = (
@@ -258,10 +266,11 @@ impl Generator {
             has_arrived = true;
             match arrival {
                 Arrival::Replies(_, 0) => {}
-                Arrival::Replies(index, came) => self.count_replies(index, came, outcome)?,
+                Arrival::Replies(index, replies) => self.count_replies(index, replies, outcome)?,
                 Arrival::End(index) => bail!("the server closed connection {index}"),
             }
         }
+
         for index in self.continued.drain(..) {
             self.connections.send_output(index);
         }
@@ -284,12 +293,14 @@ impl Generator {
         }
     }
 
-    fn count_replies(&mut self, index: usize, came: u64, outcome: &mut Outcome) -> Result<()> {
+    /// Records that `replies` replies have arrived on a connection, and frees it if its batch is done.
+    fn count_replies(&mut self, index: usize, replies: u64, outcome: &mut Outcome) -> Result<()> {
         let (missing, start) = &mut self.pending[index];
         ensure!(
-            came <= *missing,
+            replies <= *missing,
             "the server sent more replies than there were requests"
         );
+
         self.last_reply = Instant::now();
         if let Source::Ycsb(ycsb) = &mut self.source
             && ycsb.proceed(index, self.connections.output_of(index))?
@@ -297,20 +308,24 @@ impl Generator {
             self.continued.push(index);
             return Ok(());
         }
-        *missing -= came;
+
+        *missing -= replies;
         let (is_answered, start) = (*missing == 0, *start);
         if is_answered {
             self.ready.push_back(index);
         }
-        let came = match (self.waits, is_answered) {
+
+        // With WAIT, no request of a batch counts until the last reply has arrived.
+        let replies = match (self.waits, is_answered) {
             (true, true) => self.batch_size(),
             (true, false) => return Ok(()),
-            (false, _) => came,
+            (false, _) => replies,
         };
+        // With subscribers, connection 0 is the publisher, and only the deliveries count.
         if !self.has_subscribers || index > 0 {
-            outcome.requests += came;
+            outcome.requests += replies;
             let latency = self.last_reply.duration_since(start);
-            outcome.latencies.record(latency, came);
+            outcome.latencies.record(latency, replies);
         }
         Ok(())
     }
@@ -366,7 +381,9 @@ mod tests {
         drop(generator);
         assert_eq!((outcome.requests, outcome.latencies.count()), (20, 20));
         let commands = server.commands().concat();
-        let reads = commands.iter().filter(|it| it.starts_with("HGETALL"));
+        let reads = commands
+            .iter()
+            .filter(|command| command.starts_with("HGETALL"));
         assert_eq!(reads.count(), 20);
         assert!(commands.len() > 20);
     }

@@ -84,6 +84,7 @@ impl KeyStream {
                 Source::Pool { draws, at: 0 }
             }
         };
+
         Self {
             keys,
             last: 0,

@@ -88,22 +88,24 @@ impl Pipelines {
         self.connections.await_events(timeout)?;
         let mut has_arrived = false;
         while let Some(arrival) = self.connections.arrival(&mut self.outcome.counts)? {
-            let (index, came) = match arrival {
-                Arrival::Replies(index, came) => (index, usize::try_from(came)?),
+            let (index, replies) = match arrival {
+                Arrival::Replies(index, replies) => (index, usize::try_from(replies)?),
                 Arrival::End(index) => bail!("the server closed connection {index}"),
             };
             ensure!(
-                came <= self.starts[index].len(),
+                replies <= self.starts[index].len(),
                 "the server sent more replies than there were requests"
             );
+
             has_arrived = true;
             self.last_event = Instant::now();
-            self.in_flight -= came;
-            for start in self.starts[index].drain(..came).flatten() {
+            self.in_flight -= replies;
+            for start in self.starts[index].drain(..replies).flatten() {
                 self.outcome.requests += 1;
                 self.outcome.latencies.record(self.last_event - start, 1);
             }
         }
+
         if self.in_flight > 0 {
             ensure_answers(self.last_event)?;
         }
@@ -159,6 +161,7 @@ impl OpenLoop {
                 } else if pipelines.in_flight() == 0 {
                     return Ok(pipelines.finish(begin).counts);
                 }
+
                 thread::sleep(self.pause);
                 pipelines.receive(LONGEST_WAIT)?;
             }

@@ -106,12 +106,15 @@ impl Replay {
         };
         let mut next = self.reader.next_command()?;
         let begin = Instant::now();
+
         // Until this time the server has held the replay back, which is no lag of the generator.
         let mut held_until = begin;
         while next.is_some() || self.pipelines.in_flight() > 0 {
             let now = Instant::now();
             let mut sent = 0;
-            while let Some(command) = next.as_ref().filter(|_| sent < MAX_BURST) {
+            while sent < MAX_BURST
+                && let Some(command) = &next
+            {
                 let due = begin + command.time.div_f64(speed);
                 if due > now {
                     break;
@@ -125,11 +128,13 @@ impl Replay {
                 sent += 1;
                 next = self.reader.next_command()?;
             }
+
             self.pipelines.send();
             if self.pipelines.receive(Micros(0))? || sent > 0 {
                 run.busy += now.elapsed();
             }
         }
+
         run.outcome = self.pipelines.finish(begin);
         Ok(run)
     }
@@ -137,9 +142,10 @@ impl Replay {
     /// A closed loop: sends the commands in the order of the file, each as soon as its client has fewer than `depth`
     /// in flight.
     pub(crate) fn run_closed(mut self, depth: usize) -> Result<Outcome> {
-        let own_before = thread_cpu_ns();
+        let cpu_before = thread_cpu_ns();
         let begin = Instant::now();
         let mut unsent = 0;
+
         while let Some(command) = self.reader.next_command()? {
             if unsent == MAX_BURST {
                 unsent = 0;
@@ -154,12 +160,13 @@ impl Replay {
             self.write(&command, Instant::now());
             unsent += 1;
         }
+
         self.pipelines.send();
         while self.pipelines.in_flight() > 0 {
             self.pipelines.receive(LONG_WAIT)?;
         }
         let mut outcome = self.pipelines.finish(begin);
-        outcome.generator_cpu_ns = thread_cpu_ns().saturating_sub(own_before);
+        outcome.generator_cpu_ns = thread_cpu_ns().saturating_sub(cpu_before);
         Ok(outcome)
     }
 
@@ -199,9 +206,11 @@ struct Line {
 
 impl Line {
     fn parse(line: &[u8]) -> Option<Self> {
-        let end = line.windows(3).position(|it| it == b"] \"")?;
+        let end = line.windows(3).position(|window| window == b"] \"")?;
         let (time, origin) = std::str::from_utf8(&line[..end]).ok()?.split_once(" [")?;
-        let (seconds, micros) = time.split_once('.').filter(|it| it.1.len() == 6)?;
+        let (seconds, micros) = time
+            .split_once('.')
+            .filter(|(_, micros)| micros.len() == 6)?;
         let (db, client) = origin.split_once(' ')?;
         Some(Self {
             time: Duration::from_secs(seconds.parse::<u32>().ok()?.into())
@@ -249,6 +258,7 @@ impl Reader {
         })
     }
 
+    /// Reads on to the next command that is replayed. `None` at the end of the file.
     fn next_command(&mut self) -> Result<Option<Command>> {
         loop {
             self.line.clear();
@@ -257,6 +267,7 @@ impl Reader {
             if read.with_context(|| self.path.clone())? == 0 {
                 return Ok(None);
             }
+
             let text = self.line.trim_ascii();
             // The output of redis-cli begins with OK. It may end in the middle of a line.
             if text.is_empty() || text == b"OK" {
@@ -266,6 +277,7 @@ impl Reader {
                 self.skip("an incomplete last line".to_owned());
                 continue;
             }
+
             let line = Line::parse(text).with_context(|| {
                 format!(
                     "{}, line {}: this is not a line of MONITOR, such as \
@@ -292,7 +304,7 @@ impl Reader {
         let is_in_multi = || {
             self.clients
                 .get(&line.client)
-                .is_some_and(|it| it.is_in_multi)
+                .is_some_and(|client| client.is_in_multi)
         };
         let skipped_as = match name.as_str() {
             "EXEC" | "DISCARD" if !is_in_multi() => Some(format!("{name} without MULTI")),
@@ -307,6 +319,7 @@ impl Reader {
             self.skip(name);
             return None;
         }
+
         let number = self.clients.len();
         let client = self
             .clients
@@ -319,6 +332,7 @@ impl Reader {
         // The line of a SELECT has the database that the command has selected.
         let select = (client.db != line.db && name != "SELECT").then(|| line.db.clone());
         client.db = line.db;
+
         match name.as_str() {
             "MULTI" => client.is_in_multi = true,
             "EXEC" | "DISCARD" => client.is_in_multi = false,
@@ -326,6 +340,7 @@ impl Reader {
             "HELLO" => line.args.truncate(2),
             _ => {}
         }
+
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
@@ -348,15 +363,17 @@ fn is(arg: &[u8], word: &str) -> bool {
 
 /// Moves an absolute expire time by the age of its command, so that the key lives as long as it did in the recording.
 fn postpone_expire_time(name: &str, args: &mut [Vec<u8>], age: Duration) {
+    // Returns the index of the time that follows EXAT or PXAT, and whether it is in milliseconds.
     let option = |from: usize| {
         let mut options = args
             .iter()
             .enumerate()
             .skip(from)
             .take_while(|(_, arg)| !is(arg, "FIELDS"));
-        let (at, arg) = options.find(|(_, arg)| is(arg, "EXAT") || is(arg, "PXAT"))?;
-        Some((at + 1, is(arg, "PXAT")))
+        let (index, arg) = options.find(|(_, arg)| is(arg, "EXAT") || is(arg, "PXAT"))?;
+        Some((index + 1, is(arg, "PXAT")))
     };
+
     let found = match name {
         "EXPIREAT" | "HEXPIREAT" => Some((2, false)),
         "PEXPIREAT" | "HPEXPIREAT" => Some((2, true)),
@@ -364,8 +381,9 @@ fn postpone_expire_time(name: &str, args: &mut [Vec<u8>], age: Duration) {
         "SET" => option(3),
         _ => None,
     };
-    if let Some((at, is_millis)) = found
-        && let Some(arg) = args.get_mut(at)
+
+    if let Some((index, is_millis)) = found
+        && let Some(arg) = args.get_mut(index)
         && let Ok(time) = String::from_utf8_lossy(arg).parse::<u64>()
     {
         let age = if is_millis {
@@ -453,7 +471,10 @@ mod tests {
             "XREAD BLOCK",
             "an incomplete last line",
         ];
-        assert_eq!(recording.skipped, names.map(|it| (it.to_owned(), 1)).into());
+        assert_eq!(
+            recording.skipped,
+            names.map(|name| (name.to_owned(), 1)).into()
+        );
     }
 
     #[test]

@@ -70,6 +70,7 @@ impl Scanner {
         if !self.partial.is_empty() && !rest.is_empty() {
             rest = self.resume(rest, counts)?;
         }
+
         while !rest.is_empty() {
             if self.open == 0 && rest.starts_with(b"+OK\r\n") {
                 counts.replies += 1;
@@ -137,6 +138,7 @@ impl Scanner {
         if self.open == 0 {
             self.open = 1;
         }
+
         let length = || length(body).ok_or_else(|| malformed(line));
         match kind {
             b':' => counts.zeros += u64::from(body == b"0"),

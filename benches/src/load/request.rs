@@ -68,6 +68,7 @@ impl Request {
                 bail!("'{template}' has a placeholder that is not closed");
             };
             rest = tail;
+
             let placeholder = match (name, name.strip_prefix("rand:")) {
                 ("data", _) => {
                     arg.add_text(data);
@@ -82,6 +83,7 @@ impl Request {
                 },
                 _ => bail!("'__{name}__' is not a known placeholder"),
             };
+
             arg.digits.push((arg.bytes.len(), placeholder));
             arg.bytes.extend_from_slice(&[b'0'; DIGITS]);
         }
@@ -198,10 +200,12 @@ impl Requests {
             indices = weighted_indices(mix);
             indices.shuffle(&mut rng);
         }
+
         let mut batches = vec![Request::default(); indices.len() / gcd(indices.len(), depth)];
-        for (at, &index) in (0..batches.len() * depth).zip(indices.iter().cycle()) {
-            batches[at / depth].append(&mix[index].0);
+        for (position, &index) in (0..batches.len() * depth).zip(indices.iter().cycle()) {
+            batches[position / depth].append(&mix[index].0);
         }
+
         let next = rng.random_range(0..batches.len());
         Self {
             batches,

@@ -62,11 +62,14 @@ impl Router {
         Ok(())
     }
 
+    /// The index of the first key in `args`, if there is one. The server is asked once for each
+    /// command name and number of arguments.
     fn key_position(&mut self, args: &[&[u8]]) -> Result<Option<usize>> {
         let mut known = self.known.iter();
-        if let Some(found) = known.find(|it| it.args == args.len() && it.name == args[0]) {
+        if let Some(found) = known.find(|entry| entry.args == args.len() && entry.name == args[0]) {
             return Ok(found.key);
         }
+
         let name = String::from_utf8_lossy(args[0]).to_ascii_uppercase();
         ensure!(
             !STATEFUL.contains(&name.as_str()),
@@ -77,8 +80,9 @@ impl Router {
         // The reply for a command without keys is an error, too.
         let text = reply.text();
         ensure!(!text.starts_with("NOPERM"), "COMMAND GETKEYS: {text}");
+
         let first = reply.elements().first().and_then(|key| key.bytes());
-        let key = (1..args.len()).find(|&at| Some(args[at]) == first);
+        let key = (1..args.len()).find(|&index| Some(args[index]) == first);
         self.known.push(KeyPosition {
             name: args[0].to_vec(),
             args: args.len(),

@@ -24,7 +24,9 @@ impl TestServer {
             let streams = listener.incoming().take(connections).flatten();
             let serving = streams.map(|stream| thread::spawn(move || serve(stream, before_reply)));
             let threads = Vec::from_iter(serving).into_iter();
-            threads.map(|it| it.join().expect("no panic")).collect()
+            threads
+                .map(|thread| thread.join().expect("no panic"))
+                .collect()
         });
         Self { addr, thread }
     }

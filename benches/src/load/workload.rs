@@ -257,6 +257,7 @@ impl Workload {
             distribution: (text == "mixed80:20").then_some(Distribution::Zipf { theta: 0.99 }),
             has_subscribers: text == "pubsub",
         };
+
         if let Some(core) = ycsb::named(text) {
             workload.traffic = Traffic::Ycsb(core);
         } else if is_recording(text) {
@@ -340,10 +341,11 @@ pub(crate) fn fitted(scenarios: Vec<Scenario>) -> Vec<Scenario> {
         } else if text == "mixed80:20" {
             prescribed = vec![("distribution", "zipf")];
         }
-        let mut scenario = scenario.only(|param| !unused.split(' ').any(|it| it == param));
+
+        let mut scenario = scenario.only(|param| !unused.split(' ').any(|name| name == param));
         for (param, value) in &mut scenario.0 {
-            if let Some(own) = prescribed.iter().find(|own| own.0 == param) {
-                own.1.clone_into(value);
+            if let Some((_, fixed)) = prescribed.iter().find(|(name, _)| name == param) {
+                (*fixed).clone_into(value);
             }
         }
         scenario
@@ -370,7 +372,10 @@ mod tests {
 
     #[test]
     fn workloads_are_valid_and_known_to_the_null_responder() {
-        for name in names().into_iter().filter(|it| ycsb::named(it).is_none()) {
+        for name in names()
+            .into_iter()
+            .filter(|name| ycsb::named(name).is_none())
+        {
             let workload = Workload::parse(name, 16).unwrap();
             let unknown = ["x", "geo", "hgetex", "json-", "bf-", "ts-"];
             let is_answered = !unknown.iter().any(|begin| name.starts_with(begin));

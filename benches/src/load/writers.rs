@@ -81,6 +81,7 @@ pub(crate) fn writer_key(writer: usize) -> String {
 }
 
 impl Writers {
+    /// Connects the writers, and encodes the request of each. Only its number changes later.
     pub(crate) fn connect(
         addr: SocketAddr,
         connections: usize,
@@ -107,6 +108,7 @@ impl Writers {
                 is_open: true,
             }
         };
+
         Ok(Self {
             connections: Connections::open(addr, connections)?,
             writers: (0..connections).map(writer).collect(),
@@ -127,7 +129,10 @@ impl Writers {
         let mut last_event = begin;
         let mut waiting = 0;
         // The connections without a write in flight, and since when they have none.
-        let mut idle: VecDeque<_> = (0..self.writers.len()).map(|it| (it, begin)).collect();
+        let mut idle: VecDeque<_> = (0..self.writers.len())
+            .map(|index| (index, begin))
+            .collect();
+
         loop {
             let is_writing = written.closed_connections == 0 && !is_over();
             let mut timeout = LONG_WAIT;
@@ -145,15 +150,17 @@ impl Writers {
                 written.sent += 1;
                 waiting += 1;
             }
+
             if !is_writing && written.elapsed.is_zero() {
                 written.elapsed = begin.elapsed();
             }
             if waiting == 0 && !is_writing {
                 return Ok(written);
             }
+
             self.connections.await_events(timeout)?;
-            let mut came = ReplyCounts::default();
-            while let Some(arrival) = self.connections.arrival(&mut came)? {
+            let mut arrived = ReplyCounts::default();
+            while let Some(arrival) = self.connections.arrival(&mut arrived)? {
                 last_event = Instant::now();
                 let (Arrival::Replies(index, _) | Arrival::End(index)) = arrival;
                 let writer = &mut self.writers[index];
@@ -162,7 +169,8 @@ impl Writers {
                     waiting -= usize::from(writer.replies.take().is_some());
                     continue;
                 }
-                let mut replies = std::mem::take(&mut came);
+
+                let mut replies = std::mem::take(&mut arrived);
                 let Some(earlier) = writer.replies.take() else {
                     bail!("the server sent more replies than there were requests");
                 };
@@ -171,6 +179,7 @@ impl Writers {
                     writer.replies = Some(replies);
                     continue;
                 }
+
                 waiting -= 1;
                 idle.push_back((index, last_event));
                 if !is_over() {

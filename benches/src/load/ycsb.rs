@@ -147,12 +147,14 @@ impl Ycsb {
 
     /// Begins an operation on a connection: appends its first command to `out`.
     pub(super) fn begin(&mut self, connection: usize, out: &mut Vec<u8>) {
+        let [first, second] = self.workload.operations;
         let is_second = self.rng.random::<f64>() >= self.workload.share;
-        let operation = self.workload.operations[usize::from(is_second)];
+        let operation = if is_second { second } else { first };
         let record = match operation {
             Operation::Insert => self.next_record,
             _ => self.choose_record(),
         };
+
         let next = match operation {
             Operation::Read => {
                 write_request(&["HGETALL", &key_of(record)], out);
@@ -180,6 +182,7 @@ impl Ycsb {
                 Next::ReadNamed(Vec::new())
             }
         };
+
         if self.steps.len() <= connection {
             self.steps.resize(connection + 1, Next::Finish);
         }
@@ -329,7 +332,9 @@ mod tests {
             let mut firsts = 0_u32;
             for _ in 0..2_000 {
                 let commands = operation(&mut ycsb, b"*2\r\n$1\r\na\r\n$1\r\nb\r\n");
-                let shapes = commands.iter().map(|it| format!("{}/{}", it[0], it.len()));
+                let shapes = commands
+                    .iter()
+                    .map(|args| format!("{}/{}", args[0], args.len()));
                 let shape = Vec::from_iter(shapes).join(" ");
                 assert!(shape == first || shape == second, "{name}: {shape}");
                 firsts += u32::from(shape == first);

@@ -34,10 +34,13 @@ impl Machine {
     pub(crate) fn describe() -> Self {
         let cpuinfo = read("/proc/cpuinfo");
         let cpu = cpuinfo.lines().find(|line| line.starts_with("model name"));
-        let (_, cpu) = cpu.and_then(|it| it.split_once(':')).unwrap_or_default();
+        let (_, cpu) = cpu
+            .and_then(|line| line.split_once(':'))
+            .unwrap_or_default();
         let kibibytes = Fields(read("/proc/meminfo")).integer("MemTotal");
         let load_average = read("/proc/loadavg").split(' ').next().map(str::parse);
         let age = SystemTime::now().duration_since(UNIX_EPOCH);
+
         Self {
             cpu: cpu.trim().to_owned(),
             cores: std::thread::available_parallelism().map_or(1, usize::from),
@@ -81,12 +84,14 @@ impl Machine {
         let is_leap = |year: u64| {
             year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400))
         };
+
         let mut year = 1970;
         let mut day = self.unix_secs / 86_400;
         while day >= 365 + u64::from(is_leap(year)) {
             day -= 365 + u64::from(is_leap(year));
             year += 1;
         }
+
         let february = 28 + u64::from(is_leap(year));
         let mut month = 1;
         for length in [31, february, 31, 30, 31, 30, 31, 31, 30, 31, 30] {
@@ -96,6 +101,7 @@ impl Machine {
             day -= length;
             month += 1;
         }
+
         format!("{year}-{month:02}-{:02}", day + 1)
     }
 }

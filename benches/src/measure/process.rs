@@ -76,6 +76,7 @@ impl Process {
             children: children_user + children_system,
             ..Usage::default()
         };
+
         for (id, times) in self.threads()? {
             usage.cpu += times.run_ns as f64 / 1e9;
             if id == self.0 {

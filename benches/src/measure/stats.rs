@@ -47,8 +47,10 @@ impl Interval {
         if count < MIN_ROUNDS {
             return None;
         }
+
         let mut sorted = samples.to_vec();
         sorted.sort_by(f64::total_cmp);
+
         // The number of samples below the true median is binomial. Logarithms keep its terms from underflowing.
         let mut term = -(count as f64) * std::f64::consts::LN_2;
         let mut tail = term.exp();
@@ -61,6 +63,7 @@ impl Interval {
             tail += term.exp();
             left_out += 1;
         }
+
         Some(Self {
             low: sorted[left_out],
             high: sorted[count - 1 - left_out],

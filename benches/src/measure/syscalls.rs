@@ -55,6 +55,7 @@ impl SyscallCounter {
         let args: Vec<&str> = command.split(' ').collect();
         let started = silent(&args).arg(&report).spawn();
         let mut counter = Running(started.context("starting the counter of system calls")?);
+
         let otherwise = "the counter of system calls does not attach";
         wait_until(TIMEOUT, otherwise, || {
             if let Some(status) = counter.0.try_wait()? {
@@ -67,11 +68,13 @@ impl SyscallCounter {
         })?;
         // `perf` enables the event shortly after it has opened it.
         thread::sleep(Duration::from_millis(20));
+
         let result = work()?;
         succeeds(&["kill", "-INT", &counter.0.id().to_string()]);
         wait_until(TIMEOUT, "the counter of system calls does not stop", || {
             Ok(counter.0.try_wait()?.is_some())
         })?;
+
         let report = fs::read_to_string(&report).context("the counter left no report")?;
         let total = self.total_in(&report);
         let total = total.with_context(|| format!("the counter reported {report:?}"))?;

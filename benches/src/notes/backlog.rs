@@ -48,22 +48,25 @@ fn heading(row: &Row) -> String {
     format!("Backlog of {backlog} MB: {outcome} ({missed} MB missed, {data} MB of values)")
 }
 
+/// Checks that only a backlog that holds the missed writes gives a partial resync.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let (small, large) = results.extremes("backlog")?;
-    let of = |backlog: &str, metric| results.sample(&format!("backlog={backlog}"), metric);
-    let (full, overflows) = (of(small, FULL)?, of(small, OVERFLOWS)?);
-    let (much, little) = (of(small, SENT)?, of(large, SENT)?);
-    let full_of_large = of(large, FULL)?;
+    let sample = |backlog: &str, metric| results.sample(&format!("backlog={backlog}"), metric);
+    let (full, overflows) = (sample(small, FULL)?, sample(small, OVERFLOWS)?);
+    let (much, little) = (sample(small, SENT)?, sample(large, SENT)?);
+    let full_of_large = sample(large, FULL)?;
+
     let mut is_enough = true;
     let mut is_needed = true;
     for row in results.0 {
-        let full = of(row.scenario.text_of("backlog"), FULL)?;
+        let full = sample(row.scenario.text_of("backlog"), FULL)?;
         if row.scenario.number_of("backlog") > row.scenario.number_of("missed") {
             is_enough &= full.median() == 0.0;
         } else {
             is_needed &= full.median() >= 1.0;
         }
     }
+
     let checks = [
         (
             "each backlog that holds the missed writes gives a partial resync",
@@ -78,11 +81,12 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
             overflows.median() >= 1.0 && full.median() >= 2.0,
         ),
     ];
+
     let evidence = format!(
         "The replica missed {} MB. With a backlog of {large}B the primary sent {little} MB (full resyncs: {}). With \
          {small}B it sent {much} MB (full resyncs: {}, buffer overflows: {}). In every round the replica caught up; \
          the most full resyncs for that were {}.",
-        of(small, MISSED)?,
+        sample(small, MISSED)?,
         full_of_large.median(),
         full.median(),
         overflows.median(),

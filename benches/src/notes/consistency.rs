@@ -43,14 +43,16 @@ fn heading(row: &Row) -> String {
     )
 }
 
+/// Compares the latency, the replica lag and the lost writes of the three kinds of consistency.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
-    let of = |ack| -> Result<_> {
+    let samples = |ack| -> Result<_> {
         let sample = |metric| results.sample(ack, metric);
         Ok((sample(LATENCY)?, sample(LAG)?, sample(LOST)?))
     };
-    let (strong, _, strong_lost) = of("quorum")?;
-    let (weak, weak_lag, weak_lost) = of("async")?;
-    let (eventual, eventual_lag, eventual_lost) = of("log")?;
+    let (strong, _, strong_lost) = samples("quorum")?;
+    let (weak, weak_lag, weak_lost) = samples("async")?;
+    let (eventual, eventual_lag, eventual_lost) = samples("log")?;
+
     let checks = [
         ("strong is slower than weak", strong.exceeds(weak, 2.0)),
         ("strong loses nothing", strong_lost.max() == 0.0),
@@ -64,6 +66,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
             eventual_lag.exceeds(weak_lag, 1.0),
         ),
     ];
+
     let evidence = format!(
         "A write took {strong} ms with strong, {weak} ms with weak and {eventual} ms with eventual consistency. It was \
          visible on a replica after {weak_lag} ms directly, and after {eventual_lag} ms through the log. Acknowledged \

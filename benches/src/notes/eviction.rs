@@ -40,6 +40,7 @@ pub(super) static LESSON: Lesson = Lesson {
     verdict,
 };
 
+/// Checks which policies refuse writes, and which keys they evict, for each share of keys with a TTL.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let sample = |policy: &str, share: u32, metric| {
         results.sample(&format!("{policy} {WITH_TTL}={share}"), metric)
@@ -54,6 +55,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
         }
         Ok(most == 0.0)
     };
+
     let mut stops = true;
     for policy in VOLATILE {
         for share in [0, 50] {
@@ -65,6 +67,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let refused = sample("noeviction", 50, REFUSED)?;
     let keeps_all = never(&["noeviction"], &SHARES, EVICTED_WITH_TTL)?
         && never(&["noeviction"], &SHARES, EVICTED_WITHOUT_TTL)?;
+
     let checks = [
         (
             "noeviction refuses writes instead of evicting",
@@ -84,6 +87,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
         ),
         ("otherwise they refuse writes and lose hits", stops),
     ];
+
     let hits = |policy, share| sample(policy, share, HIT_RATIO);
     let evidence = format!(
         "The hit ratio of volatile-lru is {} % if no key has a TTL, {} % if half of them have one, and {} % if all have. \

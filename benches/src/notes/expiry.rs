@@ -31,6 +31,7 @@ pub(super) static LESSON: Lesson = Lesson {
 /// A wait of this many milliseconds counts as a stall. It is some hundred times that of a normal GET.
 const STALL_MS: f64 = 5.0;
 
+/// Checks that an expiry storm stalls clients, and that jitter and ordered expiry help.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let (_, jitter) = results.extremes("jitter")?;
     let stall =
@@ -38,12 +39,14 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let storm = stall("sampled", "0")?;
     let jittered = stall("sampled", jitter)?;
     let ordered = stall("ordered", "0")?;
+
     // The limit of 25 ms is wall time, so a server that shares its core does less in a cycle.
     let preempted = results.sample("sampled jitter=0", PREEMPTED)?;
     ensure!(
         preempted.median() < storm.median() / 2.0,
         "other programs took the server's core for {preempted} ms of the storm's longest cycle: use a quiet machine"
     );
+
     let checks = [
         ("a storm stalls clients", storm.median() >= STALL_MS),
         ("jitter shortens the stall", storm.exceeds(jittered, 1.25)),
@@ -52,6 +55,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
             ordered.median() < STALL_MS && storm.exceeds(ordered, 3.0),
         ),
     ];
+
     let evidence = format!(
         "With sampling, a GET waits up to {storm} ms when all keys expire together, and {jittered} ms when they are \
          spread over {jitter} s. With ordered expiry it waits up to {ordered} ms, without any jitter."

@@ -35,11 +35,13 @@ pub(super) static LESSON: Lesson = Lesson {
     verdict,
 };
 
+/// Checks that the detection of the failure takes most of the downtime.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let (short, long) = results.extremes("down-after")?;
-    let of = |after: &str, metric| results.sample(&format!("down-after={after}"), metric);
-    let (quick, slow) = (of(short, DOWNTIME)?, of(long, DOWNTIME)?);
-    let (quickly_detected, detected) = (of(short, DETECTED)?, of(long, DETECTED)?);
+    let sample = |after: &str, metric| results.sample(&format!("down-after={after}"), metric);
+    let (quick, slow) = (sample(short, DOWNTIME)?, sample(long, DOWNTIME)?);
+    let (quickly_detected, detected) = (sample(short, DETECTED)?, sample(long, DETECTED)?);
+
     let checks = [
         (
             "the downtime grows with down-after-milliseconds",
@@ -51,6 +53,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
                 && 2.0 * quickly_detected.median() > quick.median(),
         ),
     ];
+
     let evidence = format!(
         "With down-after-milliseconds {short}, the sentinels agreed after {quickly_detected} ms, and a client wrote to \
          the promoted replica after {quick} ms. With {long}, that took {detected} and {slow} ms."

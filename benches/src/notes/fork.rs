@@ -37,22 +37,24 @@ pub(super) static LESSON: Lesson = Lesson {
 /// Extra memory below this percentage of the RSS counts as almost none.
 const LITTLE_PERCENT: f64 = 10.0;
 
+/// Checks that the extra memory of a forked snapshot grows with the write rate.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let (_, most) = results.extremes("rate")?;
-    let at =
+    let sample =
         |method: &str, rate: &str, metric| results.sample(&format!("{method} rate={rate}"), metric);
-    let quiet = at("fork", "0", EXTRA_PERCENT)?;
-    let busy = at("fork", most, EXTRA_PERCENT)?;
+    let quiet = sample("fork", "0", EXTRA_PERCENT)?;
+    let busy = sample("fork", most, EXTRA_PERCENT)?;
     let rates = results.selected("fork").map(|row| &row.scenario);
-    let rates = rates.filter(|it| it.number_of("rate") > 0.0);
-    let lowest = rates.min_by_key(|it| it.u32_of("rate"));
-    let calm = at(
+    let rates = rates.filter(|scenario| scenario.number_of("rate") > 0.0);
+    let lowest = rates.min_by_key(|scenario| scenario.u32_of("rate"));
+    let calm = sample(
         "fork",
-        lowest.map_or(most, |it| it.text_of("rate")),
+        lowest.map_or(most, |scenario| scenario.text_of("rate")),
         EXTRA_PERCENT,
     )?;
-    let slices = at("slices", most, EXTRA_MB)?;
-    let fork_time = at("fork", "0", FORK_TIME)?;
+    let slices = sample("slices", most, EXTRA_MB)?;
+    let fork_time = sample("fork", "0", FORK_TIME)?;
+
     let checks = [
         (
             "the child shares the memory",
@@ -61,6 +63,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
         ("writes cost memory", busy.exceeds(quiet, 2.0)),
         ("more writes cost more memory", busy.exceeds(calm, 1.0)),
     ];
+
     let evidence = format!(
         "A forked snapshot needs {quiet} % more memory without writes, and {busy} % with {most} offered SETs per second; in \
          slices it needs {slices} MB at that rate. The fork stops the server for {fork_time} us."

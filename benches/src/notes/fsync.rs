@@ -32,6 +32,7 @@ pub(super) static LESSON: Lesson = Lesson {
 /// About a second: the interval of `everysec`, and time for the fsync itself.
 const ABOUT_A_SECOND_MS: f64 = 1500.0;
 
+/// Checks that a mode that syncs more often is slower, and loses fewer writes.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let of_modes = |metric| -> Result<_> {
         let [no, everysec, always] =
@@ -43,6 +44,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let [no, everysec, always] = of_modes(THROUGHPUT)?;
     let longest_ms = everysec_ms.max();
     let most_lost = always_lost.max();
+
     let checks = [
         ("'always' loses nothing", most_lost == 0.0),
         (
@@ -56,6 +58,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
         ),
         ("'no' is faster than 'everysec'", no.exceeds(everysec, 1.0)),
     ];
+
     let evidence = format!(
         "'no' loses {no_lost} acknowledged writes ({no_ms} ms), 'everysec' {everysec_lost} ({everysec_ms} ms; \
          {longest_ms:.0} ms in the worst round), and 'always' {most_lost:.0} in its worst round. They do {no}, {everysec} \

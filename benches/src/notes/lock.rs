@@ -31,15 +31,17 @@ pub(super) static LESSON: Lesson = Lesson {
     verdict,
 };
 
+/// Checks that GET and DEL delete the locks of other clients, and that the script never does.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let (_, longest) = results.extremes("pause")?;
-    let of =
+    let sample =
         |release, pause: &str, metric| results.sample(&format!("{release} pause={pause}"), metric);
-    let two_steps = of(GET_DEL, longest, WRONG)?;
+    let two_steps = sample(GET_DEL, longest, WRONG)?;
     let mut script = 0.0_f64;
     for row in results.0 {
-        script = script.max(of(SCRIPT, row.scenario.text_of("pause"), WRONG)?.max());
+        script = script.max(sample(SCRIPT, row.scenario.text_of("pause"), WRONG)?.max());
     }
+
     let checks = [
         (
             "GET and DEL delete the locks of others",
@@ -47,11 +49,12 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
         ),
         ("the script never does", script == 0.0),
     ];
+
     let evidence = format!(
         "With a pause of {longest} ms, GET and DEL deleted another client's lock after {two_steps} % of the \
          acquisitions. The script did so after {script:.1} % in its worst round of any pause. Even with the script, {} % \
          of the holders found another client in their lock at the end of their work.",
-        of(SCRIPT, longest, TWO_HOLDERS)?
+        sample(SCRIPT, longest, TWO_HOLDERS)?
     );
     Ok(Verdict::of(&checks, evidence))
 }

@@ -25,6 +25,7 @@ pub(super) static LESSON: Lesson = Lesson {
     verdict,
 };
 
+/// Checks that the round trip limits a client, and that a pipeline multiplies its throughput.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let (near, far) = results.extremes("rtt")?;
     let (_, deepest) = results.extremes("pipeline")?;
@@ -33,6 +34,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let single = rate(far, "1")?;
     let pipelined = rate(far, deepest)?;
     let depth = crate::parameters::number(deepest).unwrap_or(1.0);
+
     let checks = [
         (
             "the round trip limits a client",
@@ -43,6 +45,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
             pipelined.exceeds(single, depth / 2.0),
         ),
     ];
+
     let times = pipelined.median() / single.median();
     let per_second = 1e3 * single.median();
     let evidence = format!(

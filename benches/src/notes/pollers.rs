@@ -30,6 +30,7 @@ pub(super) static LESSON: Lesson = Lesson {
 /// A cost counts as unchanged unless it grows significantly by this factor.
 const FLAT: f64 = 1.5;
 
+/// Checks that idle connections slow down select and poll, but not epoll and io_uring.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let (few, many) = results.extremes("idle")?;
     let cpu = |poller: &str, idle: &str| results.sample(&format!("{poller} idle={idle}"), CPU);
@@ -38,6 +39,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let select = cpu("select", "900")?;
     let is_flat = |poller| anyhow::Ok(!cpu(poller, many)?.exceeds(cpu(poller, few)?, FLAT));
     let is_measured = |selector: &str| results.selected(selector).next().is_some();
+
     let mut checks = vec![
         ("poll slows down", poll.exceeds(cpu("poll", few)?, 3.0)),
         (
@@ -50,6 +52,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
         ),
         ("idle connections cost epoll nothing", is_flat("epoll")?),
     ];
+
     // Containers often forbid io_uring.
     let mut ring = "io_uring is not available, so the verdict does not cover it".to_owned();
     if is_measured("io_uring") {
@@ -59,6 +62,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
         ));
         ring = format!("io_uring needs {} us", cpu("io_uring", many)?);
     }
+
     let times = poll.median() / epoll.median();
     let evidence = format!(
         "With {many} idle connections a request costs poll {poll} us, {times:.0} times the {epoll} us of epoll; \

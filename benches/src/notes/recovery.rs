@@ -29,6 +29,7 @@ pub(super) static LESSON: Lesson = Lesson {
     verdict,
 };
 
+/// Compares the sizes and the load times of the four kinds of files.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let of_files = |metric| -> Result<_> {
         Ok([
@@ -40,6 +41,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     };
     let [rdb, aof, rewritten, hybrid] = of_files(TIME)?;
     let [rdb_mb, aof_mb, rewritten_mb, hybrid_mb] = of_files(SIZE)?;
+
     let checks = [
         (
             "an AOF outgrows the data",
@@ -58,6 +60,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
             rewritten.exceeds(hybrid, 1.1),
         ),
     ];
+
     let evidence = format!(
         "The snapshot has {rdb_mb} MB and loads in {rdb} s; the AOF has {aof_mb} MB and needs {aof} s. Rewritten as \
          commands it has {rewritten_mb} MB and needs {rewritten} s; as hybrid, {hybrid_mb} MB and {hybrid} s."

@@ -237,9 +237,9 @@ impl Row {
         match self
             .timelines
             .iter_mut()
-            .find(|it| it.title == timeline.title)
+            .find(|other| other.title == timeline.title)
         {
-            Some(known) if timeline.length() < known.length() => *known = timeline,
+            Some(earlier) if timeline.length() < earlier.length() => *earlier = timeline,
             Some(_) => {}
             None => self.timelines.push(timeline),
         }

@@ -74,11 +74,11 @@ const DARK: Theme = ["#f0f6fc", "#9198a1", "#4db2ee", "#59636e"];
 /// best other server. If there is only one system, the scenarios are the bars of a single group.
 pub(super) fn groups(comparison: &Comparison) -> Vec<Group> {
     let bar = |score: &Score| Bar {
-        name: score.limit().map_or(score.system.clone(), |it| {
-            format!("{} ({it})", score.system)
+        name: score.limit().map_or(score.system.clone(), |limit| {
+            format!("{} ({limit})", score.system)
         }),
         value: score.stats.median,
-        range: score.interval.map(|it| (it.low, it.high)),
+        range: score.interval.map(|interval| (interval.low, interval.high)),
         is_invalid: score.is_invalid,
         is_dovetail: matches!(score.kind, Kind::Dovetail(_)),
     };
@@ -91,6 +91,7 @@ pub(super) fn groups(comparison: &Comparison) -> Vec<Group> {
         bars: line.scores.iter().map(bar).collect(),
     };
     let mut groups: Vec<Group> = comparison.lines.iter().map(group).collect();
+
     if let ([system], [_, _, ..]) = (&comparison.system_names()[..], &groups[..]) {
         let renamed = |mut group: Group| Bar {
             name: group.bars[0].name.replacen(system, &group.title, 1),
@@ -103,6 +104,7 @@ pub(super) fn groups(comparison: &Comparison) -> Vec<Group> {
             bars: groups.into_iter().map(renamed).collect(),
         }];
     }
+
     share_scale(&mut groups);
     groups
 }
@@ -119,7 +121,7 @@ pub(super) fn groups_of_rows(
             Some(Bar {
                 name: name.to_owned(),
                 value: Stats::of(values.iter().copied()).median,
-                range: Interval::of_median(values).map(|it| (it.low, it.high)),
+                range: Interval::of_median(values).map(|interval| (interval.low, interval.high)),
                 is_invalid: row.invalid.is_some(),
                 is_dovetail: matches!(row.kind, Kind::Dovetail(_)),
             })
@@ -135,6 +137,7 @@ pub(super) fn groups_of_rows(
             bars: bars.iter().filter_map(bar).collect(),
         }
     };
+
     let mut groups: Vec<Group> = rows.iter().map(group).collect();
     share_scale(&mut groups);
     groups
@@ -174,6 +177,7 @@ impl Group {
         )
     }
 
+    /// The SVG elements of the group: its title and note, and each bar with its name and value.
     fn draw(&self) -> String {
         let title = escape(&self.title);
         let note = escape(&self.note);
@@ -181,6 +185,7 @@ impl Group {
             "<text class=\"title\" y=\"15\">{title}</text>\
              <text class=\"note\" x=\"100%\" y=\"15\" text-anchor=\"end\">{note}</text>\n"
         );
+
         let Scale { most, letters } = self.scale.unwrap_or_else(|| Scale::of(self.bars.iter()));
         let names = NAMES.max(letters * LETTER + GAP) + VALUES;
         let percent = |value: f64| {
@@ -190,6 +195,7 @@ impl Group {
                 0.0
             }
         };
+
         for (bar, index) in self.bars.iter().zip(0..) {
             let top = TITLE + BAR * index;
             let (low, high) = bar.ends();
@@ -202,6 +208,7 @@ impl Group {
             let range = bar.range.map_or_else(String::new, |_| {
                 format!("<line class=\"range\" stroke=\"#000\" x1=\"{low:.1}%\" x2=\"{high:.1}%\" y1=\"7\" y2=\"7\"/>")
             });
+
             let class = if bar.is_dovetail { "dovetail" } else { "other" };
             let y = top + 11;
             let name = escape(&bar.name);
@@ -240,12 +247,14 @@ pub(super) fn wide_file(title: &str, groups: &[Group]) -> String {
     svg.replacen("<style>", "<style>svg{background:#fff}", 1)
 }
 
+/// A complete SVG file with a heading, and the groups one below the other.
 fn file_of_width(width: usize, title: &str, about: &str, groups: &[Group], theme: Theme) -> String {
     const HEAD: usize = 52;
     // The plot leaves a gap between two pictures that are shown side by side.
     let plot = width - 20;
     let heights = groups.iter().map(|group| group.height() + GAP);
     let height = HEAD + heights.sum::<usize>();
+
     let [ink, soft, dovetail, other] = theme;
     let title = escape(title);
     let about = escape(about);
@@ -257,6 +266,7 @@ fn file_of_width(width: usize, title: &str, about: &str, groups: &[Group], theme
          line{{stroke:{ink};stroke-width:1.5}}.dovetail{{fill:{dovetail}}}.other{{fill:{other}}}</style>\n\
          <text class=\"head\" y=\"16\">{title}</text><text class=\"note\" y=\"35\">{about}</text>\n"
     );
+
     let mut top = HEAD;
     for group in groups {
         let height = group.height();

@@ -65,6 +65,7 @@ pub(super) fn shortened(section: &Section) -> (Vec<Row>, Scenario) {
         // There is only one scenario. Its rows keep the first parameter, so that the scenario has a name.
         common.0.remove(0);
     }
+
     let prefix = common_prefix(&rows);
     for row in &mut rows {
         row.scenario = row.scenario.only(|param| common.given(param).is_none());
@@ -85,10 +86,12 @@ fn common_prefix(rows: &[Row]) -> usize {
     ends.filter(is_common).max().unwrap_or(0)
 }
 
+/// All blocks of a section, in the order in which they are shown.
 pub(super) fn blocks(section: &Section) -> Vec<Block> {
     if let Some(summary) = Summary::of(section) {
         return summary.blocks();
     }
+
     let (rows, common) = shortened(section);
     let mut blocks = Vec::new();
     if !section.traces.is_empty() {
@@ -100,7 +103,12 @@ pub(super) fn blocks(section: &Section) -> Vec<Block> {
         block.caption += "; each trace counts once, and lines go from the best to the worst trace";
         blocks.push(block);
     }
-    blocks.extend(comparisons(&rows).iter().map(|it| block_of(it, &common)));
+
+    blocks.extend(
+        comparisons(&rows)
+            .iter()
+            .map(|comparison| block_of(comparison, &common)),
+    );
     for (title, charts) in curves::of_benchmark(&rows) {
         blocks.push(Block {
             charts,
@@ -113,6 +121,7 @@ pub(super) fn blocks(section: &Section) -> Vec<Block> {
             ..Block::new(&title, None)
         });
     }
+
     blocks.extend(details(&rows).map(|table| Block::new("details", Some(table))));
     let summary = traces::summary_table(&rows);
     blocks.extend(summary.map(|table| Block::new("all traces and sizes", Some(table))));
@@ -134,7 +143,11 @@ fn caption(comparison: &Comparison) -> String {
     if comparison.is_higher_better() {
         text.push_str(", higher is better");
     }
-    let Some(fewest) = comparison.all_scores().min_by_key(|it| it.values.len()) else {
+
+    let Some(fewest) = comparison
+        .all_scores()
+        .min_by_key(|score| score.values.len())
+    else {
         return text;
     };
     text + &match (fewest.values.len(), fewest.interval) {
@@ -156,6 +169,7 @@ fn exact_values(comparison: &Comparison, common: &Scenario) -> Table {
         "system", "median", "lowest", "highest", "rounds", "CI low", "CI high", "valid",
     ];
     let mut table = Table::new(&[&["row"], &params[..], &last].concat());
+
     for line in &comparison.lines {
         for score in &line.scores {
             let mut cells = vec![line.scenario.short_name()];
@@ -170,7 +184,7 @@ fn exact_values(comparison: &Comparison, common: &Scenario) -> Table {
             cells.extend(values.map(|value| value.to_string()));
             let ends = score
                 .interval
-                .map(|it| [it.low, it.high].map(|end| end.to_string()));
+                .map(|interval| [interval.low, interval.high].map(|end| end.to_string()));
             cells.extend(ends.unwrap_or_default());
             cells.push((!score.is_invalid).to_string());
             table.row(cells);
@@ -188,11 +202,13 @@ fn details(rows: &[Row]) -> Option<Table> {
     let mut header = [&["", "system"], &columns[..]].concat();
     header.extend(has_notes.then_some("notes"));
     let mut table = Table::new(&header);
+
     let cell = |value: Option<f64>| match value {
         None => "-".to_owned(),
         Some(whole) if whole.fract() == 0.0 => whole.to_string(),
         Some(value) => number(value),
     };
+
     for row in rows {
         let mut cells = vec![row.scenario.short_name(), row.system.clone()];
         if row.invalid.is_some() {

@@ -87,6 +87,7 @@ impl Axis {
         self.ticks().into_iter().filter_map(labelled).collect()
     }
 
+    /// The values that get a grid line: the marked ones, or else powers of ten or round steps.
     fn ticks(&self) -> Vec<f64> {
         if !self.marked.is_empty() {
             return self.marked.clone();
@@ -95,11 +96,13 @@ impl Axis {
         if self.is_log {
             let first = 10_f64.powf(from.log10().ceil());
             let ticks = successors(Some(first), |tick| Some(tick * 10.0)).take(100);
-            return ticks.take_while(|&it| it <= to * (1.0 + 1e-9)).collect();
+            return ticks
+                .take_while(|&tick| tick <= to * (1.0 + 1e-9))
+                .collect();
         }
         let step = round_step((to - from) / TICKS);
         let ticks = (0..100).map(|index| ((from / step).ceil() + f64::from(index)) * step);
-        ticks.take_while(|&it| it <= to + step * 1e-9).collect()
+        ticks.take_while(|&tick| tick <= to + step * 1e-9).collect()
     }
 }
 
@@ -112,6 +115,7 @@ fn round_step(step: f64) -> f64 {
 }
 
 impl Chart {
+    /// Draws the legend, the grid, the marks and the series.
     pub(crate) fn svg(&self) -> String {
         let legend = self.legend_rows();
         let top = TOP + LEGEND_ROW * legend.len() as f64;
@@ -121,6 +125,7 @@ impl Chart {
         let mut out = format!(
             "<svg class=\"chart\" viewBox=\"0 0 {width} {height}\" role=\"img\" aria-label=\"{title}\">\n"
         );
+
         for (row, names) in legend.iter().enumerate() {
             let middle = 12.0 + LEGEND_ROW * row as f64;
             for &(series, x) in names {
@@ -133,6 +138,7 @@ impl Chart {
                 );
             }
         }
+
         self.draw_grid(top, &mut out);
         for (value, label) in &self.marks {
             let Some((x, _)) = self.position(*value, self.y.range.0, top) else {
@@ -151,6 +157,7 @@ impl Chart {
                  <text class=\"{anchor}note\" x=\"{text_x:.1}\" y=\"{text_y}\">{label}</text>\n"
             );
         }
+
         for series in &self.series {
             self.draw_series(series, top, &mut out);
         }
@@ -166,6 +173,7 @@ impl Chart {
         if !path.is_empty() {
             *out += &format!("<path class=\"{class}\" d=\"{path}\"><title>{name}</title></path>\n");
         }
+
         let shape = match series.colour % 4 {
             0 => "m-4 0a4 4 0 1 0 8 0a4 4 0 1 0 -8 0",
             1 => "m-3.5 -3.5h7v7h-7z",
@@ -193,6 +201,7 @@ impl Chart {
         Some((x, top + self.height * (1.0 - y.clamp(0.0, 1.0))))
     }
 
+    /// Draws the grid lines with their labels, and the axes with their titles.
     fn draw_grid(&self, top: f64, out: &mut String) {
         let bottom = top + self.height;
         let right = self.width - RIGHT;
@@ -205,6 +214,7 @@ impl Chart {
                  <text class=\"end\" x=\"{text_x}\" y=\"{text_y:.1}\">{label}</text>\n"
             );
         }
+
         for (fraction, label) in self.x.labels() {
             let x = LEFT + (right - LEFT) * fraction;
             let text_y = bottom + 17.0;
@@ -213,6 +223,7 @@ impl Chart {
                  <text class=\"middle\" x=\"{x:.1}\" y=\"{text_y}\">{label}</text>\n"
             );
         }
+
         let below = bottom + 34.0;
         let middle = top + self.height / 2.0;
         let x_title = escape(&self.x.title);

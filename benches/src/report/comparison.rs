@@ -73,12 +73,14 @@ pub(super) fn comparison_by(rows: &[Row], label: &str) -> Option<Comparison> {
                 && row.notes.iter().any(|note| note == GENERATOR_BOUND),
         })
     };
+
     let line = |scenario: &Scenario| {
         let rows = rows.iter().filter(|row| row.scenario == *scenario);
         let scenario = scenario.clone();
         let scores = Vec::from_iter(rows.filter_map(score));
         (!scores.is_empty()).then_some(Line { scenario, scores })
     };
+
     let mut metrics = rows.iter().flat_map(|row| &row.metrics);
     let scenarios = distinct(rows.iter().map(|row| &row.scenario));
     Some(Comparison {
@@ -116,10 +118,12 @@ impl Comparison {
     fn ranking<'a>(&self, line: &'a Line) -> Vec<&'a Score> {
         let competes = |score: &&Score| !score.kind.is_null() && !score.is_invalid;
         let mut ranked = Vec::from_iter(line.scores.iter().filter(competes));
-        let proves_nothing = |it: &&Score| it.values.len() < MIN_ROUNDS || it.limit().is_some();
+        let proves_nothing =
+            |score: &&Score| score.values.len() < MIN_ROUNDS || score.limit().is_some();
         if !self.kind.is_ranked() || ranked.iter().any(proves_nothing) {
             return Vec::new();
         }
+
         let sign = if self.is_higher_better() { -1.0 } else { 1.0 };
         let cost = |score: &Score| sign * score.stats.median;
         ranked.sort_by(|one, other| cost(one).total_cmp(&cost(other)));
@@ -131,10 +135,20 @@ impl Comparison {
     fn rivals<'a>(&self, line: &'a Line) -> Option<(&'a Score, &'a Score)> {
         let mut scores = line.scores.iter();
         let own = scores.find(|score| matches!(score.kind, Kind::Dovetail(_)))?;
-        let is_rival = |it: &&Score| {
-            it.kind == Kind::Peer && it.settings.iter().all(|it| own.settings.contains(it))
+        let is_rival = |score: &&Score| {
+            score.kind == Kind::Peer
+                && score
+                    .settings
+                    .iter()
+                    .all(|setting| own.settings.contains(setting))
         };
-        if own.is_invalid || line.scores.iter().filter(is_rival).any(|it| it.is_invalid) {
+        if own.is_invalid
+            || line
+                .scores
+                .iter()
+                .filter(is_rival)
+                .any(|rival| rival.is_invalid)
+        {
             return None;
         }
         Some((own, self.ranking(line).into_iter().find(is_rival)?))
@@ -208,7 +222,7 @@ impl Score {
     pub(super) fn error_bar(&self) -> (f64, f64) {
         let median = self.stats.median;
         self.interval
-            .map_or((median, median), |it| (it.low, it.high))
+            .map_or((median, median), |interval| (interval.low, interval.high))
     }
 }
 
@@ -226,7 +240,7 @@ fn median_text(score: &Score) -> String {
     let median = number(score.stats.median);
     let mark = score
         .limit()
-        .map_or_else(String::new, |it| format!(" {it}"));
+        .map_or_else(String::new, |limit| format!(" {limit}"));
     match score.interval {
         Some(Interval { low, high, .. }) if low < high => {
             format!("{median} [{}, {}]{mark}", number(low), number(high))

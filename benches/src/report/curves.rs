@@ -28,6 +28,7 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
     let numbers = params.filter_map(|(param, _)| Some((param, values(param)?)));
     let most = numbers.max_by_key(|(_, values)| values.len());
     let (param, values) = most.filter(|(_, values)| values.len() >= POINTS)?;
+
     let first = values[0];
     let last = values[values.len() - 1];
     let x = Axis {
@@ -41,15 +42,16 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
         label: short,
     };
     let y = from_zero("", drawn_values(comparison));
+
     let title = |line: &Line| line.scenario.only(|other| other != param).short_name();
     let chart = |name: String| {
         if param == "rate" {
-            let shown = Vec::from_iter(lines().filter(|line| title(line) == name));
-            return against_load(comparison, name, &shown);
+            let selected = Vec::from_iter(lines().filter(|line| title(line) == name));
+            return against_load(comparison, name, &selected);
         }
         let series = |(colour, system): (usize, &str)| {
-            let shown = lines().filter(|line| title(line) == name);
-            line_of(system, colour, shown, system, param)
+            let selected = lines().filter(|line| title(line) == name);
+            line_of(system, colour, selected, system, param)
         };
         let systems = comparison.system_names().into_iter();
         Chart {
@@ -62,6 +64,7 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
             marks: Vec::new(),
         }
     };
+
     let titles = distinct(lines().map(title));
     Some(titles.into_iter().map(chart).collect())
 }
@@ -78,10 +81,14 @@ fn against_load(comparison: &Comparison, title: String, lines: &[&Line]) -> Char
         y.range = range;
         y.label = micros;
     }
+
     let mut series = Vec::new();
     for (colour, system) in comparison.system_names().into_iter().enumerate() {
         let mut solid = line_of(system, colour, lines.iter().copied(), system, "rate");
-        let is_saturated = |line: &&&Line| line.score_of(system).is_some_and(|it| it.is_saturated);
+        let is_saturated = |line: &&&Line| {
+            line.score_of(system)
+                .is_some_and(|score| score.is_saturated)
+        };
         let saturated = Vec::from_iter(lines.iter().filter(is_saturated).map(rate));
         let is_dashed = |point: &(f64, f64)| saturated.contains(&point.0) && !point.1.is_nan();
         let mut dashed = Series {
@@ -89,9 +96,14 @@ fn against_load(comparison: &Comparison, title: String, lines: &[&Line]) -> Char
             colour: colour % COLOURS + COLOURS,
             ..solid.clone()
         };
-        for (at, point) in dashed.points.iter_mut().enumerate() {
+
+        for (index, point) in dashed.points.iter_mut().enumerate() {
             // The dashes begin at the neighbours of a saturated point.
-            let mut around = solid.points.iter().take(at + 2).skip(at.saturating_sub(1));
+            let mut around = solid
+                .points
+                .iter()
+                .take(index + 2)
+                .skip(index.saturating_sub(1));
             if !around.any(is_dashed) {
                 point.1 = f64::NAN;
             }
@@ -101,8 +113,11 @@ fn against_load(comparison: &Comparison, title: String, lines: &[&Line]) -> Char
             point.1 = f64::NAN;
         }
         series.push(solid);
-        series.extend(has_dashes.then_some(dashed));
+        if has_dashes {
+            series.push(dashed);
+        }
     }
+
     Chart {
         width: if title.is_empty() { WIDE } else { HALF },
         height: 240.0,
@@ -128,12 +143,14 @@ pub(super) fn all_in_one(
     let [first, .., last] = values[..] else {
         return None;
     };
+
     let mut y = from_zero(&comparison.label, drawn_values(comparison));
     if log_y {
         y.is_log = true;
         y.range = decades(drawn_values(comparison))?;
         y.label = |value| thousands(&plain(value));
     }
+
     let rest = |line: &Line| line.scenario.only(|other| other != param).short_name();
     let systems = comparison.system_names();
     let mut series = Vec::new();
@@ -144,10 +161,11 @@ pub(super) fn all_in_one(
                 (_, 1) => others.clone(),
                 _ => format!("{system}, {others}"),
             };
-            let shown = lines().filter(|line| rest(line) == others);
-            series.push(line_of(&name, series.len(), shown, system, param));
+            let selected = lines().filter(|line| rest(line) == others);
+            series.push(line_of(&name, series.len(), selected, system, param));
         }
     }
+
     let x = Axis {
         title: param.to_owned(),
         is_log: log_x,
@@ -250,13 +268,14 @@ pub(super) fn of_benchmark(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
             curves.push((row, curve, (plot, scenario)));
         }
     }
+
     let systems = distinct(rows.iter().map(|row| &row.system));
-    let group = |at: &(&Plot, Scenario)| {
+    let group = |key: &(&Plot, Scenario)| {
         let mut all = Vec::new();
         for (colour, &system) in systems.iter().enumerate() {
             for is_computed in [true, false] {
                 let own = curves.iter().filter(|(row, curve, group_key)| {
-                    row.system == *system && group_key == at && curve.is_computed == is_computed
+                    row.system == *system && group_key == key && curve.is_computed == is_computed
                 });
                 let parts: Vec<_> = own.collect();
                 let points = parts
@@ -271,14 +290,18 @@ pub(super) fn of_benchmark(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
                 if is_computed || line.points.len() > parts.len() {
                     line.ranges.clear();
                 }
-                all.extend((!line.points.is_empty()).then_some(line));
+                if !line.points.is_empty() {
+                    all.push(line);
+                }
             }
         }
-        let (plot, scenario) = at;
+
+        let (plot, scenario) = key;
         let title = format!("{}, {}", plot.title, scenario.short_name());
         (title.trim_end_matches(", ").to_owned(), charts(plot, all))
     };
-    let group_keys = distinct(curves.iter().map(|it| &it.2));
+
+    let group_keys = distinct(curves.iter().map(|(_, _, key)| key));
     group_keys.into_iter().map(group).collect()
 }
 
@@ -291,14 +314,15 @@ fn points_of(curve: &Curve, is_invalid: bool) -> Vec<Point> {
     let Some(&middle) = rounds.get(rounds.len().saturating_sub(1) / 2) else {
         return Vec::new();
     };
+
     let x_values = |points: &[(f64, f64)]| Vec::from_iter(points.iter().map(|point| point.0));
     rounds.retain(|points| x_values(points) == x_values(middle));
-    let point = |at: usize| {
-        let values: Vec<f64> = rounds.iter().map(|points| points[at].1).collect();
+    let point = |index: usize| {
+        let values: Vec<f64> = rounds.iter().map(|points| points[index].1).collect();
         let median = Stats::of(values.iter().copied()).median;
-        let error_bar =
-            Interval::of_median(&values).map_or((median, median), |it| (it.low, it.high));
-        Point::new(middle[at].0, median, error_bar, is_invalid)
+        let error_bar = Interval::of_median(&values)
+            .map_or((median, median), |interval| (interval.low, interval.high));
+        Point::new(middle[index].0, median, error_bar, is_invalid)
     };
     (0..middle.len()).map(point).collect()
 }
@@ -311,6 +335,7 @@ fn charts(plot: &Plot, lines: Vec<Series>) -> Vec<Chart> {
         range: (across.low, across.high.max(across.low + 1.0)),
         ..from_zero(&plot.x, std::iter::empty())
     };
+
     let mut y = from_zero(&plot.y, points().map(|point| point.1));
     if plot.is_log {
         y.is_log = true;
@@ -320,6 +345,7 @@ fn charts(plot: &Plot, lines: Vec<Series>) -> Vec<Chart> {
         y.title = title.to_owned();
         y.label = micros;
     }
+
     let chart = |title: &str, height, series: &[Series]| Chart {
         title: title.to_owned(),
         width: WIDE,
@@ -333,7 +359,10 @@ fn charts(plot: &Plot, lines: Vec<Series>) -> Vec<Chart> {
         let apart = lines.chunks(1).map(|one| chart(&one[0].name, 110.0, one));
         return apart.collect();
     }
-    Vec::from_iter((!lines.is_empty()).then(|| chart("", 280.0, &lines)))
+    if lines.is_empty() {
+        return Vec::new();
+    }
+    vec![chart("", 280.0, &lines)]
 }
 
 #[cfg(test)]

@@ -35,6 +35,7 @@ pub(crate) fn write(folder: &Path, record: &Record) -> Result<()> {
 /// The title, the file extension, and the text of a file.
 type File = (String, &'static str, String);
 
+/// The files of a section: each table as CSV and LaTeX, and each picture as SVG.
 fn files(section: &Section) -> Vec<File> {
     let mut files = Vec::new();
     for block in blocks(section) {
@@ -45,6 +46,7 @@ fn files(section: &Section) -> Vec<File> {
             let latex = latex(table, &[title, &section.command]);
             files.push((title.clone(), "tex", latex));
         }
+
         if !block.bars.is_empty() {
             let svg = bars::file("", &capital(title), &block.bars, bars::LIGHT);
             files.push((title.clone(), "svg", svg));
@@ -56,6 +58,7 @@ fn files(section: &Section) -> Vec<File> {
                 svg_file(&timeline::svg(title, timeline)),
             ));
         }
+
         for mut chart in block.charts {
             // A file has no caption as the page does, so put the title on the vertical axis.
             if chart.y.title.is_empty() {
@@ -101,6 +104,7 @@ fn latex(table: &Table, comments: &[&str]) -> String {
         let cells = row.iter().map(|cell| cell.chars().map(letter).collect());
         cells.collect::<Vec<String>>().join(" & ") + " \\\\\n"
     };
+
     format!(
         "% {}\n\\begin{{tabular}}{{l{}}}\n\\hline\n{}\\hline\n{}\\hline\n\\end{{tabular}}\n",
         comments.join("\n").replace('\n', "\n% "),

@@ -112,7 +112,7 @@ impl Experiment<'_> {
             .lesson
             .table
             .iter()
-            .filter_map(|it| comparison_by(&rows, it));
+            .filter_map(|label| comparison_by(&rows, label));
         let blocks = comparisons.map(|comparison| block_of(&comparison, &common));
         let tables = blocks.filter_map(|block| Some((block.caption, block.table?)));
         tables.collect()
@@ -143,6 +143,7 @@ impl Experiment<'_> {
         Some((format!("notes-{}.svg", self.lesson.name), svg))
     }
 
+    /// Appends the lesson to the page: claim, picture, verdict, and the folded tables.
     fn add_to(&self, page: &mut Page, number: usize) {
         let lesson = self.lesson;
         page.heading(&format!("{number}. {}", lesson.title));
@@ -152,10 +153,14 @@ impl Experiment<'_> {
             Some(Picture::Bars(metric, groups)) => page.bars(&capital(metric), &groups),
             None => {}
         }
-        let (word, evidence) = self.verdict();
-        page.statement(word, &evidence);
+
+        let (label, evidence) = self.verdict();
+        page.statement(label, &evidence);
         page.text(lesson.method);
-        self.caveats().iter().for_each(|line| page.text(line));
+        for line in self.caveats() {
+            page.text(&line);
+        }
+
         page.folded("The values, and the command of this run", |page| {
             for (caption, table) in self.tables() {
                 page.caption(&caption);
@@ -179,11 +184,13 @@ impl Experiment<'_> {
         if let Some((file, _)) = self.chart_file() {
             text += &format!("<img src=\"figures/{file}\" width=\"800\" alt=\"{title}\">\n\n");
         }
-        let (word, evidence) = self.verdict();
-        text += &format!("**{word}.** {evidence}\n\n{method}\n\n");
+
+        let (label, evidence) = self.verdict();
+        text += &format!("**{label}.** {evidence}\n\n{method}\n\n");
         for line in self.caveats() {
             text += &format!("{line}\n\n");
         }
+
         text += "<details><summary>The values, and the command of this run</summary>\n\n";
         for (caption, table) in self.tables() {
             text += &format!("{caption}:\n\n{}\n", table.markdown());
@@ -229,7 +236,8 @@ mod tests {
 
     #[test]
     fn page_has_one_chart_and_no_verdict_from_one_round() {
-        let rows = ["idle=1", "idle=900"].map(|it| row(it, "dovetail-poll", CPU, &[1.0]));
+        let rows =
+            ["idle=1", "idle=900"].map(|scenario| row(scenario, "dovetail-poll", CPU, &[1.0]));
         let section = Section {
             name: "pollers".to_owned(),
             is_lesson: true,

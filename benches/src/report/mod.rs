@@ -106,6 +106,7 @@ impl Table {
         rows.iter().map(line).collect()
     }
 
+    /// The table as aligned text. The first column, and a last one with prose, are aligned left.
     fn print(&self) -> String {
         let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
         let width = |column: usize| {
@@ -114,11 +115,13 @@ impl Table {
             lengths.max().unwrap_or(0)
         };
         let widths: Vec<usize> = (0..columns).map(width).collect();
+
         let mut text = String::new();
         for row in &self.rows {
             let mut line = String::new();
             for (column, (cell, &width)) in row.iter().zip(&widths).enumerate() {
-                line += &if column == 0 || cell.contains(' ') && column + 1 == row.len() {
+                let is_left_aligned = column == 0 || cell.contains(' ') && column + 1 == row.len();
+                line += &if is_left_aligned {
                     format!("{cell:<width$}  ")
                 } else {
                     format!("{cell:>width$}  ")

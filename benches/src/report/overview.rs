@@ -29,9 +29,11 @@ pub(crate) fn about(machine: &Machine) -> Vec<String> {
     let kernel = &machine.kernel;
     let memory = machine.memory as f64 / 1e9;
     let average = machine.load_average;
+
     let mut lines = vec![format!(
         "{date}: {cpu}, {cores} cores, {memory:.0} GB of memory, Linux {kernel}, commit {commit}."
     )];
+
     if cfg!(debug_assertions) {
         let text = "This is a debug build: the results are not meaningful.";
         lines.push(text.to_owned());
@@ -49,8 +51,8 @@ fn versions(record: &Record) -> String {
     let builds = distinct(systems.map(|system| (&system.version, &system.build)));
     let describe = |(version, build): (&String, &String)| {
         let all = record.systems.iter();
-        let same = all.filter(|it| it.version == *version && it.build == *build);
-        match Vec::from_iter(same.map(|it| it.name.as_str()))[..] {
+        let same = all.filter(|system| system.version == *version && system.build == *build);
+        match Vec::from_iter(same.map(|system| system.name.as_str()))[..] {
             [name] => format!("{name} ({version})"),
             _ => version.clone(),
         }
@@ -63,8 +65,13 @@ fn versions(record: &Record) -> String {
 pub(super) fn remarks(section: &Section) -> Vec<String> {
     let common = shortened(section).1;
     let mut lines = Vec::new();
-    lines.extend((!common.0.is_empty()).then(|| format!("Fixed parameters: {common}.")));
-    let notice = section.traces.iter().find_map(|it| attribution(&it.trace));
+    if !common.0.is_empty() {
+        lines.push(format!("Fixed parameters: {common}."));
+    }
+    let notice = section
+        .traces
+        .iter()
+        .find_map(|stats| attribution(&stats.trace));
     lines.extend(notice.map(str::to_owned));
     lines.extend(caveats(section));
     lines
@@ -111,16 +118,19 @@ pub(crate) fn text(record: &Record) -> String {
     text
 }
 
+/// The HTML page of a run: its conditions, an overview, and each section.
 pub(crate) fn page(record: &Record) -> String {
     if let Some(experiments) = lessons::experiments(record) {
         return lessons::page(record, &experiments);
     }
+
     let is_single = record.sections.len() == 1;
     let mut page = Page::new(match &record.sections[..] {
         [section] => &section.title,
         _ => "Dovetail compared with other servers",
     });
     add_conditions(&mut page, record);
+
     let (measured, left_out): (Vec<&Section>, Vec<&Section>) =
         record.sections.iter().partition(|one| one.runs > 0);
     let overview = overview(&measured);
@@ -128,6 +138,7 @@ pub(crate) fn page(record: &Record) -> String {
         page.heading("Overview");
         page.table(&overview);
     }
+
     for section in &measured {
         if !is_single {
             page.heading(&section.title);
@@ -137,8 +148,11 @@ pub(crate) fn page(record: &Record) -> String {
     if !left_out.is_empty() {
         page.heading("Not measured");
         page.text("These sections did not fit into the time. To run one of them alone:");
-        left_out.iter().for_each(|one| page.code(&one.command));
+        for section in &left_out {
+            page.code(&section.command);
+        }
     }
+
     page.caption("How to read this page");
     page.text(METHOD);
     let mut rows = measured.iter().flat_map(|one| &one.rows);
@@ -168,18 +182,24 @@ fn overview(sections: &[&Section]) -> Table {
     table
 }
 
+/// Appends the text, the remarks and the blocks of a section, and the commands that repeat its rows.
 fn add_section(page: &mut Page, section: &Section) {
     page.text(&section.text);
     page.code(&section.command);
     if let Some(summary) = Summary::of(section) {
-        return summary.add_to(page);
+        summary.add_to(page);
+        return;
     }
-    remarks(section).iter().for_each(|line| page.text(line));
+
+    for line in remarks(section) {
+        page.text(&line);
+    }
     // Comparisons that have only one small chart are shown side by side.
     let is_small = |block: &Block| block.charts.len() == 1 && block.exact.is_some();
     for group in blocks(section).chunk_by(|one, other| is_small(one) == is_small(other)) {
         page.blocks(group, is_small(&group[0]));
     }
+
     let scenarios = distinct(section.rows.iter().map(|row| &row.scenario));
     if scenarios.len() > 1 && !section.benchmark.is_empty() {
         page.caption("To reproduce a row");

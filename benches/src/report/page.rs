@@ -115,19 +115,25 @@ impl Page {
         for block in blocks {
             self.body += "</div>\n<div>";
             self.caption(&block.caption);
-            self.grid("groups", block.bars.iter().map(|it| it.svg()).collect());
-            self.body.extend(
-                block
-                    .timeline
-                    .iter()
-                    .map(|it| timeline::svg(&block.title, it)),
+            self.grid(
+                "groups",
+                block.bars.iter().map(|group| group.svg()).collect(),
             );
+            if let Some(timeline) = &block.timeline {
+                self.body += &timeline::svg(&block.title, timeline);
+            }
+
             let Some(table) = &block.table else {
                 self.body.extend(block.charts.iter().map(Chart::svg));
                 continue;
             };
-            let titled =
-                |it: &Chart| format!("<div><h4>{}</h4>\n{}</div>\n", escape(&it.title), it.svg());
+            let titled = |chart: &Chart| {
+                format!(
+                    "<div><h4>{}</h4>\n{}</div>\n",
+                    escape(&chart.title),
+                    chart.svg()
+                )
+            };
             self.grid("charts", block.charts.iter().map(titled).collect());
             self.table(table);
         }

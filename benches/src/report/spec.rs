@@ -57,7 +57,7 @@ impl Line<'_> {
     fn has_unlike_replies(&self) -> bool {
         let alike = UNLIKE_REPLIES.recip()..=UNLIKE_REPLIES;
         self.ratio_of(REPLY_BYTES)
-            .is_some_and(|it| !alike.contains(&it))
+            .is_some_and(|ratio| !alike.contains(&ratio))
     }
 
     /// `None` if the scenario does not count in the summary.
@@ -91,6 +91,7 @@ impl<'a> Summary<'a> {
         if section.benchmark != BENCHMARK.name {
             return None;
         }
+
         let mut by_name: BTreeMap<&str, Vec<&Row>> = BTreeMap::new();
         for row in &section.rows {
             by_name
@@ -98,22 +99,25 @@ impl<'a> Summary<'a> {
                 .or_default()
                 .push(row);
         }
+
         let fullest = by_name.values().max_by_key(|rows| rows.len());
         let all = fullest.into_iter().flatten().copied().chain(&section.rows);
         let systems = distinct(all.clone().map(|row| row.system.as_str()));
         let first = all
             .clone()
             .find(|row| matches!(row.kind, Kind::Dovetail(_)));
+
         let line = |(name, rows): (&'a str, Vec<&'a Row>)| {
             let valid = || rows.iter().copied().filter(|row| row.invalid.is_none());
-            let own = valid().find(|row| first.is_some_and(|it| it.system == row.system));
+            let own = valid().find(|row| first.is_some_and(|first| first.system == row.system));
             let cpu = |row: &Row| row.value_of(CPU).unwrap_or(f64::INFINITY);
-            let is_alike = |it: &String| own.is_some_and(|own| own.settings.contains(it));
+            let is_alike = |setting: &String| own.is_some_and(|own| own.settings.contains(setting));
             let peers =
                 valid().filter(|row| row.kind == Kind::Peer && row.settings.iter().all(is_alike));
             let pair = own.zip(peers.min_by(|one, other| cpu(one).total_cmp(&cpu(other))));
             Line { name, rows, pair }
         };
+
         let mut lines = Vec::from_iter(by_name.into_iter().map(line));
         let key = |line: &Line<'_>| line.speedup().unwrap_or(f64::INFINITY);
         lines.sort_by(|one, other| key(one).total_cmp(&key(other)));
@@ -135,10 +139,11 @@ impl<'a> Summary<'a> {
             .section
             .remarks
             .iter()
-            .filter_map(|it| it.split_once(": "))
+            .filter_map(|remark| remark.split_once(": "))
         {
             all.entry(name).or_default().push(brief(reason));
         }
+
         for row in &self.section.rows {
             if let Some(reason) = &row.invalid {
                 let reason = brief(reason);
@@ -159,6 +164,7 @@ impl<'a> Summary<'a> {
         let unlike = ran().filter(|line| line.has_unlike_replies()).count();
         let speedups = self.speedups();
         let (ran, count) = (ran().count(), speedups.len());
+
         let mut text = format!(
             "{ran} of {all} ran on at least one server, {scaled} of them with a dataset that is scaled down."
         );
@@ -173,12 +179,17 @@ impl<'a> Summary<'a> {
         if count > 0 {
             statements.push(("Result", self.result(&speedups)));
         }
-        let general = self.section.remarks.iter().filter(|it| !it.contains(": "));
-        statements.extend(general.map(|it| ("Remark", format!("{it}."))));
+
+        let general = self
+            .section
+            .remarks
+            .iter()
+            .filter(|remark| !remark.contains(": "));
+        statements.extend(general.map(|remark| ("Remark", format!("{remark}."))));
         if let Some(row) = self.section.rows.first() {
             let fixed = row
                 .scenario
-                .only(|it| !["test", "group", "suites"].contains(&it));
+                .only(|param| !["test", "group", "suites"].contains(&param));
             statements.push((
                 "Fixed parameters",
                 format!("{fixed}. To repeat a scenario, add test=NAME to the command."),
@@ -187,15 +198,18 @@ impl<'a> Summary<'a> {
         statements
     }
 
+    /// The statement of the overall result: in how many scenarios Dovetail is ahead, and by how much.
     fn result(&self, speedups: &[f64]) -> String {
-        let ahead = speedups.iter().filter(|&&it| it > 1.0).count();
+        let ahead = speedups.iter().filter(|&&speedup| speedup > 1.0).count();
         let share = 100.0 * ahead as f64 / speedups.len() as f64;
         let mean = number(geometric_mean(speedups));
-        let interval =
-            interval(speedups).map(|it| format!(" (95 % bootstrap interval over scenarios: {it})"));
-        let count = |wanted: fn(f64) -> bool| speedups.iter().filter(|&&it| wanted(it)).count();
-        let clearly_ahead = count(|it| it > LEVEL);
-        let behind = count(|it| it < LEVEL.recip());
+        let interval = interval(speedups)
+            .map(|range| format!(" (95 % bootstrap interval over scenarios: {range})"));
+
+        let count =
+            |wanted: fn(f64) -> bool| speedups.iter().filter(|&&speedup| wanted(speedup)).count();
+        let clearly_ahead = count(|speedup| speedup > LEVEL);
+        let behind = count(|speedup| speedup < LEVEL.recip());
         let level = speedups.len() - clearly_ahead - behind;
         let failed = self
             .lines
@@ -203,6 +217,7 @@ impl<'a> Summary<'a> {
             .filter(|line| line.has_only_peers())
             .count();
         let of_all = 100.0 * ahead as f64 / (speedups.len() + failed) as f64;
+
         let text = format!(
             "Dovetail needs less CPU time per request than the best other server of the scenario in {ahead} of {} \
              ({share:.1} %; {of_all:.1} % if the {failed} that only other servers could run count as losses). It is ahead \
@@ -211,6 +226,7 @@ impl<'a> Summary<'a> {
             speedups.len(),
             interval.unwrap_or_default()
         );
+
         if (self.section.runs as usize) < MIN_ROUNDS {
             return format!(
                 "{text} With fewer than {MIN_ROUNDS} rounds, the speedup of a single scenario is an estimate, not a ranking."
@@ -219,7 +235,7 @@ impl<'a> Summary<'a> {
         let significant = self.lines.iter().filter(|line| line.is_significant());
         let (above, below): (Vec<f64>, Vec<f64>) = significant
             .filter_map(Line::speedup)
-            .partition(|&it| it > 1.0);
+            .partition(|&speedup| speedup > 1.0);
         format!(
             "{text} It is significantly ahead in {}, and significantly behind in {}, each at the 5 % level \
              without correction for the number of tests.",
@@ -228,6 +244,7 @@ impl<'a> Summary<'a> {
         )
     }
 
+    /// A table with the statistics of the speedups in each command group.
     fn by_group(&self) -> Table {
         let mut groups: BTreeMap<&str, Vec<f64>> = BTreeMap::new();
         for line in &self.lines {
@@ -235,6 +252,7 @@ impl<'a> Summary<'a> {
                 groups.entry(line.group()).or_default().push(speedup);
             }
         }
+
         let header = [
             "",
             "count",
@@ -246,20 +264,24 @@ impl<'a> Summary<'a> {
             "95 % interval",
         ];
         let mut table = Table::new(&header);
+
         let mut add = |name: &str, values: &[f64]| {
-            let ahead = values.iter().filter(|&&it| it > 1.0).count();
+            let ahead = values.iter().filter(|&&speedup| speedup > 1.0).count();
             let mut cells = vec![name.to_owned(), values.len().to_string(), ahead.to_string()];
             let Stats { median, low, high } = Stats::of(values.iter().copied());
             cells.extend([low, median, high, geometric_mean(values)].map(number));
             cells.push(interval(values).unwrap_or_else(|| "-".to_owned()));
             table.row(cells);
         };
+
         if groups.len() > 1 {
             add("all scenarios", &self.speedups());
-            let means = Vec::from_iter(groups.values().map(|it| geometric_mean(it)));
+            let means = Vec::from_iter(groups.values().map(|speedups| geometric_mean(speedups)));
             add("all groups, each counted once", &means);
         }
-        groups.iter().for_each(|(name, values)| add(name, values));
+        for (name, values) in &groups {
+            add(name, values);
+        }
         table
     }
 
@@ -271,8 +293,9 @@ impl<'a> Summary<'a> {
         };
         let from = lowest.min(0.5).log2().floor().exp2();
         let to = highest.max(2.0).log2().ceil().exp2();
-        let powers = std::iter::successors(Some(from), |it| Some(2.0 * it));
+        let powers = std::iter::successors(Some(from), |power| Some(2.0 * power));
         let count = speedups.len() as f64;
+
         let axis = |title: &str, is_log, range, marked| Axis {
             title: title.to_owned(),
             is_log,
@@ -286,6 +309,7 @@ impl<'a> Summary<'a> {
             points,
             ranges: Vec::new(),
         };
+
         // Each scenario is a step of the same width.
         let step = |(rank, speedup): (u32, f64)| [rank, rank + 1].map(|x| (f64::from(x), speedup));
         Some(Chart {
@@ -302,7 +326,7 @@ impl<'a> Summary<'a> {
                 "speedup (log scale)",
                 true,
                 (from, to),
-                powers.take_while(|&it| it <= to).collect(),
+                powers.take_while(|&power| power <= to).collect(),
             ),
             series: vec![
                 series("equal CPU time", 15, vec![(0.0, 1.0), (count, 1.0)]),
@@ -347,7 +371,7 @@ impl<'a> Summary<'a> {
             let invalid = row
                 .invalid
                 .iter()
-                .map(|it| format!("{INVALID}: {}", brief(it)));
+                .map(|reason| format!("{INVALID}: {}", brief(reason)));
             cells.push(Vec::from_iter(invalid.chain(row.notes.clone())).join("; "));
             table.row(cells);
         }
@@ -370,6 +394,7 @@ impl<'a> Summary<'a> {
             charts: vec![chart],
             ..Block::default()
         });
+
         let compared = self.lines.iter().filter(|line| line.speedup().is_some());
         let worst = self.table(compared.take(WORST), CPU);
         let unlike = self.lines.iter().filter(|line| line.has_unlike_replies());
@@ -380,6 +405,7 @@ impl<'a> Summary<'a> {
                 omissions.row(vec![name.to_owned(), reason]);
             }
         }
+
         let open = [
             chart,
             block("speedup by command group", self.by_group()),
@@ -443,7 +469,11 @@ impl<'a> Summary<'a> {
         let [open, folded] = self.parts();
         page.blocks(&open, false);
         for Block { caption, table, .. } in folded {
-            page.folded(&caption, |page| table.iter().for_each(|it| page.table(it)));
+            page.folded(&caption, |page| {
+                if let Some(table) = &table {
+                    page.table(table);
+                }
+            });
         }
     }
 }
@@ -463,7 +493,7 @@ fn shown(value: Option<f64>) -> String {
 }
 
 fn geometric_mean(values: &[f64]) -> f64 {
-    (values.iter().map(|it| it.ln()).sum::<f64>() / values.len() as f64).exp()
+    (values.iter().map(|value| value.ln()).sum::<f64>() / values.len() as f64).exp()
 }
 
 /// The 95 % percentile bootstrap interval of the geometric mean, as a text.

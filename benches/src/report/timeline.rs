@@ -17,26 +17,33 @@ const LETTER: f64 = 6.6;
 pub(super) fn of_rows(rows: &[Row]) -> Vec<(String, Timeline)> {
     let all = || {
         rows.iter()
-            .flat_map(|row| row.timelines.iter().map(move |it| (row, it)))
+            .flat_map(|row| row.timelines.iter().map(move |timeline| (row, timeline)))
     };
     let shortest = |key: (&String, &String)| {
-        let same = all().filter(|(row, it)| (&row.system, &it.title) == key);
-        let (row, timeline) = same.min_by_key(|(_, it)| it.length())?;
+        let same = all().filter(|(row, timeline)| (&row.system, &timeline.title) == key);
+        let (row, timeline) = same.min_by_key(|(_, timeline)| timeline.length())?;
         let title = capital(&timeline.title);
         let title = format!("{title}: {}, {}", row.system, row.scenario.short_name());
         Some((title, timeline.clone()))
     };
-    let keys = distinct(all().map(|(row, it)| (&row.system, &it.title)));
+    let keys = distinct(all().map(|(row, timeline)| (&row.system, &timeline.title)));
     keys.into_iter().filter_map(shortest).collect()
 }
 
+/// Draws a lane for each operation. All distinct times are equally far apart, not to scale.
 pub(super) fn svg(title: &str, timeline: &Timeline) -> String {
     let spans = &timeline.spans;
-    let mut times = Vec::from_iter(spans.iter().flat_map(|it| [it.from, it.to]).chain([0.0]));
+    let mut times = Vec::from_iter(
+        spans
+            .iter()
+            .flat_map(|span| [span.from, span.to])
+            .chain([0.0]),
+    );
     times.sort_by(f64::total_cmp);
     times.dedup();
     let step = (chart::WIDE - LEFT - RIGHT) / (times.len() as f64 - 1.0).max(1.0);
-    let x = |time: f64| LEFT + step * times.partition_point(|&it| it < time) as f64;
+    let x = |time: f64| LEFT + step * times.partition_point(|&other| other < time) as f64;
+
     let bottom = 6.0 + LANE * spans.len() as f64;
     let (width, height) = (chart::WIDE, bottom + 40.0);
     let mut out = format!(
@@ -49,6 +56,7 @@ pub(super) fn svg(title: &str, timeline: &Timeline) -> String {
             escape(text)
         )
     };
+
     for &time in &times {
         let (class, label) = match time {
             0.0 => ("mark", "fault".to_owned()),
@@ -57,6 +65,7 @@ pub(super) fn svg(title: &str, timeline: &Timeline) -> String {
         out += &format!("<path class=\"{class}\" d=\"M{:.1} 0V{bottom}\"/>", x(time));
         out += &text("middle note", x(time), bottom + 14.0, &label);
     }
+
     for (index, span) in spans.iter().enumerate() {
         let y = LANE * (index + 1) as f64 - 6.0;
         let colour = usize::from(index + 1 == spans.len());
@@ -69,6 +78,7 @@ pub(super) fn svg(title: &str, timeline: &Timeline) -> String {
         out += &text("note", 0.0, y + 4.0, &span.lane);
         out += &text("", start, y - 9.0, &span.text);
     }
+
     let mut axis =
         "ms since the fault began, not to scale; no order explains the last reply".to_owned();
     if timeline.omitted > 0 {

@@ -25,13 +25,14 @@ pub(super) fn stats_table(all: &[TraceStats]) -> Table {
         head.extend(["writes, %", "deletes, %", "writes with a TTL, %", "seconds"]);
     }
     let mut table = Table::new(&head);
+
     let percent =
         |part: u64, whole: u64| format!("{:.1}", 100.0 * part as f64 / whole.max(1) as f64);
     for stats in all {
         let [requests, keys] = [stats.requests, stats.keys].map(|count| count as u64);
-        let (cold_reads, reads) = stats
-            .operations
-            .map_or((keys, requests), |it| (it.cold_reads, it.reads));
+        let (cold_reads, reads) = stats.operations.map_or((keys, requests), |operations| {
+            (operations.cold_reads, operations.reads)
+        });
         let bytes = stats.bytes.map(|bytes| bytes.to_string());
         let mut cells = vec![
             stats.trace.clone(),
@@ -42,13 +43,14 @@ pub(super) fn stats_table(all: &[TraceStats]) -> Table {
             percent(stats.hot_requests as u64, requests),
             bytes.unwrap_or("-".to_owned()),
         ];
-        if let Some(it) = stats.operations {
+
+        if let Some(operations) = stats.operations {
             cells.extend([
-                percent(it.writes, requests),
-                percent(it.deletes, requests),
-                percent(it.writes_with_ttl, it.writes),
+                percent(operations.writes, requests),
+                percent(operations.deletes, requests),
+                percent(operations.writes_with_ttl, operations.writes),
             ]);
-            cells.extend((it.seconds > 0).then(|| it.seconds.to_string()));
+            cells.extend((operations.seconds > 0).then(|| operations.seconds.to_string()));
         }
         cells.resize(head.len(), "-".to_owned());
         table.row(cells);
@@ -73,10 +75,12 @@ pub(super) fn over_traces(rows: &[Row], common: &Scenario) -> Option<Comparison>
         one.lower_is_better(&label, row.value_of(AGAINST_FIFO));
         merged.add_row(one);
     }
+
     // Sort by cache size: the first trace may lack the small sizes, which would then come last.
     let size = |row: &Row| row.scenario.number_of("cache");
     merged.rows.sort_by(|a, b| size(a).total_cmp(&size(b)));
     let mut all = comparisons(&merged.rows).pop()?;
+
     // The values are traces, not rounds: the error bar covers all of them.
     for score in all.lines.iter_mut().flat_map(|line| &mut line.scores) {
         let Stats { low, high, .. } = score.stats;
@@ -113,6 +117,7 @@ pub(super) fn distribution_table(all: &Comparison) -> Table {
             let mean = values.iter().sum::<f64>() / count as f64;
             let median = score.stats.median;
             let metrics = [mean, rank(0), rank(10), median, rank(90), rank(100)];
+
             let mut cells = vec![line.scenario.short_name(), score.system.clone()];
             cells.push(count.to_string());
             cells.extend(metrics.map(|value| optional(Some(value))));
@@ -139,6 +144,7 @@ pub(super) fn summary_table(rows: &[Row]) -> Option<Table> {
         MOST_STEPS,
         "worst at",
     ]);
+
     for policy in distinct(rows.iter().map(|row| &row.system)) {
         let own = || rows.iter().filter(|row| row.system == *policy);
         let all = |label: &'static str| own().filter_map(move |row| row.value_of(label));
@@ -147,16 +153,18 @@ pub(super) fn summary_table(rows: &[Row]) -> Option<Table> {
         let below = |row: &Row| row.value_of(BELOW_BELADY).unwrap_or(0.0);
         let worst = own().max_by(|one, other| below(one).total_cmp(&below(other)))?;
         let gained = mean(ABOVE_FIFO)?;
-        let way = gained + mean(BELOW_BELADY)?;
+        let gap = gained + mean(BELOW_BELADY)?;
+
         let metrics = [
             mean(BELOW_BELADY),
             Some(below(worst)),
-            (way > 0.0).then(|| 100.0 * gained / way),
+            (gap > 0.0).then(|| 100.0 * gained / gap),
             all(GAP).reduce(f64::min),
             mean(MEMORY),
             mean(CPU),
             all(MOST_STEPS).reduce(f64::max),
         ];
+
         let mut cells = vec![policy.clone()];
         cells.extend(metrics.map(optional));
         let worst_at = (below(worst) > 0.0).then(|| worst.scenario.short_name());

@@ -26,6 +26,7 @@ pub(super) fn join(servers: &[Server], bus_ports: &[u16]) -> Result<Arc<[usize]>
     let mut owners = Vec::with_capacity(slots);
     let clients = servers.iter().map(Server::client);
     let mut clients = clients.collect::<Result<Vec<_>>>()?;
+
     for (index, client) in clients.iter_mut().enumerate() {
         let first = owners.len().to_string();
         owners.resize(slots * (index + 1) / servers.len(), index);
@@ -34,10 +35,11 @@ pub(super) fn join(servers: &[Server], bus_ports: &[u16]) -> Result<Arc<[usize]>
         client.call(&["CLUSTER", "ADDSLOTSRANGE", &first, &last])?;
         // Gossip would take seconds to introduce the nodes to each other.
         for (other, bus_port) in servers.iter().zip(bus_ports).take(index) {
-            let [port, bus_port] = [other.addr.port(), *bus_port].map(|it| it.to_string());
+            let [port, bus_port] = [other.addr.port(), *bus_port].map(|port| port.to_string());
             client.call(&["CLUSTER", "MEET", "127.0.0.1", &port, &bus_port])?;
         }
     }
+
     for client in &mut clients {
         wait_until(JOIN_TIMEOUT, "the cluster is not ready", || {
             let info = client.call(&["CLUSTER", "INFO"])?.text();
@@ -64,7 +66,9 @@ impl SlotMap {
         for range in reply.elements() {
             let malformed = || format!("CLUSTER SLOTS has the entry {range}");
             let number = |value: &Value| {
-                let number = value.integer().and_then(|it| u16::try_from(it).ok());
+                let number = value
+                    .integer()
+                    .and_then(|number| u16::try_from(number).ok());
                 number.with_context(malformed)
             };
             let [first, last, primary, ..] = range.elements() else {
@@ -73,12 +77,14 @@ impl SlotMap {
             let [host, port, ..] = primary.elements() else {
                 bail!(malformed());
             };
+
             let primary = (host.text().replace('?', ""), number(port)?);
             add_new(&mut primaries, [primary.clone()]);
             let slots = owners.get_mut(usize::from(number(first)?)..=usize::from(number(last)?));
-            let owner = primaries.iter().position(|known| *known == primary);
+            let owner = primaries.iter().position(|other| *other == primary);
             slots.with_context(malformed)?.fill(owner);
         }
+
         let owners: Option<_> = owners.into_iter().collect();
         let owners = owners.context("some hash slots of the cluster have no primary")?;
         Ok(Self { primaries, owners })

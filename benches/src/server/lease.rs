@@ -33,6 +33,7 @@ impl Lease {
                 _ => bail!("the option '{}' cannot be sent to a remote server", pair[0]),
             }
         }
+
         let mut nodes = Vec::new();
         let mut ids = Vec::new();
         let mut keys = 0;
@@ -45,6 +46,7 @@ impl Lease {
                 "another system is the same server, and this benchmark needs both at once"
             );
             ids.push(id);
+
             // Some compatible servers do not count their keys in INFO.
             keys += client.keys_in_all_databases()?;
             // Workloads may change any directive. `*` leaves out the hidden ones.
@@ -60,6 +62,7 @@ impl Lease {
             keys == 0 || may_flush,
             "it is not empty (keys: {keys}); --flushall allows deleting all its keys"
         );
+
         in_use().extend_from_slice(&ids);
         let lease = Self { nodes, ids };
         for (node, _) in &lease.nodes {
@@ -69,7 +72,7 @@ impl Lease {
                 // An immutable directive may have the right value already.
                 if !directives(&mut client, name)?
                     .iter()
-                    .all(|it| it.1 == *value)
+                    .all(|(_, current)| current == value)
                 {
                     client.configure(name, value)?;
                 }
@@ -96,12 +99,14 @@ impl Drop for Lease {
     }
 }
 
+/// Deletes all keys of a node, and sets the directives that have changed back to `former`.
 fn restore(node: &Endpoint, former: &[(String, String)]) -> Result<()> {
     let mut client = Client::connect(node)?;
     let flushed = flush(&mut client);
     let now = directives(&mut client, "*")?;
+
     let mut refused = Vec::new();
-    for (name, value) in former.iter().filter(|it| !now.contains(it)) {
+    for (name, value) in former.iter().filter(|directive| !now.contains(directive)) {
         // The value may be a password, so the message has only the name.
         if client.ask(&["CONFIG", "SET", name, value])?.is_error() {
             refused.push(name.as_str());

@@ -28,6 +28,7 @@ pub(crate) fn installed() -> Vec<System> {
         below.sort();
         directories.extend(below);
     }
+
     let mut found = BTreeMap::new();
     for directory in directories {
         for program in PROGRAMS.iter().map(|program| directory.join(program)) {

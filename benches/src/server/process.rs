@@ -50,10 +50,12 @@ impl Server {
             system.shards == 0,
             "this benchmark cannot measure a cluster"
         );
+
         let timeout = match size_of_path(directory.path()) {
             0 => START_TIMEOUT,
             _ => LOAD_TIMEOUT,
         };
+
         let mut attempt = 1;
         loop {
             let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
@@ -63,6 +65,7 @@ impl Server {
             server.ready_after = begin.elapsed();
             match ready {
                 Ok(()) => return Ok(server),
+                // Another process may have taken the port since it was found free.
                 Err(_) if attempt < ATTEMPTS && server.log_tail().contains("in use") => {
                     attempt += 1
                 }
@@ -128,7 +131,9 @@ impl Server {
         let entries = fs::read_dir(self.child.dir().join(folder));
         for entry in entries.into_iter().flatten().flatten() {
             // The server may have removed the file meanwhile.
-            File::open(entry.path()).and_then(|it| it.sync_data()).ok();
+            File::open(entry.path())
+                .and_then(|file| file.sync_data())
+                .ok();
         }
     }
 

@@ -54,6 +54,7 @@ impl Pinning {
             ensure!(!is_asked, "pinning needs taskset, which is not installed");
             return Ok(self);
         }
+
         let online = std::thread::available_parallelism().map_or(1, usize::from);
         let shared = self.server.or(self.client).or(Some(0));
         Ok(match cores {

@@ -56,12 +56,14 @@ impl fmt::Debug for Remotes {
 }
 
 impl Remotes {
+    /// The systems that `--remote` names. A password that a URL lacks comes from the environment.
     pub(super) fn systems(&self) -> Result<Vec<System>> {
         let mut systems: Vec<System> = Vec::new();
         for text in &self.urls {
             let (name, mut remote) = Remote::parse(text)?;
-            let is_new = systems.iter().all(|known| known.name != name);
+            let is_new = systems.iter().all(|system| system.name != name);
             ensure!(is_new, "two remote servers have the name {name}");
+
             let variable = name.to_ascii_uppercase().replace(['-', '.'], "_");
             let password = std::env::var(format!("DOVETAIL_PASSWORD_{variable}"));
             remote.login.password = remote.login.password.or(password.ok());
@@ -70,6 +72,7 @@ impl Remotes {
                 remote.login.user.is_none() || remote.login.password.is_some(),
                 "{name} has a user but no password: write USER:PASSWORD@ or :PASSWORD@, or set DOVETAIL_PASSWORD_{variable}"
             );
+
             remote.may_flush = self.flushall;
             remote.files = self.files.clone();
             let mut system = System::new(name, Kind::Peer, []);
@@ -118,11 +121,12 @@ impl Remote {
     /// Parses `NAME=URL`. No error message repeats a part of the text, which may be a password.
     pub(super) fn parse(text: &str) -> Result<(&str, Self)> {
         let wrong = |what: &str| format!("--remote has no valid {what}; its form is {FORM}");
-        let named = text.split_once('=').filter(|it| is_plain_name(it.0));
+        let named = text.split_once('=').filter(|(name, _)| is_plain_name(name));
         let (name, url) = named.with_context(|| wrong("name"))?;
         let Some((scheme @ ("redis" | "rediss"), rest)) = url.split_once("://") else {
             bail!(wrong("scheme"));
         };
+
         let (credentials, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
         let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
         let decoded = |part: &str| {
@@ -130,6 +134,7 @@ impl Remote {
             let text = text.with_context(|| wrong("user or password"))?;
             anyhow::Ok((!text.is_empty()).then(|| text.into_owned()))
         };
+
         let (address, database) = rest.split_once('/').unwrap_or((rest, ""));
         let database = match database {
             "" => 0,
@@ -143,6 +148,7 @@ impl Remote {
         };
         let host = host.trim_start_matches('[').trim_end_matches(']');
         ensure!(ServerName::try_from(host).is_ok(), wrong("host"));
+
         let remote = Self {
             host: host.to_owned(),
             port,
@@ -166,6 +172,7 @@ impl Remote {
             tls: self.is_tls.then(|| self.files.config()).transpose()?,
             login: self.login.clone(),
         };
+
         let mut client = Client::connect(&endpoint)?;
         if client.info("cluster")?.field("cluster_enabled") == Some("1") {
             let map = SlotMap::parse(&client.call(&["CLUSTER", "SLOTS"])?)?;
@@ -218,6 +225,7 @@ impl fmt::Display for Remote {
 }
 
 impl TlsFiles {
+    /// The TLS configuration: the given CA or those of the system, and a client certificate if given.
     fn config(&self) -> Result<Arc<ClientConfig>> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(match &self.cacert {
@@ -228,6 +236,7 @@ impl TlsFiles {
             !roots.is_empty(),
             "no CA certificate was found; --cacert names a file"
         );
+
         let builder = ClientConfig::builder_with_provider(Arc::new(cryptography()))
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots);

@@ -155,6 +155,7 @@ impl Programs {
         let lab = lab.to_string_lossy();
         let kind = || Kind::Dovetail("epoll".to_owned());
         let dovetail = |command: &[&str]| System::new("dovetail", kind(), command.iter().copied());
+
         let mut systems = Vec::new();
         if plugins::needs_server() {
             // With added backends, this program also replaces `dovetail-server` for the built-in backends, because two
@@ -171,6 +172,7 @@ impl Programs {
         } else {
             systems.push(dovetail(&[&lab, "serve"]));
         }
+
         systems.extend(peers::installed());
         let given = self.peers.iter().map(|text| peers::parse(text));
         let given = given.collect::<Result<Vec<_>>>()?;
@@ -178,6 +180,7 @@ impl Programs {
             systems.retain(|system| system.name != peer.name);
             systems.push(peer);
         }
+
         let null = Kind::Null("epoll".to_owned());
         systems.push(System::new("null", null, [&lab, "null"]));
         Ok(systems)

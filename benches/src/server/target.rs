@@ -65,6 +65,7 @@ impl Target {
         })
     }
 
+    /// Starts the process of each node, with a copy of `rdb` if given, and joins them if they are shards.
     fn spawn(system: &System, testbed: &Testbed, rdb: Option<&str>) -> Result<Self> {
         let certificates = system.is_tls.then(Certificates::new).transpose()?;
         let (mut servers, mut addrs, mut bus_ports) = (Vec::new(), Vec::new(), Vec::new());
@@ -81,6 +82,7 @@ impl Target {
                 node.options.extend(cluster::node_options(port));
                 bus_ports.push(port);
             }
+
             let directory = testbed.scratch()?;
             if let Some(rdb) = rdb {
                 std::fs::copy(rdb, directory.path().join("dump.rdb")).context(rdb.to_owned())?;
@@ -91,6 +93,7 @@ impl Target {
             addrs.push(addr);
             servers.push(server);
         }
+
         let mut endpoint = Endpoint::from(addrs[0]);
         endpoint.nodes = addrs.into_iter().map(Into::into).collect();
         if let Some(certificates) = &certificates {
@@ -102,6 +105,7 @@ impl Target {
         if system.shards > 0 {
             endpoint.owners = cluster::join(&servers, &bus_ports)?;
         }
+
         Ok(Self {
             endpoint,
             servers,
@@ -140,9 +144,14 @@ impl Target {
         let mut read = || -> Result<Vec<Usage>> {
             match &mut client {
                 Some(client) => Ok(client.info_of_each("cpu")?.iter().map(usage_in).collect()),
-                None => self.servers.iter().map(|it| it.process.usage()).collect(),
+                None => self
+                    .servers
+                    .iter()
+                    .map(|server| server.process.usage())
+                    .collect(),
             }
         };
+
         let before = read()?;
         let result = work()?;
         let mut sum = Usage::default();
@@ -195,7 +204,7 @@ impl From<&Server> for Endpoint {
 fn usage_in(info: &Fields) -> Usage {
     let seconds = |name| {
         info.field(name)
-            .and_then(|it| it.parse().ok())
+            .and_then(|text| text.parse().ok())
             .unwrap_or(f64::NAN)
     };
     let (user, system) = (seconds("used_cpu_user"), seconds("used_cpu_sys"));

@@ -69,12 +69,14 @@ impl Testbed {
     /// Remembers the version of a system, and a checksum of its program if the process is known.
     pub(crate) fn note_version(&self, name: &str, version: &str, process: Option<Process>) {
         let mut versions = self.versions.borrow_mut();
-        if versions.iter().all(|known| known.name != name) {
-            let program = process.and_then(|it| fs::read(format!("/proc/{}/exe", it.0)).ok());
+        if versions.iter().all(|system| system.name != name) {
+            let program =
+                process.and_then(|process| fs::read(format!("/proc/{}/exe", process.0)).ok());
             versions.push(SystemVersion {
                 name: name.to_owned(),
                 version: version.to_owned(),
-                build: program.map_or_else(String::new, |it| format!("{:016x}", xxh3_64(&it))),
+                build: program
+                    .map_or_else(String::new, |bytes| format!("{:016x}", xxh3_64(&bytes))),
             });
         }
     }

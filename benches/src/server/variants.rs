@@ -85,27 +85,33 @@ fn combine_asking(
     ask: impl Fn(&System, &[String]) -> Result<Vec<String>>,
 ) -> Result<Vec<System>> {
     let mut varied = Vec::new();
-    for (param, texts) in params.iter().filter(|it| it.0 != SERVER) {
+    for (param, texts) in params.iter().filter(|(param, _)| param != SERVER) {
         let values = texts.iter().map(|text| Value::parse(param, text));
         varied.push((param.as_str(), values.collect::<Result<Vec<_>>>()?.concat()));
     }
-    let directives = varied.iter().flat_map(|it| &it.1);
+    let directives = varied.iter().flat_map(|(_, values)| values);
     let directives = distinct(directives.filter_map(Value::directive));
-    let prefixes = params.iter().filter(|it| it.0 == SERVER);
-    let prefixes: Vec<&String> = prefixes.flat_map(|it| &it.1).collect();
-    let takes_all = prefixes.is_empty() && systems.iter().all(|it| it.remote.is_none());
+
+    let prefixes = params.iter().filter(|(param, _)| param == SERVER);
+    let prefixes: Vec<&String> = prefixes.flat_map(|(_, values)| values).collect();
+    let takes_all = prefixes.is_empty() && systems.iter().all(|system| system.remote.is_none());
     let is_chosen = |system: &System| {
-        let is_named = prefixes.iter().any(|it| system.name.starts_with(*it));
+        let is_named = prefixes
+            .iter()
+            .any(|prefix| system.name.starts_with(*prefix));
         takes_all || is_named || system.remote.is_some()
     };
+
     let mut all = Vec::new();
     for mut system in systems {
-        let may_be_chosen =
-            is_chosen(&system) || prefixes.iter().any(|it| it.starts_with(&system.name));
-        let mut known = Vec::new();
+        let may_be_chosen = is_chosen(&system)
+            || prefixes
+                .iter()
+                .any(|prefix| prefix.starts_with(&system.name));
+        let mut supported = Vec::new();
         if system.kind == Kind::Peer && may_be_chosen && !directives.is_empty() {
             match ask(&system, &directives) {
-                Ok(answer) => known = answer,
+                Ok(answer) => supported = answer,
                 Err(error) => system.remarks.push(format!(
                     "{} could not be asked for its directives ({})",
                     system.name,
@@ -114,39 +120,42 @@ fn combine_asking(
                 )),
             }
         }
-        all.extend(variants_of(system, &varied, &known));
+        all.extend(variants_of(system, &varied, &supported));
     }
+
     for prefix in &prefixes {
-        let known: Vec<&str> = all.iter().map(|one| one.name.as_str()).collect();
+        let names: Vec<&str> = all.iter().map(|one| one.name.as_str()).collect();
         ensure!(
-            known.iter().any(|name| name.starts_with(*prefix)),
+            names.iter().any(|name| name.starts_with(*prefix)),
             "no server's name begins with '{prefix}'; there are {}",
-            known.join(", ")
+            names.join(", ")
         );
     }
     all.retain(is_chosen);
     Ok(all)
 }
 
-/// The variants of one system. If it is a peer, `known` lists the directives that it has.
-fn variants_of(system: System, varied: &[(&str, Vec<Value>)], known: &[String]) -> Vec<System> {
+/// The variants of one system. If it is a peer, `supported` lists the directives that it has.
+fn variants_of(system: System, varied: &[(&str, Vec<Value>)], supported: &[String]) -> Vec<System> {
     if varied.is_empty() {
-        let named = Value::new("epoll", Effect::Poller).applied_to(&system, known);
+        let named = Value::new("epoll", Effect::Poller).applied_to(&system, supported);
         return vec![named.unwrap_or(system)];
     }
+
     let name = system.name.clone();
     let mut variants = vec![system];
     for (param, values) in varied {
         for mut system in std::mem::take(&mut variants) {
             let before = variants.len();
             variants.extend(values.iter().filter_map(|value| {
-                let mut variant = value.applied_to(&system, known)?;
+                let mut variant = value.applied_to(&system, supported)?;
                 variant.settings.push(format!("{param}={}", value.name));
                 Some(variant)
             }));
             if variants.len() > before {
                 continue;
             }
+
             // No reader expects a peer to have Dovetail's pollers.
             if system.kind == Kind::Peer && *param != "poller" {
                 let remark =
@@ -209,6 +218,7 @@ impl Value {
             "shards" => return Self::of_shards(text),
             _ => return Self::of_directive(param, text),
         };
+
         if (param, text) == ("poller", "all") {
             let is_supported = |value: &Self| plugins::poller(&value.name).is_ok();
             return Ok(known.into_iter().filter(is_supported).collect());
@@ -271,7 +281,7 @@ impl Value {
     }
 
     /// The variant of `system` with this value; `None` if the system does not support it.
-    fn applied_to(&self, system: &System, known: &[String]) -> Option<System> {
+    fn applied_to(&self, system: &System, supported: &[String]) -> Option<System> {
         let mut variant = system.clone();
         match (&self.effect, &mut variant.kind) {
             (Effect::Poller, Kind::Dovetail(poller) | Kind::Null(poller)) => {
@@ -285,9 +295,9 @@ impl Value {
             (Effect::Shards(shards), Kind::Dovetail(_) | Kind::Peer) if system.remote.is_none() => {
                 variant.shards = *shards;
                 let remark = "the nodes of a local cluster share one core, unless cores=free";
-                variant
-                    .remarks
-                    .extend((*shards > 1).then(|| remark.to_owned()));
+                if *shards > 1 {
+                    variant.remarks.push(remark.to_owned());
+                }
             }
             // A local server begins without persistence, and a remote one must be told so.
             (Effect::All(options), _) if system.remote.is_some() => {
@@ -299,12 +309,13 @@ impl Value {
                 variant = system.with_options(options)
             }
             (Effect::Directive { name, value }, kind)
-                if matches!(kind, Kind::Dovetail(_)) || known.contains(name) =>
+                if matches!(kind, Kind::Dovetail(_)) || supported.contains(name) =>
             {
                 variant = system.with_options([&format!("--{name}"), value]);
             }
             _ => return None,
         }
+
         variant.name = format!("{}-{}", system.name, self.name);
         Some(variant)
     }

@@ -107,6 +107,7 @@ impl Builder {
         Ok(number)
     }
 
+    /// Counts a record of the key with this number, and appends it to the spool as a request.
     fn push(&mut self, number: u32, record: Record) -> Result<()> {
         let Record { op, size, .. } = record;
         let key = &mut self.keys[number as usize];
@@ -131,6 +132,7 @@ impl Builder {
         }
         key.largest = key.largest.max(key.size);
         key.requests = key.requests.saturating_add(1);
+
         // Merged logs are not quite in order, but the time of a cache never runs backwards.
         let since = record
             .time
@@ -141,6 +143,7 @@ impl Builder {
             record.time
         );
         counts.seconds = counts.seconds.max(u32::try_from(since)?);
+
         self.spool.push(&Request {
             key: number,
             op,
@@ -151,12 +154,14 @@ impl Builder {
         })
     }
 
+    /// Completes the statistics and the spool. Fails if the trace has no reads.
     pub(super) fn finish(self, name: &str) -> Result<Trace> {
         ensure!(self.operations.reads > 0, "has no requests that read");
         let mut counts: Vec<u32> = self.keys.iter().map(|key| key.requests).collect();
         counts.sort_unstable();
         let hot = counts.iter().rev().take(counts.len().div_ceil(10));
         let bytes = self.keys.iter().map(|key| u64::from(key.largest)).sum();
+
         let stats = TraceStats {
             trace: name.to_owned(),
             requests: usize::try_from(self.spool.len())?,
@@ -197,7 +202,8 @@ mod tests {
     #[test]
     fn next_read_is_found_across_chunks_and_not_across_writes() {
         let keys: Vec<u32> = (0..20_000).chain(0..20_000).collect();
-        let next = |trace: Trace| Vec::from_iter(trace.requests().iter().map(|it| it.next_read));
+        let next =
+            |trace: Trace| Vec::from_iter(trace.requests().iter().map(|request| request.next_read));
         let expected: Vec<u64> = (20_000..40_000).chain([NEVER; 20_000]).collect();
         assert_eq!(next(Trace::of_keys("t", &keys).unwrap()), expected);
         let lines = ["get", "set", "append", "get", "delete", "get"]

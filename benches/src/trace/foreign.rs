@@ -60,6 +60,7 @@ pub(super) fn oracle_general(reader: &mut dyn BufRead, all: &mut Builder) -> Res
             length == RECORD,
             "ends within record {index}: a record of oracleGeneral has {RECORD} bytes"
         );
+
         // The format has no header, so only an implausible value here reveals a file in another format. A negative
         // value and `i64::MAX` mean "never requested again".
         let next = field(&record, 16).cast_signed();
@@ -118,23 +119,25 @@ pub(super) fn csv(
     given: Option<Columns>,
     all: &mut Builder,
 ) -> Result<()> {
-    let mut known = None;
+    let mut format = None;
     let mut buffer = Vec::new();
     for number in 1_u64.. {
         buffer.clear();
         if all.is_full() || reader.read_until(b'\n', &mut buffer)? == 0 {
             break;
         }
+
         // Skip the UTF-8 byte order mark with which spreadsheets begin their files.
         let line = buffer.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&buffer);
         if line.trim_ascii().is_empty() {
             continue;
         }
-        let (lines, is_header) = match known {
+
+        let (lines, is_header) = match format {
             Some(lines) => (lines, false),
             None => Lines::of(line, given)?,
         };
-        known = Some(lines);
+        format = Some(lines);
         if !is_header {
             lines
                 .add(line, all)
@@ -154,6 +157,7 @@ fn first_line(cells: Vec<&[u8]>, given: Option<Columns>) -> Result<(Columns, boo
         let position = |name: &&str| cells.iter().position(|cell| is(cell, name));
         names.iter().find_map(position)
     };
+
     let key = find(KEY_NAMES);
     let size = find(SIZE_NAMES);
     let columns = match (given, key, cells.len()) {
@@ -171,12 +175,14 @@ fn first_line(cells: Vec<&[u8]>, given: Option<Columns>) -> Result<(Columns, boo
 
 /// The hash of the key in a line, and its size.
 fn request(line: &[u8], separator: u8, columns: Columns) -> Result<(u64, u32)> {
-    let cell = |at: usize| {
-        let cell = cells(line, separator).nth(at).filter(|it| !it.is_empty());
-        cell.with_context(|| format!("column {} is missing or empty", at + 1))
+    let cell = |column: usize| {
+        let cell = cells(line, separator)
+            .nth(column)
+            .filter(|cell| !cell.is_empty());
+        cell.with_context(|| format!("column {} is missing or empty", column + 1))
     };
-    let size = |at: usize| {
-        let text = String::from_utf8_lossy(cell(at)?);
+    let size = |column: usize| {
+        let text = String::from_utf8_lossy(cell(column)?);
         let size = text.parse::<u32>().ok();
         size.with_context(|| format!("'{text}' is not a size in bytes below 4 GiB"))
     };
@@ -212,7 +218,11 @@ mod tests {
     }
 
     fn keys_and_sizes(trace: &Trace) -> (Vec<u32>, Vec<u32>) {
-        trace.requests().iter().map(|it| (it.key, it.size)).unzip()
+        trace
+            .requests()
+            .iter()
+            .map(|request| (request.key, request.size))
+            .unzip()
     }
 
     #[test]

@@ -29,12 +29,14 @@ pub(super) fn parse(reader: &mut dyn Read, all: &mut Builder) -> Result<()> {
         header.starts_with(MAGIC),
         "is not a trace: it begins with '{magic}' instead of 'DVTRACE1'"
     );
+
     let [requests, keys, bytes] = [8, 16, 24].map(|at| field(&header, at));
-    let most = requests.max(keys);
+    let largest = requests.max(keys);
     ensure!(
-        most < u64::from(u32::MAX),
-        "has an impossible number of requests or keys in its header: {most}"
+        largest < u64::from(u32::MAX),
+        "has an impossible number of requests or keys in its header: {largest}"
     );
+
     let mut sizes = Vec::new();
     let mut record = [0; RECORD];
     let mut time = 0;
@@ -54,6 +56,7 @@ pub(super) fn parse(reader: &mut dyn Read, all: &mut Builder) -> Result<()> {
             "record {index} has an earlier time than the record before"
         );
     }
+
     ensure!(
         fill(reader, &mut [0])? == 0,
         "has more data than the {requests} records of its header"
@@ -75,6 +78,7 @@ fn checked(sizes: &mut Vec<u32>, record: u64, bytes: &[u8; RECORD]) -> Result<(u
         key <= next,
         "record {record} has the new key {key}, but the next new key must be {next}"
     );
+
     let size = u32::try_from(field(bytes, 8) & u64::from(u32::MAX))?;
     if key == next {
         sizes.push(size);

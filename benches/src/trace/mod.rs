@@ -146,11 +146,13 @@ impl Trace {
     pub(crate) fn has_ttls(&self) -> bool {
         self.stats
             .operations
-            .is_some_and(|it| it.writes_with_ttl > 0)
+            .is_some_and(|operations| operations.writes_with_ttl > 0)
     }
 
     pub(crate) fn has_times(&self) -> bool {
-        self.stats.operations.is_some_and(|it| it.seconds > 0)
+        self.stats
+            .operations
+            .is_some_and(|operations| operations.seconds > 0)
     }
 
     /// Calls `visit` with all requests in order, some thousands at a time.
@@ -165,8 +167,8 @@ impl Trace {
             keys.extend(
                 requests
                     .iter()
-                    .filter(|it| it.op == Op::Get)
-                    .map(|it| it.key),
+                    .filter(|request| request.op == Op::Get)
+                    .map(|request| request.key),
             );
             Ok(())
         })?;
@@ -259,14 +261,15 @@ impl TraceSelection {
         let mut known: Vec<&str> = files.iter().map(|(name, _)| name.as_str()).collect();
         add_new(&mut known, BUILT_IN.iter().map(|(name, _)| *name));
         add_new(&mut known, SHAPES.map(|(name, _)| name));
+
         let load = |name: &str| {
-            if let Some((_, path)) = files.iter().find(|(known, _)| known == name) {
+            if let Some((_, path)) = files.iter().find(|(other, _)| other == name) {
                 self.read(name, path)
-            } else if let Some((_, bytes)) = BUILT_IN.iter().find(|(known, _)| *known == name) {
+            } else if let Some((_, bytes)) = BUILT_IN.iter().find(|(other, _)| *other == name) {
                 let mut all = Builder::new(self.limit)?;
                 format::parse(&mut BufReader::new(Frames::new(*bytes)), &mut all)?;
                 all.finish(name)
-            } else if let Some(shape) = SHAPES.iter().find(|(known, _)| *known == name) {
+            } else if let Some(shape) = SHAPES.iter().find(|(other, _)| *other == name) {
                 self.synthetic.make(*shape)
             } else if Path::new(name).is_dir() {
                 bail!("{name} is a folder: for all its traces, write traces={name} ")
@@ -277,6 +280,7 @@ impl TraceSelection {
                 bail!("no trace is called '{name}'; there are {known}, and files by their path")
             }
         };
+
         match (self.names.len(), files.len()) {
             (0, 0) => known.iter().map(|name| load(name)).collect(),
             (0, _) => files.iter().map(|(name, _)| load(name)).collect(),
@@ -406,7 +410,11 @@ not read
         fs::write(&path, packed).unwrap();
         let [part, whole] = [2, 3].map(|limit| Trace::named(path.to_str().unwrap(), limit));
         fs::remove_dir_all(&folder).unwrap();
-        assert!(part.is_ok_and(|it| it.has_ttls() && it.has_times() && it.footprint() == 10));
+        assert!(
+            part.is_ok_and(|trace| trace.has_ttls()
+                && trace.has_times()
+                && trace.footprint() == 10)
+        );
         assert!(format!("{:#}", whole.unwrap_err()).contains("line 3"));
     }
 

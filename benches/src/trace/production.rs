@@ -76,11 +76,13 @@ impl Layout {
             record.ttl = number(ttl)?;
             return Ok((record, 1));
         };
-        let cell = |at: usize| {
-            let cell = line.split(is_comma).nth(at);
-            cell.with_context(|| format!("column {} is missing", at + 1))
+
+        let cell = |column: usize| {
+            let cell = line.split(is_comma).nth(column);
+            cell.with_context(|| format!("column {} is missing", column + 1))
         };
-        let or_zero = |at: Option<usize>| at.map_or(Ok(&b"0"[..]), cell);
+        let or_zero = |column: Option<usize>| column.map_or(Ok(&b"0"[..]), cell);
+
         let mut record = record(
             cell(key)?,
             cell(op)?,
@@ -143,11 +145,15 @@ mod tests {
 
     fn read(text: &str) -> Vec<(u32, Op, u32, u32, u32)> {
         let requests = Trace::of_csv(text).requests();
-        Vec::from_iter(
-            requests
-                .iter()
-                .map(|it| (it.key, it.op, it.size, it.time, it.ttl)),
-        )
+        Vec::from_iter(requests.iter().map(|request| {
+            (
+                request.key,
+                request.op,
+                request.size,
+                request.time,
+                request.ttl,
+            )
+        }))
     }
 
     #[test]

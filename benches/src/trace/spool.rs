@@ -91,6 +91,8 @@ impl Writer {
             file,
             len: self.len,
         };
+
+        // Going backwards, the next read of a key is the last one seen.
         let mut next_reads = vec![NEVER; keys];
         let mut bytes = Vec::new();
         for chunk in (0..spool.len.div_ceil(CHUNK)).rev() {
@@ -107,6 +109,7 @@ impl Writer {
                 }
                 record.copy_from_slice(encode(&request).as_flattened());
             }
+
             spool
                 .file
                 .write_all_at(&bytes, positions.start * RECORD as u64)

@@ -38,6 +38,7 @@ impl<R: BufRead> Frames<R> {
 }
 
 impl<R: BufRead> Read for Frames<R> {
+    /// Decodes until some bytes are ready. Checks the checksum at the end of each frame.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             if !self.is_in_frame {

@@ -14,7 +14,8 @@ pub(super) fn check(tree: &Tree, findings: &mut Vec<Finding>) {
     let rows = table.text.lines().enumerate();
     for (index, constant) in rows.filter_map(|(index, line)| Some((index, event_of(line)?))) {
         let mention = format!("log_event::{constant}");
-        let goes_on = |rest: &str| rest.starts_with(|it: char| it == '_' || it.is_alphanumeric());
+        let goes_on =
+            |rest: &str| rest.starts_with(|next: char| next == '_' || next.is_alphanumeric());
         let is_used = |text: &str| text.split(&mention).skip(1).any(|rest| !goes_on(rest));
         if !tree.rust().any(|file| is_used(&file.text)) {
             let what = format!("no line of the log has the event {constant}");

@@ -110,10 +110,13 @@ fn check(tree: &Tree) -> Vec<Finding> {
     findings
 }
 
+/// Adds the text files in `root/below` and its subfolders to `files`, except for build output and
+/// most hidden folders.
 fn read_folder(root: &Path, below: &str, files: &mut Vec<SourceFile>) -> Result<()> {
     let folder = root.join(below);
     let entries = fs::read_dir(&folder);
     let entries = entries.with_context(|| format!("cannot read {}", folder.display()))?;
+
     for entry in entries {
         let entry = entry?;
         let Ok(name) = entry.file_name().into_string() else {

@@ -27,6 +27,7 @@ const PLACES: &[&str] = &[
 /// The places that may lift the lint against unsafe code. The second one does it for `backends/src/sys`.
 const UNSAFE: &[&str] = &["engine/memory/", "backends/src/lib.rs"];
 
+/// Adds a finding for each rule that the file, or one of its lines, breaks.
 pub(super) fn check(file: &SourceFile, findings: &mut Vec<Finding>) {
     let mut report =
         |line, rule, what: String| findings.push(Finding::new(&file.path, line, rule, what));
@@ -34,6 +35,7 @@ pub(super) fn check(file: &SourceFile, findings: &mut Vec<Finding>) {
     let is_code = has_extension(&file.path, CODE);
     let may_be_unsafe = UNSAFE.iter().any(|place| file.path.starts_with(place));
     let lines: Vec<&str> = file.text.lines().collect();
+
     if is_rust && lines.len() > LINES_MAX {
         let what = format!(
             "{} lines, at most {LINES_MAX} are allowed: split it",
@@ -41,12 +43,14 @@ pub(super) fn check(file: &SourceFile, findings: &mut Vec<Finding>) {
         );
         report(0, "length", what);
     }
+
     // Attributes come after the module comment, so they need no exception.
     let sentence = lines.first().and_then(|line| line.strip_prefix("//! "));
     if is_rust && sentence.is_none_or(|sentence| sentence.trim().is_empty()) {
         let what = "the first line is not `//! One sentence.`";
         report(1, "first-line", what.to_owned());
     }
+
     for (number, line) in (1..).zip(lines) {
         if is_rust && ignores_test(line) {
             let what = "an ignored test says what it needs: `#[ignore = \"needs ...\"]`";
@@ -56,7 +60,12 @@ pub(super) fn check(file: &SourceFile, findings: &mut Vec<Finding>) {
             let what = "unsafe code belongs into engine/memory or backends/src/sys";
             report(number, "unsafe", what.to_owned());
         }
-        if is_code && let Some(code) = line.chars().find(|it| !it.is_ascii()).map(u32::from) {
+        if is_code
+            && let Some(code) = line
+                .chars()
+                .find(|letter| !letter.is_ascii())
+                .map(u32::from)
+        {
             report(number, "ascii", format!("U+{code:04X} in a source"));
         }
         let mut words = line.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
@@ -96,7 +105,10 @@ mod tests {
     fn findings(path: &str, text: &str) -> Vec<(usize, &'static str)> {
         let mut findings = Vec::new();
         super::check(&tree(&[(path, text)]).files[0], &mut findings);
-        findings.iter().map(|it| (it.line, it.rule)).collect()
+        findings
+            .iter()
+            .map(|finding| (finding.line, finding.rule))
+            .collect()
     }
 
     #[test]

@@ -80,29 +80,40 @@ impl CacheLoad<'_> {
         key % 100 * self.ttl_percent % 100 < self.ttl_percent
     }
 
+    /// Sends a GET for each key at the given rate, in pipelines. Each pipeline begins with the SETs
+    /// of the keys that the previous one has missed.
     pub(super) fn send_all(&self, client: &mut Client) -> Result<Answered> {
         let mut answered = Answered::default();
-        let mut at = 0;
+        let mut next = 0;
         let mut missed = Vec::new();
         let mut requests = Vec::new();
         let begin = Instant::now();
-        while at < self.keys.len() || !missed.is_empty() {
+
+        while next < self.keys.len() || !missed.is_empty() {
             requests.clear();
             let sets = std::mem::take(&mut missed);
-            let from = at;
+            let from = next;
             for &key in &sets {
                 let set = ["SET", &key_name(key), self.values.of(key), "EX", TTL];
-                write_request(&set[..if self.has_ttl(key) { 5 } else { 3 }], &mut requests);
+                let args = if self.has_ttl(key) {
+                    &set[..]
+                } else {
+                    &set[..3]
+                };
+                write_request(args, &mut requests);
             }
-            while at < self.keys.len()
-                && at - from < self.depth
-                && !self.keys[from..at].contains(&self.keys[at])
+            // A repeated key ends the pipeline: its second GET would miss before the SET is sent.
+            while next < self.keys.len()
+                && next - from < self.depth
+                && !self.keys[from..next].contains(&self.keys[next])
             {
-                write_request(&["GET", &key_name(self.keys[at])], &mut requests);
-                at += 1;
+                write_request(&["GET", &key_name(self.keys[next])], &mut requests);
+                next += 1;
             }
+
             await_time(begin + Duration::from_secs_f64(from as f64 / self.rate));
             client.send_requests(&requests)?;
+
             for key in sets {
                 match client.answer()? {
                     Value::Error(error) if error.starts_with(b"OOM") => answered.refused += 1,
@@ -110,7 +121,7 @@ impl CacheLoad<'_> {
                     _ => answered.stored[usize::from(self.has_ttl(key))] += 1,
                 }
             }
-            for &key in &self.keys[from..at] {
+            for &key in &self.keys[from..next] {
                 match client.answer()? {
                     Value::Error(error) => answered.fail(&error),
                     Value::NullBulk => missed.push(key),
@@ -118,6 +129,7 @@ impl CacheLoad<'_> {
                 }
             }
         }
+
         answered.rate = self.keys.len() as f64 / begin.elapsed().as_secs_f64();
         Ok(answered)
     }

@@ -109,6 +109,8 @@ const EMPTY: &str = "empty";
 const GROWTH: &str = "growth";
 const SPEED: &str = "speed";
 
+/// Measures in three passes: the memory that each trace needs without a limit, the highest rate of
+/// each server, and then the hit ratio of each policy, with one `maxmemory` and rate for all.
 fn round(round: &mut Round) -> Result<()> {
     let traces = load_reads(round)?;
     let live = values_of(&round.params, "live");
@@ -118,6 +120,7 @@ fn round(round: &mut Round) -> Result<()> {
     let running = live.iter().map(|text| running_server(text));
     round.systems.extend(running);
     let policies = policies(values_of(&round.params, "policy"));
+
     round.measure_each(|trial, row| {
         with_cache(trial, |client, _| {
             fill(trial, client, trace_of(trial, &traces)?, row)
@@ -127,6 +130,7 @@ fn round(round: &mut Round) -> Result<()> {
     if sizes.is_empty() {
         return Ok(());
     }
+
     round.measure_each(|trial, row| {
         let trace = trace_of(trial, &traces)?;
         let maxmemory = maxmemory(trial, &sizes)?;
@@ -135,7 +139,9 @@ fn round(round: &mut Round) -> Result<()> {
         }
         // The server's highest rate of GETs is measured under the first policy that it accepts.
         with_cache(trial, |client, _| {
-            let mut limited = policies.iter().map(|it| limit(client, maxmemory, it));
+            let mut limited = policies
+                .iter()
+                .map(|policy| limit(client, maxmemory, policy));
             if limited.any(|result| result.is_ok()) {
                 let mut keys = trace.read_keys()?;
                 keys.truncate(TRIAL_REQUESTS);
@@ -146,20 +152,23 @@ fn round(round: &mut Round) -> Result<()> {
         })
     })?;
     let speeds = std::mem::take(&mut round.results.rows);
+
     round.set_values("policy", policies);
     round.split_systems_by("policy");
     round.measure_each(|trial, row| {
         let slowest = values_beside(row, &speeds, SPEED, |_| true).reduce(f64::min);
-        let rate = number(trial.scenario.text_of("rate")).or(slowest.map(|it| RATE_SHARE * it));
+        let rate = number(trial.scenario.text_of("rate")).or(slowest.map(|rate| RATE_SHARE * rate));
         let rate = rate.context("no server has any of the policies")?;
         let trace = trace_of(trial, &traces)?;
         let maxmemory = maxmemory(trial, &sizes)?;
+
         with_cache(trial, |client, process| {
             limit(client, maxmemory, &trial.system.variant)?;
             measure(trial, client, process, trace, rate, row)
         })?;
         row.detail("maxmemory", maxmemory);
-        let name = |it: &Row| format!("{} {}", it.system, trial.system.variant);
+
+        let name = |other: &Row| format!("{} {}", other.system, trial.system.variant);
         let is_same = |other: &Row| name(other) == trial.system.name;
         let growth = values_beside(row, &sizes, GROWTH, is_same).next();
         let empty = values_beside(row, &sizes, EMPTY, is_same).next();
@@ -170,6 +179,7 @@ fn round(round: &mut Round) -> Result<()> {
         row.detail("B/key", growth.map(|bytes| bytes / trace.distinct() as f64));
         Ok(())
     })?;
+
     round.derive_detail("points above best peer", |row, all| {
         let is_same_policy_peer = |peer: &Row| {
             peer.kind == Kind::Peer
@@ -188,6 +198,7 @@ fn load_reads(round: &mut Round) -> Result<Vec<Trace>> {
     let gets = round.scenarios()[0].u32_of("gets");
     let has_one_size = !values_of(&round.params, "bytes").is_empty();
     let mut traces = eviction::load_traces(round, Some(gets))?;
+
     for trace in &mut traces {
         if trace.stats.operations.is_some() {
             let remark = format!(
@@ -204,7 +215,8 @@ fn load_reads(round: &mut Round) -> Result<Vec<Trace>> {
             Trace::of_keys(trace.name(), &keys)?
         };
     }
-    round.results.traces = traces.iter().map(|it| it.stats.clone()).collect();
+
+    round.results.traces = traces.iter().map(|trace| trace.stats.clone()).collect();
     Ok(traces)
 }
 
@@ -249,6 +261,7 @@ fn with_cache(
         let mut server = trial.start_server(&[])?;
         return server.watched(|server| work(&mut server.client()?, Some(server.process)));
     };
+
     let found = addr.to_socket_addrs().into_iter().flatten().next();
     let addr = found.with_context(|| format!("'{addr}' is not the HOST:PORT of a server"))?;
     let mut client = Client::connect(addr).with_context(|| format!("connecting to {addr}"))?;
@@ -257,12 +270,16 @@ fn with_cache(
         keys == 0 || trial.scenario.text_of("flush") == "yes",
         "it has {keys} keys, which would be deleted; flush=yes allows this"
     );
-    let id = client.info("server")?.integer("process_id").ok();
-    let id = id.filter(|_| addr.ip().is_loopback());
-    let process = id.map(u32::try_from).transpose()?.map(Process);
+
+    // A process ID means something only on this machine.
+    let process = match client.info("server")?.integer("process_id") {
+        Ok(id) if addr.ip().is_loopback() => Some(Process(u32::try_from(id)?)),
+        _ => None,
+    };
     let name = &trial.system.name;
     let version = client.product_version();
     trial.testbed.note_version(name, &version, process);
+
     let mut settings = Vec::new();
     for name in ["maxmemory", "maxmemory-policy"] {
         match client.call(&["CONFIG", "GET", name])?.elements() {
@@ -270,6 +287,7 @@ fn with_cache(
             other => bail!("CONFIG GET {name}: {other:?}"),
         }
     }
+
     client.call(&["FLUSHALL"])?;
     let result = work(&mut client, process);
     let restored = client.call(&["FLUSHALL"]).and_then(|_| {
@@ -377,6 +395,7 @@ fn simulate(trial: Trial<'_>, trace: &Trace, share: Option<f64>, row: &mut Row) 
     Ok(())
 }
 
+/// Sends the reads of the trace at `rate`, and adds the hit ratio and the costs to the row.
 fn measure(
     trial: Trial<'_>,
     client: &mut Client,
@@ -387,12 +406,14 @@ fn measure(
 ) -> Result<()> {
     let evicted = |client: &mut Client| client.info("stats")?.integer("evicted_keys");
     let usage = || process.map(Process::usage).transpose();
+
     let evicted_before = evicted(client)?;
     let gets = trace.read_keys()?;
     let before = usage()?;
     let answered = cache_load(trial, trace, &gets, rate)?.send_all(client)?;
     let requests = gets.len() as f64;
     let both = usage()?.zip(before);
+
     row.higher_is_better(HIT_RATIO, 100.0 * answered.hits as f64 / requests);
     row.lower_is_better(
         "server CPU time per GET, including SETs on a miss, us",
@@ -407,16 +428,17 @@ fn measure(
     Ok(())
 }
 
-/// Adds what has become of the writes: refused, evicted, or still there.
+/// Adds how many writes were refused, how many keys were evicted, and how many remain.
 fn put_writes(client: &mut Client, answered: &Answered, row: &mut Row) -> Result<()> {
     let info = client.info("keyspace")?;
     let count = |name: &str| {
         let mut counts = info.field("db0").unwrap_or_default().split(',');
         counts
-            .find_map(|it| it.strip_prefix(name))
+            .find_map(|field| field.strip_prefix(name))
             .map_or(Ok(0), str::parse::<u64>)
     };
     let (keys, expiring) = (count("keys=")?, count("expires=")?);
+
     let [without_ttl, with_ttl] = answered.stored;
     let sets = without_ttl + with_ttl + answered.refused;
     row.detail(REFUSED, 100.0 * answered.refused as f64 / sets as f64);

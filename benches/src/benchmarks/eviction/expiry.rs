@@ -28,8 +28,11 @@ impl ExpiryHeap {
 
     fn position_of(&self, key: u32) -> Option<usize> {
         // Most traces have no TTLs, and should not pay a cache miss for them.
-        let position = (!self.heap.is_empty()).then(|| self.positions[key as usize]);
-        position.filter(|&it| it != ABSENT).map(|it| it as usize)
+        if self.heap.is_empty() {
+            return None;
+        }
+        let position = self.positions[key as usize];
+        (position != ABSENT).then_some(position as usize)
     }
 
     pub(super) fn time_of(&self, key: u32) -> Option<u32> {
@@ -51,25 +54,26 @@ impl ExpiryHeap {
         }
     }
 
-    /// Moves the item at `at` up or down to its place.
-    fn settle(&mut self, mut at: usize) {
-        let item = self.heap[at];
+    /// Sifts the item at `index` up or down to its place.
+    fn settle(&mut self, mut index: usize) {
+        let item = self.heap[index];
         loop {
-            let parent = at
+            let parent = index
                 .checked_sub(1)
-                .map(|it| it / 2)
-                .filter(|&it| self.heap[it] > item);
-            let children = 2 * at + 1..self.heap.len().min(2 * at + 3);
+                .map(|parent| parent / 2)
+                .filter(|&parent| self.heap[parent] > item);
+            let children = 2 * index + 1..self.heap.len().min(2 * index + 3);
             let child = children
-                .min_by_key(|&it| self.heap[it])
-                .filter(|&it| self.heap[it] < item);
-            let next = parent.or(child).unwrap_or(at);
-            self.heap.swap(at, next);
-            self.positions[self.heap[at].1 as usize] = u32::try_from(at).unwrap_or(ABSENT);
-            if next == at {
+                .min_by_key(|&child| self.heap[child])
+                .filter(|&child| self.heap[child] < item);
+            let next = parent.or(child).unwrap_or(index);
+
+            self.heap.swap(index, next);
+            self.positions[self.heap[index].1 as usize] = u32::try_from(index).unwrap_or(ABSENT);
+            if next == index {
                 return;
             }
-            at = next;
+            index = next;
         }
     }
 }
@@ -88,7 +92,7 @@ mod tests {
             times[key as usize] = (step % 3 > 0).then_some(mixed % 997);
             heap.set(key, times[key as usize]);
             assert_eq!(
-                heap.all().first().map(|it| it.0),
+                heap.all().first().map(|item| item.0),
                 times.into_iter().flatten().min()
             );
             assert!((0..50).all(|key| heap.time_of(key) == times[key as usize]));

@@ -37,32 +37,35 @@ fn disagreements(name: &str, is_sized: bool) -> anyhow::Result<Vec<String>> {
         let sizes = (0..u32::try_from(trace.distinct())?).map(|key| key * 7919 % 1000 + 1);
         trace = Trace::of(&trace.read_keys()?, &Vec::from_iter(sizes));
     }
+
     let prefix = format!("{name} {} ", if is_sized { "sized" } else { "unit" });
     let lines = RECORDED
         .lines()
         .filter_map(|line| line.strip_prefix(&prefix));
     let lines: Vec<Vec<&str>> = lines.map(|line| line.split(' ').collect()).collect();
     assert_eq!(lines.len(), 2 * POLICIES.len());
+
     let mut wrong = Vec::new();
-    for (words, (theirs, ours, allowed)) in lines.iter().zip(POLICIES.iter().cycle()) {
-        assert_eq!(words[1], *theirs);
+    for (columns, (theirs, ours, allowed)) in lines.iter().zip(POLICIES.iter().cycle()) {
+        assert_eq!(columns[1], *theirs);
         let policy = match *ours {
             // In libCacheSim, Belady's algorithm must store each object.
             "belady" => Policy::Reference(BELADY.without_bypass()),
             _ => Policy::named(ours)?,
         };
-        let outcome = policy.replay(&trace, words[0].parse()?, &Settings::DEFAULT, 1)?;
-        let more = outcome.hits as f64 - words[2].parse::<f64>()?;
-        let points = 100.0 * more / outcome.reads as f64;
-        let off = if *ours == "wtinylfu" {
+        let outcome = policy.replay(&trace, columns[0].parse()?, &Settings::DEFAULT, 1)?;
+
+        let extra_hits = outcome.hits as f64 - columns[2].parse::<f64>()?;
+        let points = 100.0 * extra_hits / outcome.reads as f64;
+        let deviation = if *ours == "wtinylfu" {
             -points
         } else {
             points.abs()
         };
-        if off > allowed[usize::from(is_sized)] {
+        if deviation > allowed[usize::from(is_sized)] {
             wrong.push(format!(
-                "{ours} at size {}: {more:+} hits, {points:+.2} points",
-                words[0]
+                "{ours} at size {}: {extra_hits:+} hits, {points:+.2} points",
+                columns[0]
             ));
         }
     }

@@ -163,10 +163,11 @@ pub(super) fn load_traces(round: &mut Round, limit: Option<u32>) -> Result<Vec<T
             seed: round.seed,
         },
     };
+
     let traces = selection.load()?;
     round.set_values(
         "trace",
-        traces.iter().map(|it| it.name().to_owned()).collect(),
+        traces.iter().map(|trace| trace.name().to_owned()).collect(),
     );
     Ok(traces)
 }
@@ -183,38 +184,43 @@ fn millionths(scenario: &Scenario) -> u32 {
     rounded_down((scenario.number_of("cache") * 1e4).round())
 }
 
+/// Replays each trace through each policy, and relates the results to FIFO and to Belady's optimum.
 fn round(round: &mut Round) -> Result<()> {
     let traces = load_traces(round, None)?;
-    round.results.traces = traces.iter().map(|it| it.stats.clone()).collect();
+    round.results.traces = traces.iter().map(|trace| trace.stats.clone()).collect();
     let sizes: Vec<u32> = round.scenarios().iter().map(millionths).collect();
     for trace in &traces {
         let too_small = sizes.iter().filter(|&&size| trace.capacity(size).is_none());
         let remark = too_small.max().map(|&size| trace.why_too_small(size));
         round.results.remarks.extend(remark);
     }
+
     if values_of(&round.params, "policy").is_empty() {
         round.set_values("policy", owned(&policies_for_all_keys()));
     }
     let given = values_of(&round.params, "policy").iter();
     let policies = distinct(given.map(String::as_str).chain(["fifo", "belady"]));
     round.systems = policies.into_iter().map(system_of).collect();
+
     round.measure_each(|trial, row| measure(trial, trace_of(trial, &traces)?, row))?;
-    let of = |row: &Row, all: &[Row], policy: &str, label: &str| {
+
+    let value_of_policy = |row: &Row, all: &[Row], policy: &str, label: &str| {
         values_beside(row, all, label, |other| other.system == policy).next()
     };
     round.derive_detail(ABOVE_FIFO, |row, all| {
-        Some(row.value_of(HIT_RATIO)? - of(row, all, "fifo", HIT_RATIO)?)
+        Some(row.value_of(HIT_RATIO)? - value_of_policy(row, all, "fifo", HIT_RATIO)?)
     });
     round.derive_detail(BELOW_BELADY, |row, all| {
-        Some(of(row, all, "belady", HIT_RATIO)? - row.value_of(HIT_RATIO)?)
+        Some(value_of_policy(row, all, "belady", HIT_RATIO)? - row.value_of(HIT_RATIO)?)
     });
     round.derive_detail(GAP, |row, all| {
-        Some(100.0 * row.value_of(ABOVE_FIFO)? / of(row, all, "belady", ABOVE_FIFO)?)
+        Some(100.0 * row.value_of(ABOVE_FIFO)? / value_of_policy(row, all, "belady", ABOVE_FIFO)?)
     });
     // Add each policy's CPU time above that of the policy `random`, which keeps no metadata.
     round.derive_detail("ns over random", |row, all| {
-        Some(row.value_of(CPU)? - of(row, all, "random", CPU)?)
+        Some(row.value_of(CPU)? - value_of_policy(row, all, "random", CPU)?)
     });
+
     for row in &mut round.results.rows {
         let both = row.value_of(MISS_RATIO).zip(row.value_of(ABOVE_FIFO));
         row.lower_is_better(
@@ -229,12 +235,14 @@ fn round(round: &mut Round) -> Result<()> {
     Ok(())
 }
 
+/// Replays the trace through the trial's policy. The row stays empty if the cache is too small.
 fn measure(trial: Trial<'_>, trace: &Trace, row: &mut Row) -> Result<()> {
     let scenario = trial.scenario;
     let policy = Policy::named(&trial.system.name)?;
     let Some(capacity) = trace.capacity(millionths(scenario)) else {
         return Ok(());
     };
+
     let settings = Settings {
         rate: scenario.u32_of("rate"),
         samples: scenario.u32_of("samples"),
@@ -242,6 +250,7 @@ fn measure(trial: Trial<'_>, trace: &Trace, row: &mut Row) -> Result<()> {
         decay_minutes: scenario.u32_of("lfu-decay-time"),
     };
     let outcome = policy.replay(trace, capacity, &settings, trial.seed)?;
+
     let percent = |part: u64, whole: u64| 100.0 * part as f64 / whole as f64;
     row.lower_is_better(
         MISS_RATIO,
@@ -268,6 +277,7 @@ fn measure(trial: Trial<'_>, trace: &Trace, row: &mut Row) -> Result<()> {
         "fills of unknown TTL, %",
         (unknown > 0).then(|| percent(unknown, outcome.fills)),
     );
+
     if trial.system.name == "belady" && (trace.has_sizes() || trace.has_ttls()) {
         row.note("no bound: objects have sizes or TTLs");
     }
@@ -280,6 +290,7 @@ fn measure(trial: Trial<'_>, trace: &Trace, row: &mut Row) -> Result<()> {
                 "keys that are read before their first write get no TTL, and cannot be evicted",
             );
         }
+
         let has_marks = entry.marks();
         let per_key = |bytes: u64| {
             bytes as f64 / outcome.cached_keys as f64 + if has_marks { 2.0 } else { 0.0 }

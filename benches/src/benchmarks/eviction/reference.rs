@@ -197,7 +197,7 @@ mod tests {
     #[test]
     fn fifo_ignores_hits() {
         let trace = trace(&[0, 1, 0, 2, 0, 1]);
-        let hits = REFERENCES.map(|(_, it)| replay(it, &trace, 2).hits);
+        let hits = REFERENCES.map(|(_, reference)| replay(reference, &trace, 2).hits);
         assert_eq!(hits, [1, 2, 3]);
     }
 

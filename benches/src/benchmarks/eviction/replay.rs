@@ -96,6 +96,7 @@ impl Policy {
     ) -> Result<Outcome> {
         let keys = trace.distinct();
         let cache = |scope, touch| Cache::new(keys, scope, touch, settings, seed);
+
         match self {
             Self::Served(entry, scope) => {
                 let mut policy = Served::open(entry, settings, seed)?;
@@ -164,6 +165,7 @@ impl Chooser for Nobody {
     }
 }
 
+/// Serves all requests of the trace from `cache`. Only the serving counts as CPU time.
 fn run(
     chooser: &mut impl Chooser,
     cache: Cache,
@@ -171,23 +173,22 @@ fn run(
     capacity: u64,
     settings: &Settings,
 ) -> Result<Outcome> {
+    let tracked_keys = if trace.has_ttls() {
+        trace.distinct()
+    } else {
+        0
+    };
     let mut run = Run {
         cache,
         capacity,
         rate: settings.rate.max(1).into(),
         has_times: trace.has_times(),
-        is_unwritten: vec![
-            true;
-            if trace.has_ttls() {
-                trace.distinct()
-            } else {
-                0
-            }
-        ],
+        is_unwritten: vec![true; tracked_keys],
         position: 0,
         now: 0,
         outcome: Outcome::default(),
     };
+
     trace.each_chunk(|requests| {
         chooser.metered(|chooser| {
             let began = thread_cpu_ns();
@@ -198,6 +199,7 @@ fn run(
             Ok(())
         })
     })?;
+
     run.outcome.cached_keys = run.cache.keys() as u64;
     Ok(run.outcome)
 }
@@ -216,6 +218,7 @@ struct Run {
 }
 
 impl Run {
+    /// Advances the clock, deletes expired keys, and executes one request. A miss fills the cache.
     fn serve(&mut self, chooser: &mut impl Chooser, request: &Request) -> Result<()> {
         let Request { key, op, size, .. } = *request;
         let micros = self.position * 1_000_000 / self.rate;
@@ -225,10 +228,12 @@ impl Run {
         } else {
             u32::try_from(micros / 1_000_000)?
         };
+
         while let Some(expired) = self.cache.expired(self.now) {
             self.delete(chooser, expired);
             self.outcome.expired += 1;
         }
+
         if op == Op::Get {
             self.outcome.reads += 1;
             self.outcome.read_bytes += u64::from(size);
@@ -239,6 +244,7 @@ impl Run {
         {
             *is_unwritten = false;
         }
+
         match (op, self.cache.size_of(key)) {
             (Op::Get, Some(_)) => {
                 self.outcome.hits += 1;
@@ -266,6 +272,7 @@ impl Run {
             (Op::Delete, Some(_)) => self.delete(chooser, key),
             (_, None) => {}
         }
+
         self.position += 1;
         Ok(())
     }
@@ -282,6 +289,7 @@ impl Run {
         fits
     }
 
+    /// Stores a new key, unless it does not fit or the policy refuses it, and evicts to make room.
     fn insert(
         &mut self,
         chooser: &mut impl Chooser,
@@ -292,6 +300,7 @@ impl Run {
         if !self.can_store(key, size) {
             return Ok(());
         }
+
         if chooser.picks_ahead() {
             self.evict_down_to(chooser, self.capacity - u64::from(size))?;
         }
@@ -304,9 +313,11 @@ impl Run {
             }
             chooser.enter(&mut self.cache, request, self.position);
         }
+
         self.evict_down_to(chooser, self.capacity)
     }
 
+    /// Changes the size and the expire time of a cached key, and evicts to make room.
     fn overwrite(
         &mut self,
         chooser: &mut impl Chooser,
@@ -320,6 +331,7 @@ impl Run {
             self.delete(chooser, key);
             return Ok(());
         }
+
         chooser.hit(&self.cache, request, self.position);
         let was_evictable = self.cache.is_evictable(key);
         self.cache.change(key, size, expire_time);

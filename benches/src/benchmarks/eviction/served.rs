@@ -56,6 +56,7 @@ pub(super) struct Served {
 }
 
 impl Served {
+    /// Opens the policy in a memory account of its own, so that its allocations can be measured.
     pub(super) fn open(
         entry: &'static PolicyEntry,
         settings: &Settings,
@@ -70,6 +71,7 @@ impl Served {
             decay_minutes: settings.decay_minutes,
             seed,
         });
+
         Ok(Self {
             entry,
             policy,

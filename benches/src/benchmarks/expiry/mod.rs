@@ -107,13 +107,17 @@ fn write_items(trial: Trial<'_>, client: &mut Client, schedule: Option<Schedule>
     let fields = trial.scenario.u32_of("fields");
     client.send_each(trial.scenario.u32_of("keys"), |number, out| {
         let key = key_name(number / fields.max(1));
-        let field = number.checked_rem(fields).map(|it| format!("{it:012}"));
+        let field = number
+            .checked_rem(fields)
+            .map(|field| format!("{field:012}"));
         let expire_time = schedule.map(|schedule| schedule.expire_time(number).to_string());
         let args: &[&str] = match (&field, &expire_time) {
             (None, None) => &["SET", &key, &data],
-            (None, Some(at)) => &["SET", &key, &data, "PXAT", at],
+            (None, Some(time)) => &["SET", &key, &data, "PXAT", time],
             (Some(field), None) => &["HSET", &key, field, &data],
-            (Some(field), Some(at)) => &["HSETEX", &key, "PXAT", at, "FIELDS", "1", field, &data],
+            (Some(field), Some(time)) => {
+                &["HSETEX", &key, "PXAT", time, "FIELDS", "1", field, &data]
+            }
         };
         write_request(args, out);
     })
@@ -138,26 +142,32 @@ fn measure(
     ])?;
     let used = monitor.used_memory()?;
     let resident = process.resident_bytes()?;
-    let before = trial.scenario.duration_of("seconds");
-    let lead = fill + before;
+
+    let baseline_time = trial.scenario.duration_of("seconds");
+    let lead = fill + baseline_time;
     let schedule = Schedule {
         first_ms: unix_ms()? + u64::try_from(lead.as_millis())?,
         spread_ms: u64::try_from(trial.scenario.duration_of("jitter").as_millis())?,
     };
     let clock = Clock::of(&schedule)?;
+
     write_items(trial, &mut monitor, Some(schedule))?;
     let full_used = monitor.used_memory()?;
     let full_resident = process.resident_bytes()?;
+
+    // The watch begins this long before the first key expires, to measure a baseline.
     let ahead = clock.first.saturating_duration_since(Instant::now());
-    let Some(ahead) = ahead.checked_sub(before) else {
+    let Some(ahead) = ahead.checked_sub(baseline_time) else {
         return Ok(false);
     };
     thread::sleep(ahead);
-    let watch = Watch::new(trial.scenario, process, [prober, monitor], schedule, clock)?;
+
+    let watch = Watch::new(trial.scenario, process, prober, monitor, schedule, clock)?;
     let when_free =
         |(empty, full): (u64, u64)| empty as f64 + MEMORY_LEFT * full.saturating_sub(empty) as f64;
     let when_free = used.zip(full_used).map(when_free);
     watch.until_all_are_gone(when_free, row)?;
+
     row.detail("B/key", baseline.used);
     row.detail("B/key with TTL", growth_of_each(used, full_used, keys));
     row.detail("RSS/key", baseline.resident);

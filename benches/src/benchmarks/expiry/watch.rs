@@ -83,7 +83,8 @@ impl Watch {
     pub(super) fn new(
         scenario: &Scenario,
         process: Process,
-        [prober, monitor]: [Client; 2],
+        prober: Client,
+        monitor: Client,
         schedule: Schedule,
         clock: Clock,
     ) -> Result<Self> {
@@ -114,6 +115,8 @@ impl Watch {
     ) -> Result<()> {
         let process = self.process;
         let spread_s = self.schedule.spread_ms as f64 / 1e3;
+
+        // Until the first key expires, the GETs give a baseline.
         let (before, baseline) = process.usage_during(|| {
             let mut probes = Probes::new(self.read_clocks()?);
             while self.clock.at(Instant::now()) < 0.0 {
@@ -121,29 +124,32 @@ impl Watch {
             }
             Ok(probes.finished_at(self.read_clocks()?))
         })?;
+
         let mut most_gone = None;
         let mut left = self.items;
         let mut overdue = 0.0_f64;
-        let mut at = 0.0;
+        let mut time = 0.0;
         let timeout = spread_s + EXPIRY_TIMEOUT_S + EXPIRY_TIMEOUT_PER_KEY_S * self.items;
         let (during, used) = process.usage_during(|| {
             let mut probes = Probes::new(self.read_clocks()?);
-            while left > 0.0 && at <= timeout {
+            while left > 0.0 && time <= timeout {
                 if let Some(counted) = self.send_get(&mut probes)? {
-                    (at, left) = counted;
-                    overdue = overdue.max(left - self.schedule.alive(at) * self.items);
-                    most_gone = most_gone.or((left <= KEYS_LEFT * self.items).then_some(at));
+                    (time, left) = counted;
+                    overdue = overdue.max(left - self.schedule.alive(time) * self.items);
+                    most_gone = most_gone.or((left <= KEYS_LEFT * self.items).then_some(time));
                 }
             }
             Ok(probes.finished_at(self.read_clocks()?))
         })?;
+
         let mut after = Probes::new(self.read_clocks()?);
-        let back = self.watch_memory(&mut after, when_free)?;
-        let since_last = |at: f64| (at - spread_s).max(0.0);
+        let freed_at = self.watch_memory(&mut after, when_free)?;
+
+        let since_last = |time: f64| (time - spread_s).max(0.0);
         let cpu = during.cpu.percentiles();
         let mut wall = during.wall.percentiles();
         row.lower_is_better(STALL, cpu.max.max(after.cpu.percentiles().max) / 1e3);
-        let all_gone = (left == 0.0).then(|| since_last(at));
+        let all_gone = (left == 0.0).then(|| since_last(time));
         row.lower_is_better(DELETED, all_gone);
         row.detail(PREEMPTED, 1e3 * during.longest.1.as_secs_f64());
         row.detail("CPU p99.9 us", cpu.p999);
@@ -151,16 +157,18 @@ impl Watch {
         row.latency_details("", wall);
         row.detail("baseline p99.9 us", before.wall.percentiles().p999);
         row.detail("99% deleted s", most_gone.map(since_last));
-        row.detail("memory freed s", back.map(since_last));
+        row.detail("memory freed s", freed_at.map(since_last));
         row.detail(STALE, overdue / 1e3);
-        let of_gets = baseline.cpu * during.count as f64 / before.count as f64;
-        let of_expiry = (used.cpu - of_gets).max(0.0);
-        row.detail("CPU us/key", 1e6 * of_expiry / self.items);
+
+        // Subtract what the GETs cost, as measured in the baseline.
+        let get_cpu = baseline.cpu * during.count as f64 / before.count as f64;
+        let expiry_cpu = (used.cpu - get_cpu).max(0.0);
+        row.detail("CPU us/key", 1e6 * expiry_cpu / self.items);
         row.highest("not deleted", (left > 0.0).then_some(left));
         if during.disturbed as f64 > DISTURBED * during.count as f64 {
             row.note("the load generator was preempted");
         }
-        self.draw_curves(row, SHOWN * most_gone.unwrap_or(at) + SHOWN_S);
+        self.draw_curves(row, SHOWN * most_gone.unwrap_or(time) + SHOWN_S);
         Ok(())
     }
 
@@ -194,27 +202,30 @@ impl Watch {
     fn watch_memory(&mut self, probes: &mut Probes, when_free: Option<f64>) -> Result<Option<f64>> {
         let begin = self.clock.at(Instant::now());
         let mut asked = f64::NEG_INFINITY;
-        let mut back = None;
+        let mut freed_at = None;
         // Later GETs are recorded separately: a server that is measured for longer must not get worse results.
         let mut beyond = Probes::new(0);
+
         loop {
             let at = self.clock.at(Instant::now());
             let is_over = at - begin > MEMORY_TIMEOUT_TIMES * self.margin_s
-                || back.is_some()
+                || freed_at.is_some()
                 || when_free.is_none();
             let probes = match at - begin > self.margin_s {
-                true if is_over => return Ok(back),
+                true if is_over => return Ok(freed_at),
                 true => &mut beyond,
                 false => &mut *probes,
             };
-            if back.is_none() && at - asked >= MEMORY_EVERY_S {
+
+            if freed_at.is_none() && at - asked >= MEMORY_EVERY_S {
                 asked = at;
                 let both = self.monitor.used_memory()?.zip(when_free);
                 let is_free = both.is_some_and(|(used, enough)| used as f64 <= enough);
-                back = is_free.then_some(at);
+                freed_at = is_free.then_some(at);
                 // The CPU time of INFO must not be attributed to a GET.
                 probes.attribute_cpu(self.read_clocks()?);
             }
+
             self.send_get(probes)?;
         }
     }
@@ -223,33 +234,37 @@ impl Watch {
     /// the remaining keys or fields.
     fn send_get(&mut self, probes: &mut Probes) -> Result<Option<(f64, f64)>> {
         let sent = Instant::now();
-        let asks = self.clock.at(sent) - self.asked >= KEYS_EVERY_S;
-        if asks {
+        let sends_dbsize = self.clock.at(sent) - self.asked >= KEYS_EVERY_S;
+        if sends_dbsize {
             self.monitor.send_requests(DBSIZE)?;
         }
+
         let mut counts = ReplyCounts::default();
         self.prober.send_requests(GET)?;
         self.prober.count_replies(1, &mut counts)?;
-        let came = Instant::now();
+        let answered = Instant::now();
         counts.ensure_accepted()?;
         ensure!(counts.nils == 0, "the key without a TTL is gone");
+
         let earlier = self.last;
         let probe = Probe {
-            wall: came - sent,
+            wall: answered - sent,
             cpu_ns: self.read_clocks()?,
             server_wait_ns: self.last[0].since(earlier[0]).wait_ns,
             generator_wait_ns: self.last[1].since(earlier[1]).wait_ns,
         };
-        let at = self.clock.at(came);
+        let at = self.clock.at(answered);
         self.longest.add(at, probe.wall.as_secs_f64() * 1e6);
         probes.add(probe);
-        if !asks {
+
+        if !sends_dbsize {
             return Ok(None);
         }
         let Value::Integer(keys) = self.monitor.answer()? else {
             bail!("the server did not reply to DBSIZE with a number");
         };
         self.asked = self.clock.at(sent);
+        // One key has no TTL: the one that the GETs read.
         let left = (keys - 1) as f64 * self.items_per_key;
         self.left.add(at, left.max(NO_KEY));
         Ok(Some((at, left)))

@@ -69,11 +69,11 @@ pub(super) fn settle(server: &Server, span: Duration) -> Result<()> {
 pub(super) struct Files(pub(super) PathBuf);
 
 impl Files {
-    /// The bytes that they take on the disk.
+    /// The bytes that the files take on the disk.
     pub(super) fn space(&self) -> u64 {
         let mut blocks = 0;
         visit(&self.0, &mut |file| {
-            blocks += file.metadata().map_or(0, |it| it.blocks());
+            blocks += file.metadata().map_or(0, |metadata| metadata.blocks());
         });
         512 * blocks
     }

@@ -29,7 +29,14 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         Parameter::text("data", "all", "the kind of data")
             .one_of(|| SHAPES.iter().map(|row| row.0).collect()),
         Parameter::text("persistence", "hybrid", "Dovetail's persistence backend")
-            .one_of(|| Vec::from_iter(plugins::backends().persistence().iter().map(|it| it.name)))
+            .one_of(|| {
+                Vec::from_iter(
+                    plugins::backends()
+                        .persistence()
+                        .iter()
+                        .map(|entry| entry.name),
+                )
+            })
             .with_role(Role::List),
         Parameter::integer("maxmemory", "256M", "the memory of each server, in bytes")
             .within(2e6, 1e13),
@@ -87,10 +94,12 @@ fn configured(trial: Trial<'_>) -> System {
             "--maxmemory {memory} --tiered-store log --persistence-backend {backend} --appendonly {has_log}"
         )
     };
+
     // The options of the user come last, so that they count.
     trial.system.with_defaults(options.split(' '))
 }
 
+/// Loads, reads and changes the data. Then kills the server, and checks what it recovers.
 fn measure(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     let scenario = trial.scenario;
     let shape = *chosen(trial, "data", SHAPES)?;
@@ -99,6 +108,7 @@ fn measure(trial: Trial<'_>, row: &mut Row) -> Result<()> {
         None => shape.times * scenario.number_of("maxmemory"),
     };
     let data = Data::new(shape, bytes, scenario.u32_of("length"));
+
     let system = configured(trial);
     let mut server = trial.testbed.start_empty(&system)?;
     let files = Files(server.directory().to_owned());
@@ -116,6 +126,7 @@ fn measure(trial: Trial<'_>, row: &mut Row) -> Result<()> {
         row.lower_is_better("peak RSS, MB", megabytes(peak));
         Ok(())
     })?;
+
     let directory = server.crash();
     files.sync_and_evict();
     let core = trial.testbed.pinning.server;
@@ -132,6 +143,7 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
+    /// Writes all data, and reports the CPU time, the bytes written and the space on the disk.
     fn load(&self, row: &mut Row) -> Result<()> {
         let data = self.data;
         let mut client = self.server.client()?;
@@ -149,8 +161,10 @@ impl Run<'_> {
             }
             self.settle()
         };
+
         let (cost, peak) =
             (self.files).peak_during(|| Cost::of(self.server, data.elements, load))?;
+
         row.lower_is_better("server CPU time per element loaded, us", cost.cpu_us);
         let written = cost.written * f64::from(data.elements) / data.bytes();
         row.lower_is_better("bytes written per byte of data", written);
@@ -162,6 +176,7 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Measures reads of uniformly random elements and, for strings, of a Zipf distribution.
     fn reads(&self, row: &mut Row) -> Result<()> {
         let requests = self.trial.scenario.u32_of("requests");
         let mut client = self.server.client()?;
@@ -174,6 +189,7 @@ impl Run<'_> {
             read(warm_up)?;
             (self.files).uncached(|| Cost::of(self.server, requests, || read(requests)))
         };
+
         let uniform = cost_of(Distribution::Uniform, 0)?;
         row.lower_is_better("server CPU time per read, us", uniform.cpu_us);
         row.detail("disk B/read", uniform.read);
@@ -190,6 +206,7 @@ impl Run<'_> {
         let requests = self.trial.scenario.u32_of("requests");
         let mut keys = KeyStream::new(Distribution::Uniform, data.elements / 2, !self.trial.seed);
         let mut client = self.server.client()?;
+
         let write = || {
             let mut counts = ReplyCounts::default();
             for steps in Vec::from_iter(0..requests).chunks(pipeline(data)) {
@@ -203,6 +220,7 @@ impl Run<'_> {
             }
             self.settle()
         };
+
         let cost = (self.files).uncached(|| Cost::of(self.server, requests, write))?;
         row.lower_is_better("server CPU time per write, us", cost.cpu_us);
         row.lower_is_better("bytes written per write", cost.written);

@@ -139,6 +139,7 @@ impl Data {
         let key = self.key(element);
         let place = self.place(element).unwrap_or_default();
         let value = self.value(element);
+
         match self.shape.kind {
             Type::String => write_request(&["GET", &key], out),
             Type::Hash => write_request(&["HGET", &key, &place], out),

@@ -50,45 +50,57 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
 pub(crate) const CPU: &str = "server CPU time per SET, us";
 pub(crate) const THROUGHPUT: &str = "throughput, k SETs/s";
 
+/// Measures the cost of each mode, and then the writes that Dovetail loses in a power failure.
 fn round(round: &mut Round) -> Result<()> {
     ensure!(
         values_of(&round.params, "persistence").is_empty(),
         "this benchmark takes appendfsync and persistence-backend instead of persistence"
     );
+
     round.split_systems_by("appendfsync");
     round.measure_each(|trial, row| {
         let mut server = super::start_with(trial, &mode_of(trial))?;
         server.watched(|server| measure_cost(trial, server, row))
     })?;
+
     // The load is light, so all servers run at the same time, and each fails after the same uptime.
     let mut begin = |trial: Trial<'_>, _| match trial.system.kind {
         Kind::Dovetail(_) => PowerFailure::begin(trial, &mode_of(trial)).map(Some),
         _ => Ok(None),
     };
-    round.measure_prepared(&mut begin, &mut |trial, failure, row| {
-        failure.take().map_or(Ok(()), |it| it.finish(trial, row))
-    })
+    round.measure_prepared(
+        &mut begin,
+        &mut |trial, failure, row| match failure.take() {
+            Some(failure) => failure.finish(trial, row),
+            None => Ok(()),
+        },
+    )
 }
 
 fn mode_of(trial: Trial<'_>) -> String {
     format!("aof-{}", trial.system.variant)
 }
 
+/// Runs SETs in a closed loop, and reports throughput, CPU time, bytes written and fsyncs.
 fn measure_cost(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let scenario = trial.scenario;
     let process = server.process;
     let limit = Limit::Time(scenario.duration_of("seconds"));
     let written = || process.fields_of("io")?.integer("write_bytes");
+
     fill_strings(trial, server, scenario.u32_of("keys"))?;
     let mut generator = common::set_generator(trial, server.addr)?;
     generator.run_until(Limit::Time(WARM_UP))?;
+
     let before = written()?;
     let (outcome, usage) = process.usage_during(|| generator.run_until(limit))?;
     let bytes = written()?.saturating_sub(before);
+
     row.higher_is_better(THROUGHPUT, outcome.per_second() / 1e3);
     let cpu_us = common::put_outcome(trial, row, &outcome, usage);
     row.lower_is_better(CPU, cpu_us);
     row.detail("disk B/op", bytes as f64 / outcome.requests as f64);
+
     if trial.is_first
         && scenario.text_of("syscalls") == "yes"
         && let Some(counter) = *COUNTER

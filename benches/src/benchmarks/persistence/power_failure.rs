@@ -51,8 +51,10 @@ impl PowerFailure {
         let journal = format!("--journal-syncs={}", backend_of(&system));
         journaled.command.push(journal);
         let server = trial.testbed.start_empty(&journaled)?;
+
         let request = Request::parse(SET, scenario.usize_of("bytes"))?;
         let writer = write_at_rate(server.addr, request, scenario.u32_of("rate"))?;
+
         let uptime = scenario.duration_of("uptime") + part_of_second(trial.seed);
         let killer = Worker::start(move |_| {
             thread::sleep(uptime);
@@ -92,8 +94,12 @@ impl PowerFailure {
 /// The persistence backend that the options of `system` select.
 fn backend_of(system: &System) -> String {
     let args = system.command_on(0);
-    let given = args.windows(2).rfind(|it| it[0] == "--persistence-backend");
-    let name = given.map(|it| it[1].as_str()).filter(|&it| it != "auto");
+    let given = args
+        .windows(2)
+        .rfind(|pair| pair[0] == "--persistence-backend");
+    let name = given
+        .map(|pair| pair[1].as_str())
+        .filter(|&name| name != "auto");
     name.unwrap_or("aof").to_owned()
 }
 
@@ -110,6 +116,7 @@ fn write_at_rate(addr: SocketAddr, request: Request, rate: u32) -> Result<Worker
     let mut client = Client::connect(addr)?;
     client.send_each(1, |number, out| request.write_numbered(number, out))?;
     let begin = Instant::now();
+
     Ok(Worker::start(move |_| {
         let mut acknowledged = vec![begin];
         let mut counts = ReplyCounts::default();
@@ -120,6 +127,7 @@ fn write_at_rate(addr: SocketAddr, request: Request, rate: u32) -> Result<Worker
             let due = due.clamp(sent, sent + MAX_PIPELINE);
             let mut requests = Vec::new();
             (sent..due).for_each(|number| request.write_numbered(number, &mut requests));
+
             let answered = client
                 .send_requests(&requests)
                 .and_then(|()| client.count_replies((due - sent).into(), &mut counts));

@@ -67,6 +67,7 @@ fn round(round: &mut Round) -> Result<()> {
     round.measure_prepared(&mut prepare, &mut restart)
 }
 
+/// Starts a server, and writes each key `writes` times.
 fn fill(trial: Trial<'_>) -> Result<Filled> {
     let scenario = trial.scenario;
     let server = super::start_with(trial, &trial.system.variant)?;
@@ -80,6 +81,7 @@ fn fill(trial: Trial<'_>) -> Result<Filled> {
             );
         })?;
     }
+
     // Otherwise the AOF would be written to the disk while another server is measured.
     server.sync_files("appendonlydir");
     Ok(Filled {
@@ -89,6 +91,7 @@ fn fill(trial: Trial<'_>) -> Result<Filled> {
     })
 }
 
+/// Saves or rewrites as the scenario says, restarts the server, and measures its recovery.
 fn restart(trial: Trial<'_>, filled: &mut Filled, row: &mut Row) -> Result<()> {
     let testbed = trial.testbed;
     let mode = &trial.system.variant;
@@ -99,9 +102,11 @@ fn restart(trial: Trial<'_>, filled: &mut Filled, row: &mut Row) -> Result<()> {
         save(&mut server.client()?, "BGREWRITEAOF")?;
         filled.is_rewritten = true;
     }
+
     let directory = server.shut_down("NOSAVE")?;
     let system = trial.system.with_options(aof_options(mode));
     let server = testbed.start_in(&system, directory, testbed.pinning.server)?;
+
     row.lower_is_better(TIME, server.ready_after.as_secs_f64());
     row.lower_is_better(CPU, server.process.usage()?.cpu);
     row.lower_is_better(SIZE, megabytes(server.data_bytes()));
@@ -117,16 +122,18 @@ fn check(client: &mut Client, scenario: &Scenario) -> Result<()> {
     let last = scenario.u32_of("writes");
     let mut values = Values::of(scenario);
     client.ensure_keys(keys)?;
+
     for first in (0..keys).step_by(CHECKED_TOGETHER) {
         let numbers = (first..keys).take(CHECKED_TOGETHER);
         let names: Vec<String> = numbers.clone().map(key_name).collect();
         let mut args = vec!["MGET"];
         args.extend(names.iter().map(String::as_str));
         let reply = client.call(&args)?;
-        for (at, key) in numbers.enumerate() {
-            let found = reply.elements().get(at);
-            let is_right = found.and_then(|it| it.bytes()) == Some(values.get(key, last));
-            ensure!(is_right, "{} holds {found:?}", names[at]);
+
+        for (index, key) in numbers.enumerate() {
+            let found = reply.elements().get(index);
+            let is_right = found.and_then(|value| value.bytes()) == Some(values.get(key, last));
+            ensure!(is_right, "{} holds {found:?}", names[index]);
         }
     }
     Ok(())

@@ -96,11 +96,13 @@ fn measure_snapshot(
         thread::sleep(span);
         Ok(())
     })?;
+
     let base = server.process.bytes_with_children()?;
     let peak = watch_peak(server.process);
     let (info, during) = observe(trial, server, keys, || save(client, "BGSAVE"))?;
     let extra = peak.finish()?.saturating_sub(base) as f64;
     writer.finish()?.ensure_accepted()?;
+
     // Use user and system time, because the exact CPU time omits threads that have ended.
     let own_cpu = |observed: &Observed| observed.usage.user + observed.usage.system;
     let baseline_cpu = during.wall_s * own_cpu(&before) / before.wall_s;
@@ -108,6 +110,7 @@ fn measure_snapshot(
     row.lower_is_better(EXTRA_MB, extra / 1e6);
     row.lower_is_better(EXTRA_PERCENT, 100.0 * extra / base as f64);
     row.lower_is_better("max GET latency during a snapshot, ms", slowest_ms);
+
     // A server that has not forked reports 0.
     let fork_us = client.info("stats")?.integer("latest_fork_usec").ok();
     row.lower_is_better(FORK_TIME, fork_us.filter(|&us| us > 0).map(|us| us as f64));
@@ -116,6 +119,7 @@ fn measure_snapshot(
     row.lower_is_better("CPU time of a snapshot, s", cpu);
     row.detail("child CPU s", during.usage.children);
     row.detail(DURATION, during.wall_s);
+
     // These are the changes that the snapshot lacks.
     let written = info.integer("rdb_changes_since_last_save")? as f64;
     row.detail(WRITTEN, written);
@@ -124,6 +128,7 @@ fn measure_snapshot(
             "the server executed less than half of the offered SETs during the snapshot",
         );
     }
+
     row.detail("p99.9 ms", during.latency_us.p999 / 1e3);
     row.detail("baseline max ms", before.latency_us.max / 1e3);
     row.detail("baseline RSS MB", megabytes(base));
@@ -141,6 +146,7 @@ struct Observed {
     latency_us: Percentiles,
 }
 
+/// Runs `work` while a client sends GETs. Returns its result, with the latency and the CPU time.
 fn observe<T>(
     trial: Trial<'_>,
     server: &Server,
@@ -153,6 +159,7 @@ fn observe<T>(
     let begin = Instant::now();
     let (result, usage) = server.process.usage_during(work)?;
     let wall_s = begin.elapsed().as_secs_f64();
+
     let samples = client.finish()?;
     samples.counts.ensure_accepted()?;
     ensure!(samples.counts.replies > 0, "no GET was answered");

@@ -35,7 +35,7 @@ pub(crate) fn of(system: &System) -> Option<&str> {
     system
         .settings
         .iter()
-        .find_map(|it| it.strip_prefix("ack="))
+        .find_map(|setting| setting.strip_prefix("ack="))
 }
 
 /// Whether the clients of this system send WAIT.
@@ -50,17 +50,22 @@ pub(super) fn configured(system: &System, replicas: usize) -> Result<System> {
         Some(LEASE) => "quorum",
         Some(mode) => mode,
     };
-    let has_lease = system.command_on(0).iter().any(|it| it == LEASE_OPTION[0]);
+
+    let has_lease = system
+        .command_on(0)
+        .iter()
+        .any(|arg| arg == LEASE_OPTION[0]);
     let copies = (replicas + 1).to_string();
     let mut options = owned(&["--replication-mode", mode, "--replication-copies", &copies]);
     if of(system) == Some(LEASE) && !has_lease {
         options.extend(owned(&LEASE_OPTION));
     }
+
     // Another build of Dovetail may take part as a peer.
     let is_dovetail = system
         .command
         .first()
-        .is_some_and(|it| dovetail_testkit::process::is_dovetail(it.as_ref()));
+        .is_some_and(|program| dovetail_testkit::process::is_dovetail(program.as_ref()));
     ensure!(
         system.kind != Kind::Peer || is_dovetail,
         "not supported: the server does not know the directive replication-mode"

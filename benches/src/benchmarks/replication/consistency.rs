@@ -87,6 +87,8 @@ struct Deployment {
     seed: u64,
 }
 
+/// Starts a primary, its replicas and the sentinels. They reach the primary through a proxy, which
+/// can delay or cut their connections.
 fn start(trial: Trial<'_>, _: &mut Row) -> Result<Deployment> {
     let system = ack::configured(trial.system, REPLICAS)?;
     let system = &system.with_options(["--appendonly", "yes", "--repl-diskless-sync-delay", "0"]);
@@ -94,6 +96,7 @@ fn start(trial: Trial<'_>, _: &mut Row) -> Result<Deployment> {
     let mut group = Group::of_primary(trial)?;
     let delay = trial.scenario.duration_of("delay") / 1000;
     let uplink = Proxy::with_delay(group.primary.addr.port(), delay)?;
+
     // As a replica, it must have the address by which the sentinels know it.
     let port = uplink.port().to_string();
     group
@@ -102,6 +105,7 @@ fn start(trial: Trial<'_>, _: &mut Row) -> Result<Deployment> {
         .configure("replica-announce-port", &port)?;
     group.add_replicas(trial, REPLICAS, addr_of(&uplink))?;
     group.await_writes()?;
+
     Ok(Deployment {
         sentinels: sentinels::start(trial, addr_of(&uplink))?,
         system: system.with_options(["--replica-announce-port", &port]),
@@ -120,16 +124,23 @@ impl Deployment {
             mut primary,
             replicas,
         } = self.group;
-        let addrs = Vec::from_iter([&primary].into_iter().chain(&replicas).map(|it| it.addr));
+        let addrs = Vec::from_iter(
+            [&primary]
+                .into_iter()
+                .chain(&replicas)
+                .map(|server| server.addr),
+        );
+
         let mut all = Workload::ALL.into_iter();
-        let chosen = all.find(|it| it.name() == scenario.text_of("workload"));
-        let workloads = chosen.map_or(Workload::ALL, |it| [it; Workload::ALL.len()]);
+        let chosen = all.find(|workload| workload.name() == scenario.text_of("workload"));
+        let workloads = chosen.map_or(Workload::ALL, |workload| [workload; Workload::ALL.len()]);
         let habits = Habits {
             pause: CLIENT_PAUSE,
             waits: ack::waits(&self.system),
         };
         let clients = Clients::start(&addrs, Generator::new(self.seed, &workloads), habits);
         thread::sleep(CALM);
+
         let silence = |silent| {
             let conditions = ProxyConditions {
                 silent,
@@ -144,14 +155,17 @@ impl Deployment {
             PAUSE => primary.signal("STOP")?,
             _ => primary.kill_now()?,
         }
+
         let begin = clients.now();
         thread::sleep(scenario.duration_of("seconds"));
         let during = begin..clients.now();
+
         match fault {
             CUT => silence(false),
             PAUSE => primary.signal("CONT")?,
             _ => primary = primary.restart(&self.system, self.core)?,
         }
+
         // Sentinel waits for four of these periods before it makes a replica of the old primary.
         for sentinel in &self.sentinels {
             let hurry = [
@@ -168,6 +182,7 @@ impl Deployment {
     }
 }
 
+/// Records a history with a fault, and reports its anomalies, latencies and availability.
 fn measure(deployment: Deployment, row: &mut Row) -> Result<()> {
     let (history, during) = deployment.record(&row.scenario)?;
     let records = history.records();
@@ -179,11 +194,12 @@ fn measure(deployment: Deployment, row: &mut Row) -> Result<()> {
             Vec::new()
         }
     };
+
     let groups = |only: Option<Anomaly>| {
         let counted = violations
             .iter()
-            .filter(|it| only.is_none_or(|only| only == it.anomaly));
-        counted.map(|it| it.groups).sum::<usize>() as f64
+            .filter(|violation| only.is_none_or(|only| only == violation.anomaly));
+        counted.map(|violation| violation.groups).sum::<usize>() as f64
     };
     row.lower_is_better("groups of keys that are not linearizable", groups(None));
     for anomaly in Anomaly::ALL {
@@ -193,12 +209,13 @@ fn measure(deployment: Deployment, row: &mut Row) -> Result<()> {
     for violation in &violations {
         row.draw_timeline(timeline(violation, during.start));
     }
+
     let reads = || {
         records
             .iter()
-            .filter(|it| it.operation.is_read() && it.has_only_read())
+            .filter(|record| record.operation.is_read() && record.has_only_read())
     };
-    let writes = || records.iter().filter(|it| it.has_written());
+    let writes = || records.iter().filter(|record| record.has_written());
     row.lower_is_better(
         "p50 write latency before the fault, ms",
         p50_ms(writes(), during.start),
@@ -209,6 +226,7 @@ fn measure(deployment: Deployment, row: &mut Row) -> Result<()> {
     );
     let label = "some server takes writes, % of the fault";
     row.higher_is_better(label, availability(writes(), &during));
+
     if row.scenario.text_of("fault") == CUT {
         let is_cut_off = |record: &&Record| record.server == 0;
         let label = "the cut-off primary takes writes, % of the fault";
@@ -233,12 +251,13 @@ fn p50_ms<'a>(records: impl Iterator<Item = &'a Record>, before: u64) -> f64 {
 fn availability<'a>(records: impl Iterator<Item = &'a Record>, during: &Range<u64>) -> f64 {
     let periods = (during.end - during.start) / PERIOD;
     let ends = records
-        .filter(|it| it.invoked >= during.start)
-        .filter_map(|it| it.completed);
+        .filter(|record| record.invoked >= during.start)
+        .filter_map(|record| record.completed);
     let served: BTreeSet<u64> = ends.map(|end| (end - during.start) / PERIOD).collect();
     100.0 * served.range(..periods).count() as f64 / periods as f64
 }
 
+/// The last operations up to a violation, with times in milliseconds since `fault`.
 fn timeline(violation: &Violation, fault: u64) -> Timeline {
     let millis = |micros: u64| (micros as f64 - fault as f64) / 1e3;
     let span = |record: &Record| Span {
@@ -250,6 +269,7 @@ fn timeline(violation: &Violation, fault: u64) -> Timeline {
         from: millis(record.invoked),
         to: millis(record.completed.unwrap_or(record.invoked)),
     };
+
     let omitted = (violation.context.len() + 1).saturating_sub(SPANS_MAX);
     let records = violation.context[omitted..]
         .iter()

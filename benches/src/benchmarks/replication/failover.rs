@@ -81,6 +81,7 @@ fn start(trial: Trial<'_>, _: &mut Row) -> Result<Deployment> {
     })
 }
 
+/// Kills the primary, and reports the time until a new one accepts writes, step by step.
 fn fail_over(mut deployment: Deployment, row: &mut Row) -> Result<()> {
     let down_after = row.scenario.duration_of("down-after") / 1000;
     let (sender, events) = channel();
@@ -90,6 +91,7 @@ fn fail_over(mut deployment: Deployment, row: &mut Row) -> Result<()> {
         clients.push(sentinel.client()?);
         subscribe(sentinel, sender.clone())?;
     }
+
     thread::sleep(PING_PERIOD.min(down_after).mul_f64(deployment.phase));
     let old = deployment.group.primary.addr;
     let begin = Instant::now();
@@ -99,24 +101,27 @@ fn fail_over(mut deployment: Deployment, row: &mut Row) -> Result<()> {
         "no new primary accepts writes",
         || new_primary_accepts_write(&mut clients, old, deployment.waits),
     )?;
+
     let millis = |end: Instant| end.duration_since(begin).as_secs_f64() * 1e3;
     let downtime = millis(Instant::now());
     row.lower_is_better(DOWNTIME, downtime);
+
     let events = until_all_steps(&events)?;
     if events
         .iter()
-        .any(|&(step, at)| step == DETECTED && at < begin)
+        .any(|&(step, time)| step == DETECTED && time < begin)
     {
         row.invalidate("a failover began before the kill: raise `down-after`");
     }
     for (_, label) in STEPS {
         let ends = events
             .iter()
-            .filter(|&&(step, at)| step == label && at >= begin);
-        row.detail(label, ends.map(|&(_, at)| at).min().map(millis));
+            .filter(|&&(step, time)| step == label && time >= begin);
+        row.detail(label, ends.map(|&(_, time)| time).min().map(millis));
     }
+
     let [after_suspicion, after_detection] =
-        [SUSPECTED, DETECTED].map(|step| row.value_of(step).map(|at| downtime - at));
+        [SUSPECTED, DETECTED].map(|step| row.value_of(step).map(|time| downtime - time));
     row.lower_is_better(AFTER_SUSPICION, after_suspicion);
     row.detail(AFTER_DETECTION, after_detection);
     Ok(())
@@ -174,7 +179,7 @@ fn new_primary_accepts_write(
             && (!waits
                 || client
                     .call_for_number(&["WAIT", "1", "1000"])
-                    .is_ok_and(|it| it > 0))
+                    .is_ok_and(|replicas| replicas > 0))
         {
             return Ok(true);
         }

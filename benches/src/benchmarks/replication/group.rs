@@ -120,7 +120,9 @@ fn offset_in(info: &Fields) -> Result<u64> {
 
 fn online_replicas(info: &Fields) -> usize {
     let replicas = info.0.lines().filter(|line| line.starts_with("slave"));
-    replicas.filter(|it| it.contains("state=online")).count()
+    replicas
+        .filter(|line| line.contains("state=online"))
+        .count()
 }
 
 #[cfg(test)]

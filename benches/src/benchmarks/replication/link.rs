@@ -158,6 +158,7 @@ impl LinkConnection for Following {
         let Some(consumer) = self.consumer.take() else {
             return;
         };
+
         self.requests.extend(output.to_vec());
         while let Ok(Some((request, len))) = Value::decode(&self.requests) {
             self.requests.drain(..len);

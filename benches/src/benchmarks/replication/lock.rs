@@ -91,13 +91,18 @@ struct Counts {
 impl Counts {
     /// Counts an acquisition with `token`, from the replies to its GET and to its release.
     fn count(&mut self, token: &str, found: &Value, deleted: &Value) {
-        let is_other = |reply: &Value| reply.bytes().is_some_and(|it| it != token.as_bytes());
+        let is_other = |reply: &Value| {
+            reply
+                .bytes()
+                .is_some_and(|holder| holder != token.as_bytes())
+        };
         self.acquisitions += 1;
         self.two_holders += u32::from(is_other(found));
         self.wrong_deletes += u32::from(is_other(deleted));
     }
 }
 
+/// Lets clients compete for the locks, and reports how often one deletes the lock of another.
 fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let scenario = trial.scenario;
     let clients = (0..CLIENTS_PER_LOCK * scenario.usize_of("locks")).map(|_| server.client());
@@ -109,6 +114,7 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         pause: scenario.duration_of("pause") / 1000,
         end: Instant::now() + scenario.duration_of("seconds"),
     };
+
     let mut seeds = SmallRng::seed_from_u64(trial.seed);
     let start = |(number, client)| {
         let rng = SmallRng::from_rng(&mut seeds);
@@ -120,14 +126,18 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         let ended = thread.join();
         all.push(ended.map_err(|_| anyhow!("a client has panicked"))??);
     }
+
     let sum = |count: fn(&Counts) -> u32| f64::from(all.iter().map(count).sum::<u32>());
-    let acquisitions = sum(|it| it.acquisitions);
+    let acquisitions = sum(|counts| counts.acquisitions);
     ensure!(acquisitions > 0.0, "no client has got a lock");
-    let wrong_deletes = sum(|it| it.wrong_deletes);
+    let wrong_deletes = sum(|counts| counts.wrong_deletes);
     row.lower_is_better(WRONG, 100.0 * wrong_deletes / acquisitions);
     row.total(WRONG_COUNT, wrong_deletes);
     row.total(ACQUISITIONS, acquisitions);
-    row.detail(TWO_HOLDERS, 100.0 * sum(|it| it.two_holders) / acquisitions);
+    row.detail(
+        TWO_HOLDERS,
+        100.0 * sum(|counts| counts.two_holders) / acquisitions,
+    );
     Ok(())
 }
 
@@ -136,6 +146,7 @@ fn compete(plan: Plan, number: usize, mut client: Client, mut rng: SmallRng) -> 
     let key = format!("lock:{}", number / CLIENTS_PER_LOCK);
     let ttl = plan.ttl_ms.to_string();
     let mut counts = Counts::default();
+
     // Each client tries at least once, however late its thread begins.
     let mut is_first = true;
     while std::mem::take(&mut is_first) || Instant::now() < plan.end {

@@ -36,6 +36,7 @@ fn measure_in_steps<T: Send>(
     if values_of(&round.params, PARALLEL.name) != ["yes"] {
         return round.measure_each(|trial, row| run(prepare(trial, row)?, row));
     }
+
     let (mut states, mut rows) = (Vec::new(), Vec::new());
     round.measure_each(|trial, empty| {
         let mut row = empty.clone();
@@ -43,23 +44,27 @@ fn measure_in_steps<T: Send>(
         rows.push(row);
         Ok(())
     })?;
+
     let results: Vec<Result<()>> = thread::scope(|scope| {
         let trials = states.into_iter().zip(&mut rows);
         let threads = trials.map(|(state, row)| scope.spawn(move || run(state, row)));
-        let ended = Vec::from_iter(threads).into_iter().map(|it| it.join());
+        let ended = Vec::from_iter(threads)
+            .into_iter()
+            .map(|thread| thread.join());
         ended
-            .map(|it| it.unwrap_or_else(|_| Err(anyhow!("a trial has panicked"))))
+            .map(|result| result.unwrap_or_else(|_| Err(anyhow!("a trial has panicked"))))
             .collect()
     });
-    // What has been measured is recorded, however late it is.
+
+    // Record the results even if the deadline has passed meanwhile.
     round.deadline = None;
     let mut ended: Vec<_> = rows.into_iter().zip(results).collect();
     round.measure_each(|_, row| {
-        let is_same = |it: &Row| it.scenario == row.scenario && it.system == row.system;
-        let Some(at) = ended.iter().position(|(it, _)| is_same(it)) else {
+        let is_same = |other: &Row| other.scenario == row.scenario && other.system == row.system;
+        let Some(index) = ended.iter().position(|(other, _)| is_same(other)) else {
             return Ok(());
         };
-        let (measured, result) = ended.swap_remove(at);
+        let (measured, result) = ended.swap_remove(index);
         *row = measured;
         result
     })

@@ -76,6 +76,7 @@ fn first_resync(trial: Trial<'_>, row: &mut Row) -> Result<(Group, Requests)> {
     if let backlog @ 1.. = scenario.u32_of("backlog") {
         primary.configure("repl-backlog-size", &backlog.to_string())?;
     }
+
     let mut replica = group.start_replica(trial)?;
     if let buffer @ 1.. = scenario.u32_of("buffer") {
         let limit = format!("replica {buffer} 0 0");
@@ -83,6 +84,7 @@ fn first_resync(trial: Trial<'_>, row: &mut Row) -> Result<(Group, Requests)> {
         // A replica of Redis 8 buffers changes too, up to its own limit.
         replica.configure("client-output-buffer-limit", &limit)?;
     }
+
     let resync = || {
         let begin = Instant::now();
         replica.follow(group.primary.addr)?;
@@ -96,9 +98,10 @@ fn first_resync(trial: Trial<'_>, row: &mut Row) -> Result<(Group, Requests)> {
         Ok(seconds)
     };
     let watched = || group.replicas[0].process.usage_during(resync);
-    let ((seconds, taken), given) = group.primary.process.usage_during(watched)?;
+    let ((seconds, replica_usage), primary_usage) = group.primary.process.usage_during(watched)?;
+
     row.lower_is_better("first full resync, s", seconds);
-    for (role, usage) in [("primary", given), ("replica", taken)] {
+    for (role, usage) in [("primary", primary_usage), ("replica", replica_usage)] {
         let label = format!("CPU time of the {role} in the first full resync, s");
         row.lower_is_better(&label, usage.cpu + usage.children);
     }

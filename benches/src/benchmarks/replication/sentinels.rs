@@ -50,12 +50,14 @@ fn start_sentinel(trial: Trial<'_>, addr: SocketAddr, earlier: &[Server]) -> Res
         let addr = spaced(other.addr);
         lines.push(format!("sentinel known-sentinel {NAME} {addr} {id:040}"));
     }
+
     let directory = trial.testbed.scratch()?;
     fs::write(directory.path().join(FILE), lines.join("\n") + "\n")?;
+
     // The program with its subcommand, as in `dovetail-bench serve`, but without the options of a server.
-    let words = trial.system.command.iter().map(String::as_str).enumerate();
-    let program = words.take_while(|&(at, word)| at == 0 || word == "serve");
-    let program = program.map(|(_, word)| word);
+    let command = trial.system.command.iter().map(String::as_str).enumerate();
+    let program = command.take_while(|&(index, arg)| index == 0 || arg == "serve");
+    let program = program.map(|(_, arg)| arg);
     let options = "--port {port} --bind 127.0.0.1 --sentinel".split(' ');
     let args = program.chain([FILE]).chain(options);
     let sentinel = System::new("sentinel", Kind::Peer, args);

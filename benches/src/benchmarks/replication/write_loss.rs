@@ -270,19 +270,22 @@ impl Probe {
 
     /// The lag of one write. The replicas take turns.
     fn lag(&mut self) -> Result<Duration> {
-        let turn = self.count % self.replicas.len();
-        let replica = &mut self.replicas[turn];
+        let index = self.count % self.replicas.len();
+        let replica = &mut self.replicas[index];
         let last = self.count.to_string();
         self.count += 1;
         let next = format!("{}-0", self.count);
+
         let timeout = TIMEOUT.as_millis().to_string();
         let read = ["XREAD", "BLOCK", &timeout, "STREAMS", "probe", &last];
         replica.send_requests(&request(&read))?;
+
         let write = request(&["XADD", "probe", "MAXLEN", "1", &next, "f", "v"]);
         let begin = Instant::now();
         self.primary.send_requests(&write)?;
         let seen = replica.answer()?;
         let lag = begin.elapsed();
+
         let reply = self.primary.answer()?;
         ensure!(!reply.is_error(), "XADD: {}", reply.text());
         ensure!(

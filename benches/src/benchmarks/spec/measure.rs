@@ -41,6 +41,7 @@ pub(super) fn start_filled(
         !dataset.is_in_file || system.remote.is_none(),
         OVERWRITES_RDB
     );
+
     let directives = dataset.directives.iter();
     let options = directives.flat_map(|(name, value)| [format!("--{name}"), value.clone()]);
     let server = Target::start(&system.with_options(options), testbed);
@@ -48,6 +49,7 @@ pub(super) fn start_filled(
         ensure_directives(testbed, system, dataset)?;
         Err(error)
     })?;
+
     let mut client = server.client()?;
     if let Some(load) = &dataset.preload {
         let mut streams = Streams::new(load, !seed);
@@ -58,6 +60,7 @@ pub(super) fn start_filled(
     }
     let write = |number, out: &mut _| write_request(&dataset.init[number as usize], out);
     client.send_each(u32::try_from(dataset.init.len())?, write)?;
+
     ensure_declared_keys(&mut client, dataset)?;
     if dataset.is_in_file {
         client.call(&["SAVE"])?;
@@ -113,13 +116,16 @@ fn turn_of(load: &Load) -> (u64, u64) {
     let depth = load.pipeline.min(load.requests.unwrap_or(u64::MAX));
     let is_sequence = !is_staggered(load) && load.cycle() <= 1000;
     let cycle = if is_sequence { load.cycle() } else { 1 };
-    let [small, other] = [cycle, depth].map(|it| usize::try_from(it).unwrap_or(1));
+    let [small, other] = [cycle, depth].map(|count| usize::try_from(count).unwrap_or(1));
     (depth, cycle / gcd(small, other) as u64)
 }
 
 impl<'a> Runner<'a> {
     pub(super) fn connect(server: &'a Target, load: &'a Load, seed: u64) -> Result<Self> {
-        let saves = load.commands.iter().any(|it| it.name().ends_with("SAVE"));
+        let saves = load
+            .commands
+            .iter()
+            .any(|command| command.name().ends_with("SAVE"));
         ensure!(!(saves && server.is_remote()), OVERWRITES_RDB);
         ensure!(
             !load.follows_cursor || server.endpoint.nodes.len() == 1,
@@ -134,6 +140,7 @@ impl<'a> Runner<'a> {
         })
     }
 
+    /// Sends `turns` more turns, spread evenly over the connections, and measures their CPU time.
     pub(super) fn run_turns(&mut self, turns: u64) -> Result<Sample> {
         let count = self.load.connections;
         let (depth, batches) = turn_of(self.load);
@@ -145,6 +152,7 @@ impl<'a> Runner<'a> {
         if self.load.follows_cursor {
             self.find_cursors(usize::try_from(share(self.turns_done, 0))?)?;
         }
+
         thread::sleep(PAUSE);
         let (outcome, usage) = self.server.usage_during(|| {
             let outcome = self.connections.run_batches(quotas, |index, out| {
@@ -154,6 +162,7 @@ impl<'a> Runner<'a> {
             thread::sleep(PAUSE);
             outcome
         })?;
+
         // Only the ticks include threads and children that have ended.
         let ticked = usage.user + usage.system + usage.children - TICKS_ERROR;
         let mut cpu = usage.cpu.max(ticked);
@@ -204,27 +213,29 @@ impl<'a> Runner<'a> {
 pub(super) fn calibrate(load: &Load, seconds: f64, mut step: impl FnMut(u64) -> f64) -> u64 {
     let (depth, batches) = turn_of(load);
     let each = |requests: u64| (requests / (depth * batches)).max(1);
-    let all = load
-        .requests
-        .map_or(u64::MAX, |it| each(it).saturating_mul(load.connections));
+    let max_turns = load.requests.map_or(u64::MAX, |requests| {
+        each(requests).saturating_mul(load.connections)
+    });
+
     let mut done = 0;
     let mut spent = 0.0;
     let mut cost = f64::INFINITY;
     let fitting = |seconds: f64, cost: f64| u64::from(rounded_down(seconds / cost)).max(1);
     // The last step comes near the end of the warm-up. A further one would be too short to tell the cost.
-    while done < all / 4 && spent < 0.6 * WARM_UP * seconds {
+    while done < max_turns / 4 && spent < 0.6 * WARM_UP * seconds {
         let turns = fitting(WARM_UP * seconds - spent, cost).min(8 * done + 1);
-        let turns = turns.min(all / 4 - done);
+        let turns = turns.min(max_turns / 4 - done);
         let took = step(turns);
         done += turns;
         spent += took;
         cost = took / turns as f64;
     }
+
     let turns = match fitting(seconds, cost) {
         turns if turns >= load.connections => turns - turns % load.connections,
         _ => fitting(STRETCH * seconds, cost).min(load.connections),
     };
-    turns.min(all - done)
+    turns.min(max_turns - done)
 }
 
 #[cfg(test)]

@@ -88,27 +88,30 @@ impl Load {
             ratio: None,
             patterns: None,
         };
-        let words = shlex::split(line).context("a quote in its arguments is not closed")?;
-        let mut words = words.iter().map(String::as_str);
-        while let Some(word) = words.next() {
-            match word {
+
+        let args = shlex::split(line).context("a quote in its arguments is not closed")?;
+        let mut args = args.iter().map(String::as_str);
+        while let Some(arg) = args.next() {
+            match arg {
                 "-R" | "--random-data" => load.has_random_data = true,
                 "--distinct-client-seed" => load.has_distinct_seeds = true,
                 "--scan-incremental-iteration" => load.follows_cursor = true,
-                _ if FLAGS_WITHOUT_EFFECT.contains(&word) => {}
-                _ if word.starts_with('-') => {
-                    let joined = word.split_once('=');
+                _ if FLAGS_WITHOUT_EFFECT.contains(&arg) => {}
+                _ if arg.starts_with('-') => {
+                    let joined = arg.split_once('=');
                     let (name, value) =
-                        joined.unwrap_or_else(|| (word, words.next().unwrap_or_default()));
+                        joined.unwrap_or_else(|| (arg, args.next().unwrap_or_default()));
                     load.set_option(&mut rest, name, value)?;
                 }
                 _ => bail!("a word of its arguments belongs to no option: the quotes are wrong"),
             }
         }
+
         load.complete(&rest)?;
         Ok(load)
     }
 
+    /// Applies an option with a value. Those that depend on other options are collected in `rest`.
     fn set_option(&mut self, rest: &mut Rest, name: &str, value: &str) -> Result<()> {
         let wrong = || anyhow!("the value '{value}' of {name} is not supported");
         let number = || value.parse::<u64>().map_err(|_| wrong());
@@ -117,6 +120,7 @@ impl Load {
             _ => Err(wrong()),
         };
         let size = |text: &str| text.parse::<usize>().map_err(|_| wrong());
+
         let last = self.commands.last_mut();
         match name {
             "-c" | "--clients" => rest.clients = count()?,
@@ -144,12 +148,14 @@ impl Load {
         Ok(())
     }
 
+    /// Derives the connections, commands and requests from `rest`, and checks that all options agree.
     fn complete(&mut self, rest: &Rest) -> Result<()> {
         let (low, high) = self.keys;
         ensure!(low <= high, "its range of keys is empty");
         ensure!(self.sizes.0 <= self.sizes.1, "its range of sizes is empty");
         self.connections = rest.clients * rest.threads;
         ensure!(self.connections <= 100_000, "it has too many connections");
+
         if self.commands.is_empty() {
             self.commands = sets_and_gets(rest)?;
         } else {
@@ -158,6 +164,7 @@ impl Load {
                 "it combines --command with --ratio or --key-pattern"
             );
         }
+
         self.requests = match rest.requests.as_deref() {
             Some(_) if rest.is_timed => bail!("it combines --requests with --test-time"),
             Some("allkeys") if rest.patterns.as_deref() == Some("P:P") => {
@@ -165,10 +172,17 @@ impl Load {
             }
             // This leaves out the highest key.
             Some("allkeys") => Some((high - low).max(1)),
-            Some(text) => Some(text.parse().ok().filter(|&it| it > 0).context("bad -n")?),
+            Some(text) => Some(
+                text.parse()
+                    .ok()
+                    .filter(|&count| count > 0)
+                    .context("bad -n")?,
+            ),
             None => (!rest.is_timed).then_some(10_000),
         };
-        let is_skewed = |it: &Command| matches!(it.pattern, Pattern::Gaussian | Pattern::Zipf);
+
+        let is_skewed =
+            |command: &Command| matches!(command.pattern, Pattern::Gaussian | Pattern::Zipf);
         ensure!(
             high < u64::from(u32::MAX) || !self.commands.iter().any(is_skewed),
             "its range of keys is too large for its distribution"
@@ -201,8 +215,8 @@ impl Load {
 
     /// Whether all commands take their keys in order.
     pub(super) fn is_sequential(&self) -> bool {
-        let is_in_order = |it: &Command| {
-            it.has_key() && matches!(it.pattern, Pattern::Sequential | Pattern::Parallel)
+        let is_in_order = |command: &Command| {
+            command.has_key() && matches!(command.pattern, Pattern::Sequential | Pattern::Parallel)
         };
         self.commands.iter().all(is_in_order)
     }
@@ -219,12 +233,14 @@ impl Load {
 
     /// Turns the load into a preload: it has a number of requests, and ends when it would only write the same again.
     pub(super) fn into_preload(mut self) -> Result<Self> {
-        let is_idempotent = |it: &Command| IDEMPOTENT.contains(&it.name().as_str());
+        let is_idempotent = |command: &Command| IDEMPOTENT.contains(&command.name().as_str());
         // Random values that are members or fields would be new in each pass.
-        let adds_values = self.has_random_data && self.commands.iter().any(|it| it.name() != "SET");
+        let adds_values =
+            self.has_random_data && self.commands.iter().any(|command| command.name() != "SET");
         if self.is_sequential() && self.commands.iter().all(is_idempotent) && !adds_values {
             self.requests = Some(self.requests.unwrap_or(u64::MAX).min(self.one_pass()));
         }
+
         ensure!(
             self.requests.is_some(),
             "the data of its preload depend on the speed of the server"
@@ -242,10 +258,12 @@ impl Load {
 }
 
 impl Command {
+    /// Parses the value of `--command`, and checks its placeholders.
     fn parse(text: &str) -> Result<Self> {
         let args = dovetail_resp::split_args::split(text.as_bytes());
         let args = args.map_err(|_| anyhow!("a quote in its command is not closed"))?;
         ensure!(!args.is_empty(), "its command is empty");
+
         ensure!(
             args.iter()
                 .all(|arg| arg == b"__data__" || find(arg, b"__data__").is_none()),
@@ -258,6 +276,7 @@ impl Command {
             !args.iter().any(has_two_keys),
             "an argument has __key__ more than once, which is not supported"
         );
+
         Ok(Self {
             args,
             ratio: 1,
@@ -327,6 +346,7 @@ fn sets_and_gets(rest: &Rest) -> Result<Vec<Command>> {
     let (ratios, patterns) = ratios
         .zip(patterns)
         .context("--ratio and --key-pattern need the form SET:GET")?;
+
     let mut commands = Vec::new();
     for (text, ratio, letter) in [
         ("SET __key__ __data__", ratios.0, patterns.0),
@@ -338,6 +358,7 @@ fn sets_and_gets(rest: &Rest) -> Result<Vec<Command>> {
             ..Command::parse(text)?
         });
     }
+
     commands.retain(|command| command.ratio > 0);
     ensure!(!commands.is_empty(), "its --ratio is 0:0");
     Ok(commands)
@@ -350,7 +371,11 @@ mod tests {
     #[test]
     fn missing_options_have_the_defaults_of_memtier() {
         let load = Load::parse("").unwrap();
-        let mix = Vec::from_iter(load.commands.iter().map(|it| (it.name(), it.ratio)));
+        let mix = Vec::from_iter(
+            load.commands
+                .iter()
+                .map(|command| (command.name(), command.ratio)),
+        );
         assert_eq!(mix, [("SET".to_owned(), 1), ("GET".to_owned(), 10)]);
         assert_eq!((load.connections, load.requests), (200, Some(10_000)));
         assert_eq!((load.keys, load.sizes), ((0, 10_000_000), (32, 32)));
@@ -382,7 +407,7 @@ mod tests {
         let line = "--key-pattern P:P --key-minimum 1 --key-maximum 10 -c 3 -t 1 -n allkeys";
         let load = Load::parse(line).unwrap();
         assert_eq!(
-            [0, 1, 2].map(|it| load.keys_of(it)),
+            [0, 1, 2].map(|index| load.keys_of(index)),
             [(1, 3), (4, 6), (7, 10)]
         );
         assert_eq!(load.requests, Some(4));

@@ -72,15 +72,18 @@ const SHORT: f64 = 0.005;
 /// A running server for each system, or the reason why there is none.
 type Servers = Vec<Result<Target, String>>;
 
+/// Runs all selected scenarios. Those with the same dataset share their filled servers if they can.
 fn round(round: &mut Round) -> Result<()> {
     ensure!(
         !round.systems.is_empty(),
         "nothing to measure: no server was found"
     );
+
     let settings = round.scenarios().remove(0);
     let families = families(round, &settings)?;
     let bar = progress(families.iter().map(Vec::len).sum());
     let seed = round.seed.wrapping_add(round.number.into());
+
     for mut family in families {
         let mut servers = Servers::new();
         let mut is_sorted = family.len() == 1;
@@ -90,17 +93,26 @@ fn round(round: &mut Round) -> Result<()> {
                 family.pop();
                 continue;
             }
+
             bar.set_message(next.name.clone());
             // The reply to INFO grows with the commands that a server has seen.
-            if servers.is_empty() || next.load.commands.iter().any(|it| it.name() == "INFO") {
+            if servers.is_empty()
+                || next
+                    .load
+                    .commands
+                    .iter()
+                    .any(|command| command.name() == "INFO")
+            {
                 servers.clear();
                 let start = |system| start_filled(&round.testbed, system, &next.dataset, seed);
                 let started = round.systems.iter().map(start);
                 servers = started
-                    .map(|it| it.map_err(|error| error.to_string()))
+                    .map(|result| result.map_err(|error| error.to_string()))
                     .collect();
             }
-            if !std::mem::replace(&mut is_sorted, true) {
+
+            if !is_sorted {
+                is_sorted = true;
                 family.sort_by_cached_key(|test| rank(test, &servers));
             }
             if let Some(test) = family.pop()
@@ -111,6 +123,7 @@ fn round(round: &mut Round) -> Result<()> {
             bar.inc(1);
         }
     }
+
     bar.finish_and_clear();
     let rows = &mut round.results.rows;
     rows.sort_by(|one, other| one.scenario.0.cmp(&other.scenario.0));
@@ -129,11 +142,14 @@ fn families(round: &mut Round, settings: &Scenario) -> Result<Vec<Vec<Test>>> {
         !folder.is_empty(),
         "give suites=FOLDER; `pip install --no-deps --target FOLDER redis-benchmarks-specification==0.3.47` fills it"
     );
+
     let params = round.params.clone();
     let is_selected = |param, name: &str| {
         let mut patterns = values_of(&params, param).iter();
-        patterns.any(|it| glob::matches(it.as_bytes(), name.as_bytes(), CaseFold::Sensitive))
+        patterns
+            .any(|pattern| glob::matches(pattern.as_bytes(), name.as_bytes(), CaseFold::Sensitive))
     };
+
     let mut families: Vec<Vec<Test>> = Vec::new();
     let mut selected = 0;
     for (name, path) in suite::files_in(Path::new(folder))? {
@@ -144,6 +160,7 @@ fn families(round: &mut Round, settings: &Scenario) -> Result<Vec<Vec<Test>>> {
         if !is_selected("group", suite::group_of(&yaml)) {
             continue;
         }
+
         selected += 1;
         let test = Test::new(&name, &yaml).and_then(|mut test| {
             let limit = 1e6 * settings.number_of("dataset-mb");
@@ -158,14 +175,19 @@ fn families(round: &mut Round, settings: &Scenario) -> Result<Vec<Vec<Test>>> {
             ensure!(fits, "its data may need more than memory-gb");
             Ok(test)
         });
+
         match test {
             Err(error) => skip(round, &name, &format!("{error:#}")),
-            Ok(test) => match families.iter_mut().find(|it| it[0].dataset == test.dataset) {
+            Ok(test) => match families
+                .iter_mut()
+                .find(|family| family[0].dataset == test.dataset)
+            {
                 Some(family) => family.push(test),
                 None => families.push(vec![test]),
             },
         }
     }
+
     ensure!(
         selected > 0,
         "no scenario in {folder} matches test and group"
@@ -189,35 +211,43 @@ fn rank(test: &Test, servers: &Servers) -> bool {
 fn run_test(round: &mut Round, settings: &Scenario, test: &Test, servers: &Servers) -> bool {
     let seed = round.seed.wrapping_add(round.number.into());
     // Each scenario has its own keys, so that none finds its data in the CPU caches, and its own order of servers.
-    let own = xxhash_rust::xxh3::xxh3_64(test.name.as_bytes());
-    let order = order(servers.len(), round.number, round.seed ^ own);
+    let test_seed = xxhash_rust::xxh3::xxh3_64(test.name.as_bytes());
+    let order = order(servers.len(), round.number, round.seed ^ test_seed);
     let changes_before = changes(servers);
     let mut runners = Vec::from_iter(servers.iter().map(|server| {
         let server = server.as_ref().map_err(String::clone)?;
-        Runner::connect(server, &test.load, seed ^ own).map_err(|error| format!("{error:#}"))
+        Runner::connect(server, &test.load, seed ^ test_seed).map_err(|error| format!("{error:#}"))
     }));
+
+    // After an error, a server's runner is replaced by the reason, and sends nothing more.
     let mut run_on = |index: usize, turns| {
         let runner = runners[index].as_mut().map_err(|reason| reason.clone())?;
-        let sample = runner.run_turns(turns).map_err(|it| format!("{it:#}"));
+        let sample = runner
+            .run_turns(turns)
+            .map_err(|error| format!("{error:#}"));
         sample.inspect_err(|reason| runners[index] = Err(reason.clone()))
     };
+
     let turns = calibrate(&test.load, settings.number_of("seconds"), |turns| {
         let samples = order.iter().flat_map(|&index| run_on(index, turns));
-        let cost = |it: Sample| it.cpu + it.outcome.generator_cpu_ns as f64 / 1e9;
+        let cost = |sample: Sample| sample.cpu + sample.outcome.generator_cpu_ns as f64 / 1e9;
         let costs = Vec::from_iter(samples.map(cost));
         match costs.len() {
             0 => f64::INFINITY,
             count => costs.iter().sum::<f64>() / count as f64,
         }
     });
+
     let mut scenario = settings.clone();
     let names = [("test", &test.name), ("group", &test.group)];
-    scenario
-        .0
-        .splice(0..0, names.map(|it| (it.0.to_owned(), it.1.clone())));
+    scenario.0.splice(
+        0..0,
+        names.map(|(param, value)| (param.to_owned(), value.clone())),
+    );
+
     let mut results = Vec::from_iter(order.iter().map(|&index| {
         let mut row = Row::new(&scenario, &round.systems[index]);
-        let filled = servers[index]
+        let measured = servers[index]
             .as_ref()
             .map_err(String::clone)
             .and_then(|server| {
@@ -227,14 +257,15 @@ fn run_test(round: &mut Round, settings: &Scenario, test: &Test, servers: &Serve
                 if let Some((before, after)) = before.zip(lookups(server)) {
                     row.detail(HIT_RATIO, (after.0 - before.0) / (after.1 - before.1));
                 }
-                check_loaded_file(server, test, &sample).map_err(|it| it.to_string())
+                check_loaded_file(server, test, &sample).map_err(|error| error.to_string())
             });
-        (index, filled.map(|()| row))
+        (index, measured.map(|()| row))
     }));
     results.sort_by_key(|result| result.0);
+
     let is_same_failure = results
         .iter()
-        .all(|it| it.1.is_err() && it.1 == results[0].1);
+        .all(|(_, result)| result.is_err() && *result == results[0].1);
     let mut has_failed = false;
     for (index, result) in results {
         has_failed |= result.is_err() && servers[index].is_ok();
@@ -247,8 +278,9 @@ fn run_test(round: &mut Round, settings: &Scenario, test: &Test, servers: &Serve
             }
         }
     }
+
     let is_admin =
-        |it: &memtier::Command| ["CONFIG", "DEBUG", "SAVE"].contains(&it.name().as_str());
+        |command: &memtier::Command| ["CONFIG", "DEBUG", "SAVE"].contains(&command.name().as_str());
     let is_unchanged = changes_before.is_some() && changes_before == changes(servers);
     is_unchanged && !has_failed && !test.load.commands.iter().any(is_admin)
 }
@@ -267,7 +299,11 @@ fn changes(servers: &Servers) -> Option<Vec<u64>> {
         let info = server.client()?.info("persistence")?;
         info.integer("rdb_changes_since_last_save")
     };
-    servers.iter().flatten().map(|it| count(it).ok()).collect()
+    servers
+        .iter()
+        .flatten()
+        .map(|server| count(server).ok())
+        .collect()
 }
 
 /// How many reads of a server have found their key, and how many there were.
@@ -278,6 +314,7 @@ fn lookups(server: &Target) -> Option<(f64, f64)> {
     Some((hits as f64, (hits + misses) as f64))
 }
 
+/// Adds a sample to the row, with notes on anything that makes it less reliable.
 fn put_sample(row: &mut Row, test: &Test, turns: u64, sample: &Sample) {
     let outcome = &sample.outcome;
     let requests = outcome.requests as f64;
@@ -288,6 +325,7 @@ fn put_sample(row: &mut Row, test: &Test, turns: u64, sample: &Sample) {
     row.detail(REPLY_BYTES, outcome.counts.bytes as f64 / requests);
     row.detail(DIVISOR, test.divisor as f64);
     common::put_replies(row, &outcome.counts);
+
     if turns < test.load.connections {
         row.note("the requests are so slow that only some of the connections sent any");
     }

@@ -28,10 +28,12 @@ struct Template {
 }
 
 impl Template {
+    /// Encodes the fixed parts of a command once, and leaves blanks for keys, data and the cursor.
     fn new(command: &Command, load: &Load) -> Self {
         let cursor = command.cursor_position().filter(|_| load.follows_cursor);
         let mut parts = Vec::new();
         let mut end = format!("*{}\r\n", command.args.len()).into_bytes();
+
         for (position, arg) in command.args.iter().enumerate() {
             let blank = if let Some(at) = find(arg, b"__key__") {
                 let before = [&arg[..at], load.key_prefix.as_bytes()].concat();
@@ -81,6 +83,7 @@ impl<'a> Streams<'a> {
         if load.has_random_data {
             SmallRng::seed_from_u64(seed).fill_bytes(&mut data);
         }
+
         let connection = |index: u64| {
             let own = if load.has_distinct_seeds { index } else { 0 };
             let keys = load.keys_of(index);
@@ -95,9 +98,14 @@ impl<'a> Streams<'a> {
                 values: seed ^ (index << 40),
             }
         };
+
         Self {
             load,
-            templates: Vec::from_iter(load.commands.iter().map(|it| Template::new(it, load))),
+            templates: Vec::from_iter(
+                load.commands
+                    .iter()
+                    .map(|command| Template::new(command, load)),
+            ),
             connections: (0..load.connections).map(connection).collect(),
             data,
             cursors: vec!["0".to_owned()],
@@ -110,6 +118,7 @@ impl<'a> Streams<'a> {
         let connection = &mut self.connections[index];
         let command = &load.commands[connection.command];
         let template = &self.templates[connection.command];
+
         for (bytes, blank) in &template.parts {
             out.extend_from_slice(bytes);
             match blank {
@@ -125,6 +134,7 @@ impl<'a> Streams<'a> {
             }
         }
         out.extend_from_slice(&template.end);
+
         connection.sent += 1;
         connection.repeats += 1;
         if connection.repeats == command.ratio {
@@ -172,6 +182,7 @@ impl Connection {
         }
     }
 
+    /// Appends a value of the load's size: the same bytes each time, unless it asks for random data.
     fn write_value(&mut self, load: &Load, data: &[u8], out: &mut Vec<u8>) {
         let (low, high) = load.sizes;
         let size = if low == high {
@@ -180,8 +191,10 @@ impl Connection {
             self.rng.random_range(low..=high)
         };
         if !load.has_random_data {
-            return write_bulk(&[&data[..size]], out);
+            write_bulk(&[&data[..size]], out);
+            return;
         }
+
         // The first bytes make each value unique, which members of sets and of HyperLogLogs need.
         self.values = self.values.wrapping_add(1);
         let unique = self
@@ -255,7 +268,10 @@ mod tests {
         let mut out = Vec::new();
         (0..count).for_each(|_| streams.write_next(connection, &mut out));
         let requests = Value::decode_all(&out).unwrap();
-        requests.iter().map(|it| texts(it).join(" ")).collect()
+        requests
+            .iter()
+            .map(|request| texts(request).join(" "))
+            .collect()
     }
 
     #[test]

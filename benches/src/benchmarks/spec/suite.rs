@@ -67,15 +67,17 @@ pub(super) struct Test {
 pub(super) fn files_in(folder: &Path) -> Result<Vec<(String, PathBuf)>> {
     let below = folder.join("redis_benchmarks_specification/test-suites");
     let folder = if below.is_dir() { &below } else { folder };
+
     let mut files = Vec::new();
     for entry in fs::read_dir(folder).with_context(|| format!("reading {}", folder.display()))? {
         let entry = entry?;
         let file = entry.file_name().to_string_lossy().into_owned();
-        if let Some(name) = file.strip_suffix(".yml").filter(|&it| it != "defaults") {
+        if let Some(name) = file.strip_suffix(".yml").filter(|&name| name != "defaults") {
             let name = name.strip_prefix("memtier_benchmark-").unwrap_or(name);
             files.push((name.to_owned(), entry.path()));
         }
     }
+
     ensure!(!files.is_empty(), "{} has no .yml files", folder.display());
     files.sort();
     Ok(files)
@@ -96,20 +98,26 @@ impl Test {
     pub(super) fn new(name: &str, yaml: &Yaml) -> Result<Self> {
         let topologies = items(&yaml["redis-topologies"]).iter();
         let topologies = Vec::from_iter(topologies.filter_map(Yaml::as_str));
-        let is_single = |it: &&str| it.starts_with("oss-standalone") && !it.contains("replica");
+        let is_single =
+            |name: &&str| name.starts_with("oss-standalone") && !name.contains("replica");
         ensure!(
             topologies.iter().any(is_single),
             "it needs replicas or a cluster"
         );
+
         let clients = [&yaml["clientconfig"], &yaml["clientconfigs"]].map(items);
         let clients = Vec::from_iter(clients.into_iter().flatten().map(load_of));
         let mut clients = clients.into_iter().collect::<Result<Vec<_>>>()?;
         let load = clients.pop().context("it has no clientconfig")?;
         ensure!(clients.is_empty(), "it runs several loads at the same time");
         ensure!(
-            !load.commands.iter().any(|it| it.name().starts_with("BG")),
+            !load
+                .commands
+                .iter()
+                .any(|command| command.name().starts_with("BG")),
             "it measures a background save, not requests"
         );
+
         Ok(Self {
             name: name.to_owned(),
             group: group_of(yaml).to_owned(),
@@ -130,15 +138,17 @@ impl Test {
         let Some(preload) = dataset.preload.as_mut().filter(|_| needed > 1.0) else {
             return;
         };
+
         let requests = preload.requests.unwrap_or(1);
         let are_keys_named = !dataset.init.is_empty() && requests > preload.one_pass();
         let scales_keys = preload.is_sequential() && !are_keys_named;
         let mut directives = dataset.directives.iter_mut();
         let maxmemory = directives.find(|(name, _)| name == "maxmemory");
         let maxmemory = maxmemory.map(|(_, value)| (value.parse::<u64>().unwrap_or(0), value));
-        let most = maxmemory
+        let max_divisor = maxmemory
             .as_ref()
-            .map_or(10_000, |it| it.0 / LEAST_MAXMEMORY);
+            .map_or(10_000, |(bytes, _)| bytes / LEAST_MAXMEMORY);
+
         // Only an exact division leaves each connection the same share of the keys.
         let pass = rounded(preload.one_pass()).0;
         let is_exact = |divisor: &u64| {
@@ -146,24 +156,26 @@ impl Test {
                 && (!scales_keys || pass.is_multiple_of(*divisor))
         };
         let mut divisor = 1;
-        for candidate in (2..=most)
-            .filter(|it| 10_000_u64.is_multiple_of(*it))
+        for candidate in (2..=max_divisor)
+            .filter(|candidate| 10_000_u64.is_multiple_of(*candidate))
             .filter(is_exact)
         {
             if (divisor as f64) < needed {
                 divisor = candidate;
             }
         }
+
         let scaled = |number: u64| {
             let (round, rest) = rounded(number);
             (round / divisor).saturating_add_signed(rest)
         };
         for load in [preload, &mut self.load] {
-            load.requests = load.requests.map(|it| scaled(it).max(1));
+            load.requests = load.requests.map(|requests| scaled(requests).max(1));
             if scales_keys {
                 load.keys = (scaled(load.keys.0), scaled(load.keys.1));
             }
         }
+
         // A dataset of a few keys has fewer elements in them.
         let has_fewer_keys = |keys: &&mut u64| scales_keys && **keys > 100;
         if let Some(keys) = dataset.keys.as_mut().filter(has_fewer_keys) {
@@ -182,13 +194,14 @@ fn rounded(number: u64) -> (u64, i64) {
     let is_round = |rest: &i64| {
         number
             .checked_add_signed(-rest)
-            .is_some_and(|it| it.is_multiple_of(100))
+            .is_some_and(|round| round.is_multiple_of(100))
     };
     let rest = (-2..=2).find(is_round).unwrap_or(0);
     (number.saturating_add_signed(-rest), rest)
 }
 
 impl Dataset {
+    /// Reads the section `dbconfig`. Fails if it asks for something that is not supported.
     fn new(config: &Yaml) -> Result<Self> {
         for (name, _) in entries(config) {
             match text_of(name)?.as_str() {
@@ -196,6 +209,7 @@ impl Dataset {
                 name => ensure!(KNOWN.contains(&name), "dbconfig.{name} is not supported"),
             }
         }
+
         let mut dataset = Self::default();
         for (name, value) in entries(&config["configuration-parameters"]) {
             let value = text_of(value)?.trim_matches('"').to_owned();
@@ -209,6 +223,7 @@ impl Dataset {
             );
             dataset.preload = Some(preload);
         }
+
         for command in items(&config["init_commands"]) {
             dataset.init.push(match command {
                 Yaml::Array(args) => args.iter().map(text_of).collect::<Result<_>>()?,
@@ -228,6 +243,7 @@ impl Dataset {
         for script in items(&config["init_lua"]) {
             dataset.init.push(owned(&["EVAL", &text_of(script)?, "0"]));
         }
+
         if let [keys] = items(&config["check"]["keyspacelen"]) {
             dataset.keys = Some(text_of(keys)?.parse().context("keyspacelen")?);
         }
@@ -320,7 +336,7 @@ clientconfig:
             dataset
                 .directives
                 .iter()
-                .map(|it| format!("{}={}", it.0, it.1)),
+                .map(|(name, value)| format!("{name}={value}")),
         );
         assert_eq!(directives, ["save=", "maxmemory-samples=5"]);
         let init = Vec::from_iter(dataset.init.iter().map(|args| args.join("|")));

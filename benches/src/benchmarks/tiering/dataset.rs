@@ -52,6 +52,7 @@ impl Filled {
         let mut server = trial.testbed.start_empty(&system(trial))?;
         let keys = trial.scenario.u32_of("keys");
         let bytes = trial.scenario.usize_of("bytes");
+
         let fill = server.watched(|server| {
             let mut client = server.client()?;
             let empty = memory_without_buffers(&mut client);
@@ -61,6 +62,7 @@ impl Filled {
             let peak = server.process.peak_resident_bytes()?;
             Ok(Fill { took, peak, empty })
         })?;
+
         server.sync_files(FOLDER);
         Ok(Self {
             server: Some(server),

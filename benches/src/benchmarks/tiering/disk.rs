@@ -65,6 +65,7 @@ impl Disk {
         let length = trial.scenario.usize_of("bytes").next_multiple_of(PAGE);
         let raw = self.file(trial)?;
         let mut seeds = SmallRng::seed_from_u64(trial.seed ^ depth as u64);
+
         let begin = Instant::now();
         let read = |_| RandomRead {
             file: Arc::clone(&raw.file),
@@ -75,6 +76,7 @@ impl Disk {
             begin,
         };
         let reads: Vec<RandomRead> = (0..depth).map(read).collect();
+
         let end = begin + trial.scenario.duration_of("seconds");
         let latencies = match FileRing::open(u32::try_from(depth)?) {
             Ok(ring) => repeat_in_ring(ring, reads, end)?,
@@ -111,6 +113,7 @@ impl Disk {
             copy.iter().try_for_each(File::sync_all)?;
             anyhow::Ok(raw.bytes as f64 / begin.elapsed().as_secs_f64())
         };
+
         let speeds = Speeds {
             read: pass(None)?,
             copy: pass(Some(create(&raw.directory.path().join("copy"))?))?,
@@ -124,10 +127,12 @@ impl Disk {
         if let Some(raw) = self.file.take() {
             return Ok(self.file.insert(raw));
         }
+
         let directory = trial.testbed.scratch()?;
         let file = create(&directory.path().join("raw"))?;
         let bytes =
             u64::from(trial.scenario.u32_of("keys")) * u64::from(trial.scenario.u32_of("bytes"));
+
         let mut rng = SmallRng::seed_from_u64(trial.seed);
         let mut memory = Vec::new();
         let buffer = aligned(&mut memory, BLOCK);
@@ -138,6 +143,7 @@ impl Disk {
                 .context("writing the file of the disk baseline")?;
         }
         file.sync_all()?;
+
         Ok(self.file.insert(RawFile {
             file: Arc::new(file),
             bytes,

@@ -61,12 +61,14 @@ const fn setting(name: &'static str, default: &'static str, help: &'static str) 
     Parameter::integer(name, default, help).with_role(Role::Setting)
 }
 
+/// Runs all phases on each filled server, and relates the reads to those without a store.
 fn measure(round: &mut Round) -> Result<()> {
     order_phases(round);
     let mut disk = Disk::default();
     round.measure_reusing(Filled::start, |trial, filled, row| {
         measure_phase(trial, filled, &mut disk, row)
     })?;
+
     for (detail, label) in [
         ("CPU vs cold=none", reads::HOT_CPU),
         ("p99.9 vs cold=none", reads::TAIL),
@@ -99,6 +101,7 @@ fn order_phases(round: &mut Round) {
     round.set_values("phase", ordered);
 }
 
+/// Runs the scenario's phase. A server without a store takes part only in `hot`, `cold` and `soak`.
 fn measure_phase(
     trial: Trial<'_>,
     filled: &mut Filled,
@@ -110,12 +113,14 @@ fn measure_phase(
     filled.phases += 1;
     let seed = trial.seed.wrapping_add(filled.phases << 40);
     let trial = Trial { seed, ..trial };
+
     if phase != "cold" {
         disk.remove_file();
     }
     if phase == "restart" && filled.has_store {
         return transfers::restart(trial, filled, row);
     }
+
     let has_store = filled.has_store;
     let fill = filled.fill;
     let server = filled.server.as_mut();

@@ -69,7 +69,8 @@ pub(super) fn cold(
     let depth = trial.scenario.usize_of("depth");
     let mut seeds = SmallRng::seed_from_u64(trial.seed);
     let mut gets = |pipeline| gets(keys, pipeline, seeds.next_u64());
-    let half = disk.reads_per_second(trial)? / 2.0;
+    let half_of_disk_rate = disk.reads_per_second(trial)? / 2.0;
+
     // Returns the results of the raw disk baseline and of the server, and the share of the GETs that count.
     let mut compare = |clients, pipeline| {
         let raw = disk.read_at_random(trial, clients * pipeline)?;
@@ -78,10 +79,12 @@ pub(super) fn cold(
         let fetched = if has_store { run.fetched } else { 1.0 };
         anyhow::Ok((raw, run, fetched))
     };
+
     let (raw, run, _) = compare(1, 1)?;
     let single = run.outcome.latencies.percentiles();
     row.lower_is_better("cold GET p50 latency with one client, us", single.p50);
     row.detail("disk QD1 p50 us", raw.median);
+
     let (raw, run, fetched) = compare(depth, 1)?;
     let per_second = fetched * run.outcome.per_second();
     let share = per_second / raw.per_second;
@@ -93,6 +96,7 @@ pub(super) fn cold(
     row.detail("cold CPU us", run.cpu_us);
     row.detail("fetched %", has_store.then_some(100.0 * fetched));
     row.detail("read B/fetch", run.read_bytes / fetched);
+
     let (raw, run, fetched) = compare(depth, COLD_PIPELINE)?;
     let per_second = fetched * run.outcome.per_second();
     row.higher_is_better(
@@ -101,10 +105,11 @@ pub(super) fn cold(
     );
     row.detail("pipelined GETs/s", per_second);
     row.detail("pipelined CPU us", run.cpu_us);
+
     make_hot(&mut server.client()?, WATCHED_KEYS)?;
     let alone = hot_latency(trial, server.addr, None)?;
     let load = OpenLoop {
-        rate: rounded_down(half),
+        rate: rounded_down(half_of_disk_rate),
         connections: depth,
         pause: PAUSE,
     };
@@ -112,9 +117,10 @@ pub(super) fn cold(
     let beside = hot_latency(trial, server.addr, Some(&load));
     load.finish()?.ensure_found()?;
     let beside = beside?;
+
     row.lower_is_better(TAIL, beside.p999);
     row.highest("loaded max ms", beside.max / 1e3);
-    row.detail("background GETs/s", half);
+    row.detail("background GETs/s", half_of_disk_rate);
     row.detail("unloaded p99.9 us", alone.p999);
     row.highest("unloaded max ms", alone.max / 1e3);
     Ok(())

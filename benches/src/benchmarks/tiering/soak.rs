@@ -43,6 +43,7 @@ const CHARTS: [(&str, &str); 4] = [
 
 /// Runs the soak for the parameter `duration`. Fails at the first wrong reply.
 pub(super) fn run(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
+    // The null responder is a control: its stalls are those of the machine.
     let lab = std::env::current_exe()?;
     let null = Kind::Null("epoll".to_owned());
     let null = System::new("control", null, [&lab.to_string_lossy(), "null"]);
@@ -51,11 +52,13 @@ pub(super) fn run(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()
         trial.testbed.scratch()?,
         trial.testbed.pinning.server,
     )?;
+
     make_hot(&mut server.client()?, WATCHED_KEYS)?;
     let mixes = (0..CONNECTIONS).map(|index| Mix::start(trial, server.addr, index));
     let mixes = mixes.collect::<Result<Vec<_>>>()?;
     let begin = Instant::now();
     let watched = watch(trial, server, &control, &mixes, row);
+
     mixes.iter().for_each(Worker::ask_to_stop);
     let checked = mixes.into_iter().map(Worker::finish).sum::<Result<u64>>()?;
     row.total("checked replies", checked as f64);
@@ -74,6 +77,7 @@ fn watch(
 ) -> Result<()> {
     let process = server.process;
     let period = trial.scenario.duration_of("duration") / PERIODS;
+
     let start_readers = || {
         let reader = start_hot_reader(server.addr, trial.seed)?;
         anyhow::Ok([reader, start_hot_reader(control.addr, trial.seed)?])
@@ -85,6 +89,7 @@ fn watch(
     for end in (1..=PERIODS).map(|number| period * number) {
         process.reset_peak()?;
         thread::sleep(end.saturating_sub(begin.elapsed()));
+
         // The next readers start first, so that no stall falls between two periods.
         let ended = std::mem::replace(&mut readers, start_readers()?).map(Worker::finish);
         let peak = of_maxmemory(trial, process.peak_resident_bytes()?);
@@ -95,6 +100,7 @@ fn watch(
             point[index] = samples.latencies.percentiles().max / 1e3;
             all[index].add(&samples.latencies);
         }
+
         if period >= PRINTED {
             let [latency, stall, peak, space] = point;
             print_text(&format!(
@@ -107,6 +113,7 @@ fn watch(
             break;
         }
     }
+
     for reader in readers {
         reader.finish()?;
     }
@@ -187,6 +194,7 @@ impl Mix {
         let index = self.rng.random_range(0..candidates);
         let key = self.first_key + index * CONNECTIONS;
         let (version, exists) = &mut self.keys[index as usize];
+
         let reply = match self.rng.random_range(0..100) {
             0..60 => {
                 write_request(&["GET", &key_name(key)], out);

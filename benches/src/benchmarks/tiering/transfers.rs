@@ -19,6 +19,7 @@ pub(super) fn resync(trial: Trial<'_>, primary: &Server, row: &mut Row) -> Resul
     let testbed = trial.testbed;
     let mut replica =
         testbed.start_in(&system(trial), testbed.scratch()?, testbed.pinning.client)?;
+
     replica.watched(|replica| {
         let mut client = replica.client()?;
         let begin = Instant::now();
@@ -31,6 +32,7 @@ pub(super) fn resync(trial: Trial<'_>, primary: &Server, row: &mut Row) -> Resul
             "full resync time with cold values, s",
             begin.elapsed().as_secs_f64(),
         );
+
         let replica_peak = replica.process.peak_resident_bytes()?;
         for (role, peak) in [("primary", peak), ("replica", replica_peak)] {
             put_peak(trial, row, &format!("of the {role} in a full resync"), peak);
@@ -48,6 +50,7 @@ pub(super) fn snapshot(
 ) -> Result<()> {
     let raw = disk.speeds(trial)?;
     let mut client = server.client()?;
+
     let begin = Instant::now();
     server.client()?.discard_snapshot()?;
     let speed = value_bytes(trial) / begin.elapsed().as_secs_f64();
@@ -55,10 +58,12 @@ pub(super) fn snapshot(
         "diskless snapshot bandwidth / sequential read bandwidth",
         speed / raw.read,
     );
+
     wait_until(TRANSFER_TIMEOUT, "the sent snapshot does not end", || {
         let info = client.info("persistence")?;
         Ok(info.integer("rdb_bgsave_in_progress")? == 0)
     })?;
+
     let begin = Instant::now();
     let (took, peak) = peak_during(server.process, || {
         save(&mut client, "BGSAVE")?;
@@ -89,6 +94,7 @@ pub(super) fn restart(trial: Trial<'_>, filled: &mut Filled, row: &mut Row) -> R
         check(trial, &server).with_context(|| format!("after {after}"))?;
         anyhow::Ok(server)
     };
+
     let server = filled.server.take().context("the server is not running")?;
     let begin = Instant::now();
     let directory = server.shut_down("SAVE")?;

@@ -46,12 +46,14 @@ pub(super) fn replace(trial: Trial<'_>, server: &Server, row: &mut Row) -> Resul
     let mut client = server.client()?;
     let mut stream = KeyStream::new(Distribution::Uniform, keys, trial.seed);
     let mut space = Vec::new();
+
     // The bytes that the kernel has written, and those that were spilled.
     let totals = |client: &mut Client| {
         let written = process.fields_of("io")?.integer("write_bytes")?;
-        anyhow::Ok([written, tiered(client, "total_stashed_bytes")?].map(|it| it as f64))
+        anyhow::Ok([written, tiered(client, "total_stashed_bytes")?].map(|count| count as f64))
     };
     let per_byte = |from: [f64; 2], to: [f64; 2]| (to[0] - from[0]) / (to[1] - from[1]);
+
     let start = totals(&mut client)?;
     let mut run_half = |client: &mut Client| {
         for _ in 0..half {
@@ -68,23 +70,26 @@ pub(super) fn replace(trial: Trial<'_>, server: &Server, row: &mut Row) -> Resul
         }
         totals(client)
     };
+
     let before = run_half(&mut client)?;
     let begin = Instant::now();
     let (after, peak) = peak_during(process, || run_half(&mut client))?;
     let sets = f64::from(half) * f64::from(keys / READINGS);
     row.detail("replace SETs/s", sets / begin.elapsed().as_secs_f64());
     put_peak(trial, row, "while replacing", peak);
+
     let steady = space[half as usize..].iter().map(|point| point.1);
-    let most = steady.fold(0.0, f64::max);
-    if most > 0.0 {
+    let peak_space = steady.fold(0.0, f64::max);
+    if peak_space > 0.0 {
         let written = per_byte(before, after);
         row.lower_is_better("write amplification", written);
         row.detail("write amplification in warm-up", per_byte(start, before));
-        row.lower_is_better("peak space amplification", most);
+        row.lower_is_better("peak space amplification", peak_space);
         let x = "SETs per key";
         let y = "space amplification";
         let plot = Plot::new("space under random overwrites", x, y);
         row.draw_curve(&plot, false, space);
     }
+
     check(trial, server)
 }

@@ -52,7 +52,7 @@ impl Data {
 
     fn new(vectors: Vectors, queries: Vectors, metric: Metric) -> Self {
         let radius = |query: &Vec<f32>| {
-            let distances = vectors.iter().map(|it| distance(metric, query, it));
+            let distances = vectors.iter().map(|vector| distance(metric, query, vector));
             let mut distances: Vec<f32> = distances.collect();
             let (_, last, _) = distances.select_nth_unstable_by(NEAREST - 1, f32::total_cmp);
             *last
@@ -76,8 +76,8 @@ impl Data {
             found.sort_unstable();
             found.dedup();
             let found = found.iter().filter_map(|&name| self.vectors.get(name));
-            let distances = found.map(|it| distance(self.metric, query, it));
-            hits += distances.filter(|&it| it <= radius).count();
+            let distances = found.map(|vector| distance(self.metric, query, vector));
+            hits += distances.filter(|&distance| distance <= radius).count();
         }
         hits as f64 / (NEAREST * self.queries.len()) as f64
     }
@@ -96,28 +96,31 @@ fn read(scenario: &Scenario, metric: Metric, rng: &mut SmallRng) -> Result<Vecto
         let mut vectors = Vec::new();
         for row in 0..file.rows {
             if rng.random_range(row..file.rows) < row + count - vectors.len() {
-                vectors.push(file.read(row, |it| prepared(metric, it))?);
+                vectors.push(file.read(row, |vector| prepared(metric, vector))?);
             }
         }
         vectors.shuffle(rng);
         Ok(vectors)
     };
+
     let keys = scenario.usize_of("keys");
     let file = VectorFile::open(scenario.text_of("data"))?;
     let Some(path) = scenario.given("queries") else {
         return draw(&file, keys + held_out(&file));
     };
+
     let queries = VectorFile::open(path)?;
-    let (theirs, ours) = (queries.dimension(), file.dimension());
+    let (of_queries, of_data) = (queries.dimension(), file.dimension());
     ensure!(
-        theirs == ours,
-        "the queries have {theirs} dimensions, and the data {ours}"
+        of_queries == of_data,
+        "the queries have {of_queries} dimensions, and the data {of_data}"
     );
     let mut vectors = draw(&file, keys)?;
     vectors.extend(draw(&queries, QUERIES.min(queries.rows))?);
     Ok(vectors)
 }
 
+/// Generates `count` vectors: noise around random centres, or around the origin for `data=random`.
 fn generate(
     scenario: &Scenario,
     metric: Metric,
@@ -131,9 +134,12 @@ fn generate(
         "random" => vec![0.0; CENTRES * dimension],
         _ => (0..CENTRES * dimension).map(|_| normal(rng)).collect(),
     };
+
     let vector = |_| {
         let centre = &centres[rng.random_range(0..CENTRES) * dimension..][..dimension];
-        let noisy = centre.iter().map(|it| it + NOISE * normal(rng));
+        let noisy = centre
+            .iter()
+            .map(|component| component + NOISE * normal(rng));
         prepared(metric, noisy.collect())
     };
     (0..count).map(vector).collect()
@@ -148,7 +154,9 @@ fn prepared(metric: Metric, mut vector: Vec<f32>) -> Result<Vec<f32>> {
     );
     if metric == Metric::Cosine {
         ensure!(length > 0.0, "a vector of length 0 has no cosine");
-        vector.iter_mut().for_each(|it| *it /= length);
+        for component in &mut vector {
+            *component /= length;
+        }
     }
     Ok(vector)
 }
@@ -175,7 +183,10 @@ fn sum_of(left: &[f32], right: &[f32], term: impl Fn(f32, f32) -> f32) -> f32 {
 
 /// A vector as clients send it.
 pub(super) fn bytes_of(vector: &[f32]) -> Vec<u8> {
-    vector.iter().flat_map(|it| it.to_le_bytes()).collect()
+    vector
+        .iter()
+        .flat_map(|component| component.to_le_bytes())
+        .collect()
 }
 
 #[cfg(test)]
@@ -207,7 +218,11 @@ mod tests {
         scenario.0.push(("data".to_owned(), path));
         let data = Data::of(&scenario, 1).unwrap();
         assert_eq!([data.vectors.len(), data.queries.len()], [180, 20]);
-        assert!(data.queries.iter().all(|it| !data.vectors.contains(it)));
+        assert!(
+            data.queries
+                .iter()
+                .all(|query| !data.vectors.contains(query))
+        );
     }
 
     #[test]

@@ -46,18 +46,24 @@ impl VectorFile {
         Self::open_checked(path).with_context(|| path.to_owned())
     }
 
+    /// Opens a file in the format that its extension names, and checks its length against its header.
     fn open_checked(path: &str) -> Result<Self> {
-        let width = match Path::new(path).extension().and_then(|it| it.to_str()) {
+        let width = match Path::new(path)
+            .extension()
+            .and_then(|extension| extension.to_str())
+        {
             Some("npy") => None,
             Some("fvecs") => Some(4),
             Some("bvecs") => Some(1),
             _ => bail!("expected clustered, random, or a file NAME.fvecs, NAME.bvecs or NAME.npy"),
         };
+
         let file = File::open(path)?;
         let (layout, stated_rows) = match width {
             Some(width) => (vecs_layout(&file, width)?, None),
             None => npy_layout(&file).map(|(layout, rows)| (layout, Some(rows)))?,
         };
+
         let dimension = layout.dimension;
         ensure!(
             (2..=MAX_DIMENSION).contains(&dimension),
@@ -66,10 +72,12 @@ impl VectorFile {
         let bytes = usize::try_from(file.metadata()?.len().saturating_sub(layout.start))?;
         let rows = bytes / layout.row_bytes();
         ensure!(
-            bytes.is_multiple_of(layout.row_bytes()) && stated_rows.is_none_or(|it| it == rows),
+            bytes.is_multiple_of(layout.row_bytes())
+                && stated_rows.is_none_or(|stated| stated == rows),
             "the file is truncated or damaged: its length does not fit its header"
         );
         ensure!(rows > 0, "the file has no vectors");
+
         let path = path.to_owned();
         Ok(Self {
             file,
@@ -98,16 +106,18 @@ impl VectorFile {
         let mut bytes = vec![0; layout.row_bytes()];
         let offset = layout.start + (row * bytes.len()) as u64;
         self.file.read_exact_at(&mut bytes, offset)?;
+
         let (prefix, components) = bytes.split_at(layout.prefix);
         ensure!(
             layout.dimension.to_le_bytes().starts_with(prefix),
             "its dimension is not that of the first row"
         );
+
         if layout.width == 1 {
             return Ok(components.iter().copied().map(f32::from).collect());
         }
         let floats = components.as_chunks().0.iter();
-        Ok(floats.map(|it| f32::from_le_bytes(*it)).collect())
+        Ok(floats.map(|bytes| f32::from_le_bytes(*bytes)).collect())
     }
 }
 
@@ -137,9 +147,11 @@ fn npy_layout(file: &File) -> Result<(Layout, usize)> {
         _ => bail!("version {version} of the .npy format is not supported"),
     };
     ensure!(length <= MAX_NPY_HEADER, "the header is too long");
+
     let mut text = vec![0; length];
     let read = file.read_exact_at(&mut text, offset);
     read.context("reading the header")?;
+
     // The header is a Python dictionary: `{'descr': '<f4', 'fortran_order': False, 'shape': (3, 2), }`.
     let text = String::from_utf8_lossy(&text);
     let compact = text.replace(' ', "").replace('"', "'");
@@ -156,6 +168,7 @@ fn npy_layout(file: &File) -> Result<(Layout, usize)> {
             text.trim().escape_debug().to_string().replace("\\'", "'")
         );
     };
+
     let layout = Layout {
         start: offset + length as u64,
         prefix: 0,

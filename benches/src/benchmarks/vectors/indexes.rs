@@ -49,6 +49,7 @@ pub(super) fn replace_servers(round: &mut Round) -> Result<()> {
             "'index' is measured without a server, so '{param}' has no effect: for servers, use 'type' instead of 'index'"
         );
     }
+
     let system = |name: &String| {
         if is_library(name) {
             System::new(name, Kind::Peer, [])
@@ -58,12 +59,14 @@ pub(super) fn replace_servers(round: &mut Round) -> Result<()> {
     };
     let names = values_of(&round.params, "index");
     round.systems = names.iter().map(system).collect();
+
     let version = concat!("dovetail ", env!("CARGO_PKG_VERSION"));
     let testbed = &round.testbed;
     testbed.note_version("dovetail-bench", version, Some(Process::current()));
     Ok(())
 }
 
+/// Builds the trial's index in this process, and measures its memory, recall and CPU time.
 pub(super) fn measure(trial: Trial<'_>, data: &Data, row: &mut Row) -> Result<()> {
     let name = &trial.system.name;
     let index_type = index_types(plugins::backends()).find(|index_type| index_type.name == name);
@@ -72,6 +75,7 @@ pub(super) fn measure(trial: Trial<'_>, data: &Data, row: &mut Row) -> Result<()
         data.metric == Metric::Cosine || !is_library(name),
         "the adapter of this library has only the cosine"
     );
+
     let empty = Account::PROCESS.used();
     let (index, cpu_ns) = timed(|| build(trial, index_type, data));
     // The allocator does not see what a library in another language takes.
@@ -82,7 +86,8 @@ pub(super) fn measure(trial: Trial<'_>, data: &Data, row: &mut Row) -> Result<()
         cpu_s: cpu_ns / 1e9,
         is_exact: index_type.is_exact,
     };
-    let queries: Vec<_> = data.queries.iter().map(|it| bytes_of(it)).collect();
+
+    let queries: Vec<_> = data.queries.iter().map(|query| bytes_of(query)).collect();
     sweep(trial.scenario, data, built, row, |ef| {
         let answers = queries.iter().map(|query| search(&*index, query, ef));
         let (found, cpu_ns) = timed(|| answers.collect());
@@ -129,7 +134,7 @@ fn search(index: &dyn FieldIndex, vector: &[u8], ef: u32) -> Vec<usize> {
     let mut steps = Steps::ALL;
     let mut found = Vec::new();
     while index.nearest(search, &mut from, &mut steps, &mut found) == Progress::More {}
-    found.iter().map(|it| it.0 as usize).collect()
+    found.iter().map(|&(doc, _)| doc as usize).collect()
 }
 
 #[cfg(test)]
@@ -144,7 +149,7 @@ mod tests {
             let text = format!("data=random metric={metric} keys=100 dimension=6 M=16 recall=0.95");
             let scenario = scenario(&text);
             let data = Data::of(&scenario, 1).unwrap();
-            let types = index_types(plugins::backends()).map(|it| it.name);
+            let types = index_types(plugins::backends()).map(|index_type| index_type.name);
             for name in types.filter(|name| metric == "cosine" || !is_library(name)) {
                 let trial = Trial {
                     system: &System::new(name, Kind::Peer, []),

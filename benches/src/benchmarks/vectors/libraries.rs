@@ -40,7 +40,7 @@ impl Graph for Hnsw<'static, f32, DistDot> {
         let found = self.search(vector, count, ef);
         found
             .iter()
-            .map(|it| (it.d_id as u64, it.distance))
+            .map(|neighbour| (neighbour.d_id as u64, neighbour.distance))
             .collect()
     }
 
@@ -93,8 +93,9 @@ const fn index_type<G: Graph>(name: &'static str) -> IndexType {
 }
 
 fn open<G: Graph>(settings: &Settings) -> Box<dyn FieldIndex> {
-    let fits =
-        |it: &VectorSettings| it.component == Component::Float32 && it.metric == Metric::Cosine;
+    let fits = |vector: &VectorSettings| {
+        vector.component == Component::Float32 && vector.metric == Metric::Cosine
+    };
     let settings = settings.vector.filter(fits).expect(LIMITS);
     Box::new(Adapter {
         graph: G::open(&settings),
@@ -119,9 +120,17 @@ impl<G> fmt::Debug for Adapter<G> {
 
 /// Reads a vector, and scales it to length 1.
 fn unit(bytes: &[u8]) -> Vec<f32> {
-    let numbers = bytes.as_chunks().0.iter().map(|it| f32::from_le_bytes(*it));
-    let length = numbers.clone().map(|it| it * it).sum::<f32>().sqrt();
-    numbers.map(|it| it / length).collect()
+    let numbers = bytes
+        .as_chunks()
+        .0
+        .iter()
+        .map(|chunk| f32::from_le_bytes(*chunk));
+    let length = numbers
+        .clone()
+        .map(|number| number * number)
+        .sum::<f32>()
+        .sqrt();
+    numbers.map(|number| number / length).collect()
 }
 
 impl<G: Graph> FieldIndex for Adapter<G> {

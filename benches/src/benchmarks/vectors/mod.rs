@@ -88,27 +88,33 @@ const FIRST_RECALL: &str = "recall at EF 10";
 const EF_CONSTRUCTION: usize = 200;
 const EFS: [u32; 10] = [10, 14, 20, 30, 50, 100, 200, 400, 800, 1600];
 
+/// Measures either servers, or indexes in this process if the parameter `index` is given.
 fn round(round: &mut Round) -> Result<()> {
     complete_sizes(round)?;
     let is_in_process = !values_of(&round.params, "index").is_empty();
     if is_in_process {
         indexes::replace_servers(round)?;
     }
+
     // The ground truth takes long to find, so all measurements of the same data share it.
     let mut kept: Option<(Scenario, Data)> = None;
     round.measure_each(|trial, row| {
-        let of_data = trial.scenario.only(|it| it != LINKS && it != "type");
+        let of_data = trial
+            .scenario
+            .only(|param| param != LINKS && param != "type");
         let data = match kept.take().filter(|(earlier, _)| *earlier == of_data) {
             Some((_, data)) => data,
             None => Data::of(&of_data, trial.seed)?,
         };
         let (_, data) = kept.insert((of_data, data));
+
         if is_in_process {
             return indexes::measure(trial, data, row);
         }
         let mut server = trial.start_server(&[])?;
         server.watched(|server| servers::measure(trial.scenario, server, data, row))
     })?;
+
     if values_of(&round.params, LINKS).len() > 1 {
         round.results.rows.iter_mut().for_each(draw_memory);
     }
@@ -133,18 +139,19 @@ fn complete_sizes(round: &mut Round) -> Result<()> {
             let file = VectorFile::open(path)?;
             let rows = file.rows - if has_queries { 0 } else { held_out(&file) };
             let dimension = file.dimension();
-            let numbers = |param| given(param).iter().filter_map(|it| number(it));
+            let numbers = |param| given(param).iter().filter_map(|text| number(text));
             ensure!(
                 numbers("keys").all(|keys| keys <= rows as f64),
                 "{path} has only {rows} vectors to insert"
             );
             ensure!(
-                numbers("dimension").all(|it| it == dimension as f64),
+                numbers("dimension").all(|given| given == dimension as f64),
                 "{path} has {dimension} dimensions"
             );
             (rows, dimension)
         }
     };
+
     for (param, value) in [(KEYS, keys), (DIMENSION, dimension)] {
         if values_of(&round.params, param.name).is_empty() {
             let values = param.checked(&[value.to_string()]);
@@ -175,6 +182,7 @@ fn sweep(
     row.lower_is_better(MEMORY, built.bytes_per_vector);
     let insert_us = 1e6 * built.cpu_s / data.vectors.len() as f64;
     row.lower_is_better("CPU time per insert, us", insert_us);
+
     // Warm up, so that the first point does not pay for cold caches.
     search(EFS[0])?;
     let mut points = Vec::new();
@@ -186,14 +194,19 @@ fn sweep(
             break;
         }
     }
+
     let time = time_at(&points, scenario.number_of("recall"));
     row.lower_is_better("CPU time per query at the target recall, us", time);
     if time.is_none() {
         row.note("the target recall is not reached");
     }
     row.detail(FIRST_RECALL, points[0].0);
-    row.detail("max recall", points.iter().map(|it| it.0).reduce(f64::max));
+    row.detail(
+        "max recall",
+        points.iter().map(|point| point.0).reduce(f64::max),
+    );
     row.detail("queries", data.queries.len() as f64);
+
     let mut plot = Plot::new(
         "CPU time against recall",
         RECALL,
@@ -220,7 +233,7 @@ fn draw_memory(row: &mut Row) {
 
 /// The time at `recall`, from `points` of recall and time. `None` if no point reaches it.
 fn time_at(points: &[(f64, f64)], recall: f64) -> Option<f64> {
-    let first = points.iter().position(|it| it.0 >= recall)?;
+    let first = points.iter().position(|point| point.0 >= recall)?;
     let [.., low, high] = points[..=first] else {
         return Some(points[first].1);
     };

@@ -26,6 +26,7 @@ const IDLE_WINDOW: Duration = Duration::from_millis(100);
 /// The queries that are sent together.
 const PIPELINE: usize = 20;
 
+/// Fills the server with the vectors, and measures its memory, recall and CPU time.
 pub(super) fn measure(
     scenario: &Scenario,
     server: &Server,
@@ -36,6 +37,7 @@ pub(super) fn measure(
     let index = scenario.text_of("type");
     let process = server.process;
     let mut client = server.client()?;
+
     let empty = client.used_memory()?;
     let ((), usage) = process.usage_during(|| {
         fill(&mut client, scenario, data)?;
@@ -46,6 +48,7 @@ pub(super) fn measure(
         cpu_s: usage.cpu,
         is_exact: index == FLAT,
     };
+
     sweep(scenario, data, built, row, |ef| {
         let (found, usage) =
             process.usage_during(|| search(&mut client, index, &data.queries, ef))?;
@@ -96,6 +99,7 @@ fn fill(client: &mut Client, scenario: &Scenario, data: &Data) -> Result<()> {
             "vector sets have only the cosine: use type={HNSW}"
         );
     }
+
     client.send_each(u32::try_from(data.vectors.len())?, |number, out| {
         let args = if is_search {
             format!("HSET,{number},v,?")
@@ -123,6 +127,7 @@ fn search(
         }
         _ => format!("VSIM,set,FP32,?,COUNT,{NEAREST},EF,{ef},NOTHREAD"),
     };
+
     let mut found = Vec::new();
     for batch in queries.chunks(PIPELINE) {
         let mut requests = Vec::new();
@@ -140,6 +145,6 @@ fn search(
 
 /// The names in a reply, as numbers. `None` if it has none.
 fn numbers(reply: &Value) -> Option<Vec<usize>> {
-    let numbers = Vec::from_iter(texts(reply).iter().flat_map(|it| it.parse::<usize>()));
+    let numbers = Vec::from_iter(texts(reply).iter().flat_map(|text| text.parse::<usize>()));
     (!numbers.is_empty()).then_some(numbers)
 }

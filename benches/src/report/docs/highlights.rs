@@ -58,6 +58,7 @@ pub(super) fn tables(record: &Record, files: &mut Texts) -> Result<Texts> {
         bars::share_scale(&mut groups);
         files.extend(bars::files(name, title, about, &groups));
     }
+
     let all = REQUESTS.iter().map(|pick| picked(record, pick));
     let all = all.collect::<Result<Vec<_>>>()?;
     let systems = distinct(all.iter().flat_map(Comparison::system_names));

@@ -79,12 +79,14 @@ fn generated(root: &Path) -> Result<Texts> {
     let notes = record("notes")?;
     let spec = record("spec")?;
     ensure_one_build(&[&report, &notes, &spec])?;
+
     let mut files = Texts::new();
     let mut markers = highlights::tables(&report, &mut files)?;
     markers.push(("conditions".to_owned(), measured_on(&report)));
     markers.push(("run".to_owned(), all_tables(&report, &mut files)));
     markers.push(("notes".to_owned(), all_lessons(&notes, &mut files)?));
     markers.push(("spec".to_owned(), specification(&spec, &mut files)?));
+
     for name in SIDE_BY_SIDE {
         if !path(name).exists() {
             markers.push((name.to_owned(), String::new()));
@@ -100,6 +102,7 @@ fn generated(root: &Path) -> Result<Texts> {
         }
         markers.push((name.to_owned(), text));
     }
+
     for name in DOCUMENTS {
         let new = fill(&read_text(&root.join(name))?, &markers);
         files.push((name.to_owned(), new.context(name)?));
@@ -165,6 +168,7 @@ fn all_tables(record: &Record, files: &mut Texts) -> String {
         for line in overview::remarks(section) {
             text += &format!("\n{line}\n");
         }
+
         for block in blocks(section) {
             if WITH_CHARTS.contains(&(&section.name, &block.title)) {
                 for chart in &block.charts {

@@ -13,6 +13,7 @@ pub(super) fn table(section: &Section) -> Table {
     let rows = shortened(section).0;
     let systems = distinct(rows.iter().map(|row| row.system.as_str()));
     let mut table = Table::new(&[&["", ""], &systems[..]].concat());
+
     for scenario in distinct(rows.iter().map(|row| &row.scenario)) {
         let rows: Vec<&Row> = rows
             .iter()
@@ -32,6 +33,7 @@ pub(super) fn table(section: &Section) -> Table {
                     _ => thousands(&number(value)),
                 })
             };
+
             let stars = if kind.is_ranked() { "**" } else { "" };
             let name = format!("{stars}{label}{stars}");
             let names = [std::mem::take(&mut title), name];
@@ -55,7 +57,9 @@ pub(super) fn charts(name: &str, section: &Section, files: &mut Vec<(String, Str
             };
             group.title = title;
             group.note = String::new();
-            groups.extend((group.bars.len() > 1).then_some(group));
+            if group.bars.len() > 1 {
+                groups.push(group);
+            }
         }
     }
     if !groups.is_empty() {
@@ -65,6 +69,7 @@ pub(super) fn charts(name: &str, section: &Section, files: &mut Vec<(String, Str
              src=\"../figures/{name}-light.svg\" width=\"400\" alt=\"The bold rows of the table as bars\"></picture>\n"
         );
     }
+
     for (title, charts) in curves::of_benchmark(&rows) {
         for mut chart in charts {
             let file = file_name(&format!("{name} {title} {}", chart.title));
@@ -74,10 +79,11 @@ pub(super) fn charts(name: &str, section: &Section, files: &mut Vec<(String, Str
             files.push((format!("docs/figures/{file}.svg"), chart_file(&chart)));
         }
     }
+
     // One example of each anomaly is enough for a document.
     let mut timelines = timeline::of_rows(&rows);
-    timelines.sort_by_key(|(_, it)| (it.title.clone(), it.length()));
-    timelines.dedup_by_key(|(_, it)| it.title.clone());
+    timelines.sort_by_key(|(_, timeline)| (timeline.title.clone(), timeline.length()));
+    timelines.dedup_by_key(|(_, timeline)| timeline.title.clone());
     for (title, timeline) in timelines {
         let file = file_name(&format!("{name} {}", timeline.title));
         html += &format!(
