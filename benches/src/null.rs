@@ -227,7 +227,7 @@ fn answer_one(
         out.extend_from_slice(b":1\r\n");
     } else if name.eq_ignore_ascii_case(b"MGET") {
         out.extend_from_slice(format!("*{}\r\n", arg_count - 1).as_bytes());
-        (1..args).for_each(|_| out.extend_from_slice(bulk_reply));
+        (1..arg_count).for_each(|_| out.extend_from_slice(bulk_reply));
     } else {
         answer_other(name, last_args, bulk_reply, out);
     }

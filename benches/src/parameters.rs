@@ -88,9 +88,10 @@ pub(crate) fn number(text: &str) -> Option<f64> {
         'g' | 'G' => (&text[..text.len() - 1], 1e9),
         _ => (text, 1.0),
     };
-    let is_number = digits.starts_with(|first: char| first.is_ascii_digit());
-    let value = digits.parse::<f64>().ok().filter(|_| is_number)?;
-    Some(value * factor)
+    if !digits.starts_with(|first: char| first.is_ascii_digit()) {
+        return None;
+    }
+    Some(digits.parse::<f64>().ok()? * factor)
 }
 
 /// Writes a number with the largest unit that divides it, so that equal numbers are equal texts.

@@ -106,7 +106,14 @@ fn round(round: &mut Round) -> Result<()> {
 /// Returns a server with the data that the workload needs. Each replay of a recording gets a new one.
 pub(super) fn prepare(trial: Trial<'_>, earlier: Option<Filled>) -> Result<Filled> {
     let workload = common::workload(trial)?;
-    let ((server, replicas), written) = match earlier.filter(|_| workload.recording().is_none()) {
+    let reusable = if workload.recording().is_none() {
+        earlier
+    } else {
+        // The earlier server stops before the new one starts.
+        drop(earlier);
+        None
+    };
+    let ((server, replicas), written) = match reusable {
         Some(earlier) => ((earlier.server, earlier.replicas), earlier.written),
         None => (start(trial)?, Vec::new()),
     };
@@ -128,9 +135,11 @@ fn start(trial: Trial<'_>) -> Result<(Target, Vec<Server>)> {
         let group = Group::with_ack(trial)?;
         return Ok((group.primary.into(), group.replicas));
     }
-    let target = match rdb.filter(|_| !trial.system.kind.is_null()) {
-        Some(rdb) => Target::loading(trial.system, trial.testbed, rdb)?,
-        None => trial.start_target(&[])?,
+    let target = match rdb {
+        Some(rdb) if !trial.system.kind.is_null() => {
+            Target::loading(trial.system, trial.testbed, rdb)?
+        }
+        _ => trial.start_target(&[])?,
     };
     Ok((target, Vec::new()))
 }
@@ -232,8 +241,12 @@ fn measure(trial: Trial<'_>, server: &Target, workload: &Workload, row: &mut Row
 /// The way through proxies that delay each direction by `one_way`, and these proxies.
 fn delayed(endpoint: &Endpoint, one_way: Duration) -> Result<(Endpoint, Vec<Proxy>)> {
     let mut endpoint = endpoint.clone();
+    if one_way.is_zero() {
+        return Ok((endpoint, Vec::new()));
+    }
+
     let mut proxies = Vec::new();
-    for node in endpoint.nodes.iter_mut().filter(|_| !one_way.is_zero()) {
+    for node in &mut endpoint.nodes {
         let is_local = node.addr.ip() == Ipv4Addr::LOCALHOST;
         ensure!(is_local, "rtt needs a server on 127.0.0.1");
         let proxy = Proxy::with_delay(node.addr.port(), one_way)?;

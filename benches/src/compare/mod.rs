@@ -165,7 +165,8 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
             has_run = true;
             print_text(&format!("== {} ({status})", section.title));
             // Without a time estimate, the first round gets a deadline, because it may not fit into the time limit.
-            let deadline = end.filter(|_| number == 0 && expected.is_none());
+            let needs_deadline = number == 0 && expected.is_none();
+            let deadline = if needs_deadline { end } else { None };
             let ended = job.run_round(args, number, deadline, &mut record, index)?;
             let took = record.sections[index].seconds;
             slowness = slowness.max(expected.map_or(0.0, |expected| took / expected));
@@ -190,13 +191,22 @@ fn section(args: &CompareArgs, invocation: &Invocation) -> Section {
     let mut line = vec!["dovetail-bench".to_owned(), benchmark.name.to_owned()];
     line.extend(texts_of(&invocation.given));
 
-    let rounds = args
-        .rounds
-        .or(entry.rounds.filter(|_| args.minutes.is_none()));
-    line.extend(rounds.map(|rounds| format!("--rounds={rounds}")));
-    let minutes = args.minutes.filter(|_| entry.seconds.is_none());
-    line.extend(minutes.map(|minutes| format!("--minutes={minutes}")));
-    line.extend((args.seed != 1).then(|| format!("--seed={}", args.seed)));
+    let suite_rounds = if args.minutes.is_none() {
+        entry.rounds
+    } else {
+        None
+    };
+    if let Some(rounds) = args.rounds.or(suite_rounds) {
+        line.push(format!("--rounds={rounds}"));
+    }
+    if let Some(minutes) = args.minutes
+        && entry.seconds.is_none()
+    {
+        line.push(format!("--minutes={minutes}"));
+    }
+    if args.seed != 1 {
+        line.push(format!("--seed={}", args.seed));
+    }
     line.extend_from_slice(&options);
 
     Section {

@@ -293,7 +293,7 @@ impl Generator {
         }
     }
 
-    /// Records that `replies` replies have arrived on a connection, and frees it if its batch is done.
+    /// Counts the replies that have arrived on a connection, and frees it if its batch is done.
     fn count_replies(&mut self, index: usize, replies: u64, outcome: &mut Outcome) -> Result<()> {
         let (missing, start) = &mut self.pending[index];
         ensure!(

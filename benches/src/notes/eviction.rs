@@ -40,7 +40,7 @@ pub(super) static LESSON: Lesson = Lesson {
     verdict,
 };
 
-/// Checks which policies refuse writes, and which keys they evict, for each share of keys with a TTL.
+/// Checks which policies refuse writes, and which keys they evict, with and without TTLs.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let sample = |policy: &str, share: u32, metric| {
         results.sample(&format!("{policy} {WITH_TTL}={share}"), metric)

@@ -31,8 +31,8 @@ enum Picture {
 pub(super) fn experiments(record: &Record) -> Option<Vec<Experiment<'_>>> {
     let sections = record.sections.iter();
     let all = sections.map(|section| {
-        let lesson = notes::lesson(&section.name).filter(|_| section.is_lesson)?;
-        Some(Experiment { lesson, section })
+        let lesson = notes::lesson(&section.name)?;
+        section.is_lesson.then_some(Experiment { lesson, section })
     });
     all.collect::<Option<Vec<_>>>()
         .filter(|all| !all.is_empty())

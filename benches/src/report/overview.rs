@@ -182,7 +182,7 @@ fn overview(sections: &[&Section]) -> Table {
     table
 }
 
-/// Appends the text, the remarks and the blocks of a section, and the commands that repeat its rows.
+/// Appends the text, remarks and blocks of a section, and the commands that repeat its rows.
 fn add_section(page: &mut Page, section: &Section) {
     page.text(&section.text);
     page.code(&section.command);

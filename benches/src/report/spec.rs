@@ -62,7 +62,10 @@ impl Line<'_> {
 
     /// `None` if the scenario does not count in the summary.
     fn speedup(&self) -> Option<f64> {
-        self.ratio_of(CPU).filter(|_| !self.has_unlike_replies())
+        if self.has_unlike_replies() {
+            return None;
+        }
+        self.ratio_of(CPU)
     }
 
     fn is_significant(&self) -> bool {
@@ -198,7 +201,7 @@ impl<'a> Summary<'a> {
         statements
     }
 
-    /// The statement of the overall result: in how many scenarios Dovetail is ahead, and by how much.
+    /// The overall result: in how many scenarios Dovetail is ahead, and by how much.
     fn result(&self, speedups: &[f64]) -> String {
         let ahead = speedups.iter().filter(|&&speedup| speedup > 1.0).count();
         let share = 100.0 * ahead as f64 / speedups.len() as f64;

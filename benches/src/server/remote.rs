@@ -85,8 +85,8 @@ impl Remotes {
         Ok(systems)
     }
 
-    /// The options for a command that repeats the run. They have no password, and no `--flushall`: whoever repeats the
-    /// run must allow that again.
+    /// The options for a command that repeats the run. They have no password, and no `--flushall`:
+    /// the user who repeats the run must allow that again.
     pub(crate) fn options(&self) -> Vec<String> {
         let mut options = Vec::new();
         for system in self.systems().unwrap_or_default() {
@@ -225,7 +225,7 @@ impl fmt::Display for Remote {
 }
 
 impl TlsFiles {
-    /// The TLS configuration: the given CA or those of the system, and a client certificate if given.
+    /// The TLS configuration: the given CA or those of the system, and any client certificate.
     fn config(&self) -> Result<Arc<ClientConfig>> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(match &self.cacert {

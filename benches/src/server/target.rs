@@ -65,7 +65,7 @@ impl Target {
         })
     }
 
-    /// Starts the process of each node, with a copy of `rdb` if given, and joins them if they are shards.
+    /// Starts each node, with a copy of `rdb` if given. Joins shards into a cluster.
     fn spawn(system: &System, testbed: &Testbed, rdb: Option<&str>) -> Result<Self> {
         let certificates = system.is_tls.then(Certificates::new).transpose()?;
         let (mut servers, mut addrs, mut bus_ports) = (Vec::new(), Vec::new(), Vec::new());
@@ -136,8 +136,9 @@ impl Target {
         (!self.is_remote()).then(|| values.sum()).transpose()
     }
 
-    /// Runs `work`. Returns its result, and the resources that all nodes together have used meanwhile. Those of a
-    /// remote server come from its INFO. What that does not report is NaN, which rows leave out.
+    /// Runs `work`. Returns its result, and the resources that all nodes together have used
+    /// meanwhile. For a remote server they come from its INFO. A value that INFO lacks is NaN,
+    /// which rows leave out.
     pub(crate) fn usage_during<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<(T, Usage)> {
         // Connect first, so that the handshake and the login do not count.
         let mut client = self.is_remote().then(|| self.client()).transpose()?;

@@ -88,7 +88,9 @@ impl Lines {
             .find(|one| line.trim_ascii().contains(one));
         let separator = *found.unwrap_or(&b',');
         let cells: Vec<&[u8]> = cells(line, separator).collect();
-        if let Some(layout) = Layout::of(&cells).filter(|_| given.is_none()) {
+        if let Some(layout) = Layout::of(&cells)
+            && given.is_none()
+        {
             return Ok((Self::Operations(layout), !matches!(layout, Layout::Twitter)));
         }
         let (columns, is_header) = first_line(cells, given)?;

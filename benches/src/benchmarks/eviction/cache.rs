@@ -145,8 +145,10 @@ impl Cache {
 
     /// The size of the objects that may not be evicted, without that of `key`.
     pub(super) fn pinned_beside(&self, key: u32) -> u64 {
-        let own = self.size_of(key).filter(|_| !self.is_evictable(key));
-        self.pinned - u64::from(own.unwrap_or(0))
+        match self.size_of(key) {
+            Some(size) if !self.is_evictable(key) => self.pinned - u64::from(size),
+            _ => self.pinned,
+        }
     }
 
     /// Sets the current time, in microseconds since the start of the trace.

@@ -491,9 +491,14 @@ mod tests {
                 [1, 0, 1, 1],
             ),
         ] {
-            let it = replay(policy, &script(requests), 10, 1);
+            let outcome = replay(policy, &script(requests), 10, 1);
             assert_eq!(
-                [it.hits, it.evictions, it.expired, it.refused],
+                [
+                    outcome.hits,
+                    outcome.evictions,
+                    outcome.expired,
+                    outcome.refused
+                ],
                 expected,
                 "{requests}"
             );
@@ -503,8 +508,8 @@ mod tests {
     #[test]
     fn fills_before_the_first_write_are_counted() {
         let trace = script("0 get a 5 0, 0 set b 5 1, 2 get b 5 0, 2 set a 5 1, 4 get a 5 0");
-        let it = replay("volatile-lru", &trace, 10, 1);
-        assert_eq!((it.fills, it.fills_of_unknown_ttl), (3, 1));
+        let outcome = replay("volatile-lru", &trace, 10, 1);
+        assert_eq!((outcome.fills, outcome.fills_of_unknown_ttl), (3, 1));
     }
 
     #[test]

@@ -109,7 +109,8 @@ fn first_resync(trial: Trial<'_>, row: &mut Row) -> Result<(Group, Requests)> {
 }
 
 /// Lets the replica miss writes, and measures what it needs to catch up.
-fn outage((group, sets): (Group, Requests), row: &mut Row) -> Result<()> {
+fn outage(prepared: (Group, Requests), row: &mut Row) -> Result<()> {
+    let (group, sets) = prepared;
     let scenario = row.scenario.clone();
     if scenario.u32_of("missed") == 0 {
         return Ok(());

@@ -148,7 +148,7 @@ impl Load {
         Ok(())
     }
 
-    /// Derives the connections, commands and requests from `rest`, and checks that all options agree.
+    /// Derives the connections, commands and requests from `rest`, and checks the options.
     fn complete(&mut self, rest: &Rest) -> Result<()> {
         let (low, high) = self.keys;
         ensure!(low <= high, "its range of keys is empty");

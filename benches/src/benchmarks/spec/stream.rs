@@ -182,7 +182,7 @@ impl Connection {
         }
     }
 
-    /// Appends a value of the load's size: the same bytes each time, unless it asks for random data.
+    /// Appends a value of the load's size: fixed bytes, unless the load asks for random data.
     fn write_value(&mut self, load: &Load, data: &[u8], out: &mut Vec<u8>) {
         let (low, high) = load.sizes;
         let size = if low == high {

@@ -135,8 +135,9 @@ impl Test {
     pub(super) fn limit_to(&mut self, bytes: f64) {
         let needed = self.dataset.preload_bytes() / bytes;
         let dataset = &mut self.dataset;
-        let Some(preload) = dataset.preload.as_mut().filter(|_| needed > 1.0) else {
-            return;
+        let preload = match &mut dataset.preload {
+            Some(preload) if needed > 1.0 => preload,
+            _ => return,
         };
 
         let requests = preload.requests.unwrap_or(1);
@@ -181,7 +182,9 @@ impl Test {
         if let Some(keys) = dataset.keys.as_mut().filter(has_fewer_keys) {
             *keys = scaled(*keys);
         }
-        if let Some((bytes, text)) = maxmemory.filter(|_| divisor > 1) {
+        if divisor > 1
+            && let Some((bytes, text)) = maxmemory
+        {
             *text = (bytes / divisor).to_string();
         }
         self.divisor = divisor;

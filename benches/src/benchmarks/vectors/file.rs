@@ -46,7 +46,7 @@ impl VectorFile {
         Self::open_checked(path).with_context(|| path.to_owned())
     }
 
-    /// Opens a file in the format that its extension names, and checks its length against its header.
+    /// Opens a file in the format that its extension names, and checks its header and length.
     fn open_checked(path: &str) -> Result<Self> {
         let width = match Path::new(path)
             .extension()
@@ -161,7 +161,7 @@ fn npy_layout(file: &File) -> Result<(Layout, usize)> {
         rows.parse().ok().zip(dimension.parse().ok())
     };
     let is_plain = compact.contains("'descr':'<f4'") && compact.contains("'fortran_order':False");
-    let Some((rows, dimension)) = shape().filter(|_| is_plain) else {
+    let (Some((rows, dimension)), true) = (shape(), is_plain) else {
         bail!(
             "expected a 2-D array of little-endian float32 in C order, found {}; \
             convert it with numpy.ascontiguousarray(array, dtype='<f4')",
