@@ -36,10 +36,7 @@ fn main() -> Result<ExitCode, BackendError> {
         .with_poller(PollerEntry::of::<Readiness<poller::Spinning>>())?
         .with_persistence(persistence::ENTRY)?
         .with_ack_policy(ack::ENTRY)?
-        .with_link(LinkEntry {
-            name: link::NAME,
-            open: link::open,
-        })?
+        .with_link(LinkEntry::new(link::NAME, link::open))?
         .with_cold_store(cold::STORE)?
         .with_index(&index::SIGNS)?;
     Ok(dovetail_bench::main_with(backends))

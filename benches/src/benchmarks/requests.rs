@@ -106,7 +106,14 @@ fn round(round: &mut Round) -> Result<()> {
 /// Returns a server with the data that the workload needs. Each replay of a recording gets a new one.
 pub(super) fn prepare(trial: Trial<'_>, earlier: Option<Filled>) -> Result<Filled> {
     let workload = common::workload(trial)?;
-    let ((server, replicas), written) = match earlier.filter(|_| workload.recording().is_none()) {
+    let reusable = if workload.recording().is_none() {
+        earlier
+    } else {
+        // The earlier server stops before the new one starts.
+        drop(earlier);
+        None
+    };
+    let ((server, replicas), written) = match reusable {
         Some(earlier) => ((earlier.server, earlier.replicas), earlier.written),
         None => (start(trial)?, Vec::new()),
     };
@@ -128,9 +135,11 @@ fn start(trial: Trial<'_>) -> Result<(Target, Vec<Server>)> {
         let group = Group::with_ack(trial)?;
         return Ok((group.primary.into(), group.replicas));
     }
-    let target = match rdb.filter(|_| !trial.system.kind.is_null()) {
-        Some(rdb) => Target::loading(trial.system, trial.testbed, rdb)?,
-        None => trial.start_target(&[])?,
+    let target = match rdb {
+        Some(rdb) if !trial.system.kind.is_null() => {
+            Target::loading(trial.system, trial.testbed, rdb)?
+        }
+        _ => trial.start_target(&[])?,
     };
     Ok((target, Vec::new()))
 }
@@ -143,18 +152,21 @@ impl Filled {
             // The null responder stores nothing, but takes the length of its replies from the last SET.
             return common::fill_strings(trial, &self.server, 1).map(drop);
         }
+
         let mut times = Times::Keys;
         match self.workload.traffic {
             Traffic::Mix => {}
             Traffic::Ycsb(_) => {
-                let load = |it: &Target| Ycsb::load(&mut it.client()?, scenario.u32_of("keys"));
+                let load =
+                    |server: &Target| Ycsb::load(&mut server.client()?, scenario.u32_of("keys"));
                 self.server.watched(load)?;
             }
             Traffic::Recorded(_) => times = Times::Fixed(1),
         }
-        let of_user = scenario.text_of("preload").split_terminator(" ; ");
+
+        let user_preloads = scenario.text_of("preload").split_terminator(" ; ");
         let mut preloads = self.workload.preloads.clone();
-        preloads.extend(of_user.map(|command| (command.to_owned(), times)));
+        preloads.extend(user_preloads.map(|command| (command.to_owned(), times)));
         for preload in preloads {
             if matches!(preload.1, Times::Always(_)) || !self.written.contains(&preload) {
                 let write = |server: &Target| common::preload(scenario, server, &preload);
@@ -174,6 +186,7 @@ impl Filled {
     }
 }
 
+/// Runs the workload in a closed loop, and adds throughput and CPU time to the row.
 fn measure(trial: Trial<'_>, server: &Target, workload: &Workload, row: &mut Row) -> Result<()> {
     let scenario = trial.scenario;
     let clients = trial.scenario.usize_of("clients");
@@ -186,10 +199,13 @@ fn measure(trial: Trial<'_>, server: &Target, workload: &Workload, row: &mut Row
         is_plain_mix || !ack::waits(trial.system),
         "ack=wait needs a plain mix of commands"
     );
+
     let nodes = server.endpoint.each_node();
     let idle = nodes.map(|node| idle_connections(&node, scenario.u32_of("idle")));
     let _idle = idle.collect::<Result<Vec<_>>>()?;
+    // `rtt` is in milliseconds, and each direction gets half of it.
     let (endpoint, _proxies) = delayed(&server.endpoint, scenario.duration_of("rtt") / 2000)?;
+
     if let Some(recording) = workload.recording() {
         let replay = recording.connect(&endpoint)?;
         let run = || replay.run_closed(scenario.usize_of("pipeline"));
@@ -198,9 +214,12 @@ fn measure(trial: Trial<'_>, server: &Target, workload: &Workload, row: &mut Row
         put_metrics(trial, row, &outcome, usage);
         return Ok(());
     }
+
     let mut generator = common::warm_generator(trial, endpoint, workload, clients)?;
     let (outcome, usage) = server.usage_during(|| generator.run_until(limit))?;
     put_metrics(trial, row, &outcome, usage);
+
+    // System calls are counted in a separate run, because counting slows the server down.
     if trial.is_first
         && scenario.text_of("syscalls") == "yes"
         && let Some(counter) = *COUNTER
@@ -222,8 +241,12 @@ fn measure(trial: Trial<'_>, server: &Target, workload: &Workload, row: &mut Row
 /// The way through proxies that delay each direction by `one_way`, and these proxies.
 fn delayed(endpoint: &Endpoint, one_way: Duration) -> Result<(Endpoint, Vec<Proxy>)> {
     let mut endpoint = endpoint.clone();
+    if one_way.is_zero() {
+        return Ok((endpoint, Vec::new()));
+    }
+
     let mut proxies = Vec::new();
-    for node in endpoint.nodes.iter_mut().filter(|_| !one_way.is_zero()) {
+    for node in &mut endpoint.nodes {
         let is_local = node.addr.ip() == Ipv4Addr::LOCALHOST;
         ensure!(is_local, "rtt needs a server on 127.0.0.1");
         let proxy = Proxy::with_delay(node.addr.port(), one_way)?;
@@ -235,18 +258,20 @@ fn delayed(endpoint: &Endpoint, one_way: Duration) -> Result<(Endpoint, Vec<Prox
 
 /// Opens connections, and waits until the server has accepted them all.
 fn idle_connections(node: &Endpoint, count: u32) -> Result<Vec<Client>> {
-    let mut all: Vec<Client> = Vec::new();
+    let mut clients: Vec<Client> = Vec::new();
     // With poll, each wake-up costs time for every connection. So PINGs go out in waves that fit into the listen backlog.
     for wave in Vec::from_iter(0..count).chunks(100) {
-        let first = all.len();
+        let first = clients.len();
         for _ in wave {
-            all.push(Client::connect(node)?);
+            clients.push(Client::connect(node)?);
         }
+
         // A connection that the server has refused may fail here already. Its reply says why.
-        all[first..]
-            .iter_mut()
-            .for_each(|it| drop(it.send_requests(b"PING\r\n")));
-        for (number, client) in wave.iter().zip(&mut all[first..]) {
+        for client in &mut clients[first..] {
+            drop(client.send_requests(b"PING\r\n"));
+        }
+
+        for (number, client) in wave.iter().zip(&mut clients[first..]) {
             let mut counts = ReplyCounts::default();
             let accepted = client
                 .count_replies(1, &mut counts)
@@ -254,7 +279,7 @@ fn idle_connections(node: &Endpoint, count: u32) -> Result<Vec<Client>> {
             accepted.with_context(|| format!("the server takes only {number} connections"))?;
         }
     }
-    Ok(all)
+    Ok(clients)
 }
 
 /// The latencies of a closed loop are details only: they depend on the throughput that each server reaches.
