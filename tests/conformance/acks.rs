@@ -2,6 +2,7 @@
 
 use dovetail_base::ConnId;
 use dovetail_seam::replication::{AckPolicy, AckPolicyEntry};
+use dovetail_tests::setup::by_depth;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use std::collections::BTreeMap;
@@ -72,7 +73,7 @@ pub fn only_writes_that_enough_copies_have_are_released(
     each(row, required_copies, |mut policy, required| {
         let mut random = SmallRng::seed_from_u64(required as u64);
         let mut acked = BTreeMap::new();
-        for _ in 0..2000 {
+        for _ in 0..by_depth(200, 2000) {
             let slot = random.random_range(0..COPIES_MAX);
             let before = policy.released_offset();
             if random.random_ratio(1, 10) {

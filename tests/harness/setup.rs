@@ -11,6 +11,8 @@ use dovetail_seam::poller::Poller as _;
 use crate::process::is_dovetail;
 use crate::process::{Launch, Server};
 
+pub use dovetail_test_depth::{by_depth, cases_by_depth, is_long};
+
 /// All pollers, oldest first.
 pub const POLLERS: [&str; 4] = ["select", "poll", "epoll", "io_uring"];
 
@@ -137,12 +139,6 @@ pub fn checker() -> Result<PathBuf> {
         );
     }
     Ok(path)
-}
-
-/// Whether `DOVETAIL_LONG=1` requests long runs.
-#[must_use]
-pub fn is_long() -> bool {
-    env::var("DOVETAIL_LONG").is_ok_and(|value| value == "1")
 }
 
 /// A test failure that is printed as one line, without a backtrace.

@@ -9,7 +9,7 @@ use dovetail_tests::durable::{
     Contents, Start, contents, copy_with, ensure_same, field, seed, start_in, start_in_dir, stop,
 };
 use dovetail_tests::process::TempDir;
-use dovetail_tests::setup::is_long;
+use dovetail_tests::setup::{by_depth, is_long};
 use dovetail_tests::{Client, Launch, Setup, one_poller};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -66,13 +66,17 @@ struct DamagedFile<'a> {
 }
 
 impl DamagedFile<'_> {
-    /// Damages the file `count` times and starts a server each time. A long run tries twenty times as many,
+    /// Damages the file `count` times and starts a server each time. A quick run tries a fifth as many. A long run tries twenty times as many,
     /// and flips every bit.
     fn damage_and_start(&self, count: u32) -> Result<()> {
         let whole = fs::read(self.dir.join(self.file)).context(self.file.to_owned())?;
         let seed = seed()?;
         let mut rng = SmallRng::seed_from_u64(seed);
-        let count = if is_long() { count * 20 } else { count };
+        let count = if is_long() {
+            count * 20
+        } else {
+            by_depth(count.div_ceil(5), count)
+        };
         for round in 0..count {
             let (bytes, what) = damage(&whole, &mut rng);
             if self.is_believed(&whole, &bytes) {

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use dovetail_tests::client::Address;
 use dovetail_tests::durable::{field, seed, setup, start_in_dir};
 use dovetail_tests::process::TempDir;
-use dovetail_tests::setup::{ShortError, is_long};
+use dovetail_tests::setup::{ShortError, by_depth, is_long};
 use dovetail_tests::value::Value;
 use dovetail_tests::{Client, Launch, Server};
 use rand::rngs::SmallRng;
@@ -194,7 +194,11 @@ impl KillTest {
     /// Runs and kills the server several times, and checks the dataset after every restart.
     fn run(&self) -> Result<()> {
         let seed = seed()?;
-        let restarts = if is_long() { RESTARTS_LONG } else { RESTARTS };
+        let restarts = if is_long() {
+            RESTARTS_LONG
+        } else {
+            by_depth(2, RESTARTS)
+        };
         let mut rng = SmallRng::seed_from_u64(seed);
         let mut dir = TempDir::new()?;
         let mut writer_logs = vec![WriterLog::default(); usize::try_from(WRITERS)?];
@@ -450,7 +454,7 @@ fn snapshots() -> Result<()> {
     let restarts = if is_long() {
         RESTARTS_LONG
     } else {
-        2 * RESTARTS
+        by_depth(RESTARTS, 2 * RESTARTS)
     };
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut dir = TempDir::new()?;

@@ -7,7 +7,7 @@ use std::thread;
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{seed, setup, start_in_dir, stop};
 use dovetail_tests::process::TempDir;
-use dovetail_tests::setup::{ShortError, is_long};
+use dovetail_tests::setup::{ShortError, by_depth, is_long};
 use dovetail_tests::{Client, Server, until};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -121,7 +121,11 @@ fn kill_again_and_again() -> Result<()> {
         .option("maxmemory", "4mb")
         .option("appendonly", "yes")
         .option("appendfsync", "always");
-    for life in 0..if is_long() { KILLS_LONG } else { KILLS } {
+    for life in 0..if is_long() {
+        KILLS_LONG
+    } else {
+        by_depth(2, KILLS)
+    } {
         let about = || format!("seed {seed}, life {life}");
         let way = ["fork", "slices"][usize::from(life % 2 == 1)];
         let server = start_in_dir(&launch.clone().option("snapshot-method", way), dir)

@@ -10,7 +10,7 @@ use dovetail_tests::durable::{
 };
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::TempDir;
-use dovetail_tests::setup::is_long;
+use dovetail_tests::setup::{by_depth, is_long};
 use dovetail_tests::{Launch, Setup, one_poller};
 
 use dovetail_tests::dataset::FAR_DEADLINE;
@@ -129,7 +129,8 @@ fn cuts(length: usize, ends: &[usize]) -> BTreeSet<usize> {
     for end in ends.iter().filter(|end| **end > from) {
         cuts.extend([end - 1, *end]);
     }
-    cuts
+    // An odd step keeps both kinds of offsets in a quick run.
+    cuts.into_iter().step_by(by_depth(5, 1)).collect()
 }
 
 /// Truncates the log at every offset, appends `appended`, and starts a server.

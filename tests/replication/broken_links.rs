@@ -8,7 +8,7 @@ use dovetail_tests::proxy::{Direction, Proxy, ProxyConditions, ProxyFault};
 use dovetail_tests::replicas::{
     await_replication, ensure_same_data, quick_replication, replicate_from,
 };
-use dovetail_tests::setup::{Setup, is_long};
+use dovetail_tests::setup::{Setup, by_depth, is_long};
 use dovetail_tests::{Launch, Server, one_poller, until};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -32,7 +32,7 @@ fn break_link_often(primary: &Launch, replica: &Launch) -> Result<()> {
     await_replication(&replica)?;
     let mut rng = SmallRng::seed_from_u64(seed()?);
     let load = Load::on(&primary);
-    let cuts = if is_long() { 1000 } else { 100 };
+    let cuts = if is_long() { 1000 } else { by_depth(10, 100) };
     for cut in 0..cuts {
         // Break the link after the handshake, because a replica waits before it repeats a failed handshake. The reply to INFO
         // is the longest part of it.

@@ -12,6 +12,8 @@ mod hidden;
 mod hybrid;
 mod life;
 mod memory;
+#[cfg(not(any(feature = "chinese", feature = "phonetic")))]
+mod missing_features;
 mod quantized;
 mod queries;
 mod real_engine;

@@ -6,6 +6,7 @@
 use dovetail_aof::{AofError, AofItem, ChecksumWriter, Reader, Tail, write};
 use dovetail_base::rng::Rng;
 use dovetail_seam::disk::{Disk, FileId, Open, Sync};
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::{Call, SimDisk, TornWrite};
 use std::path::{Path, PathBuf};
 
@@ -176,7 +177,7 @@ fn run(seed: u64, torn_writes: &[TornWrite], sync_failures: u64) -> u64 {
 
 #[test]
 fn a_torn_log_is_always_read_up_to_its_torn_end() {
-    for seed in 0..150 {
+    for seed in 0..by_depth(10, 150) {
         assert_eq!(run(seed, &[TornWrite::Prefix], 0), 0, "seed {seed}");
         assert_eq!(run(seed, &[TornWrite::Prefix], 60), 0, "seed {seed}");
     }
@@ -184,7 +185,8 @@ fn a_torn_log_is_always_read_up_to_its_torn_end() {
 
 #[test]
 fn unwritten_sectors_are_never_loaded_as_data() {
-    let refused: u64 = (0..300)
+    let runs = by_depth(40, 300);
+    let refused: u64 = (0..runs)
         .map(|seed| {
             run(
                 seed,
@@ -194,5 +196,5 @@ fn unwritten_sectors_are_never_loaded_as_data() {
         })
         .sum();
     // Some files have unwritten sectors before written ones: the reader refuses them.
-    assert!((1..300).contains(&refused), "{refused} of 300");
+    assert!((1..runs).contains(&refused), "{refused} of {runs}");
 }

@@ -23,6 +23,7 @@ use dovetail_seam::event_loop::{LoopEnd, run_event_loop};
 use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::LoopCounters;
 use dovetail_seam::poller::{Endpoint, Poller as _, SystemError};
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::{SimListenSocket, SimNetwork, SimPeer, SimPoller, SimSockets};
 
 /// The simulations of tiering measure the memory of each engine.
@@ -169,7 +170,7 @@ fn bulk(value: &[u8]) -> Vec<u8> {
 /// Runs the scripts with many seeds: every client must get the expected replies, no matter how bytes are
 /// split.
 fn holds(scripts: &[(Vec<u8>, Vec<u8>)]) {
-    for seed in 0..20 {
+    for seed in 0..by_depth(2, 20) {
         let received = run(seed, scripts);
         for (index, (received, (_, wanted))) in received.iter().zip(scripts).enumerate() {
             assert!(

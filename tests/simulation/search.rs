@@ -7,6 +7,7 @@ use crate::seeds;
 use dovetail_base::rng::Rng;
 use dovetail_config::{Config, Permission, SavePoints};
 use dovetail_tests::Value;
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::SimDisk;
 
 /// The number of seeds, and how many times as many a long run uses.
@@ -117,7 +118,7 @@ impl SearchRun {
 
     fn run(&mut self) -> Result<(), String> {
         let mut found = 0;
-        for _ in 0..600 {
+        for _ in 0..by_depth(100, 600) {
             self.us += self.rng.below(2_000);
             match self.rng.below(60) {
                 0 => drop(self.say_one_of(LARGE_CHANGES)),

@@ -11,6 +11,7 @@ use crate::seeds;
 use dovetail_base::rng::Rng;
 use dovetail_config::{Config, Permission, SavePoints, SnapshotMethod};
 use dovetail_tests::generate::{Family, Plan, Step};
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::SimDisk;
 use std::path::Path;
 
@@ -250,7 +251,7 @@ impl SnapshotRun {
         let plan = Plan {
             seed,
             families: FAMILIES.to_vec(),
-            commands: 2_500,
+            commands: by_depth(400, 2_500),
             senders: 3,
             listeners: 0,
         };

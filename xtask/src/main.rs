@@ -39,7 +39,7 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Task {
-    /// Run `cargo test`, and then the tests with real servers and clients, the sanitizers and the lints.
+    /// Run `cargo test`, the same tests optimized and at full depth, and then the tests with real servers and clients, the sanitizers and the lints.
     Test(TestArgs),
     /// Check what the compiler and clippy cannot check: file lengths, unfinished work.
     Tidy,

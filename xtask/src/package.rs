@@ -39,7 +39,11 @@ pub(crate) fn build(workspace: &Workspace, profile: &str) -> Result<PathBuf> {
     }
     crate::docs::write_packaged(workspace)?;
     let mut deb = program(&cargo_deb, "--package dovetail-server --profile");
-    deb.args([profile, "--features", "jetstream,redb,zstd"]);
+    deb.args([
+        profile,
+        "--features",
+        "chinese,phonetic,jetstream,redb,zstd",
+    ]);
     // Only what is shipped is built with debug symbols. For other profiles, cargo-deb would build everything again.
     // Their packages are not shipped, so they may be larger.
     if profile != "dist" {

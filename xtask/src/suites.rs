@@ -27,6 +27,8 @@ pub(crate) struct Suite {
     pub(crate) question: &'static str,
     /// Whether it runs only with `--long`, or when the command line names it.
     pub(crate) is_long: bool,
+    /// Whether its tests run at the depth `quick`, also with `--long`, because its build is not optimized.
+    pub(crate) is_quick: bool,
     /// Whether it mostly waits for downloads, servers and clients. Such suites run beside those that compute.
     pub(crate) waits: bool,
     /// Suites that must pass before this one starts.
@@ -45,6 +47,7 @@ const fn suite(name: &'static str, question: &'static str, lines: &'static [Line
         name,
         question,
         is_long: false,
+        is_quick: false,
         waits: false,
         needs: &[],
         lines,
@@ -60,6 +63,11 @@ impl Suite {
 
     const fn long(mut self) -> Self {
         self.is_long = true;
+        self
+    }
+
+    const fn quick(mut self) -> Self {
+        self.is_quick = true;
         self
     }
 
@@ -81,11 +89,25 @@ macro_rules! one {
     };
 }
 
+/// Selects the optimized build. All suites that use it have the same features, so cargo builds nothing twice.
+macro_rules! optimized {
+    () => {
+        "--profile ci --features dovetail-server/chinese,dovetail-server/phonetic"
+    };
+}
+
+/// The beginning of a command line that runs tests in the optimized build.
+macro_rules! test_optimized {
+    () => {
+        concat!("test --no-fail-fast ", optimized!())
+    };
+}
+
 /// Runs all tests of these `[[test]]` targets, also the ignored ones, except those that need the peers of long runs.
 /// It selects the same packages as plain `cargo test`: cargo then chooses the same features and builds nothing twice.
 macro_rules! targets {
     ($($name:literal),+) => {
-        one!(Cargo, "test --no-fail-fast", $(concat!("--test ", $name),)+ "-- --include-ignored --skip with_peers_")
+        one!(Cargo, test_optimized!(), $(concat!("--test ", $name),)+ "-- --include-ignored --skip with_peers_")
     };
 }
 
@@ -108,7 +130,10 @@ macro_rules! tools {
 /// Selects the packages for clippy. `dovetail-module-tests` has no code of its own.
 macro_rules! linted {
     () => {
-        "--workspace --exclude dovetail-log --exclude dovetail-jetstream --exclude dovetail-module-tests"
+        concat!(
+            optimized!(),
+            " --workspace --exclude dovetail-log --exclude dovetail-jetstream --exclude dovetail-module-tests"
+        )
     };
 }
 
@@ -172,13 +197,19 @@ pub(crate) const SUITES: &[Suite] = &[
     .waits(),
     suite(
         "build",
-        "do the server and the tests compile that plain `cargo test` does not select?",
-        one!(Cargo, "test --no-run", unselected!()),
+        "do the optimized server and the tests compile that plain `cargo test` does not select?",
+        one!(Cargo, "test --no-run", optimized!(), unselected!()),
     ),
     suite(
         "cargo-test",
         "does plain `cargo test` pass?",
         one!(Cargo, "test --no-fail-fast"),
+    )
+    .quick(),
+    suite(
+        "full-depth",
+        "do the same tests pass in the optimized build, with all their seeds, rounds and sizes?",
+        one!(Cargo, test_optimized!()),
     ),
     suite("fmt", "is it formatted?", one!(Cargo, "fmt --all --check")),
     suite(
@@ -193,12 +224,13 @@ pub(crate) const SUITES: &[Suite] = &[
         &[
             (
                 Program::Cargo,
-                concat!("test --no-fail-fast ", tools!(), " -- --include-ignored"),
+                concat!(test_optimized!(), " ", tools!(), " -- --include-ignored"),
             ),
             (
                 Program::Cargo,
                 concat!(
-                    "test --no-fail-fast --doc ",
+                    test_optimized!(),
+                    " --doc ",
                     tools!(),
                     " --package dovetail-conformance --package dovetail-indexes --package dovetail-json",
                     " --package dovetail-search --package dovetail-sketches --package dovetail-timeseries",
@@ -295,7 +327,8 @@ pub(crate) const SUITES: &[Suite] = &[
         "do the tests pass that plain `cargo test` ignores: with Redis, and over the other pollers?",
         one!(
             Cargo,
-            "test --no-fail-fast --tests -- --ignored --skip with_peers_ --skip with_root_",
+            test_optimized!(),
+            "--tests -- --ignored --skip with_peers_ --skip with_root_",
             "--skip select_with_threads:: --skip fallbacks_and_threads:: --skip epoll_with_threads_and_tls::"
         ),
     )
@@ -306,7 +339,8 @@ pub(crate) const SUITES: &[Suite] = &[
         "does it work in a container, on a full file system, and with real cuts of the network?",
         one!(
             CargoAsRoot,
-            "test --no-fail-fast --tests -- --ignored with_root_"
+            test_optimized!(),
+            "--tests -- --ignored with_root_"
         ),
     )
     .needs(&["build"])
@@ -329,7 +363,7 @@ pub(crate) const SUITES: &[Suite] = &[
     suite(
         "peers",
         "does it answer as Redis 8, its modules and Valkey 9 do, and do their data cross?",
-        one!(Cargo, "test --no-fail-fast", unselected!(), "--test commands --test types --test search --test process --test persistence --test replication", "-- --ignored with_peers_"),
+        one!(Cargo, test_optimized!(), unselected!(), "--test commands --test types --test search --test process --test persistence --test replication", "-- --ignored with_peers_"),
     )
     .needs(&["build", "setup", "setup-peers"])
     .long()
@@ -341,16 +375,16 @@ pub(crate) const SUITES: &[Suite] = &[
         &[
             (
                 Program::Cargo,
-                "build --package dovetail-server --features jetstream --bin dovetail-server-log",
+                concat!("build ", optimized!(), " --package dovetail-server --features jetstream --bin dovetail-server-log"),
             ),
-            (Program::Cargo, "test --package dovetail-log"),
+            (Program::Cargo, "test --profile ci --package dovetail-log"),
             (
                 Program::Cargo,
                 "clippy --package dovetail-log --package dovetail-jetstream --all-targets -- -D warnings",
             ),
             (
                 Program::Cargo,
-                "test --no-fail-fast --test replication-log -- --skip on_kafka --skip on_tansu",
+                concat!(test_optimized!(), " --test replication-log -- --skip on_kafka --skip on_tansu"),
             ),
         ],
     )
@@ -365,16 +399,16 @@ pub(crate) const SUITES: &[Suite] = &[
         &[
             (
                 Program::Cargo,
-                "build --package dovetail-server --features kafka --bin dovetail-server-log",
+                concat!("build ", optimized!(), " --package dovetail-server --features kafka --bin dovetail-server-log"),
             ),
-            (Program::Cargo, "test --package dovetail-kafka --all-features"),
+            (Program::Cargo, "test --profile ci --package dovetail-kafka --all-features"),
             (
                 Program::Cargo,
                 "clippy --package dovetail-kafka --all-features --all-targets -- -D warnings",
             ),
             (
                 Program::Cargo,
-                "test --no-fail-fast --test replication-log -- on_kafka on_tansu --test-threads 2",
+                concat!(test_optimized!(), " --test replication-log -- on_kafka on_tansu --test-threads 2"),
             ),
         ],
     )
@@ -393,7 +427,7 @@ pub(crate) const SUITES: &[Suite] = &[
             ),
             (
                 Program::Cargo,
-                "test --package dovetail-embedded-stores --all-features",
+                "test --profile ci --package dovetail-embedded-stores --all-features",
             ),
         ],
     )
@@ -408,7 +442,7 @@ pub(crate) const SUITES: &[Suite] = &[
             ),
             (
                 Program::Cargo,
-                "test --package dovetail-backends --no-default-features --features zstd --lib cold::compression",
+                "test --profile ci --package dovetail-backends --no-default-features --features zstd --lib cold::compression",
             ),
         ],
     )
@@ -418,7 +452,7 @@ pub(crate) const SUITES: &[Suite] = &[
         "does the lab measure the indexes of hnsw_rs and USearch?",
         one!(
             Cargo,
-            "test --package dovetail-bench --lib --all-features indexes"
+            "test --profile ci --package dovetail-bench --lib --all-features indexes"
         ),
     )
     .long(),
@@ -428,7 +462,9 @@ pub(crate) const SUITES: &[Suite] = &[
         "does the server compile with the store in redb, and with Zstandard?",
         one!(
             Cargo,
-            "build --package dovetail-server --features redb,zstd --target-dir target/libraries"
+            "build",
+            optimized!(),
+            "--package dovetail-server --features redb,zstd --target-dir target/libraries"
         ),
     )
     .long(),
@@ -443,14 +479,15 @@ pub(crate) const SUITES: &[Suite] = &[
             ),
             (
                 Program::Cargo,
-                "test --no-default-features --target-dir target/minimal --profile quick --package dovetail-backends --lib alloc::",
+                "test --no-default-features --target-dir target/minimal --package dovetail-backends --lib alloc::",
             ),
             (
                 Program::Cargo,
-                "test --no-default-features --target-dir target/minimal --profile quick --package dovetail-server --test process -- without_tls:: evicting::on_epoll",
+                "test --no-default-features --target-dir target/minimal --package dovetail-server --test process -- without_tls:: evicting::on_epoll",
             ),
         ],
     )
+    .quick()
     .long(),
     suite("spilled-simulation", SPILLED, targets!("simulation"))
         .tiered("memory")

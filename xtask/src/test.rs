@@ -160,7 +160,7 @@ struct Runner<'a> {
     io_threads: Option<u32>,
     poller: Option<String>,
     tiered: Option<String>,
-    /// This program. Its path is asked for at the start, because the suite `build` replaces the file.
+    /// This program. Its path is asked for at the start, because a later build may replace the file.
     program: PathBuf,
 }
 
@@ -202,6 +202,7 @@ impl<'a> Runner<'a> {
                 return Ok(Outcome::NotRun(missing));
             }
             let mut command = self.command(line)?;
+            command.env("DOVETAIL_DEPTH", self.depth(suite));
             if let Some(store) = suite.tiered.or(self.tiered.as_deref()) {
                 tiered::apply(self.workspace, store, &mut command, line.1, &out)?;
             }
@@ -217,6 +218,17 @@ impl<'a> Runner<'a> {
             }
         }
         Ok(Outcome::Passed)
+    }
+
+    /// The value of `DOVETAIL_DEPTH` for the tests of a suite.
+    fn depth(&self, suite: &Suite) -> &'static str {
+        if suite.is_quick {
+            "quick"
+        } else if self.is_long {
+            "long"
+        } else {
+            "full"
+        }
     }
 
     fn command(&self, (program, words): &Line) -> Result<Command> {
@@ -240,9 +252,6 @@ impl<'a> Runner<'a> {
         // cores.
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         command.env("RUST_TEST_THREADS", (2 * cores).to_string());
-        if self.is_long {
-            command.env("DOVETAIL_LONG", "1");
-        }
         if let Some(threads) = self.io_threads {
             command.env("DOVETAIL_IO_THREADS", threads.to_string());
         }
@@ -252,11 +261,11 @@ impl<'a> Runner<'a> {
         Ok(command)
     }
 
-    /// Makes a command use the newest jemalloc that was built for the profile `dev`, because
+    /// Makes a command use the newest jemalloc that was built for the profile `ci`, because
     /// building it takes minutes. Does nothing if `folder` already has a jemalloc.
     fn lend_jemalloc(&self, command: &mut Command, folder: &str) {
         let own = jemalloc_in(&self.workspace.target.join(folder));
-        let lent = jemalloc_in(&self.workspace.target.join("debug"));
+        let lent = jemalloc_in(&self.workspace.target.join("ci"));
         if let (None, Some(lent)) = (own, lent) {
             command.env("JEMALLOC_OVERRIDE", lent);
         }
@@ -273,11 +282,9 @@ impl<'a> Runner<'a> {
             .env_remove("RUSTC");
         command.env("CARGO_TARGET_DIR", self.workspace.target.join("nightly"));
         command.env("RUSTFLAGS", flags);
-        // For most packages, optimizing would take more time than it saves.
-        command.env("CARGO_PROFILE_DEV_OPT_LEVEL", "0");
         command.env("CARGO_PROFILE_DEV_DEBUG", "line-tables-only");
         if !self.is_long {
-            // `cargo test` has run all cases of the random tests. With a sanitizer, each takes ten times as long.
+            // The suite `full-depth` runs all cases of the random tests. With a sanitizer, each takes ten times as long.
             command.env("PROPTEST_CASES", "16");
         }
         self.lend_jemalloc(&mut command, &format!("nightly/{}/debug", self.host));

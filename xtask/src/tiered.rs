@@ -134,7 +134,7 @@ pub(crate) fn apply(
             left_out.extend(names.iter().map(|name| (*suite, *name, NO_CHILD)));
         }
         let folder = workspace.root.join(LIBRARIES_TARGET);
-        command.env("DOVETAIL_SERVER", folder.join("debug/dovetail-server"));
+        command.env("DOVETAIL_SERVER", folder.join("ci/dovetail-server"));
     }
     let runs_all = !words.contains(&"--test");
     let runs = |suite: &str| runs_all || words.windows(2).any(|pair| pair == ["--test", suite]);

@@ -3,6 +3,7 @@
 use super::names::BaseFormat;
 use super::*;
 use dovetail_base::rng::Rng;
+use dovetail_test_depth::by_depth;
 use proptest::prelude::*;
 
 /// An owned copy of an item.
@@ -174,7 +175,7 @@ fn a_log_is_read_back_in_chunks_of_any_length() {
 #[test]
 fn a_truncated_log_is_not_reported_as_damaged_and_keeps_complete_transactions() {
     let mut rng = Rng::new(2);
-    for round in 0..60 {
+    for round in 0..by_depth(4, 60) {
         let log = Log::random(&mut rng, round % 2 == 0);
         for len in 0..=log.bytes.len() {
             let result = read_in(&log.bytes[..len], &[37]);
@@ -193,7 +194,7 @@ fn a_truncated_log_is_not_reported_as_damaged_and_keeps_complete_transactions() 
 #[test]
 fn a_file_that_ends_in_zeros_can_be_truncated_before_them() {
     let mut rng = Rng::new(3);
-    for round in 0..20 {
+    for round in 0..by_depth(2, 20) {
         let log = Log::random(&mut rng, round % 2 == 0);
         for len in 0..log.bytes.len() {
             // An argument that itself ends in zeros looks the same; the result is correct for it, too.
@@ -214,7 +215,7 @@ fn a_file_that_ends_in_zeros_can_be_truncated_before_them() {
 fn a_flipped_bit_in_a_checksummed_log_is_detected_or_changes_no_command() {
     let mut rng = Rng::new(4);
     let is_command = |read: &&Read| matches!(read, Read::Command(_));
-    for _ in 0..12 {
+    for _ in 0..by_depth(1, 12) {
         let log = Log::random(&mut rng, true);
         let commands: Vec<_> = log.items.iter().filter(is_command).collect();
         for at in 0..log.bytes.len() {

@@ -41,11 +41,6 @@ static REPETITIVE: LazyLock<Vec<u8>> = LazyLock::new(|| {
 /// The values that a store must have.
 pub(super) type Model = BTreeMap<Handle, &'static [u8]>;
 
-/// Whether `DOVETAIL_LONG=1` requests a long run.
-pub(super) fn is_long() -> bool {
-    std::env::var("DOVETAIL_LONG").is_ok_and(|value| value == "1")
-}
-
 /// A number that no other store of this process gets.
 pub(super) fn nonce() -> u64 {
     static COUNT: AtomicU32 = AtomicU32::new(0);

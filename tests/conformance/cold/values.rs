@@ -1,9 +1,10 @@
 //! Cases for all stores: putting, reading and removing values, and the limit.
 
-use super::fixture::{Fixture, KB, MB, Scan, is_long};
+use super::fixture::{Fixture, KB, MB, Scan};
 use dovetail_base::Micros;
 use dovetail_base::rng::Rng;
 use dovetail_seam::cold::{ColdStoreEntry, Handle, Refusal, Scanned, Scanner, VALUE_BYTES_MAX};
+use dovetail_tests::setup::{by_depth, is_long};
 
 pub fn a_new_store_is_empty_and_has_nothing_to_do(backend: ColdStoreEntry) {
     let mut fixture = Fixture::new(backend);
@@ -81,7 +82,7 @@ pub fn many_reads_end_once_each(backend: ColdStoreEntry) {
 pub fn a_reused_handle_gives_the_new_value(backend: ColdStoreEntry) {
     let mut fixture = Fixture::new(backend);
     // The old value is removed before its write begins, while it runs, and after it.
-    for round in 0..60 {
+    for round in 0..by_depth(12, 60) {
         let old = fixture.put(if round % 10 == 2 { 2 * MB } else { 40 * KB });
         match round % 3 {
             0 => {}
@@ -199,8 +200,9 @@ pub fn random_calls_agree_with_a_model(backend: ColdStoreEntry) {
         // With a small limit the store must reclaim space often.
         fixture.store.set_limit(seed % 2 * 6 * MB as u64);
         let mut scan = None;
-        for step in 0..6000 {
-            random_call(&mut fixture, &mut scan, step / 1000 % 2 == 0);
+        let phase = by_depth(100, 1000);
+        for step in 0..6 * phase {
+            random_call(&mut fixture, &mut scan, step / phase % 2 == 0);
             assert_eq!(
                 fixture.store.sizes().values,
                 fixture.model.len() as u64,

@@ -3,7 +3,7 @@
 use super::model::PolicyFixture;
 use super::traces;
 use dovetail_seam::eviction::{Locator, PolicyEntry, Scope, Touch};
-use dovetail_tests::setup::is_long;
+use dovetail_tests::setup::{by_depth, is_long};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use std::collections::HashSet;
@@ -55,9 +55,9 @@ pub fn a_named_victim_that_stays_must_be_added_again(row: PolicyEntry) {
 
 pub fn steps_per_eviction_are_limited_if_all_keys_are_hot(row: PolicyEntry) {
     const KEYS: u64 = 2000;
-    const USES: u64 = 20;
+    let uses = by_depth(5, 20);
     let mut fixture = filled(row, KEYS);
-    for _ in 0..USES {
+    for _ in 0..uses {
         (0..KEYS).for_each(|id| assert!(fixture.hit(id)));
     }
     fixture.evict();
@@ -73,7 +73,7 @@ pub fn steps_per_eviction_are_limited_if_hot_keys_stay_hot(row: PolicyEntry) {
     let mut random = SmallRng::seed_from_u64(3);
     let mut hits = 0;
     for next in KEYS..4 * KEYS {
-        for _ in 0..10 {
+        for _ in 0..by_depth(3, 10) {
             hits += u64::from(fixture.hit(random.random_range(0..next)));
         }
         fixture.evict();
@@ -106,7 +106,7 @@ fn disordered(row: PolicyEntry, scope: Scope, sharers: u64, seed: u64) {
     let mut fixture = PolicyFixture::with(row, scope);
     fixture.share_names(sharers);
     let mut random = SmallRng::seed_from_u64(seed);
-    for _ in 0..20_000 {
+    for _ in 0..by_depth(1_500, 20_000) {
         let id = random.random_range(0..NAMES);
         let expire_time = random
             .random_bool(0.5)
@@ -136,7 +136,7 @@ fn disordered(row: PolicyEntry, scope: Scope, sharers: u64, seed: u64) {
 }
 
 pub fn deleted_and_changed_keys_do_no_harm(row: PolicyEntry) {
-    for seed in 1..4 {
+    for seed in 1..by_depth(2, 4) {
         disordered(row, Scope::Volatile, 1, seed);
         if !row.volatile_only {
             disordered(row, Scope::AllKeys, 1, seed);
@@ -145,7 +145,7 @@ pub fn deleted_and_changed_keys_do_no_harm(row: PolicyEntry) {
 }
 
 pub fn keys_with_the_same_hash_are_all_evicted(row: PolicyEntry) {
-    for seed in 1..4 {
+    for seed in 1..by_depth(2, 4) {
         disordered(row, Scope::Volatile, 3, seed);
         if !row.volatile_only {
             disordered(row, Scope::AllKeys, 2, seed);
@@ -203,7 +203,13 @@ fn assert_small(fixture: &PolicyFixture) {
 pub fn memory_stays_limited_while_keys_come_and_go(row: PolicyEntry) {
     const ALIVE: u64 = 1000;
     let mut fixture = filled(row, ALIVE);
-    for id in ALIVE..if is_long() { 1_000_000 } else { 200_000 } {
+    // Even in a quick run, a policy that keeps one word for each deleted key exceeds the limit.
+    let keys = if is_long() {
+        1_000_000
+    } else {
+        by_depth(20_000, 200_000)
+    };
+    for id in ALIVE..keys {
         fixture.delete(id - ALIVE);
         fixture.insert(id);
         if id % 5000 == 0 {
@@ -218,7 +224,12 @@ pub fn memory_stays_limited_while_the_same_keys_return(row: PolicyEntry) {
     const ALIVE: u64 = 1000;
     let mut fixture = filled(row, ALIVE);
     let mut random = SmallRng::seed_from_u64(5);
-    for iteration in 0..if is_long() { 300_000 } else { 100_000 } {
+    let iterations = if is_long() {
+        300_000
+    } else {
+        by_depth(18_000, 100_000)
+    };
+    for iteration in 0..iterations {
         let id = random.random_range(0..ALIVE);
         // The policy visits some of the hot keys and keeps them.
         fixture.hit(random.random_range(0..ALIVE));
@@ -238,18 +249,17 @@ pub fn memory_stays_limited_while_the_same_keys_return(row: PolicyEntry) {
 
 pub fn memory_is_released_even_if_no_key_is_added(row: PolicyEntry) {
     const ALIVE: u64 = 1000;
-    const KEYS: u64 = 100 * ALIVE;
-    let mut fixture = filled(row, KEYS);
-    for id in KEYS..2 * KEYS {
+    let keys = by_depth(36, 100) * ALIVE;
+    let inserts = keys + by_depth(ALIVE, keys);
+    let mut fixture = filled(row, keys);
+    for id in keys..inserts {
         fixture.evict();
         fixture.insert(id);
     }
-    let left: Vec<u64> = (0..2 * KEYS)
-        .filter(|&id| fixture.cache.holds(id))
-        .collect();
-    let (gone, alive) = left.split_at((KEYS - ALIVE).try_into().unwrap());
+    let left: Vec<u64> = (0..inserts).filter(|&id| fixture.cache.holds(id)).collect();
+    let (gone, alive) = left.split_at((keys - ALIVE).try_into().unwrap());
     gone.iter().for_each(|&id| fixture.delete(id));
-    for _ in 0..1000 {
+    for _ in 0..by_depth(300, 1000) {
         fixture.tidy(1000);
     }
     // A table shrinks only when it is several times too large.
@@ -267,14 +277,14 @@ const GROWTH_PERCENT: usize = 125;
 const LINKED_ENTRY: usize = 40;
 
 pub fn memory_per_key_and_per_remembered_key_is_limited(row: PolicyEntry) {
-    const KEYS: usize = 20_000;
+    let keys = by_depth(4_000, 20_000);
     let mut fixture = PolicyFixture::new(row);
-    let trace = traces::zipf(200_000, 400_000, 2);
+    let trace = traces::zipf(200_000, by_depth(24_000, 400_000), 2);
     let mut gone = Vec::new();
     for &id in &trace {
-        fixture.access(id, KEYS, &mut gone);
+        fixture.access(id, keys, &mut gone);
     }
-    assert!(gone.len() > 2 * KEYS, "{} went", gone.len());
+    assert!(gone.len() > 2 * keys, "{} went", gone.len());
     let memory = fixture.policy.memory();
     let entry = if row.touch == Touch::Call {
         LINKED_ENTRY
@@ -282,8 +292,8 @@ pub fn memory_per_key_and_per_remembered_key_is_limited(row: PolicyEntry) {
         WORD
     };
     assert!(
-        memory.residents <= KEYS * entry * GROWTH_PERCENT / 100,
+        memory.residents <= keys * entry * GROWTH_PERCENT / 100,
         "{memory:?}"
     );
-    assert!(memory.ghosts + memory.sketch <= KEYS * entry, "{memory:?}");
+    assert!(memory.ghosts + memory.sketch <= keys * entry, "{memory:?}");
 }

@@ -3,6 +3,7 @@
 
 use super::model::hits;
 use super::traces::{drifting, pairs, scanned, skewed, zipf};
+use dovetail_tests::setup::by_depth;
 
 const REASONED: [&str; 10] = [
     "lru",
@@ -33,7 +34,7 @@ fn a_small_hot_set_is_mostly_kept_by_every_policy() {
 
 #[test]
 fn with_popular_keys_every_policy_is_better_than_random() {
-    let trace = zipf(20_000, 200_000, 1);
+    let trace = zipf(20_000, by_depth(30_000, 200_000), 1);
     let chance = percent("random", 1000, &trace);
     for name in REASONED {
         let found = percent(name, 1000, &trace);
@@ -43,7 +44,7 @@ fn with_popular_keys_every_policy_is_better_than_random() {
 
 #[test]
 fn scans_do_not_evict_popular_keys() {
-    let trace = scanned(&zipf(20_000, 200_000, 1), 2000, 1000);
+    let trace = scanned(&zipf(20_000, by_depth(20_000, 200_000), 1), 2000, 1000);
     let lru = percent("exact-lru", 1000, &trace);
     for name in [
         "lfu",
@@ -62,7 +63,7 @@ fn scans_do_not_evict_popular_keys() {
 
 #[test]
 fn keys_used_exactly_twice_are_kept_until_the_second_use() {
-    let trace = pairs(60_000, 200);
+    let trace = pairs(by_depth(15_000, 60_000), 200);
     for name in ["lru", "exact-lru", "s3fifo", "wtinylfu"] {
         let found = percent(name, 300, &trace);
         assert!(found > 32.0, "{name}: {found:.2}%");

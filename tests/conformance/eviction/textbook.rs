@@ -2,6 +2,7 @@
 
 use super::model::hits;
 use super::traces::skewed;
+use dovetail_tests::setup::by_depth;
 use std::collections::VecDeque;
 
 fn lru(capacity: usize, trace: &[u64]) -> usize {
@@ -135,7 +136,7 @@ pub(super) fn lirs(capacity: usize, trace: &[u64]) -> usize {
 }
 
 fn agree(name: &str, textbook: fn(usize, &[u64]) -> usize) {
-    for seed in 1..6 {
+    for seed in 1..by_depth(2, 6) {
         let trace = skewed(5000, seed);
         for capacity in [1, 2, 17, 60, 150] {
             let found = hits(name, capacity, &trace);

@@ -6,6 +6,7 @@ use dovetail_seam::index::{
     Compression, Condition, DocId, DocSet, IndexType, Kind, Nearest, Occurrences, Pattern,
     Progress, Relation, Steps, TextFields,
 };
+use dovetail_tests::setup::by_depth;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
 
@@ -13,7 +14,7 @@ type Backend = &'static IndexType;
 
 pub fn each_change_is_visible_to_the_next_call(backend: Backend) {
     let mut fixture = Fixture::new(backend, 0);
-    for _ in 0..2 * DOCS {
+    for _ in 0..by_depth(DOCS / 8, 2 * DOCS) {
         let doc = fixture.change(30);
         for condition in [fixture.condition(), fixture.condition()] {
             assert_eq!(
@@ -45,7 +46,7 @@ pub fn searches_find_what_the_model_finds(backend: Backend) {
             let expected = fixture.expected(&condition);
             assert!(found.is_subset(&expected), "{condition:?}");
             recall.count(backend, found.len(), expected.len());
-            for _ in 0..200 {
+            for _ in 0..by_depth(10, 200) {
                 fixture.change(removals);
             }
         }
@@ -55,9 +56,9 @@ pub fn searches_find_what_the_model_finds(backend: Backend) {
 }
 
 pub fn a_search_finds_all_that_has_not_changed_since_it_began(backend: Backend) {
-    let mut fixture = Fixture::after(backend, 2 * DOCS);
+    let mut fixture = Fixture::after(backend, by_depth(DOCS / 4, 2 * DOCS));
     let mut recall = Recall::default();
-    for _ in 0..80 {
+    for _ in 0..by_depth(15, 80) {
         let condition = fixture.condition();
         let found = fixture.find(true, &condition) - &fixture.changed;
         let expected = fixture.expected(&condition) - &fixture.changed;
@@ -107,7 +108,7 @@ pub fn the_seed_changes_no_result(backend: Backend) {
     let [one, other] = [1, 2].map(|seed| {
         let mut fixture = Fixture::new(backend, seed);
         let mut results = Vec::new();
-        for _ in 0..40 {
+        for _ in 0..by_depth(8, 40) {
             (0..50).for_each(|_| _ = fixture.change(20));
             let condition = fixture.condition();
             let pattern = fixture.random.pattern();

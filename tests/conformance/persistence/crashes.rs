@@ -5,6 +5,7 @@ use super::SimulatedFolder;
 use super::fixture::{Fixture, Integrity, LOG, SNAPSHOT, record, whole};
 use dovetail_base::rng::Rng;
 use dovetail_seam::persistence::{Format, Fsync, PersistError, PersistenceEntry, SaveKind};
+use dovetail_tests::setup::{by_depth, cases_by_depth};
 use dovetail_tests::sim::{Call, SimDisk, TornWrite};
 
 /// The kind of crash.
@@ -233,7 +234,8 @@ pub(super) fn crash_at_each_call(entry: PersistenceEntry, before: InitialState) 
     while !is_over {
         last += 1;
         is_over = true;
-        for seed in 0..6 {
+        // In a quick run, the calls take turns with the six seeds.
+        for seed in cases_by_depth(1, (last..last + 6).map(|seed| seed % 6)) {
             is_over &= crash_twice(entry, before, last, last * 6 + seed);
         }
     }
@@ -242,7 +244,7 @@ pub(super) fn crash_at_each_call(entry: PersistenceEntry, before: InitialState) 
 
 #[test]
 fn a_crash_after_a_start_with_older_files_loses_nothing_that_was_promised() {
-    for entry in super::built_in::logs() {
+    for entry in cases_by_depth(1, super::built_in::logs()) {
         for before in [
             InitialState::Snapshot,
             InitialState::OldFile,
@@ -333,9 +335,10 @@ fn run_with_random_faults(entry: PersistenceEntry, seed: u64) -> bool {
 #[test]
 fn random_disk_errors_and_crashes_lose_nothing_that_was_promised() {
     for entry in super::built_in::logs() {
-        let ended = (0..250)
+        let (runs, ended_min) = by_depth((25, 12), (250, 180));
+        let ended = (0..runs)
             .filter(|seed| run_with_random_faults(entry, *seed))
             .count();
-        assert!(ended > 180, "{ended} of 250 can go on");
+        assert!(ended > ended_min, "{ended} of {runs} can go on");
     }
 }

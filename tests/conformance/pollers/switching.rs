@@ -14,6 +14,7 @@ use dovetail_backends::poller::threads::Threads;
 use dovetail_backends::poller::tls::Tls;
 use dovetail_base::{ConnId, Micros};
 use dovetail_seam::poller::{Close, Endpoint, Poller as _, Reading, WaitOptions, Wake};
+use dovetail_tests::setup::by_depth;
 use std::sync::Arc;
 
 /// An environment whose sockets can move to the poller of another one.
@@ -267,7 +268,7 @@ where
     A: Switchable,
     B: Switchable<Peer = A::Peer>,
 {
-    for seed in 0..A::SOAK_SEEDS.min(B::SOAK_SEEDS) {
+    for seed in 0..by_depth(1, A::SOAK_SEEDS.min(B::SOAK_SEEDS)) {
         let (mut fixture, at) = Fixture::<A>::new();
         let mut traffic = Traffic::new(&mut fixture, &at, seed);
         for _ in 0..10 {

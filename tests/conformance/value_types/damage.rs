@@ -7,7 +7,7 @@ use dovetail_dataset::rdb::Compression;
 use dovetail_dataset::rdb::dump::dump;
 use dovetail_dataset::value::{Kind, kind_of, module};
 use dovetail_seam::value_type::{ModuleId, ModuleItem};
-use dovetail_tests::setup::is_long;
+use dovetail_tests::setup::{by_depth, is_long};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -121,7 +121,11 @@ pub fn a_damaged_payload_is_refused_or_gives_a_usable_value(sample: &Sample) {
     let mut fixture = Fixture::empty(sample, 2);
     // A damaged growth factor must not make the changes allocate much.
     fixture.say("CONFIG SET proto-max-bulk-len 4mb");
-    let rounds = if sample.is_long { 2 } else { 300 } * if is_long() { 10 } else { 1 };
+    let rounds = if sample.is_long {
+        by_depth(1, 2)
+    } else {
+        by_depth(20, 300)
+    } * if is_long() { 10 } else { 1 };
     for seed in 0..rounds {
         let payload = damaged_payload(&source, &mut SmallRng::seed_from_u64(seed));
         let ended = catch_unwind(AssertUnwindSafe(|| {

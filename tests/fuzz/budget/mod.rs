@@ -1,7 +1,7 @@
 //! Asks each command for as much as it can be made to do: no request may end the server, take much memory, or hold other clients.
 //!
 //! The requests come from the syntax in the rows of the commands, so a new command takes part at once. A run with `--nocapture` prints
-//! the longest waits and the highest peaks; with `DOVETAIL_LONG` it has the default limits, and more and larger requests.
+//! the longest waits and the highest peaks; in a long run it has the default limits, and more and larger requests.
 
 mod data;
 mod named;

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-/// The longest time for anything that should happen soon, on a busy machine.
-pub const TIMEOUT: Duration = Duration::from_secs(20);
+/// The longest time for anything that should happen soon, with an unoptimized server on a busy machine.
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Calls `check` until it returns a value. `what` names the expected event in the error.
 ///

@@ -7,6 +7,7 @@ use super::{ensure_nothing_lost, run, run_more};
 use dovetail_base::Micros;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_tests::Value;
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind};
 use std::collections::BTreeSet;
@@ -207,7 +208,7 @@ fn no_write_is_lost_when_replicas_take_over_while_keys_move() {
         fill(cluster, &group.nodes);
         group.add_writers(cluster, WRITERS);
         let mut whole = used_slots();
-        for _ in 0..4 {
+        for _ in 0..by_depth(1, 4) {
             move_some(cluster, &group, &mut whole);
             outlive_fault(cluster);
         }

@@ -5,6 +5,7 @@ use super::group::{Group, Topology, replication_state};
 use super::replicas::draw_lines;
 use super::{ensure_nothing_lost, run, run_more};
 use dovetail_base::Micros;
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
 
@@ -50,7 +51,7 @@ fn succeed(cluster: &mut Cluster, mode: Option<&str>) -> Result<(), String> {
     let mut group = Group::new(cluster, 3, Topology::Star, &lines);
     group.add_writers(cluster, 3, Micros::from_millis(100));
     let mut primary = group.servers[0];
-    for _ in 0..4 {
+    for _ in 0..by_depth(1, 4) {
         await_followers(cluster, &group, primary)?;
         let span = cluster.rng().below(4 * SECOND.0);
         cluster.run_for(Micros(span));

@@ -4,6 +4,7 @@ use super::group::SOON;
 use super::monitored_group::MonitoredGroup;
 use super::{ensure_nothing_lost, run_more};
 use dovetail_base::Micros;
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
 use std::collections::BTreeMap;
@@ -110,7 +111,7 @@ fn disturb(
 
 fn disturb_often(cluster: &mut Cluster, monitored: &MonitoredGroup, fault: ServerFault) {
     let mut frozen = Frozen::new();
-    for number in 1..=FAULTS {
+    for number in 1..=by_depth(FAULTS_PER_REPAIR, FAULTS) {
         disturb(cluster, monitored, fault, &mut frozen);
         let span = Micros::from_millis(200 + cluster.rng().below(3_000));
         run_with_restarts(cluster, &monitored.sentinels, &mut frozen, span);

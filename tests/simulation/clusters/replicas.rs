@@ -3,6 +3,7 @@
 use super::group::{Group, Topology};
 use super::{ensure_nothing_lost, run_more};
 use dovetail_base::Micros;
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
 
@@ -52,7 +53,7 @@ fn follow(cluster: &mut Cluster, shape: Topology) -> Result<(), String> {
     let lines = draw_lines(cluster);
     let mut group = Group::new(cluster, 3, shape, &lines);
     group.add_writers(cluster, 3, Micros::from_millis(100));
-    for _ in 0..8 {
+    for _ in 0..by_depth(2, 8) {
         let span = cluster.rng().below(4 * SECOND.0);
         cluster.run_for(Micros(span));
         disturb(cluster, &group);

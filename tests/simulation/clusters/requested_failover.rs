@@ -6,6 +6,7 @@ use super::monitored_group::{MonitoredGroup, NAME};
 use super::{ensure_nothing_lost, run_more};
 use dovetail_base::Micros;
 use dovetail_tests::Value;
+use dovetail_tests::setup::cases_by_depth;
 use dovetail_tests::sim::cluster::{Cluster, NodeId};
 
 const LOOK: Micros = Micros::from_millis(20);
@@ -68,7 +69,7 @@ fn requested_failovers_on_slow_links_lose_no_acknowledged_write() {
             }
         }
         let mut primary = Some(cluster.address(servers[0]).to_string());
-        for sentinel in &monitored.sentinels {
+        for sentinel in cases_by_depth(1, &monitored.sentinels) {
             primary = fail_over(cluster, *sentinel, primary)?;
         }
         ensure_nothing_lost(&monitored.settle(cluster)?)

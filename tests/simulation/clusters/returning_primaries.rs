@@ -5,6 +5,7 @@ use super::monitored_group::MonitoredGroup;
 use super::slot_servers::SlotServers;
 use super::{Writers, run_more};
 use dovetail_base::Micros;
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::SimDisk;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
 use std::path::Path;
@@ -61,9 +62,9 @@ fn ensure_kept(lost: &[String], allowed: &[String]) -> Result<(), String> {
 fn live_alone(cluster: &mut Cluster, replicas: usize) -> Result<(), String> {
     let lines = [&SOON[..], &[NEEDS_REPLICA]].concat();
     let mut group = Group::new(cluster, 1 + replicas, Topology::Star, &lines);
-    group.add_writers(cluster, 3, Micros::from_millis(20));
+    group.add_writers(cluster, 3, Micros::from_millis(by_depth(100, 20)));
     let mut allowed = Vec::new();
-    for _ in 0..CRASHES {
+    for _ in 0..by_depth(1, CRASHES) {
         cluster.run_for(Micros::from_secs(6));
         allowed.extend(crash(
             cluster,
@@ -92,7 +93,7 @@ fn with_sentinels_a_primary_that_comes_back_with_old_data_does_not_erase_those_o
         let monitored = MonitoredGroup::new(cluster, &lines);
         let group = &monitored.group;
         let mut allowed = Vec::new();
-        for _ in 0..CRASHES {
+        for _ in 0..by_depth(1, CRASHES) {
             cluster.run_for(Micros::from_secs(6));
             allowed.extend(crash(
                 cluster,
@@ -111,7 +112,7 @@ fn in_a_cluster_a_replica_takes_over_from_a_primary_that_comes_back_with_old_dat
         let mut group = SlotServers::new(cluster, 3, 3, &[]);
         group.add_writers(cluster, 5);
         let mut allowed = Vec::new();
-        for _ in 0..CRASHES {
+        for _ in 0..by_depth(1, CRASHES) {
             cluster.run_for(Micros::from_secs(6));
             allowed.extend(crash(cluster, &group.writers, &group.nodes, &group.disks)?);
         }

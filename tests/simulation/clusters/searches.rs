@@ -6,6 +6,7 @@ use super::slot_servers::SlotServers;
 use super::slot_takeovers::disturb;
 use dovetail_base::Micros;
 use dovetail_tests::Value;
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::cluster::{Cluster, NodeId};
 
 const SECOND: Micros = Micros::from_secs(1);
@@ -57,7 +58,7 @@ fn a_search_is_whole_or_fails_whatever_happens_to_slots_and_nodes() {
             cluster.ask_all(*node, &writes);
         }
         cluster.run_for(SECOND);
-        for _ in 0..4 {
+        for _ in 0..by_depth(1, 4) {
             await_all(cluster, &group.nodes);
             let from = draw(cluster, 6);
             let to = draw(cluster, 6);

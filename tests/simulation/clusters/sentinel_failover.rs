@@ -4,6 +4,7 @@ use super::monitored_group::MonitoredGroup;
 use super::replicas::draw_lines;
 use super::{ensure_nothing_lost, run_more};
 use dovetail_base::Micros;
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
 
@@ -115,7 +116,7 @@ fn live(cluster: &mut Cluster, mode: &str) -> Result<(), String> {
     }
     lines.push(mode);
     let monitored = MonitoredGroup::new(cluster, &lines);
-    for _ in 0..6 {
+    for _ in 0..by_depth(2, 6) {
         let span = cluster.rng().below(6 * SECOND.0);
         cluster.run_for(Micros(span));
         disturb(cluster, &monitored);

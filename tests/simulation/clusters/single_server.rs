@@ -2,6 +2,7 @@
 
 use super::{Writers, ensure_nothing_lost, run};
 use dovetail_base::Micros;
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, Discovery, ServerProgram};
 
 const SECOND: Micros = Micros::from_secs(1);
@@ -16,7 +17,7 @@ fn alone(cluster: &mut Cluster) -> Result<(), String> {
         let discovery = Discovery::Server(cluster.address(server));
         writers.add(cluster, discovery, Micros::from_millis(50));
     }
-    for _ in 0..6 {
+    for _ in 0..by_depth(2, 6) {
         let span = cluster.rng().below(3 * SECOND.0);
         cluster.run_for(Micros(span));
         match cluster.rng().below(4) {

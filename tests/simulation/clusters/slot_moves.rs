@@ -5,6 +5,7 @@ use super::slot_servers::{SlotServers, ask, owned_slots};
 use super::{ensure_nothing_lost, run, run_more};
 use dovetail_base::Micros;
 use dovetail_tests::Value;
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
 
 const SECOND: Micros = Micros::from_secs(1);
@@ -305,7 +306,7 @@ fn no_acknowledged_write_is_lost_whatever_fails_during_a_move() {
         let mut group = SlotServers::new(cluster, 3, 0, &SAFE);
         fill(cluster, &group.nodes);
         group.add_writers(cluster, 5);
-        for _ in 0..4 {
+        for _ in 0..by_depth(1, 4) {
             let from = draw(cluster, 3);
             let to = draw(cluster, 3);
             begin(cluster, &group, from, to);

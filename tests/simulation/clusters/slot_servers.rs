@@ -6,6 +6,7 @@ use super::{Writers, ensure_nothing_lost, run, run_more};
 use dovetail_base::Micros;
 use dovetail_cluster::{SLOTS, Settings};
 use dovetail_tests::Value;
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::cluster::{
     Cluster, CrashKind, Discovery, NodeId, ServerProgram, SlotHistory,
 };
@@ -127,9 +128,10 @@ impl SlotServers {
     pub(super) fn add_writers(&mut self, cluster: &mut Cluster, count: usize) {
         let nodes = self.nodes.iter();
         let addresses: Vec<_> = nodes.map(|node| cluster.address(*node)).collect();
+        let think_time = Micros::from_millis(by_depth(100, 5));
         for _ in 0..count {
             let discovery = Discovery::Nodes(addresses.clone());
-            self.writers.add(cluster, discovery, Micros::from_millis(5));
+            self.writers.add(cluster, discovery, think_time);
         }
     }
 
@@ -195,7 +197,7 @@ fn writes_that_all_replicas_have_outlive_killed_primaries() {
         );
         group.add_writers(cluster, 4);
         cluster.run_for(SECOND);
-        for primary in 0..2 {
+        for primary in 0..by_depth(1, 2) {
             cluster.kill(group.nodes[primary], CrashKind::Power);
             cluster.run_for(Micros::from_secs(4));
         }
@@ -209,7 +211,7 @@ fn a_manual_failover_loses_no_write_and_clients_go_on() {
         let mut group = SlotServers::new(cluster, 3, 3, &[]);
         group.add_writers(cluster, 4);
         cluster.run_for(SECOND);
-        for replica in 3..6 {
+        for replica in 3..by_depth(4, 6) {
             order(cluster, group.nodes[replica], &["FAILOVER"]);
             let is_over = cluster.run_until(Micros::from_secs(3), PACE, &mut |cluster| {
                 let nodes = ask(cluster, group.nodes[replica], "NODES");
@@ -226,7 +228,7 @@ fn servers_of_a_cluster_agree_again_after_any_faults() {
     run_more(1, 480, &|cluster| {
         let mut group = SlotServers::new(cluster, 3, 3, &[]);
         group.add_writers(cluster, 3);
-        for _ in 0..5 {
+        for _ in 0..by_depth(1, 5) {
             let span = Micros(cluster.rng().below(3 * SECOND.0));
             cluster.run_for(span);
             let at = cluster.rng().below(group.nodes.len() as u64);

@@ -7,7 +7,7 @@ use super::{ensure_nothing_lost, run, run_more};
 use dovetail_base::Micros;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_tests::Value;
-use dovetail_tests::setup::is_long;
+use dovetail_tests::setup::{by_depth, is_long};
 use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
 
@@ -171,12 +171,12 @@ fn request(cluster: &mut Cluster, group: &SlotServers, [from, to]: [usize; 2]) {
 
 #[test]
 fn no_write_is_lost_when_replicas_take_over_while_slots_move() {
-    run_more(1, 720, &|cluster| live(cluster, 3, 3, 4));
+    run_more(1, 720, &|cluster| live(cluster, 3, 3, by_depth(1, 4)));
 }
 
 #[test]
 fn no_write_is_lost_when_one_of_two_replicas_takes_over_while_slots_move() {
-    run_more(1, 720, &|cluster| live(cluster, 3, 6, 4));
+    run_more(1, 720, &|cluster| live(cluster, 3, 6, by_depth(1, 4)));
 }
 
 #[test]

@@ -7,6 +7,7 @@ use crate::clusters::slot_servers::{SlotServers, ask};
 use dovetail_base::Micros;
 use dovetail_history::Verdict;
 use dovetail_tests::Value;
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::cluster::Cluster;
 
 const FAULTS: u32 = 10;
@@ -14,7 +15,7 @@ const SHARDS: usize = 3;
 const COPIES: usize = 3;
 
 pub(super) fn judge(cluster: &mut Cluster, options: Options) -> Result<Verdict, String> {
-    create(cluster, options).judge(&mut Bus, FAULTS)
+    create(cluster, options).judge(&mut Bus, by_depth(2, FAULTS))
 }
 
 /// Creates the shards. The first one has a spare replica.

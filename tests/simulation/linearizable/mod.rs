@@ -22,6 +22,7 @@ mod shard;
 
 use crate::clusters::run_more;
 use dovetail_history::Verdict;
+use dovetail_tests::setup::cases_by_depth;
 use dovetail_tests::sim::cluster::Cluster;
 use options::{Mode, Options};
 
@@ -66,7 +67,8 @@ fn histories_are_linearizable_in_a_cluster() {
 
 #[test]
 fn the_checker_refuses_async_in_each_setting() {
-    for judge in [adversary::judge, sentinel::judge, cluster::judge] {
+    // A quick run has too few faults for the settings that wait for timeouts.
+    for judge in cases_by_depth(1, [adversary::judge, sentinel::judge, cluster::judge]) {
         assert!(is_refused(30, judge, |options| options.mode = Mode::Async));
     }
 }

@@ -9,6 +9,7 @@ use crate::clusters::slot_servers::ask;
 use dovetail_base::Micros;
 use dovetail_history::Verdict;
 use dovetail_tests::Value;
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{Cluster, NodeId};
 
@@ -30,7 +31,7 @@ fn histories_are_linearizable_while_slots_move() {
 }
 
 fn judge(cluster: &mut Cluster, options: Options) -> Result<Verdict, String> {
-    create(cluster, options).judge(&mut Moves, FAULTS)
+    create(cluster, options).judge(&mut Moves, by_depth(2, FAULTS))
 }
 
 struct Moves;

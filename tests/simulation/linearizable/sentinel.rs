@@ -6,6 +6,7 @@ use super::shard::{Server, Shard};
 use crate::clusters::monitored_group::{MonitoredGroup, NAME};
 use dovetail_base::Micros;
 use dovetail_history::Verdict;
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
 
 const FAULTS: u32 = 8;
@@ -18,7 +19,7 @@ pub(super) fn judge(cluster: &mut Cluster, options: Options) -> Result<Verdict, 
         options.with_lines(|lines| MonitoredGroup::without_clients(cluster, copies, lines));
     let servers = Server::all(&monitored.group.servers, &monitored.group.disks);
     let shards = vec![Shard::new(servers, copies)];
-    Run::new(cluster, options, shards).judge(&mut Sentinels(monitored), FAULTS)
+    Run::new(cluster, options, shards).judge(&mut Sentinels(monitored), by_depth(2, FAULTS))
 }
 
 struct Sentinels(MonitoredGroup);

@@ -3,12 +3,16 @@
 use super::behaviour::{Rig, value};
 use dovetail_base::Micros;
 use dovetail_tests::Value;
+use dovetail_tests::setup::{by_depth, cases_by_depth};
 use dovetail_tests::sim::BlockFaults;
 
 const CHECKPOINTS: &str = "persistence-backend checkpoint\nappendfsync always";
 const KEYS: usize = 200;
-/// The fields of the hash that moves in pages.
-const FIELDS: usize = 3_000;
+
+/// The number of fields of the hash that moves in pages.
+fn fields() -> usize {
+    by_depth(1_200, 3_000)
+}
 
 fn field(number: usize) -> String {
     format!("<field-{number:05}>").repeat(10)
@@ -18,13 +22,13 @@ fn field(number: usize) -> String {
 fn checkpointed() -> Rig {
     let mut rig = Rig::new(CHECKPOINTS);
     rig.fill(0..KEYS);
-    for number in 0..FIELDS {
+    for number in 0..fields() {
         rig.ask(&format!("HSET large {number} {}", field(number)));
     }
     rig.ask("CONFIG SET tiered-spill-all yes");
     rig.pass(Micros::from_secs(1));
     rig.ask("CONFIG SET tiered-spill-all no");
-    assert!(rig.metric("tiered_pages") > 50);
+    assert!(rig.metric("tiered_pages") > by_depth(20, 50));
     rewrite(&mut rig);
     rig
 }
@@ -47,7 +51,7 @@ fn errors_of_fields(rig: &mut Rig) -> Vec<String> {
             None
         }
     };
-    (0..FIELDS).filter_map(error_of).collect()
+    (0..fields()).filter_map(error_of).collect()
 }
 
 fn expect_all(rig: &mut Rig) {
@@ -210,12 +214,15 @@ fn deletions_free_a_full_disk() {
 
 #[test]
 fn after_a_change_to_another_backend_its_files_have_all_values() {
-    for (change, next_start) in [
-        ("persistence-backend hybrid", "appendonly yes"),
-        ("persistence-backend aof", "appendonly yes"),
-        ("persistence-backend rdb", ""),
-        ("persistence-backend auto appendonly no", ""),
-    ] {
+    for (change, next_start) in cases_by_depth(
+        1,
+        [
+            ("persistence-backend hybrid", "appendonly yes"),
+            ("persistence-backend aof", "appendonly yes"),
+            ("persistence-backend rdb", ""),
+            ("persistence-backend auto appendonly no", ""),
+        ],
+    ) {
         let mut rig = checkpointed();
         assert_eq!(rig.ask(&format!("CONFIG SET {change}")), Value::ok());
         rig.pass(Micros::from_secs(5));
@@ -227,8 +234,8 @@ fn after_a_change_to_another_backend_its_files_have_all_values() {
 
 #[test]
 fn a_crash_during_the_change_to_another_backend_loses_nothing() {
-    for backend in ["hybrid", "aof"] {
-        for millis in [0, 100, 120, 200, 400] {
+    for backend in cases_by_depth(1, ["hybrid", "aof"]) {
+        for millis in cases_by_depth(1, [120, 0, 100, 200, 400]) {
             let mut rig = checkpointed();
             rig.ask("CONFIG SET rdb-key-save-delay 1000");
             rig.ask(&format!("CONFIG SET persistence-backend {backend}"));

@@ -6,6 +6,7 @@ use super::replica::Replica;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_dataset::value::expiring::hidden_len;
 use dovetail_tests::Value;
+use dovetail_tests::setup::cases_by_depth;
 
 const CHECKPOINTS: &str = "persistence-backend checkpoint\nappendfsync always";
 const COMMANDS_ONLY: &str = "appendonly yes\nappendfsync always\naof-use-rdb-preamble no";
@@ -43,7 +44,7 @@ fn expect_room_for_writes(rig: &mut Rig, after: &str) {
 
 #[test]
 fn no_state_of_a_large_collection_keeps_it_in_memory() {
-    for ([add, ..], commands) in BIG_TYPES.into_iter().zip(STATES) {
+    for ([add, ..], commands) in cases_by_depth(3, BIG_TYPES.into_iter().zip(STATES)) {
         let mut rig = Rig::new("");
         add_elements(&mut rig.node, add, 3_000);
         for template in commands {
@@ -107,7 +108,7 @@ fn many_small_and_medium_collections_with_ttls_exceed_memory() {
         format!("HSETEX h* EX 1000 FIELDS 1 a {long}"),
         "SADDEX s* EX 1000 MEMBERS 3 a# b# c#".to_owned(),
     ];
-    for template in templates {
+    for template in cases_by_depth(1, templates) {
         let mut rig = Rig::new("maxmemory 600kb");
         add_elements(&mut rig.node, &template, 1_500);
         expect_room_for_writes(&mut rig, &template);

@@ -3,6 +3,7 @@
 use super::behaviour::Rig;
 use dovetail_base::Micros;
 use dovetail_tests::Value;
+use dovetail_tests::setup::cases_by_depth;
 
 /// The number of counters, and of the values that are written in one round.
 const COUNTERS: usize = 10;
@@ -51,7 +52,7 @@ fn each_policy_evicts_unused_cold_keys_before_busy_hot_ones() {
         "volatile-lfu",
         "volatile-ttl",
     ];
-    for policy in policies {
+    for policy in cases_by_depth(1, policies) {
         // Either the keys fill the memory, or the values fill the store.
         for limit in ["maxmemory 200kb", "maxmemory 250kb\ntiered-max-disk 100kb"] {
             let lines = format!("maxmemory-policy {policy}\n{limit}");

@@ -11,6 +11,7 @@ use super::{Kind, Storage};
 use dovetail_base::{ConnId, Micros};
 use dovetail_seam::machine::Machine;
 use dovetail_tests::Value;
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::{BlockFaults, SimBlocks, SimDisk};
 use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
@@ -112,7 +113,7 @@ impl Life {
         } else {
             ACTIONS
         };
-        for _ in 0..actions {
+        for _ in 0..by_depth(actions / 3, actions) {
             self.act(run);
             if run.rng.below(actions / 2) == 0 {
                 self.restart_replica(run)?;

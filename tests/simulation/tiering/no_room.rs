@@ -112,9 +112,9 @@ impl Pair {
 
 #[test]
 fn a_replica_without_room_stops_applying_changes_until_its_store_works_again() {
-    for cause in CAUSES {
+    for cause in cases_by_depth(1, CAUSES) {
         // With the short timeout, the connection ends meanwhile.
-        for timeout in [60, 3] {
+        for timeout in cases_by_depth(1, [60, 3]) {
             let mut pair = Pair::new(cause, &format!("repl-timeout {timeout}"));
             pair.primary.ask("CONFIG SET repl-ping-replica-period 1");
             pair.until("INFO replication", "master_link_status:up");
@@ -126,7 +126,7 @@ fn a_replica_without_room_stops_applying_changes_until_its_store_works_again() {
 
 #[test]
 fn a_replica_without_room_stops_loading_a_snapshot_until_its_store_works_again() {
-    for cause in CAUSES {
+    for cause in cases_by_depth(1, CAUSES) {
         let mut pair = Pair::new(cause, "");
         pair.primary.fill(0..VALUES);
         pair.expect_stop_and_recovery(Micros::from_secs(5));

@@ -12,6 +12,7 @@ use dovetail_seam::cold::ColdStore;
 use dovetail_seam::machine::{Action, ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Endpoint, Event, Reading, SocketInfo, Wake};
 use dovetail_tests::Value;
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::cluster::read_config;
 use dovetail_tests::sim::{ChildPace, Meter, SimBlocks, SimDisk, SimProcess, unmeasured};
 use dovetail_tests::value::request;
@@ -37,6 +38,8 @@ const ITERATIONS_AT_ONCE_MAX: u32 = 16;
 const ITERATIONS_MAX: u32 = 20_000;
 /// All data are checked after one of this many iterations. Everything else is checked after each iteration.
 const ITERATIONS_PER_DATA_CHECK: u64 = 32;
+/// A quick run makes the checks of only one of this many iterations, because they take most of the time.
+const QUICK_ITERATIONS_PER_CHECK: u64 = 31;
 
 /// Remembers that the disk for snapshots and logs has woken the event loop.
 #[derive(Debug, Default)]
@@ -345,10 +348,14 @@ impl Node {
         });
         self.received = received;
         self.iterations += 1;
-        if self.iterations.is_multiple_of(ITERATIONS_PER_DATA_CHECK) {
-            self.engine.check()
-        } else {
-            self.engine.check_without_data()
+        let period = by_depth(QUICK_ITERATIONS_PER_CHECK, 1);
+        if self
+            .iterations
+            .is_multiple_of(period * ITERATIONS_PER_DATA_CHECK)
+        {
+            self.engine.check();
+        } else if self.iterations.is_multiple_of(period) {
+            self.engine.check_without_data();
         }
         let sleep = self.engine.wait_options(now).timeout;
         self.due = sleep.map_or(Micros::NEVER, |sleep| self.now.plus(sleep));

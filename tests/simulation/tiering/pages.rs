@@ -9,6 +9,7 @@ use crate::seeds;
 use dovetail_base::rng::Rng;
 use dovetail_base::{ConnId, Micros};
 use dovetail_tests::Value;
+use dovetail_tests::setup::{by_depth, cases_by_depth};
 use dovetail_tests::sim::SimDisk;
 use std::collections::BTreeSet;
 
@@ -384,7 +385,7 @@ impl Pair {
 
     fn run_with_expiry(&mut self) -> Result<(), String> {
         self.fill()?;
-        for step in 0..COMMANDS_PER_RUN / 2 {
+        for step in 0..by_depth(150, COMMANDS_PER_RUN / 2) {
             if step % 50 == 0 {
                 self.jump();
             }
@@ -404,7 +405,7 @@ impl Pair {
 
     fn run(&mut self) -> Result<(), String> {
         let mut most_pages = 0;
-        for step in 0..COMMANDS_PER_RUN {
+        for step in 0..by_depth(300, COMMANDS_PER_RUN) {
             if step % 400 == 0 {
                 self.fill()?;
             }
@@ -486,7 +487,7 @@ pub(super) fn add_elements(node: &mut Node, add: &str, count: usize) {
 
 #[test]
 fn a_collection_larger_than_memory_is_read_in_pages_saved_and_loaded_within_memory() {
-    for [add, read, count] in BIG_TYPES {
+    for [add, read, count] in cases_by_depth(1, BIG_TYPES) {
         let mut rig = with_big(add);
         let read = with_element(read, 12_345);
         let fetches = rig.metric("tiered_total_fetches");

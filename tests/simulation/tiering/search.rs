@@ -3,6 +3,7 @@
 use super::behaviour::Rig;
 use super::run::TIERED_POLICIES;
 use dovetail_tests::Value;
+use dovetail_tests::setup::cases_by_depth;
 
 /// Creates the time series with this number. It has a label and no samples, so nothing of it can be spilled.
 fn set_unspillable(rig: &mut Rig, number: usize) -> Value {
@@ -23,7 +24,7 @@ fn crowded(policy: &str) -> Rig {
 
 #[test]
 fn no_write_is_refused_and_no_key_is_evicted_while_a_value_can_be_spilled() {
-    for policy in TIERED_POLICIES {
+    for policy in cases_by_depth(1, TIERED_POLICIES) {
         for (db, evicting) in [(0, "noeviction"), (1, "allkeys-lru")] {
             let mut rig = crowded(policy);
             rig.ask(&format!("CONFIG SET maxmemory-policy {evicting}"));
@@ -38,7 +39,7 @@ fn no_write_is_refused_and_no_key_is_evicted_while_a_value_can_be_spilled() {
 
 #[test]
 fn a_value_is_found_at_once_when_it_no_longer_has_to_stay() {
-    for policy in TIERED_POLICIES {
+    for policy in cases_by_depth(1, TIERED_POLICIES) {
         let mut rig = crowded(policy);
         // A compaction rule keeps both of its series in memory, apart from their samples.
         for number in 0..20 {
@@ -63,7 +64,7 @@ fn values_that_must_stay_are_not_searched_again_for_each_command() {
         let tier = rig.node.engine.keyspace().tier();
         tier.map_or(0, |it| it.stats().search_steps)
     };
-    for policy in TIERED_POLICIES {
+    for policy in cases_by_depth(1, TIERED_POLICIES) {
         let mut rig = crowded(policy);
         rig.ask("CONFIG SET maxmemory-policy allkeys-lru");
         (5_000..5_400).for_each(|number| drop(set_unspillable(&mut rig, number)));

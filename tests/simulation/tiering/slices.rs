@@ -6,6 +6,7 @@ use super::node::{Disks, Node};
 use super::pages::{BIG_CONFIG, BIG_TYPES, add_elements, with_element};
 use dovetail_base::{ConnId, Micros};
 use dovetail_tests::Value;
+use dovetail_tests::setup::cases_by_depth;
 use dovetail_tests::sim::SimDisk;
 use dovetail_tests::value::request;
 
@@ -176,7 +177,7 @@ fn random_elements_need_only_their_pages() {
         (HASH, "HRANDFIELD"),
         (ZSET, "ZRANDMEMBER"),
     ];
-    for (add, draw) in draws {
+    for (add, draw) in cases_by_depth(1, draws) {
         let mut rig = with_big(add);
         let fetches = rig.metric("tiered_total_fetches");
         assert!(rig.ask(&format!("{draw} big")).bytes().is_some(), "{draw}");
@@ -220,7 +221,7 @@ fn migrate(rig: &mut Rig, (target, target_conn): &mut (Node, ConnId)) -> Value {
 
 #[test]
 fn dump_and_migrate_write_a_large_collection_in_slices() {
-    for [add, ..] in BIG_TYPES {
+    for [add, ..] in cases_by_depth(1, BIG_TYPES) {
         let (mut rig, mut target) = (with_elements(add, many(add)), untiered());
         let digest = rig.ask("DEBUG DIGEST-VALUE big");
         let blocking_reads = rig.metric("tiered_blocking_reads");

@@ -4,6 +4,7 @@ use super::{Rig, parts_with, wire};
 use crate::stats::Counter;
 use dovetail_base::rng::Rng;
 use dovetail_resp::LARGE_ARG_BYTES;
+use dovetail_test_depth::by_depth;
 
 /// If they did not wait, the commands after a blocking one would run before it.
 #[test]
@@ -255,7 +256,7 @@ fn answers<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (String, String, bool)
 /// A request that is split between two packets must not be lost, repeated or changed.
 #[test]
 fn replies_do_not_depend_on_how_the_input_is_cut() {
-    for seed in 0..400 {
+    for seed in 0..by_depth(15, 400) {
         let mut rng = Rng::new(seed);
         let mut bytes = Vec::new();
         for _ in 0..rng.below(40) {
@@ -295,7 +296,7 @@ fn replies_do_not_depend_on_how_the_input_is_cut() {
 
 #[test]
 fn random_bytes_do_not_break_the_engine() {
-    for seed in 0..300 {
+    for seed in 0..by_depth(20, 300) {
         let mut rng = Rng::new(seed);
         let mut rig = Rig::new();
         let one = rig.connect();

@@ -4,6 +4,7 @@ use super::Rig;
 use super::element_expire_times::Pair;
 use super::streams::Lines;
 use dovetail_base::rng::Rng;
+use dovetail_test_depth::by_depth;
 
 /// The stream `s` as `XINFO STREAM FULL` shows it, without the values of the `hidden` fields. How a stream is divided
 /// into nodes, and when a consumer was last seen, are no part of the data.
@@ -57,7 +58,7 @@ const COMMANDS: &[&str] = &[
 
 #[test]
 fn replica_and_rewritten_log_equal_the_primary_while_readers_block() {
-    for seed in 0..10 {
+    for seed in 0..by_depth(1, 10) {
         let mut rng = Rng::new(seed);
         let mut pair = Pair::new(&[(b"stream-node-max-entries", b"2")]);
         pair.run("XGROUP CREATE s g 0 MKSTREAM");

@@ -1,6 +1,7 @@
 //! Compares listpacks with a plain vector, and their bytes with those in the files of Redis.
 
 use super::{EMPTY, Encoded, Finder, Item, Listpack, insert, insert_all, push, remove, replace};
+use dovetail_test_depth::by_depth;
 use proptest::prelude::*;
 
 fn bytes_of(item: Item<'_>) -> Vec<u8> {
@@ -99,7 +100,7 @@ fn check(pack: &[u8], model: &[Owned]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(by_depth(4, 64)))]
     #[test]
     fn listpack_behaves_like_a_vector(steps in proptest::collection::vec(step(), 1..40)) {
         let mut pack = EMPTY.to_vec();

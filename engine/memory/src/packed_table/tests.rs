@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dovetail_test_depth::by_depth;
 use proptest::prelude::*;
 
 use super::{Inserted, PackedTable, Shape};
@@ -175,7 +176,7 @@ fn number(field: &[u8]) -> usize {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(32))]
+    #![proptest_config(ProptestConfig::with_cases(by_depth(2, 32)))]
 
     #[test]
     fn pairs_agree_with_a_map(ops in prop::collection::vec(op(), 1..100)) {

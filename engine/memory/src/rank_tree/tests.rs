@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
+use dovetail_test_depth::by_depth;
 use proptest::prelude::*;
 
 use super::RankTree;
@@ -284,7 +285,7 @@ fn poor_hash(member: &[u8]) -> u64 {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(48))]
+    #![proptest_config(ProptestConfig::with_cases(by_depth(3, 48)))]
 
     #[test]
     fn rank_tree_agrees_with_an_ordered_map(ops in prop::collection::vec(op(), 1..60)) {

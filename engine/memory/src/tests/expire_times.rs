@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use dovetail_test_depth::by_depth;
 use proptest::prelude::*;
 
 use super::{hash, key, mixed, new_store, put, remove};
@@ -55,7 +56,7 @@ fn act() -> impl Strategy<Value = Act> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(256))]
+    #![proptest_config(ProptestConfig::with_cases(by_depth(16, 256)))]
 
     #[test]
     fn exactly_the_expired_entries_are_removed(

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use dovetail_test_depth::by_depth;
 use proptest::prelude::*;
 
 use super::{CountedPages, hash};
@@ -186,7 +187,7 @@ fn agree(hash: fn(&[u8]) -> u64, first: usize, acts: Vec<Act>) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(24))]
+    #![proptest_config(ProptestConfig::with_cases(by_depth(2, 24)))]
 
     #[test]
     fn few_groups_agree_with_a_map(first in 0_usize..2000, acts in prop::collection::vec(act(3), 0..25)) {

@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
+use dovetail_test_depth::by_depth;
 use proptest::prelude::*;
 
 use super::{Counted, CountedPages, hash, key, put, remove};
@@ -83,7 +84,7 @@ fn filled(
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(48))]
+    #![proptest_config(ProptestConfig::with_cases(by_depth(3, 48)))]
 
     #[test]
     fn every_record_is_visited_once_after_removals(

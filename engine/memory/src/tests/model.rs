@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use dovetail_test_depth::by_depth;
 use proptest::prelude::*;
 
 use super::{Counted, CountedPages, hash, key};
@@ -281,7 +282,7 @@ fn agree(ops: Vec<Op>, hash: fn(&[u8]) -> u64) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(by_depth(4, 64)))]
 
     #[test]
     fn store_agrees_with_a_map(ops in prop::collection::vec(op(), 1..120)) {

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use dovetail_test_depth::by_depth;
 use proptest::prelude::*;
 
 use super::{Counted, CountedPages, hash, key, mixed, new_store, put, remove};
@@ -34,7 +35,7 @@ fn act() -> impl Strategy<Value = Act> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(96))]
+    #![proptest_config(ProptestConfig::with_cases(by_depth(6, 96)))]
 
     #[test]
     fn scan_visits_every_entry_that_exists_throughout(

@@ -7,12 +7,18 @@
 mod world;
 
 use crate::Rule;
+use dovetail_test_depth::{by_depth, cases_by_depth};
 use std::collections::{BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use world::{Event, Limits, World};
 
-/// Visits each state that can follow `start`. Returns their number, or the shortest way to one that `is_wrong`.
-fn explore(start: World, is_wrong: impl Fn(&World) -> bool) -> Result<usize, Vec<Event>> {
+/// Visits each state that can follow `start`, nearest first, until it has found `states_max`. Returns their number, or the
+/// shortest way to one that `is_wrong`.
+fn explore(
+    start: World,
+    states_max: usize,
+    is_wrong: impl Fn(&World) -> bool,
+) -> Result<usize, Vec<Event>> {
     let mut seen = BTreeSet::new();
     // How each state was reached: from which other one, and by what.
     let mut origins: Vec<(Option<usize>, Event)> = Vec::new();
@@ -22,6 +28,9 @@ fn explore(start: World, is_wrong: impl Fn(&World) -> bool) -> Result<usize, Vec
             let way = std::iter::successors(number, |at: &usize| origins[*at].0);
             let way: Vec<Event> = way.map(|at| origins[at].1).collect();
             return Err(way.into_iter().rev().collect());
+        }
+        if origins.len() >= states_max {
+            continue;
         }
         for event in world.events() {
             let mut next = world.clone();
@@ -83,11 +92,13 @@ const fn with_leases(limits: Limits) -> Limits {
     }
 }
 
-/// Asserts that no order of events gives a stale read, and that there are at least so many states.
+/// Asserts that no order of events gives a stale read, and that there are at least so many states. A quick run
+/// checks only the shorter orders.
 #[track_caller]
 fn assert_linearizable(start: World, states_min: usize) {
-    let states = explore(start, World::has_stale_read).unwrap();
-    assert!(states >= states_min, "only {states} states");
+    let states_max = by_depth(20_000, usize::MAX);
+    let states = explore(start, states_max, World::has_stale_read).unwrap();
+    assert!(states >= states_min.min(states_max), "only {states} states");
 }
 
 #[test]
@@ -123,9 +134,15 @@ fn any_nominee_serves_once_all_servers_follow_it() {
         let mut servers = 0..world.len();
         servers.any(|nominee| !nominate(&mut world.clone(), nominee, world.len()))
     };
-    explore(shard(3, 3, with_leases(limits(2, 0, 0))), is_stuck).unwrap();
-    explore(shard(3, 3, limits(1, 0, 1)), is_stuck).unwrap();
-    explore(shard(4, 4, limits(1, 2, 0)), is_stuck).unwrap();
+    let states_max = by_depth(1_000, usize::MAX);
+    explore(
+        shard(3, 3, with_leases(limits(2, 0, 0))),
+        states_max,
+        is_stuck,
+    )
+    .unwrap();
+    explore(shard(3, 3, limits(1, 0, 1)), states_max, is_stuck).unwrap();
+    explore(shard(4, 4, limits(1, 2, 0)), states_max, is_stuck).unwrap();
 }
 
 #[test]
@@ -159,8 +176,8 @@ fn each_rule_is_needed() {
             &shard(3, 3, with_leases(limits(2, 0, 0))),
         ),
     ];
-    for (rule, start) in cases {
-        let found = rule.without(|| explore(start.clone(), World::has_stale_read));
+    for (rule, start) in cases_by_depth(6, cases) {
+        let found = rule.without(|| explore(start.clone(), usize::MAX, World::has_stale_read));
         assert!(found.is_err(), "no read is stale without {rule:?}");
     }
 }

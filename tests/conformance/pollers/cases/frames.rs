@@ -5,6 +5,7 @@ use crate::pollers::fixture::{Arrived, Fixture, pattern};
 use dovetail_base::ConnId;
 use dovetail_base::rng::Rng;
 use dovetail_seam::poller::{Endpoint, Poller, Reading};
+use dovetail_tests::setup::by_depth;
 
 /// Longer values get a buffer of their own. The engine has a higher limit; this one finds more orders of events.
 const LARGE: usize = 2000;
@@ -164,10 +165,10 @@ impl<P: Peer> Traffic<P> {
 }
 
 pub fn values_of_any_length_keep_their_order<S: Environment>() {
-    for seed in 0..S::SOAK_SEEDS {
+    for seed in 0..by_depth(1, S::SOAK_SEEDS) {
         let (mut fixture, at) = Fixture::<S>::new();
         let mut traffic = Traffic::new(&mut fixture, &at, seed);
-        for _ in 0..200 {
+        for _ in 0..by_depth(40, 200) {
             traffic.speak();
             traffic.pause_some(&mut fixture);
             traffic.tick(&mut fixture);

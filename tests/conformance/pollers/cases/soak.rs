@@ -5,6 +5,7 @@ use crate::pollers::fixture::{Fixture, pattern};
 use dovetail_base::ConnId;
 use dovetail_base::rng::Rng;
 use dovetail_seam::poller::{Close, Endpoint, Reading};
+use dovetail_tests::setup::by_depth;
 
 /// The number of iterations with traffic.
 const ITERATIONS: u32 = 1500;
@@ -66,7 +67,7 @@ fn traffic<S: Environment>(seed: u64) {
     let mut rng = Rng::new(seed);
     let text = pattern(rng.bits().to_le_bytes()[0], 1 << 18);
     let mut clients: Vec<Client<S::Peer>> = Vec::new();
-    for _ in 0..ITERATIONS {
+    for _ in 0..by_depth(ITERATIONS / 5, ITERATIONS) {
         if clients.len() < CLIENTS && rng.below(4) == 0 || clients.is_empty() {
             clients.push(join(&mut fixture, &at));
         }
@@ -118,7 +119,7 @@ fn join<S: Environment>(fixture: &mut Fixture<S>, at: &Endpoint) -> Client<S::Pe
 }
 
 pub fn random_traffic_is_echoed_exactly<S: Environment>() {
-    for seed in 0..S::SOAK_SEEDS {
+    for seed in 0..by_depth(1, S::SOAK_SEEDS) {
         traffic::<S>(seed);
     }
 }

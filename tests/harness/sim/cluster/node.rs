@@ -1,7 +1,7 @@
 //! A machine of a simulated cluster: its clock, its network address, and the program that it runs.
 
 use super::{CrashKind, ITERATION_US, Program, StartInfo};
-use crate::setup::is_long;
+use crate::setup::{by_depth, is_long};
 use crate::sim::net::{SimListenSocket, SimNetwork};
 use crate::sim::poller::SimPoller;
 use dovetail_base::{ListenerId, Micros, Now};
@@ -15,6 +15,8 @@ const EPOCH_US: u64 = 1_700_000_000_000_000;
 /// All data of a program are checked after one of this many iterations, and when it ends. Everything else is checked
 /// after each iteration. A long run checks all data after each iteration, too.
 const ITERATIONS_PER_DATA_CHECK: u64 = 16;
+/// A quick run makes the checks of only one of this many iterations, because they take a third of the time.
+const QUICK_ITERATIONS_PER_CHECK: u64 = 31;
 
 /// A clock that may be wrong.
 #[derive(Clone, Copy, Debug, Default)]
@@ -232,13 +234,14 @@ impl Node {
             )
             .expect("a simulated poller never fails");
         self.iterations += 1;
+        let period = by_depth(QUICK_ITERATIONS_PER_CHECK, 1);
         if self
             .iterations
-            .is_multiple_of(self.iterations_per_data_check)
+            .is_multiple_of(period.saturating_mul(self.iterations_per_data_check))
         {
-            running.machine.check()
-        } else {
-            running.machine.check_without_data()
+            running.machine.check();
+        } else if self.iterations.is_multiple_of(period) {
+            running.machine.check_without_data();
         }
         if iteration != IterationOutcome::Again {
             return self.kill(CrashKind::Process);

@@ -16,6 +16,7 @@ use dovetail_dataset::keyspace::{Db, Entry, Expired};
 use dovetail_dataset::rdb::{Event, ReadOptions, Reader, VerifyChecksum};
 use dovetail_dataset::value::expiring::hidden_len;
 use dovetail_dataset::value::restore::Limits;
+use dovetail_test_depth::by_depth;
 use model::Model;
 use std::collections::BTreeMap;
 
@@ -218,7 +219,7 @@ fn run_random_commands(seed: u64) {
 
 #[test]
 fn hashes_and_sets_with_ttls_behave_like_the_model_on_primaries_and_replicas() {
-    for seed in 0..24 {
+    for seed in 0..by_depth(1, 24) {
         run_random_commands(seed);
     }
 }

@@ -4,6 +4,7 @@
 use crate::tests::evict::{self, MemoryHost};
 use crate::tests::*;
 use dovetail_base::rng::Rng;
+use dovetail_test_depth::by_depth;
 use std::collections::BTreeMap;
 
 const STEPS: usize = 800;
@@ -304,7 +305,7 @@ impl Model {
 
 #[test]
 fn no_copy_is_ever_out_of_date() {
-    for seed in 0..3 {
+    for seed in 0..by_depth(1, 3) {
         let mut model = Model::new(seed);
         for _ in 0..STEPS {
             model.step();

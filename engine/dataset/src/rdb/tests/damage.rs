@@ -5,6 +5,7 @@ use crate::rdb::error::RdbErrorKind;
 use crate::rdb::{Compression, Event, Reader};
 use dovetail_base::crc64::checksum;
 use dovetail_base::rng::Rng;
+use dovetail_test_depth::{by_depth, is_long};
 
 /// A snapshot with every type in every encoding that the reader supports.
 fn file_of_everything(compression: Compression) -> Vec<u8> {
@@ -75,14 +76,9 @@ fn file_of_everything(compression: Compression) -> Vec<u8> {
     )
 }
 
-/// The number of damaged files to test: more when `DOVETAIL_LONG` is 1.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "an environment variable selects the length of the test"
-)]
+/// The number of damaged files to test.
 fn rounds() -> u32 {
-    let is_long = std::env::var("DOVETAIL_LONG").is_ok_and(|value| value == "1");
-    if is_long { 60_000 } else { 500 }
+    if is_long() { 60_000 } else { by_depth(20, 500) }
 }
 
 #[test]
@@ -98,10 +94,10 @@ fn a_snapshot_with_every_encoding_is_read_completely() {
 #[test]
 fn a_snapshot_truncated_at_any_byte_is_an_error() {
     let file = file_of_everything(Compression::On);
-    // Test every byte near both ends, and a sample of the bytes between.
+    // Test every byte near both ends, and a sample of the bytes between. A quick run tests only some of these.
     let ends = (0..2000).chain(file.len() - 2000..file.len());
     let between = (2000..file.len() - 2000).step_by(97);
-    for len in ends.chain(between) {
+    for len in ends.chain(between).step_by(by_depth(41, 1)) {
         let error = load_bytes(&file[..len]).expect_err("it is cut");
         let is_cut = matches!(error.reason, RdbErrorKind::Truncated | RdbErrorKind::NotRdb);
         assert!(is_cut, "cut at {len}: {error}");

@@ -10,6 +10,7 @@ use crate::value::restore::Limits;
 use crate::value::set::prepare_for_expire_times;
 use crate::value::{Value, kind_of};
 use dovetail_memory::{EntryRef, Store};
+use dovetail_test_depth::by_depth;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
@@ -126,7 +127,7 @@ fn an_expire_time_of_0_stands_for_none() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
+    #![proptest_config(ProptestConfig::with_cases(by_depth(8, 128)))]
 
     #[test]
     fn expire_times_are_the_same_after_writing_and_reading(

@@ -5,6 +5,7 @@ use crate::rdb::dump::{FooterCheck, dump, restore};
 use crate::rdb::{Compression, Source, VerifyChecksum};
 use crate::value::restore::Limits;
 use crate::value::stream::StreamId;
+use dovetail_test_depth::by_depth;
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::prelude::*;
 use std::convert::Infallible;
@@ -110,7 +111,7 @@ impl Source for Trickle<'_> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(by_depth(4, 64)))]
 
     #[test]
     fn a_snapshot_is_read_back_unchanged(

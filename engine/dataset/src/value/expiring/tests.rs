@@ -5,6 +5,7 @@ use crate::value::hash::{self, HashRef, Limits};
 use crate::value::set::{self, SetRef};
 use crate::value::{ElementHasher, Value, check, encoding_of, object_in_memory, with_text};
 use dovetail_memory::{DueInside, HeapPages, Lookup, Store};
+use dovetail_test_depth::by_depth;
 use proptest::prelude::*;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -195,7 +196,7 @@ impl Rig {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(256))]
+    #![proptest_config(ProptestConfig::with_cases(by_depth(16, 256)))]
 
     #[test]
     fn a_hash_with_ttls_behaves_like_a_map(

@@ -3,6 +3,7 @@
 use super::{HashRef, Limits, create, remove, set};
 use crate::value::{ElementHasher, Value, encoding_of, with_text};
 use dovetail_memory::{HeapPages, Lookup, Store};
+use dovetail_test_depth::by_depth;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -27,7 +28,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(96))]
+    #![proptest_config(ProptestConfig::with_cases(by_depth(6, 96)))]
     #[test]
     fn a_hash_behaves_like_a_map(
         steps in proptest::collection::vec(step(), 1..80),

@@ -6,6 +6,7 @@ use dovetail_base::number::Digits;
 use dovetail_memory::listpack::Item;
 use dovetail_memory::{HeapPages, Lookup, Store};
 use dovetail_seam::value_type::ValueType;
+use dovetail_test_depth::by_depth;
 use proptest::prelude::*;
 use std::rc::Rc;
 
@@ -177,7 +178,7 @@ fn check(store: &Store<Value>, model: &[Vec<u8>]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(96))]
+    #![proptest_config(ProptestConfig::with_cases(by_depth(6, 96)))]
     #[test]
     fn a_list_behaves_like_a_vector(
         steps in proptest::collection::vec(step(), 1..40),

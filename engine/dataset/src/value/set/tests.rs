@@ -3,6 +3,7 @@
 use super::{Form, Limits, SetBuilder, SetRef, add, add_to_pack, create, remove};
 use crate::value::{ElementHasher, Item, Value, encoding_of, with_text};
 use dovetail_memory::{HeapPages, Lookup, Store};
+use dovetail_test_depth::by_depth;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -26,7 +27,7 @@ fn limits() -> Limits {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
+    #![proptest_config(ProptestConfig::with_cases(by_depth(8, 128)))]
     #[test]
     fn a_set_behaves_like_a_plain_set(
         steps in proptest::collection::vec(

@@ -7,6 +7,7 @@ use super::{
 use crate::value::{ElementHasher, Item, Value, encoding_of, with_text};
 use dovetail_memory::{HeapPages, Lookup, NewBody, Store};
 use dovetail_seam::value_type::ValueType;
+use dovetail_test_depth::by_depth;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -205,7 +206,7 @@ fn check(held: &Store<Value>, model: &Model) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(160))]
+    #![proptest_config(ProptestConfig::with_cases(by_depth(10, 160)))]
     #[test]
     fn a_sorted_set_behaves_like_a_sorted_vector(
         steps in proptest::collection::vec(step(), 1..120),

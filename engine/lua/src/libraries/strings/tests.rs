@@ -2,6 +2,7 @@
 
 use super::quick_len;
 use crate::tests::result_of;
+use dovetail_test_depth::by_depth;
 
 /// With a thousand signs behind its end, a pattern looks too slow for Lua's own functions, and matches the same.
 const COMPARISON: &str = r#"
@@ -27,7 +28,7 @@ const COMPARISON: &str = r#"
         return table.concat(found, '; ')
     end
     math.randomseed(1)
-    for round = 1, 3000 do
+    for round = 1, rounds do
         local text, pattern = some(bytes, 9), some(items, 5) .. (round % 20 == 0 and some({ '%', '%b', '%ba' }, 1) or '')
         local from, replacement = math.random(-3, 11), replacements[math.random(#replacements)]
         local limit = round % 3 == 0 and math.random(-1, 2) or nil
@@ -52,7 +53,8 @@ const COMPARISON: &str = r#"
 #[test]
 fn random_patterns_match_as_in_lua() {
     assert_eq!(quick_len(&[b'?'; 1000]), -1);
-    assert_eq!(result_of(COMPARISON), "$8\r\nthe same\r\n");
+    let source = format!("local rounds = {} {COMPARISON}", by_depth(200, 3000));
+    assert_eq!(result_of(&source), "$8\r\nthe same\r\n");
 }
 
 #[test]

@@ -17,6 +17,7 @@ use dovetail_seam::cold::{
     ColdError, ColdResult, ColdSizes, ColdStore, ReadVisitor, Refusal, Scanned, Scanner, StartFrom,
 };
 use dovetail_seam::value_type::PageReader;
+use dovetail_test_depth::by_depth;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::iter::once;
@@ -335,7 +336,7 @@ impl Process {
 fn a_value_in_any_state_is_loaded_without_a_read_and_can_change() {
     for (tag, seed) in TAGS
         .into_iter()
-        .flat_map(|tag| (0..12).map(move |seed| (tag, seed)))
+        .flat_map(|tag| (0..by_depth(2, 12)).map(move |seed| (tag, seed)))
     {
         let mut old = Process::with_random_value(tag, &mut Rng::new(seed));
         let expire_time = (seed % 2 == 0).then_some(u64::MAX >> 20);
@@ -449,7 +450,7 @@ fn damaged_bytes_cause_no_panic() {
         let mut old = Process::with_value(tag, if tag == TAG_ZSET { 70 } else { 20 });
         old.page_out(1);
         let packed = old.packed();
-        for at in 0..packed.len() {
+        for at in (0..packed.len()).step_by(by_depth(7, 1)) {
             assert!(old.restarted().load(&packed[..at]).is_err(), "{tag} {at}");
             let mut damaged = packed.clone();
             damaged[at] ^= [1, 0x80, 0xff][at % 3];

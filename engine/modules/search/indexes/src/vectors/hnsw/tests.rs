@@ -4,6 +4,7 @@ use super::{Filter, Near, Node};
 use crate::vectors::{encode, space::Space};
 use dovetail_base::rng::Rng;
 use dovetail_seam::index::{Component, Metric, VectorSettings};
+use dovetail_test_depth::by_depth;
 
 type Hnsw = super::Hnsw<Space>;
 
@@ -63,7 +64,7 @@ fn nearest_vectors_are_found_after_additions_replacements_and_removals() {
 fn links_stay_mutual_while_a_narrow_graph_grows_and_shrinks_to_nothing() {
     let rng = &mut Rng::new(2);
     let mut graph = Hnsw::new(FORM, 2);
-    for step in 0..4000 {
+    for step in 0..by_depth(800, 4000) {
         match rng.below(if step % 400 < 200 { 3 } else { 12 }) {
             _ if graph.is_empty() => drop(graph.insert(&clustered(rng), rng.bits(), 4)),
             0 => drop(graph.insert(&clustered(rng), rng.bits(), 4)),
