@@ -3,6 +3,7 @@
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::process::has_io_threads;
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::value::request;
 use dovetail_tests::{Client, Setup, each_poller, setup, until};
 use std::collections::BTreeSet;
@@ -190,7 +191,7 @@ fn memory_usage_differs_by_less_than_ten_percent_from_used_memory(setup: &Setup)
     let server = setup.start()?;
     let mut client = server.client()?;
     let mut wrong = Vec::new();
-    for kind in kinds() {
+    for kind in kinds().into_iter().step_by(by_depth(5, 1)) {
         let error = error_of(&mut client, &kind)?;
         let line = format!(
             "{} {}{}: {error:+.1}%",

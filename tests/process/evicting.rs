@@ -6,6 +6,7 @@ use dovetail_backends::eviction::POLICIES;
 use dovetail_seam::eviction::maxmemory_policies;
 use dovetail_tests::durable::{contents, ensure_same, start_in_dir, stop};
 use dovetail_tests::process::has_io_threads;
+use dovetail_tests::setup::cases_by_depth;
 use dovetail_tests::{Client, Setup, each_poller, one_poller};
 
 /// The limit, and how far the memory in use may exceed it: 1 MiB plus the largest command.
@@ -110,10 +111,10 @@ fn every_eviction_policy_keeps_maxmemory(setup: &Setup) -> Result<()> {
     let server = setup.launch().start()?;
     let mut client = server.client()?;
     client.expect(&format!("CONFIG SET maxmemory {LIMIT}"), "+OK\r\n")?;
-    for policy in &maxmemory_policies(POLICIES) {
-        if *policy != "noeviction" {
-            keeps_its_limit(&mut client, policy)?;
-        }
+    let policies = maxmemory_policies(POLICIES);
+    let evicting = policies.iter().filter(|policy| **policy != "noeviction");
+    for policy in cases_by_depth(2, evicting) {
+        keeps_its_limit(&mut client, policy)?;
     }
     Ok(())
 }
@@ -121,9 +122,7 @@ fn every_eviction_policy_keeps_maxmemory(setup: &Setup) -> Result<()> {
 fn evicted_keys_do_not_return_after_a_restart(setup: &Setup) -> Result<()> {
     // Most victims of `tinylfu` are new keys that it has not admitted.
     let policies = ["allkeys-s3fifo", "allkeys-tinylfu"];
-    policies
-        .into_iter()
-        .try_for_each(|policy| restart_finds_the_same_keys(setup, policy))
+    cases_by_depth(1, policies).try_for_each(|policy| restart_finds_the_same_keys(setup, policy))
 }
 
 fn restart_finds_the_same_keys(setup: &Setup, policy: &str) -> Result<()> {

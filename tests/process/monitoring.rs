@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::deadline::TIMEOUT;
 use dovetail_tests::process::{Launch, Server, free_port};
-use dovetail_tests::setup::usable_pollers;
+use dovetail_tests::setup::{by_depth, usable_pollers};
 use dovetail_tests::{Client, Setup, each_poller, until};
 
 /// A connection to `metrics-port`.
@@ -151,7 +151,7 @@ fn clients_are_served_while_visitors_misbehave(setup: &Setup) -> Result<()> {
     let request = b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n";
     let mut useless = Vec::new();
     let mut busy = Vec::new();
-    for round in 0..100 {
+    for round in 0..by_depth(10, 100) {
         let mut silent = Visitor::connect(port)?;
         silent.send_all(&request[..round % request.len()]);
         let mut giant = Visitor::connect(port)?;

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
 use anyhow::{Context, Result, bail, ensure};
-use dovetail_tests::setup::usable_pollers;
+use dovetail_tests::setup::{by_depth, usable_pollers};
 use dovetail_tests::value::{Value, escape, request};
 use dovetail_tests::{Address, Client, Setup, until};
 
@@ -235,7 +235,7 @@ fn switching_pollers_under_load_loses_nothing(setup: &Setup) -> Result<()> {
     half.send_raw(b"*2\r\n$4\r\nECHO\r\n$5\r\nhe")?;
     under_load(&server.address(), |load| {
         await_progress(load)?;
-        for round in 0..ROUNDS {
+        for round in 0..by_depth(20, ROUNDS) {
             for poller in usable_pollers() {
                 if setup.is_dovetail() {
                     switch(&mut control, poller)
@@ -281,7 +281,7 @@ fn threads_come_and_go_under_load(setup: &Setup) -> Result<()> {
     let mut control = server.client()?;
     under_load(&server.address(), |load| {
         await_progress(load)?;
-        for round in 0..ROUNDS / 4 {
+        for round in 0..by_depth(2, ROUNDS / 4) {
             for (threads, always) in [("4", "yes"), ("2", "yes"), ("3", "no"), ("1", "no")] {
                 let command =
                     format!("CONFIG SET io-threads {threads} io-threads-always-active {always}");

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result, ensure};
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::{Client, Setup, Value, one_poller};
 
 use crate::run_cases;
@@ -24,7 +25,9 @@ fn searches_reply_as_written(setup: &Setup) -> Result<()> {
 }
 
 /// Enough documents for each search to take many iterations.
-const DOCUMENTS: usize = 30_000;
+fn document_count() -> usize {
+    by_depth(4_000, 30_000)
+}
 
 /// Writes a document in its `version`. Those named `yes` match all queries below, and those named `no` none.
 fn document(name: &str, number: usize, version: usize) -> Vec<String> {
@@ -48,8 +51,8 @@ fn document(name: &str, number: usize, version: usize) -> Vec<String> {
 /// Updates hits, and gives the numbers of removed hits to documents that do not match, and the other way round.
 fn write(mut client: Client, is_over: &AtomicBool) -> Result<()> {
     for round in (1..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
-        let lasting = round * 7919 % DOCUMENTS;
-        let passing = DOCUMENTS + round / 64 % 2 * 32 + round % 32;
+        let lasting = round * 7919 % document_count();
+        let passing = document_count() + round / 64 % 2 * 32 + round % 32;
         let (old, new) = if round / 32 % 2 == 0 {
             ("yes", "no")
         } else {
@@ -85,7 +88,7 @@ fn check_search(client: &mut Client, query: &str, options: &str) -> Result<()> {
         keys.iter().all(|it| it.starts_with("yes:")),
         "{query}: a wrong key"
     );
-    let missing = (0..DOCUMENTS).find(|it| !keys.contains(&format!("yes:{it}")));
+    let missing = (0..document_count()).find(|it| !keys.contains(&format!("yes:{it}")));
     ensure!(missing.is_none(), "{query}: {missing:?} is missing");
     Ok(())
 }
@@ -96,7 +99,7 @@ fn long_searches_find_each_lasting_hit_once_beside_a_writer(setup: &Setup) -> Re
     let writer = server.client()?;
     let schema = "t TEXT g TAG n NUMERIC v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2";
     client.expect(&format!("FT.CREATE i SCHEMA {schema}"), "+OK\r\n")?;
-    for first in (0..DOCUMENTS).step_by(1000) {
+    for first in (0..document_count()).step_by(1000) {
         let others = (first..first + 100).map(|it| document("no", it, 0));
         let hits = (first..first + 1000).map(|it| document("yes", it, 0));
         client.pipeline(&hits.chain(others).collect::<Vec<_>>())?;

@@ -3,6 +3,7 @@
 use crate::life::must;
 use anyhow::{Context, Result, ensure};
 use dovetail_base::rng::Rng;
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::{Client, Setup, Value, one_poller};
 
 one_poller! {
@@ -101,7 +102,7 @@ fn the_best_hits_are_the_first_of_all_hits(setup: &Setup) -> Result<()> {
             &["FLUSHALL", CREATE, "FT.SYNUPDATE i group car rod"],
         )?;
         write(&mut client, rng, 2 * DOCUMENTS, is_uniform)?;
-        for template in QUERIES.repeat(3) {
+        for template in QUERIES.repeat(by_depth(1, 3)) {
             write(&mut client, rng, 10, is_uniform)?;
             let fill = |it: char| {
                 if it == '#' {

@@ -10,6 +10,7 @@ use dovetail_base::Micros;
 use dovetail_base::rng::Rng;
 use dovetail_config::Compression;
 use dovetail_seam::cold::{CheckpointEnd, Checkpoints, ColdStore, Handle, Refusal, StartFrom};
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::{BlockFaults, SimBlocks};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -372,5 +373,8 @@ fn each_start_has_exactly_the_values_of_its_checkpoint() {
         met.copies_during_checkpoints,
     ];
     let is_one_seed = std::env::var("DOVETAIL_SEED").is_ok();
-    assert!(is_one_seed || counts.iter().all(|&it| it > 20), "{met:?}");
+    assert!(
+        is_one_seed || counts.iter().all(|&it| it > by_depth(0, 20)),
+        "{met:?}"
+    );
 }

@@ -4,6 +4,7 @@ use super::fixture::{Fixture, Folder, KB, MB, Model, nonce};
 use dovetail_seam::cold::{
     CheckpointEnd, Checkpoints, ColdResult, ColdStore, ColdStoreEntry, Handle, Scanner, StartFrom,
 };
+use dovetail_tests::setup::by_depth;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
@@ -109,7 +110,7 @@ pub fn a_start_has_the_values_of_the_instant_at_which_the_checkpoint_began(
     // The index of so many values has several parts.
     fixture.fill(12_000, 9);
     fixture.fill_mixed();
-    for round in 0..3 {
+    for round in 0..by_depth(1, 3) {
         let saved = fixture.write_checkpoint(|fixture| {
             fixture.fill(20, KB);
             let value = fixture.repetitive(KB);

@@ -7,6 +7,7 @@ use dovetail_base::rng::Rng;
 use dovetail_seam::cold::{
     ColdError, ColdResult, ColdStoreEntry, Refusal, Scanned, Scanner, StartFrom,
 };
+use dovetail_tests::setup::by_depth;
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::FileExt as _;
@@ -76,7 +77,7 @@ pub fn the_files_stay_near_the_limit(backend: ColdStoreEntry) {
     let mut fixture = Fixture::new(backend);
     fixture.store.set_limit(LIMIT as u64);
     fill_to_limit(&mut fixture, LIMIT);
-    for round in 0..1500 {
+    for round in 0..by_depth(400, 1500) {
         while fixture.store.refusal() == Some(Refusal::Full) {
             let handle = fixture.any();
             fixture.remove(handle);

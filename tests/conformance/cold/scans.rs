@@ -3,6 +3,7 @@
 use super::fixture::{Fixture, KB, MB};
 use dovetail_backends::sys::process::{self, Exit, Forked};
 use dovetail_seam::cold::{ColdStoreEntry, Handle, Refusal, Scanned, Scanner};
+use dovetail_tests::setup::by_depth;
 use std::io::{Read as _, Write as _};
 use std::os::fd::AsFd as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -101,7 +102,7 @@ pub fn a_child_scans_while_its_parent_goes_on(backend: ColdStoreEntry) {
     fixture.store.set_limit(24 * MB as u64);
     fixture.fill_mixed();
     // At the fork there is space to reclaim, and reads and writes are running or waiting.
-    fixture.replace(3000, 5 * KB);
+    fixture.replace(by_depth(1000, 3000), 5 * KB);
     let handle = fixture.any();
     fixture.start_read(handle);
     fixture.fill(20, 30 * KB);

@@ -250,7 +250,7 @@ pub fn patterns_select_their_terms_in_order(backend: Backend) {
 }
 
 pub fn occurrences_are_those_of_the_document(backend: Backend) {
-    let mut fixture = Fixture::after(backend, 2 * DOCS);
+    let mut fixture = Fixture::after(backend, by_depth(DOCS / 4, 2 * DOCS));
     let all = terms(&mut fixture, false, &Pattern::Prefix(Vec::new()));
     let ids: BTreeMap<&str, u32> = all.iter().map(|(term, id, _)| (&term[..], *id)).collect();
     for (&doc, values) in &fixture.docs {

@@ -7,7 +7,7 @@ use dovetail_base::crc64::checksum;
 use dovetail_base::rng::Rng;
 use dovetail_tests::durable::{Start, aof_folder, records, start_in, write_aof};
 use dovetail_tests::process::{TempDir, tail};
-use dovetail_tests::setup::is_long;
+use dovetail_tests::setup::{by_depth, is_long};
 use dovetail_tests::{Setup, one_poller};
 
 use super::{check, file_of, send};
@@ -127,7 +127,7 @@ fn mutated_files_get_the_verdict_of_the_server(setup: &Setup) -> Result<()> {
         bytes[at] ^= 1 << rng.below(8);
         (at, bytes)
     };
-    for _ in 0..if is_long() { 500 } else { 8 } {
+    for _ in 0..if is_long() { 500 } else { by_depth(2, 8) } {
         let (at, bytes) = mutated(&snapshot);
         verdict(setup, with_checksum(&bytes)?).context(format!("snapshot, byte {at}"))?;
         let (at, bytes) = mutated(&log);

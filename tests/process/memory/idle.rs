@@ -9,6 +9,7 @@ use dovetail_tests::process::has_io_threads;
 use dovetail_tests::replicas::{
     await_replication, await_same_offset, quick_replication, replicate_from,
 };
+use dovetail_tests::setup::cases_by_depth;
 use dovetail_tests::value::write_request;
 use dovetail_tests::{Client, Launch, Server, Setup, each_poller, one_poller, until};
 
@@ -187,7 +188,7 @@ fn run_burst(setup: &Setup, burst: &Burst, idle: &mut Vec<Idle>) -> Result<Run> 
 fn memory_comes_back(setup: &Setup, bursts: &[Burst]) -> Result<()> {
     let mut idle = Vec::new();
     let mut runs = Vec::new();
-    for burst in bursts {
+    for burst in cases_by_depth(3, bursts) {
         runs.push(run_burst(setup, burst, &mut idle).context(burst.name)?);
     }
 
