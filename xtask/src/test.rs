@@ -241,7 +241,11 @@ impl<'a> Runner<'a> {
                 command.env("ASAN_OPTIONS", "detect_leaks=0");
                 command
             }
-            Program::Miri => self.nightly(""),
+            Program::Miri => {
+                let mut command = self.nightly("");
+                command.env("MIRIFLAGS", "-Zmiri-env-forward=DOVETAIL_DEPTH");
+                command
+            }
         };
         for word in words.split(' ') {
             command.arg(if word == "HOST" { &self.host } else { word });

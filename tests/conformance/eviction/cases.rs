@@ -277,14 +277,18 @@ const GROWTH_PERCENT: usize = 125;
 const LINKED_ENTRY: usize = 40;
 
 pub fn memory_per_key_and_per_remembered_key_is_limited(row: PolicyEntry) {
-    let keys = by_depth(4_000, 20_000);
+    const KEYS: usize = 20_000;
     let mut fixture = PolicyFixture::new(row);
-    let trace = traces::zipf(200_000, by_depth(24_000, 400_000), 2);
+    let trace = traces::zipf(200_000, by_depth(80_000, 400_000), 2);
     let mut gone = Vec::new();
     for &id in &trace {
-        fixture.access(id, keys, &mut gone);
+        fixture.access(id, KEYS, &mut gone);
     }
-    assert!(gone.len() > 2 * keys, "{} went", gone.len());
+    assert!(
+        gone.len() > by_depth(KEYS / 10, 2 * KEYS),
+        "{} went",
+        gone.len()
+    );
     let memory = fixture.policy.memory();
     let entry = if row.touch == Touch::Call {
         LINKED_ENTRY
@@ -292,8 +296,8 @@ pub fn memory_per_key_and_per_remembered_key_is_limited(row: PolicyEntry) {
         WORD
     };
     assert!(
-        memory.residents <= keys * entry * GROWTH_PERCENT / 100,
+        memory.residents <= KEYS * entry * GROWTH_PERCENT / 100,
         "{memory:?}"
     );
-    assert!(memory.ghosts + memory.sketch <= keys * entry, "{memory:?}");
+    assert!(memory.ghosts + memory.sketch <= KEYS * entry, "{memory:?}");
 }

@@ -11,6 +11,7 @@ use dovetail_seam::eviction::{
     Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyEntry, PolicyMemory,
     PolicySettings, Scope, Touch, Victim,
 };
+use dovetail_tests::setup::{by_depth, cases_by_depth};
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 
@@ -143,7 +144,7 @@ fn keys_older_than_the_policy_are_evicted_too() {
 
 #[test]
 fn a_replaced_large_policy_is_destroyed_in_the_background() {
-    for policy in all().filter(|policy| policy.scope == Scope::AllKeys) {
+    for policy in cases_by_depth(2, all().filter(|policy| policy.scope == Scope::AllKeys)) {
         let mut keyspace = keyspace();
         keyspace.set_policy(Some(policy));
         (0..20 * KEYS).for_each(|nth| put(&mut keyspace, nth));
@@ -176,7 +177,7 @@ fn the_cache_works_while_the_policy_changes() {
     for (iteration, policy) in (0..).zip(all()) {
         keyspace.set_policy(Some(policy));
         while keyspace.register_keys(100) {}
-        for nth in 0..2 * KEYS {
+        for nth in 0..by_depth(KEYS / 4, 2 * KEYS) {
             tick(&mut keyspace, iteration * 2 * KEYS + nth);
             state = state
                 .wrapping_mul(6_364_136_223_846_793_005)

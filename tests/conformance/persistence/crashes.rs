@@ -227,12 +227,12 @@ fn crash_twice(entry: PersistenceEntry, before: InitialState, last: u64, seed: u
     is_over
 }
 
-/// Crashes at each disk call of a process in turn. Returns the number of calls.
+/// Crashes at each disk call of a process in turn; a quick run takes only some of them. Returns the number of calls.
 pub(super) fn crash_at_each_call(entry: PersistenceEntry, before: InitialState) -> u64 {
     let mut last = 0;
     let mut is_over = false;
     while !is_over {
-        last += 1;
+        last += by_depth(11, 1);
         is_over = true;
         // In a quick run, the calls take turns with the six seeds.
         for seed in cases_by_depth(1, (last..last + 6).map(|seed| seed % 6)) {
@@ -334,8 +334,8 @@ fn run_with_random_faults(entry: PersistenceEntry, seed: u64) -> bool {
 
 #[test]
 fn random_disk_errors_and_crashes_lose_nothing_that_was_promised() {
-    for entry in super::built_in::logs() {
-        let (runs, ended_min) = by_depth((25, 12), (250, 180));
+    for entry in cases_by_depth(2, super::built_in::logs()) {
+        let (runs, ended_min) = by_depth((8, 2), (250, 180));
         let ended = (0..runs)
             .filter(|seed| run_with_random_faults(entry, *seed))
             .count();

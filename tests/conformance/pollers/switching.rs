@@ -229,10 +229,10 @@ where
 {
     let (mut fixture, at) = Fixture::<A>::new();
     let mut clients: Vec<_> = (0..4).map(|_| fixture.client(&at)).collect();
-    let written = pattern(3, 2 << 20);
+    let written = pattern(3, by_depth(1 << 19, 2 << 20));
     let mut done = [0; 4];
     let mut got = vec![Vec::new(); 4];
-    for _ in 0..10 {
+    for _ in 0..by_depth(2, 10) {
         step(&mut fixture, &mut clients, &written, &mut done, &mut got);
         let mut other = fixture.switch::<B>();
         step(&mut other, &mut clients, &written, &mut done, &mut got);
@@ -271,7 +271,7 @@ where
     for seed in 0..by_depth(1, A::SOAK_SEEDS.min(B::SOAK_SEEDS)) {
         let (mut fixture, at) = Fixture::<A>::new();
         let mut traffic = Traffic::new(&mut fixture, &at, seed);
-        for _ in 0..10 {
+        for _ in 0..by_depth(2, 10) {
             speak_and_read(&mut fixture, &mut traffic);
             let mut other = fixture.switch::<B>();
             speak_and_read(&mut other, &mut traffic);

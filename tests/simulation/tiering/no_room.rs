@@ -4,6 +4,7 @@ use super::behaviour::{Rig, value};
 use super::replica::Replica;
 use dovetail_base::{ConnId, Micros};
 use dovetail_tests::Value;
+use dovetail_tests::setup::cases_by_depth;
 use dovetail_tests::sim::BlockFaults;
 
 /// The number of values of the primary. Together they take 6 MB.

@@ -67,7 +67,7 @@ fn traffic<S: Environment>(seed: u64) {
     let mut rng = Rng::new(seed);
     let text = pattern(rng.bits().to_le_bytes()[0], 1 << 18);
     let mut clients: Vec<Client<S::Peer>> = Vec::new();
-    for _ in 0..by_depth(ITERATIONS / 5, ITERATIONS) {
+    for _ in 0..by_depth(ITERATIONS / 15, ITERATIONS) {
         if clients.len() < CLIENTS && rng.below(4) == 0 || clients.is_empty() {
             clients.push(join(&mut fixture, &at));
         }
