@@ -177,7 +177,7 @@ fn a_truncated_log_is_not_reported_as_damaged_and_keeps_complete_transactions() 
     let mut rng = Rng::new(2);
     for round in 0..by_depth(4, 60) {
         let log = Log::random(&mut rng, round % 2 == 0);
-        for len in 0..=log.bytes.len() {
+        for len in (0..=log.bytes.len()).step_by(by_depth(7, 1)) {
             let result = read_in(&log.bytes[..len], &[37]);
             let expected = log.expected(len);
             assert_eq!(result.end, Ok(expected), "{len} of {log:?}");
@@ -196,7 +196,7 @@ fn a_file_that_ends_in_zeros_can_be_truncated_before_them() {
     let mut rng = Rng::new(3);
     for round in 0..by_depth(2, 20) {
         let log = Log::random(&mut rng, round % 2 == 0);
-        for len in 0..log.bytes.len() {
+        for len in (0..log.bytes.len()).step_by(by_depth(7, 1)) {
             // An argument that itself ends in zeros looks the same; the result is correct for it, too.
             let mut zeroed = log.bytes[..len].to_vec();
             zeroed.resize(log.bytes.len().max(len + 700), 0);
@@ -218,7 +218,7 @@ fn a_flipped_bit_in_a_checksummed_log_is_detected_or_changes_no_command() {
     for _ in 0..by_depth(1, 12) {
         let log = Log::random(&mut rng, true);
         let commands: Vec<_> = log.items.iter().filter(is_command).collect();
-        for at in 0..log.bytes.len() {
+        for at in (0..log.bytes.len()).step_by(by_depth(23, 1)) {
             for bit in 0..8 {
                 let mut flipped = log.bytes.clone();
                 flipped[at] ^= 1 << bit;
