@@ -33,13 +33,10 @@ fn make(root: &Path, folder: &Path) -> Result<()> {
     let quoted = |path: &str| serde_json::to_string(&root.join(path));
     let lab = quoted("benches")?;
     let conformance = quoted("tests/conformance")?;
-    // A patch counts only in the root of a workspace, so the new crate must repeat that of Dovetail.
-    let no_criterion = quoted("tests/history/no_criterion")?;
     let manifest = format!(
         "[package]\nname = \"dovetail-plugins\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n[workspace]\n\n\
          [dependencies]\ndovetail-bench = {{ path = {lab} }}\n\n\
-         [dev-dependencies]\ndovetail-conformance = {{ path = {conformance} }}\n\n\
-         [patch.crates-io]\ncriterion = {{ path = {no_criterion} }}\n\n{}",
+         [dev-dependencies]\ndovetail-conformance = {{ path = {conformance} }}\n\n{}",
         paragraphs(&manifest, "[profile.")
     );
     fs::write(folder.join("Cargo.toml"), manifest)?;
@@ -48,9 +45,10 @@ fn make(root: &Path, folder: &Path) -> Result<()> {
     Ok(fs::write(folder.join(".gitignore"), "/target\n")?)
 }
 
-/// The paragraphs of a TOML file with `heading`, except the one that names this package: Cargo would warn about it.
+/// The paragraphs of a TOML file with `heading`, except those of the profile `ci`: it names packages that the new crate
+/// lacks, and Cargo would warn about them.
 fn paragraphs(text: &str, heading: &str) -> String {
-    let is_wanted = |part: &&str| part.contains(heading) && !part.contains("package.xtask");
+    let is_wanted = |part: &&str| part.contains(heading) && !part.contains("[profile.ci");
     let wanted: Vec<&str> = text.split("\n\n").filter(is_wanted).collect();
     wanted.join("\n\n")
 }
@@ -83,10 +81,7 @@ mod tests {
         assert!(manifest.contains("dovetail-conformance"), "{manifest}");
         assert!(manifest.contains("dovetail-bench"), "{manifest}");
         assert!(manifest.contains("[profile.release]\npanic = \"abort\""));
-        assert!(
-            manifest.contains("[patch.crates-io]\ncriterion = "),
-            "{manifest}"
-        );
+        assert!(!manifest.contains("xtask"), "{manifest}");
         assert!(!manifest.contains("dovetail-tests"), "{manifest}");
         assert!(settings.contains("MAKEFLAGS") && !settings.contains("[alias]"));
         assert!(policy.contains("TwoChoices"));

@@ -556,6 +556,7 @@ fn pass(nth: &mut usize, len: usize) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dovetail_test_depth::by_depth;
     use proptest::prelude::*;
     use std::collections::BTreeSet;
 
@@ -578,7 +579,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(256))]
+        #![proptest_config(ProptestConfig::with_cases(by_depth(16, 256)))]
 
         #[test]
         fn items_come_in_order_and_none_is_lost(
