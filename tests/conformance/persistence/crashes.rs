@@ -5,6 +5,7 @@ use super::SimulatedFolder;
 use super::fixture::{Fixture, Integrity, LOG, SNAPSHOT, record, whole};
 use dovetail_base::rng::Rng;
 use dovetail_seam::persistence::{Format, Fsync, PersistError, PersistenceEntry, SaveKind};
+use dovetail_tests::setup::{by_depth, cases_by_depth};
 use dovetail_tests::sim::{Call, SimDisk, TornWrite};
 
 /// The kind of crash.
@@ -226,14 +227,15 @@ fn crash_twice(entry: PersistenceEntry, before: InitialState, last: u64, seed: u
     is_over
 }
 
-/// Crashes at each disk call of a process in turn. Returns the number of calls.
+/// Crashes at each disk call of a process in turn; a quick run takes only some of them. Returns the number of calls.
 pub(super) fn crash_at_each_call(entry: PersistenceEntry, before: InitialState) -> u64 {
     let mut last = 0;
     let mut is_over = false;
     while !is_over {
-        last += 1;
+        last += by_depth(11, 1);
         is_over = true;
-        for seed in 0..6 {
+        // In a quick run, the calls take turns with the six seeds.
+        for seed in cases_by_depth(1, (last..last + 6).map(|seed| seed % 6)) {
             is_over &= crash_twice(entry, before, last, last * 6 + seed);
         }
     }
@@ -242,7 +244,7 @@ pub(super) fn crash_at_each_call(entry: PersistenceEntry, before: InitialState) 
 
 #[test]
 fn a_crash_after_a_start_with_older_files_loses_nothing_that_was_promised() {
-    for entry in super::built_in::logs() {
+    for entry in cases_by_depth(1, super::built_in::logs()) {
         for before in [
             InitialState::Snapshot,
             InitialState::OldFile,
@@ -332,10 +334,11 @@ fn run_with_random_faults(entry: PersistenceEntry, seed: u64) -> bool {
 
 #[test]
 fn random_disk_errors_and_crashes_lose_nothing_that_was_promised() {
-    for entry in super::built_in::logs() {
-        let ended = (0..250)
+    for entry in cases_by_depth(2, super::built_in::logs()) {
+        let (runs, ended_min) = by_depth((8, 2), (250, 180));
+        let ended = (0..runs)
             .filter(|seed| run_with_random_faults(entry, *seed))
             .count();
-        assert!(ended > 180, "{ended} of 250 can go on");
+        assert!(ended > ended_min, "{ended} of {runs} can go on");
     }
 }

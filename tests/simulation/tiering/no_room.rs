@@ -4,6 +4,7 @@ use super::behaviour::{Rig, value};
 use super::replica::Replica;
 use dovetail_base::{ConnId, Micros};
 use dovetail_tests::Value;
+use dovetail_tests::setup::cases_by_depth;
 use dovetail_tests::sim::BlockFaults;
 
 /// The number of values of the primary. Together they take 6 MB.
@@ -112,9 +113,9 @@ impl Pair {
 
 #[test]
 fn a_replica_without_room_stops_applying_changes_until_its_store_works_again() {
-    for cause in CAUSES {
+    for cause in cases_by_depth(1, CAUSES) {
         // With the short timeout, the connection ends meanwhile.
-        for timeout in [60, 3] {
+        for timeout in cases_by_depth(1, [60, 3]) {
             let mut pair = Pair::new(cause, &format!("repl-timeout {timeout}"));
             pair.primary.ask("CONFIG SET repl-ping-replica-period 1");
             pair.until("INFO replication", "master_link_status:up");
@@ -126,7 +127,7 @@ fn a_replica_without_room_stops_applying_changes_until_its_store_works_again() {
 
 #[test]
 fn a_replica_without_room_stops_loading_a_snapshot_until_its_store_works_again() {
-    for cause in CAUSES {
+    for cause in cases_by_depth(1, CAUSES) {
         let mut pair = Pair::new(cause, "");
         pair.primary.fill(0..VALUES);
         pair.expect_stop_and_recovery(Micros::from_secs(5));
