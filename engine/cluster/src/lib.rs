@@ -17,6 +17,7 @@
 //! | `message`, `flags` | the bytes of the messages, as Redis and Valkey send them |
 //! | `nodes_conf`, `journal` | the text of the file with the state, and its latest version while the file is replaced |
 //! | `settings`, `view`, `endpoint` | the directives, what the server needs to answer commands, and the addresses for clients |
+//! | `migration` | the state machines of atomic slot migration, which the server drives, and their model |
 //! | `host` | what the process provides: the log, and the file `nodes.conf` |
 //!
 //! A part keeps its state private. It calls the `NodeState`, and only those parts that stand below it in the table.
@@ -39,6 +40,7 @@ mod journal;
 mod links;
 mod members;
 pub mod message;
+pub mod migration;
 mod node;
 mod nodes_conf;
 mod ownership;

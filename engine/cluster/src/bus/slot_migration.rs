@@ -80,8 +80,13 @@ impl ClusterBus {
     /// Whether the node `id` has answered a PING that was sent at `since` or later.
     #[must_use]
     pub fn has_answered_since(&self, id: NodeId, since: Micros) -> bool {
-        let node = self.state.table.member(id);
-        node.is_some_and(|node| node.answered_ping.is_some_and(|sent| sent >= since))
+        self.answered_ping(id).is_some_and(|sent| sent >= since)
+    }
+
+    /// When this node sent the latest PING that the node `id` has answered.
+    #[must_use]
+    pub fn answered_ping(&self, id: NodeId) -> Option<Micros> {
+        self.state.table.member(id)?.answered_ping
     }
 
     /// The subset of `slots` that another node has claimed in its answer to a PING sent at `since` or later.

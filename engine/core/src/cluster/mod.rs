@@ -136,6 +136,9 @@ impl Node {
         self.follow_role(server, before.as_deref(), &view);
         server.set_write_pause(WritePause::Takeover, view.must_pause_writes);
         fail_overtaken_imports(server, &view);
+        if before.is_none() {
+            self.exports.restore_grants(server, &view);
+        }
         self.slot_cleanup
             .leave_slots(server, before.as_deref(), &view);
         self.handovers.follow_record(server);

@@ -1,7 +1,6 @@
 //! Slot cleanup: updates the `SlotTable` for each new view, and deletes the keys of hash slots that belong to other nodes.
 
 use super::redirect::{end_shard_subscriptions, redirect_blocked_clients};
-use super::slot_migration::grant::restore_grants;
 use super::slot_migration::handover::may_delete;
 use super::slot_migration::jobs::{TICK, hide_arriving_keys};
 use super::slot_migration::table::SlotEvent;
@@ -43,9 +42,6 @@ impl SlotCleanup {
         before: Option<&ClusterView>,
         view: &ClusterView,
     ) {
-        if before.is_none() {
-            restore_grants(server, view);
-        }
         if server.pubsub.count(Topic::Shard) > 0 {
             end_shard_subscriptions(server);
         }

@@ -72,7 +72,10 @@ pub(super) fn prepare_export(
         return Ok(None);
     }
     check_primary(ctx)?;
-    if slots.iter().any(|it| ctx.server.migrations.is_closed(it)) {
+    if slots
+        .iter()
+        .any(|slot| ctx.server.migrations.is_closed(slot))
+    {
         return Err(UNSETTLED);
     }
     if ctx.server.migrations.known.record.id.is_none() {
@@ -95,12 +98,13 @@ pub(super) fn check_import(
         }
         return Err(CmdError::text(format!("ERR {OTHER_MODE}")));
     }
+
     check_primary(ctx)?;
     let migrations = &ctx.server.migrations;
     let record = &migrations.known.record;
     let is_offered = |slot| migrations.is_closed(slot) && !record.foreign().has(slot);
-    let may_be_mine = |slot| record.owned().has(slot) || is_offered(slot);
-    if slots.iter().any(may_be_mine) {
+    let may_be_owned = |slot| record.owned().has(slot) || is_offered(slot);
+    if slots.iter().any(may_be_owned) {
         Err(UNSETTLED)
     } else {
         Ok(())
@@ -116,14 +120,16 @@ pub(super) fn expect_copies(ctx: &mut ServerCtx<'_>, slots: &SlotSet) {
 
 /// CLUSTER SYNCSLOTS OUTCOME source target name: tells the source whether this shard has taken its offer.
 pub(super) fn outcome(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let id = |at| args.try_get(at).and_then(NodeId::parse);
+    let id = |index| args.try_get(index).and_then(NodeId::parse);
     let (Some(source), Some(target), Some(name), 6) = (id(3), id(4), id(5), args.len()) else {
         return Err(CmdError::Syntax);
     };
+
     check_primary(ctx)?;
     if ctx.server.migrations.known.record.id != Some(target) {
         return refuse("ERR The slots were offered to another shard");
     }
+
     // The answer must stay true, so the slots cannot be taken later.
     fail_job(ctx, name, "the source does not wait any longer");
     let is_taken = ctx.server.migrations.known.record.has_taken(source, name);
@@ -138,8 +144,9 @@ pub(super) fn outcome(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 /// linearizable is finished in the usual way.
 pub(super) fn replaces_setslot(ctx: &ServerCtx<'_>, slot: u16) -> bool {
     let view = ctx.server.cluster.as_deref().map(|bus| bus.present_view());
-    let is_open =
-        view.is_some_and(|it| it.migrating.contains_key(&slot) || it.importing.contains_key(&slot));
+    let is_open = view.is_some_and(|view| {
+        view.migrating.contains_key(&slot) || view.importing.contains_key(&slot)
+    });
     ctx.server.replication.is_linearizable() && !is_open
 }
 
@@ -148,12 +155,14 @@ pub(super) fn replaces_setslot(ctx: &ServerCtx<'_>, slot: u16) -> bool {
 pub(super) fn set_slot(ctx: &mut ServerCtx<'_>, slot: u16, change: SlotChange) -> Outcome {
     let me = view(ctx)?.me().id;
     let is_mine = bus(ctx)?.owns(slot) && !ctx.server.migrations.is_closed(slot);
+
     match change {
         SlotChange::Importing(_) if is_mine => {
             let text = format!("ERR I'm already the owner of hash slot {slot}");
             return Err(CmdError::text(text));
         }
         SlotChange::Importing(source) => return import_slot(ctx, slot, source),
+        // The import has done the work of these steps already.
         SlotChange::Migrating(_) if ctx.server.migrations.is_closed(slot) => {}
         SlotChange::Owner(owner) if is_mine == (owner == me) => {}
         SlotChange::Stable => {}
@@ -164,6 +173,7 @@ pub(super) fn set_slot(ctx: &mut ServerCtx<'_>, slot: u16, change: SlotChange) -
             );
         }
     }
+
     ctx.reply.ok();
     Ok(())
 }
@@ -177,6 +187,7 @@ fn import_slot(ctx: &mut ServerCtx<'_>, slot: u16, source: NodeId) -> Outcome {
         return Err(CmdError::text(text));
     }
     dialect_with(ctx, source)?;
+
     let slots: SlotSet = [slot].into_iter().collect();
     if ctx.server.migrations.overlapping(&slots).is_some() {
         return Err(UNSETTLED);
@@ -184,6 +195,7 @@ fn import_slot(ctx: &mut ServerCtx<'_>, slot: u16, source: NodeId) -> Outcome {
     if !ctx.may_block() {
         return refuse("ERR A transaction cannot wait for a slot. Use CLUSTER MIGRATION IMPORT");
     }
+
     let name = NodeId::random(ctx.rng);
     let nodes = [source, view.me().id];
     let job = Job::new(name, Operation::Import, slots, nodes, ctx.now.unix_ms());
@@ -201,12 +213,14 @@ pub(super) fn reopen(ctx: &mut ServerCtx<'_>, slots: &SlotSet) -> Outcome {
     if !slots.iter().any(|slot| migrations.is_closed(slot)) || slots.iter().any(is_busy) {
         return Ok(());
     }
+
     check_primary(ctx)?;
     let is_emptying = |slot| migrations.slots.is_foreign(slot);
     let is_import = |job: &Job| job.operation == Operation::Import;
     if slots.iter().any(is_emptying) || migrations.overlapping(slots).is_some_and(is_import) {
         return Err(UNSETTLED);
     }
+
     // An export waits for the outcome of its offer without a limit.
     while let Some(name) = ctx.server.migrations.overlapping(slots).map(|job| job.name) {
         fail_job(ctx, name, "an operator has taken the slots back");

@@ -37,15 +37,15 @@ pub(super) fn add_job(ctx: &mut ServerCtx<'_>, job: Job) {
 
 /// Reads pairs of slots from argument `at` on, up to the first argument that is no number. Returns the slots and the index of
 /// that argument.
-fn slot_ranges(args: &Args<'_>, mut at: usize) -> Result<(SlotSet, usize), CmdError> {
+fn slot_ranges(args: &Args<'_>, mut index: usize) -> Result<(SlotSet, usize), CmdError> {
     let mut slots = SlotSet::default();
     let mut ranges = Vec::new();
-    let number = |at| args.try_get(at).and_then(parse_i64);
-    while let Some(first) = number(at) {
-        if args.try_get(at + 1).is_none() {
+    let number = |index| args.try_get(index).and_then(parse_i64);
+    while let Some(first) = number(index) {
+        if args.try_get(index + 1).is_none() {
             return refuse("ERR No end slot for final slot range");
         }
-        let last = number(at + 1).ok_or(OUT_OF_RANGE)?;
+        let last = number(index + 1).ok_or(OUT_OF_RANGE)?;
         let (Some(from), Some(to)) = (valid_slot(first), valid_slot(last)) else {
             return Err(OUT_OF_RANGE);
         };
@@ -54,6 +54,7 @@ fn slot_ranges(args: &Args<'_>, mut at: usize) -> Result<(SlotSet, usize), CmdEr
                 "ERR Start slot number {from} is greater than end slot number {to}."
             )));
         }
+
         let overlaps = |(first, last): &&(u16, u16)| from <= *last && *first <= to;
         if let Some((first, last)) = ranges.iter().find(overlaps) {
             return Err(CmdError::text(format!(
@@ -62,35 +63,49 @@ fn slot_ranges(args: &Args<'_>, mut at: usize) -> Result<(SlotSet, usize), CmdEr
         }
         ranges.push((from, to));
         slots.extend(from..=to);
-        at += 2;
+        index += 2;
     }
+
     if slots.is_empty() {
         refuse("ERR No slot ranges specified")
     } else {
-        Ok((slots, at))
+        Ok((slots, index))
     }
 }
 
 /// Whether argument `at` is the option `wanted`. Accepts a trailing NUL byte, which valkey-cli 9.1 sends after
 /// `SLOTSRANGE`.
-pub(super) fn is_option(args: &Args<'_>, at: usize, wanted: &str) -> bool {
-    let arg = args.try_get(at);
+pub(super) fn is_option(args: &Args<'_>, index: usize, wanted: &str) -> bool {
+    let arg = args.try_get(index);
     arg.is_some_and(|arg| is(arg.strip_suffix(b"\0").unwrap_or(arg), wanted))
 }
 
+/// The slots for one target in CLUSTER MIGRATESLOTS.
+struct ExportRequest {
+    slots: SlotSet,
+    target: NodeId,
+    /// The id that the target has given to its client, if the target has asked for the slots.
+    id: Option<NodeId>,
+}
+
+/// CLUSTER MIGRATESLOTS SLOTSRANGE first last [first last ...] NODE target [ID id] [SLOTSRANGE ...]
+///
+/// Adds one export for each target, or none if any of them is refused.
 pub(super) fn migrate_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let view = view(ctx)?;
-    let mut moves: Vec<(SlotSet, NodeId, Option<NodeId>)> = Vec::new();
-    let mut at = 2;
-    while at < args.len() {
-        if !is_option(args, at, "slotsrange") {
+    let mut requests: Vec<ExportRequest> = Vec::new();
+    let mut index = 2;
+    while index < args.len() {
+        if !is_option(args, index, "slotsrange") {
             return Err(CmdError::Syntax);
         }
-        let (slots, next) = slot_ranges(args, at + 1)?;
-        let name = args
-            .try_get(next + 1)
-            .filter(|_| is_option(args, next, "node"));
-        let target = known_primary(&view, name.ok_or(CmdError::Syntax)?)?;
+        let (slots, next) = slot_ranges(args, index + 1)?;
+        if !is_option(args, next, "node") {
+            return Err(CmdError::Syntax);
+        }
+        let name = args.try_get(next + 1).ok_or(CmdError::Syntax)?;
+
+        let target = known_primary(&view, name)?;
         if target == view.me().id {
             return refuse("ERR Target node can not be this node.");
         }
@@ -100,24 +115,27 @@ pub(super) fn migrate_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome
             );
         }
         check_export(&view, ctx.server.migrations, &slots)?;
-        let is_twice = |(other, ..): &(SlotSet, _, _)| slots.iter().any(|slot| other.has(slot));
-        if moves.iter().any(is_twice) {
+        let overlaps = |other: &ExportRequest| slots.iter().any(|slot| other.slots.has(slot));
+        if requests.iter().any(overlaps) {
             return Err(OVERLAP);
         }
-        at = next + 2;
+        index = next + 2;
 
-        // A target that asks for the slots passes on the id that it has given to its client.
         let mut id = None;
-        if is_option(args, at, "id") {
-            let given = args.try_get(at + 1).and_then(NodeId::parse);
+        if is_option(args, index, "id") {
+            let given = args.try_get(index + 1).and_then(NodeId::parse);
             id = Some(given.ok_or(CmdError::Syntax)?);
-            at += 2;
+            index += 2;
         }
-        moves.push((slots, target, id));
+        requests.push(ExportRequest { slots, target, id });
     }
-    let all = moves.iter().flat_map(|(slots, ..)| slots.iter()).collect();
+
+    let all = requests
+        .iter()
+        .flat_map(|request| request.slots.iter())
+        .collect();
     let source_shard = handover::prepare_export(ctx, &all)?;
-    for (slots, target, id) in moves {
+    for ExportRequest { slots, target, id } in requests {
         let name = NodeId::random(ctx.rng);
         let nodes = [view.me().id, target];
         let mut job = Job::new(name, Operation::Export, slots, nodes, ctx.now.unix_ms());
@@ -161,6 +179,7 @@ fn check_room(ctx: &ServerCtx<'_>, view: &ClusterView, slots: &SlotSet) -> Outco
     Ok(())
 }
 
+/// The ID in `name`, if it is that of a primary in `view`.
 fn known_primary(view: &ClusterView, name: &[u8]) -> Result<NodeId, CmdError> {
     let id = NodeId::parse(name);
     let id = id.ok_or_else(|| CmdError::quoting("ERR Invalid node name: ", name, ""))?;
@@ -172,6 +191,7 @@ fn known_primary(view: &ClusterView, name: &[u8]) -> Result<NodeId, CmdError> {
     }
 }
 
+/// CLUSTER GETSLOTMIGRATIONS: lists all jobs with the fields of Valkey, the latest first.
 pub(super) fn list_jobs(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     view(ctx)?;
     let reply = &mut ctx.reply;
@@ -185,6 +205,7 @@ pub(super) fn list_jobs(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
             text_field(reply, "target_node", job.target);
             text_field(reply, "source_node", job.source);
         }
+
         let times = [
             ("create_time", job.created_ms),
             ("last_update_time", job.updated_ms),
@@ -193,6 +214,7 @@ pub(super) fn list_jobs(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
         for (name, at_ms) in times {
             reply.field(name).unsigned(at_ms / 1000);
         }
+
         text_field(reply, "state", job.stage.name(job.operation));
         text_field(reply, "message", &job.message);
         reply.field("cow_size").count(0);
@@ -210,6 +232,7 @@ fn ranges_text(slots: &SlotSet) -> String {
     ranges.join(" ")
 }
 
+/// CLUSTER CANCELSLOTMIGRATIONS
 pub(super) fn cancel_jobs(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     view(ctx)?;
     if cancel(ctx, None) == 0 {
@@ -224,12 +247,9 @@ pub(super) fn cancel_jobs(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome 
 fn cancel(ctx: &mut ServerCtx<'_>, id: Option<NodeId>) -> usize {
     let is_wanted = |job: &&Job| id.is_none_or(|id| job.id == id) && !job.is_inherited;
     let running = ctx.server.migrations.running().filter(is_wanted);
-    let may_take_over = |job: &Job| match job.operation {
-        Operation::Export => job.stage == Stage::Granted,
-        Operation::Import => matches!(job.stage, Stage::Paused | Stage::Granted),
-    };
-    let running = running.filter(|job| !may_take_over(job));
+    let running = running.filter(|job| job.stage.may_cancel(job.operation));
     let names: Vec<NodeId> = running.map(|job| job.name).collect();
+
     let unix_ms = ctx.now.unix_ms();
     for name in &names {
         let why = "a client has cancelled it";
@@ -253,6 +273,7 @@ pub(super) fn sync_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if !is_option(args, 2, "establish") {
         return Err(outside_of_job(args.get(2)));
     }
+
     let Establishment {
         source,
         name,
@@ -271,6 +292,8 @@ pub(super) fn sync_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     }
     handover::check_import(ctx, &slots, shard)?;
     check_room(ctx, &view, &slots)?;
+
+    // If this node has asked for the slots, its job exists already, and takes the source's name.
     let unix_ms = ctx.now.unix_ms();
     let conn = ctx.conn;
     let is_asked = |job: &&mut Job| {
@@ -292,9 +315,10 @@ pub(super) fn sync_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         job.source_shard = shard;
         job.enter(Stage::Connecting, unix_ms);
     }
+
     handover::expect_copies(ctx, &slots);
     ctx.server.migrations.has_news = true;
-    let flags = SessionFlags(SessionFlags::SLOT_PEER.0 | SessionFlags::NO_EVICT.0);
+    let flags = SessionFlags::SLOT_PEER | SessionFlags::NO_EVICT;
     ctx.session().set_flags(flags);
     ctx.server.clients.update_memory(conn);
     ctx.reply.simple(ESTABLISHED);
@@ -304,7 +328,7 @@ pub(super) fn sync_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 /// The error for a CLUSTER SYNCSLOTS subcommand (`step`) from a connection that is not part of a slot migration.
 fn outside_of_job(step: &[u8]) -> CmdError {
     let step = step.to_ascii_uppercase();
-    let known = [
+    let steps = [
         "ACK",
         "SNAPSHOT-EOF",
         "REQUEST-PAUSE",
@@ -313,7 +337,7 @@ fn outside_of_job(step: &[u8]) -> CmdError {
         "FAILOVER-GRANTED",
         "FINISH",
     ];
-    if !known.iter().any(|name| is(&step, name)) {
+    if !steps.iter().any(|name| is(&step, name)) {
         return CmdError::Syntax;
     }
     let why = " should only be used by slot migration clients";
@@ -331,28 +355,30 @@ pub(super) struct Establishment {
     shard: Option<NodeId>,
 }
 
+/// Parses `CLUSTER SYNCSLOTS ESTABLISH SOURCE id NAME name [SHARD id] SLOTSRANGE first last ...`.
 pub(super) fn establishment(args: &Args<'_>) -> Result<Establishment, CmdError> {
     let mut shard = None;
     let mut source = None;
     let mut name = None;
     let mut slots = None;
-    let mut at = 3;
-    while at < args.len() {
-        if is_option(args, at, "slotsrange") {
-            let (found, next) = slot_ranges(args, at + 1)?;
+    let mut index = 3;
+    while index < args.len() {
+        if is_option(args, index, "slotsrange") {
+            let (found, next) = slot_ranges(args, index + 1)?;
             slots = Some(found);
-            at = next;
+            index = next;
             continue;
         }
-        let id = args.try_get(at + 1).and_then(NodeId::parse);
+        let id = args.try_get(index + 1).and_then(NodeId::parse);
         match id {
-            Some(_) if is_option(args, at, "source") => source = id,
-            Some(_) if is_option(args, at, "name") => name = id,
-            Some(_) if is_option(args, at, "shard") => shard = id,
+            Some(_) if is_option(args, index, "source") => source = id,
+            Some(_) if is_option(args, index, "name") => name = id,
+            Some(_) if is_option(args, index, "shard") => shard = id,
             _ => return Err(CmdError::Syntax),
         }
-        at += 2;
+        index += 2;
     }
+
     match (source, name, slots) {
         (Some(source), Some(name), Some(slots)) => Ok(Establishment {
             source,
@@ -364,11 +390,13 @@ pub(super) fn establishment(args: &Args<'_>) -> Result<Establishment, CmdError> 
     }
 }
 
+/// `CLUSTER MIGRATION IMPORT first last ... | CANCEL (ID id | ALL) | STATUS [ID id | ALL]`
 pub(super) fn migration(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let view = view(ctx)?;
     if is_option(args, 2, "import") {
         return import(ctx, &view, args);
     }
+
     let id = match args.len() {
         3 if is_option(args, 2, "status") => None,
         4 if is_option(args, 3, "all") => None,
@@ -377,6 +405,7 @@ pub(super) fn migration(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     };
     // Replace a malformed id by a random one, which matches no migration.
     let id = id.map(|id| NodeId::parse(id).unwrap_or_else(|| NodeId::random(ctx.rng)));
+
     if is_option(args, 2, "cancel") {
         let cancelled = cancel(ctx, id);
         ctx.reply.count(cancelled);
@@ -385,6 +414,7 @@ pub(super) fn migration(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if !is_option(args, 2, "status") {
         return Err(CmdError::Syntax);
     }
+
     let is_wanted = |job: &&Job| id.is_none_or(|id| job.id == id);
     let jobs: Vec<&Job> = ctx.server.migrations.iter().filter(is_wanted).collect();
     ctx.reply.array(jobs.len());
@@ -406,6 +436,7 @@ fn write_status(reply: &mut Reply<'_>, job: &Job) {
         stage => stage.name(job.operation),
     };
     let ended_ms = job.stage.is_over().then_some(job.updated_ms);
+
     reply.map(12);
     text_field(reply, "id", job.id);
     text_field(reply, "slots", ranges_text(&job.slots));
@@ -423,6 +454,8 @@ fn write_status(reply: &mut Reply<'_>, job: &Job) {
         .unsigned(job.pause.as_millis());
 }
 
+/// `CLUSTER MIGRATION IMPORT first last [first last ...]`: asks the owner of the slots for them, and
+/// replies with the id of the new job.
 fn import(ctx: &mut ServerCtx<'_>, view: &ClusterView, args: &Args<'_>) -> Outcome {
     if args.len().is_multiple_of(2) {
         return Err(CmdError::Arity("cluster|migration".into()));
@@ -433,6 +466,7 @@ fn import(ctx: &mut ServerCtx<'_>, view: &ClusterView, args: &Args<'_>) -> Outco
         return refuse("ERR Only a master can import slots");
     }
     handover::check_primary(ctx)?;
+
     let owner = |slot| view.owner(slot).map(|owner| owner.id);
     let source = slots.iter().next().and_then(owner);
     let source = source.filter(|source| slots.iter().all(|slot| owner(slot) == Some(*source)));
@@ -443,6 +477,7 @@ fn import(ctx: &mut ServerCtx<'_>, view: &ClusterView, args: &Args<'_>) -> Outco
     if ctx.server.migrations.overlapping(&slots).is_some() {
         return Err(OVERLAP);
     }
+
     let id = NodeId::random(ctx.rng);
     let nodes = [source, me.id];
     let unix_ms = ctx.now.unix_ms();

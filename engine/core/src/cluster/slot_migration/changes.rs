@@ -55,6 +55,7 @@ impl Exports {
         if changes.is_empty() {
             return;
         }
+
         let mut feed = std::mem::take(&mut self.feed);
         feed.reader.push(changes);
         changes.clear();
@@ -76,10 +77,13 @@ impl Exports {
             }
         }
         self.feed = feed;
+
         if let Some(why) = failure {
             // Skip the exports that have sent their last change: their targets need no more.
-            for export in self.all.iter().filter(|it| !it.is_final()) {
-                fail_migration(server, export.name, &why);
+            for export in &self.all {
+                if export.machine.sends_changes() {
+                    fail_migration(server, export.name, &why);
+                }
             }
         }
     }
@@ -101,16 +105,18 @@ impl Exports {
         let row = server.commands.row(command);
         if row.spec.traits.intersects(Traits::SELECTS_DATABASE) {
             let index = args.try_get(1).and_then(parse_u64);
-            *db = DbIndex(index.and_then(|it| u32::try_from(it).ok()).unwrap_or(0));
+            let index = index.and_then(|index| u32::try_from(index).ok());
+            *db = DbIndex(index.unwrap_or(0));
             return Ok(());
         }
-        let words = keys_of(row.spec, args).unwrap_or_default();
-        let named = words
+
+        let key_args = keys_of(row.spec, args).unwrap_or_default();
+        let named = key_args
             .iter()
-            .filter(|word| !word.flags.intersects(KeyFlags::NOT_KEY));
-        let named = named.map(|word| args.get(word.index));
+            .filter(|arg| !arg.flags.intersects(KeyFlags::NOT_KEY));
+        let named = named.map(|arg| args.get(arg.index));
         // The command may also have changed the keys that are linked with those that it names.
-        let linked = if self.all.iter().all(|it| it.transfer.is_complete()) {
+        let linked = if self.all.iter().all(|export| export.transfer.is_complete()) {
             Vec::new()
         } else {
             keys_linked_with(&server.keyspace, *db, named.clone())
@@ -128,11 +134,13 @@ impl Exports {
             }
         });
         let keys: Vec<ChangedKey<'_>> = keys.collect();
-        let is_about_all =
+
+        let affects_all_keys =
             keys.is_empty() && matches!(row.spec.name, "flushall" | "flushdb" | "swapdb");
-        if is_about_all && row.flags.intersects(Flags::WRITE) {
+        if affects_all_keys && row.flags.intersects(Flags::WRITE) {
             return Err("a client has removed all keys");
         }
+
         for export in &mut self.all {
             export.on_change(*db, &keys, args, row.is_newer);
         }

@@ -110,12 +110,16 @@ impl Handovers {
         if !is_linearizable && self.role == Role::Asynchronous {
             return;
         }
-        let text = server.replication.shard_state().filter(|_| is_linearizable);
-        let text = text.unwrap_or_default();
+
+        let text = match server.replication.shard_state() {
+            Some(text) if is_linearizable => text,
+            _ => "",
+        };
         if text != server.migrations.known.text {
             server.migrations.known = KnownRecord::read(text);
             hide_arriving_keys(server);
         }
+
         let role = match (is_linearizable, keeps_record(server)) {
             (false, _) => Role::Asynchronous,
             (true, false) => Role::Reader,
@@ -133,9 +137,12 @@ impl Handovers {
             let why = "this node has got another role in its shard";
             fail_migration(server, name, why);
         }
+
         self.claim = None;
         self.inquiries.end_all(server);
         server.migrations.slots.forget_foreign();
+
+        // A former primary may have left keys of other shards behind.
         if self.role == Role::Keeper {
             let foreign = server.migrations.known.record.foreign().iter();
             let left: Vec<u16> = foreign.filter(|slot| server.has_keys_in(*slot)).collect();

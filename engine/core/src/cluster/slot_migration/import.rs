@@ -1,4 +1,4 @@
-//! The target side of a slot migration: imports hash slots from another node.
+//! The target side of a slot migration: drives an [`ImportMachine`], and performs its actions.
 //!
 //! Shape: after the handshake, the bytes from the source are a stream of changes like that of a primary, and the commands in
 //! it run like those of a primary: without the checks for clients, and without replies. Clients cannot see their keys until
@@ -7,10 +7,10 @@
 //! any error it takes nothing, and removes what has arrived.
 
 use super::handover::{change_record, keeps_record};
-use super::jobs::{enter_stage, fail_migration, hide_arriving_keys, note_ack, write_sync};
-use super::redis::source::{LEASE, RedisSource};
+use super::jobs::{fail_migration, hide_arriving_keys, note_ack, show_stage, write_sync};
+use super::redis::source::RedisSource;
 use super::replicas::{announce_end, announce_import};
-use super::state::{Dialect, GRANT_VALID_FOR, Stage};
+use super::state::{Dialect, Stage};
 use super::table::SlotEvent;
 use crate::client::{Conn, SessionFlags};
 use crate::cluster::slot_cleanup::empty_slot_now;
@@ -27,12 +27,14 @@ use dovetail_aof::{AofItem, Reader};
 use dovetail_base::hash_slot::slot_of;
 use dovetail_base::ids::IMPORTER;
 use dovetail_base::{ConnId, DbIndex, Micros, Now};
+use dovetail_cluster::migration::Failure;
+use dovetail_cluster::migration::import::{Action, Event, ImportMachine, Phase};
 use dovetail_cluster::{NodeId, SlotSet};
 use dovetail_command::keys::keys_of;
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_resp::{Args, ReplyBuf};
 use dovetail_seam::log_event;
-use dovetail_seam::machine::{Action, ConnectTicket};
+use dovetail_seam::machine::{self, ConnectTicket};
 use dovetail_seam::poller::Reading;
 
 /// Reading from the source stops when this many received bytes are waiting to be executed.
@@ -44,13 +46,11 @@ const SLICE_NANOS: u64 = 500_000;
 const COMMANDS_PER_STEP: usize = 16;
 /// The maximum number of steps (batches of commands) that an import takes in one iteration.
 const STEPS_MAX: u32 = 64;
-/// How long this node's replicas have to acknowledge the last changes, while the source pauses writes.
-const COPY_TIME_MAX: Micros = Micros::from_millis(1_500);
 
-/// The answer to the end of the keys, or of the changes. It waits until this node's replicas have all that was imported
-/// before it.
+/// The wait until this node's replicas have all that was imported before the end of the keys, or
+/// of the changes.
 #[derive(Clone, Copy, Debug, Default)]
-struct Answer {
+struct ReplicaWait {
     /// The offset that the replicas must reach first. `None` until the changes of this iteration are in the replication
     /// stream.
     offset: Option<u64>,
@@ -58,27 +58,34 @@ struct Answer {
     round: Option<u64>,
 }
 
-impl Answer {
+impl ReplicaWait {
     fn is_confirmed(&self, server: &ServerState) -> bool {
         self.round
             .is_some_and(|round| server.replication.has_confirmed(round))
     }
 
-    /// The replicas for which the answer still waits, for a message. `None` if it may be sent.
-    fn awaited(&mut self, server: &mut ServerState) -> Option<String> {
+    /// Returns [`Event::Replicated`], or [`Event::ReplicasLag`] with the replicas that are behind.
+    /// The first call asks the replicas to acknowledge.
+    fn poll(&mut self, server: &mut ServerState) -> Event {
         if server.replication.is_linearizable() {
             self.round
                 .get_or_insert_with(|| server.replication.confirm(&server.propagation));
-            return (!self.is_confirmed(server)).then(|| "a majority of the copies".to_owned());
+            if self.is_confirmed(server) {
+                return Event::Replicated;
+            }
+            return Event::ReplicasLag("a majority of the copies".to_owned());
         }
+
         let end = server.replication.backlog().end();
         let offset = *self.offset.get_or_insert_with(|| {
             server.replication.request_acks();
             end
         });
-        let replica = server.replication.lagging(offset).next()?;
+        let Some(replica) = server.replication.lagging(offset).next() else {
+            return Event::Replicated;
+        };
         let name = server.clients.peer_text(replica.conn());
-        Some(format!("the replica {name}"))
+        Event::ReplicasLag(format!("the replica {name}"))
     }
 }
 
@@ -95,6 +102,7 @@ enum Peer {
 #[derive(Debug)]
 pub(super) struct Import {
     pub(super) name: NodeId,
+    machine: ImportMachine,
     peer: Peer,
     slots: SlotSet,
     reader: Reader,
@@ -108,13 +116,8 @@ pub(super) struct Import {
     is_paused: bool,
     db: DbIndex,
     heard_at: Micros,
-    answer: Option<Answer>,
-    /// When the source reported that it has paused writes to the slots.
-    paused_at: Option<Micros>,
-    /// When this node asked the source for permission to take over the slots.
-    requested_at: Option<Micros>,
-    /// The source has given permission to take over the slots.
-    is_granted: bool,
+    /// Set from [`Action::AwaitReplicas`] until the next request to the source.
+    replica_wait: Option<ReplicaWait>,
     /// The number of `ACK` messages from the source that still need an answer.
     acks: usize,
     pace: Pace,
@@ -128,33 +131,85 @@ impl Import {
         self.has_more |= !bytes.is_empty();
     }
 
-    /// Handles `CLUSTER SYNCSLOTS word` from the source. `word` is in upper case.
-    fn on_message(&mut self, now: Now, word: &[u8]) -> Result<(), String> {
-        let has_asked = self.requested_at.is_some();
-        match (&mut self.peer, word) {
-            (Peer::Valkey(_), b"ACK") => self.acks += 1,
-            (Peer::Valkey(_), b"SNAPSHOT-EOF") => self.answer = Some(Answer::default()),
-            (Peer::Valkey(_), b"PAUSED") => self.on_last_change(now),
-            (Peer::Valkey(_), b"FAILOVER-GRANTED") if has_asked => self.is_granted = true,
+    /// Handles `CLUSTER SYNCSLOTS subcommand` in the stream. `subcommand` is in upper case.
+    fn on_message(&mut self, now: Now, subcommand: &[u8]) -> Result<(), String> {
+        let unexpected = |failure: Failure| format!("{failure}: {}", subcommand.escape_ascii());
+        let event = match (&mut self.peer, subcommand) {
+            (Peer::Valkey(_), b"ACK") => {
+                self.acks += 1;
+                return Ok(());
+            }
+            (Peer::Valkey(_), b"SNAPSHOT-EOF") => Event::SnapshotEnded,
+            (Peer::Valkey(_), b"PAUSED") | (Peer::Redis(_), b"STREAM-EOF") => Event::ChangesEnded,
+            (Peer::Valkey(_), b"FAILOVER-GRANTED") => Event::Granted,
             // It says how many keys a slot has.
-            (Peer::Redis(_), b"CONF") => {}
+            (Peer::Redis(_), b"CONF") => return Ok(()),
             (Peer::Redis(source), b"SNAPSHOT-EOF") => {
                 (self.reader, self.received) = source.end_snapshot()?;
                 self.ahead = ReadAhead::default();
-                self.answer = Some(Answer::default());
+                Event::SnapshotEnded
             }
-            (Peer::Redis(_), b"STREAM-EOF") if has_asked => self.on_last_change(now),
-            _ => {
-                let word = word.escape_ascii();
-                return Err(format!("the source has sent an unexpected message: {word}"));
-            }
+            _ => return Err(unexpected(Failure::UnexpectedFromSource)),
+        };
+
+        // The commands before the message are not propagated yet. So a message can only begin a wait,
+        // and all other actions follow at the end of the iteration.
+        match self
+            .machine
+            .step(event, now.monotonic)
+            .map_err(unexpected)?
+        {
+            Some(Action::AwaitReplicas) => self.replica_wait = Some(ReplicaWait::default()),
+            action => debug_assert!(action.is_none(), "{action:?} must wait"),
         }
         Ok(())
     }
 
-    fn on_last_change(&mut self, now: Now) {
-        self.paused_at = Some(now.monotonic);
-        self.answer = Some(Answer::default());
+    /// Gives `event` to the machine, and performs its action.
+    ///
+    /// # Errors
+    /// When the import has failed. The caller must end the job.
+    fn step(&mut self, server: &mut ServerState, event: Event) -> Result<(), Failure> {
+        let action = self.machine.step(event, server.now.monotonic)?;
+        if let Some(job) = server.migrations.find_running(self.name) {
+            show_stage(job, self.machine.stage(), server.now);
+        }
+
+        match action {
+            None => {}
+            Some(Action::AwaitReplicas) => self.replica_wait = Some(ReplicaWait::default()),
+            Some(Action::InspectSource) => {
+                if let Peer::Redis(source) = &mut self.peer
+                    && let Some(report) = source.inspect(server)?
+                {
+                    let awaits_takeover = report.awaits_takeover;
+                    self.step(server, Event::Inspected { awaits_takeover })?;
+                }
+            }
+            Some(Action::RequestPause) => self.send_request(server, &[b"REQUEST-PAUSE"]),
+            Some(Action::RequestGrant) => match server.migrations.known.record.id {
+                Some(shard) => self.send_request(server, &[b"REQUEST-FAILOVER", &shard.digits()]),
+                None => self.send_request(server, &[b"REQUEST-FAILOVER"]),
+            },
+            Some(Action::TakeOver) => take_slots_over(server, self)?,
+        }
+        Ok(())
+    }
+
+    /// Ends the wait for the replicas, and sends a request in the dialect of Valkey. Redis has no
+    /// such messages: it takes the `ACK`s of [`Phase::Acknowledging`] as the request.
+    fn send_request(&mut self, server: &mut ServerState, argv: &[&[u8]]) {
+        self.replica_wait = None;
+        let Peer::Valkey(conn) = self.peer else {
+            return;
+        };
+
+        // If replies to writes wait for the AOF, the request must wait for it too.
+        let end = server.propagation.last_record_end();
+        if let Some(conn) = server.clients.get_mut(conn) {
+            conn.session_mut().note_write(end);
+        }
+        send_to_source(server, conn, argv);
     }
 }
 
@@ -173,23 +228,28 @@ impl Imports {
         };
         job.enter(Stage::Copying, now.unix_ms());
         let slots = job.slots.clone();
-        let peer = match job.conn.filter(|_| job.dialect == Dialect::Valkey) {
-            Some(conn) => Peer::Valkey(conn),
-            None => Peer::Redis(Box::new(RedisSource::new(job, now))),
+        let machine = ImportMachine::new(job.dialect);
+        let peer = match (job.dialect, job.conn) {
+            (Dialect::Valkey, Some(conn)) => Peer::Valkey(conn),
+            _ => Peer::Redis(Box::new(RedisSource::new(job, now))),
         };
+
         announce_import(&server.migrations, &mut server.replication, name);
         // Delete old keys in these slots. They may be left from an earlier export or from an interrupted migration.
         for slot in slots.iter() {
             empty_slot_now(server, slot);
         }
+
         if server.clients.get(IMPORTER).is_none() {
             let mut importer = Conn::internal(IMPORTER, now.monotonic);
             // Imported commands must never block, just like those inside a transaction.
             importer.session_mut().set_flags(SessionFlags::EXECUTING);
             server.clients.add_detached(importer);
         }
+
         self.all.push(Import {
             name,
+            machine,
             peer,
             slots,
             reader: Reader::for_stream(0),
@@ -199,10 +259,7 @@ impl Imports {
             is_paused: false,
             db: DbIndex(0),
             heard_at: now.monotonic,
-            answer: None,
-            paused_at: None,
-            requested_at: None,
-            is_granted: false,
+            replica_wait: None,
             acks: 0,
             pace: Pace::default(),
         });
@@ -216,6 +273,7 @@ impl Imports {
             let adopted = server.migrations.slots.adopted();
             !is_running && !import.slots.iter().any(|slot| adopted.has(slot))
         });
+
         for import in ended.collect::<Vec<_>>() {
             let job = server.migrations.find(import.name);
             let stage = job.map_or(Stage::Failed, |job| job.stage);
@@ -229,6 +287,7 @@ impl Imports {
                 Peer::Redis(source) => source.close(server),
             }
         }
+
         if self.all.is_empty() && server.clients.get(IMPORTER).is_some() {
             drop(server.clients.remove(IMPORTER));
         }
@@ -236,8 +295,9 @@ impl Imports {
 
     /// Buffers bytes received from a source; they are executed at the end of the iteration.
     pub(super) fn add_input(&mut self, now: Now, conn: ConnId, bytes: &[u8]) {
-        let is_its = |import: &&mut Import| matches!(import.peer, Peer::Valkey(it) if it == conn);
-        if let Some(import) = self.all.iter_mut().find(is_its) {
+        let has_conn =
+            |import: &&mut Import| matches!(import.peer, Peer::Valkey(own) if own == conn);
+        if let Some(import) = self.all.iter_mut().find(has_conn) {
             import.add_input(now, bytes);
         }
     }
@@ -272,13 +332,15 @@ impl Imports {
 
     /// When more commands can be executed without a new event.
     pub(super) fn next_import_slice(&self, server: &ServerState) -> Micros {
-        let mut answers = self.all.iter().filter_map(|import| import.answer);
-        if answers.any(|answer| answer.is_confirmed(server)) {
+        let mut waits = self.all.iter().filter_map(|import| import.replica_wait);
+        if waits.any(|wait| wait.is_confirmed(server)) {
             return AT_ONCE;
         }
+
         let imports = self.all.iter();
         let imports = imports.filter(|import| !import.ahead.is_waiting(&server.keyspace));
-        let waiting = imports.filter(|import| import.has_more && !import.is_granted);
+        let is_granted = |import: &Import| matches!(import.machine.phase(), Phase::Granted { .. });
+        let waiting = imports.filter(|import| import.has_more && !is_granted(import));
         match waiting.map(|import| import.pace.next()).min() {
             Some(next) if !server.must_stream_wait() => next,
             _ => NEVER,
@@ -305,24 +367,33 @@ fn execute_stream(server: &mut ServerState, import: &mut Import) {
     if !server.must_stream_wait()
         && let Err(why) = execute_slice(server, import)
     {
-        return fail_migration(server, import.name, &why);
+        fail_migration(server, import.name, &why);
+        return;
     }
+
+    // Stop reading when too much waits, and go on only when all of it is executed.
     let waiting = import.received - import.reader.offset();
     let is_paused = import.has_more && (import.is_paused || waiting > WAITING_BYTES_MAX);
     if std::mem::replace(&mut import.is_paused, is_paused) != is_paused
         && let Peer::Valkey(conn) = import.peer
     {
         let reading = if is_paused { Reading::Off } else { Reading::On };
-        server.out.actions.push(Action::Pause(conn, reading));
+        server
+            .out
+            .actions
+            .push(machine::Action::Pause(conn, reading));
     }
 }
 
+/// Executes received commands for one time slice. Meanwhile no key expires, because the source
+/// sends the deletions, and clients get no notifications about keys that they cannot see.
 fn execute_slice(server: &mut ServerState, import: &mut Import) -> Result<(), String> {
     server.keyspace.suspend_expiry(true);
     let notify = server.keyspace.set_notify(EventClasses::NONE);
     if let Some(conn) = server.clients.get_mut(IMPORTER) {
         conn.session_mut().select(import.db);
     }
+
     let mut slice = TimeSlice::begin(server, Job::SlotImport).limited(SLICE_NANOS, STEPS_MAX);
     let mut replies = ReplyBuf::new();
     let mut dispatcher = server.dispatcher(IMPORTER, &mut replies);
@@ -335,6 +406,7 @@ fn execute_slice(server: &mut ServerState, import: &mut Import) -> Result<(), St
     if import.has_more {
         import.pace.rest(server.now, taken);
     }
+
     server.keyspace.suspend_expiry(false);
     server.keyspace.set_notify(notify);
     if let Some(conn) = server.clients.get(IMPORTER) {
@@ -361,7 +433,8 @@ fn execute_imported(dispatcher: &mut Dispatcher<'_>, import: &mut Import) -> Res
         let AofItem::Command { args, .. } = item else {
             continue;
         };
-        let is = |index: usize, word: &[u8]| has_arg(&args, index, word);
+
+        let is = |index: usize, name: &[u8]| has_arg(&args, index, name);
         // Skip MULTI and EXEC: clients cannot see the imported keys yet, so atomicity does not matter.
         if is(0, b"multi") || is(0, b"exec") || is(0, b"ping") {
             continue;
@@ -370,28 +443,32 @@ fn execute_imported(dispatcher: &mut Dispatcher<'_>, import: &mut Import) -> Res
             execute_one(dispatcher, &import.slots, &args)?;
             continue;
         }
-        let word = args.try_get(2).unwrap_or_default().to_ascii_uppercase();
-        import.on_message(dispatcher.ctx.now, &word)?;
+        let subcommand = args.try_get(2).unwrap_or_default().to_ascii_uppercase();
+        import.on_message(dispatcher.ctx.now, &subcommand)?;
     }
     Ok(())
 }
 
+/// Executes one command of the source, if all its keys are in `slots`.
 fn execute_one(
     dispatcher: &mut Dispatcher<'_>,
     slots: &SlotSet,
     args: &Args<'_>,
 ) -> Result<(), String> {
-    let shown = || args.get(0).escape_ascii().to_string();
+    let command_name = || args.get(0).escape_ascii().to_string();
     let command = find_command(&dispatcher.ctx, args);
     let command =
-        command.map_err(|_| format!("this node does not know the command {}", shown()))?;
+        command.map_err(|_| format!("this node does not know the command {}", command_name()))?;
     let row = dispatcher.ctx.commands.row(command);
+
     // Most commands have one key. Its hash is computed once, with its slot.
-    let index = usize::from(row.only_key);
-    let only = args.try_get(index).filter(|_| index > 0);
-    let only = only.map(|word| dispatcher.ctx.keyspace.key(word));
-    dispatcher.ctx.first_key_hash = only.map(|key| (key.bytes.as_ptr(), key.hash));
-    let are_arriving = match only {
+    let only_key = match usize::from(row.only_key) {
+        0 => None,
+        index => args.try_get(index),
+    };
+    let only_key = only_key.map(|name| dispatcher.ctx.keyspace.key(name));
+    dispatcher.ctx.first_key_hash = only_key.map(|key| (key.bytes.as_ptr(), key.hash));
+    let are_arriving = match only_key {
         Some(key) => slots.has(key.slot()),
         None => {
             let keys = keys_of(row.spec, args).unwrap_or_default();
@@ -402,24 +479,30 @@ fn execute_one(
     if !are_arriving {
         return Err(format!(
             "the source has sent a key of another slot with {}",
-            shown()
+            command_name()
         ));
     }
+
     if check_maxmemory(&mut dispatcher.ctx, dispatcher.eviction, command, args).is_err() {
         return Err("this node has no memory for them (see maxmemory)".to_owned());
     }
     replay_change(dispatcher, Source::Import, command, args).map_err(|error| match error {
-        ReplayError::Refused(error) => format!("{} is refused here: {error}", shown()),
+        ReplayError::Refused(error) => format!("{} is refused here: {error}", command_name()),
         ReplayError::Failed(error) | ReplayError::Unreadable(error) => {
-            format!("{} fails here: {}", shown(), error_text(&error.line()))
+            format!(
+                "{} fails here: {}",
+                command_name(),
+                error_text(&error.line())
+            )
         }
     })
 }
 
-fn continue_import(server: &mut ServerState, import: &mut Import) -> Result<(), String> {
-    let now = server.now;
-    if now.monotonic.minus(import.heard_at) > server.repl_timeout() {
-        return Err("the source does not answer".to_owned());
+/// Does the work at the end of an iteration: tells the machine what has changed, and answers the
+/// source.
+fn continue_import(server: &mut ServerState, import: &mut Import) -> Result<(), Failure> {
+    if server.now.monotonic.minus(import.heard_at) > server.repl_timeout() {
+        return Err("the source does not answer".into());
     }
     match import.peer {
         Peer::Valkey(conn) => continue_with_valkey(server, import, conn),
@@ -427,106 +510,68 @@ fn continue_import(server: &mut ServerState, import: &mut Import) -> Result<(), 
     }
 }
 
-/// Whether an answer to the source is due, and the replicas have all that came before it.
-///
-/// # Errors
-/// When they take too long while the source pauses writes.
-fn is_answer_due(server: &mut ServerState, import: &mut Import) -> Result<bool, String> {
-    let Some(answer) = &mut import.answer else {
-        return Ok(false);
-    };
-    let Some(awaited) = answer.awaited(server) else {
-        return Ok(true);
-    };
-    let paused = import
-        .paused_at
-        .map(|since| server.now.monotonic.minus(since));
-    if paused.is_some_and(|paused| paused > COPY_TIME_MAX) {
-        return Err(format!(
-            "{awaited} of this node has not got all keys in time"
-        ));
+/// Answers the `ACK`s of a source that runs Dovetail or Valkey, and reports the replicas' progress.
+fn continue_with_valkey(
+    server: &mut ServerState,
+    import: &mut Import,
+    conn: ConnId,
+) -> Result<(), Failure> {
+    for _ in 0..std::mem::take(&mut import.acks) {
+        send_to_source(server, conn, &[b"ACK"]);
+        note_ack(&mut server.migrations, server.now, import.name);
     }
-    Ok(false)
+
+    let event = match &mut import.replica_wait {
+        Some(wait) => wait.poll(server),
+        None => Event::Tick,
+    };
+    import.step(server, event)
 }
 
-fn continue_with_redis(server: &mut ServerState, import: &mut Import) -> Result<(), String> {
-    let is_due = is_answer_due(server, import)?;
+/// Keeps the connections to a source that runs Redis, and reports the replicas' progress.
+fn continue_with_redis(server: &mut ServerState, import: &mut Import) -> Result<(), Failure> {
+    let mut is_replicated = false;
+    if let Some(wait) = &mut import.replica_wait {
+        match wait.poll(server) {
+            Event::Replicated => is_replicated = true,
+            lag => import.step(server, lag)?,
+        }
+    }
+
     let Peer::Redis(source) = &mut import.peer else {
         return Ok(());
     };
     let waiting = import.received - import.reader.offset();
     source.advance(server, import.has_more.then_some(waiting), import.is_paused)?;
-    if import.paused_at.is_some() {
-        if is_due && source.is_logged(server) && source.may_take_over(server)? {
-            return take_slots_over(server, import, LEASE);
-        }
-    } else if is_due && !import.has_more && source.may_ask(server)? {
-        // Each ACK lets the source pause writes, so the first one waits until this node has caught up. A failure after
-        // STREAM-EOF would leave them paused until the timeout of the source.
-        import.answer = None;
-        import.requested_at = Some(server.now.monotonic);
-        enter_stage(
-            &mut server.migrations,
-            server.now,
-            import.name,
-            Stage::Following,
-        );
+
+    let is_ready = is_replicated
+        && match import.machine.phase() {
+            Phase::Verifying { .. } => source.is_logged(server),
+            // Each ACK lets the source pause writes, so the first one waits until this node has
+            // caught up. A failure after STREAM-EOF would leave them paused until their timeout.
+            _ => !import.has_more,
+        };
+    if is_ready {
+        import.step(server, Event::Replicated)?;
     }
-    if import.requested_at.is_some() && import.paused_at.is_none() {
+
+    if let Peer::Redis(source) = &mut import.peer
+        && matches!(import.machine.phase(), Phase::Acknowledging { .. })
+    {
         source.acknowledge(server, import.reader.offset());
     }
     Ok(())
 }
 
-fn continue_with_valkey(
-    server: &mut ServerState,
-    import: &mut Import,
-    conn: ConnId,
-) -> Result<(), String> {
-    for _ in 0..std::mem::take(&mut import.acks) {
-        answer_source(server, conn, &[b"ACK"]);
-        note_ack(&mut server.migrations, server.now, import.name);
-    }
-    if import.is_granted {
-        return take_slots_over(server, import, GRANT_VALID_FOR);
-    }
-    if !is_answer_due(server, import)? {
-        return Ok(());
-    }
-    import.answer = None;
-    let (word, stage) = if import.paused_at.is_some() {
-        import.requested_at = Some(server.now.monotonic);
-        (b"REQUEST-FAILOVER".as_slice(), Stage::Paused)
-    } else {
-        (b"REQUEST-PAUSE".as_slice(), Stage::Following)
-    };
-    // If replies to writes wait for the AOF, the answer to the source must wait for it too.
-    let end = server.propagation.last_record_end();
-    if let Some(conn) = server.clients.get_mut(conn) {
-        conn.session_mut().note_write(end);
-    }
-    let shard = server.migrations.known.record.id;
-    match shard.filter(|_| stage == Stage::Paused) {
-        Some(shard) => answer_source(server, conn, &[word, &shard.digits()]),
-        None => answer_source(server, conn, &[word]),
-    }
-    enter_stage(&mut server.migrations, server.now, import.name, stage);
-    Ok(())
-}
-
-fn answer_source(server: &mut ServerState, conn: ConnId, argv: &[&[u8]]) {
+fn send_to_source(server: &mut ServerState, conn: ConnId, argv: &[&[u8]]) {
     let mut bytes = Vec::new();
     write_sync(&mut bytes, argv);
     server.append_output(conn, &bytes);
 }
 
-/// Makes this node the owner of the imported slots. The bus first saves `nodes.conf` and then tells all nodes. After
-/// that, clients can use the keys. The source pauses writes for longer than `lease` after it was asked.
-fn take_slots_over(server: &mut ServerState, import: &Import, lease: Micros) -> Result<(), String> {
-    let requested_at = import.requested_at.unwrap_or_default();
-    if server.now.monotonic.minus(requested_at) > lease {
-        return Err("the permission of the source has come too late".to_owned());
-    }
+/// Makes this node the owner of the imported slots. The bus first saves `nodes.conf` and then tells
+/// all nodes. After that, clients can use the keys.
+fn take_slots_over(server: &mut ServerState, import: &Import) -> Result<(), String> {
     let job = server.migrations.find(import.name);
     let source_shard = job.and_then(|job| job.source_shard);
     if source_shard.is_some() && !keeps_record(server) {
@@ -535,15 +580,19 @@ fn take_slots_over(server: &mut ServerState, import: &Import, lease: Micros) -> 
     let Some(bus) = server.cluster.as_deref_mut() else {
         return Err("this node is in no cluster".to_owned());
     };
+
     bus.adopt_slots(&import.slots)
         .map_err(|why| why.to_string())?;
     if let Some(source) = source_shard {
-        change_record(server, |it| it.take(source, import.name, &import.slots));
+        change_record(server, |record| {
+            record.take(source, import.name, &import.slots)
+        });
     }
     server
         .migrations
         .slots
         .apply(SlotEvent::Granted, import.slots.iter());
+
     let source = server
         .migrations
         .find(import.name)
@@ -554,6 +603,7 @@ fn take_slots_over(server: &mut ServerState, import: &Import, lease: Micros) -> 
         source.unwrap_or_default()
     );
     server.host.log(log_event::SLOTS_MOVED, &line);
+
     server
         .migrations
         .end(import.name, Stage::Succeeded, "", server.now.unix_ms());

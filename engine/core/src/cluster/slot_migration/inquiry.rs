@@ -56,9 +56,9 @@ impl Inquiries {
     /// When [`Self::ask`] must run next.
     pub(super) fn due(&self, server: &ServerState, is_fresh: impl Fn(NodeId) -> bool) -> Micros {
         let offers = server.migrations.known.record.offers().iter();
-        let times = offers.filter(|it| !is_fresh(it.name)).map(|offer| {
-            let inquiry = self.all.iter().find(|it| it.offer == *offer);
-            inquiry.map_or(AT_ONCE, |it| it.next_attempt)
+        let times = offers.filter(|offer| !is_fresh(offer.name)).map(|offer| {
+            let inquiry = self.all.iter().find(|inquiry| inquiry.offer == *offer);
+            inquiry.map_or(AT_ONCE, |inquiry| inquiry.next_attempt)
         });
         times.min().unwrap_or(NEVER)
     }
@@ -69,11 +69,15 @@ impl Inquiries {
         if !keeps_record(server) {
             return;
         }
+
+        // Keep one inquiry for each offer that is not fresh.
         let offers = server.migrations.known.record.offers();
-        let ended = self.all.extract_if(.., |it| !offers.contains(&it.offer));
+        let ended = self
+            .all
+            .extract_if(.., |inquiry| !offers.contains(&inquiry.offer));
         let ended: Vec<Inquiry> = ended.collect();
         for offer in offers {
-            if !is_fresh(offer.name) && !self.all.iter().any(|it| it.offer == *offer) {
+            if !is_fresh(offer.name) && !self.all.iter().any(|inquiry| inquiry.offer == *offer) {
                 self.all.push(Inquiry {
                     offer: offer.clone(),
                     connection: None,
@@ -85,6 +89,7 @@ impl Inquiries {
         for mut inquiry in ended {
             inquiry.hang_up(server);
         }
+
         for inquiry in &mut self.all {
             if inquiry.next_attempt <= server.now.monotonic {
                 inquiry.try_next_node(server);
@@ -99,8 +104,9 @@ impl Inquiries {
         ticket: ConnectTicket,
         event: &ConnectionEvent<'_>,
     ) {
-        let is_its = |it: &&mut Inquiry| it.connection.as_ref().is_some_and(|it| it.0 == ticket);
-        let Some(inquiry) = self.all.iter_mut().find(is_its) else {
+        let has_ticket =
+            |inquiry: &&mut Inquiry| matches!(inquiry.connection, Some((own, _)) if own == ticket);
+        let Some(inquiry) = self.all.iter_mut().find(has_ticket) else {
             return;
         };
         match event {
@@ -113,6 +119,7 @@ impl Inquiries {
 }
 
 impl Inquiry {
+    /// Closes the connection, if there is one. The next attempt follows after a tick.
     fn hang_up(&mut self, server: &mut ServerState) {
         if let Some((ticket, _)) = self.connection.take() {
             close_connection(server, ticket, Close::Now);
@@ -120,10 +127,12 @@ impl Inquiry {
         self.next_attempt = server.now.monotonic.plus(TICK);
     }
 
+    /// Gives up the present attempt, and connects to the next node that may know the outcome.
     fn try_next_node(&mut self, server: &mut ServerState) {
         self.hang_up(server);
         let view = server.cluster.as_deref().map(|bus| bus.present_view());
         let node = view.and_then(|view| node_to_ask(view, self.offer.node, self.attempts));
+
         self.attempts += 1;
         if self.attempts == ATTEMPTS_UNTIL_WARNING {
             let line = format!(
@@ -134,6 +143,7 @@ impl Inquiry {
             );
             server.host.log(log_event::SLOTS_NOT_MOVED, &line);
         }
+
         if let Some(node) = node
             && let Some(address) = address_of_node(server, node)
         {
@@ -143,6 +153,7 @@ impl Inquiry {
         }
     }
 
+    /// Reads the answer, and settles the offer with it. After an error, the next node is asked.
     fn on_received(&mut self, server: &mut ServerState, bytes: &[u8]) {
         let Some((_, reader)) = &mut self.connection else {
             return;
@@ -151,25 +162,33 @@ impl Inquiry {
         let is_taken = loop {
             match reader.pull() {
                 Ok(None) => return,
-                Ok(Some(Value::Bulk(word))) if word == TAKEN.as_bytes() => break Some(true),
-                Ok(Some(Value::Bulk(word))) if word == DECLINED.as_bytes() => break Some(false),
+                Ok(Some(Value::Bulk(answer))) if answer == TAKEN.as_bytes() => break Some(true),
+                Ok(Some(Value::Bulk(answer))) if answer == DECLINED.as_bytes() => {
+                    break Some(false);
+                }
                 Ok(Some(Value::Error(_))) | Err(_) => break None,
                 // The reply to AUTH.
                 Ok(Some(_)) => {}
             }
         };
         self.hang_up(server);
-        if let Some(is_taken) = is_taken.filter(|_| keeps_record(server)) {
-            change_record(server, |record| record.settle(self.offer.name, is_taken));
-            if is_taken {
-                server
-                    .migrations
-                    .note_taken(self.offer.name, server.now.unix_ms());
-            }
-            let foreign = server.migrations.known.record.foreign();
-            let given = self.offer.slots.common(foreign);
-            server.migrations.slots.apply(SlotEvent::Lost, given.iter());
+
+        let Some(is_taken) = is_taken else {
+            return;
+        };
+        if !keeps_record(server) {
+            return;
         }
+
+        change_record(server, |record| record.settle(self.offer.name, is_taken));
+        if is_taken {
+            server
+                .migrations
+                .note_taken(self.offer.name, server.now.unix_ms());
+        }
+        let foreign = server.migrations.known.record.foreign();
+        let given = self.offer.slots.common(foreign);
+        server.migrations.slots.apply(SlotEvent::Lost, given.iter());
     }
 }
 
@@ -179,11 +198,12 @@ fn node_to_ask(view: &ClusterView, target: NodeId, attempt: usize) -> Option<Nod
     let others = view.nodes.iter().skip(1);
     let primaries = others.filter(|node| node.primary.is_none() && !node.has_failed);
     let primaries: Vec<NodeId> = primaries.map(|node| node.id).collect();
-    let known = view.nodes.iter().find(|node| node.id == target);
-    let likely = known.map(|node| node.primary.unwrap_or(node.id));
+
+    let former_target = view.nodes.iter().find(|node| node.id == target);
+    let likely = former_target.map(|node| node.primary.unwrap_or(node.id));
     let likely = likely.filter(|id| attempt.is_multiple_of(2) && primaries.contains(id));
-    let turn = (attempt / 2).checked_rem(primaries.len())?;
-    Some(likely.unwrap_or(primaries[turn]))
+    let index = (attempt / 2).checked_rem(primaries.len())?;
+    Some(likely.unwrap_or(primaries[index]))
 }
 
 fn send_question(server: &mut ServerState, offer: &Offer, ticket: ConnectTicket) {

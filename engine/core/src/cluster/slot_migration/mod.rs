@@ -1,13 +1,23 @@
-//! Atomic slot migration (resharding): moves whole hash slots between this node and others. The jobs and the protocol are in
-//! `cluster::slot_migration::state`.
+//! Atomic slot migration (resharding): moves whole hash slots between this node and others.
 //!
-//! Shape: a hook continues all migrations at the end of each iteration. By then every change of the iteration is propagated, so a
-//! target gets a consistent state of the dataset. [`export`] sends slots, and [`import`] receives them. `slot_cleanup`
-//! deletes the keys that remain.
+//! Shape: a hook continues all migrations at the end of each iteration. By then every change of the
+//! iteration is propagated, so a target gets a consistent state of the dataset. The state machines
+//! of [`dovetail_cluster::migration`] make the decisions; this folder gives them events, and
+//! performs their actions. `slot_cleanup` deletes the keys that remain.
+//!
+//! | module | what it does |
+//! | --- | --- |
+//! | `state`, `jobs`, `table` | the jobs that clients see, the protocol, and the slots with foreign keys |
+//! | `export`, `grant` | drive the machine of the source, before and after the grant |
+//! | `copy`, `transfer`, `paged_key`, `changes` | queue the keys and their changes for the target |
+//! | `import`, `requests`, `replicas` | drive the machine of the target; ask for slots; tell the replicas |
+//! | `target`, `redis` | translate between the bytes of the two dialects and events or actions |
+//! | `handover`, `record`, `inquiry` | the slot record of a linearizable shard |
 
 mod changes;
+mod copy;
 pub(crate) mod export;
-pub(super) mod grant;
+mod grant;
 pub(crate) mod handover;
 pub(crate) mod import;
 pub(crate) mod inquiry;
@@ -43,7 +53,8 @@ use table::SlotEvent;
 use target::on_target_event;
 
 impl Node {
-    fn has_no_move(&self, server: &ServerState) -> bool {
+    /// Whether no migration needs the hook at the end of an iteration.
+    fn has_no_migration(&self, server: &ServerState) -> bool {
         self.exports.all.is_empty()
             && self.imports.all.is_empty()
             && self.requests.all.is_empty()
@@ -57,14 +68,16 @@ impl Node {
         ticket: ConnectTicket,
         event: ConnectionEvent<'_>,
     ) {
-        match self.exports.all.iter_mut().find(|it| it.ticket == ticket) {
-            Some(export) => on_target_event(server, export, event),
-            None => {
-                self.handovers.inquiries.on_event(server, ticket, &event);
-                self.imports.on_event(server, ticket, &event);
-                self.requests.on_slot_owner_event(server, ticket, event);
-            }
+        let mut exports = self.exports.all.iter_mut();
+        if let Some(export) = exports.find(|export| export.ticket == ticket) {
+            on_target_event(server, export, event);
+            return;
         }
+
+        // Each of these ignores a ticket that is not its own.
+        self.handovers.inquiries.on_event(server, ticket, &event);
+        self.imports.on_event(server, ticket, &event);
+        self.requests.on_slot_owner_event(server, ticket, event);
     }
 
     /// Handles the bytes of another node that has connected to this one. Those of a source are executed at the end of the
@@ -89,9 +102,10 @@ impl Node {
     /// Handles the end of a connection that another node has opened for a migration.
     pub(crate) fn on_slot_peer_closed(&mut self, server: &mut ServerState, conn: ConnId) {
         self.internal.forget(conn);
-        for export in &self.exports.all {
+        for export in &mut self.exports.all {
             redis::target::on_closed(server, export, conn);
         }
+
         let job = server
             .migrations
             .running()
@@ -117,6 +131,7 @@ impl Node {
         if server.replication.is_linearizable() {
             self.handovers.claim_slots(server);
         }
+
         if !server.migrations.is_idle() && !server.replication.is_replica() {
             self.end_inherited_jobs(server);
         }
@@ -128,6 +143,7 @@ impl Node {
         {
             self.imports.announce_again(server);
         }
+
         self.imports.execute_streams(server);
     }
 
@@ -137,13 +153,14 @@ impl Node {
             let is_fresh = |name| self.exports.is_fresh(name);
             self.handovers.inquiries.ask(server, is_fresh);
         }
-        if self.has_no_move(server) || server.is_loading() {
+        if self.has_no_migration(server) || server.is_loading() {
             return;
         }
+
         self.next_tick = server.now.monotonic.plus(TICK);
         self.exports.pass_on_slot_changes(server);
         self.exports.continue_exports(server);
-        grant::check_restored_grants(server);
+        self.exports.check_restored_grants(server);
         self.imports.continue_imports(server);
         self.requests.check_requests(server);
         self.hold_slots(server);
@@ -168,8 +185,9 @@ impl Node {
         if server.migrations.has_news || server.migrations.has_misled_replicas {
             return AT_ONCE;
         }
+
         let handovers = self.handovers.due(server, &self.exports);
-        if self.has_no_move(server) {
+        if self.has_no_migration(server) {
             return handovers;
         }
         let exports = self.exports.next_export_slice(server);
@@ -179,11 +197,13 @@ impl Node {
 
     /// Begins the jobs that commands have added, and cleans up after those that have ended.
     fn begin_and_end_migrations(&mut self, server: &mut ServerState) {
+        // Beginning a job can fail, which is news again.
         while std::mem::take(&mut server.migrations.has_news) {
             self.exports.end_exports(server);
             server.migrations.update_undecided();
             self.imports.end_imports(server);
             self.requests.end_requests(server);
+
             let new = server.migrations.running().filter(|job| !job.is_inherited);
             let new = new.map(|job| (job.name, job.operation, job.stage));
             for (name, operation, stage) in new.collect::<Vec<_>>() {
@@ -202,6 +222,7 @@ impl Node {
             }
             hide_arriving_keys(server);
         }
+
         self.hold_slots(server);
         if server.replication.is_linearizable() {
             self.handovers.compare_with_bus(server);
@@ -217,6 +238,7 @@ impl Node {
         if copied.is_empty() {
             return;
         }
+
         for (name, slots) in copied {
             let view = server.cluster.as_deref().map(|bus| bus.view());
             let is_mine = |slot| view.as_ref().is_some_and(|view| view.is_mine(slot));
@@ -244,12 +266,14 @@ impl Node {
         for export in &self.exports.all {
             if export.holds_writes() {
                 if held.slots.is_empty() {
-                    held.slots = export.slots().clone()
+                    held.slots = export.slots().clone();
                 } else {
-                    held.slots.extend(export.slots().iter())
+                    held.slots.extend(export.slots().iter());
                 }
-                held.with_unnamed_keys |= export.is_final();
-                if export.is_final() && server.replication.is_linearizable() {
+                let is_paused = export.machine.pauses_writes();
+                held.with_unnamed_keys |= is_paused;
+                // A read could miss a write that the target has accepted already.
+                if is_paused && server.replication.is_linearizable() {
                     held.with_reads.extend(export.slots().iter());
                 }
             } else {
@@ -257,6 +281,7 @@ impl Node {
                 held.slots.extend(export.transfer.half_linked_slot());
             }
         }
+
         let flushed = server.migrations.flushes.front().copied();
         held.slots.extend(flushed);
         let held = Some(held).filter(|held| !held.slots.is_empty());
@@ -270,6 +295,7 @@ fn answer_importing_clients(server: &mut ServerState) {
     if server.blocked.waiting_for(&is_import).is_empty() {
         return;
     }
+
     let mut outcomes = BTreeMap::new();
     // The latest job of a slot counts, and comes first.
     for job in server.migrations.iter().filter(|job| job.slots.len() == 1) {
@@ -283,6 +309,7 @@ fn answer_importing_clients(server: &mut ServerState) {
         };
         outcomes.entry(job.slots.iter().next()).or_insert(outcome);
     }
+
     for (slot, outcome) in outcomes {
         let Some((slot, outcome)) = slot.zip(outcome) else {
             continue;
@@ -305,11 +332,13 @@ pub(super) fn show_adopted_slots(server: &mut ServerState, view: &ClusterView) {
     let Some(bus) = server.cluster.as_deref().filter(|_| !adopted.is_empty()) else {
         return;
     };
+
     let hidden = || adopted.iter().filter(|slot| !view.is_mine(*slot));
     let waiting: SlotSet = hidden().filter(|slot| bus.owns(*slot)).collect();
     if waiting == *adopted {
         return;
     }
+
     let lost: Vec<u16> = hidden().filter(|slot| bus.has_other_owner(*slot)).collect();
     let decided = adopted.without(&waiting);
     server
@@ -328,7 +357,7 @@ pub(super) fn fail_overtaken_imports(server: &mut ServerState, view: &ClusterVie
     let is_replica = |id| {
         view.nodes
             .iter()
-            .any(|it| it.id == id && it.primary.is_some())
+            .any(|node| node.id == id && node.primary.is_some())
     };
     let arriving = server.migrations.running().filter(|job| job.is_receiving());
     let overtaken = arriving.filter_map(|job| {
@@ -340,6 +369,7 @@ pub(super) fn fail_overtaken_imports(server: &mut ServerState, view: &ClusterVie
             None
         }
     });
+
     for (name, why) in overtaken.collect::<Vec<_>>() {
         fail_migration(server, name, why);
     }

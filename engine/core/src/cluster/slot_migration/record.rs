@@ -105,9 +105,9 @@ impl SlotRecord {
     /// The record as `id;owned;foreign;offers;receipts`. A slash separates entries, and a colon their fields.
     pub(super) fn write(&self) -> String {
         let id = self.id.map(|id| id.to_string()).unwrap_or_default();
-        let offer = |it: &Offer| {
-            let slots = write_slots(&it.slots);
-            format!("{}:{}:{}:{slots}", it.name, it.shard, it.node)
+        let offer = |offer: &Offer| {
+            let slots = write_slots(&offer.slots);
+            format!("{}:{}:{}:{slots}", offer.name, offer.shard, offer.node)
         };
         let offers: Vec<String> = self.offers.iter().map(offer).collect();
         let receipt = |(source, name)| format!("{source}:{name}");
@@ -122,6 +122,7 @@ impl SlotRecord {
             return Some(Self::default());
         }
         let [id, owned, foreign, offers, receipts] = fields(text, ';')?;
+
         let offers = offers.split_terminator('/').map(|offer| {
             let [name, shard, node, slots] = fields(offer, ':')?;
             Some(Offer {
@@ -135,6 +136,7 @@ impl SlotRecord {
             let [source, name] = fields(receipt, ':')?;
             parse_id(source).zip(parse_id(name))
         });
+
         Some(Self {
             id: parse_id(id),
             owned: parse_slots(owned)?,

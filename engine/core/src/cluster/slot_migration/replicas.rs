@@ -21,16 +21,18 @@ impl Imports {
         if server.replication.is_linearizable() {
             return;
         }
+
         if server
             .replication
             .replicas()
             .servers()
-            .all(|it| it.reads_element_expire_times())
+            .all(|replica| replica.reads_element_expire_times())
         {
             announce_former_migrations(server);
         } else {
             announce_open_slots(server);
         }
+
         // Go on only if each replica runs Dovetail or is getting a snapshot: other servers do not tolerate a
         // repeated announcement.
         let may_hear =
@@ -88,20 +90,26 @@ fn announce_former_migrations(server: &mut ServerState) {
     for open in bus.open_slots() {
         let slot = open.slot.to_string();
         let other = open.other.digits();
-        argv.extend([open_word(&open).to_vec(), slot.into_bytes(), other.to_vec()]);
+        argv.extend([
+            open_state(&open).to_vec(),
+            slot.into_bytes(),
+            other.to_vec(),
+        ]);
     }
+
     let migrations = &server.migrations;
     let left: [(&[u8], _); 2] = [
         (b"DELETED", migrations.slots.emptying()),
         (b"COPIED", migrations.slots.orphaned()),
     ];
-    for (word, slots) in left {
+    for (label, slots) in left {
         for (first, last) in slots.ranges() {
             let range = [first, last].map(|slot| slot.to_string().into_bytes());
-            argv.push(word.to_vec());
+            argv.push(label.to_vec());
             argv.extend(range);
         }
     }
+
     let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
     tell_replicas(&mut server.replication, &argv);
 }
@@ -116,22 +124,23 @@ fn announce_open_slots(server: &mut ServerState) {
         .replication
         .replicas()
         .servers()
-        .all(|it| it.follows_slot_changes());
+        .all(|replica| replica.follows_slot_changes());
     if !can_follow || !server.replication.streams() {
         return;
     }
+
     for open in bus.open_slots() {
         let slot = open.slot.to_string();
         let other = open.other.digits();
         let head: [&[u8]; 3] = [b"CLUSTER", b"SETSLOT", slot.as_bytes()];
-        let rest: [&[u8]; 2] = [open_word(&open), &other];
-        let words = [&head[..], &rest].concat();
-        command(server.replication.for_replicas_only(), words);
+        let rest: [&[u8]; 2] = [open_state(&open), &other];
+        let argv = [&head[..], &rest].concat();
+        command(server.replication.for_replicas_only(), argv);
     }
 }
 
 /// The argument of CLUSTER SETSLOT for the state of this slot: MIGRATING or IMPORTING.
-const fn open_word(open: &OpenSlot) -> &'static [u8] {
+const fn open_state(open: &OpenSlot) -> &'static [u8] {
     if open.is_importing {
         b"IMPORTING"
     } else {

@@ -3,7 +3,7 @@
 //! Shape: this node sends the owner the command that a client would send, `CLUSTER MIGRATESLOTS`. The owner then connects
 //! to this node, and the job goes on as if a client had asked there. The option ID tells the owner the id that the client has got.
 
-use super::jobs::{fail_migration, range_words};
+use super::jobs::{fail_migration, range_args};
 use crate::outbound::{
     ConnectionEvent, Purpose, address_of_node, cause_text, close_connection, connect_to_node,
     server_login, write_login,
@@ -41,14 +41,17 @@ pub(crate) struct SlotRequests {
 impl SlotRequests {
     /// Connects to the owner of the slots that the migration `name` asks for, unless that was done already.
     pub(super) fn begin_request(&mut self, server: &mut ServerState, name: NodeId) {
-        let is_known = self.all.iter().any(|it| it.name == name);
-        let source = server.migrations.find(name).map(|job| job.source);
-        let Some(source) = source.filter(|_| !is_known) else {
+        if self.all.iter().any(|request| request.name == name) {
+            return;
+        }
+        let Some(source) = server.migrations.find(name).map(|job| job.source) else {
             return;
         };
         let Some(to) = address_of_node(server, source) else {
-            return fail_migration(server, name, "the address of the source is unknown");
+            fail_migration(server, name, "the address of the source is unknown");
+            return;
         };
+
         self.all.push(SlotRequest {
             name,
             ticket: connect_to_node(server, Purpose::SlotMigration, source, to),
@@ -90,10 +93,11 @@ impl SlotRequests {
         event: ConnectionEvent<'_>,
     ) {
         let mut requests = self.all.iter_mut();
-        let Some(request) = requests.find(|it| it.ticket == ticket) else {
+        let Some(request) = requests.find(|request| request.ticket == ticket) else {
             return;
         };
         let name = request.name;
+
         match event {
             ConnectionEvent::Open => {
                 if let Some(output) = server.outbound.output(ticket) {
@@ -104,7 +108,7 @@ impl SlotRequests {
             ConnectionEvent::Drained => {}
             ConnectionEvent::Ended(error) => {
                 let why = cause_text(error);
-                fail_migration(server, name, &format!("the source cannot be asked{why}"));
+                fail_migration(server, name, format!("the source cannot be asked{why}"));
             }
             ConnectionEvent::Received(bytes) => {
                 request.reader.push(bytes);
@@ -117,24 +121,22 @@ impl SlotRequests {
                         send_slot_request(server, request);
                         continue;
                     }
-                    let line = String::from_utf8_lossy(&line).into_owned();
-                    return fail_migration(
-                        server,
-                        name,
-                        &format!("the source has refused: {line}"),
-                    );
+                    let line = String::from_utf8_lossy(&line);
+                    fail_migration(server, name, format!("the source has refused: {line}"));
+                    return;
                 }
             }
         }
     }
 }
 
+/// Sends `CLUSTER MIGRATESLOTS SLOTSRANGE first last ... NODE target [ID id]` to the owner.
 fn send_slot_request(server: &mut ServerState, request: &SlotRequest) {
     let Some(job) = server.migrations.find(request.name) else {
         return;
     };
     let target = job.target.digits();
-    let ranges = range_words(&job.slots);
+    let ranges = range_args(&job.slots);
     let id = job.id.digits();
     let Some(output) = server.outbound.output(request.ticket) else {
         return;

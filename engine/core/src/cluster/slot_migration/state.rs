@@ -1,7 +1,8 @@
-//! The state and the protocol of slot migrations: which hash slots migrate, and how far they have come.
+//! The jobs and the protocol of slot migrations: which hash slots migrate, and how far they have come.
 //!
-//! Shape: a [`Job`] is one migration of some slots. Commands add jobs and cancel them, and `export` and `import` run them.
-//! The source keeps a `Transfer`, which knows the keys that the target has.
+//! Shape: a [`Job`] is what clients see of one migration. Commands add jobs and cancel them.
+//! `export` and `import` run them with the state machines of [`dovetail_cluster::migration`], and
+//! copy the stage of the machine into the job.
 //!
 //! The protocol is that of Valkey 9, on a connection from the source to the target. Each line is a command; those of
 //! the cluster are `CLUSTER SYNCSLOTS` with the subcommand in the table.
@@ -18,107 +19,24 @@
 //!
 //! Both send `ACK` at least every second. With a node of Redis, the same stages have other messages (`redis`).
 //!
-//! Invariant: at any time only one of the two nodes accepts writes to the slots. A target with a lease ignores a
-//! permission that comes later than [`GRANT_VALID_FOR`] after it has asked, and the source waits longer than that before it
-//! accepts writes again. For any other target, the source waits until it knows the outcome (`grant`).
+//! Invariant: at any time only one of the two nodes accepts writes to the slots. The state machines
+//! have the rules for that.
 //!
-//! Linearizable shards do not rely on these times (`handover`). They add the IDs of their slot records: `SHARD id` to
+//! Linearizable shards decide by their slot records (`handover`). They add the IDs of these records: `SHARD id` to
 //! `ESTABLISH`, and the ID alone to `REQUEST-FAILOVER`.
 
-use super::grant::Grant;
 use super::handover::KnownRecord;
 use super::table::{SlotEvent, SlotTable};
 use crate::cluster::trim_stats::Trims;
-
 use dovetail_base::{ConnId, Micros};
 use dovetail_cluster::{NodeId, SlotSet};
 use std::collections::VecDeque;
 
-/// How long FAILOVER-GRANTED permits the target to take over the slots, counted from its REQUEST-FAILOVER.
-pub(crate) const GRANT_VALID_FOR: Micros = Micros::from_millis(2_000);
-/// The reply to ESTABLISH, by which the target says that it keeps to [`GRANT_VALID_FOR`]. Valkey replies `OK`, and takes any status.
+pub(crate) use dovetail_cluster::migration::{Dialect, Operation, Stage};
+
+/// The reply to ESTABLISH, by which the target promises to keep to its lease. Valkey replies `OK`,
+/// and accepts any status.
 pub(crate) const ESTABLISHED: &str = "OK lease";
-
-/// Whether this node is the source or the target of a slot migration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Operation {
-    /// This node is the source: it gives the slots away.
-    Export,
-    /// This node is the target: it receives the slots.
-    Import,
-}
-
-impl Operation {
-    /// The name of the operation in CLUSTER GETSLOTMIGRATIONS.
-    #[must_use]
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Export => "EXPORT",
-            Self::Import => "IMPORT",
-        }
-    }
-}
-
-/// The protocol of a slot migration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Dialect {
-    /// The other node runs Dovetail or Valkey.
-    Valkey,
-    /// The other node runs Redis.
-    Redis,
-}
-
-/// The progress of a slot migration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
-    /// The source must still be asked for the slots, or has not begun yet.
-    Requested,
-    /// The connection from the source to the target is being set up.
-    Connecting,
-    /// The source is sending the keys, and the changes of keys that it has sent.
-    Copying,
-    /// The target has all keys, and gets their changes.
-    Following,
-    /// The source postpones writes to the slots.
-    Paused,
-    /// The source has permitted the target to take over the slots.
-    Granted,
-    /// The target owns the slots.
-    Succeeded,
-    /// The migration has failed, and the source keeps the slots.
-    Failed,
-    /// A client has cancelled the migration, and the source keeps the slots.
-    Cancelled,
-}
-
-impl Stage {
-    /// Whether the job has ended.
-    #[must_use]
-    pub(crate) const fn is_over(self) -> bool {
-        matches!(self, Self::Succeeded | Self::Failed | Self::Cancelled)
-    }
-
-    /// The name of the stage as Valkey reports it, which differs between source and target.
-    #[must_use]
-    pub(crate) const fn name(self, operation: Operation) -> &'static str {
-        match (self, operation) {
-            (Self::Requested, Operation::Export) => "waiting-to-connect",
-            (Self::Requested, Operation::Import) => "waiting-for-source",
-            (Self::Connecting, Operation::Export) => "connecting",
-            (Self::Connecting, Operation::Import) => "waiting-for-ack",
-            (Self::Copying, Operation::Export) => "snapshotting",
-            (Self::Copying, Operation::Import) => "receiving-snapshot",
-            (Self::Following, Operation::Export) => "replicating",
-            (Self::Following, Operation::Import) => "waiting-for-paused",
-            (Self::Paused, Operation::Export) => "failover-paused",
-            (Self::Paused, Operation::Import) => "failover-requested",
-            (Self::Granted, _) => "failover-granted",
-            (Self::Succeeded, _) => "success",
-            (Self::Failed, _) => "failed",
-            (Self::Cancelled, _) => "cancelled",
-        }
-    }
-}
 
 /// A slot migration from one node to another.
 #[derive(Clone, Debug)]
@@ -161,8 +79,10 @@ pub(crate) struct Job {
     pub(in crate::cluster) is_inherited: bool,
     /// The ID of the source's slot record, if the shards are linearizable.
     pub(in crate::cluster) source_shard: Option<NodeId>,
-    /// The last step of an export.
-    pub(super) grant: Grant,
+    /// For an export: the target has promised to keep to its lease.
+    pub(super) has_lease: bool,
+    /// For an export: the target has the grant and is late, so clients get TRYAGAIN.
+    pub(super) is_undecided: bool,
 }
 
 impl Job {
@@ -195,7 +115,8 @@ impl Job {
             is_given_up: false,
             is_inherited: false,
             source_shard: None,
-            grant: Grant::default(),
+            has_lease: false,
+            is_undecided: false,
         }
     }
 
@@ -288,8 +209,8 @@ impl SlotMigrations {
 
     /// Notes that the target has taken the slots of the migration `name`, although that has failed here.
     pub(super) fn note_taken(&mut self, name: NodeId, unix_ms: u64) {
-        let is_its = |job: &&mut Job| job.name == name && job.stage == Stage::Failed;
-        if let Some(job) = self.jobs.iter_mut().find(is_its) {
+        let has_failed = |job: &&mut Job| job.name == name && job.stage == Stage::Failed;
+        if let Some(job) = self.jobs.iter_mut().find(has_failed) {
             (job.stage, job.updated_ms) = (Stage::Succeeded, unix_ms);
             job.message.clear();
         }
@@ -350,11 +271,16 @@ impl SlotMigrations {
         debug_assert!(!job.stage.is_over(), "a new job has not ended");
         let is_earlier = |other: &Job| other.name == job.name && other.stage.is_over();
         if let Some(earlier) = self.jobs.iter().position(is_earlier) {
-            job.retries = self.jobs.remove(earlier).map_or(0, |it| it.retries + 1);
+            job.retries = self
+                .jobs
+                .remove(earlier)
+                .map_or(0, |earlier| earlier.retries + 1);
         }
+
         self.running += 1;
         self.jobs.push_front(job);
         self.has_news = true;
+
         let most = usize::try_from(most).unwrap_or(usize::MAX);
         let mut ended = 0;
         self.jobs.retain(|job| {
@@ -405,6 +331,7 @@ impl SlotMigrations {
         let Some(job) = self.find_running(name) else {
             return;
         };
+
         let has_keys = job.is_receiving();
         job.is_given_up |= stage == Stage::Cancelled;
         message.clone_into(&mut job.message);

@@ -1,17 +1,17 @@
-//! The messages that the source of a slot migration exchanges with the target node.
+//! Translates between the messages of a target node and the events and actions of an export.
 
-use super::export::{Export, Handover, Settling};
+use super::export::Export;
 use super::handover::OTHER_MODE;
-use super::jobs::{enter_stage, fail_migration, note_ack, write_establish};
+use super::jobs::{note_ack, write_establish, write_sync};
 use super::redis;
-use super::state::{ESTABLISHED, Stage};
+use super::state::ESTABLISHED;
 use crate::cluster::SlotMigrations;
-use crate::outbound::{
-    ConnectionEvent, cause_text, close_connection, send_bytes, server_login, write_login,
-};
+use crate::outbound::{ConnectionEvent, close_connection, send_bytes, server_login, write_login};
 use crate::server_state::ServerState;
 use dovetail_aof::write::command;
 use dovetail_cluster::NodeId;
+use dovetail_cluster::migration::Failure;
+use dovetail_cluster::migration::export::Event;
 use dovetail_config::Config;
 use dovetail_resp::Value;
 use dovetail_seam::poller::Close;
@@ -42,7 +42,8 @@ impl Export {
     /// Shows the target that this node is alive.
     pub(super) fn keep_alive(&mut self, server: &mut ServerState) {
         let Some(redis) = &self.redis else {
-            return self.send(b"ACK");
+            self.send(b"ACK");
+            return;
         };
         let mut ping = Vec::new();
         command(&mut ping, ["PING"]);
@@ -62,18 +63,46 @@ impl Export {
         }
     }
 
-    /// Permits the target to take over, with the message `word`.
-    pub(super) fn grant(&mut self, server: &mut ServerState, word: &[u8]) {
-        self.granted_at = Some(server.now.monotonic);
-        self.send(word);
-        enter_stage(
-            &mut server.migrations,
-            server.now,
-            self.name,
-            Stage::Granted,
-        );
+    /// Queues what precedes the keys.
+    pub(super) fn begin_copy(&mut self, server: &ServerState) {
+        if self.redis.is_none() {
+            self.send(b"ACK");
+            return;
+        }
+        // As from a source that runs Redis, the libraries come before the keys.
+        for library in server.scripts.functions.libraries() {
+            let load = [b"FUNCTION".as_slice(), b"LOAD", b"REPLACE", &library.source];
+            command(&mut self.queue, load);
+        }
     }
 
+    /// Asks the target for an `ACK`, which it sends when it has processed all that came before.
+    pub(super) fn request_ack(&mut self) {
+        self.send(b"ACK");
+    }
+
+    /// Tells the target that no further change follows. Redis learns that only with the grant.
+    pub(super) fn announce_pause(&mut self) {
+        if self.redis.is_none() {
+            self.send(b"PAUSED");
+        }
+    }
+
+    /// Permits the target to take over.
+    pub(super) fn send_grant(&mut self) {
+        if self.redis.is_some() {
+            self.send(b"STREAM-EOF");
+        } else {
+            self.send(b"FAILOVER-GRANTED");
+        }
+    }
+
+    /// Adds a message of `CLUSTER SYNCSLOTS` to the queue.
+    fn send(&mut self, subcommand: &[u8]) {
+        write_sync(&mut self.queue, &[subcommand]);
+    }
+
+    /// Closes all connections with the target.
     pub(super) fn close(&self, server: &mut ServerState) {
         close_connection(server, self.ticket, Close::Now);
         if let Some(redis) = &self.redis {
@@ -82,51 +111,33 @@ impl Export {
     }
 }
 
-/// Handles an event of the connection to a target.
+/// Handles an event of the connection that this node has opened to a target.
 pub(super) fn on_target_event(
     server: &mut ServerState,
     export: &mut Export,
     event: ConnectionEvent<'_>,
 ) {
-    // An answer of Redis does not show that it reads the stream.
-    if export.redis.is_none() {
+    // With Redis, this connection carries only questions. An answer does not show that the target
+    // reads the stream.
+    let carries_stream = export.redis.is_none();
+    if carries_stream {
         export.heard_at = server.now.monotonic;
     }
     export.is_connected = !matches!(event, ConnectionEvent::Ended(_));
-    if !export.is_connected && export.redis.is_none() {
-        server
-            .migrations
-            .note_closed(export.name, server.now.monotonic);
-    }
-    let name = export.name;
+
     match event {
-        ConnectionEvent::Open if export.redis.is_some() => redis::target::greet(server, export),
-        ConnectionEvent::Open => greet_target(&server.migrations, &server.config, export),
+        ConnectionEvent::Open if carries_stream => {
+            greet_target(&server.migrations, &server.config, export);
+        }
+        ConnectionEvent::Open => redis::target::greet(server, export),
         ConnectionEvent::Drained => {}
-        // The target has permission to take over, so it probably owns the slots. Ask it now instead of waiting for
-        // its next heartbeat.
-        ConnectionEvent::Ended(_) if export.granted_at.is_some() => {
-            if let Some(bus) = server.cluster.as_deref_mut() {
-                bus.ask(export.target);
-            }
-        }
         ConnectionEvent::Ended(error) => {
-            let why = cause_text(error);
-            fail_migration(server, name, &format!("the connection was lost{why}"));
-        }
-        ConnectionEvent::Received(bytes) => {
-            export.reader.push(bytes);
-            loop {
-                match export.reader.pull() {
-                    Ok(Some(value)) => on_target_value(server, export, value),
-                    Ok(None) => return,
-                    Err(_) => {
-                        let why = "the target has sent something that is no reply";
-                        return fail_migration(server, name, why);
-                    }
-                }
+            export.handle(server, Event::ConnectionLost(error));
+            if carries_stream {
+                export.handle(server, Event::StreamClosed);
             }
         }
+        ConnectionEvent::Received(bytes) => on_target_bytes(server, export, bytes),
     }
 }
 
@@ -139,72 +150,87 @@ fn greet_target(migrations: &SlotMigrations, config: &Config, export: &mut Expor
     }
 }
 
-fn on_target_value(server: &mut ServerState, export: &mut Export, value: Value) {
-    let name = export.name;
-    if export.redis.is_some() {
-        if let Err(why) = redis::target::on_reply(server, export, &value) {
-            fail_migration(server, name, &why);
-        }
-        return;
-    }
-    if export.missing_replies > 0 {
-        if let Value::Error(line) = value {
-            let line = String::from_utf8_lossy(&line);
-            return fail_migration(
-                server,
-                name,
-                &format!("the target has refused them: {line}"),
-            );
-        }
-        export.missing_replies -= 1;
-        if export.missing_replies == 0 {
-            if let Some(job) = server.migrations.find_running(name) {
-                job.grant.has_lease = value == Value::Status(ESTABLISHED.into());
+/// Gives the machine an event for each complete message of the target.
+fn on_target_bytes(server: &mut ServerState, export: &mut Export, bytes: &[u8]) {
+    export.reader.push(bytes);
+    loop {
+        let value = match export.reader.pull() {
+            Ok(Some(value)) => value,
+            Ok(None) => return,
+            Err(_) => {
+                let why = "the target has sent something that is no reply";
+                export.handle(server, Event::Fault(why.into()));
+                return;
             }
-            export.send(b"ACK");
-            enter_stage(&mut server.migrations, server.now, name, Stage::Copying);
-        }
-        return;
-    }
-    let (word, shard) = message_of(value).unzip();
-    match word.as_deref() {
-        Some(b"ACK") => {
-            if matches!(export.settling, Settling::Asked(_)) {
-                export.settling = Settling::Done;
+        };
+
+        let event = match &mut export.redis {
+            Some(redis) => redis.event_for(&value),
+            None if export.missing_replies > 0 => handshake_event(export, &value),
+            None => Some(message_event(&value, server.replication.is_linearizable())),
+        };
+        if let Some(event) = event {
+            if matches!(event, Event::Acked) {
+                note_ack(&mut server.migrations, server.now, export.name);
             }
-            note_ack(&mut server.migrations, server.now, name);
+            export.handle(server, event);
         }
-        Some(b"REQUEST-PAUSE") => export.pause_asked_at = Some(server.now.monotonic),
-        Some(b"REQUEST-FAILOVER") if export.is_final() && export.granted_at.is_none() => {
-            match (server.replication.is_linearizable(), shard.flatten()) {
-                (true, Some(shard)) => export.handover = Some(Handover::Asked(shard)),
-                (false, None) => export.grant(server, b"FAILOVER-GRANTED"),
-                _ => fail_migration(server, name, OTHER_MODE),
-            }
-        }
-        _ => fail_migration(server, name, "the target has sent an unexpected message"),
     }
 }
 
-/// Reads the target's message `CLUSTER SYNCSLOTS WORD [id]`, with the word in upper case. `None` for any other message.
-fn message_of(value: Value) -> Option<(Vec<u8>, Option<NodeId>)> {
-    let Value::Array(words) = value else {
+/// Translates the reply to AUTH or to `ESTABLISH`. The last reply accepts the migration.
+fn handshake_event(export: &mut Export, reply: &Value) -> Option<Event> {
+    if let Value::Error(line) = reply {
+        let line = String::from_utf8_lossy(line);
+        let why = format!("the target has refused them: {line}");
+        return Some(Event::Fault(why.into()));
+    }
+
+    export.missing_replies -= 1;
+    if export.missing_replies > 0 {
+        return None;
+    }
+    let has_lease = *reply == Value::Status(ESTABLISHED.into());
+    Some(Event::Accepted { has_lease })
+}
+
+/// Translates a message that a target sends after the handshake, in the dialect of Valkey.
+fn message_event(value: &Value, is_linearizable: bool) -> Event {
+    let Some((subcommand, shard)) = parse_message(value) else {
+        return Event::Fault(Failure::UnexpectedFromTarget);
+    };
+    match (subcommand.as_slice(), shard) {
+        (b"ACK", _) => Event::Acked,
+        (b"REQUEST-PAUSE", _) => Event::PauseRequested,
+        (b"REQUEST-FAILOVER", Some(shard)) if is_linearizable => Event::OfferRequested { shard },
+        (b"REQUEST-FAILOVER", None) if !is_linearizable => Event::GrantRequested,
+        (b"REQUEST-FAILOVER", _) => Event::Fault(OTHER_MODE.into()),
+        _ => Event::Fault(Failure::UnexpectedFromTarget),
+    }
+}
+
+/// Parses `CLUSTER SYNCSLOTS subcommand [id]`. Returns the subcommand in upper case and the ID, or
+/// `None` for any other message.
+fn parse_message(value: &Value) -> Option<(Vec<u8>, Option<NodeId>)> {
+    let Value::Array(args) = value else {
         return None;
     };
     let [
         Value::Bulk(name),
-        Value::Bulk(sub),
-        Value::Bulk(word),
+        Value::Bulk(container),
+        Value::Bulk(subcommand),
         rest @ ..,
-    ] = words.as_slice()
+    ] = args.as_slice()
     else {
         return None;
     };
+
     let id = match rest {
         [] => None,
         [Value::Bulk(id)] => Some(NodeId::parse(id)?),
         _ => return None,
     };
-    let is_known = name.eq_ignore_ascii_case(b"cluster") && sub.eq_ignore_ascii_case(b"syncslots");
-    is_known.then(|| (word.to_ascii_uppercase(), id))
+    let is_syncslots =
+        name.eq_ignore_ascii_case(b"cluster") && container.eq_ignore_ascii_case(b"syncslots");
+    is_syncslots.then(|| (subcommand.to_ascii_uppercase(), id))
 }

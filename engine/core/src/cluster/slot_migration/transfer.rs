@@ -195,9 +195,11 @@ impl Transfer {
             // The partly sent key has changed, so send it again from the start.
             self.missing.insert(key, true);
         }
+
         if keys.iter().all(|key| self.is_sent(key)) {
             return !keys.is_empty();
         }
+
         // The target has only some of the command's keys, so it cannot replay the command. Send those keys again
         // instead.
         for key in keys {

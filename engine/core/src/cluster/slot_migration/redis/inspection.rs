@@ -19,12 +19,12 @@ const REPLY_BYTES_MAX: usize = 1 << 20;
 
 /// What the source has answered.
 #[derive(Debug)]
-pub(super) struct Report {
+pub(in crate::cluster::slot_migration) struct Report {
     /// How often it has run MSETEX, as INFO shows it. Empty if it never has.
     pub(super) msetex_calls: Vec<u8>,
     pub(super) pause_timeout: Micros,
     /// It has sent the last change of the migration, and still pauses writes.
-    pub(super) awaits_takeover: bool,
+    pub(in crate::cluster::slot_migration) awaits_takeover: bool,
 }
 
 /// One round of questions, on a connection of its own.
@@ -91,14 +91,17 @@ impl Inspection {
     }
 }
 
+/// Reads the replies to INFO, CONFIG GET and CLUSTER MIGRATION STATUS. `None` if one is malformed.
 fn read_report(stats: &Value, config: &Value, status: &Value) -> Option<Report> {
     let (Value::Bulk(stats), Value::Array(migrations)) = (stats, status) else {
         return None;
     };
     let mut counts = stats.split(|byte| b"\n,".contains(byte));
-    let msetex_calls = counts.find(|it| it.starts_with(b"cmdstat_msetex:"));
+    let msetex_calls = counts.find(|count| count.starts_with(b"cmdstat_msetex:"));
     let timeout_ms = parse_u64(field(config, PAUSE_TIMEOUT)?)?;
-    let state = migrations.first().and_then(|it| field(it, "state"));
+    let state = migrations
+        .first()
+        .and_then(|migration| field(migration, "state"));
     Some(Report {
         msetex_calls: msetex_calls.unwrap_or_default().to_vec(),
         pause_timeout: Micros::from_millis(timeout_ms),

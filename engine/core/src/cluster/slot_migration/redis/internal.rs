@@ -1,7 +1,7 @@
 //! The internal connections of Redis, on which a target that runs Redis asks this node for slots.
 //!
 //! Invariant: such a connection runs no command. Its input is read here, and can only begin and acknowledge an export.
-//! Invariant: the secret alone admits no client, because whoever reaches the bus can choose it (decision 0031).
+//! Invariant: the secret alone admits no client, because any host that reaches the bus can choose it (decision 0031).
 
 use super::target::{on_ack, on_snapshot_connection};
 use crate::client::SessionFlags;
@@ -35,12 +35,14 @@ pub(crate) fn log_in_internal(ctx: &mut ServerCtx<'_>, secret: &[u8]) -> Result<
     if ctx.server.cluster.is_none() || ctx.session().has(SessionFlags::EXECUTING) {
         return Ok(false);
     }
+
     let peer = ctx.session().socket_info().peer.clone();
     if !is_trusted(ctx, &peer, b"cluster|migrateslots") {
         return refuse(
             "WRONGPASS the internal secret is accepted only from cluster-trusted-networks",
         );
     }
+
     let is_right = ctx
         .server
         .cluster
@@ -61,10 +63,11 @@ pub(super) fn is_trusted(ctx: &ServerCtx<'_>, peer: &Endpoint, equivalent: &[u8]
         Endpoint::Ip(address) => Some(address.ip().to_canonical()),
         Endpoint::Unix(_) => None,
     };
-    let anybody = ctx.acl.default_user();
+
+    let default_user = ctx.acl.default_user();
     let equivalent = ctx.commands.find_full(equivalent);
-    let is_open = !anybody.needs_login()
-        && equivalent.is_some_and(|command| anybody.may_run(command))
+    let is_open = !default_user.needs_login()
+        && equivalent.is_some_and(|command| default_user.may_run(command))
         && ctx.config.replication.masterauth.expose().is_empty();
     is_open || ctx.config.tls.tls_cluster || ip.is_some_and(|ip| ctx.config.cluster.trusts(ip))
 }
@@ -98,11 +101,12 @@ impl InternalConnections {
             node: None,
         });
         connection.reader.push(bytes);
+
         let error = loop {
             let reply = match connection.reader.pull() {
                 Ok(None) => return,
-                Ok(Some(Value::Array(words))) => {
-                    answer(server, exports, conn, &mut connection.node, &words)
+                Ok(Some(Value::Array(message))) => {
+                    answer(server, exports, conn, &mut connection.node, &message)
                 }
                 _ => Err(UNEXPECTED),
             };
@@ -111,12 +115,14 @@ impl InternalConnections {
                 Err(error) => break error,
             }
         };
+
         server.append_output(conn, format!("-{error}\r\n").as_bytes());
         server.clients.close_after_reply(conn);
     }
 }
 
-/// Handles one message. Returns its reply.
+/// Handles one `CLUSTER SYNCSLOTS` message, and returns its reply. `node` is the ID that the
+/// connection has given with `CONF NODE-ID`.
 fn answer(
     server: &mut ServerState,
     exports: &mut Exports,
@@ -124,18 +130,19 @@ fn answer(
     node: &mut Option<NodeId>,
     message: &[Value],
 ) -> Result<&'static str, CmdError> {
-    let words = message.iter().map(|word| match word {
-        Value::Bulk(word) => Some(word.as_slice()),
+    let args = message.iter().map(|arg| match arg {
+        Value::Bulk(arg) => Some(arg.as_slice()),
         _ => None,
     });
-    let words: Vec<&[u8]> = words.collect::<Option<_>>().ok_or(UNEXPECTED)?;
-    let (step, rest) = match words.as_slice() {
+    let args: Vec<&[u8]> = args.collect::<Option<_>>().ok_or(UNEXPECTED)?;
+    let (step, rest) = match args.as_slice() {
         [name, sub, step, rest @ ..] if is(name, "cluster") && is(sub, "syncslots") => {
             (*step, rest)
         }
         _ => return Err(UNEXPECTED),
     };
-    let id = |word: &[u8]| NodeId::parse(word).ok_or(CmdError::Syntax);
+
+    let id = |arg: &[u8]| NodeId::parse(arg).ok_or(CmdError::Syntax);
     match rest {
         [option, value] if is(step, "conf") && is(option, "node-id") => {
             *node = Some(id(value)?);
@@ -161,7 +168,7 @@ fn answer(
             let export = exports
                 .all
                 .iter_mut()
-                .find(|it| it.name == name && !is_main);
+                .find(|export| export.name == name && !is_main);
             if !export.is_some_and(|export| on_snapshot_connection(export, conn)) {
                 return refuse("ERR No slot migration waits for this connection");
             }
@@ -178,7 +185,7 @@ fn answer(
     }
 }
 
-/// Adds the job that `SYNC` asks for.
+/// Adds the job that `SYNC` asks for, if this node can give `slots` to `target`.
 fn begin_export(
     server: &mut ServerState,
     conn: ConnId,
@@ -189,17 +196,20 @@ fn begin_export(
     if server.replication.is_linearizable() {
         return Err(CmdError::text(format!("ERR {OTHER_MODE}")));
     }
-    let bus = server.cluster.as_deref().filter(|_| !server.is_loading());
-    let bus = bus.ok_or("LOADING The source is loading its dataset")?;
+    let Some(bus) = server.cluster.as_deref().filter(|_| !server.is_loading()) else {
+        return refuse("LOADING The source is loading its dataset");
+    };
     let view = bus.view();
     let is_primary = view
         .nodes
         .iter()
-        .any(|it| it.id == target && it.primary.is_none());
+        .any(|node| node.id == target && node.primary.is_none());
     if !is_primary || bus.secret_of(target).is_none() {
         return refuse("ERR The source does not know the target as a primary that runs Redis");
     }
     check_export(&view, &server.migrations, &slots)?;
+
+    // Redis tries a failed migration again under the same name.
     match server.migrations.find(name) {
         Some(job) if !job.stage.is_over() => {
             return refuse("ERR This migration is running already");
@@ -212,13 +222,16 @@ fn begin_export(
         }
         _ => {}
     }
+
     let mut others = server.keyspace.iter().skip(1).filter(|db| !db.is_empty());
     if others.any(|db| slots.iter().any(|slot| db.count_in_slot(slot) > 0)) {
         return refuse("ERR The slots have keys outside of database 0, which Redis cannot store");
     }
+
     let nodes = [view.me().id, target];
     let mut job = Job::new(name, Operation::Export, slots, nodes, server.now.unix_ms());
-    (job.dialect, job.conn) = (Dialect::Redis, Some(conn));
+    job.dialect = Dialect::Redis;
+    job.conn = Some(conn);
     let most = server.config.cluster.cluster_slot_migration_log_max_len;
     server.migrations.add(job, most);
     Ok(())

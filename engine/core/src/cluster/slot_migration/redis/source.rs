@@ -7,7 +7,7 @@
 use super::inspection::{Inspection, PAUSE_TIMEOUT, Report};
 use super::internal::is_trusted;
 use super::write_internal_login;
-use crate::cluster::slot_migration::jobs::{TICK, note_ack, range_words, write_sync};
+use crate::cluster::slot_migration::jobs::{TICK, note_ack, range_args, write_sync};
 use crate::cluster::slot_migration::state::Job;
 use crate::outbound::{
     ConnectionEvent, Purpose, address_of_node, cause_text, close_connection, connect_to_node,
@@ -17,14 +17,11 @@ use crate::server_state::ServerState;
 use dovetail_aof::Reader;
 use dovetail_base::{Micros, Now};
 use dovetail_cluster::NodeId;
+use dovetail_cluster::migration::REDIS_PAUSE_TIMEOUT_MIN;
 use dovetail_seam::machine::ConnectTicket;
 use dovetail_seam::poller::{Close, Reading};
 use std::collections::VecDeque;
 
-/// How long this node may take the slots over, counted from its first `ACK`. The source begins its pause later.
-pub(in crate::cluster) const LEASE: Micros = Micros::from_secs(5);
-/// The source must pause writes for at least this time, its default. That leaves time to tell it of a late takeover.
-const PAUSE_TIMEOUT_MIN: Micros = LEASE.plus(LEASE);
 /// This node reads so many bytes of changes ahead; the source must keep the others. With much less, it would seem to have caught
 /// up whenever it reads again, and the source would pause writes too early.
 const CHANGES_BYTES_MAX: u64 = 32 << 20;
@@ -64,9 +61,9 @@ impl Channel {
     fn open(server: &mut ServerState, node: NodeId, messages: &[&[&[u8]]]) -> Result<Self, String> {
         let (ticket, login) = connect_to_source(server, node)?;
         let mut requests = VecDeque::from([login]);
-        requests.extend(messages.iter().map(|words| {
+        requests.extend(messages.iter().map(|args| {
             let mut request = Vec::new();
-            write_sync(&mut request, words);
+            write_sync(&mut request, args);
             request
         }));
         Ok(Self {
@@ -84,7 +81,8 @@ impl Channel {
         }
     }
 
-    /// Continues the handshake. Returns the bytes that follow it.
+    /// Reads the replies of the handshake, and sends the next request after each. Returns the bytes
+    /// that follow the handshake.
     fn receive<'b>(
         &mut self,
         server: &mut ServerState,
@@ -98,6 +96,7 @@ impl Channel {
                 self.line.push(byte);
                 continue;
             }
+
             match std::mem::take(&mut self.line).trim_ascii_end() {
                 // The source sends empty lines while it waits for another child process.
                 [] => {}
@@ -146,7 +145,7 @@ impl RedisSource {
         Self {
             name: job.name,
             node: job.source,
-            ranges: range_words(&job.slots),
+            ranges: range_args(&job.slots),
             began_at: now.monotonic,
             next_message: now.monotonic,
             main: None,
@@ -159,13 +158,17 @@ impl RedisSource {
     }
 
     fn tickets(&self) -> impl Iterator<Item = ConnectTicket> {
-        let channels = self.main.iter().chain(&self.snapshot).map(|it| it.ticket);
-        channels.chain(self.inspection.iter().map(|it| it.ticket))
+        let channels = self
+            .main
+            .iter()
+            .chain(&self.snapshot)
+            .map(|channel| channel.ticket);
+        channels.chain(self.inspection.iter().map(|inspection| inspection.ticket))
     }
 
     /// Whether this is one of the connections.
     pub(in crate::cluster) fn has(&self, ticket: ConnectTicket) -> bool {
-        self.tickets().any(|it| it == ticket)
+        self.tickets().any(|own| own == ticket)
     }
 
     /// Handles an event of one of the connections. Returns the next bytes of the stream.
@@ -175,19 +178,19 @@ impl RedisSource {
         ticket: ConnectTicket,
         event: &ConnectionEvent<'b>,
     ) -> Result<&'b [u8], String> {
-        if let Some(inspection) = self.inspection.as_mut().filter(|it| it.ticket == ticket) {
+        if let Some(inspection) = &mut self.inspection
+            && inspection.ticket == ticket
+        {
             inspection.on_event(server, event)?;
             return Ok(&[]);
         }
-        let is_main = self.main.as_ref().is_some_and(|it| it.ticket == ticket);
-        let channels = [&mut self.main, &mut self.snapshot];
-        let Some(channel) = channels
-            .into_iter()
-            .flatten()
-            .find(|it| it.ticket == ticket)
-        else {
+
+        let is_main = self.main.as_ref().is_some_and(|main| main.ticket == ticket);
+        let mut channels = [&mut self.main, &mut self.snapshot].into_iter().flatten();
+        let Some(channel) = channels.find(|channel| channel.ticket == ticket) else {
             return Ok(&[]);
         };
+
         match event {
             ConnectionEvent::Open => channel.send_request(server),
             ConnectionEvent::Drained => {}
@@ -204,6 +207,7 @@ impl RedisSource {
             ConnectionEvent::Received(bytes) => {
                 let bytes = channel.receive(server, bytes)?;
                 match (&mut self.early, is_main) {
+                    // Changes wait until the snapshot has ended.
                     (Some((reader, len)), true) => {
                         reader.push(bytes);
                         *len += bytes.len() as u64;
@@ -224,8 +228,9 @@ impl RedisSource {
             .ok_or("the source has ended its snapshot twice")?)
     }
 
-    /// Opens, pauses and closes the connections. `waiting`: the bytes of the stream that wait, if they have a whole command.
-    /// `is_behind`: they are too many for the snapshot.
+    /// Opens, pauses and closes the connections. `waiting` is the number of received bytes that are
+    /// not executed yet, if they contain a whole command. `is_behind` says that there are too many
+    /// of them to read more of the snapshot.
     pub(in crate::cluster) fn advance(
         &mut self,
         server: &mut ServerState,
@@ -237,6 +242,7 @@ impl RedisSource {
         };
         let early = self.early.as_ref().map(|(_, len)| *len);
         main.pause(server, early.or(waiting) > Some(CHANGES_BYTES_MAX));
+
         match (&mut self.snapshot, early) {
             (None, Some(_)) if main.requests.is_empty() => {
                 let request: [&[u8]; 2] = [b"RDBCHANNEL", &self.name.digits()];
@@ -255,8 +261,8 @@ impl RedisSource {
         Ok(())
     }
 
-    /// Opens the main connection after the first inspection. That needs a new heartbeat of the source, whose secret can
-    /// change whenever a node joins.
+    /// Opens the main connection after the first inspection. That needs a new heartbeat of the
+    /// source, because its secret can change whenever a node joins.
     fn connect(&mut self, server: &mut ServerState) -> Result<(), String> {
         let is_due = self.is_message_due(server.now);
         let bus = server
@@ -269,10 +275,12 @@ impl RedisSource {
             }
             return Ok(());
         }
+
         let (me, name) = (bus.present_view().me().id.digits(), self.name.digits());
         if self.inspect(server)?.is_none() {
             return Ok(());
         }
+
         let mut sync: Vec<&[u8]> = vec![b"SYNC", &name];
         sync.extend(self.ranges.iter().map(String::as_bytes));
         let conf: [&[u8]; 3] = [b"CONF", b"NODE-ID", &me];
@@ -304,11 +312,15 @@ impl RedisSource {
         }
     }
 
-    /// What the source has answered to an inspection. The call after a result asks it again.
+    /// Asks the source for its state. Returns its answer once that has arrived; the call after that
+    /// asks again.
     ///
     /// # Errors
-    /// When it may have left a change out, or would not pause writes for long enough.
-    fn inspect(&mut self, server: &mut ServerState) -> Result<Option<Report>, String> {
+    /// When the source may have left a change out, or would not pause writes for long enough.
+    pub(in crate::cluster::slot_migration) fn inspect(
+        &mut self,
+        server: &mut ServerState,
+    ) -> Result<Option<Report>, String> {
         let Some(inspection) = &mut self.inspection else {
             let (ticket, login) = connect_to_source(server, self.node)?;
             self.inspection = Some(Inspection::new(ticket, login, self.name));
@@ -319,33 +331,16 @@ impl RedisSource {
         };
         close_connection(server, inspection.ticket, Close::Now);
         self.inspection = None;
+
         let calls = &report.msetex_calls;
         if self.msetex_calls.get_or_insert_with(|| calls.clone()) != calls {
             return Err("the source has run MSETEX, which Redis does not pass on".to_owned());
         }
-        if report.pause_timeout < PAUSE_TIMEOUT_MIN {
-            let least = PAUSE_TIMEOUT_MIN.as_millis();
+        if report.pause_timeout < REDIS_PAUSE_TIMEOUT_MIN {
+            let least = REDIS_PAUSE_TIMEOUT_MIN.as_millis();
             return Err(format!("{PAUSE_TIMEOUT} of the source is below {least}"));
         }
         Ok(Some(report))
-    }
-
-    /// Whether this node may ask for the last changes. See [`Self::inspect`].
-    pub(in crate::cluster) fn may_ask(&mut self, server: &mut ServerState) -> Result<bool, String> {
-        Ok(self.inspect(server)?.is_some())
-    }
-
-    /// Whether this node may take over, after the last changes. See [`Self::inspect`].
-    pub(in crate::cluster) fn may_take_over(
-        &mut self,
-        server: &mut ServerState,
-    ) -> Result<bool, String> {
-        match self.inspect(server)? {
-            Some(report) if !report.awaits_takeover => {
-                Err("the source has given up, and accepts writes again".to_owned())
-            }
-            report => Ok(report.is_some()),
-        }
     }
 
     /// Whether the changes before the first call are as durable as a reply to a write would need.

@@ -7,12 +7,13 @@
 
 use super::write_internal_login;
 use crate::cluster::slot_migration::export::Export;
-use crate::cluster::slot_migration::jobs::{enter_stage, fail_migration, note_ack};
-use crate::cluster::slot_migration::state::Stage;
+use crate::cluster::slot_migration::jobs::note_ack;
 use crate::outbound::send_bytes;
 use crate::server_state::ServerState;
 use dovetail_aof::write::command;
 use dovetail_base::ConnId;
+use dovetail_cluster::migration::Failure;
+use dovetail_cluster::migration::export::{Event, Phase};
 use dovetail_resp::Value;
 
 const ASK_FOR_ERRORS: [&str; 2] = ["INFO", "stats"];
@@ -82,60 +83,50 @@ impl RedisTarget {
 }
 
 /// Logs in on the third connection, and asks for the count of failed commands.
-pub(in crate::cluster::slot_migration) fn greet(server: &mut ServerState, export: &Export) {
+pub(in crate::cluster::slot_migration) fn greet(server: &mut ServerState, export: &mut Export) {
     let mut requests = Vec::new();
     if let Err(why) = write_internal_login(&mut requests, server, export.target) {
-        return fail_migration(server, export.name, &why);
+        export.handle(server, Event::Fault(why.into()));
+        return;
     }
     command(&mut requests, ASK_FOR_ERRORS);
     send_bytes(server, export.ticket, &requests);
 }
 
-/// Handles a reply on the third connection.
-pub(in crate::cluster::slot_migration) fn on_reply(
-    server: &mut ServerState,
-    export: &mut Export,
-    reply: &Value,
-) -> Result<(), String> {
-    let name = export.name;
-    let (Some(redis), Some(job)) = (&mut export.redis, server.migrations.find_running(name)) else {
-        return Ok(());
-    };
-    let errors = match reply {
-        Value::Status(_) => return Ok(()),
-        Value::Error(line) => {
-            return Err(format!(
-                "the target has refused INFO: {}",
-                line.escape_ascii()
-            ));
-        }
-        Value::Bulk(info) => failed_commands(info),
-        _ => None,
-    };
-    let errors = errors.ok_or("the target has sent an unexpected message")?;
-    match redis.errors {
-        None => {
-            redis.errors = Some(errors);
-            export.missing_replies = 0;
-            // As from a source that runs Redis, the libraries come before the keys.
-            for library in server.scripts.functions.libraries() {
-                let load = [b"FUNCTION".as_slice(), b"LOAD", b"REPLACE", &library.source];
-                command(&mut export.queue, load);
+impl RedisTarget {
+    /// Translates a reply on the third connection. The first count of failed commands accepts the
+    /// migration, and the same count after the last change asks for the grant.
+    pub(in crate::cluster::slot_migration) fn event_for(&mut self, reply: &Value) -> Option<Event> {
+        let errors = match reply {
+            // The reply to AUTH or PING.
+            Value::Status(_) => return None,
+            Value::Error(line) => {
+                let why = format!("the target has refused INFO: {}", line.escape_ascii());
+                return Some(Event::Fault(why.into()));
             }
-            enter_stage(&mut server.migrations, server.now, name, Stage::Copying);
+            Value::Bulk(info) => failed_commands(info),
+            _ => None,
+        };
+        let Some(errors) = errors else {
+            return Some(Event::Fault(Failure::UnexpectedFromTarget));
+        };
+
+        match self.errors {
+            None => {
+                self.errors = Some(errors);
+                Some(Event::Accepted { has_lease: false })
+            }
+            Some(before) if before != errors => Some(Event::Fault(Failure::TargetCannotStore)),
+            Some(_) if self.is_checking => {
+                self.is_checking = false;
+                Some(Event::GrantRequested)
+            }
+            Some(_) => None,
         }
-        Some(before) if before != errors => {
-            job.is_given_up = true;
-            return Err(
-                "the target cannot store some of the values; its log names the commands".to_owned(),
-            );
-        }
-        Some(_) if std::mem::take(&mut redis.is_checking) => export.grant(server, b"STREAM-EOF"),
-        Some(_) => {}
     }
-    Ok(())
 }
 
+/// The count of failed commands in the reply to `INFO stats`.
 fn failed_commands(info: &[u8]) -> Option<u64> {
     let mut lines = std::str::from_utf8(info).ok()?.lines();
     lines
@@ -146,23 +137,27 @@ fn failed_commands(info: &[u8]) -> Option<u64> {
 
 /// Takes `conn` for the snapshot. Returns false if the export has one already.
 pub(super) fn on_snapshot_connection(export: &mut Export, conn: ConnId) -> bool {
-    let redis = export.redis.as_mut().filter(|it| it.channel.is_none());
-    redis.map(|it| it.channel = Some(conn)).is_some()
+    match &mut export.redis {
+        Some(redis) if redis.channel.is_none() => {
+            redis.channel = Some(conn);
+            true
+        }
+        _ => false,
+    }
 }
 
-/// Handles an `ACK` on `conn`, if that is the main connection of `export`.
+/// Handles an `ACK` on `conn`, if that is the main connection of `export`. After the snapshot, any
+/// `ACK` asks for the pause.
 pub(super) fn on_ack(server: &mut ServerState, export: &mut Export, conn: ConnId, executed: u64) {
-    let Some(redis) = export
-        .redis
-        .as_mut()
-        .filter(|it| it.main == conn && it.is_following())
-    else {
-        return;
-    };
-    export.heard_at = server.now.monotonic;
-    note_ack(&mut server.migrations, server.now, export.name);
-    export.pause_asked_at.get_or_insert(server.now.monotonic);
-    redis.executed = Some(executed);
+    if let Some(redis) = &mut export.redis
+        && redis.main == conn
+        && redis.is_following()
+    {
+        redis.executed = Some(executed);
+        export.heard_at = server.now.monotonic;
+        note_ack(&mut server.migrations, server.now, export.name);
+        export.handle(server, Event::PauseRequested);
+    }
 }
 
 /// Asks the target for its count of failed commands again, once it has executed the last change.
@@ -170,12 +165,13 @@ pub(in crate::cluster::slot_migration) fn check_if_complete(
     server: &mut ServerState,
     export: &mut Export,
 ) {
-    let has_sent_all = export.is_final() && export.queue.is_empty();
+    let has_sent_all = export.machine.phase() == Phase::Paused && export.queue.is_empty();
     if let Some(redis) = &mut export.redis
         && has_sent_all
         && redis.executed == Some(redis.sent)
-        && !std::mem::replace(&mut redis.is_checking, true)
+        && !redis.is_checking
     {
+        redis.is_checking = true;
         let mut request = Vec::new();
         command(&mut request, ASK_FOR_ERRORS);
         send_bytes(server, export.ticket, &request);
@@ -185,17 +181,12 @@ pub(in crate::cluster::slot_migration) fn check_if_complete(
 /// Handles the end of `conn`, if that is a connection of `export`.
 pub(in crate::cluster::slot_migration) fn on_closed(
     server: &mut ServerState,
-    export: &Export,
+    export: &mut Export,
     conn: ConnId,
 ) {
-    let Some(redis) = &export.redis else {
-        return;
-    };
-    if conn == redis.main {
-        server
-            .migrations
-            .note_closed(export.name, server.now.monotonic);
-    } else if redis.channel == Some(conn) {
-        fail_migration(server, export.name, "the connection was lost");
+    if let Some(redis) = &export.redis
+        && (conn == redis.main || redis.channel == Some(conn))
+    {
+        export.handle(server, Event::StreamClosed);
     }
 }

@@ -1,0 +1,31 @@
+//! The state machines of atomic slot migration: [`export`] for the source, and [`import`] for the target.
+//!
+//! Shape: each side has one enum of phases. The server translates messages, timers and facts of the
+//! bus into events, gives them to `step`, and performs the action that `step` returns. The machines
+//! know no keys, no connections and no bytes. So `model` can explore all orders of their events.
+//! Invariant: at any time at most one of the two nodes accepts writes to the slots.
+
+pub mod export;
+mod failure;
+pub mod import;
+#[cfg(test)]
+mod model;
+mod rule;
+mod stage;
+
+pub use failure::Failure;
+pub use stage::{Dialect, Operation, Stage};
+
+use dovetail_base::Micros;
+
+/// How long a target that runs Dovetail may use `FAILOVER-GRANTED`, counted from its
+/// `REQUEST-FAILOVER`.
+pub const LEASE: Micros = Micros::from_secs(2);
+
+/// How long a target may take slots from a source that runs Redis, counted from its first `ACK`.
+/// The source begins its pause later.
+pub const REDIS_LEASE: Micros = Micros::from_secs(5);
+
+/// A source that runs Redis must pause writes for at least this time, which is its default. That
+/// leaves time to tell it of a late takeover.
+pub const REDIS_PAUSE_TIMEOUT_MIN: Micros = REDIS_LEASE.times(2);

@@ -1,0 +1,164 @@
+//! A model of one slot migration, in which all orders of events are explored.
+//!
+//! Shape: `world` joins the real [`ExportMachine`](super::export::ExportMachine) and
+//! [`ImportMachine`](super::import::ImportMachine) with a connection, a bus, a disk and a clock.
+//! Messages are late or lost, the connection breaks, either node freezes or restarts, timers fire,
+//! and clients cancel. `redis_source` does the same for an import from Redis.
+//! The claim: the target never accepts writes while the source does, or after the source has
+//! accepted a write that the target lacks.
+//!
+//! # Assumptions
+//!
+//! 1. The stream has each write that the source accepts before the last change (`Transfer` in the
+//!    core has its own tests). TCP keeps the order, so only the end of a stream can be lost.
+//! 2. Both clocks have the same speed, and also run while a process is frozen. A node does not
+//!    freeze between reading the clock and acting on it.
+//! 3. The answer to a PING claims all slots that the target has taken.
+//! 4. Three seconds after the source has closed the connection, a target that answers a PING has
+//!    read or dropped all that was sent on it.
+//! 5. As in any Redis Cluster: while a node with a majority finds the target unreachable, the target
+//!    serves no client. It serves again only after it has exchanged heartbeats with the source.
+//!    Writes that it has accepted before are lost if the source revokes the grant, as in a failover.
+//! 6. A source that restarts hears from the target before it serves. The bus only makes that likely:
+//!    it refuses clients for two seconds after the start, which also outlasts any lease.
+//! 7. An operator forgets only a target that never comes back.
+//! 8. The slot record keeps what a majority has confirmed (the model of `dovetail-quorum`), and the
+//!    question for the outcome ends the import. The simulations test that with whole servers.
+//! 9. A source that runs Redis does not cancel between its answer to the last inspection and the
+//!    takeover. It hears of a takeover within five seconds.
+//!
+//! Failovers of shards that are not linearizable are left out: they can lose writes by design.
+
+mod redis_source;
+mod world;
+
+use super::rule::Rule;
+use redis_source::RedisImport;
+use std::collections::{HashSet, VecDeque};
+use std::fmt::Debug;
+use std::hash::Hash;
+use world::{Target, World};
+
+/// The state of two nodes, and of all that is between them.
+trait State: Clone + Eq + Hash {
+    type Step: Copy + Debug + 'static;
+
+    /// All that can happen. A step that is impossible in a state leaves it unchanged.
+    const STEPS: &'static [Self::Step];
+
+    fn apply(&mut self, step: Self::Step);
+
+    /// Whether the claim of the model is false in this state.
+    fn has_two_writers(&self) -> bool;
+}
+
+/// Visits each state that can follow `start`. Returns their number, or the shortest way to one that
+/// `is_wanted`.
+fn explore<S: State>(start: S, is_wanted: impl Fn(&S) -> bool) -> Result<usize, Vec<S::Step>> {
+    let mut seen = HashSet::from([start.clone()]);
+    // How each state was reached: from which other one, and by which step.
+    let mut origins: Vec<(Option<usize>, S::Step)> = Vec::new();
+    let mut queue = VecDeque::from([(None, start)]);
+
+    while let Some((number, state)) = queue.pop_front() {
+        if is_wanted(&state) {
+            let way = std::iter::successors(number, |number: &usize| origins[*number].0);
+            let way: Vec<S::Step> = way.map(|number| origins[number].1).collect();
+            return Err(way.into_iter().rev().collect());
+        }
+
+        for &step in S::STEPS {
+            let mut next = state.clone();
+            next.apply(step);
+            if next != state && seen.insert(next.clone()) {
+                queue.push_back((Some(origins.len()), next));
+                origins.push((number, step));
+            }
+        }
+    }
+    Ok(seen.len())
+}
+
+/// Asserts that no order of events gives two writers, and that there are at least so many states.
+#[track_caller]
+fn assert_one_writer<S: State>(start: S, states_min: usize) {
+    let states = explore(start, S::has_two_writers).unwrap();
+    assert!(states >= states_min, "only {states} states");
+}
+
+#[track_caller]
+fn assert_needed<S: State>(rule: Rule, start: S) {
+    let found = rule.without(|| explore(start, S::has_two_writers));
+    assert!(found.is_err(), "{rule:?} is not needed");
+}
+
+#[test]
+fn one_node_accepts_writes_if_the_target_has_a_lease() {
+    assert_one_writer(World::new(Target::Dovetail), 10_000);
+}
+
+#[test]
+fn one_node_accepts_writes_if_the_target_runs_valkey() {
+    assert_one_writer(World::new(Target::Valkey), 10_000);
+}
+
+#[test]
+fn one_node_accepts_writes_if_the_target_runs_redis() {
+    assert_one_writer(World::new(Target::Redis), 10_000);
+}
+
+#[test]
+fn one_node_accepts_writes_between_linearizable_shards() {
+    assert_one_writer(World::new(Target::Linearizable), 5_000);
+}
+
+#[test]
+fn one_node_accepts_writes_if_the_source_runs_redis() {
+    assert_one_writer(RedisImport::new(), 1_000);
+}
+
+/// A model in which nothing moves would also have only one writer.
+#[test]
+fn the_slots_can_move_and_can_stay_after_a_grant() {
+    for target in [
+        Target::Dovetail,
+        Target::Valkey,
+        Target::Redis,
+        Target::Linearizable,
+    ] {
+        assert!(
+            explore(World::new(target), World::has_moved).is_err(),
+            "{target:?}"
+        );
+        assert!(
+            explore(World::new(target), World::has_stayed).is_err(),
+            "{target:?}"
+        );
+    }
+    assert!(explore(RedisImport::new(), RedisImport::has_moved).is_err());
+}
+
+#[test]
+fn each_rule_is_needed() {
+    let cases = [
+        (Rule::PauseHoldsWrites, Target::Dovetail),
+        (Rule::GrantIsSavedFirst, Target::Valkey),
+        (Rule::GrantIsSavedFirst, Target::Redis),
+        (Rule::TargetNeedsGrant, Target::Dovetail),
+        (Rule::TargetKeepsLease, Target::Dovetail),
+        (Rule::GrantCannotBeCancelled, Target::Dovetail),
+        (Rule::GrantOutlivesConnection, Target::Dovetail),
+        (Rule::SourceWaitsForExpiry, Target::Dovetail),
+        (Rule::OnlyLeasesExpire, Target::Valkey),
+        (Rule::ClaimIsRespected, Target::Dovetail),
+        (Rule::FrozenTargetIsAwaited, Target::Valkey),
+        (Rule::RevocationNeedsMajority, Target::Dovetail),
+        (Rule::RevocationIsSavedFirst, Target::Dovetail),
+        (Rule::OfferIsConfirmedFirst, Target::Linearizable),
+    ];
+    for (rule, target) in cases {
+        assert_needed(rule, World::new(target));
+    }
+    assert_needed(Rule::RedisSourceIsInspected, RedisImport::new());
+    assert_needed(Rule::TargetKeepsLease, RedisImport::new());
+}
