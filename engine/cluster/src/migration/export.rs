@@ -457,7 +457,7 @@ impl ExportMachine {
             (_, Event::StreamClosed) if grant == Grant::Unlimited => {
                 self.replace_grant(Grant::Until(now.plus(GRANT_EXPIRY)))
             }
-            (_, Event::Fault(failure)) => Err(failure),
+            (_, Event::Fault(failure)) if !Rule::GrantOutlivesFaults.holds() => Err(failure),
 
             (Phase::Granted { since, .. }, Event::Tick { .. })
                 if !self.has_lease && now > since.plus(GRANT_EXPIRY) =>
@@ -594,5 +594,16 @@ mod tests {
         let mut export = ExportMachine::new(Dialect::Valkey);
         let step = export.step(Event::GrantRequested, START);
         assert_eq!(step, Err(Failure::UnexpectedFromTarget));
+    }
+
+    #[test]
+    fn an_error_of_the_target_ends_an_export_only_before_the_grant() {
+        let busy = || Event::Fault("the target has refused INFO: BUSY".into());
+        assert!(paused().step(busy(), START).is_err());
+
+        let mut export = paused();
+        export.step(Event::GrantRequested, START).unwrap();
+        assert_eq!(export.step(busy(), START), Ok(None));
+        assert!(export.pauses_writes());
     }
 }

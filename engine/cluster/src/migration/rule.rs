@@ -19,6 +19,8 @@ pub(super) enum Rule {
     GrantCannotBeCancelled,
     /// A broken connection does not end an export after the grant.
     GrantOutlivesConnection,
+    /// A message that the source cannot use does not end an export after the grant.
+    GrantOutlivesFaults,
     /// The source draws no conclusion before the grant has expired.
     SourceWaitsForExpiry,
     /// Without a lease, a grant is valid for as long as it can arrive.

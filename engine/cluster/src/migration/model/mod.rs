@@ -148,6 +148,7 @@ fn each_rule_is_needed() {
         (Rule::TargetKeepsLease, Target::Dovetail),
         (Rule::GrantCannotBeCancelled, Target::Dovetail),
         (Rule::GrantOutlivesConnection, Target::Dovetail),
+        (Rule::GrantOutlivesFaults, Target::Redis),
         (Rule::SourceWaitsForExpiry, Target::Dovetail),
         (Rule::OnlyLeasesExpire, Target::Valkey),
         (Rule::ClaimIsRespected, Target::Dovetail),

@@ -6,7 +6,7 @@
 use super::State;
 use crate::migration::export::{self, BusFacts, ExportMachine, GRANT_EXPIRY, Phase};
 use crate::migration::import::{self, ImportMachine};
-use crate::migration::{Dialect, LEASE, Operation};
+use crate::migration::{Dialect, Failure, LEASE, Operation};
 use dovetail_base::Micros;
 use dovetail_base::node_id::{ID_DIGITS, NodeId};
 use std::collections::VecDeque;
@@ -91,6 +91,7 @@ pub(super) enum Step {
     /// The source queues the last key, or the last change.
     SourceSends,
     SourceReads,
+    SourceReadsGarbage,
     SourceSeesClose,
     SourceTicks,
     SourceTimesOut,
@@ -441,6 +442,7 @@ impl State for World {
         Step::Wait,
         Step::SourceSends,
         Step::SourceReads,
+        Step::SourceReadsGarbage,
         Step::SourceSeesClose,
         Step::SourceTicks,
         Step::SourceTimesOut,
@@ -471,6 +473,9 @@ impl State for World {
 
             Step::SourceSends => self.source_sends(),
             Step::SourceReads => self.source_reads(),
+            Step::SourceReadsGarbage if is_open => {
+                self.step_export(export::Event::Fault(Failure::UnexpectedFromTarget));
+            }
             Step::SourceSeesClose if is_open => {
                 self.close();
                 self.step_export(export::Event::ConnectionLost(None));
