@@ -34,9 +34,9 @@ mod world;
 
 use super::rule::Rule;
 use redis_source::RedisImport;
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Debug;
-use std::hash::Hash;
+use std::hash::{DefaultHasher, Hash, Hasher as _};
 use world::{Target, World};
 
 /// The state of two nodes, and of all that is between them.
@@ -55,7 +55,7 @@ trait State: Clone + Eq + Hash {
 /// Visits each state that can follow `start`. Returns their number, or the shortest way to one that
 /// `is_wanted`.
 fn explore<S: State>(start: S, is_wanted: impl Fn(&S) -> bool) -> Result<usize, Vec<S::Step>> {
-    let mut seen = HashSet::from([start.clone()]);
+    let mut seen = BTreeSet::from([fingerprint(&start)]);
     // How each state was reached: from which other one, and by which step.
     let mut origins: Vec<(Option<usize>, S::Step)> = Vec::new();
     let mut queue = VecDeque::from([(None, start)]);
@@ -70,13 +70,19 @@ fn explore<S: State>(start: S, is_wanted: impl Fn(&S) -> bool) -> Result<usize, 
         for &step in S::STEPS {
             let mut next = state.clone();
             next.apply(step);
-            if next != state && seen.insert(next.clone()) {
+            if next != state && seen.insert(fingerprint(&next)) {
                 queue.push_back((Some(origins.len()), next));
                 origins.push((number, step));
             }
         }
     }
     Ok(seen.len())
+}
+
+fn fingerprint(state: &impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    state.hash(&mut hasher);
+    hasher.finish()
 }
 
 /// Asserts that no order of events gives two writers, and that there are at least so many states.
