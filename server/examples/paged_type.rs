@@ -52,7 +52,10 @@ impl Journal {
     }
 
     fn page_in_entry(&mut self, index: usize, from: &mut dyn PageReader) {
-        if let Some(entry) = self.entries.get_mut(index).filter(|it| it.text.is_none())
+        if let Some(entry) = self
+            .entries
+            .get_mut(index)
+            .filter(|entry| entry.text.is_none())
             && let Some(text) = entry.page.as_ref().and_then(|page| from.read(page))
         {
             self.hot.push(index);

@@ -1,6 +1,6 @@
 //! HyperLogLogs: PFADD, PFCOUNT, PFMERGE, and PFDEBUG and PFSELFTEST for tests.
 
-use crate::common::overwrites::quietly;
+use crate::common::overwrites::without_overwrite_events;
 use bytes::Bytes;
 use dovetail_command::batch::each_key;
 use dovetail_command::collections::{notify_key_miss, notify_write};
@@ -146,7 +146,7 @@ fn pfmerge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let text = db.peek(&key).map(text_of).transpose()?;
     let old = text.as_ref().map_or(EMPTY, StringRef::as_bytes);
     let mut new = read(old)?.merge(&union, bytes_max).map_err(corrupted)?;
-    let stored = quietly(ctx.keyspace, ctx.db, |db| {
+    let stored = without_overwrite_events(ctx.keyspace, ctx.db, |db| {
         db.put(&key, TAG_STRING_EDITED, body_of(&mut new), ExpireTime::Keep)
     });
     notify_write(ctx, &key, stored, EventClasses::STRING, "pfadd");

@@ -67,7 +67,7 @@
 //! impl EvictionPolicy for TwoChoices {
 //!     fn pick(&mut self, keys: &mut dyn Candidates, _steps: &mut u32) -> Pick {
 //!         let two = [keys.sample(), keys.sample()];
-//!         match two.into_iter().flatten().min_by_key(|it| it.clock) {
+//!         match two.into_iter().flatten().min_by_key(|candidate| candidate.clock) {
 //!             Some(older) => Pick::Victim(Victim { key: older.key, rank: 0 }),
 //!             None => Pick::Nothing,
 //!         }

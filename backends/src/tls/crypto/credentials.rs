@@ -308,7 +308,12 @@ fn read_trust(
     let mut roots = RootCertStore::empty();
     let (usable, _damaged) = roots.add_parsable_certificates(certificates.iter().cloned());
     if usable == 0 {
-        return Err("tls-ca-cert-file: the certificate is damaged".into());
+        let directive = if file.is_empty() {
+            "tls-ca-cert-dir"
+        } else {
+            "tls-ca-cert-file"
+        };
+        return Err(format!("{directive}: the certificate is damaged"));
     }
     Ok(Some(Trust {
         roots: Arc::new(roots),

@@ -9,8 +9,8 @@ use dovetail_seam::value_type::TypeName;
 
 const CLASSES: EventClasses = EventClasses::OVERWRITTEN.union(EventClasses::TYPE_CHANGED);
 
-/// Calls `write`, which replaces a value in `db`, without the two notifications.
-pub(crate) fn quietly<T>(
+/// Calls `write`, which replaces a value in `db`, without the events `overwritten` and `type_changed`.
+pub(crate) fn without_overwrite_events<T>(
     keyspace: &mut Keyspace,
     db: DbIndex,
     write: impl FnOnce(&mut Db) -> T,

@@ -1,7 +1,7 @@
 //! DUMP and RESTORE: values as bytes that other servers understand.
 
 use super::row;
-use crate::common::overwrites::{Overwrite, quietly};
+use crate::common::overwrites::{Overwrite, without_overwrite_events};
 use bytes::Bytes;
 use dovetail_base::lzf;
 use dovetail_base::number::Digits;
@@ -266,7 +266,7 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
 
     let overwrite = Overwrite::of(ctx.keyspace, ctx.db, &key);
-    let stored = quietly(ctx.keyspace, ctx.db, |db| {
+    let stored = without_overwrite_events(ctx.keyspace, ctx.db, |db| {
         value.put(|tag, body| db.put(&key, tag, body, expire_time))
     });
     debug_assert_eq!(

@@ -1,7 +1,7 @@
 //! COPY, MOVE, RENAME and RENAMENX.
 
 use super::{is_stored, row};
-use crate::common::overwrites::{Overwrite, quietly};
+use crate::common::overwrites::{Overwrite, without_overwrite_events};
 use dovetail_base::DbIndex;
 use dovetail_base::number::Digits;
 use dovetail_command::collections::notify_key_miss;
@@ -89,7 +89,7 @@ fn copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let is_module = kind_of(source) == Kind::Module;
     let contents = Contents::copy_of(source);
     let overwrite = Overwrite::of(ctx.keyspace, to_db, &to);
-    quietly(ctx.keyspace, to_db, |db| db.put_contents(&to, contents));
+    without_overwrite_events(ctx.keyspace, to_db, |db| db.put_contents(&to, contents));
     if is_module && ctx.propagation.is_recording() {
         propagate_copied_value(ctx, to_db, &to);
     }
@@ -240,7 +240,7 @@ fn source_and_target<'a>(ctx: &Ctx<'_>, args: &Args<'a>) -> Result<(Key<'a>, Key
 
 fn move_within_db(ctx: &mut Ctx<'_>, from: &Key<'_>, to: &Key<'_>) {
     let overwrite = Overwrite::of(ctx.keyspace, ctx.db, to);
-    quietly(ctx.keyspace, ctx.db, |db| {
+    without_overwrite_events(ctx.keyspace, ctx.db, |db| {
         let contents = db.take(from).expect("the key was just found");
         db.put_contents(to, contents);
         db.update_links(from, to);

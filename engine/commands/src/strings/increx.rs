@@ -2,7 +2,7 @@
 
 use super::options::Timing;
 use super::{expire_at_once, propagate_set, row};
-use crate::common::overwrites::quietly;
+use crate::common::overwrites::without_overwrite_events;
 use dovetail_base::long_double::LongDouble;
 use dovetail_base::number::{Digits, parse_double, parse_i64};
 use dovetail_command::collections::notify_write;
@@ -89,7 +89,7 @@ fn store(ctx: &mut Ctx<'_>, key: &Key<'_>, sum: Number, expire_time: ExpireTime,
         }
     };
 
-    let stored = quietly(ctx.keyspace, ctx.db, |db| {
+    let stored = without_overwrite_events(ctx.keyspace, ctx.db, |db| {
         db.put(key, TAG_STRING, body, expire_time)
     });
 

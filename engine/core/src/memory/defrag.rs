@@ -23,7 +23,7 @@ const PAUSE_AFTER_FAILURE: Micros = Micros::from_secs(60);
 /// last pass.
 const GROWN_PERCENT: u64 = 110;
 /// A pass counts as a failure if more than this percentage of the idle memory is still idle after it.
-const LITTLE_PERCENT: u64 = 95;
+const FAILED_PASS_PERCENT: u64 = 95;
 
 /// With tiering, a pass begins when the idle memory is this percentage of the used one, or `active-defrag-threshold-lower` if that is
 /// less.
@@ -175,7 +175,7 @@ impl Defrag {
         if is_over {
             server.stats.set(Gauge::DefragCpuPercent, 0);
             let idle = server.keyspace.idle_memory();
-            let has_failed = idle > pass.idle_before * LITTLE_PERCENT / 100;
+            let has_failed = idle > pass.idle_before * FAILED_PASS_PERCENT / 100;
             let pause = if is_tiered(server) {
                 TIERED_PAUSE
             } else {

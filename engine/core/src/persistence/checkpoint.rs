@@ -82,7 +82,8 @@ impl PersistenceState {
     pub(crate) fn start_cold_store(
         &mut self,
         store: &mut dyn ColdStore,
-        (config, limits): (&Config, &Limits),
+        config: &Config,
+        limits: &Limits,
         executable: &Path,
         nonce: u64,
     ) -> ColdResult<Option<u64>> {
@@ -91,7 +92,7 @@ impl PersistenceState {
         self.resuming = resume::Resuming::new(&self.disk, executable, &limits.modules);
 
         let stored = self.stored_at_start(config);
-        let first = stored.iter().flat_map(|stored| stored.files.first()).next();
+        let first = stored.as_ref().ok().and_then(|stored| stored.files.first());
         let base = first.filter(|file| file.role == FileRole::Base).cloned();
         let problem = stored.as_ref().err().cloned();
         self.found_at_start = Some(stored);

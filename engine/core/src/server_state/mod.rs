@@ -387,7 +387,7 @@ fn attach_cold_store(
 ) -> Result<(), StartError> {
     let limits = keyspace.limits(&config.encodings);
     let hash_seed = persistence
-        .start_cold_store(&mut *store, (config, &limits), program, nonce)
+        .start_cold_store(&mut *store, config, &limits, program, nonce)
         .map_err(|why| StartError::ColdStore(why.to_string()))?;
     if let Some(seed) = hash_seed.filter(|_| config.memory.hash_seed.is_empty()) {
         keyspace.set_hash_seed(seed);

@@ -29,6 +29,13 @@ const RECORDS: usize = 1;
 /// The first number of a [`Position`] in the first item; each further item adds 1. The second number is the next byte.
 const ITEMS: usize = 2;
 
+/// The field of a record that has the item's fingerprint.
+const FINGERPRINT: usize = 0;
+/// The field of a record that has the item's count.
+const COUNT: usize = 4;
+/// The field of the first record that has the number of random draws so far.
+const DRAWS: usize = 5;
+
 /// Reads field number `index` of a record of the heap.
 fn field(record: &[u8; RECORD_BYTES], index: usize) -> u32 {
     u32::from_le_bytes(record.as_chunks().0[index])
@@ -55,8 +62,8 @@ impl TopK {
         let mut heap = Vec::with_capacity(records.len());
         let mut item_bytes = 0;
         for record in records {
-            let fingerprint = field(record, 0);
-            let count = field(record, 4);
+            let fingerprint = field(record, FINGERPRINT);
+            let count = field(record, COUNT);
             let mut item = items.text()?;
             if item.pop() != Some(0) {
                 return Err(Damaged("an item does not end with a zero byte"));
@@ -70,7 +77,7 @@ impl TopK {
             });
         }
 
-        let draws = field(&records[0], 5);
+        let draws = field(&records[0], DRAWS);
         Ok(Self {
             cells,
             decay: Decay { base, draws },
