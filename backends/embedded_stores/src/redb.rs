@@ -5,7 +5,7 @@
 //! it, all cold values give errors until the server is restarted.
 
 use crate::{Kind, Library, Outcome, RecordVisitor};
-use dovetail_seam::cold::ColdStoreEntry;
+use dovetail_seam::cold::{ColdError, ColdStoreEntry};
 use redb::{
     BackendError, Database, ReadableDatabase as _, ReadableTable as _, StorageBackend, Table,
     TableDefinition,
@@ -66,10 +66,18 @@ impl Redb {
     /// empty redb's buffer and free the old pages. The file ignores its sync.
     fn change(&self, change: impl FnOnce(&mut Table<'_, u64, &[u8]>) -> Outcome) -> Outcome {
         self.file.catch_up()?;
-        let transaction = self.database.begin_write()?;
-        change(&mut transaction.open_table(RECORDS)?)?;
-        transaction.commit()?;
+        let transaction = self.database.begin_write().map_err(with_kind)?;
+        change(&mut transaction.open_table(RECORDS).map_err(with_kind)?)?;
+        transaction.commit().map_err(with_kind)?;
         Ok(self.file.catch_up()?)
+    }
+}
+
+/// Keeps the kind of an error of redb. Its errors have no source from which `classify` could tell it.
+fn with_kind(error: impl Into<redb::Error>) -> Box<dyn std::error::Error> {
+    match error.into() {
+        error @ redb::Error::Corrupted(_) => ColdError::damaged(error.to_string()).into(),
+        error => error.into(),
     }
 }
 
@@ -77,7 +85,7 @@ impl Library for Redb {
     fn append(&self, records: &mut dyn Iterator<Item = (u64, &[u8])>) -> Outcome {
         self.change(|table| {
             for (key, record) in records {
-                table.insert(key, record)?;
+                table.insert(key, record).map_err(with_kind)?;
             }
             Ok(())
         })
@@ -86,24 +94,34 @@ impl Library for Redb {
     fn remove(&self, keys: &[u64]) -> Outcome {
         self.change(|table| {
             for key in keys {
-                table.remove(key)?;
+                table.remove(key).map_err(with_kind)?;
             }
             Ok(())
         })
     }
 
     fn get(&self, key: u64, visit: &mut dyn FnMut(&[u8])) -> Outcome {
-        let table = self.database.begin_read()?.open_table(RECORDS)?;
-        if let Some(record) = table.get(key)? {
+        let table = self
+            .database
+            .begin_read()
+            .map_err(with_kind)?
+            .open_table(RECORDS)
+            .map_err(with_kind)?;
+        if let Some(record) = table.get(key).map_err(with_kind)? {
             visit(record.value());
         }
         Ok(())
     }
 
     fn range(&self, keys: Range<u64>, visit: &mut RecordVisitor<'_>) -> Outcome {
-        let table = self.database.begin_read()?.open_table(RECORDS)?;
-        for entry in table.range(keys)? {
-            let (key, record) = entry?;
+        let table = self
+            .database
+            .begin_read()
+            .map_err(with_kind)?
+            .open_table(RECORDS)
+            .map_err(with_kind)?;
+        for entry in table.range(keys).map_err(with_kind)? {
+            let (key, record) = entry.map_err(with_kind)?;
             if visit(key.value(), record.value()).is_break() {
                 break;
             }
