@@ -238,6 +238,9 @@ impl RunningChild {
             self.received.extend_from_slice(&chunk[..len]);
         }
 
+        // A message has three 64-bit words: the key count, the copy-on-write bytes, and the time.
+        // In a failure report, the first is `FAILURE_MARK`, the third is the index of the error
+        // kind, and the text of the error follows.
         while let Some((message, rest)) = self.received.split_first_chunk::<MESSAGE_BYTES>() {
             let field = |index: usize| {
                 let bytes = message[index * 8..][..8].try_into();
@@ -251,6 +254,7 @@ impl RunningChild {
                 self.failure = Some(SeamError::new(kind, String::from_utf8_lossy(rest)));
                 return;
             }
+            // `cow_bytes` has the current value and the peak.
             let peak = self.facts.cow_bytes[1].max(field(1));
             self.facts = ChildProgress {
                 keys: field(0),
@@ -340,6 +344,7 @@ fn run_child(parent: u32, progress: &Fd, output: Option<Fd>, job: &mut Job<'_>) 
 
     reporter.measure_memory();
     reporter.send_progress();
+    // Report a failure as the index of its kind in `ErrorKind::ALL`, and its text.
     if let Err(why) = &done {
         let code = ErrorKind::ALL
             .iter()

@@ -60,7 +60,8 @@ pub(crate) struct Assembly {
 }
 
 impl Assembly {
-    /// Opens the listeners and creates all components.
+    /// Opens the listeners and creates all components. `invoked` says how the process was started,
+    /// for DEBUG RESTART, and `title` is its process title; an in-process server has neither.
     ///
     /// # Errors
     /// With the line for the log, for example when an address is in use, the poller is not available, or a
@@ -81,7 +82,9 @@ impl Assembly {
         config.check()?;
 
         let resources = Resources::now();
+        // Compute `maxmemory` and `maxmemory-clients` where they are `auto`.
         resources.choose(&mut config);
+        // The engine logs the TLS failures of its outgoing connections itself.
         let outgoing = OutgoingFailures::LoggedByMachine;
         let event_loop = EventLoop::new(&config, &log, backends.pollers(), outgoing)?;
         // Lock `nodes.conf` before opening the listeners: another process may run as this node, and own the unix
@@ -119,11 +122,13 @@ impl Assembly {
             tls: Arc::clone(&event_loop.host.tls),
         };
 
+        // Start the watchdog, if `watchdog-period` is set.
         host.watch(&config).map_err(|error| anyhow!("{error}"))?;
         host.show_title(&config);
         // A failure is logged and otherwise ignored: the server works with any out-of-memory score.
         let _ignored = host.apply_oom_score(&config);
 
+        // The poller reserves memory for this many connections.
         let expected = config.limits.maxclients.min(EXPECTED_CONNECTIONS_MAX);
         event_loop.sockets = sockets.with_options(host.socket_options(&config));
         let resolver = Resolver::new(event_loop.sockets.waker());

@@ -30,7 +30,9 @@ fn folder(config: &Config) -> PathBuf {
     dir.join(config.tiered.dir.to_string())
 }
 
-/// Opens the configured store among `stores`, and wraps it for compression; `None` for `tiered-store none`.
+/// Opens the configured store among `stores`, and wraps it for compression; `None` for
+/// `tiered-store none`. The store wakes the event loop with `wake`, and may use as many file
+/// descriptors as `descriptors` says.
 pub(crate) fn open(
     config: &Config,
     stores: &[ColdStoreEntry],

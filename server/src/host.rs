@@ -501,8 +501,10 @@ impl ConfigHost for ServerHost {
             // start.
             self.resources = Resources::now();
         }
+        // Compute `maxmemory` and `maxmemory-clients` where they are `auto`.
         self.resources.choose(config);
 
+        // Start or stop the watchdog, as `watchdog-period` says.
         self.watch(config)?;
         if self.has_new_oom_score(config) {
             self.apply_oom_score(config)?;

@@ -139,6 +139,7 @@ fn run_server(
     place_files_in_dir(&mut config);
     let log = Log::open(&config)?;
     log.set_role(Role::Primary);
+    // The process is shared, so refuse the settings that need one for the server alone.
     config.declare_missing(Facility::OwnProcess);
     log_ignored_settings(&config, &log);
 
@@ -148,6 +149,7 @@ fn run_server(
         log,
         supervisor: Supervisor::Unsupervised,
     };
+    // The two `None`: this server cannot restart the process or set its title.
     let assembly = Assembly::new(settings, StopSource::Flag(flag), None, None, backends)?;
 
     let opened = Started {

@@ -354,6 +354,7 @@ impl Listeners {
             Sharing::Exclusive
         };
 
+        // No listener has got an id yet during the start.
         let is_start = self.next == 0;
         let mut retries = if is_start { RETRIES } else { 0 };
         let listen_socket = loop {
@@ -366,6 +367,9 @@ impl Listeners {
             }
         };
 
+        // Move the socket to a high descriptor. The kernel closes those first when the process is
+        // killed, so a client cannot reconnect to the dying server. The second duplicate stays here
+        // for setting options, after the poller has taken the socket.
         let listen_socket = duplicate(&listen_socket)?;
         Ok(NewListener {
             addr,

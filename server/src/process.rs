@@ -80,6 +80,7 @@ pub(crate) fn reserve_descriptors(config: &mut Config, log: &Log) -> Result<()> 
         );
     }
 
+    // The clients may still fit if the store for cold values gets fewer descriptors.
     let requested = config.limits.maxclients;
     if requested <= clients_within(granted, config) {
         return Ok(());

@@ -39,6 +39,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 #[must_use]
 pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backends) -> ExitCode {
     let args: Vec<OsString> = arguments.into_iter().collect();
+    // Keep the command line for DEBUG RESTART. After such a restart, wait for its delay.
     let invoked = Invoked::with(&args);
     restart::pause();
 
@@ -162,6 +163,7 @@ fn run(
     backends: Backends,
 ) -> Result<()> {
     settings.log.set_role(Role::Primary);
+    // This takes over the memory of the command line, and must come before any other thread.
     let title = Title::take(&settings.config);
     process::reserve_descriptors(&mut settings.config, &settings.log)?;
 
@@ -191,6 +193,7 @@ fn run(
         log.line(event, &line);
     }
 
+    // If the server is a daemon, its parent process waits for this report.
     launcher.report_started();
     let ended = assembly.run();
     supervisor::log_failure(log, settings.supervisor.notify_stopping());
@@ -228,6 +231,7 @@ fn run_sentinel(
     supervisor::log_failure(log, settings.supervisor.notify_ready());
     launcher.report_started();
 
+    // 0: the poller reserves no memory for connections in advance.
     let ended = event_loop.run(&mut sentinel, 0);
     drop(sentinel);
     supervisor::log_failure(log, settings.supervisor.notify_stopping());

@@ -187,6 +187,7 @@ impl StorageBackend for PatientFile {
         out[done..].fill(0);
 
         // Bytes whose write has failed replace those in the file.
+        // `distance(a, b)` is `b - a`, or 0 if that is negative: both slices start at the overlap.
         for (start, bytes) in &state.unwritten {
             let from = bytes.get(distance(*start, offset)..);
             if let Some((from, to)) = from.zip(out.get_mut(distance(offset, *start)..)) {

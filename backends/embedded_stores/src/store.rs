@@ -154,6 +154,7 @@ impl Store {
 
     /// Takes the results of the threads.
     fn collect(&mut self) {
+        // Charge the allocations in this function to the store's own memory account.
         let _entered = self.account.enter();
         for done in self.threads.iter().flat_map(Threads::take_done) {
             match done {
@@ -171,6 +172,7 @@ impl Store {
                     disk_bytes,
                 } => {
                     self.writes.finish(result, |freed| {
+                        // `space` estimates the bytes that such a record takes in the file.
                         self.removed_space -= (self.kind.space)(freed.len.into());
                     });
                     self.sizes.written_bytes += written_bytes;
@@ -243,12 +245,14 @@ impl ColdStore for Store {
         self.sizes.live_bytes += len as u64;
         self.live_space += (self.kind.space)(place.len.into());
 
+        // Charge the batch that collects new values to the store's own memory account.
         let entered = self.account.enter();
         self.writes
             .filling
             .push_value(place.key, len, handle, parts);
         drop(entered);
 
+        // The store takes no more values until a write has ended, so start one now if possible.
         if self.is_busy() {
             self.collect();
             if self.writes.failure.is_none() {
@@ -366,6 +370,7 @@ impl ColdStore for Store {
             )));
         }
 
+        // Wait until a thread has read the next chunk, unless the caller must not block.
         while !self.supply_scan()? {
             match &self.threads {
                 Some(threads) if by == Scanner::Blocking => threads.wait(),
@@ -377,6 +382,7 @@ impl ColdStore for Store {
             return Ok(Scanned::End);
         };
         // The scan goes through the chunks from the library, and then through the unwritten values.
+        // `show` visits a few records, and returns the next key and how many it has visited.
         let from = scan.keys.start;
         let step = if from < scan.current.end {
             let records = scan.current.records.iter_from(from);

@@ -124,6 +124,7 @@ impl Writes {
             .sealed
             .get_or_insert_with(|| Arc::new(std::mem::take(filling)));
 
+        // Two more removals per new value let the removals keep up with the puts.
         let mut removals_max = REMOVALS_PER_WRITE + 2 * batch.count();
         if self.failure.is_some() {
             // The disk may be full, so the batch may need the space of all removed values. The removals come before
@@ -134,10 +135,12 @@ impl Writes {
                 .sort_by_key(|place| place.key >= self.written_end);
         }
 
+        // Remove only values that the library has already: those with keys below `written_end`.
         let written = self.removed.iter().map(|place| place.key);
         let written = written.take_while(|&key| key < self.written_end);
         let removals: Vec<u64> = written.take(removals_max).collect();
         self.running = Some(removals.len());
+        // The write starts now, so clear its deadline.
         self.due = Micros::NEVER;
         let batch = Arc::clone(batch);
         Some(Write { removals, batch })

@@ -47,6 +47,7 @@ impl KafkaWriter {
         thread.spawn(move || {
             // With an error, or without a receiver, the queue is closed as well.
             let _ignored = started.send(producer.init_transactions(TIMEOUT));
+            // `commits` is false with `dovetail.commit=false`, for a broker that lacks EndTxn.
             let write = if commits {
                 write
             } else {
@@ -55,6 +56,7 @@ impl KafkaWriter {
             let Err(error) = write(&producer, &topic, &queue) else {
                 return;
             };
+            // After an error, fail each further job with it until the queue is closed.
             for job in queue {
                 let _ignored = job.sent.send(Err(anyhow!("{error:#}")));
             }

@@ -68,7 +68,8 @@ pub(crate) async fn admit<B: Broker>(
         return Ok(None);
     }
 
-    // A new writer may fence another primary, so check first that no server has written meanwhile.
+    // `requests` answers other servers from now on. A new writer may fence another primary, so
+    // check first that no server has written meanwhile.
     let requests = Responder::start(control, log).await?;
     unchanged_end(log, position).await?;
     let writer = log.writer().await?;
@@ -102,6 +103,7 @@ pub(crate) async fn readmit<B: Broker>(
     writer: &mut B::Writer,
     is_own: impl Fn(Position) -> bool,
 ) -> Result<Attempt> {
+    // If this broker's writer survives an error, only the end of the log must be found again.
     if !B::Writer::ENDS_WITH_AN_ERROR {
         let look = async {
             // The log may have been deleted, and only a primary creates it.

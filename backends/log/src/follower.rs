@@ -147,6 +147,7 @@ async fn read_request(pipe: &TaskEnd) -> Result<Option<Position>> {
 
         pipe.send(answer).await?;
         let received = pipe.receive().await?.bytes;
+        // Tell the pipe that these bytes are consumed.
         pipe.settle(received.len());
         reader.push(&received);
     }

@@ -36,7 +36,9 @@ pub(crate) struct Start {
     pub(crate) id: ReplicationId,
 }
 
-/// Finds the end of the last complete change in the log, where a publisher continues.
+/// Finds the end of the last complete change in the log, where a publisher continues. The result
+/// has its position (`None` if there is none), the database that is selected there, and the
+/// sequence number of the log's last message.
 pub(crate) async fn find_end(log: &impl Broker) -> Result<End> {
     let Extent { first, last } = log.extent().await?;
     for sequence in (first.max(1)..=last).rev() {
@@ -73,6 +75,7 @@ pub(crate) async fn before_heartbeats(log: &impl Broker, end: Position) -> Resul
     for sequence in (first.max(1)..=last).rev().take(HEARTBEATS_MAX) {
         let changes = match log.read(sequence).await? {
             Some(Message::Changes(changes)) => changes,
+            // The log starts over with this announcement, so earlier messages do not count.
             Some(Message::Snapshot(announcement)) if announcement.begin == sequence => break,
             Some(Message::Snapshot(_)) | None => continue,
         };
@@ -149,6 +152,8 @@ pub(crate) async fn find(log: &impl Broker, position: Position) -> Result<Option
     if changes.start.id != position.id || changes.end().offset < position.offset {
         return Ok(None);
     }
+    // If the follower is exactly at the end of the message, the next changes may be those of a
+    // new primary, with another replication ID.
     let id = if changes.end() == position {
         next_id(log, sequence + 1, extent.last, position).await?
     } else {

@@ -163,9 +163,11 @@ async fn publish<B: Broker>(control: &Arc<Control>, client: &B::Client) -> Resul
         return Ok(());
     };
 
-    // Ask the engine for the changes after the end of the log, as a replica would.
+    // Ask the engine for the changes after the end of the log, as a replica would. `false`: if it
+    // answers with a snapshot, the later changes must follow too.
     let mut source = ask(control, end.position, false).await?;
     let last_snapshot = log.last_announcement().await?.map(|(_, last)| last);
+    // Record which part of the log this server is about to write, also for its next start.
     control.claim(Claim {
         id: source.answer.id(),
         after: end.position,
@@ -308,6 +310,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
         loop {
             if !received.bytes.is_empty() {
                 self.send_changes(std::mem::take(&mut received)).await?;
+                // Let changes collect briefly: one message costs as much as hundreds of changes.
                 next_read = Instant::now() + LINGER;
             }
 
@@ -326,7 +329,9 @@ impl<'a, B: Broker> Publisher<'a, B> {
                     acknowledged = self.confirmed.offset;
                     self.source.acknowledge(acknowledged).await?;
                 }
+                // Acknowledge even without progress: the engine drops a replica that is silent.
                 _ = alive.tick() => self.source.acknowledge(self.confirmed.offset).await?,
+                // Reap a finished removal of old messages, so that the next snapshot may start.
                 Some(_) = self.removal.join_next() => {}
             }
         }
@@ -496,6 +501,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
                     self.control.report_problem("publishing", text);
                 }
             }
+            // The marks list the messages that were sent while this snapshot was being stored.
             self.marks.clear();
             return Ok(());
         }
@@ -513,6 +519,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
         let control = Arc::clone(self.control);
         let log = self.log.clone();
         self.running_snapshot = Some(spawn_local(async move {
+            // `None, true`: ask for a full resync, with no changes after the snapshot.
             let mut source = ask(&control, None, true).await?;
             let Answer::Snapshot(position, end) = source.answer else {
                 bail!("the server has sent none");

@@ -84,6 +84,7 @@ pub(crate) async fn ask(
         let step = handshake.read_line(&mut rest, &mut request);
         let read = unread.bytes.len() - rest.len();
         unread.bytes.drain(..read);
+        // Tell the pipe that these bytes are consumed.
         pipe.settle(read);
 
         let answer = match step {
@@ -94,6 +95,7 @@ pub(crate) async fn ask(
             Some(Step::Wait) => continue,
             Some(Step::HandshakeDone) => {
                 let position = position.map(|position| (position.id, position.offset));
+                // `false`: a plain PSYNC, without the option FAILOVER.
                 handshake.send_psync(position, false, &mut request);
                 continue;
             }
@@ -168,8 +170,10 @@ pub(crate) async fn refusal(
         return Ok(None);
     };
 
+    // `must_compare` says that this primary may have lost changes that it wrote to the log.
     let has_aof = !control.must_compare();
     if has_aof {
+        // Another primary may have written to the log in place of this server.
         if control.with_standing(|standing| standing.may_be_replaced(position)) {
             return Ok(Some(REPLACED.to_owned()));
         }

@@ -104,9 +104,12 @@ impl EvictionPolicy for Lirs {
         }
     }
 
+    /// Picks the oldest HIR key (high inter-reference recency), after demoting the LIR keys that
+    /// exceed their limit. Each attempt costs one of the budget `steps`.
     fn pick(&mut self, keys: &mut dyn Candidates, steps: &mut u32) -> Pick {
         while *steps > 0 {
             *steps -= 1;
+            // Of the keys that stay after this eviction, one in `HIR_DIVISOR` is HIR, at least one.
             let size = self.lists.residents().saturating_sub(1);
             self.lir_limit = Some(size.saturating_sub((size / HIR_DIVISOR).max(1)));
             if self.demote() {

@@ -160,7 +160,7 @@ impl<T: Copy, const RESIDENT: u8, const LISTS: usize> Lists<T, RESIDENT, LISTS> 
     pub(super) fn push(&mut self, list: u8, key: Locator, data: T) {
         debug_assert!(self.find(key).is_none(), "the key has an entry");
 
-        // The first nodes are the heads of the lists.
+        // The first nodes are the heads of the lists. Their `key` and `data` are only placeholders.
         if self.nodes.len == 0 {
             for list in (0..=u8::MAX).take(LISTS) {
                 let head = list.into();

@@ -39,6 +39,8 @@ impl EvictionPolicy for Sieve {
         mark
     }
 
+    /// Moves the hand to the next unused key. `before` has the keys ahead of the hand, and `passed`
+    /// those that it has spared in this round. Each move costs one of the budget `steps`.
     fn pick(&mut self, keys: &mut dyn Candidates, steps: &mut u32) -> Pick {
         while *steps > 0 {
             *steps -= 1;

@@ -224,6 +224,7 @@ impl WTinyLfu {
                 Some(victim)
             }
             _ => {
+                // The window's key loses. Remember its use count, and that it was just evicted.
                 self.sketch.raise(candidate.key, count);
                 self.window_ghosts.insert(candidate.key, self.span());
                 Some(sized_queue::victim(&candidate))

@@ -32,6 +32,7 @@ impl FileWriter {
             None => SaveFile::create(disk, &self.save)?,
         };
 
+        // Tell the packer which strings in these pieces it may compress.
         self.packer.announce(&raw.long_texts);
         let mut pieces = raw.pieces;
         let mut written = Ok(());
@@ -44,6 +45,7 @@ impl FileWriter {
             written = file.write(disk, self.packer.pack(&piece));
         }
 
+        // `Part::Some` means that more data follow, so the file stays open.
         if written.is_ok() && part == Part::Some {
             self.file = Some(file);
             return Ok(());

@@ -343,6 +343,7 @@ impl Folder {
         self.files.sync_folder(&self.dir)?;
 
         let mut manifest = self.manifest.clone();
+        // Incremental files before this sequence number move to the history; `u64::MAX` is all.
         let first_kept = match (kept, manifest.incrs.last()) {
             (KeptIncrement::Last, Some(last)) => last.seq,
             _ => u64::MAX,
@@ -421,8 +422,10 @@ impl Folder {
                 // The manifest lists no files, so base and incremental files are left from an AOF that never
                 // started.
                 _ if !self.has_aof() => is_data(part),
+                // The next base is from an unfinished rewrite; lower numbers were replaced.
                 Some(Kind::Base(seq)) => seq == base_seq + 1 || (seq < base_seq && !keeps_history),
                 Some(Kind::Incr(seq)) if seq < incr_seq => !keeps_history,
+                // An unlisted later file is removed only if it has no data.
                 Some(Kind::Incr(_)) => is_empty(&name),
                 Some(Kind::Manifest) | None => false,
             };

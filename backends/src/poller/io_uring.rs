@@ -214,6 +214,8 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
             Some(errno) => {
                 self.ring.recycle(finished.reply);
                 let fault = SystemError { op: "send", errno };
+                // If the peer has gone, drop the output but keep the connection until its last
+                // input is read.
                 if conn.outlives(fault) {
                     self.sockets.report(Event::Drained { conn: id });
                 } else {
@@ -317,8 +319,10 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
     type Sockets = Sockets;
 
     fn open(_expected: usize) -> Result<Self, SystemError> {
+        // Let the kernel fire this thread's timers at most 1 nanosecond late.
         process::set_timer_slack(1);
         let supported = features()?;
+        // Tests set `MINIMAL` to run the fallbacks for old kernels.
         let wanted = if MINIMAL {
             Features::MINIMUM
         } else {
@@ -355,6 +359,7 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
 
     fn release(mut self) -> Sockets {
         self.is_releasing = true;
+        // Return the receive buffer that the last `Received` event has borrowed.
         self.give_back();
         // Cancel all requests and process their completions. Received bytes stay buffered in their connections, for
         // the next poller.
@@ -373,6 +378,7 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
             result = self.submit_and_wait(WaitOptions::until_first_event(timeout));
         }
 
+        // Batch numbers start at 1 in each ring, so 0 means "no send in any batch".
         for conn in self.sockets.table.iter_mut() {
             conn.requests.batch = 0;
         }
@@ -408,9 +414,11 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
     }
 
     fn wait(&mut self, options: WaitOptions) -> Result<(), SystemError> {
+        // Return the receive buffer that the last `Received` event has borrowed.
         self.give_back();
         self.resume_listeners();
         self.arm_waker();
+        // Restart first the receives that have found no free buffer in the pool.
         let starved = std::mem::take(&mut self.starved);
         for id in starved
             .into_iter()
@@ -444,10 +452,13 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
     }
 
     fn next(&mut self) -> Option<Event<'_>> {
+        // Return the receive buffer that the last `Received` event has borrowed. Such a loan of a
+        // buffer from the ring's pool is a lease.
         self.give_back();
         let (conn, lease) = loop {
             match self.sockets.next_pending() {
                 Some(Next::Event(event)) => return Some(event),
+                // Input that was buffered earlier, for example while reading was paused.
                 Some(Next::Input(conn, kept)) => {
                     self.resume_receiving(conn);
                     return Some(kept.into_event(conn, &mut self.kept));
@@ -476,6 +487,7 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
             return;
         };
 
+        // `output.push(reply, 0)` queues a reply of which no bytes were sent yet.
         match conn.phase {
             Phase::Ended => reply.clear(REPLY_KEPT_BYTES),
             Phase::Open | Phase::EndOfInput | Phase::Closing

@@ -98,7 +98,8 @@ pub static POLLERS: &[PollerEntry] = &[
 /// Runs `machine` (the engine or Sentinel) until it finishes, and switches to another of `pollers` when it asks for that.
 ///
 /// `sockets` contains the waker with which threads and signals end a wait: [`Sockets::new`].
-/// If the new poller cannot be opened, the loop continues on the old one.
+/// If the new poller cannot be opened, the loop continues on the old one. A poller reserves
+/// memory for `expected` connections.
 ///
 /// # Errors
 /// When the first poller cannot be opened, or a poller's wait fails.
@@ -115,6 +116,7 @@ pub fn run_machine(
     let mut counters = LoopCounters::default();
     loop {
         let encrypts = host.needs_encryption() || sockets.are_encrypted();
+        // Each poller has four copies of the loop: with or without I/O threads, and TLS.
         let run = entry.runs[usize::from(sockets.options.io_threads > 1)][usize::from(encrypts)];
 
         (sockets, counters) = match run(entry.name, sockets, counters, expected, machine, host)? {

@@ -204,6 +204,7 @@ impl<S: ReadySource> Readiness<S> {
         socket::shut_down(&conn.fd);
         let event = conn.last_event(was_connecting);
         self.sockets.report(event);
+        // A descriptor becomes free, so listeners that were paused may accept again.
         self.accept_pause.cut_short();
     }
 
@@ -246,10 +247,13 @@ impl<S: ReadySource> Readiness<S> {
         self.calls.syscalls += 1;
         let fd = conn.fd.as_fd();
         let received = match &mut conn.fill {
+            // The rest of a large value goes straight into the engine's buffer.
             Some(fill) => {
                 let missing = fill.missing();
                 socket::recv_behind(fd, &mut fill.buffer, missing)
             }
+            // Another large value may follow the last one. Receive little, because the bytes that
+            // arrive before the engine provides its buffer must be copied.
             None if conn.small_receives > 0 && self.full_receives == 0 => {
                 conn.small_receives -= 1;
                 socket::recv(fd, &mut self.receive_buffer[..SMALL_RECEIVE_BYTES])
@@ -258,6 +262,7 @@ impl<S: ReadySource> Readiness<S> {
         };
 
         match received {
+            // A send has failed earlier, and the connection was kept only to read its last input.
             Ok(0) if conn.fault.is_some() => self.end_connection(id),
             Ok(0) => {
                 self.sockets.report_end_of_input(id);
@@ -561,6 +566,7 @@ impl<S: ReadySource> Poller for Readiness<S> {
             }
 
             let Some(&ready) = self.ready.get(self.at) else {
+                // An edge-triggered eventfd is never read: the waker's flag shows a wake.
                 let is_woken = self.is_waker_unread && self.sockets.waker.take();
                 return is_woken.then_some(Event::Woken);
             };

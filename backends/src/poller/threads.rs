@@ -220,6 +220,7 @@ impl<P: SystemPoller> Threads<P> {
             self.options.io_threads_always || self.balance.server() == Server::Threads;
         let count = self.pool.io_threads.len();
         let must_end = count > 0 && (!wants_threads || count != self.io_threads_max());
+        // `disengage` ends the I/O threads and `engage` starts them; false means failure.
         let end_failed = must_end && !self.disengage()?;
         let start_failed = wants_threads && self.pool.io_threads.is_empty() && !self.engage()?;
         if start_failed || end_failed {
@@ -254,7 +255,10 @@ impl<P: SystemPoller> Threads<P> {
             self.give_handshakes_away();
             return Step::End;
         };
+        // The event loop's own sockets are active, so poll them in the next wait too.
         self.own_due = Micros(0);
+        // `detach` ends the event's borrow of the poller. `Received` borrows its bytes, so it
+        // comes back as `Err`, and the bytes are copied.
         let event = match detach(event) {
             Ok(event) => event,
             Err((conn, bytes)) => {
@@ -269,9 +273,11 @@ impl<P: SystemPoller> Threads<P> {
                 // If the event loop reads from the client already, it has done the TLS handshake, and keeps the client.
                 let conn = self.own.sockets().table.get(id);
                 if conn.is_some_and(|conn| conn.reading == Reading::Off) {
+                    // Assign it to an I/O thread or keep it. `None`: no TLS handshake is due.
                     self.place(id, None);
                 }
             }
+            // Descriptors may have run out: drop a client that is still in its TLS handshake.
             Event::AcceptFailed { .. } => self.pool.make_room(),
             _ => {}
         }
@@ -362,6 +368,7 @@ impl<P: SystemPoller> Poller for Threads<P> {
         for io_thread in &mut self.pool.io_threads {
             io_thread.hand_over();
         }
+        // With `false`, the check may miss a batch that was sent a moment ago; with `true`, never.
         if !self.pool.take_completions(false)? {
             // Announce the sleep before the last look, so that a thread that delivers later wakes the loop.
             self.event_loop.0.begin_sleep();
@@ -447,6 +454,7 @@ impl<P: SystemPoller> Poller for Threads<P> {
         }
     }
 
+    /// Receives the rest of a large value into `buffer`, and reports `Filled` once it is complete.
     fn fill(&mut self, id: ConnId, buffer: Vec<u8>, wanted: usize) {
         // Count the bytes of the large value now: no `Received` event will report them.
         self.received_bytes += wanted.saturating_sub(buffer.len()) as u64;
@@ -463,6 +471,7 @@ impl<P: SystemPoller> Poller for Threads<P> {
         let fill = Fill::new(buffer, wanted, &mut Vec::new());
         if fill.missing() > 0 {
             if fill.missing() >= DIRECT_BYTES {
+                // Ask the thread to pause, so that it can get the buffer and receive into it.
                 self.pool.io_threads[place.io_thread].request(IoRequest::Hold(id));
             }
             place.fill = Some(Box::new(fill));

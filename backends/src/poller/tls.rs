@@ -247,6 +247,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
     }
 
     fn wait(&mut self, options: WaitOptions) -> Result<(), SystemError> {
+        // These are the connections whose last output the wrapped poller has tried to send by now.
         for conn in self.state.take_tried() {
             // If bytes are still unsent, do nothing: the wrapped poller reports `Drained` when they are sent.
             if self.unsent(conn) == 0
@@ -260,6 +261,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
         for conn in std::mem::take(&mut self.state.to_flush) {
             self.flush(conn);
         }
+        // Close the accepted connections that this server cannot encrypt.
         for conn in &self.state.refused {
             self.below.close(*conn, Close::Now);
         }
@@ -318,6 +320,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
         }
 
         let unsent = self.unsent(id);
+        // If bytes remain unsent, the engine expects a `Drained` event later.
         if let Some(session) = self.state.sessions.get_mut(id) {
             session.is_stalled |= unsent > 0;
         }

@@ -147,6 +147,7 @@ impl Catalog {
 
     /// Resolves the lower-case `name` of a `+` or `-` rule to a command. A rule with a first argument,
     /// such as `+select|0`, is valid only for commands without subcommands.
+    /// `allows` is true for a `+` rule.
     pub(super) fn find<'n>(&self, name: &'n [u8], allows: bool) -> Result<Target<'n>, RuleError> {
         if let Some(command) = self.command(name) {
             return Ok(Target::Command(command));

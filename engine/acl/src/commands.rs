@@ -44,7 +44,7 @@ impl CommandRules {
         }
     }
 
-    /// Applies a rule: `name` is the part after `+` or `-`.
+    /// Applies a rule: `allows` is true for `+` and false for `-`, and `name` is the part after it.
     pub(super) fn apply(
         &mut self,
         allows: bool,
@@ -67,6 +67,7 @@ impl CommandRules {
             .and_then(|category| catalog.category(category))
         {
             self.allowed.put_all(members, allows);
+            // A category rule overrides earlier rules like `+select|0` for its commands.
             let arguments = &mut self.first_arguments;
             arguments.retain(|(command, _)| !members.contains(*command));
         } else {

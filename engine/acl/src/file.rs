@@ -6,7 +6,8 @@ use super::{AclError, LineError, User, Users, parse_user};
 use dovetail_config::{PubsubDefault, text};
 use std::rc::Rc;
 
-/// Reads the users of a file.
+/// Reads the users of an ACL file. `path` is only for errors, and `channels` is the value of
+/// `acl-pubsub-default`.
 ///
 /// # Errors
 /// When a line is wrong: all wrong lines, each with the reason.

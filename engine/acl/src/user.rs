@@ -193,6 +193,7 @@ impl User {
             _ => match rule.to_ascii_lowercase().as_slice() {
                 b"on" => self.is_on = true,
                 b"off" => self.is_on = false,
+                // An empty password means that the user needs none.
                 b"nopass" => self.set_only_password(b""),
                 b"resetpass" => {
                     self.passwords.clear();

@@ -218,6 +218,8 @@ impl ChecksumVerifier {
             self.since
         );
 
+        // `since` is the end of the last `#DT:` line, and `previous` the last checksum. Each
+        // checksum starts from the one before it, so the lines form a chain.
         let covered = match Line::parse(line).ok_or(ChecksumError::Line)? {
             Line::Open { crc } if crc != self.previous => return Err(ChecksumError::Chain),
             Line::Open { .. } => 0,
@@ -253,6 +255,7 @@ impl ChecksumVerifier {
         let mut previous_line: Option<(u64, usize)> = None;
         for start in memchr::memmem::find_iter(bytes, CHECKSUM_PREFIX) {
             let line = &bytes[start..];
+            // A real checksum line is short, so search only 128 bytes for its end.
             let Some(end) = memchr::memchr(b'\n', &line[..line.len().min(128)]) else {
                 continue;
             };

@@ -434,6 +434,7 @@ impl Reader {
         self.stage = Stage::Record;
         self.update_boundary(&found, from, start);
         if matches!(found, Found::Command) {
+            // If the record is a script that only wraps an optional command, return that command.
             self.unwrap_optional(from);
         }
 
@@ -515,6 +516,7 @@ impl Reader {
     /// Repeats the error of an earlier call. Also fails if the incomplete last record contains a valid checksum line: then
     /// the file is damaged, not truncated, because a length in that record is wrong.
     pub fn end(&self) -> Result<Tail, AofError> {
+        // `cut` is the length of the valid part, to which the file can be truncated.
         let cut = self.cut;
         debug_assert!(
             cut <= self.offset(),
@@ -733,6 +735,7 @@ impl Reader {
             return Ok(Found::Verified(covered));
         }
 
+        // Other annotations count towards the next checksum. `#TS:` gives a timestamp.
         self.checker.cover(line);
         let time = annotation_text(line).strip_prefix(b"TS:");
         let time = time.and_then(parse_i64);
@@ -760,6 +763,7 @@ fn peek_record(bytes: &[u8], at: usize, args_max: usize, spans: &mut Vec<Span>) 
         let mut line = rest.iter().take(DIGITS_MAX + 1);
         let digits = line.position(|byte| *byte == b'\r')?;
         let number = usize::try_from(parse_u64(&rest[..digits])?).ok()?;
+        // Three more bytes: the mark and CRLF.
         Some((number, at + digits + 3))
     };
 

@@ -114,6 +114,7 @@ impl DoubleText {
         }
         let count = i32::try_from(digits.len()).unwrap_or(0);
 
+        // As `%.17g` does, use fixed notation for decimal exponents from -4 to 16.
         match exponent {
             -4..17 if exponent + 1 >= count => {
                 text.push(digits);
@@ -388,6 +389,7 @@ fn parse_any(text: &[u8]) -> Option<f64> {
 
 /// Parses hexadecimal digits with an optional point, and an optional power of two after `p`.
 fn hexadecimal(text: &[u8]) -> Option<f64> {
+    // The power is clamped to 2^40, far beyond the range of a double, so that it cannot overflow.
     let (mantissa, power) = split_exponent(text, b'p', 1 << 40)?;
 
     // Keep as many digits as fit. Of the remaining digits, note only whether any is not zero.

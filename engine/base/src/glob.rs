@@ -69,7 +69,8 @@ pub fn matches_within(
     Ok(is_match)
 }
 
-/// Matches, and calls `pay` with the number of bytes of the pattern that it reads.
+/// Whether `text` matches `pattern`. Calls `pay` with the number of pattern bytes that each step
+/// reads, so that the caller can limit the work: an error from `pay` ends the match.
 #[inline]
 fn matches_paying<E>(
     pattern: &[u8],

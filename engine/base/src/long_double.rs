@@ -242,6 +242,7 @@ impl LongDouble {
         };
 
         let digits = (number + u64::from(is_up)).to_string();
+        // Rounding up may have added a digit (999... to 1000...), which raises the power by one.
         let len = all.len() + digits.len() - 17;
         (
             digits,
@@ -354,6 +355,8 @@ impl LongDouble {
             });
         }
 
+        // Keep the top 64 bits as the mantissa, or fewer if the exponent would be below its
+        // minimum.
         let used = i32::try_from(128 - exact.bits.leading_zeros()).expect("at most 128");
         let exponent = (exact.exponent + used - 64).max(EXPONENT_MIN);
         let shift = exponent - exact.exponent;

@@ -47,6 +47,7 @@ impl Availability {
         }
 
         let is_cut_off = reachable < state.table.majority();
+        // While this node is cut off, keep extending the pause that follows its return.
         if is_cut_off && state.table.voters() > 0 {
             let pause = state
                 .settings

@@ -139,6 +139,8 @@ fn schedule_election(state: &mut NodeState, is_manual: bool) {
     let unit = delay_unit(state);
     let mut delay = Micros(0);
     if !is_manual {
+        // Each rank adds two units, more than the random part, so a better replica always asks
+        // first.
         let random = Micros(state.rng.below(unit.0));
         delay = unit.plus(random).plus(Micros(unit.0 * 2 * rank));
     }
@@ -351,6 +353,7 @@ fn may_stand(state: &NodeState, is_manual: bool) -> bool {
         return true;
     }
 
+    // A validity factor of 0 allows data of any age.
     let factor = u64::from(state.settings.validity_factor);
     // Allow one extra node timeout: the time that the cluster needs to notice the failure.
     let age_max = state.settings.node_timeouts(factor + 1);

@@ -111,6 +111,7 @@ impl Members {
     /// unexpected or known already.
     fn finish_handshake(&mut self, state: &mut NodeState, key: NodeKey, header: &Header<'_>) {
         let now = state.time();
+        // A handshake that gossip has begun expects the ID that the gossip has named.
         let expected = state.table.get(key).and_then(|node| node.expected);
         if expected.is_some_and(|expected| expected != header.sender) {
             state.remove_node(key);

@@ -143,6 +143,7 @@ fn connect(state: &mut NodeState, key: NodeKey) {
     };
     // Start the node timeout now, as for an unanswered PING, in case connecting fails at once.
     node.ping_sent_at.get_or_insert(now);
+    // `link_since` is the time of the last attempt, or 0 if there was none.
     let is_too_early = node.link_since != Micros(0) && now.minus(node.link_since) < pause;
     let is_silent = node.silence(now) > state.settings.node_timeout;
 

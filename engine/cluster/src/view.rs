@@ -205,6 +205,8 @@ impl ClusterView {
         for slot in lost.iter() {
             let owner = newer.owner(slot).map(|owner| owner.id);
             let index = self.nodes.iter().position(|node| Some(node.id) == owner);
+            // Each node has a checksum of its slots. Move this slot's share from this node (index
+            // 0) to the new owner.
             let moved = checksum_of(slot, slot);
             view.checksums[0] = view.checksums[0].wrapping_sub(moved);
             if let Some(index) = index {

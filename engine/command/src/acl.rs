@@ -124,6 +124,8 @@ impl Request<'_> {
             Databases::Selected | Databases::SelectedAlways => None,
             Databases::SelectedAnd(index) => Some(usize::from(index)).filter(is_forbidden),
             Databases::SelectedAndAfter(keyword) => {
+                // `false`: the option does not take all remaining arguments, so its last occurrence
+                // counts.
                 let option_index = find_option(self.row.spec, keyword, false, self.args);
                 option_index
                     .map(|option_index| option_index + 1)

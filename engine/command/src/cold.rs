@@ -96,6 +96,8 @@ pub fn await_values(
 
     let db = ctx.keyspace.peek_db(ctx.db);
     let handles = names.filter_map(|name| db.cold_handle(&ctx.keyspace.key(&name)));
+    // Start reads until `share`, a limit on how much one request may fetch, is used up. The request
+    // then waits for the last of them.
     let mut share = Share::default();
     let mut last = None;
     let mut has_started = false;

@@ -54,6 +54,8 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
         }
 
         let bytes = strings.iter().map(Bytes::len).sum::<usize>();
+        // A replayed change may wait only outside a transaction. A command whose inputs keep
+        // changing stops waiting after `ATTEMPTS_MAX` attempts, and computes at once.
         let may_wait = if self.replays_records() {
             self.server.is_lone_change(self.conn)
         } else {

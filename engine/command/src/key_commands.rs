@@ -115,6 +115,7 @@ fn write_value_part<O: CommandOutput>(
     entry: Entry<'_>,
     from: PartStart,
 ) -> Option<PartStart> {
+    // A hash or set whose elements have all expired counts as missing.
     if is_hollow(entry) {
         return None;
     }

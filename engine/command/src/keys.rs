@@ -324,6 +324,7 @@ fn span_of(keys: &Keys, begin: usize, args: &Args<'_>) -> Result<Span, KeysError
             let last = if last >= 0 {
                 begin + usize::from(last.unsigned_abs())
             } else if last == -1 && limit > 1 {
+                // Only the first 1/`limit` of the remaining arguments are keys: half, in XREAD.
                 begin + (args.len() - begin) / usize::from(limit) - 1
             } else {
                 let from_end = usize::from(last.unsigned_abs());

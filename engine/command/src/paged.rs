@@ -123,6 +123,9 @@ pub fn await_pages_of(
         return Err(too_many_pages(bytes));
     }
 
+    // Read in the background if the request may wait; it then runs again. Otherwise (a replayed
+    // change, a client that cannot block, or too many waits) read the pages now, blocking the
+    // server.
     if may_await(ctx) {
         let (fetch, _) = run_plan(ctx, ReadMode::Background);
         return match fetch.reads.last() {
@@ -198,6 +201,8 @@ fn page_out_slice(
     let progress = match resumed {
         Some(progress) => progress,
         None => {
+            // Only measure the cold bytes. A value is paged out if it is mostly cold, and its hot
+            // part is too large to copy at once.
             let hot_bytes = value.memory();
             let mut cold = PageFetch::new(&tier, ReadMode::Measure);
             value.page_in(&mut cold);
@@ -210,6 +215,7 @@ fn page_out_slice(
         }
     };
 
+    // Page out one slice, and suspend the request while more can be freed and time is left.
     if now < progress.until && tiering.spill_slice(db, &key) {
         return Err(suspend(ctx, progress));
     }

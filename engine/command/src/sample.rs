@@ -92,6 +92,7 @@ impl SampleRequest {
             // With repetitions, the count alone decides the size of the reply.
             self.check_size(&ctx.reply)?;
             let draws = count.unsigned_abs();
+            // Check that the draws fit the command's work budget. They keep no memory.
             ctx.afford(args, draws.saturating_mul(DRAW_STEPS), 0)?;
         }
 
@@ -210,6 +211,7 @@ impl<'r> Sampler<'_, 'r> {
         }
         for _ in 0..drawn {
             one(reply, rng);
+            // The reply has exceeded the size limit of its buffer, and further output is dropped.
             if reply.buf.is_cut() {
                 return;
             }

@@ -195,6 +195,8 @@ impl CommandTable {
             full_name: full_name.into(),
             current_name: spec.name.into(),
             is_renamed: false,
+            // Newer than Redis 7.0. The flag is not set for modules and arrays, because no older
+            // command can take the place of theirs.
             is_newer: module.is_none() && spec.group != super::Group::Array && is_newer(spec.since),
             module,
             container,
@@ -211,6 +213,7 @@ impl CommandTable {
     /// Rebuilds the hash index over the current names of the top-level commands, with linear
     /// probing.
     fn reindex(&mut self) {
+        // At most one slot in eight is used, which keeps the probe sequences short.
         let size = (self.top_level * 8).next_power_of_two();
         self.index = vec![EMPTY; size];
 

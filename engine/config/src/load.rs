@@ -311,6 +311,7 @@ impl Loader<'_> {
 
         let (_, row) = find(name).ok_or_else(|| refuse(ConfigError::BadDirective))?;
         self.check_declaration(row, &values).map_err(refuse)?;
+        // A directive may treat a repeated line differently from its first one.
         let origin = if self.already_set.contains(&row.name) {
             Source::LaterLine
         } else {
@@ -322,6 +323,7 @@ impl Loader<'_> {
         if self.depth > 0 && row.visibility != Visibility::FileOnly {
             self.included.push(row);
         }
+        // Do not fail yet for a missing feature: a later line may set the directive back.
         if let Err(reason) = row.check_feature(self.config) {
             self.missing.push((row, refuse(reason)));
         }

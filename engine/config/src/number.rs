@@ -38,6 +38,7 @@ pub(super) fn parse(kind: &Kind, text: &[u8]) -> Result<i128, ConfigError> {
             in_range(value, -1, i64::MAX.into())
         }
         Kind::Clamped { low, high } => {
+            // A value that is no non-negative C `int` is refused. Others are clamped to the range.
             let value = parse_i64(text).ok_or(NOT_INTEGER)?;
             in_range(value.into(), 0, i32::MAX.into())?;
             Ok(value.clamp(*low, *high).into())

@@ -80,6 +80,8 @@ impl Config {
     }
 
     /// Returns the text of the rewritten file. `adjust` may change which of the new lines are written.
+    /// `old` is its present text. `users` has the text after `user ` for each user; with `None`,
+    /// the `user` lines are copied.
     fn rewrite_lines(
         &self,
         old: &[u8],

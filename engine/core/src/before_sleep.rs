@@ -248,12 +248,14 @@ macro_rules! for_each_hook {
 impl Engine {
     /// Ends an iteration after all its events were handled.
     pub(crate) fn before_sleep(&mut self, out: &Outbox) {
+        // Replication links have no sockets in the poller, so their events are handled here.
         if !self.server.replication.links().is_empty() {
             self.serve_links();
             ensure_aof_mark(&mut self.server);
         }
 
         let server = &mut self.server;
+        // Check whether the process was frozen, as by SIGSTOP, before the collected requests write.
         self.replicator.detect_stall(server);
         self.requests.run_cross_client_batch(server);
 
@@ -273,6 +275,7 @@ impl Engine {
             self.requests.count_iteration(server.now.monotonic);
         }
 
+        // Background jobs share a time budget for each iteration.
         server.budget.renew();
         for_each_hook!(|hook| {
             // Check before each hook: an earlier one may have suspended a script, and then some hooks must wait.

@@ -129,6 +129,7 @@ impl Embedded {
 
         let mut engine = Engine::new(options)?;
         let mut out = Outbox::default();
+        // "none" is the name of the poller, as INFO shows it.
         engine.start(now, "none", &mut out);
         let caller = ConnId {
             slot: 0,

@@ -44,6 +44,8 @@ impl Engine {
             return;
         }
 
+        // Check whether the process was frozen, as by SIGSTOP, before any write is accepted. A
+        // suspended script must keep seeing the same time.
         self.replicator.detect_stall(server);
         if server.scripts.busy.is_none() {
             server.keyspace.set_now(server.now);

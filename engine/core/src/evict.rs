@@ -239,9 +239,12 @@ impl Eviction {
     ) -> Room {
         let limit = ctx.config.memory.maxmemory.bytes;
 
+        // False if `maxmemory` has changed, and the background task has not applied the new value
+        // yet.
         let is_known = self.limit == limit;
         let clients = &*ctx.server.clients;
-        // Commands that a pause holds back, and a suspended script, must find the dataset unchanged. A nominee may
+        // Commands that a pause holds back, and a suspended script, must find the dataset
+        // unchanged. So must a nominee: a new primary that no majority has confirmed, and that may
         // yet become a replica.
         let may_remove = !clients.is_paused()
             && !ctx.server.replication.is_nominee()
@@ -265,6 +268,8 @@ impl Eviction {
                 }
                 steps = STEPS_MIN;
             }
+            // Free values that are deleted already before evicting others. Four allocations count
+            // as one step.
             if ctx.keyspace.pending_free() > 0 {
                 free_discarded(ctx.keyspace, ctx.host, PIECES);
                 steps = steps.saturating_sub(PIECES / 4);
@@ -339,6 +344,8 @@ impl Eviction {
 }
 
 /// Tries to spill one value or to evict one key. Returns the outcome if no further attempt can free memory now.
+/// `steps` is the work that is left, `may_remove` whether keys may be deleted at the moment, and
+/// `means` whether the caller allows eviction or only spilling (moving values to disk).
 fn free_one(
     ctx: &mut ServerCtx<'_>,
     steps: &mut u32,
@@ -448,6 +455,7 @@ pub(crate) fn evict_in_background(server: &mut ServerState) {
     let mut ctx = dispatcher.ctx;
     let excess = ctx.excess_memory();
     let room = eviction.evict_and_measure(&mut ctx, slice.share_of(STEPS_PER_SLICE), excess);
+    // Eviction has used all its steps, so it needs a share of the next iteration's time too.
     if room == Room::Pending && !ctx.server.clients.is_paused() {
         slice.use_up();
     }

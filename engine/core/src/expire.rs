@@ -122,6 +122,8 @@ impl Expiry {
         let begun = slice.reading();
         server.keyspace.begin_removing_expired();
         match server.config.memory.expiry_cycle {
+            // The ordered cycle stops when its slice is used up. The sampled one sets its own
+            // deadline.
             ExpiryCycle::Ordered => {
                 slice = slice.limited(
                     self.slice_budget_ns(server, begun),
@@ -192,7 +194,9 @@ impl Expiry {
 
     /// The cycle of Redis: samples keys with a TTL and removes the expired ones. It stays with a database
     /// while a large share of the sample has expired and time is left.
+    /// `begun` is the time at which the cycle began, in nanoseconds of the monotonic clock.
     fn expire_sampled(&mut self, server: &mut ServerState, begun: u64) {
+        // Each point of `active-expire-effort` above 1 adds to the share of the cron period.
         let effort = u64::from(effort(server)) - 1;
         let percent = SAMPLING_PERCENT + EFFORT_PERCENT * effort;
         let period_ns = cron_period(&server.config).0 * 1000;
@@ -216,6 +220,7 @@ impl Expiry {
                     end_sampling(&mut server.stats, looked, stale);
                     return;
                 }
+                // Go to the next database if at most one in `STALE_SHARE` sampled keys had expired.
                 if expired * STALE_SHARE <= sampled {
                     break;
                 }
@@ -246,8 +251,10 @@ impl Expiry {
     }
 }
 
-/// Under expiry by removal: removes what has expired in the keys of a command, so that it need not wait for active expiry.
-/// While clients are paused, the data must not change, and so nothing expires.
+/// Removes what has expired in the keys of a command, so that it need not wait for active expiry.
+/// This is for the mode in which no reply may depend on an expiry that replicas do not learn of.
+/// Nothing expires while the data must not change: while clients are paused, or while this server
+/// is a nominee (a new primary that no majority has confirmed yet).
 pub(crate) fn expire_keys_of(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
     if ctx.server.clients.is_paused() || ctx.server.replication.is_nominee() {
         return;

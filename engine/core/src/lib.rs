@@ -352,9 +352,11 @@ impl Machine for Engine {
         } else {
             self.next_hook_due().minus(now.monotonic)
         };
+        // If the next iteration begins much later than this, the process must have been frozen.
         self.replicator
             .expect_wakeup_at(&self.server, now.monotonic.plus(sleep));
 
+        // After the first event, the poller may wait up to `max_delay` to collect `min_events`.
         let (min_events, max_delay) = self.requests.batch_options(&self.server.config);
         WaitOptions {
             timeout: Some(sleep),

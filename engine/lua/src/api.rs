@@ -90,6 +90,7 @@ impl<'a> Api<'a> {
     pub(super) fn store_args(&self, lua: &Lua, args: &MultiValue) -> mlua::Result<()> {
         let mut argv = self.link.buffers.argv.borrow_mut();
         argv.clear();
+        // The copies are outside the Lua heap, so its memory limit does not cover them.
         let limit = self.link.copy_limit(lua);
 
         for value in args {
@@ -168,12 +169,15 @@ impl<'a> Api<'a> {
         };
         if let [b'-', line @ .., b'\r', b'\n'] = bytes {
             let line = line.to_vec();
+            // The command has failed with this error, so the error statistics already include it.
             let counted = true;
             let raised = ScriptError::Reply { line, counted };
+            // `redis.call` raises the error, and `redis.pcall` returns it as a table.
             return settle(lua, Err(raised.into()), on_error);
         }
 
         if bytes.len() >= pace::LONG_BYTES {
+            // Instructions on a long reply may be slow, so yield to the executor more often.
             self.link.hurry(lua)?;
         }
         convert::from_reply(lua, &self.fields, bytes)

@@ -402,6 +402,7 @@ impl Scripts {
             return Err(NO_VM);
         }
 
+        // The keys and arguments of this run are in the main VM's buffer. Move them to the new VM.
         if let Some(main_vm) = &self.vm {
             vm.buffers().argv.swap(&main_vm.buffers().argv);
         }

@@ -245,6 +245,7 @@ pub(super) fn to_reply(
     };
     writer.write(value, 0);
 
+    // Only for an error reply: whether the error statistics already include that error.
     let counted = if writer.left == 0 || writer.reply.buf.is_cut() {
         let line: &[u8] = if writer.left == 0 && steps < REPLY_STEPS_MAX {
             b"ERR the reply of the script is too large for command-max-steps"

@@ -244,6 +244,7 @@ impl Functions {
             return Err(already_exists("Library ", name, ""));
         }
 
+        // An existing function keeps its name only if its library is neither flushed nor replaced.
         let stays = |old: &Rc<Function>| {
             policy != RestorePolicy::Flush && !libraries.contains_key(&old.library)
         };
@@ -300,6 +301,7 @@ impl Functions {
         code_start: usize,
         loader: &mut Loader<'_>,
     ) -> LoadResult<Library> {
+        // Create the VM if there is none, or if the last one has failed.
         self.revive()?;
         let vm = self.vm.as_mut().ok_or(NO_VM)?;
 
@@ -407,6 +409,7 @@ fn run_library(
 ) -> LoadResult<()> {
     vm.set_source(code);
     vm.buffers().budget_bytes.set(loader.budget_bytes);
+    // The time limit is counted in ticks: the periodic yields of running Lua code.
     let ticks_max = if loader.is_replay {
         REPLAY_TICKS_MAX
     } else {
@@ -429,6 +432,7 @@ fn run_library(
                 (loader.log)(level, &line);
                 Resume::Continue
             }
+            // The VM reports the compilation of a library only if it has failed.
             Yield::Compiled(_) => break "ERR Error compiling function: ",
             Yield::Finished(ScriptOutcome::Replied) => {
                 vm.buffers().clear_and_shrink();

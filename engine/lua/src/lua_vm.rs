@@ -339,6 +339,8 @@ fn native<'s, 'e>(lua: &Lua, scope: &'s Scope<'s, 'e>, api: &'s Api<'s>) -> mlua
     })?;
     native.raw_set("note_failure", note_failure)?;
 
+    // A new coroutine counts its instructions from zero, and could so avoid the periodic yield to
+    // the executor (the tick). Therefore every `COROUTINES`th call forces one.
     let calls = Cell::new(0_u32);
     let note_hidden_calls = scope.create_function(move |lua, ()| {
         api.hides_calls.set(true);
@@ -505,13 +507,16 @@ impl<'a> CompiledScripts<'a> {
             return Err(raise::text(lua, "not enough memory"));
         }
 
+        // Ids start at 0, and Lua arrays at 1.
         self.functions.raw_set(id + 1, callback)?;
         registered.push(registration);
         Ok(())
     }
 
-    /// Stores the result of the last script and waits for the next one.
+    /// Stores the result of the last script and waits for the next one. `value` is the script's
+    /// return value if `ok` is true, and its error otherwise.
     fn finish_and_wait(&self, lua: &Lua, ok: bool, value: Value) -> mlua::Result<NextScript> {
+        // 0 turns the limit off: a Lua memory error would jump out of this Rust code.
         lua.set_memory_limit(0)?;
         let link = self.api.link;
         let was_library = self.loading.take().is_some();
@@ -532,6 +537,7 @@ impl<'a> CompiledScripts<'a> {
         };
         drop(value);
 
+        // The last script was the empty one with which `Resume::Collect` starts a full collection.
         if self.collecting.take() {
             link.collect_all(lua)?;
         }
@@ -562,6 +568,7 @@ impl<'a> CompiledScripts<'a> {
             return end;
         }
 
+        // `counted` says whether the error statistics already include this error.
         let counted = api.failure.take().unwrap_or_else(|| {
             // Lua did not call the error handler: it ran out of memory, or the handler itself failed.
             let text = match value {
@@ -580,8 +587,9 @@ impl<'a> CompiledScripts<'a> {
         ScriptOutcome::Failed { counted }
     }
 
-    /// Yields `step`, then does the work that the executor asks for, until it asks to run a script or
-    /// to end.
+    /// Yields `step`, then does the work that the executor asks for, until it asks to run a script
+    /// or to end. The result is the next job for prelude.lua: the function (`None` ends the VM),
+    /// its tables of keys and of arguments, and whether it is a library to load.
     fn wait_for_run(&self, lua: &Lua, mut step: Yield) -> mlua::Result<NextScript> {
         let api = self.api;
         let link = self.api.link;
@@ -642,7 +650,9 @@ impl<'a> CompiledScripts<'a> {
         Ok((Some(nothing), Some(keys), Some(args), false))
     }
 
-    /// Returns script or function `id` with its keys and arguments.
+    /// Returns script or function `id` with its tables of keys and arguments. The first `keys`
+    /// words of the shared buffer `argv` are the keys. No tables are returned if those of the last
+    /// run were refilled. The last value, false, says that this is no library to load.
     fn next_script(
         &self,
         lua: &Lua,
@@ -655,6 +665,7 @@ impl<'a> CompiledScripts<'a> {
         };
         let argv = self.api.link.buffers.argv.borrow();
         if argv.bytes() >= pace::LONG_BYTES {
+            // Instructions on long arguments may be slow, so yield to the executor more often.
             self.api.link.hurry(lua)?;
         }
 
@@ -703,6 +714,7 @@ impl<'a> CompiledScripts<'a> {
         }
 
         let chunk = lua.load(&source[..]).set_name(chunk_name);
+        // Limit the memory only while Lua compiles. The limit 0 means none.
         lua.set_memory_limit(MEMORY_BYTES_MAX).ok();
         let compiled = chunk.set_mode(mlua::chunk::ChunkMode::Text).into_function();
         lua.set_memory_limit(0).ok();

@@ -74,6 +74,7 @@ pub(super) fn bad_argument(
     complaint: &str,
 ) -> mlua::Error {
     debug_assert!(!function.is_empty(), "the message names the function");
+    // Prefer the name under which the script has called the function, if Lua knows one.
     let called = called_level(lua);
     let function = match name_at(lua, called) {
         Some(name) => name,

@@ -119,6 +119,7 @@ impl Description {
         let name = self.name.ok_or_else(|| lacks("function name"))?;
         let callback = self.callback.ok_or_else(|| lacks("callback"))?;
 
+        // `any` marks the flags as declared. For a function that holds even if it names none.
         let mut flags = Declared {
             any: true,
             ..Declared::default()
@@ -138,6 +139,7 @@ impl Description {
             name,
             description: self.description,
             flags,
+            // Through an upvalue, the function could keep its argument tables after the call.
             may_keep_arguments: callback.info().num_upvalues > 0,
         };
         Ok((registration, callback))

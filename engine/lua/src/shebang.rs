@@ -70,6 +70,7 @@ pub fn read(source: &[u8]) -> Result<(Declared, usize), Vec<u8>> {
         return Err([b"ERR Unexpected engine in script shebang: ", &engine[..]].concat());
     }
 
+    // `any` records that the script has a shebang line, even one without flags.
     let mut declared = Declared {
         any: true,
         ..Declared::default()

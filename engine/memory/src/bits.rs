@@ -56,7 +56,9 @@ vectorized! {
     }
 }
 
-/// It is inlined, so that each caller compiles it with its own instructions.
+/// Counts the set bits of `bytes` by the Harley-Seal method: carry-save adders reduce seven words
+/// to three, so that fewer popcounts are needed. It is inlined, so that each caller compiles it
+/// with its own instructions.
 #[inline(always)]
 fn harley_seal(bytes: &[u8]) -> usize {
     let count = |word: u64| word.count_ones() as usize;
@@ -65,11 +67,13 @@ fn harley_seal(bytes: &[u8]) -> usize {
     let mut lanes = [0; LANES];
     for block in blocks {
         for offset in (0..BLOCK).step_by(LINE) {
+            // Prefetch the cache line `AHEAD` bytes further on.
             line(block.as_ptr().wrapping_add(AHEAD + offset));
         }
         let (words, _) = block.as_chunks::<8>();
         for (lane, sum) in lanes.iter_mut().enumerate() {
             let word = |nth: usize| u64::from_ne_bytes(words[LANES * nth + lane]);
+            // `add` adds three words bit by bit, and returns (carries, sums).
             let (first, ones) = add(word(0), word(1), word(2));
             let (second, ones) = add(ones, word(3), word(4));
             let (third, ones) = add(ones, word(5), word(6));

@@ -245,6 +245,7 @@ impl<T> Captures<T> {
     /// Passes the next records to the receiver, as long as `goes_on` returns true.
     pub(crate) fn show_some(&mut self, table: &Table<T>, goes_on: &mut dyn FnMut() -> bool) {
         while let Some(capturing) = &self.running {
+            // Long records were queued earlier, and are passed on in parts before the scan goes on.
             if let Some(locator) = capturing.next_long() {
                 if !goes_on() {
                     return;
@@ -253,6 +254,8 @@ impl<T> Captures<T> {
                 continue;
             }
 
+            // The scan visits the segments in the order of their hash prefixes; `next` is the next
+            // prefix.
             let next = capturing.next;
             let found = if next < PREFIX_END {
                 table.directory().at(next)

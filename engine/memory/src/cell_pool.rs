@@ -105,12 +105,14 @@ impl CellPool {
 
     /// Allocates a cell: `cell_bytes` bytes with undefined content.
     pub(crate) fn take(&mut self) -> NonNull<u8> {
+        // `open` has the chunks with a free cell, the oldest first.
         let (age, address) = match self.open.first() {
             Some(&open) => open,
             None => self.acquire(),
         };
 
         let chunk = self.chunks.get_mut(&address).expect("an open chunk exists");
+        // Take a freed cell if there is one, and else the next that was never used.
         let cell = chunk.free.pop().unwrap_or_else(|| {
             chunk.fresh += 1;
             chunk.fresh - 1
@@ -203,6 +205,7 @@ impl CellPool {
         chunk.free.push(number);
         chunk.used -= 1;
         self.used -= 1;
+        // A leaving chunk is being emptied by a compaction, so it is not offered for allocations.
         let is_leaving = chunk.is_leaving;
         let is_empty = chunk.used == 0;
         if !is_leaving {

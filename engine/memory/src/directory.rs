@@ -252,6 +252,7 @@ impl Directory {
         let bits = probe.bits();
         let at = self.root_index(bits);
         let node = self.root[at];
+        // Each of the two segments has `span` adjacent slots, and the pair begins at `first`.
         let span = 1 << (node.depth() - depth);
         let first = node.index(bits) & !(2 * span - 1);
 
@@ -287,7 +288,8 @@ impl Directory {
         }
     }
 
-    /// Joins the node of `bits` with its buddy when both are small; returns whether it did.
+    /// Joins the node for the hash `bits` with its buddy, the node whose prefix differs only in the
+    /// last bit, when both are small. Returns whether it did.
     fn join_nodes(&mut self, bits: u64) -> bool {
         let (first, span) = self.root_range(self.root_index(bits));
         let other = first ^ span;
@@ -303,6 +305,7 @@ impl Directory {
 
         let low = first.min(other);
         let high = first.max(other);
+        // The new node has the finer resolution of the two, so the other one's slots are repeated.
         let shift = node.shift.min(buddy.shift);
         let spread = |at: usize| {
             let times = 1_usize << (self.root[at].shift - shift);

@@ -45,6 +45,7 @@ fn with_avx2(mut left: &[u8], mut right: &[u8]) -> i32 {
         sums = _mm256_add_epi32(sums, _mm256_madd_epi16(pairs, _mm256_set1_epi16(1)));
     }
 
+    // Add up the four sums of each 128-bit half, and then the two halves.
     let sums = _mm256_hadd_epi32(sums, sums);
     let sums = _mm256_hadd_epi32(sums, sums);
     let sum = _mm256_extract_epi32::<0>(sums).wrapping_add(_mm256_extract_epi32::<4>(sums));

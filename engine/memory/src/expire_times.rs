@@ -87,6 +87,9 @@ impl ExpireTimes {
         old_word: Option<u64>,
         new: Option<u64>,
     ) -> Option<u64> {
+        // A word is the expire time plus a top bit (`EXPIRE_TIME_MARK`) that says which of the two
+        // queues has the record. Items of removed or changed TTLs stay in the queue as outdated
+        // ones.
         let word = match (old_word, new) {
             (None, None) => return None,
             (Some(_), None) => {
@@ -181,6 +184,8 @@ impl ExpireTimes {
                 if *steps == 0 {
                     return Search::OutOfSteps;
                 }
+                // Nothing is due. Spend the remaining steps on dropping outdated items from the
+                // queue.
                 self.continue_rebuild(table, steps);
                 return Search::Nothing;
             };

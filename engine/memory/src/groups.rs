@@ -148,7 +148,8 @@ impl Groups {
         self.blocks.get(group / BLOCK)?.get(group % BLOCK)
     }
 
-    /// Adds a new entry.
+    /// Adds a new entry to the trie of its group. The trie stores only its trace: the 32 hash bits
+    /// that lead to its bucket in the table.
     pub(crate) fn insert(&mut self, probe: Probe, key: &[u8]) {
         let group = probe.group();
         let trace = Trace::new(probe.locator());
@@ -177,7 +178,8 @@ impl Groups {
         }
     }
 
-    /// Removes the entry at `pos`. The record must still exist.
+    /// Removes the entry at `pos` from the trie of its group, which stores only its trace: the 32
+    /// hash bits that lead to its bucket. The record must still exist.
     #[inline(never)]
     pub(crate) fn remove<T>(&mut self, table: &Table<T>, segment: &Segment, pos: SlotPos) {
         let group = (self.group_of)(table.record(segment.slot(pos).id()).key());
@@ -244,7 +246,9 @@ impl Groups {
         true
     }
 
-    /// Scans the entries of one group; see [`Store::scan_group`](crate::Store::scan_group).
+    /// Visits the next entries of `group`, about `most` of them, and returns the next cursor; 0 is
+    /// both the start and the end. The cursor is a trace: the 32 hash bits that lead to an entry's
+    /// bucket. See [`Store::scan_group`](crate::Store::scan_group).
     pub(crate) fn scan<T>(
         &self,
         table: &Table<T>,

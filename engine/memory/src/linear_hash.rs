@@ -267,6 +267,8 @@ impl<B: Default> LinearHash<B> {
             return None;
         }
 
+        // Rejection sampling: no bucket has more than `bound` elements, so draw one of `bound`
+        // positions per bucket until it has an element.
         let positions = self.bound * self.buckets.len();
         loop {
             // Draw several positions at once, so that their cache misses overlap. The first position that has

@@ -604,6 +604,7 @@ impl<'a> RecordMut<'a> {
                     "the integer fits its field"
                 );
                 let bytes = value.to_le_bytes();
+                // The forms 0 to 3 are integers of 1, 2, 4 and 8 bytes.
                 match plan.body_form() {
                     0 => self.put(at, [bytes[0]]),
                     1 => self.put(at, i16::from_le_bytes([bytes[0], bytes[1]]).to_ne_bytes()),

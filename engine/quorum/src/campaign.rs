@@ -20,6 +20,9 @@ pub enum Step {
 impl Voter {
     /// Decides the next step of this nominee. `begun` is the epoch that it has begun since it was nominated, and that is on
     /// disk. `replicas` has one report of each server. `is_leased` is as in a report, and `copies` includes this server.
+    ///
+    /// A nominee is a server that was made a primary, and that no majority has confirmed yet.
+    /// `Rule::holds` is always true, except in tests that leave a rule out.
     #[must_use]
     pub fn campaign(
         &self,

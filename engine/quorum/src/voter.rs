@@ -157,6 +157,8 @@ impl Voter {
             return Answer::Report;
         }
 
+        // Never sync from a server that is behind, nor from a primary of another epoch than the
+        // promised one. `Rule::holds` is always true, except in tests that leave a rule out.
         match other.role {
             _ if other.position() < self.position() && Rule::PositionNeverFalls.holds() => {
                 Answer::Wait

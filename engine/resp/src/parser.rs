@@ -275,7 +275,8 @@ impl Parser {
     pub fn advance(&mut self, bytes: &mut [u8], limits: &Limits) -> Stop {
         debug_assert!(self.pos <= bytes.len(), "no parsed bytes were removed");
 
-        // Find the start of a request. Empty arrays and empty lines are skipped.
+        // Find the start of a request; `missing` counts the arguments that the current one still
+        // lacks. Empty arrays and empty lines are skipped.
         while self.missing == 0 {
             match bytes.get(self.pos) {
                 None => return Stop::NeedMore,
@@ -306,6 +307,8 @@ impl Parser {
                 break;
             }
 
+            // `awaiting` is the length of the next argument, if an earlier call has parsed its `$N`
+            // line.
             let len = match self.awaiting {
                 Some(len) => len,
                 None => match self.length_line(bytes, limits) {
@@ -376,7 +379,7 @@ impl Parser {
         Ok(Some(u64::try_from(count).unwrap_or(0)))
     }
 
-    /// Parses `$N\r\n`.
+    /// Parses `$N\r\n`, and returns the length N; `None` if the line is incomplete.
     fn length_line(
         &mut self,
         bytes: &[u8],

@@ -160,6 +160,7 @@ impl ValueReader {
                 None => self.line()?,
             };
             let Some(element) = element else {
+                // `taken` counts the bytes of the incomplete value that were parsed already.
                 if self.taken + (self.bytes.len() - self.at) > self.bytes_max {
                     return Err(BadReply::Size);
                 }
@@ -307,6 +308,7 @@ fn element(kind: u8, rest: &[u8]) -> Result<Element, BadReply> {
         b'~' => open(Some(Value::Set), 1),
         b'%' => open(Some(Value::Map), 2),
         b'>' => open(Some(Value::Push), 1),
+        // A RESP3 attribute has no shape: it is parsed and discarded.
         b'|' => open(None, 2),
         b'_' if rest.is_empty() => leaf(Value::Null),
         b'#' if matches!(rest, b"t" | b"f") => leaf(Value::Bool(rest == b"t")),

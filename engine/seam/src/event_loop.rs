@@ -56,6 +56,7 @@ pub fn run_event_loop<P: Poller>(
     machine: &mut dyn Machine,
     host: &mut dyn LoopHost<P::ListenSocket>,
 ) -> Result<LoopEnd<P::Sockets>, SystemError> {
+    // `expected` is roughly how many connections the poller should have room for.
     let mut poller = match P::open_as(name, expected) {
         Ok(poller) => poller,
         Err(error) => {

@@ -161,7 +161,8 @@ impl Node {
         events
     }
 
-    /// Closes the connections that seem broken, so that new ones are opened. Returns the events to emit.
+    /// Closes the connections that seem broken, so that new ones are opened. Returns the events to
+    /// emit. `down_after` is `down-after-milliseconds`; a reply is late after half of that time.
     fn close_silent_connections(
         &self,
         down_after: Micros,
@@ -199,6 +200,7 @@ impl Node {
     fn connect(&mut self, period: Micros, state: &mut SentinelState) {
         let lacks = |ticket| state.connections.connection(ticket).is_none();
         let lacks_commands = lacks(self.command_connection);
+        // Another sentinel (a peer) gets no pub/sub connection.
         let lacks_pubsub = lacks(self.pubsub_connection) && !matches!(self.id, NodeId::Peer(_));
         let attempted_at = self.connect_attempted_at;
         let is_early = attempted_at.is_some_and(|at| state.since(at) < period);
@@ -247,6 +249,8 @@ impl Node {
             ConnectionKind::PubSub => (self.pubsub_connection, "pubsub"),
         };
         let options = &state.options;
+        // A server has the credentials of its group. Another sentinel has no `settings`: it gets
+        // the password for peers, or else this sentinel's own password.
         let (user, password): (&[u8], &[u8]) = match &self.settings {
             Some(settings) => (&settings.user, &settings.password),
             None if options.peer_password.is_empty() => (b"", &state.network.password),
@@ -254,6 +258,7 @@ impl Node {
         };
 
         let mut send = |request, command, rest: &[&[u8]]| {
+            // `sentinel rename-command` may have given the command another name.
             let name = self.name_of(command);
             state.connections.send(ticket, request, name, rest)
         };

@@ -96,6 +96,7 @@ impl Scripts {
                     events.push((log_event::PLUS_SCRIPT_CHILD, pid.to_string()));
                 }
                 Err(why) => {
+                    // The text has the path, a signal and an exit code; 99 means a failed start.
                     let text = format!("{} 99 0 ({why})", job.path);
                     events.push((log_event::MINUS_SCRIPT_ERROR, text));
                     self.retry_or_drop(index, timers, now);

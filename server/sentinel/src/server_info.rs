@@ -103,6 +103,7 @@ impl ServerInfo {
                 "replica_announced" => info.is_announced = value != "0",
                 "replication_copies" => info.copies = value.parse().ok(),
                 "quorum_state" => is_linearizable = true,
+                // A line of the section `Keyspace`, such as `db0:keys=5`.
                 _ if value.starts_with("keys=") => info.has_data = true,
                 _ => info.replicas.extend(replica(field, value)),
             }
@@ -111,6 +112,7 @@ impl ServerInfo {
         info.has_data |= info.offset > 0;
         info.replicas.truncate(REPLICAS_MAX);
         info.primary_address = Address::read(host.as_bytes(), port.as_bytes()).ok();
+        // The number of copies matters only if the primary needs a majority of them to serve.
         if !is_linearizable {
             info.copies = None;
         }

@@ -147,6 +147,7 @@ fn read_file(
 ) -> Result<Verdict, Unreadable> {
     let mut source = SourceFile::open(&report.path)?;
     report.bytes = source.len();
+    // A file named on the command line may be a resume file: check the checkpoint inside it.
     if report.role == Role::Alone {
         source.skip_resume_head();
     }
@@ -167,6 +168,7 @@ fn read_file(
     match file_type {
         FileType::EmptySnapshot => Ok(Verdict::Damaged(Damage::Empty)),
         FileType::Snapshot => check_snapshot(report, source, is_last, args),
+        // The commands begin at offset 0.
         FileType::Log => check_log(report, source, 0, is_last, args),
         // The file was replaced by a manifest after its type was first checked.
         FileType::Manifest => Err(Unreadable::UNKNOWN_TYPE),
@@ -194,6 +196,7 @@ fn check_snapshot(
         Ok(source) => source,
         Err(error) => return not_a_snapshot(report, error),
     };
+    // The snapshot can be read, but a server would refuse to load it.
     if let Some(why) = refusal {
         return Ok(Verdict::Refused(why));
     }
@@ -211,6 +214,7 @@ fn check_snapshot(
         return Ok(Verdict::Whole);
     }
 
+    // Bytes after the snapshot are commands if the file is an AOF, and otherwise unused.
     let next = source.peek().map_err(Unreadable::reading)?;
     let is_log = report.role == Role::Base
         || is_base
@@ -263,6 +267,7 @@ fn check_log(
     args: &Arguments,
 ) -> Result<Verdict, Unreadable> {
     let outcome = log::read(source, from, args).map_err(Unreadable::reading)?;
+    // A command of a module that Dovetail does not have gives a verdict of its own.
     let of_module = outcome
         .log
         .names
@@ -278,6 +283,7 @@ fn check_log(
         Tail::Complete => of_module.unwrap_or(Verdict::Whole),
         _ if !is_last => Verdict::Damaged(Damage::TornInMiddle(tail)),
         Tail::Record { .. } => {
+            // Complete commands inside the torn record suggest a damaged length, not a crash.
             let record = outcome.unfinished;
             let arg_bytes = args.proto_max_bulk_len;
             let found = log::find_enclosed_commands(&report.path, record, report.bytes, arg_bytes);

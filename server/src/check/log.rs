@@ -96,6 +96,7 @@ pub(crate) fn read(mut source: SourceFile, from: u64, args: &Arguments) -> io::R
     };
 
     let end = loop {
+        // The length to which the file could be truncated before the next item.
         let cut = reader.cut_at();
         match reader.next_item() {
             Ok(Some(item)) => counter.take(item, cut),
@@ -203,8 +204,9 @@ impl Counter {
     }
 }
 
-/// Searches for complete commands inside the incomplete record at `record`. Reads the file again from there to
-/// its end.
+/// Searches for complete commands inside the incomplete record at the offset `record`. They suggest
+/// that its length is damaged, and that no crash has cut it off. Reads the file again from there to
+/// its length `len`. `arg_bytes` is the longest valid argument.
 pub(crate) fn find_enclosed_commands(
     path: &Path,
     record: u64,

@@ -149,7 +149,8 @@ fn talk(args: &Arguments) -> Box<dyn Write> {
     }
 }
 
-/// Gives up damaged cold values, and then removes a torn tail.
+/// Runs `--fix`: gives up damaged cold values, and then removes a torn tail. Returns the entry for
+/// the report, and the status afterwards.
 fn fix(mut checked: Checked, args: &Arguments) -> (Entry, Status) {
     let Some(damaged) = salvage::damaged(&checked) else {
         return cut_if_allowed(checked, CutRequest::Tail, args);

@@ -62,9 +62,11 @@ pub(crate) fn repair(
         return Ok(Outcome::Nothing);
     };
 
+    // A file given without its manifest may be followed by others, and must then not be cut.
     if plan.file.role == Role::Alone {
         refuse_before_others(&plan.file.path)?;
     }
+    // Complete commands inside the torn record cast doubt on the cut, so `--yes` is not enough.
     if has_agreed && let Some(doubt) = &plan.doubt {
         bail!(
             "{}. Run without --yes to decide yourself",
@@ -138,6 +140,7 @@ fn tail_plan(checked: &Checked) -> Result<Option<Plan<'_>>> {
 /// everything before them is intact. Damage after the cut does not matter, as it is removed too.
 fn time_plan(checked: &Checked, until: i64) -> Result<Option<Plan<'_>>> {
     let logs = || checked.files.iter().filter_map(|file| file.log.as_ref());
+    // `later` is the first timestamp after `until`, with the offset at which to cut.
     let found = checked.files.iter().position(|file| {
         let later = file.log.as_ref().and_then(|log| log.later);
         later.is_some()

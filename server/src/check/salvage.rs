@@ -53,10 +53,13 @@ pub(crate) fn salvage(
         bail!("the answer was not yes");
     }
 
+    // A resume file only speeds up a restart after a clean shutdown, so it can just be removed.
     if values.is_resume_file {
         return fs::remove_file(path).map_err(|error| io_error("remove", path, &error));
     }
 
+    // New files get the checkpoint's owner and permissions. The checkpoint gets a list of the lost
+    // values, and missing or short files of the store get the length that its index expects.
     let model = fs::metadata(path).map_err(|error| io_error("look at", path, &error))?;
     if !values.damaged.is_empty() {
         declare_lost(file, values, &model).map_err(|error| io_error("rewrite", path, &error))?;

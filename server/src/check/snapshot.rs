@@ -187,6 +187,7 @@ pub(crate) fn read(
                 if counter.take(event) {
                     break Ok(());
                 }
+                // A large key is recorded only now that the offset of its end is known.
                 counter.position(reader.offset());
             }
             Err(ReadError::Source(error)) => return Err(error),
@@ -298,6 +299,7 @@ impl Counter {
                     elements: key.elements(),
                     module_type: module_type.map(|module_type| module_type.name),
                 };
+                // `position` records the key once the offset of its end is known.
                 self.unplaced = Some((bytes, candidate));
             }
         }
@@ -362,6 +364,7 @@ pub(crate) fn is_checksum_right(mut source: SourceFile) -> io::Result<Option<boo
         }
         stored |= u64::from(byte[0]) << (8 * position);
     }
+    // A stored checksum of 0 means that the file was written without one.
     Ok((stored != 0).then(|| stored == crc.value()))
 }
 

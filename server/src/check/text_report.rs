@@ -338,6 +338,7 @@ fn describe_log(out: &mut String, log: &Log, bytes: u64) {
     put!(out, "  largest: {name} of {bytes} bytes at byte {at}");
     out.push_str(&commands_table(&log.names).print());
 
+    // `>` aligns a column to the right.
     let mut table = Table::new(&["database", ">commands", ">bytes"]);
     for (db, count) in log.databases.rows() {
         table.row(&[&db.to_string()], &[count.number, count.bytes]);

@@ -52,12 +52,14 @@ impl<'a> Decoder<'a> {
         let after = self.position;
         let gap = |why| Err(Gap { after, why }.into());
         let joined = match message {
+            // An announcement whose `begin` is its own sequence starts the log over.
             Message::Snapshot(announcement)
                 if announcement.begin == sequence && announcement.snapshot != after =>
             {
                 return gap("it starts over from a snapshot");
             }
             Message::Snapshot(_) => None,
+            // A long change spans several messages: `join` returns `None` until it is complete.
             Message::Changes(changes) => self.join(&changes),
         };
         let Some(joined) = joined else {

@@ -65,6 +65,7 @@ impl Codecs {
                 return true;
             }
             done += self.block.len();
+            // Give up unless the output so far is at least an eighth smaller than the input.
             if self.append_block(codec, into).is_none() || into.len() > done - done / SAVING_MIN {
                 return false;
             }

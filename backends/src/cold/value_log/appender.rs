@@ -131,6 +131,9 @@ impl Appender {
     /// Appends a record of `size` bytes, and returns its place. `write` pushes the record to the
     /// buffer that it gets, with the identity of the buffer's file.
     ///
+    /// `stream` keeps new values and the copies of compaction in separate files. A full buffer is
+    /// sealed, which means that it is queued for writing.
+    ///
     /// This may need a new file, so the caller must have checked that a file id is free.
     pub(super) fn append(
         &mut self,
@@ -297,7 +300,8 @@ impl Appender {
         Some((sealed.offset, &sealed.buffer))
     }
 
-    /// Starts the next writes, and creates their files. Returns when to call this again if no request ends before.
+    /// Starts the next writes, and creates their files. Returns when to call this again if no
+    /// request ends before; `Micros::NEVER` if no timer is needed.
     pub(super) fn start_writes(&mut self, files: &mut Files, device: &mut Device) -> Micros {
         if self.queue.is_empty() {
             return Micros::NEVER;
@@ -310,7 +314,9 @@ impl Appender {
             if sealed.progress != Progress::Queued {
                 continue;
             }
-            // A checkpoint that has ended needs no buffer: its bytes are in the file, or in its index.
+            // An obsolete file only waits for its removal, so its buffer need not be written unless
+            // the running checkpoint holds the file. A checkpoint that has ended needs no buffer:
+            // its bytes are in the file, or in its index.
             if file.is_obsolete() && !file.holds.by_running {
                 sealed.progress = Progress::Done;
                 sealed.failure = None;

@@ -22,7 +22,8 @@ pub(super) struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// Notes and holds the files that have values.
+    /// Begins a checkpoint: queues the open write buffers, and records the length of each file that
+    /// has values. It also holds these files, so that they are not removed while it needs them.
     pub(super) fn begin(contents: &mut Contents) -> Self {
         let Contents {
             places,

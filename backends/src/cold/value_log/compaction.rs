@@ -95,9 +95,11 @@ impl Compaction {
     }
 
     /// Begins to compact a file whose sync has failed, or else the emptiest one.
-    /// If no file is worth that now, returns when the pause of a failed file ends.
+    /// If no file is worth that now, returns when the pause of a failed file ends. `Micros::NEVER`
+    /// means that no timer is needed. `token` identifies the reads of this compaction.
     pub(super) fn begin(&mut self, token: u64, contents: &mut Contents, now: Micros) -> Micros {
         let files = &mut contents.files;
+        // After a search without a result, wait until enough bytes have changed or a pause ends.
         let (search_at_bytes, search_at_time) = self.search_from;
         if files.changed_bytes() < search_at_bytes && now < search_at_time {
             return search_at_time;
@@ -111,15 +113,18 @@ impl Compaction {
         });
         if let Some((id, file)) = emptiest {
             self.running = Some((id, Walk::new(token, [(id, file.end())], self.ahead_bytes)));
+            // The next search need not wait. The walk counts as a user, which keeps the file.
             self.search_from = (0, Micros(0));
             files[id].users += 1;
             return Micros::NEVER;
         }
 
-        // A search looks at all files, so it is not repeated for each removed value.
+        // A search looks at all files, so it is not repeated for each removed value: the next one
+        // waits until 256 bytes per file have changed.
         let changed_bytes = files.changed_bytes() + files.count() as u64 * 256;
         let due = candidates(files).map(|(_, file)| file.compact_from).min();
         self.search_from = (changed_bytes, due.unwrap_or(Micros::NEVER));
+        // The debt is how far compaction is behind the puts. There is no space to reclaim now.
         self.forget_debt();
         self.search_from.1
     }
@@ -163,6 +168,8 @@ impl Compaction {
             has_moved = true;
         }
 
+        // The debt is the number of bytes by which compaction is behind the puts. Without debt, it
+        // rests after a step, so that it does not use the whole speed of the disk.
         self.debt = self.debt.saturating_sub(walk.walked() - begun);
         if has_moved {
             self.rests_until = device.now.plus(REST);

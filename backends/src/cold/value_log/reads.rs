@@ -40,7 +40,8 @@ struct Window {
 }
 
 impl Window {
-    /// The window for a value, and whether it is filled already because the record is still in memory.
+    /// Prepares the window for a value: a buffer for the range of the file that has its record. The
+    /// flag is true if the buffer is filled already, because the record is still in memory.
     fn of(
         handle: Handle,
         place: Option<Place>,
@@ -169,6 +170,7 @@ impl Reads {
 
             self.in_flight += 1;
             contents.files[window.file].users += 1;
+            // The token tells the completion the record's start in the buffer, and the handle.
             device.start_request(Request {
                 token: VALUE_TOKEN | (window.start as u64) << 32 | u64::from(handle.0),
                 file: window.file,

@@ -43,7 +43,8 @@ impl Reserve {
     }
 
     /// Starts a request that resizes the file to `wanted` bytes, unless it has about that size. On a full disk, the
-    /// request removes the file instead. Returns when to call this again if no request ends before.
+    /// request removes the file instead. Returns when to call this again if no request ends before;
+    /// `Micros::NEVER` if no timer is needed.
     pub(super) fn adjust(
         &mut self,
         wanted: u64,
@@ -54,6 +55,7 @@ impl Reserve {
             return Micros::NEVER;
         }
 
+        // `shortage` is the error that has shown that the disk is full.
         let must_remove = wanted == 0 || self.shortage.is_some();
         let has_wanted_size = (wanted - wanted / 4..=wanted * 2).contains(&self.bytes);
         let operation = if must_remove && self.bytes > 0 {

@@ -162,8 +162,11 @@ impl OpenAof {
         let slowest_sync = self.syncs.take_slowest();
 
         let mut progress = self.writer.progress();
+        // Replies to the changes before the `released` offset may be sent. `durable_limit` is set
+        // while a newly enabled AOF has no durable base file yet.
         progress.released = self.update_released();
         progress.durable_offset = self.durable_limit.unwrap_or(self.syncs.durable());
+        // With `appendfsync always`, reads wait too: they could reveal a write that is not durable.
         progress.delays_reads = is_always;
         if let Some(error) = self.syncs.failure() {
             progress.failure = Some(AofFailure::Sync(error.clone()));

@@ -17,7 +17,8 @@ pub(super) fn listener_token(listener: ListenerId) -> u64 {
 }
 
 impl<const MINIMAL: bool> Uring<MINIMAL> {
-    /// Processes a completion of a listener: a new client, or a failure.
+    /// Processes a completion of a listener: a new client, or a failure. `has_more` says that the
+    /// accept request is multishot and stays active; otherwise the listener needs a new one.
     pub(super) fn on_accept(&mut self, number: u32, outcome: Outcome, has_more: bool) {
         let Some((index, listener)) = self.sockets.find_listener(number) else {
             // The listener was closed meanwhile: drop the client.
@@ -32,6 +33,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
                     self.arm_listener(index);
                 }
             }
+            // This poller is handing its sockets to another one, and has cancelled its requests.
             Outcome::Result(_) if self.is_releasing => {}
             Outcome::Result(result) => {
                 let fault = SystemError::new("accept", -result);

@@ -19,6 +19,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         };
         let is_read = conn.phase == Phase::Open && conn.reading == Reading::On;
         let is_busy = conn.requests.is_receiving || conn.requests.is_filling;
+        // Buffered input (`has_kept`) must reach the engine before more is received.
         if !is_read || is_busy || conn.has_kept() || conn.is_at_end || self.is_releasing {
             return;
         }
@@ -39,6 +40,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
                     // Another large value is likely to follow, and what this receive brings of it must be copied.
                     Shots::Single(SMALL_RECEIVE_BYTES)
                 } else if conn.small_receives > 0 {
+                    // This client is limited to one receive per iteration.
                     Shots::Single(FLOOD_BYTES)
                 } else {
                     Shots::Multi
@@ -60,7 +62,8 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         }
     }
 
-    /// Processes bytes that were received into the pool.
+    /// Processes bytes that were received into the pool. `lease` is the borrowed buffer, which goes
+    /// to the caller or back to the pool. `has_more` says that the receive request stays active.
     pub(super) fn on_bytes(&mut self, id: ConnId, lease: Lease, has_more: bool) -> Processed {
         if !has_more && self.after_receiving(id) {
             self.to_receive.push(id);
@@ -70,6 +73,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
             self.ring.give_back(lease);
             return Processed::Nothing;
         };
+        // A client that is limited to one receive per iteration stays limited while it fills them.
         if conn.small_receives > 0 && lease.len() >= FLOOD_BYTES {
             conn.small_receives = u8::MAX;
         }

@@ -48,6 +48,7 @@ impl<S: ReadySource> Readiness<S> {
         let fault = loop {
             self.calls.syscalls += 1;
             match socket::accept(self.sockets.listeners[index].fd.as_fd()) {
+                // `select` cannot watch descriptors above 1023: treat that as running out of them.
                 Ok((fd, _)) if self.source.admit(fd.as_fd()).is_err() => {
                     break SystemError::new("accept", libc::EMFILE);
                 }

@@ -109,7 +109,9 @@ impl Balance {
         now.minus(self.began) >= WINDOW
     }
 
-    /// Ends a measuring window, and decides whether the I/O threads should run from now on.
+    /// Ends a measuring window, and decides whether the I/O threads should run from now on. From
+    /// time to time, a trial runs the other setup (threads on or off), and the setup that receives
+    /// more bytes per window stays. `restart` begins a new series of windows.
     pub(super) fn measure(&mut self, now: Micros, load: Load) {
         let time = now.minus(self.began).0.max(1);
         // Scale to the length of a window: an idle window may have lasted longer.
@@ -124,8 +126,10 @@ impl Balance {
         }
 
         match (self.stage, self.best) {
+            // The event loop has idle time, so it needs no threads.
             (Stage::Settled, Server::EventLoop) if idle_percent > IDLE_PERCENT => self.restart(),
             _ if self.windows < SETTLING_WINDOWS + COUNTED_WINDOWS => {}
+            // `alone` is the throughput of the event loop under full load without threads.
             (Stage::Settled, Server::Threads)
                 if self.mean() < self.alone * LITTLE_PERCENT / 100 =>
             {

@@ -220,6 +220,7 @@ impl IoThread {
 
             let delivery = match std::mem::replace(completion, IoCompletion::Done) {
                 IoCompletion::Done | IoCompletion::Received(..) => None,
+                // The thread has paused receiving, and waits for the buffer of a large value.
                 IoCompletion::Held(conn) => {
                     self.on_held(conn, placements);
                     None
@@ -249,6 +250,7 @@ impl IoThread {
     ) -> Option<Delivery> {
         let place = served(placements, conn).filter(|place| !place.has_input_ended);
         let Some(place) = place else {
+            // Nobody wants this input any more: skip its bytes in the batch.
             self.from += len;
             return None;
         };
@@ -289,6 +291,7 @@ impl IoThread {
         placements: &mut [Placement],
     ) -> Option<Delivery> {
         let place = served(placements, conn_of(&event)?)?;
+        // A connection is unknown to the engine until its TLS handshake is complete.
         match &event {
             Event::Accepted { .. } => place.is_unknown = false,
             Event::Filled { .. } if place.has_input_ended => return None,

@@ -69,6 +69,7 @@ impl IoThreadPool {
             self.placements
                 .resize_with(conn.id.index() + 1, Placement::default);
         }
+        // A connection is unknown to the engine until its TLS handshake is complete.
         let (is_unknown, has_input_ended, not_encrypted) = match &session {
             Some(session) => (
                 !session.is_known(),
@@ -142,6 +143,7 @@ impl IoThreadPool {
             if matches!(phase, None | Some(Phase::Connecting | Phase::Ended)) {
                 continue;
             }
+            // With a single I/O thread, the event loop keeps a share of the connections.
             if self.may_keep(kept + 1) {
                 kept += 1;
                 continue;

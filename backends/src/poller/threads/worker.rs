@@ -257,12 +257,14 @@ impl<P: SystemPoller> Worker<P> {
                         poller.pause(id, reading);
                     }
                 }
+                // Pause receiving, so that the event loop can pass a buffer for a large value.
                 IoRequest::Hold(machine_id) => {
                     if let Some(id) = ids.poller_id(machine_id) {
                         ids.expect_large(id);
                         hold(poller, ids, completions, id);
                     }
                 }
+                // Resume after `Hold`, and receive into the buffer `fill` if there is one.
                 IoRequest::GoOn(machine_id, fill) => {
                     if let Some(id) = ids.poller_id(machine_id) {
                         go_on(poller, ids, id, fill);

@@ -176,6 +176,7 @@ impl TlsState {
             .credentials()
             .and_then(|credentials| credentials.accept(listener.purpose));
         let Some(codec) = codec else {
+            // This server cannot encrypt the connection: it is closed before the next wait.
             self.refused.push(conn);
             return Step::Again;
         };
@@ -184,6 +185,7 @@ impl TlsState {
         let origin = Origin::Accepted(listener, socket_info);
         self.sessions
             .insert(Box::new(Session::new(conn, codec, origin, peer)));
+        // If I/O threads do the handshakes, the client waits to be assigned to one of them.
         if self.gives_clients_away {
             self.for_others.push(conn);
         } else {
@@ -212,7 +214,8 @@ impl TlsState {
         self.decrypt(conn, &mut [], plain)
     }
 
-    /// Handles bytes that the wrapped poller has received.
+    /// Handles bytes that the wrapped poller has received. With `Step::Bytes`, the input for the
+    /// engine is in `plain`; `Step::Again` means that there is nothing to deliver now.
     pub(super) fn on_received(
         &mut self,
         conn: ConnId,
@@ -333,6 +336,7 @@ impl TlsState {
         }
 
         let again = Pending::Resume(conn);
+        // `fill` is the engine's buffer for a large value, which takes the input first.
         if let Some(fill) = &mut session.fill {
             fill.take_from(&mut session.undelivered);
         }
@@ -406,6 +410,7 @@ impl TlsState {
         // A session keeps its origin until the handshake is complete. Until then, the engine knows nothing
         // of a client, and waits for `Connected` of an outgoing connection.
         match session.origin {
+            // An I/O thread reports each closed connection to the event loop.
             Some(Origin::Accepted(..)) if self.tells_all_ends => {
                 Step::Event(Event::Closed { conn, result })
             }
@@ -457,6 +462,7 @@ impl TlsState {
         plain: &mut Vec<u8>,
     ) -> Option<Micros> {
         let now = clock::monotonic();
+        // `tells_all_ends` is set in I/O threads: only the event loop ticks the host.
         if !self.tells_all_ends {
             self.host.tick(now);
         }
@@ -484,6 +490,7 @@ impl TlsState {
         let Some((deadline, _)) = self.deadlines.front() else {
             return timeout;
         };
+        // One more microsecond, so that the wait ends after the deadline.
         let rest = deadline.minus(now).plus(Micros(1));
         Some(timeout.map_or(rest, |timeout| timeout.min(rest)))
     }

@@ -176,6 +176,8 @@ impl InFlight {
         let result = entry.result();
         let has_more = cqueue::more(entry.flags());
 
+        // The high bits of the user data give the kind of request. Below `TRY_SEND` (a non-blocking
+        // send) and `HELD` (a request that owns memory) is an index; otherwise the caller's token.
         if data == CANCELLATION {
             return None;
         }
@@ -233,7 +235,7 @@ impl InFlight {
     }
 
     /// Processes the completion of a request that has held memory, and frees its `slot`. A send goes to
-    /// `done`; a fill is returned.
+    /// `done`; a fill, which is a receive directly into the buffer of a large value, is returned.
     fn let_go(
         &mut self,
         slot: u64,

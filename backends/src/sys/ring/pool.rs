@@ -56,7 +56,8 @@ fn header_bytes(count: u16) -> usize {
 }
 
 impl Pool {
-    /// Maps a pool with all buffers free.
+    /// Maps a pool with all buffers free. With `is_incremental`, the kernel puts several messages
+    /// into one buffer, so the pool has a few large buffers instead of many small ones.
     pub(super) fn new(is_incremental: bool) -> Result<Self, SystemError> {
         let (count, buffer_bytes) = if is_incremental {
             (32, 64 * 1024)

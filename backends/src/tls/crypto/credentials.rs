@@ -71,6 +71,8 @@ impl Credentials {
             );
         }
 
+        // A handshake first tries without the curve P-384, and starts over with it if the client
+        // supports none of the other groups.
         let without_p384 = without_p384(&provider);
         let rules = |tls: &Tls, own| {
             let config = |provider| server_config(tls, own, trust.as_ref(), provider, &versions);

@@ -207,6 +207,7 @@ impl ClusterBus {
                     "This replica has no copy of its master's data yet. Wait until master_link_status is up",
                 );
             }
+            // The flag says whether this replica first waits for all writes of its primary.
             FailoverMode::Complete => begin_manual_failover(&mut self.state, true),
             FailoverMode::Force => begin_manual_failover(&mut self.state, false),
             FailoverMode::Takeover => {

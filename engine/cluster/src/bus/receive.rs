@@ -230,6 +230,7 @@ impl ClusterBus {
     /// Applies the extensions of a heartbeat: the sender's names and addresses, its shard, and a node that it
     /// has removed. Extension 4 is the internal secret in Redis, and an IPv4 address in Valkey.
     fn on_extensions(&mut self, sender: NodeKey, header: &Header<'_>, extensions: Extensions<'_>) {
+        // Only Valkey and Dovetail nodes set `LIGHT_PUBLISH`.
         let is_redis = !header.flags.intersects(NodeFlags::LIGHT_PUBLISH);
         // Redis leaves all extensions out on a connection whose other end it does not know yet.
         if let Some(node) = self.state.table.get_mut(sender)
@@ -294,6 +295,7 @@ impl ClusterBus {
             return;
         };
 
+        // Record the config epoch in which the node has named its shard itself.
         node.shard_confirmed_in = header.config_epoch;
         // This node's primary has moved to another shard. Its replicas do not follow it there by themselves.
         let has_left = decides_my_shard && node.shard.is_some_and(|known| known != shard);
@@ -307,6 +309,7 @@ impl ClusterBus {
         }
 
         if state.table.me().shard == Some(shard) {
+            // If the sender is an older primary of this shard, this node takes its slots.
             self.ownership.on_shard_mate(state, sender, header);
         }
     }

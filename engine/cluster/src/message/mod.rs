@@ -195,6 +195,7 @@ pub fn decode(frame: &[u8]) -> Result<Message<'_>, Malformed> {
         return match kind & !LIGHT {
             // Only PUBLISH, MODULE and PUBLISHSHARD have a form with the short header.
             kind @ (4 | 9 | 10) => {
+                // `[0, 0]`: it has no gossip entries and no extensions.
                 decode_body(kind, [0, 0], &frame[LIGHT_HEADER_BYTES..]).map(Message::Light)
             }
             _ => Err(Malformed("there is no light message of its type")),

@@ -74,6 +74,7 @@ fn length_field(bytes: usize) -> [u8; 4] {
 
 /// Appends what follows the header. Returns the type, and the numbers of gossip entries and extensions.
 fn write_body(out: &mut Vec<u8>, body: &Body<'_>) -> (u16, u16, u16) {
+    // The numbers are the message types of the Redis cluster bus (`CLUSTERMSG_TYPE_*`).
     let kind = match body {
         Body::Heartbeat(heartbeat, gossip, extensions) => {
             out.extend_from_slice(gossip.bytes());

@@ -335,6 +335,9 @@ impl ExportMachine {
     }
 
     /// The transitions while the target cannot take over, so that the export may fail at any time.
+    ///
+    /// The grant is the permission for the target to take the slots; a linearizable shard first
+    /// records it as an offer. `Rule::holds` is always true, except in tests that leave a rule out.
     fn step_before_grant(&mut self, event: Event, now: Micros) -> Step {
         let is_paused = self.stage() == Some(Stage::Paused);
         match (self.phase, event) {
@@ -440,6 +443,10 @@ impl ExportMachine {
     }
 
     /// The transitions while the target may take over. Only the bus can tell whether it has.
+    ///
+    /// `grant` says how long the target can use its permission to take the slots. A target with a
+    /// lease has promised a time limit. `Rule::holds` is always true, except in tests that leave a
+    /// rule out.
     fn step_with_grant(&mut self, grant: Grant, event: Event, now: Micros) -> Step {
         match (self.phase, event) {
             (Phase::Undecided(_), Event::SlotsMoved { to_target: false }) => {
@@ -477,11 +484,15 @@ impl ExportMachine {
 
     /// Fails once it is certain that the target has not used its grant, and no longer can. Revokes
     /// the grant if the target is gone.
+    ///
+    /// The grant is the permission for the target to take the slots. `Rule::holds` is always true,
+    /// except in tests that leave a rule out.
     fn check_grant(&self, grant: Grant, bus: BusFacts, now: Micros) -> Step {
         let expires_at = match grant {
             Grant::Unlimited => Micros::NEVER,
             Grant::Until(expires_at) => expires_at,
             Grant::Revoked { version } => {
+                // A revocation counts only once `nodes.conf` has it.
                 if version > bus.saved_version && Rule::RevocationIsSavedFirst.holds() {
                     return Ok(None);
                 }
@@ -514,6 +525,9 @@ impl ExportMachine {
 
     /// The transitions while the slot record has the offer. The record keeps the slots closed even
     /// if the export fails, and only the answer of the target opens them again.
+    ///
+    /// The offer is this linearizable shard's replicated note that the target may take the slots.
+    /// The permission itself (the grant) is sent only after the offer is confirmed.
     fn step_with_offer(&mut self, event: Event, now: Micros) -> Step {
         match (self.phase, event) {
             (Phase::Offered { since, .. }, Event::OfferConfirmed) => {

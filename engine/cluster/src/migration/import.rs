@@ -145,6 +145,10 @@ impl ImportMachine {
         step
     }
 
+    /// Moves to the next phase for `event`, and returns the action for the caller, if any.
+    ///
+    /// The grant is the source's permission to take the slots, and may be used only until
+    /// `lease_end`. `Rule::holds` is always true, except in tests that leave a rule out.
     fn transition(&mut self, event: Event, now: Micros) -> Step {
         match (self.phase, event) {
             (Phase::Done, _) => Ok(None),

@@ -19,6 +19,7 @@ impl Ownership {
             return;
         }
 
+        // Decide nothing until the primary has told its shard ID. A PING asks for it.
         if let Some(primary) = state.table.primary_of(ME)
             && state.table.is(primary, Node::owes_shard_id)
         {

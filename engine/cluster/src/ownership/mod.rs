@@ -138,6 +138,8 @@ impl Ownership {
             return;
         };
 
+        // Nothing is new if this node has the same slots for the claimant, and an epoch at least as
+        // high.
         let is_known =
             node.config_epoch >= header.config_epoch && node.slots.bits() == header.slots;
         if claimant == sender && node.config_epoch <= header.config_epoch {
@@ -145,6 +147,7 @@ impl Ownership {
             self.unclaimed.remove_all(header.slots);
         }
 
+        // A replica's report about its primary counts only if it has a newer epoch.
         if !is_known && (claimant == sender || header.config_epoch > node.config_epoch) {
             self.apply_claim(state, claimant, header.config_epoch, header.slots);
             if claimant == sender {
@@ -152,9 +155,11 @@ impl Ownership {
             }
         }
 
+        // Correct the sender if some of its slots have a newer owner.
         if !is_known {
             send_updates(state, sender, claimant, header);
         }
+        // Of two primaries with the same config epoch, one must take a new epoch.
         if claimant == sender {
             resolve_collision(state, sender, header.config_epoch);
         }
@@ -228,6 +233,8 @@ impl Ownership {
         let mut taken_from_mine = 0;
         for slot in slots_in(slots) {
             let owner = state.table.owner(slot);
+            // The claim wins if the slot has no owner, or one with an older epoch, or one that no
+            // longer claims it.
             let is_open = owner.is_none_or(|owner| {
                 let former = state.table.get(owner).map_or(0, |owner| owner.config_epoch);
                 owner == claimant || former < epoch || self.unclaimed.has(slot)

@@ -148,12 +148,14 @@ impl NodeState {
         };
 
         let first = self.random_key();
+        // Look at no more than three times as many nodes as are wanted, because some are skipped.
         let part = self.table.others_from(first).take(wanted * 3);
         for (_, node) in part.filter(is_wanted).take(wanted) {
             self.write_entry(node, out);
         }
 
-        // The other replicas count the reports about their primary as those of members.
+        // A spare (a replica without a vote in its linearizable shard) does not report its primary:
+        // the other replicas would count that as the report of a member.
         let unreported = if self.replication.is_spare {
             self.table.me().primary
         } else {

@@ -92,6 +92,8 @@ fn write_one(reply: &mut Reply<'_>, commands: &CommandTable, id: CommandId) {
     doc_flags.extend(spec.deprecated.map(|_| "deprecated"));
     doc_flags.extend(spec.internal.then_some("syscmd"));
 
+    // The map has four fixed fields, and one more for each `true` here. `deprecated` appears twice,
+    // because it adds `deprecated_since` and `replaced_by`.
     let has_optional_field = [
         row.module.is_some(),
         !doc_flags.is_empty(),

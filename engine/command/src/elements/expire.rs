@@ -145,6 +145,7 @@ pub fn persist(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) -> Outcome {
     });
 
     answers.iter().for_each(|answer| ctx.reply.integer(*answer));
+    // Propagate and notify. No element got an expire time, so the 0 is not used.
     finish(ctx, &key, family, &changed, 0);
     Ok(())
 }

@@ -265,6 +265,7 @@ pub fn finish(
         let head = [remove.as_bytes(), key.bytes];
         propagate_list(ctx, &head, removed.iter().copied());
         notify(ctx, key, family, removed_event, removed.iter().copied());
+        // Remove the key if no element is left in the stored collection.
         let store = ctx.keyspace.peek_db(ctx.db).store();
         if store.find(key.hash, key.bytes).and_then(elements_of) == Some(0) {
             remove_emptied(ctx, key);

@@ -181,6 +181,7 @@ fn remove_written(
         if ctx.keyspace.notifies().names_fields(family.class) {
             changed.removed = elements;
         }
+        // Propagate and notify. No element got an expire time, so the 0 is not used.
         finish(ctx, key, family, &changed, 0);
         return true;
     }
@@ -230,6 +231,7 @@ fn write<'a>(
             };
             let mut argv = argv.clone();
             while let Some(element) = argv.next() {
+                // `width` is the number of arguments for each element: a set member has no value.
                 let value = match family.width {
                     1 => &[][..],
                     _ => argv.next().unwrap_or_default(),

@@ -190,6 +190,7 @@ fn argrep(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let mut found = Vec::new();
         for (index, text) in array.into_iter().flat_map(|array| array.between(from, to)) {
             if filter.accepts(text.as_bytes(), &budget)? {
+                // Charge the memory of one index, doubled because a `Vec` grows by doubling.
                 budget.hold(2 * size_of::<u64>() as u64)?;
                 found.push(index);
             }

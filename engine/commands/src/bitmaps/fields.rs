@@ -84,6 +84,7 @@ fn write_fields(
     extent: Extent,
 ) -> Outcome {
     let key = ctx.key(args.get(1));
+    // Refuse before any change if padding the string would take too much memory.
     afford_length(ctx, &key, extent.written_bytes)?;
 
     let db = ctx.keyspace.db(ctx.db);
@@ -99,6 +100,7 @@ fn write_fields(
         is_written
     } else {
         check_growth(operations.limit, extent.written_bytes)?;
+        // Create a string of `written_bytes` zeros. It counts as grown (`true` below).
         create_padded(ctx, &key, extent.written_bytes - 1, &[0]);
         ctx.notify(EventClasses::NEW, "new", key.bytes);
         let mut entry = ctx.keyspace.db(ctx.db).edit(&key);

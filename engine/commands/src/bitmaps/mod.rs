@@ -57,6 +57,7 @@ fn setbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mask = 0x80_u8 >> (offset % 8);
     let new = if bit { mask } else { 0 };
     let key = ctx.key(args.get(1));
+    // Refuse before any change if padding the string would take too much memory.
     afford_length(ctx, &key, byte_index + 1)?;
 
     let db = ctx.keyspace.db(ctx.db);

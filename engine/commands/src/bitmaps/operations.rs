@@ -111,6 +111,7 @@ enum Combined {
 /// Effects: an empty result removes the destination. Notifies `set` or `del`.
 fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let operator = Operator::read(args)?;
+    // Refuse a request that repeats source keys so often that it exceeds its work budget.
     ctx.afford_each_key(args, args.iter_from(3))?;
 
     let mut short = [0; INLINE_BYTES_MAX];
@@ -131,6 +132,8 @@ fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let target = ctx.key(args.get(2));
     if len == 0 {
         remove_if_exists(ctx, &target);
+        // A "new" operator is unknown to Valkey and to Redis before 8.2, so it is never propagated
+        // itself. Here DEL takes its place (`false`: not the lazy UNLINK).
         if operator.is_new() {
             ctx.propagate_removal(target.bytes, false);
         }
@@ -228,6 +231,8 @@ fn combine_all(
         len,
         result: Vec::new(),
     };
+    // The source keys are the arguments from 3 on. If the work takes long, `compute` makes the
+    // request wait, and returns the result when the command runs again.
     let done = ctx.compute(args, 3..args.len(), strings, steps)?;
     Ok(Combined::Long(done.result))
 }

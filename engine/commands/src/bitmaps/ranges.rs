@@ -63,6 +63,7 @@ fn bitcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read(ctx, args, |reply| reply.integer(0), found)?;
 
     if let Some((text, count)) = long {
+        // The key is argument 1. The request may wait here, and then runs again for the result.
         let done = ctx.compute(args, 1..2, vec![text], count)?;
         ctx.reply.count(done.ones);
     }
@@ -133,6 +134,8 @@ fn bitpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read(ctx, args, |reply| reply.integer(missing), found)?;
 
     if let Some((text, search, first_padding_bit)) = long {
+        // Search the rest in steps; the key is argument 1. The request may wait here, and then runs
+        // again for the result.
         let done = ctx.compute(args, 1..2, vec![text], search)?;
         reply_position(&mut ctx.reply, done.found.or(first_padding_bit));
     }

@@ -107,6 +107,7 @@ pub(crate) fn pop_or_wait<E: PopEnd>(ctx: &mut Ctx<'_>, args: &Args<'_>, end: E)
 /// Runs LMPOP or ZMPOP; with `blocks`, BLMPOP or BZMPOP. Replies: the first key that exists, and an array of the
 /// elements that were popped from it; null if there is no such key.
 pub(crate) fn multi_pop<E: PopEnd>(ctx: &mut Ctx<'_>, args: &Args<'_>, blocks: bool) -> Outcome {
+    // The keys follow `numkeys`, which in a blocking command follows the timeout.
     let first = 2 + usize::from(blocks);
     let keys = first..first.saturating_add(key_count(args, first - 1)?);
     let mut options = Options::from(args, keys.end);
@@ -136,8 +137,10 @@ pub(crate) fn multi_pop<E: PopEnd>(ctx: &mut Ctx<'_>, args: &Args<'_>, blocks: b
     ctx.reply.array(2);
     ctx.reply.bulk(key.bytes);
     ctx.reply.array(count);
+    // `true`: in the reply of a sorted set, each member and its score form an array of two.
     end.pop(ctx, &key, count, true);
 
+    // Propagate a plain pop with a count, such as `LPOP key 2`: the event has the command's name.
     let count = Digits::of_u64(count as u64);
     ctx.propagate_as(&[end.pop_event().as_bytes(), key.bytes, count.as_bytes()]);
     Ok(())

@@ -105,6 +105,7 @@ impl<'a> AreaQuery<'a> {
             },
         };
         if form == Form::SearchStore {
+            // The destination gets the positions as scores (`false`), unless STOREDIST follows.
             reader.store_at(args.get(1), false);
         }
 
@@ -119,6 +120,7 @@ impl<'a> AreaQuery<'a> {
                 reader.read_member()?;
                 match zset {
                     Some(_) => reader.read_circle()?,
+                    // If the key does not exist, Redis does not validate the radius and its unit.
                     None => reader.skip_circle(),
                 }
             }

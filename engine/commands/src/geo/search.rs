@@ -205,6 +205,8 @@ fn find<'z>(
     budget.add_input(zset.len() as u64 * ELEMENT_BYTES);
     let mut within_budget = Ok(());
 
+    // Each `area` is a rectangle of grid cells around the shape: a cheap test before the exact one,
+    // which is charged to the budget. The visitor returns false to end a range of scores.
     for area in shape.areas() {
         let mut visit_scores = |scores: RangeInclusive<f64>| {
             zset.visit_from(*scores.start(), |member, score| {

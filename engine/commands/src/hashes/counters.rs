@@ -99,6 +99,7 @@ fn hincrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// `HINCRBYFLOAT key field increment`. Replies: the sum, as it is stored.
 fn hincrbyfloat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let by = LongDouble::parse(args.get(3)).ok_or(CmdError::NotFloat)?;
+    // `plus` returns `None` unless the sum is finite, so this tests the increment itself.
     if LongDouble::ZERO.plus(by).is_none() {
         return refuse("ERR value is NaN or Infinity");
     }
@@ -123,6 +124,7 @@ fn hincrbyfloat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     store_number(ctx, &key, field, &text, "hincrbyfloat")?;
     // Propagate the result, because other servers may round differently.
     ctx.propagate_as(&[b"HSET", key.bytes, field, &text]);
+    // On replay, HSET removes the field's expire time, so propagate that time again.
     record_kept_expire_times(ctx, &key, [field].into_iter());
     ctx.reply.bulk(&text);
     Ok(())

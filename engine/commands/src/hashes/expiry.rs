@@ -147,6 +147,7 @@ enum AfterRead {
 /// Replies: the values, null for a missing field.
 fn hgetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
+    // Only checks the type: WRONGTYPE comes before the errors of the options.
     has_collection(ctx, &key, FIELDS)?;
 
     let mut options = Options::from(args, 2);
@@ -199,6 +200,7 @@ fn reply_values<'a>(
         let hash = super::hash_of(entry)?;
         let values = fields.clone().filter_map(hash.getter());
         let bytes = values.map(|value| with_text(value, <[u8]>::len) as u64);
+        // So check first that the values fit the command's memory budget (at 0 steps of work).
         ctx.afford(args, 0, bytes.sum())?;
     }
 
@@ -210,11 +212,13 @@ fn reply_values<'a>(
     }
     if after == AfterRead::Keep {
         reply_fields(ctx, args, fields)?;
+        // Undo the hit (`true`) that `reply_fields` has counted.
         ctx.keyspace.peek_db(ctx.db).uncount_lookup(true);
         return Ok(());
     }
 
     let sets_ttl = matches!(after, AfterRead::Expire(_));
+    // An expire time in the past removes the fields. `at` is 0, and unused, if none gets a time.
     let (after, at) = match after {
         AfterRead::Expire(at) if ctx.keyspace.is_past(at) => (AfterRead::Remove, 0),
         AfterRead::Expire(at) => (after, at),
@@ -255,6 +259,7 @@ fn reply_values<'a>(
     if sets_ttl {
         ctx.keyspace.stats.expired_elements += changed.removed.len() as u64;
     }
+    // Propagate and notify the changes, and remove the key if no field is left.
     finish(ctx, &key, FIELDS, &changed, at);
     Ok(())
 }

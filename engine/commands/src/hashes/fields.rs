@@ -231,6 +231,8 @@ fn reply_all(ctx: &mut Ctx<'_>, args: &Args<'_>, halves: Halves) -> Outcome {
         halves.show(reply, element.name, Item::Bytes(element.value));
     };
 
+    // With tiering, a hash with cold pages (on disk) is written in slices from a frozen copy. Its
+    // hot pages may be paged out first, because a copy shares only the cold ones.
     paged::page_out_first(ctx, args, |value| matches!(value, Value::Hash(_)))?;
     if paged::reply_elements(ctx, args, &select, &head, &write_element)? == Replied::Yes {
         return Ok(());

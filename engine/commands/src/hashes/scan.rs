@@ -61,6 +61,8 @@ fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             }
         };
 
+        // `walk` calls its closure for one slot after the other, until COUNT fields were seen. A
+        // `Live` hash is a view that hides the expired fields.
         let next = match hash {
             HashRef::Small(_) => {
                 hash.for_each(show);
@@ -81,6 +83,7 @@ fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             "a field in the reply has no value"
         );
 
+        // Fails if matching the pattern has exceeded the command's work budget.
         filter.finish()?;
         reply_scan(reply, start, next, written);
         Ok(())
@@ -103,6 +106,7 @@ fn hrandfield(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let write_element = |reply: &mut Reply<'_>, element: Element<'_>| {
         show(reply, element.name, Item::Bytes(element.value));
     };
+    // With tiering, a hash that has cold pages (on disk) is sampled separately.
     if request.sample_paged(ctx, args, Kind::Hash, &write_element)? == Replied::Yes {
         return Ok(());
     }
@@ -110,6 +114,8 @@ fn hrandfield(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     request.sample(ctx, args, |entry, sampler| {
         let hash = hash_of(entry)?;
         let mut all = Vec::new();
+        // `one` serves a request without a count or with a negative one, and `several` draws
+        // distinct fields. A `Live` hash is a view that hides the expired fields.
         let one = |reply: &mut Reply<'_>, rng: &mut Rng| {
             let random = &mut || rng.bits();
             let drawn = match hash {

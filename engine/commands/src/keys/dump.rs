@@ -145,6 +145,7 @@ impl Dumping {
             }
         }
 
+        // Write the bulk string by hand, so that its pieces need not be joined first.
         ctx.reply.raw(format!("${}\r\n", self.bytes).as_bytes());
         for piece in self.pieces {
             ctx.reply.buf.splice(piece);
@@ -265,6 +266,8 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     }
 
+    // Note the old value's type, and store with the overwrite notifications turned off (`quietly`).
+    // `overwrite.notify` sends those below, after `new` and `restore`.
     let overwrite = Overwrite::of(ctx.keyspace, ctx.db, &key);
     let stored = quietly(ctx.keyspace, ctx.db, |db| {
         value.put(|tag, body| db.put(&key, tag, body, expire_time))

@@ -46,6 +46,7 @@ fn keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let pattern = args.get(1);
     let db = ctx.keyspace.peek_db(ctx.db);
 
+    // Keys in hidden hash slots (`is_hidden`) are left out of all commands that list keys.
     // A pattern without wildcards names one key, so a lookup is enough.
     if !is_pattern(pattern) && !pattern.contains(&b'\\') {
         let found = db.peek(&ctx.key(pattern)).is_some() && !ctx.keyspace.is_hidden(pattern);
@@ -79,6 +80,7 @@ fn keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
     }
 
+    // If matching has exceeded the command's work budget, take back the partial reply and fail.
     filter
         .finish()
         .inspect_err(|_| ctx.reply.buf.truncate(mark))?;
@@ -91,6 +93,8 @@ fn keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn randomkey(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let db = ctx.keyspace.peek_db(ctx.db);
 
+    // Try a bounded number of random keys. One is not visible if it has expired, or if its hash
+    // slot is hidden from commands that list keys.
     for _ in 0..DRAWS {
         let Some(drawn) = db.sample(ctx.rng.bits()) else {
             break;

@@ -187,6 +187,7 @@ fn slot_of_all(pattern: &[u8]) -> Option<u16> {
 fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome {
     request.check_slots(ctx, args.get(1))?;
     request.check_acl(ctx, args)?;
+    // The work budget grows with the input. BY and GET can read any key, so all data count then.
     let budget = Budget::new(ctx.limits());
     if request.by.is_some() || !request.gets.is_empty() {
         budget.add_input(ctx.input_with_unnamed_keys(args));
@@ -200,6 +201,7 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
             // reads it.
             let orders_sets = request.store.is_some() || ctx.server.is_in_script();
             let elements = elements_of(entry, request, orders_sets)?;
+            // Charge the lookups of BY to the budget, and wait for those values that are on disk.
             afford_lookups(&budget, &elements, request.by.as_slice())?;
             await_lookups(ctx, &elements, request.by.as_slice())?;
             let count = elements.len();
@@ -215,6 +217,8 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
 
     let range = request.range(sorted.len());
     let wanted = &sorted[range];
+    // The same for GET, but only for the elements within LIMIT. After a wait the command runs again
+    // from its start, so the hits and misses of BY must not stay counted.
     afford_lookups(&budget, wanted, &request.gets)?;
     if let Err(waiting) = await_lookups(ctx, wanted, &request.gets) {
         uncount_weight_lookups(ctx, &sorted, request);
@@ -507,6 +511,7 @@ fn store(ctx: &mut Ctx<'_>, target: &[u8], found: &[Element]) {
     if found.is_empty() {
         remove_if_exists(ctx, &target);
     } else {
+        // Note the old value's type now, for the overwrite notifications below.
         let overwrite = Overwrite::of(ctx.keyspace, ctx.db, &target);
         let db = ctx.keyspace.db(ctx.db);
         let stored = if db.find(&target).is_some() {
@@ -514,6 +519,7 @@ fn store(ctx: &mut Ctx<'_>, target: &[u8], found: &[Element]) {
         } else {
             Stored::Created
         };
+        // Drop any old value without counting a change: `changed_elements` counts it below.
         db.remove_emptied(&target);
         if let Lookup::Vacant(vacant) = db.entry(&target) {
             list::create(vacant, End::Tail, found.iter().map(AsRef::as_ref), limits);

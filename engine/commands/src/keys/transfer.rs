@@ -73,8 +73,10 @@ fn copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if to_db == ctx.db && from.bytes == to.bytes {
         return Err(CmdError::SameObject);
     }
+    // With tiering, a copy shares the pages on disk, so page out a large, mostly cold source first.
     paged::page_out_first(ctx, args, |value| !matches!(value, Value::Module(_)))?;
 
+    // A destination in another database whose elements have all expired must not count as existing.
     expire_destination(ctx, to_db, &to);
     let Some(source) = ctx.keyspace.peek_db(ctx.db).read(&from) else {
         notify_key_miss(ctx, &from);
@@ -88,8 +90,11 @@ fn copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     let is_module = kind_of(source) == Kind::Module;
     let contents = Contents::copy_of(source);
+    // Note the old value's type, and store with the overwrite notifications turned off (`quietly`).
+    // `overwrite.notify` sends those below, after `new` and `copy_to`.
     let overwrite = Overwrite::of(ctx.keyspace, to_db, &to);
     quietly(ctx.keyspace, to_db, |db| db.put_contents(&to, contents));
+    // Redis refuses COPY for the values of many modules, so propagate the value itself.
     if is_module && ctx.propagation.is_recording() {
         propagate_copied_value(ctx, to_db, &to);
     }
@@ -157,6 +162,7 @@ fn move_key(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
 
     let key = ctx.key(args.get(1));
+    // A destination whose elements have all expired must not count as existing.
     expire_destination(ctx, to_db, &key);
     let is_in_source = ctx.keyspace.peek_db(ctx.db).find(&key).is_some();
     let is_in_target = ctx.keyspace.peek_db(to_db).find(&key).is_some();
@@ -179,6 +185,7 @@ fn move_key(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     );
 
     if replaces {
+        // Older servers do not know REPLACE: propagate a DEL if needed, and a plain MOVE.
         propagate_move(ctx, args, is_in_target);
     }
 

@@ -237,6 +237,8 @@ fn linsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         matches_max: 1,
         elements_max: usize::MAX,
     };
+    // With tiering, this searches a list that has cold pages, and pages in the node of the pivot.
+    // For any other list it returns `None`, and the search happens below.
     let paged_matches = paged::search(ctx, &key, &query, Purpose::Change)?;
 
     let db = ctx.keyspace.db(ctx.db);
@@ -348,6 +350,8 @@ impl Search {
                 matches += 1;
             }
             compared += 1;
+            // Continue until there are enough matches, or MAXLEN (`most`; 0 means no limit) is
+            // reached.
             found.len() < positions && compared != self.most
         });
 
@@ -376,6 +380,7 @@ fn lpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         },
     };
 
+    // With tiering, this searches a list that has cold pages. For any other it returns `None`.
     let paged_matches = paged::search(ctx, &key, &query, Purpose::Count)?;
     let positions = match (ctx.keyspace.peek_db(ctx.db).read(&key), paged_matches) {
         (Some(_), Some(indexes)) => indexes.into_iter().skip(skip).collect(),

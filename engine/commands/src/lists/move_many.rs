@@ -195,6 +195,8 @@ fn move_elements(ctx: &mut Ctx<'_>, args: &Args<'_>, request: BatchMove) -> Resu
             elements,
             is_emptied,
         )?;
+        // The whole list was reversed. A replica must not pop all elements first: that would
+        // remove its key.
         if is_same_list && count == len {
             propagate_reversal(ctx, from.bytes, &batch)
         } else {

@@ -57,6 +57,9 @@ pub(super) fn search(
     search_in_slices(ctx, key, query, purpose, slices)
 }
 
+/// Returns the indexes of the elements that match `query` in a list with cold pages (on disk), or
+/// `None` if the key has no such list. The request may pause between slices of the search; it then
+/// runs again, and resumes from its saved progress.
 #[cold]
 fn search_in_slices(
     ctx: &mut Ctx<'_>,
@@ -77,6 +80,8 @@ fn search_in_slices(
     }
     let matches = search.matches(list, query).map_err(failed)?;
 
+    // A command that changes the matches needs their nodes in memory. If it has to wait for them,
+    // `keep` saves the finished search for its next run.
     let page_in_matches = |value: &mut Value, from: &mut dyn PageReader| {
         if let Value::List(list) = value {
             for same_node in matches.chunk_by(|one, other| one.node == other.node) {

@@ -249,6 +249,7 @@ fn pop(ctx: &mut Ctx<'_>, args: &Args<'_>, end: End) -> Outcome {
         ctx.reply.array(taken);
     }
     if taken > 0 {
+        // Writes the elements to the reply. The flag for nested pairs matters only for sorted sets.
         end.pop(ctx, &key, taken, false);
     }
     Ok(())
@@ -343,6 +344,7 @@ fn move_element(
 
     let len = source.len();
     let mut element = Vec::new();
+    // Copy the element at that end; `false` ends the visit after it.
     source.visit_from(from_end, &mut |item| {
         with_text(item, |text| element.extend_from_slice(text));
         false

@@ -112,6 +112,7 @@ fn reply_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, combine: Combine) -> Outco
 /// Replies: how many members the destination has. An empty result removes the destination.
 fn store(ctx: &mut Ctx<'_>, args: &Args<'_>, combine: Combine, event: &'static str) -> Outcome {
     let limits = limits(ctx);
+    // Refuse a request that repeats source keys so often that it exceeds its work budget.
     ctx.afford_each_key(args, args.iter_from(2))?;
     notify_key_misses(ctx, args, 2..args.len());
     let sets = sets_at(ctx.keyspace, ctx.db, args, 2..args.len())?;

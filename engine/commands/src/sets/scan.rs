@@ -69,6 +69,8 @@ fn sscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             }
         };
 
+        // `walk` calls its closure for one slot after the other, until COUNT members were seen. A
+        // `Live` set is a view that hides the expired members.
         let next = match set {
             SetRef::Large(table) => options.walk(cursor, 1, |cursor, seen| {
                 table.scan(cursor, &mut |member, _| {
@@ -88,6 +90,7 @@ fn sscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             }
         };
 
+        // Fails if matching the pattern has exceeded the command's work budget.
         filter.finish()?;
         reply_scan(reply, start, next, written);
         Ok(())
@@ -101,6 +104,7 @@ fn srandmember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let request = SampleRequest::read_count(args)?;
 
+    // With tiering, a set that has cold pages (on disk) is sampled separately.
     let write_element =
         |reply: &mut Reply<'_>, element: Element<'_>| reply_item(reply, element.name);
     if request.sample_paged(ctx, args, Kind::Set, &write_element)? == Replied::Yes {
@@ -110,6 +114,8 @@ fn srandmember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     request.sample(ctx, args, |entry, sampler| {
         let set = set_of(entry)?;
         let mut all = Vec::new();
+        // `one` serves a request without a count or with a negative one, and `several` draws
+        // distinct members. A `Live` set is a view that hides the expired members.
         let one = |reply: &mut Reply<'_>, rng: &mut Rng| {
             let random = &mut || rng.bits();
             let drawn = match set {
@@ -150,6 +156,8 @@ fn spop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let len = set_of(entry)?.len();
     let taken = len.min(count.unwrap_or(1));
+    // If the set has cold pages, draw distinct members (`true`) now and page them in. The request
+    // may wait for that, so it comes before any reply or change.
     let draw = paged::draw(ctx, &key, Kind::Set, count.unwrap_or(1), true)?;
 
     if count.is_some() {

@@ -91,6 +91,7 @@ fn reply_count(
     }
 
     notify_key_misses(ctx, args, 2..2 + keys);
+    // Refuse a request that repeats keys so often that it exceeds its work budget.
     ctx.afford_each_key(args, args.iter_from(2).take(keys))?;
     let sets = sets_at(ctx.keyspace, ctx.db, args, 2..2 + keys)?;
     count(ctx, &sets, &mut counter);
@@ -108,6 +109,7 @@ fn sintercard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: how many members are in any of the sets, at most the limit. With APPROX it is the estimate of a
 /// HyperLogLog, which needs the same memory for any number of members.
 fn sunioncard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    // `true` allows the option APPROX. `counter.add` returns false once LIMIT is reached.
     reply_count(ctx, args, true, |ctx, sets, counter| {
         if counter.approximates {
             counter.add(estimate_union(sets));
@@ -155,6 +157,7 @@ fn estimate_union(sets: &[Option<SetRef<'_>>]) -> usize {
 
 /// Replies: how many members of the first set are in no other set, at most the limit.
 fn sdiffcard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    // `false` refuses the option APPROX. `counter.add` returns false once LIMIT is reached.
     reply_count(ctx, args, false, |ctx, sets, counter| {
         let Some((Some(first), others)) = sets.split_first() else {
             return;

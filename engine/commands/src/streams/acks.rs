@@ -126,12 +126,14 @@ fn xnack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     let id_indexes = id_indexes.ok_or("ERR syntax error, expected IDS keyword")?;
     let ids = ids_at(args, id_indexes)?;
+    // Each propagated claim repeats the key and group names, so long ones count against the budget.
     claimer.afford_records(ctx, args, ids.len() as u64)?;
 
     let mut found = 0;
     for id in ids {
         found += usize::from(claimer.claim(ctx, id) != Claim::Skipped);
     }
+    // Clients that are blocked in XREADGROUP with CLAIM can take the released entries.
     claimer.wake_claimers(ctx, found);
     ctx.reply.count(found);
     Ok(())

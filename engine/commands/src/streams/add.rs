@@ -138,6 +138,7 @@ fn record(
         trimmed.removed.record(ctx, key);
     }
     if let Some(origin) = origin {
+        // Redis 7.0 does not know this command, so it goes out in a form that such servers skip.
         let producer = origin.producer;
         let id = id.as_bytes();
         ctx.propagate_optional(&[b"XIDMPRECORD", key, producer, &origin.id, id]);
@@ -152,6 +153,8 @@ fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let first_field = id_index + 1;
     let no_fields = || CmdError::Arity("xadd".into());
     let new_id = NewId::parse(args.try_get(id_index).ok_or_else(no_fields)?)?;
+    // `origin` is the option IDMP or IDMPAUTO: a producer and an id by which retries are detected.
+    // In a replayed command, the entry id `*` marks such a retry, which adds nothing.
     if options.origin.is_some() && !is_addition(ctx, new_id == NewId::Auto)? {
         ctx.reply.null();
         return Ok(());
@@ -203,6 +206,7 @@ fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let trimmed = trim.map(|trim| trim.run(stream));
     db.changed(key.bytes);
 
+    // Without options and with an explicit id, the request is propagated as it is.
     let has_options = id_index > 2 || !matches!(new_id, NewId::Given(_));
     if has_options && ctx.propagation.is_recording() {
         record(

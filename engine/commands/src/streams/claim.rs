@@ -212,6 +212,7 @@ impl<'a> Claimer<'a> {
                 return Claim::Deleted;
             }
             Some(former) => former,
+            // FORCE makes an entry of the stream pending: as if delivered once, or never for XNACK.
             None if self.is_forced && exists => Delivery {
                 consumer: None,
                 time_ms: 0,
@@ -273,16 +274,21 @@ impl<'a> Claimer<'a> {
 /// Replies: the entries that were taken over, or their ids. XNACK is propagated as a special
 /// XCLAIM for servers that lack it, and that one releases the entries: see [`is_release`].
 fn xclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    // Count a hit or a miss, because the lookups below are those of a write.
     count_read(ctx, args.get(1));
     let mut claimer = Claimer::new(ctx, args);
     claimer.check(ctx)?;
+    // Refuses to create a new consumer if memory is far over `maxmemory`.
     afford_consumer(ctx, claimer.key.bytes, claimer.group, claimer.consumer)?;
     claimer.set_min_idle(args.get(4), "XCLAIM")?;
 
     let ids = args.iter_from(5).map_while(|arg| StreamId::parse(arg, 0));
     let mut ids: Vec<StreamId> = ids.collect();
     let last = claimer.options(args, 5 + ids.len(), ctx.replays_records())?;
+    // A replayed XCLAIM without FORCE stands for a consumer that has read its own pending entry
+    // again, which leaves its `active-time` as it is.
     claimer.is_activity = claimer.is_forced || !ctx.replays_records();
+    // Before any change, check that the reply and the propagated claims fit the command's budget.
     claimer.afford_reply(ctx, args, &ids)?;
     claimer.afford_records(ctx, args, ids.len() as u64)?;
 
@@ -294,6 +300,7 @@ fn xclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
 
     ids.retain(|id| matches!(claimer.claim(ctx, *id), Claim::Taken { .. }));
+    // A delivery time in the past may let clients that are blocked in XREADGROUP claim the entries.
     claimer.wake_claimers(ctx, ids.len());
     claimer.reply(ctx, &ids);
     Ok(())
@@ -409,6 +416,7 @@ pub(super) const DEFAULT_COUNT: usize = 100;
 /// `XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID]`.
 /// Replies: the cursor for the next call, the entries that were taken over, and the ids of deleted ones.
 fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    // Count a hit or a miss, because the lookups below are those of a write.
     count_read(ctx, args.get(1));
     let mut claimer = Claimer::new(ctx, args);
     claimer.set_min_idle(args.get(4), "XAUTOCLAIM")?;
@@ -430,11 +438,14 @@ fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
 
     claimer.check(ctx)?;
+    // Before any change: refuse a new consumer if memory is far over `maxmemory`, and check that
+    // the propagated claims fit the command's budget.
     afford_consumer(ctx, claimer.key.bytes, claimer.group, claimer.consumer)?;
     let group = find_group(ctx, &claimer.key, claimer.group)?;
     let claims_max = group.map_or(0, |group| group.pending().len()).min(count);
     claimer.afford_records(ctx, args, claims_max as u64)?;
 
+    // This sets `seen-time` and may create the consumer, so the group is borrowed anew after it.
     note_seen(ctx, &claimer.key, claimer.group, claimer.consumer);
     let group = find_group(ctx, &claimer.key, claimer.group)?;
     let pending = group.map(|group| group.pending().range(start..=StreamId::MAX));

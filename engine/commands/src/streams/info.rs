@@ -96,10 +96,13 @@ fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         _ => return Err(ctx.usage_error(args)),
     };
     if let Some(count) = full {
+        // The reply repeats a consumer's name for each pending entry: charge long names to the
+        // budget.
         let bytes = repeated_name_bytes(stream, count);
         ctx.afford(args, bytes / BYTES_PER_STEP, bytes)?;
     }
 
+    // The fields depend on the Redis version that the server claims: 8.6 adds those of IDMP.
     let version = ctx.config.process.redis_version;
     let has_producers = version.has(8, 6);
     let reply = &mut ctx.reply;

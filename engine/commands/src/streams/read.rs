@@ -159,6 +159,7 @@ fn xread(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
 
     let start = ctx.reply.position();
+    // `room` tracks how many entries (MAXCOUNT) and bytes (MAXSIZE) the whole reply may still take.
     let mut room = request.room(start);
     let mut count = 0;
     for (arg, first) in found {
@@ -180,6 +181,7 @@ fn xread(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         count += usize::from(is_added);
     }
 
+    // The number of streams is known only now, so the header is inserted in front of them.
     begin_streams(&mut ctx.reply, start, count);
     Ok(())
 }

@@ -115,6 +115,8 @@ fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         reader.check(ctx, &key, id)?;
     }
 
+    // Each propagated delivery repeats the three names, so long ones count against the memory
+    // budget.
     if ctx.propagation.is_recording() {
         let bytes = request.streams(args).map(|(key, _)| {
             excess_record_bytes([key, group, consumer], || {
@@ -124,11 +126,13 @@ fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         });
         ctx.afford(args, 0, bytes.fold(0, u64::saturating_add))?;
     }
+    // Refuse to create a new consumer if memory is far over `maxmemory`.
     for (key, _) in request.streams(args) {
         afford_consumer(ctx, key, group, consumer)?;
     }
 
     let start = ctx.reply.position();
+    // `room` tracks how many entries (MAXCOUNT) and bytes (MAXSIZE) the whole reply may still take.
     let mut room = request.room(start);
     let mut count = 0;
     for (arg, id) in request.streams(args) {
@@ -143,6 +147,9 @@ fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     }
 
+    // Nothing to read. Blocked clients with the same `readers` hash would find the same, so if one
+    // finds nothing the others are not woken. With CLAIM, an entry may be idle enough at
+    // `retry_at`.
     let wake = WakeOn::Group {
         readers: ctx.keyspace.hasher().hash_one((group, reader.min_idle_ms)),
         retry_at: reader.retry_at(ctx),
@@ -208,6 +215,8 @@ impl Reader<'_> {
             if !reading.is_history && !reading.delivered.is_empty() {
                 group.consumer_mut(consumer).active_ms = Some(self.now_ms);
             }
+            // The reads above have only collected the deliveries. Apply them to the group now, and
+            // note when its oldest pending entry can be claimed, in case the client blocks.
             self.deliver(group, consumer, &reading);
             self.note_oldest(group);
             last = group.last_delivered;
@@ -294,6 +303,8 @@ impl Reader<'_> {
                 break;
             }
             match self.min_idle_ms {
+                // With CLAIM, each entry shows its idle time and earlier deliveries: a new one has
+                // none.
                 Some(_) => reply_claimable(reply, &entry, 0, 0),
                 None => reply_entry(reply, &entry),
             }
@@ -447,6 +458,7 @@ pub(super) fn record_delivery(
         key,
         group,
         consumer,
+        // The minimum idle time, so that no entry is skipped.
         b"0",
         id.as_bytes(),
         b"TIME",
@@ -461,6 +473,7 @@ pub(super) fn record_delivery(
         None => &[b"JUSTID"],
     };
 
+    // Room for the 10 words of `claim` and up to 4 of `options`, without an allocation.
     let mut argv = [b"".as_slice(); 14];
     let len = claim.len() + options.len();
     argv[..claim.len()].copy_from_slice(&claim);

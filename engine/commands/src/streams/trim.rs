@@ -147,6 +147,8 @@ impl TrimOptions {
             return refuse("ERR syntax error, LIMIT cannot be used without the special ~ option");
         }
 
+        // Without LIMIT, approximate trimming removes at most the entries of 100 full nodes; 10,000
+        // if the entries of a node are not limited.
         let default = match node_limits(ctx).entries {
             0 => 10_000,
             entries => entries.saturating_mul(100),

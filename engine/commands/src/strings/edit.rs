@@ -87,6 +87,8 @@ fn setrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let limit = LengthLimit::of(ctx);
 
+    // Refuse before any change if padding the string would take too much memory. A length beyond
+    // the limit is reported below, after the check of the type.
     if !value.is_empty()
         && let Ok(end) = limit.check_sum(offset, value.len())
     {

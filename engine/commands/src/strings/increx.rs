@@ -89,6 +89,7 @@ fn store(ctx: &mut Ctx<'_>, key: &Key<'_>, sum: Number, expire_time: ExpireTime,
         }
     };
 
+    // `quietly` turns off the overwrite notifications, since the counter only changes its value.
     let stored = quietly(ctx.keyspace, ctx.db, |db| {
         db.put(key, TAG_STRING, body, expire_time)
     });

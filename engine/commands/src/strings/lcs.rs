@@ -98,6 +98,8 @@ fn compute(
     // A word has 64 cells of the table. Each different byte of `a` has a row of masks.
     let words = a.len() as u64 * b.len().div_ceil(64) as u64;
     let rows = a.len().min(256) + if detail == Detail::Runs { a.len() } else { 0 };
+    // Check the command's budget: one step for every four words computed, and 8 bytes of memory for
+    // each word of the rows that are kept.
     ctx.afford(
         args,
         words / 4,

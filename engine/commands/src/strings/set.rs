@@ -88,6 +88,7 @@ fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         (When::Present, old) => old.is_some(),
         (When::Compared(comparison), old) => {
             if old.is_some() && !options.returns_old {
+                // A comparison reads the old value, so count the hit that `find` has not counted.
                 db.count_lookup(true);
             }
             comparison.holds(old)?

@@ -51,12 +51,15 @@ fn zrandmember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let write_element = |reply: &mut Reply<'_>, element: Element<'_>| {
         reply_member(reply, element.name, element.score, request.is_paired);
     };
+    // With tiering, a sorted set that has cold pages (on disk) is sampled separately.
     if request.sample_paged(ctx, args, Kind::SortedSet, &write_element)? == Replied::Yes {
         return Ok(());
     }
 
     request.sample(ctx, args, |entry, sampler| {
         let zset = zset_of(entry)?;
+        // `one` serves a request without a count or with a negative one; `several` draws distinct
+        // members.
         let one = |reply: &mut Reply<'_>, rng: &mut Rng| {
             let drawn = random_index(zset.len(), &mut || rng.bits()).and_then(|rank| zset.at(rank));
             debug_assert!(drawn.is_some(), "the reply lacks a member");
@@ -96,6 +99,7 @@ fn choose(zset: ZsetRef<'_>, wanted: usize, rng: &mut Rng, mut show: impl FnMut(
         return;
     }
 
+    // A hash set of the ranks drawn so far; the random bits seed its hasher.
     let mut drawn = set(rng.bits());
     while drawn.len() < wanted {
         let Some(rank) = random_index(len, &mut || rng.bits()) else {
@@ -122,6 +126,7 @@ fn zscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
         let start = reply.position();
         let mut written = 0;
+        // `walk` repeats the closure until COUNT members were seen, and returns the next cursor.
         let next = options.walk(cursor, 1, |cursor, seen| {
             zset.scan(cursor, &mut |member, score| {
                 *seen += 1;
@@ -131,6 +136,7 @@ fn zscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
                 reply_item(reply, member);
                 written += 1;
                 if !options.names_only {
+                    // As in Redis, the scores of a large sorted set have 17 digits (`%.17g`).
                     let text = match zset {
                         ZsetRef::Small(_) => DoubleText::of(score),
                         ZsetRef::Large(_) => DoubleText::long(score),
@@ -145,6 +151,7 @@ fn zscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             options.names_only || written % 2 == 0,
             "a member in the reply has no score"
         );
+        // Fails if matching the pattern has exceeded the command's work budget.
         filter.finish()?;
         reply_scan(reply, start, next, written);
         Ok(())

@@ -110,8 +110,8 @@ fn getkeysandflags(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Runs COMMAND and COMMAND INFO. Replies: an array of descriptions, with null for unknown names; without names, the
-/// descriptions of all commands.
+/// Runs COMMAND and COMMAND INFO. Replies with an array of descriptions, with null for unknown
+/// names. Without names, it describes all commands.
 fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() <= 2 {
         ctx.reply.array(ctx.commands.top_level().count());
@@ -125,6 +125,7 @@ fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         .iter_from(2)
         .map(|name| ctx.commands.find_full(name))
         .collect();
+    // A request may repeat names, so check that the descriptions fit into its work budget.
     afford_descriptions(
         ctx,
         args,
@@ -225,11 +226,13 @@ fn describe(reply: &mut Reply<'_>, commands: &CommandTable, id: CommandId) {
     let flags = row.flags.without(Flags::MAY_REPLICATE).names();
     write_words(reply, flags.chain(row.module.map(|_| "module")), "");
 
+    // The first key, the last key and the step; all 0 if no key has a fixed position.
     let (first, last, step) = legacy_range(spec).unwrap_or_default();
     reply.integer(first);
     reply.integer(last);
     reply.integer(step);
 
+    // ACL categories, each with the prefix `@`.
     write_words(reply, spec.all_categories().names(), "@");
     reply.set(spec.tips.len());
     for tip in spec.tips {

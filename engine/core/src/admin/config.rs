@@ -97,10 +97,12 @@ fn get(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Replies: an array with a map for each directive. The fields `syntax`, `default` and `summary` are additions to
-/// Valkey's.
+/// `CONFIG INFO pattern ...`: replies with a map for each matching directive. The fields `syntax`,
+/// `default` and `summary` are additions to Valkey's.
 fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    // This fails if matching the patterns would exceed the work budget of the request.
     let patterns = afford_patterns(ctx, args)?;
+    // A directive may match under several aliases. List it once.
     let mut rows: Vec<&Directive> = Vec::new();
     for (_, row) in matching(&patterns) {
         if rows.iter().all(|listed| listed.name != row.name) {
@@ -245,6 +247,7 @@ fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let argv: Vec<&[u8]> = args.iter_from(2).collect();
     let pairs: Vec<(&[u8], &[u8])> = argv.chunks(2).map(|pair| (pair[0], pair[1])).collect();
 
+    // Protected directives may be allowed only for local clients.
     let locality = super::locality(ctx);
     let refused = |error: SetError| CmdError::text(format!("ERR {error}"));
     let changes = ctx.config.set(&pairs, locality).map_err(refused)?;
@@ -257,6 +260,8 @@ fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         changes.revert(ctx.config);
         return Err(CmdError::LOADING);
     }
+    // Make `appendonly` and `aof-use-rdb-preamble` agree with `persistence-backend`. That fails if
+    // this request gives one of them a contradicting value.
     if let Err((name, why)) = persistence.follow_backend(ctx.config, &|name| changes.is_given(name))
     {
         changes.revert(ctx.config);

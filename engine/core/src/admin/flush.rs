@@ -95,6 +95,7 @@ fn swapdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.server.cluster.is_some() {
         return refuse("ERR SWAPDB is not allowed in cluster mode");
     }
+    // A cluster would refuse this command: count it for `cluster_incompatible_ops`.
     ctx.server.stats.count_incompatible();
 
     let first = parse_as(args.get(1)).ok_or("ERR invalid first DB index")?;

@@ -90,6 +90,7 @@ const CHECKS: &[(&str, Check)] = &[
 
 /// Checks which conditions hold, and logs those that have begun or ended. `used_memory` is in bytes.
 fn check_conditions(ctx: &mut ServerCtx<'_>, used_memory: u64) {
+    // Find the earliest expiry time of the TLS certificates.
     let has_tls = ctx.config.tls.tls_port != 0;
     let certificates = has_tls.then(|| ctx.host.tls_certificates());
     let certificates = certificates
@@ -101,6 +102,7 @@ fn check_conditions(ctx: &mut ServerCtx<'_>, used_memory: u64) {
         .min();
     let now = read_counters(ctx);
     let replica_stop = reason_to_stop_replica(ctx);
+    // `before` has the counters of a minute ago, so that the checks can see their growth.
     let before = ctx.server.stats.alerts_mut().begin_check(now);
     let view = CheckInput {
         ctx,
@@ -125,6 +127,7 @@ fn check_conditions(ctx: &mut ServerCtx<'_>, used_memory: u64) {
         }
     }
 
+    // Store the alerts of this check, and get those of the previous one.
     let past = ctx
         .server
         .stats

@@ -472,6 +472,7 @@ pub(crate) fn block_client(
     command: CommandId,
     args: &Args<'_>,
 ) {
+    // The command was retried and blocks again: update only the event that it waits for.
     if ctx.server.blocked.waiting.contains_key(&ctx.conn) {
         return ctx.server.blocked.wait_on(ctx.conn, on);
     }
@@ -483,6 +484,7 @@ pub(crate) fn block_client(
     let db = ctx.db;
     let args = OwnedArgs::copy_of(args);
     let session = ctx.session();
+    // A slot change waits for acknowledgements up to the client's last write.
     let on = match on {
         BlockedOn::SlotChange { arrived, .. } => BlockedOn::SlotChange {
             offset: session.last_write_offset(),
@@ -493,12 +495,14 @@ pub(crate) fn block_client(
     let waiting = BlockedClient {
         on,
         deadline: deadline.unwrap_or(NEVER),
+        // `Blocked::add` assigns the ticket, which is the client's position in the queues.
         ticket: 0,
         db,
         command,
         args,
     };
 
+    // The copied arguments and the queue entries count as memory of the client while it waits.
     let queue_bytes = waiting.queue_memory(ctx.keyspace);
     ctx.session().hold_args(waiting.args.memory() + queue_bytes);
     ctx.server.clients.update_memory(ctx.conn);

@@ -42,6 +42,8 @@ pub(crate) fn check(server: &ServerState) {
         .persistence
         .reloading_client()
         .and_then(|conn| server.clients.get(conn));
+    // A client is blocked by a blocking command, by a script that a child process debugs, by its
+    // own suspended script, or by a reload of the dataset.
     assert_eq!(
         server.clients.count_flagged(SessionFlags::BLOCKED),
         server.blocked.len()

@@ -95,6 +95,7 @@ fn classify_noted_reply(ctx: &mut ServerCtx<'_>, command: CommandId, start: Repl
         return;
     }
 
+    // The client's last write offset has moved, so this command has written.
     if conn.session().last_write_offset() != start.last_write {
         // A command that has written and then blocks, such as FLUSHALL, has no reply yet.
         if start.reply_bytes < end {
@@ -113,6 +114,7 @@ fn classify_noted_reply(ctx: &mut ServerCtx<'_>, command: CommandId, start: Repl
     // The replies of SYNCSLOTS show the slot record, which a majority must confirm like data.
     let is_handover = replication.is_linearizable() && row.spec.name == "syncslots";
     if start.is_exec_without_data || (shows_nothing(row) && !is_handover) {
+        // The reply does not depend on the dataset, so it need not wait for replicas.
         conn.delayed_mut().note_unrelated(end - start.reply_bytes);
     } else if replication.is_linearizable()
         && !replication.is_replica()

@@ -102,6 +102,8 @@ pub(crate) fn unblock_satisfied_waits(server: &mut ServerState) {
     let persistence = &server.persistence;
     let replication = &server.replication;
     let replicas = replication.replicas();
+    // `offset` is the end of the client's writes among the propagated changes, and `there` is the
+    // same position in the replication stream.
     let is_met = |demand, offset| match demand {
         Demand::Replicas(wanted) => replicas.count_acked(offset) as u64 >= wanted,
         Demand::AllReplicas => {
@@ -135,6 +137,7 @@ fn end_blocked_command(ctx: &mut ServerCtx<'_>, waiting: &BlockedClient, how: Wa
     let mut reply_start = note_reply_start(ctx);
     if waiting.on == BlockedOn::Flush {
         // The write was made before the wait. Its reply must still become an error if the AOF or the replicas fail.
+        // An earlier write offset of 0 makes the reply count as that of a write.
         reply_start = reply_start.map(|start| start.with_last_write(0));
     }
 
@@ -146,6 +149,7 @@ fn end_blocked_command(ctx: &mut ServerCtx<'_>, waiting: &BlockedClient, how: Wa
         ctx.session().note_write(end);
     }
 
+    // If a role change has ended a wait for keys, redirect the client if possible.
     let flags = ctx.session().flags();
     let is_demoted = matches!(how, WaitEnd::Unblocked(UnblockReason::RoleChange));
     let outcome = if is_demoted

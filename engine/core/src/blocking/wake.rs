@@ -28,7 +28,10 @@ impl Dispatcher<'_> {
         }
     }
 
+    /// Retries the commands of the clients that are blocked on `key`, in their order of arrival, as
+    /// long as the key can serve them.
     fn serve_clients_blocked_on(&mut self, db: DbIndex, key: &[u8]) {
+        // The lowest ticket (position in the key's queue) that was not visited yet.
         let mut from = 0;
         // The consumer groups that have turned out to have no entries left for their consumers.
         let mut idle_groups = BTreeSet::new();
@@ -37,6 +40,7 @@ impl Dispatcher<'_> {
             let keyspace = &*self.ctx.keyspace;
             let entry = keyspace.peek_db(db).peek(&key);
             let is_useful = entry.is_some_and(unblocks_clients);
+            // Readers of a consumer group must also be woken if their stream is gone.
             if !is_useful && !self.ctx.server.blocked.has_group_waits() {
                 return;
             }
@@ -54,6 +58,7 @@ impl Dispatcher<'_> {
                 Some(wake) if wake.accepts(entry) => None,
                 _ => continue,
             };
+            // The command has run and blocked again, so its group, if any, has no entries left.
             if self.retry(conn) && self.ctx.server.blocked.wake_of(conn).is_some() {
                 idle_groups.extend(group);
 
@@ -87,6 +92,7 @@ impl Dispatcher<'_> {
         ) else {
             return false;
         };
+        // Run the command with the blocked client's own database, protocol and output buffer.
         let mut output = std::mem::take(other.output_mut());
         let db = other.session().db();
         let protocol = other.session().protocol();

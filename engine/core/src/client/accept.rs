@@ -43,6 +43,7 @@ impl Acceptor {
     ) {
         let client_id = server.clients.take_client_id();
         let mut conn = Box::new(Conn::new(id, client_id, socket_info, server.now.monotonic));
+        // A new client starts as the default user, and may still have to authenticate.
         conn.session.log_out(server.acl.default_user());
         conn.session
             .flags

@@ -216,6 +216,7 @@ fn prefetch_elements_of_one_key(
     let elements = frames.iter().filter_map(|frame| {
         let row = server.commands.row(frame.command.ok()?);
         let first_key = usize::from(row.first_key);
+        // The index of the `member` or `field` argument; 0 if the command has none.
         let element = usize::from(row.element_arg);
         let args = frame.args_in(parser, bytes);
         let names_one = element > 0 && element < args.len();
@@ -267,7 +268,8 @@ pub(super) fn finish_frame(parser: &mut Parser, begun: &mut usize) -> Frame {
     }
 }
 
-/// Runs a batch in order. Returns `None` if all were run and the next batch may follow.
+/// Runs a batch in order. Returns `None` if all requests have run and the next batch may follow.
+/// Otherwise the result says why it has stopped, and where in `bytes` the remaining input is.
 pub(super) fn run_batch(
     dispatcher: &mut Dispatcher<'_>,
     bytes: &[u8],

@@ -34,6 +34,7 @@ pub(crate) fn remove_client(server: &mut ServerState, id: ConnId) -> Option<Sess
     // until they have ended.
     if runs_script || keeps_running {
         server.clients.detach(id);
+        // End WAIT or WAITAOF, which might hold back the remaining requests forever.
         end_wait_for_acks(&mut server.blocked, id);
         return None;
     }
@@ -170,6 +171,7 @@ pub(crate) fn close_marked_connections(server: &mut ServerState) -> Vec<ConnId> 
         };
         if conn.session.flags.intersects(SessionFlags::GONE) {
             gone.push(id);
+        // Ask the poller only once, unless an immediate close must replace a graceful one.
         } else if !conn.closing || how == Close::Now {
             conn.closing = true;
             server.out.actions.push(Action::Close(id, how));

@@ -184,6 +184,7 @@ fn hello(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// Writes the reply of HELLO: a map of facts about the server and the connection.
 fn describe_server(ctx: &mut ServerCtx<'_>) {
     let session = ctx.session();
     let id = session.client_id;
@@ -197,6 +198,7 @@ fn describe_server(ctx: &mut ServerCtx<'_>) {
     let zone = &ctx.config.network.availability_zone;
     let is_sentinel = ctx.host.sentinel().is_some();
     let reply = &mut ctx.reply;
+    // Six fields are always there; `role` and `availability_zone` are optional.
     reply.map(6 + usize::from(!is_sentinel) + usize::from(!zone.is_empty()));
     reply.field("server").bulk(b"redis");
     let version = ctx.config.process.redis_version.to_string();
@@ -278,6 +280,7 @@ fn reset(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     drop_subscriptions(ctx.server.clients, ctx.server.pubsub, conn);
     stop_tracking(ctx, conn);
     ctx.server.clients.update_memory(conn);
+    // CLIENT NO-TOUCH has ended, so lookups update the idle time and LFU counter of keys again.
     ctx.keyspace.set_touching(true);
 
     ctx.reply.protocol = Protocol::Resp2;

@@ -63,6 +63,8 @@ impl CrossClientBatch {
         self.bytes.extend_from_slice(bytes);
 
         while request_start < self.bytes.len() {
+            // Take only non-empty arrays. Inline commands and incomplete requests take the normal
+            // path.
             let is_array = self.bytes[request_start] == b'*'
                 && matches!(self.bytes.get(request_start + 1), Some(b'1'..=b'9'));
             if !is_array || self.parser.advance(&mut self.bytes, limits) != Stop::Request {
@@ -156,6 +158,7 @@ impl CrossClientBatch {
             for chunk in &*chunks {
                 prefetch_records(server, chunk.conn, &frames[chunk.frames.clone()]);
             }
+            // Prefetch elements for each run of two or more connections that use the same database.
             let dbs = chunks.chunk_by(|a, b| db_index(server, a.conn) == db_index(server, b.conn));
             for chunks in dbs {
                 let [first, .., last] = chunks else { continue };

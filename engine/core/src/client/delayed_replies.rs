@@ -222,6 +222,8 @@ impl DelayedReplies {
     ) {
         self.bytes += replies.len();
         self.spliced += replies.spliced();
+        // The byte ranges in `replies` of the replies to writes and to reads. After a timeout,
+        // errors replace these.
         let [write_replies, read_replies] = self.take_places();
 
         debug_assert!(

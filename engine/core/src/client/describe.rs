@@ -22,6 +22,7 @@ pub(crate) fn describe(
     let shards = session.subscriptions.count(Topic::Shard);
     let multi = session.transaction().multi();
     let queued = multi.map_or(-1, |multi| multi.queue().len().cast_signed());
+    // `u16::MAX` means that the client has not sent a command yet.
     let command = match session.last_command {
         u16::MAX => "NULL",
         row => &commands.row(row).full_name,

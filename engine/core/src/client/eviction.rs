@@ -50,6 +50,7 @@ impl ClientLimit {
 
         let used = limited_memory(clients, config) + clients.replies();
         let shared_room = self.bytes.saturating_sub(used);
+        // `is_chosen` means that the operator has set no limit, and the server has computed one.
         let shared_room = if is_chosen(config) {
             // Allow only half: while a buffer grows, its contents are in memory twice.
             shared_room / 2
@@ -57,6 +58,7 @@ impl ClientLimit {
             shared_room
         };
 
+        // Replies up to `REPLIES_MIN` bytes are always allowed.
         if own_limit <= shared_room {
             (own_limit.max(REPLIES_MIN), "client-output-buffer-limit")
         } else {
@@ -89,6 +91,7 @@ fn is_exceeded(server: &ServerState) -> bool {
 /// Closes clients, those with the most memory first, until the rest fit into `maxmemory-clients`.
 #[cold]
 fn evict_clients(server: &mut ServerState) {
+    // `is_chosen` means that the operator has set no limit, and the server has computed one.
     for id in server.clients.heaviest(is_chosen(&server.config)) {
         if let Some(conn) = server.clients.get(id)
             && LogLevel::Notice.is_logged_at(server.config.logging.loglevel)

@@ -79,6 +79,7 @@ impl Input {
                 let range = parser.finish();
                 let (spans, large) = parser.argv();
                 let request = read(&Args::new(bytes, &spans[range], large));
+                // Remove the request's bytes, and move the parser's offsets back by as much.
                 let end = parser.position();
                 parser.cut(end);
                 bytes.drain(..end);

@@ -87,6 +87,7 @@ pub(super) fn pace_input(clients: &mut Clients, out: &mut Outbox, id: ConnId) {
 /// Closes a connection whose unsent output is over its `client-output-buffer-limit`.
 pub(crate) fn check_output_limit(server: &mut ServerState, id: ConnId) {
     let unsent = server.clients.get(id).map_or(0, |conn| conn.output_bytes());
+    // For a replica, this adds the unsent changes beyond the normal size of the backlog.
     let used = server
         .replication
         .unshared_output_bytes(id, unsent as u64, &server.config);
@@ -109,6 +110,8 @@ pub(crate) fn check_output_limit(server: &mut ServerState, id: ConnId) {
     let limit = server.config.limits.output_limit(conn.session.class());
     let over_hard = limit.hard_bytes > 0 && used >= limit.hard_bytes;
     let over_soft = limit.soft_bytes > 0 && used >= limit.soft_bytes;
+    // `NEVER` is the latest possible time: `min` replaces it with now, and no time has passed
+    // since.
     conn.over_soft_limit_since = if over_soft {
         conn.over_soft_limit_since.min(server.now.monotonic)
     } else {
@@ -121,6 +124,7 @@ pub(crate) fn check_output_limit(server: &mut ServerState, id: ConnId) {
         server.stats.add(Counter::OutputLimitCloses, 1);
         let reason = format!("output of {used} bytes is over client-output-buffer-limit");
         server.log_and_close(id, log_event::CLIENT_DROPPED, &reason);
+        // If this was a replica in a full resync, keep its next resync from failing the same way.
         note_overrun(server, id);
     }
 }

@@ -106,6 +106,8 @@ impl Requests {
         session.bytes_in += bytes.len() as u64;
         self.activity.note_activity(&mut session.last_iteration);
 
+        // A connection that sends no requests is either closing, and its input is dropped, or it is
+        // a peer in a slot migration, which handles the input itself.
         let sends_none = session.flags.intersects(SessionFlags::NO_REQUESTS) || conn.closing;
         if sends_none || server.shutdown.is_requested() {
             let is_over = session.flags.intersects(SessionFlags::CLOSING) || conn.closing;
@@ -118,6 +120,8 @@ impl Requests {
 
         // A client that is blocked or postponed only collects input.
         let is_waiting = session.flags.intersects(SessionFlags::WAITING);
+        // `partial` is earlier input that has not run yet. Without any, requests run directly from
+        // the poller's buffer.
         match conn.input.partial.take() {
             None if is_waiting => {
                 keep_input(&mut server.stats, &mut server.clients, id, bytes);
@@ -140,6 +144,8 @@ impl Requests {
                 if is_waiting {
                     store_partial(&mut server.stats, &mut server.clients, id, partial);
                     check_input_limit(server, id);
+                    // Stop reading while the client waits for values on disk and its requests pile
+                    // up.
                     pace_input(&mut server.clients, &mut server.out, id);
                 } else {
                     self.run_partial(server, id, *partial);
@@ -213,7 +219,9 @@ impl Requests {
         }
     }
 
-    /// Each request that runs here may be followed by a script, which can be left suspended.
+    /// Advances long computations, such as a large BITOP: lets the next queued client begin one,
+    /// runs a slice, and retries the requests that wait for the result. Each of these may be
+    /// followed by a script that is left suspended, so the steps check `scripts.busy` again.
     #[cold]
     fn advance_computations(&mut self, server: &mut ServerState) {
         // Writers come before the next computation, also if the last one was cancelled or was for the primary.
@@ -407,7 +415,8 @@ impl Requests {
         check_input_limit(server, id);
     }
 
-    /// Stores the part of a buffer that has not run yet in the connection.
+    /// Stores the part of a buffer that has not run yet in the connection. `end` says why the
+    /// requests have stopped running.
     fn keep_unfinished(
         &mut self,
         server: &mut ServerState,
@@ -418,6 +427,7 @@ impl Requests {
     ) {
         let len = chunk.contents().len();
         let (from, parser) = match end {
+            // All complete requests have run. An incomplete one, if any, begins at `from`.
             RunEnd::Continuations(from) => {
                 parser.cut(from);
                 if from == len {
@@ -430,6 +440,7 @@ impl Requests {
                 }
                 (from, parser)
             }
+            // This request must run again later, so the parser keeps it in parsed form.
             RunEnd::Postponed {
                 arg_range,
                 start,
@@ -438,6 +449,7 @@ impl Requests {
                 parser.hold(arg_range, start, end);
                 (start, parser)
             }
+            // The client is blocked. Its remaining input is parsed anew when it resumes.
             RunEnd::Halted(from) if from < len => (from, Parser::default()),
             // The rest of the argument will never arrive.
             RunEnd::Large(_) if server.clients.has_flag(id, SessionFlags::HALF_CLOSED) => return,
@@ -493,6 +505,7 @@ impl Requests {
                 ) {
                     break end;
                 }
+                // The replies have exceeded the output limit, so the connection must be closed.
                 if output.is_cut() {
                     break RunEnd::Over;
                 }
@@ -591,6 +604,8 @@ fn receive_large_arg(
         "the argument is complete: what follows it would become a part of it"
     );
 
+    // Keep the part of the request before the large argument. `early` counts the bytes of the
+    // argument that have arrived already.
     let kept = bytes[request..start].to_vec();
     let early = buffer.len();
     parser.cut(request);

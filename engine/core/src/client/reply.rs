@@ -141,7 +141,9 @@ fn delay_until(server: &ServerState, id: ConnId, round: u64) -> Option<Offsets> 
     (must_wait || until != Offsets::default()).then_some(until)
 }
 
-/// The offsets that the AOF and the replicas must reach before this iteration's replies to `conn` may be sent.
+/// The offsets that the AOF and the replicas must reach before this iteration's replies to `conn`
+/// may be sent; 0 means no wait. `round` is the replicated offset at which a majority has confirmed
+/// this primary for linearizable reads, or 0 if no confirmation is needed.
 fn required_offsets(server: &ServerState, conn: &Conn, round: u64) -> Offsets {
     let end = server.propagation.last_record_end();
     let is_answered =
@@ -237,11 +239,14 @@ fn is_sending_snapshot_to(replication: &Replication, id: ConnId) -> bool {
     row.is_some_and(|row| !row.is_follower())
 }
 
-/// Gives the replies of all connections to the poller, except for those that must wait.
+/// Gives the replies of all connections to the poller, except for those that must wait. `send`
+/// takes the output of a connection, and returns how many of its bytes are still unsent.
 pub(crate) fn send_all_replies(
     server: &mut ServerState,
     send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize,
 ) {
+    // `None` if no reply of this iteration can be delayed. Otherwise the offset at which a majority
+    // has confirmed this primary for linearizable reads, or 0 if that is not needed.
     let round = prepare_delays(server);
     server.outbound.send_output(send);
     if let Some(bus) = &mut server.cluster {
@@ -289,7 +294,8 @@ pub(crate) fn send_all_replies(
     server.clients.forget_replies();
 }
 
-/// Gives the replies of one connection to the poller.
+/// Gives the replies of one connection to the poller. `send` returns how many bytes of the
+/// connection are still unsent.
 #[inline]
 fn send_replies(
     server: &mut ServerState,

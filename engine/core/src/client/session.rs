@@ -280,6 +280,7 @@ impl Session {
             db: DbIndex(0),
             protocol: Protocol::Resp2,
             awaited: None,
+            // No command has run yet.
             last_command: u16::MAX,
             client_id,
             last_active: now,

@@ -78,7 +78,7 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// An empty table.
+    /// Creates an empty table. `seed` is the hash seed for the index of client IDs.
     #[must_use]
     pub(crate) fn new(seed: u64) -> Self {
         Self {
@@ -105,6 +105,7 @@ impl Clients {
             abandoned: VecDeque::new(),
             totals: MemoryTotals::default(),
             cron_slot: 0,
+            // No limit until the poller says how many connections it supports.
             supported: usize::MAX,
         }
     }

@@ -125,6 +125,9 @@ impl Node {
             pass_on(server, text);
         }
 
+        // The slot record lists the slots that a linearizable shard has given away and taken. It
+        // must be followed after each change of the record or of the role, so this call is repeated
+        // below.
         self.handovers.follow_record(server);
         show_adopted_slots(server, &view);
         // There is no new view to apply now.
@@ -171,6 +174,7 @@ impl Node {
                 .any(|node| Some(node.id) == primary_id && node.primary == before.me().primary)
         });
 
+        // The time of the last contact with the primary carries over to its successor.
         let contact = match current {
             Some(current) if is_successor || self.primary == primary_id => {
                 current.last_contact(server.now.monotonic)
@@ -206,6 +210,7 @@ impl Node {
             server.migrations.leave_imports(server.now.unix_ms());
         }
 
+        // This node has data of a linearizable shard, and that shard still has some of its slots.
         let must_stay = server.replication.marker().is_some()
             && before.is_some_and(|before| {
                 !before
@@ -297,6 +302,8 @@ fn end_without_bus(server: &mut ServerState, why: String) {
 fn replication_status(server: &mut ServerState) -> ReplicationStatus {
     let is_loading = server.is_loading_any();
     let replication = &mut server.replication;
+    // Once writes are paused for a takeover and nothing more can enter the stream, fix ("seal") its
+    // end as the offset that the replica must reach.
     let is_complete = !server.clients.has_write_pause(WritePause::Migration)
         && server.scripts.busy.is_none()
         && !replication.has_commands_for_replicas();
@@ -319,6 +326,8 @@ fn replication_status(server: &mut ServerState) -> ReplicationStatus {
         is_linearizable: replication.is_linearizable(),
         copies: server.config.replication.replication_copies as usize,
         is_spare: replication.is_linearizable() && replication.is_spare(),
+        // With an open grant, a migration's target may take slots to which the promoted replica
+        // would accept writes. So the takeover waits.
         has_paused_writes: server.clients.has_write_pause(WritePause::Takeover)
             && replication.sealed_offset().is_some()
             && (replication.gives_way() || !server.migrations.has_open_grant()),

@@ -70,6 +70,7 @@ impl SlotCleanup {
         if is_primary && loses_writes(server, &lost_by(ClusterView::slots_of_me)) {
             close_unconfirmed_writers(&mut server.clients);
         }
+        // Schedule the deletion of keys in slots that this shard has lost to a known owner.
         if is_primary || former_primary == Some(view.me().primary) {
             let lost = lost_by(ClusterView::slots_of_shard);
             let lost = lost.iter().filter(|slot| view.owner(*slot).is_some());

@@ -11,7 +11,10 @@ use dovetail_command::{CommandId, Wait};
 use dovetail_resp::{Args, OwnedArgs};
 
 impl Dispatcher<'_> {
-    /// Applies the effects of the command that has just run, and serves the clients that are blocked on keys it has changed.
+    /// Applies the effects of the command that has just run: the follow-up work that its handler
+    /// has requested, such as running a transaction or making the client wait. Then serves the
+    /// clients that are blocked on keys it has changed. Returns whether the client's next request
+    /// may run.
     #[cold]
     pub(super) fn apply_effects(
         &mut self,

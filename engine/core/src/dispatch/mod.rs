@@ -168,6 +168,7 @@ impl Dispatcher<'_> {
         if is_monitored && flow != Flow::Postponed {
             let origin = matches!(source, Source::Script(_)).then_some("lua");
             feed_monitors(&mut self.ctx, command, args, origin);
+            // Do not charge the time for MONITOR to the next command.
             restart_timing(&mut self.ctx);
         }
         flow
@@ -193,6 +194,7 @@ impl Dispatcher<'_> {
 
         ctx.command = command;
         let mut start = CommandStart::now(ctx);
+        // The keyspace's count of changes; `None` if neither the AOF nor a replica wants changes.
         let changes_before = begin_record(ctx);
         if ctx.keyspace.has_expired_elements() {
             expire_elements_before(ctx, command, args);
@@ -227,6 +229,8 @@ impl Dispatcher<'_> {
         }
 
         if ctx.keyspace.has_changes() {
+            // Fail WATCH, and send keyspace notifications and cache invalidations. That time is not
+            // charged to the next command.
             pass_on_changes(ctx);
             restart_timing(ctx);
             // Blocked clients must wait until the whole transaction or script has ended.

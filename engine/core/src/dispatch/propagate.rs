@@ -57,6 +57,9 @@ pub(crate) fn end_record(
         ctx.session().note_write(end);
     }
 
+    // A unit is a group of records that is replayed atomically, inside MULTI and EXEC. A read
+    // without keys, such as SCAN, can only have removed expired keys, and these removals need no
+    // MULTI.
     if !writes && row.spec.keys.is_empty() {
         ctx.propagation.end_unit_of_removals();
     } else {
@@ -89,6 +92,8 @@ fn choose_record(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
 /// Removes expired elements from the keys of a command that writes.
 #[cold]
 pub(super) fn expire_elements_before(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
+    // In this mode no reply may depend on an expiry that the replicas do not learn of, so remove
+    // expired keys and elements for reads too.
     if ctx.keyspace.expires_by_removal() {
         crate::expire::expire_keys_of(ctx, command, args);
         return;
@@ -135,8 +140,8 @@ pub(crate) fn update_recording(ctx: &mut ServerCtx<'_>) {
     ctx.keyspace.records_removed = is_wanted || ctx.server.tracking.is_on();
 }
 
-/// Passes the complete units to the AOF and to the replication links, if these are in use. An open unit stays buffered
-/// until it is complete.
+/// Passes the complete units (groups of records that are replayed atomically) to the AOF and to the
+/// replication links, if these are in use. An open unit stays buffered until it is complete.
 pub(crate) fn flush_units(
     propagation: &mut Propagation,
     persistence: &mut PersistenceState,
@@ -155,6 +160,7 @@ pub(crate) fn flush_units(
 
     if persistence.keeps_aof() {
         let mut records = propagation.for_aof(batch.bytes);
+        // A mark in the AOF records the position in the replication stream that it has reached.
         if replication.marks_aof() {
             records = replication
                 .with_mark(&records, &batch, propagation.has_diverged())

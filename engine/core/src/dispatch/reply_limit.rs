@@ -39,6 +39,7 @@ fn run_again(ctx: &mut ServerCtx<'_>, run: Run, args: &Args<'_>, tried: u64) -> 
 #[inline]
 fn attempt(ctx: &mut ServerCtx<'_>, run: Run, args: &Args<'_>, bytes: u64) -> Option<Outcome> {
     let start = ctx.reply.buf.mark();
+    // `most` is the size limit of the buffer. A buffer that exceeds it drops its output (`is_cut`).
     let client_limit = ctx.reply.buf.most();
     let limit = start
         .copied_bytes()

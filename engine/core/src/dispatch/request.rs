@@ -50,6 +50,8 @@ impl Dispatcher<'_> {
         if flags.intersects(SessionFlags::MODES) || has_special_mode(&self.ctx, command) {
             return self.handle_with_all_checks(flags, command, args);
         }
+        // A client with ACL rules or tracking always needs its checks. The cluster checks are
+        // skipped if the request has one key, in a slot that this node serves.
         if flags.intersects(SessionFlags::SLOW_PATH)
             && (flags.intersects(SessionFlags::RESTRICTED)
                 || flags.intersects(SessionFlags::TRACKING)
@@ -58,6 +60,8 @@ impl Dispatcher<'_> {
             return self.handle_with_few_checks(flags, command, args);
         }
 
+        // Free memory and fetch values from disk if needed. `Some` means that the command does not
+        // run now.
         if let Some(flow) = self.make_room_and_fetch(command, args) {
             return flow;
         }
@@ -99,6 +103,7 @@ impl Dispatcher<'_> {
             Err(error) => refuse(ctx, command, &error),
         };
 
+        // Push messages that the command has caused for its own client follow the reply.
         send_own_messages(&mut self.ctx);
         flow
     }
@@ -135,12 +140,14 @@ impl Dispatcher<'_> {
             let flow = queue_command(ctx, command, args);
             send_own_messages(ctx);
             if let Some(conn) = ctx.server.clients.get_mut(ctx.conn) {
+                // QUEUED does not depend on the dataset, so it need not wait for replicas.
                 conn.delayed_mut()
                     .note_unrelated(ctx.reply.buf.len() - reply_len_before);
             }
             return flow;
         }
 
+        // With tiering, the request may have to wait for values on disk.
         if let Some(flow) = self.wait_for_values(command, args) {
             send_own_messages(&mut self.ctx);
             return flow;
@@ -219,12 +226,14 @@ impl Dispatcher<'_> {
             if !traits.intersects(Traits::REPLIES_WITH_MESSAGES) {
                 ctx.reply.buf.truncate(mark);
             }
+            // A blocked command replies later, and that reply must still be skipped.
             if !flags.intersects(SessionFlags::BLOCKED) {
                 ctx.session().clear_flags(SessionFlags::REPLY_SKIP);
             }
         }
 
         send_own_messages(ctx);
+        // A reply to a replica would end up in its replication stream.
         if flags.intersects(SessionFlags::REPLICA) && ctx.reply.buf.mark() != mark {
             let reply = ctx.reply.buf.to_vec().split_off(reply_len_before);
             return disconnect_replica(ctx, Some(command), &reply);

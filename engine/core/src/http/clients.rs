@@ -96,6 +96,7 @@ impl HttpClients {
         };
         let cost = Micros((server.clock_ns)().saturating_sub(begun) / 1000);
 
+        // Pause before the next response, depending on how long this one took to build.
         self.http.rest(now.monotonic, cost);
         self.http.respond(
             now.monotonic,

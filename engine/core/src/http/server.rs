@@ -273,6 +273,7 @@ impl HttpServer {
                 }
             }
             Err(_) => {
+                // Write the refusal with its body, and announce that the connection closes.
                 response.write(&mut output, true, true);
                 connection.stage = Stage::Closing;
                 connection.deadline = now.plus(REFUSAL_TIME);

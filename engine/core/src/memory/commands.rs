@@ -434,7 +434,8 @@ fn usage(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let spare = match object_in_memory(entry) {
         Some(Value::String(text)) => {
             let len = text.len();
-            // Editing a long string leaves spare capacity.
+            // Editing a long string leaves spare capacity. Such a string also has a separate header
+            // of `HEAD_BYTES`.
             let room = string_capacity(ctx, args.get(2)).filter(|room| *room != len);
             room.map_or(0, |room| {
                 heap_bytes(room) - heap_bytes(len) + heap_bytes(HEAD_BYTES)

@@ -96,7 +96,8 @@ impl Defrag {
         self.pass.map_or(NEVER, |pass| pass.next_slice)
     }
 
-    /// Begins a pass if enough memory is idle.
+    /// Begins a defragmentation pass if enough memory is idle, that is, unused in partly filled
+    /// pages.
     pub(crate) fn on_cron(&mut self, server: &mut ServerState) {
         let now = server.now.monotonic;
         let config = &server.config.memory;
@@ -105,6 +106,7 @@ impl Defrag {
         }
 
         let idle = server.keyspace.idle_memory();
+        // A pass is running. An urgent one runs its slices without pauses.
         if let Some(pass) = &mut self.pass {
             pass.is_urgent =
                 is_tiered(server) && idle >= config.maxmemory.bytes / 100 * URGENT_PERCENT;
@@ -132,6 +134,7 @@ impl Defrag {
             return;
         }
 
+        // The CPU share grows with the idle percentage. With tiering, always use the maximum.
         let cpu_percent = cpu_percent(config, if is_tiered { u64::MAX } else { percent });
         server
             .stats
@@ -175,6 +178,8 @@ impl Defrag {
         if is_over {
             server.stats.set(Gauge::DefragCpuPercent, 0);
             let idle = server.keyspace.idle_memory();
+            // The pass has failed if most of the idle memory is still there. The next one then
+            // waits.
             let has_failed = idle > pass.idle_before * LITTLE_PERCENT / 100;
             let pause = if is_tiered(server) {
                 TIERED_PAUSE

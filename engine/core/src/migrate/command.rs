@@ -105,6 +105,7 @@ impl MigrateOptions {
 /// and SELECT before it sends the first key. Redis sends everything at once, so the keys end up in
 /// database 0 if SELECT fails.
 fn migrate(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    // A transaction or script that was suspended for the transfer calls MIGRATE again to finish it.
     if let UnitMigration::Ended(transfer) = std::mem::take(&mut ctx.server.migrate.in_unit) {
         return unit::complete(ctx, *transfer);
     }
@@ -118,6 +119,7 @@ fn migrate(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.replays_records() {
         return refuse("ERR MIGRATE is not allowed in an AOF or a replication stream");
     }
+    // A unit is a transaction or a script. It cannot block, so it must be suspended as a whole.
     let is_in_unit = !ctx.may_block();
     if is_in_unit {
         unit::check_unit(ctx)?;

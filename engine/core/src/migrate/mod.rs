@@ -133,6 +133,7 @@ impl Migrating {
         let replication = &mut server.replication;
         let is_linearizable = replication.is_linearizable();
         Self {
+            // In a linearizable shard, no key is sent before a majority has confirmed this offset.
             awaits_majority: is_linearizable.then(|| replication.confirm(&server.propagation)),
             asked,
             conn,
@@ -248,6 +249,8 @@ impl Migrating {
         if self.missing_login_replies > 0 {
             self.missing_login_replies -= 1;
             if error.is_some() {
+                // AUTH or SELECT has failed: send no further keys. A RESTORE that is partly sent
+                // must still be completed.
                 self.is_refused = true;
                 self.paged.take_if(|(restore, _)| !restore.has_begun());
                 self.next = self.asked.keys.len();
@@ -601,6 +604,7 @@ fn dump_next(server: &mut ServerState, migrating: &mut Migrating) -> bool {
         }
         migrating.fetched = ahead;
 
+        // Keep the value in memory. `false` means that it is still being read from disk.
         match migrating.value.hold(&mut server.keyspace, asked.db, name) {
             Ok(true) => {}
             Ok(false) => return false,
@@ -666,6 +670,7 @@ fn dump_paged(server: &ServerState, migrating: &mut Migrating) -> bool {
     let (asked, has_begun) = (&migrating.asked, restore.has_begun());
     let (step, rest) = match restore.advance() {
         Ok(done) => done,
+        // A part of the request is sent already, so the connection cannot be used any more.
         Err(_) if has_begun => {
             migrating.lost = Some(CANNOT_READ_PAGE);
             return false;
@@ -718,6 +723,7 @@ fn restore_head(
 
     let replaces = asked.on_conflict == OnConflict::Replace;
     let mut request = Vec::new();
+    // The arguments are the command, the key, the TTL and the payload, and perhaps REPLACE.
     write::header(&mut request, 4 + usize::from(replaces));
     for arg in [command, name, Digits::of_u64(ttl).as_bytes()] {
         write::bulk(&mut request, arg);
@@ -750,6 +756,7 @@ fn restore_request(
         payload.iter().map(Bytes::len).sum(),
     );
     let mut pieces = VecDeque::new();
+    // Copy small pieces into one buffer. Large ones are sent as they are, without a copy.
     for piece in payload {
         if piece.len() < COPIED_BYTES {
             request.extend_from_slice(&piece);

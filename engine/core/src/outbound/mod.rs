@@ -105,6 +105,7 @@ pub(crate) fn outbound_event<'a>(
     };
 
     let purpose = outbound.get(ticket)?.purpose;
+    // Until the other node has proved that it knows `masterauth`, the feature gets no events.
     Some((purpose, ticket, after_proof(server, ticket, event)?))
 }
 

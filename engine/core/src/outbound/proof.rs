@@ -85,7 +85,8 @@ impl Proof {
         Ok(false)
     }
 
-    /// Sends NODEAUTH with a random nonce, and holds back all other output until the node has answered.
+    /// Sends NODEAUTH with a nonce (random bytes for this one challenge, so that no old answer can
+    /// be replayed), and holds back all other output until the node has answered.
     fn send_challenge(
         &mut self,
         server: &mut ServerState,
@@ -142,6 +143,7 @@ pub(super) fn after_proof<'a>(
         return Some(event);
     };
 
+    // `advance` returns whether the proof is complete.
     match proof.advance(server, ticket, &event) {
         Ok(false) => {
             server.outbound.get_mut(ticket)?.proof = Some(proof);

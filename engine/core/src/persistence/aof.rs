@@ -30,6 +30,7 @@ pub(crate) fn flush_aof(server: &mut ServerState) {
         return;
     }
 
+    // Only DEBUG AOF-FLUSH-SLEEP sets this delay.
     if server.persistence.flush_delay_us > 0 && !server.propagation.complete_units().is_empty() {
         server.host.sleep(server.persistence.flush_delay_us);
     }
@@ -46,6 +47,7 @@ pub(crate) fn flush_aof(server: &mut ServerState) {
 
     let elapsed_ns = (server.clock_ns)().saturating_sub(begun);
     server.stats.add(Counter::AofNanos, elapsed_ns);
+    // Both take microseconds.
     report_aof_write(server, elapsed_ns / 1000, was_syncing);
     note_disk_time(&mut server.stats, &server.clients, elapsed_ns / 1000);
     if let Some((event, line)) = warning {

@@ -164,6 +164,7 @@ pub(super) fn follow_backend(
     }
 
     let entry = selected(backends, config);
+    // The backend is opened only to ask it, so the process ID does not matter: pass 0.
     let keeps_aof = (entry.open)(disk.clone(), &settings(config, 0)).keeps_aof();
     let follow = |directive: &'static str, value: &mut bool, implied: bool| {
         if *value != implied && is_given(directive) {

@@ -126,6 +126,8 @@ impl PersistenceState {
             "the result would count for the other kind of save"
         );
 
+        // A checkpoint leaves the cold values in their store. Write a full RDB file if no store can
+        // keep them.
         if save.format == persistence::Format::Checkpoint {
             let tier = context.keyspace.tier();
             if !tier.is_some_and(|tier| tier.has_checkpoints()) {

@@ -110,6 +110,8 @@ pub(crate) fn write_back_slice(server: &mut ServerState) -> bool {
         return false;
     };
 
+    // A write-back writes values to the cold store ahead of a checkpoint, which only refers to
+    // them.
     let mut slice = TimeSlice::begin(server, Job::Snapshot).limited(WRITE_BACK_NANOS, STEPS_MAX);
     let mut tiering = TieredKeyspace::of(&mut server.keyspace).expect("a write-back has a store");
     let first = tiering.write_back(&mut pass);

@@ -76,6 +76,8 @@ fn no_checkpoints(config: &Config) -> String {
 impl PersistenceState {
     /// Starts the store for cold values: from the checkpoint of the AOF, or from the resume file, or else empty. `executable` is the
     /// path of this program. Returns the hash seed of that checkpoint or file.
+    /// `nonce` is a random number, with which the store tells its files from those of other
+    /// processes.
     ///
     /// # Errors
     /// When the store cannot start, or the stored files need values that it lacks.
@@ -178,6 +180,7 @@ impl PersistenceState {
         }
 
         let sizes = tier.sizes();
+        // Disk space of deleted values that only the last checkpoint still needs.
         let held = sizes.checkpoint_bytes;
         // A checkpoint that frees less than it writes is not worth it.
         let cost = self.progress.base_size + self.written_back.min(sizes.live_bytes);

@@ -45,6 +45,8 @@ pub(crate) fn prepare_shutdown(
         let is_stored = is_stored
             && ctx.server.scripts.busy.is_none()
             && !ctx.server.persistence.is_debug_child();
+        // Record the counters, so that `keep_cold_values` can tell whether anything changes after
+        // this.
         ctx.server.persistence.resuming.stored_at = is_stored.then(|| change_counters(ctx));
     }
 

@@ -145,6 +145,8 @@ impl Encoded {
     }
 
     /// Encodes the next part of the first frozen value. Returns [`Scanned::End`] if there is none.
+    /// A frozen value is a captured value with pages in the cold store. It waits in a queue, and
+    /// is written in parts as its pages are read.
     fn write_frozen(&mut self) -> Scanned {
         let (Some(first), Some(tier)) = (self.frozen.front(), self.tier.clone()) else {
             return Scanned::End;
@@ -426,6 +428,8 @@ impl Slices {
         if self.next_slice().is_some_and(|due| due <= now)
             && self.encoder.0.borrow().failure.is_none()
         {
+            // `key_delay_us` is a test aid (`rdb-key-save-delay`): it ends the slice after one
+            // step, and postpones the next slice.
             let steps = self.steps();
             let mut goes_on = || {
                 let is_delayed = self.key_delay_us > 0 && self.steps() > steps;
@@ -538,6 +542,8 @@ impl Slices {
         let keys = self.encoder.0.borrow().keys;
         let progress = ChildProgress {
             keys,
+            // No memory is copied on write here. Report the encoded data instead: now, and the
+            // peak.
             cow_bytes: [self.encoded_bytes() as u64, self.peak_bytes as u64],
             reported_at: Micros(0),
         };
@@ -558,6 +564,9 @@ impl Slices {
             return (progress, is_over.then_some(ChildEnd::Done));
         };
 
+        // Once the file has had all data (`is_handed_over`), only durability is missing. Until
+        // then, it gets a piece whenever enough has collected, or all keys are encoded
+        // (`is_captured`).
         let end = match file.is_ready() {
             Err(error) => Some(ChildEnd::Failed(error.into())),
             Ok(true) if self.is_handed_over => is_durable.then_some(ChildEnd::Done),

@@ -271,6 +271,7 @@ impl PersistenceState {
     /// Returns the result of the background save once its file has been installed or removed. `None` until then.
     fn poll_end(&mut self, context: &mut SaveContext<'_>) -> Option<ChildEnd> {
         let running = self.running.as_mut()?;
+        // Two phases: the writer finishes the file (`written_at`), then the backend installs it.
         let installed = if running.written_at.is_some() {
             self.store.poll_save()
         } else {
@@ -288,6 +289,7 @@ impl PersistenceState {
                 return Some(end);
             }
             running.written_at = Some(context.now.monotonic);
+            // While the manifest is being replaced, a restart may or may not find this checkpoint.
             if running.end_checkpoint_as(CheckpointEnd::Possible) {
                 self.checkpoint = StoredCheckpoint::Possible;
             }
@@ -304,6 +306,7 @@ impl PersistenceState {
     /// Records and logs how the save of a file has ended.
     fn record_end(&mut self, running: &RunningSave, end: &ChildEnd, context: &mut SaveContext<'_>) {
         let purpose = running.purpose();
+        // Index 1 is the peak of the copy-on-write memory.
         let cow_bytes = running.facts.cow_bytes[1];
         let history = self.history_mut(purpose);
         history.last_secs = Some(context.now.monotonic.minus(running.since).as_secs());

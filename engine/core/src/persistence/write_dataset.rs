@@ -277,6 +277,7 @@ impl<'k, 't> Dataset<'k, 't> {
         let Some(cold) = self.options.cold.as_deref() else {
             return Ok(());
         };
+        // Only a forked child frees the records that it has visited.
         let scanner = match self.after_visit {
             AfterVisit::Free => Scanner::Child,
             AfterVisit::Keep => Scanner::Blocking,
@@ -400,6 +401,7 @@ fn write_snapshot<S: Sink<Error = SeamError>>(
     let cold_usage = dataset.keyspace.usage_of_cold();
     dataset.each_cold(&mut |select, entry| {
         if let Some(index) = select {
+            // The zeros stand for the numbers of keys and of TTLs, which were given above.
             writer.select(u64::from(index.0), 0, 0)?;
         }
         writer.key(entry, cold_usage)
@@ -476,6 +478,7 @@ fn write_commands(sink: FileSink<'_>, dataset: &mut Dataset<'_, '_>) -> Result<(
 
     for index in databases {
         let mut select = Some(index);
+        // `false`: commands need no access clocks. Only the first key is preceded by a SELECT.
         dataset.each(index, false, &mut |entry| write(select.take(), entry))?;
     }
     dataset.each_cold(&mut write)?;

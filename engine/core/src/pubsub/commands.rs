@@ -184,6 +184,7 @@ fn send(ctx: &mut ServerCtx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
         "a pattern receives, it is not a channel"
     );
 
+    // Matching the channel against all patterns may exceed the work budget of the request.
     let receivers = ctx
         .server
         .pubsub

@@ -94,6 +94,7 @@ fn deliver_about(
 
 /// Sends a push message with `elements` to each subscriber, and returns the total bytes. It is encoded
 /// once for each protocol.
+/// If the message is `about` a key, subscribers that may not read that key are skipped.
 fn send_to_all(
     ctx: &mut ServerCtx<'_>,
     subscribers: &[ConnId],

@@ -25,6 +25,8 @@ pub(crate) fn pass_on_changes(ctx: &mut ServerCtx<'_>) {
             Change::Event(event) => {
                 if event.is_removal() {
                     record_removal(ctx, &event);
+                    // Invalidate the key in client-side caches. `None`: no client has made the
+                    // change.
                     announce_change(ctx, event.db, &event.key, None);
                 }
                 publish_event(ctx, &event);
@@ -33,6 +35,7 @@ pub(crate) fn pass_on_changes(ctx: &mut ServerCtx<'_>) {
                 record_expired_elements(ctx, &removed);
                 announce_change(ctx, removed.db, &removed.key, None);
             }
+            // The server has removed the key while emptying its hash slot.
             Change::Dropped((db, key)) => record_dropped(ctx, db, &key),
             Change::Changed((db, key)) => {
                 announce_change(ctx, db, &key, Some(ctx.conn));

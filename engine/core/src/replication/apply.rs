@@ -128,9 +128,12 @@ pub(crate) fn execute_received(server: &mut ServerState) {
     }
 }
 
-/// Executes received changes, and passes them on. Without a `follower`, no change waits.
+/// Executes the changes received from the primary, and passes them on to this server's replicas.
+/// With a `follower`, a change may wait for a long computation or for values on disk; without one,
+/// all changes run now.
 fn run_stream(server: &mut ServerState, follower: Option<&mut Follower>) {
     let primary = server.replication.primary.as_deref_mut();
+    // Take the stream out of `server`, which the commands borrow. `return_stream` puts it back.
     let Some(mut stream) = primary.and_then(Primary::stream_mut).map(Stream::lend) else {
         return;
     };
@@ -139,6 +142,7 @@ fn run_stream(server: &mut ServerState, follower: Option<&mut Follower>) {
         "these changes belong to the snapshot that is being loaded"
     );
 
+    // Each change must find the same keys as on the primary, which sends the deletions itself.
     server.keyspace.suspend_expiry(true);
     let changes = server.keyspace.change_count();
     let mut replies = ReplyBuf::new();
@@ -230,6 +234,7 @@ fn apply_commands(
     mut follower: Option<&mut Follower>,
 ) -> Result<(), StreamError> {
     let may_wait = follower.is_some();
+    // First finish the change that the last call has left unfinished.
     if let Some((start, args)) = stream.postponed.take() {
         dispatcher
             .ctx
@@ -276,6 +281,7 @@ fn apply_commands(
         } else if let Some((_, queue)) = &mut stream.queue {
             queue.push(OwnedArgs::copy_of(&args));
         } else if arg.eq_ignore_ascii_case(b"ping") && args.try_get(1).is_some_and(Marker::is_one) {
+            // In a linearizable shard, a PING carries a marker: the quorum position of the data.
             let text = args.get(1).to_vec();
             read_marker(&mut dispatcher.ctx, &text, stream.reader.cut_at());
         } else if apply_lone_change(dispatcher, start, &args, may_wait)? {
@@ -297,6 +303,7 @@ fn apply_lone_change(
         find_change(&dispatcher.ctx, args).map_err(|why| StreamError::before(start, why))?;
     let is_script = dispatcher.ctx.commands.row(command).spec.group == Group::Scripting;
 
+    // `LONE_CHANGE` allows the command to stop early and run again in a later iteration.
     if may_wait && !is_script {
         dispatcher
             .ctx

@@ -117,6 +117,8 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let is_same = |primary: &super::primary_state::Primary| {
         primary.port == port && primary.host.as_bytes().eq_ignore_ascii_case(host)
     };
+    // A nominee (a primary that awaits its majority) follows a replica only to copy its data. For
+    // it, the same address is a real change of role.
     let is_nominee = ctx.server.replication.is_copying_as_nominee();
     let current = ctx.server.replication.primary.as_deref_mut();
     if !is_nominee && let Some(primary) = current.filter(|primary| is_same(primary)) {
@@ -138,6 +140,7 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let name = String::from_utf8_lossy(host);
     let line = format!("REPLICAOF {name}:{port} enabled (user request from '{client}')");
     ctx.host.log(log_event::ROLE_CHANGED, &line);
+    // The policy says how much of its own data this server may lose by following the new primary.
     let data_loss_policy = if ctx.session().is_sentinel() {
         DataLossPolicy::LastWrites
     } else {
@@ -419,10 +422,12 @@ fn start_sync(ctx: &mut ServerCtx<'_>, stage: Stage) -> Outcome {
     let row = ctx.server.replication.replicas.get_mut(ctx.conn);
     let (port, ballot) = row.map_or((0, None), |row| (row.port, row.ballot));
     let peer = ctx.session().socket_info().peer.clone();
+    // A replica without a working connection to its own primary refuses to sync others.
     if let Some(primary) = ctx.server.replication.primary.as_deref()
         && !primary.is_online()
         // Exception: this server's own primary may sync from it, to get back data that the primary has lost.
         && !(primary.needs_data() && primary.is_served_by(&peer, port))
+        // Exception: a nominee (a primary that awaits its majority) may copy this server's data.
         && !ballot.is_some_and(|ballot| ballot.is_of_nominee())
     {
         return if primary.is_served_by(&peer, port) {

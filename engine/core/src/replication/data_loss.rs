@@ -246,10 +246,14 @@ impl DatasetSummary {
         other: &ServerReport,
         data_loss_policy: DataLossPolicy,
     ) -> Option<SyncRefusal> {
+        // Nothing needs protection if any loss is allowed, if the data came from this very process,
+        // or if no minimum number of keys applies.
         let is_same = other.is_primary && self.source.as_ref() == Some(&other.run_id);
         if data_loss_policy == DataLossPolicy::Everything || is_same || self.keys_min() == 0 {
             return None;
         }
+        // `place` is the replication ID and offset of this server's last change. Nothing is lost if
+        // the other server's history includes it.
         let theirs = &self.comparable_history(other);
         let has_all = |(own, end)| theirs.continues(own, end) || other.ancestors.include(own, end);
         if self.place.is_some_and(has_all) {
@@ -294,6 +298,8 @@ impl DatasetSummary {
                 });
             }
         }
+        // Last resort: compare the numbers of keys. `is_offer` says that the other server would
+        // lose nothing by taking this server's data.
         (other.keys < self.keys_min()).then(|| SyncRefusal {
             reason: format!(
                 "it has only {} keys, and this server has {}",

@@ -193,6 +193,7 @@ impl Handshake {
         );
 
         self.is_voting = false;
+        // PSYNC names the first byte that is wanted, hence `+ 1`. `? -1` asks for a full resync.
         let (id, next) = match &place {
             Some((id, offset)) => (id.as_bytes(), (offset + 1).to_string()),
             None => (b"?".as_slice(), "-1".to_owned()),
@@ -274,6 +275,7 @@ impl Handshake {
 
     /// Handles the reply `line` to the oldest unanswered request, and returns what to do next.
     fn on_reply(&mut self, line: &[u8], out: &mut Vec<u8>) -> Step {
+        // Error messages quote at most 256 bytes of the reply.
         let line_text = || String::from_utf8_lossy(&line[..line.len().min(256)]).into_owned();
         let bad = || Step::Failed(format!("Bad protocol from MASTER: '{}'", line_text()));
         let is_error = line.first() == Some(&b'-');

@@ -56,6 +56,8 @@ impl Sender {
     #[inline]
     pub(super) fn send_changes(&mut self, server: &mut ServerState) {
         self.has_more_to_send = false;
+        // A round is a request for acknowledgements, with which a majority of a linearizable shard
+        // confirms the replies of this primary.
         let is_round = needs_round(server);
         if server.replication.replicas.is_empty() && !is_round {
             self.last_ping = server.now.monotonic;
@@ -203,6 +205,7 @@ pub(super) fn check_replicas(server: &mut ServerState) {
 
         match row.stage {
             Stage::WaitingForSnapshot(_) | Stage::WaitingForFile(_) => {
+                // A newline keeps the waiting replica from timing out.
                 server.append_output(row.conn, b"\n");
             }
             // Some replicas send nothing while they receive a snapshot: they are alive if they read it.

@@ -283,6 +283,7 @@ impl Primary {
             self.refusal =
                 report.and_then(|report| dataset_summary.refusal(report, self.data_loss_policy));
         }
+        // The primary has answered the offer with `+COMPLETE`: it has lost nothing after all.
         if handshake.is_complete {
             self.refusal = None;
         }
@@ -303,6 +304,7 @@ impl Primary {
             self.promotion = Promotion::Requested;
         }
 
+        // A replica that has stopped at a change which it cannot execute needs a full resync.
         let is_partial = promotes || self.stop_reason.is_none();
         handshake.send_psync(is_partial.then_some(place), promotes, out);
         Ok(is_partial)
@@ -512,6 +514,8 @@ impl Primary {
             };
         }
 
+        // Reconnect after a fixed pause if only the connection attempt has failed. A failed full
+        // resync is expensive, so the pause doubles each time.
         let wait = match kind {
             FailureKind::Transient if self.is_online() => self.failures.end_connection(lifetime),
             FailureKind::Transient if !self.is_syncing() => RETRY,

@@ -229,6 +229,7 @@ fn prepare_snapshot_target(
 ) -> Result<Option<ReceivedFile>, PrimaryLost> {
     let is_swapped = server.config.replication.repl_diskless_load == DisklessLoad::SwapDb;
     let is_empty = server.keyspace.iter().all(Db::is_empty);
+    // Loading directly skips the check of the number of keys, which needs the whole file first.
     let is_direct = is_empty || (is_swapped && server.replication.snapshot_keys_min() == 0);
     if is_direct && loader.begin_async_loading(server, len) {
         server

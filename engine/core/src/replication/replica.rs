@@ -76,7 +76,9 @@ impl Follower {
             }
             Some(PrimaryConn::Online(_, stream)) => {
                 if let Some(offset) = stream.ack_requested_at.take() {
-                    // A round ends after the request itself.
+                    // A replica with an AOF acknowledges again once `awaited` is on disk. For a
+                    // voter of a linearizable shard, that must include the request itself: hence
+                    // one byte more.
                     let awaited = offset + u64::from(is_voter);
                     self.logged.awaited = server.persistence.keeps_aof().then_some(awaited);
                     self.send_ack(server, offset);
@@ -215,6 +217,8 @@ impl Follower {
         ticket: ConnectTicket,
         mut bytes: &[u8],
     ) -> Result<(), PrimaryLost> {
+        // How many received bytes may wait before reading pauses: changes wait either for a script,
+        // a pause or a computation, or (`has_stopped`) for values on disk.
         let pending_max = if server.must_stream_wait() {
             PENDING_BYTES_MAX
         } else if self.has_stopped() {
@@ -276,6 +280,7 @@ fn connect_to_primary(server: &mut ServerState, links: &mut Links) {
         return;
     }
 
+    // Memory is full, and the store for cold values accepts no more.
     let lacks_room = reason_to_stop_replica(&mut server.ctx()).is_some();
     let Some(primary) = server.replication.primary.as_deref_mut() else {
         return;
@@ -289,6 +294,7 @@ fn connect_to_primary(server: &mut ServerState, links: &mut Links) {
 
     let name = primary.host.to_text();
     let port = primary.port;
+    // This reserved host name stands for a replication log instead of a server.
     if name == LINK_HOST {
         follow_link(server, links);
         return;
@@ -302,6 +308,7 @@ fn connect_to_primary(server: &mut ServerState, links: &mut Links) {
         Lookup::Known(peer) => {
             let line = format!("Connecting to MASTER {name}:{port}");
             server.host.log(log_event::PRIMARY_CONNECTING, &line);
+            // The pseudo-client of the primary has no socket, so only its peer address is real.
             server.clients.set_primary_address(SocketInfo {
                 peer: peer.clone(),
                 local: Endpoint::Ip(([0, 0, 0, 0], 0).into()),
@@ -363,6 +370,7 @@ fn on_open(server: &mut ServerState, ticket: ConnectTicket) {
     let settings = &server.config.replication;
     let introduction = ReplicaInfo {
         auth_args: server_login(&server.config),
+        // The port to announce: `replica-announce-port`, or the listening port if that is 0.
         port: match (settings.replica_announce_port, &server.config.tls) {
             (0, tls) if tls.tls_replication && tls.tls_port != 0 => tls.tls_port,
             (0, _) => server.config.network.port,

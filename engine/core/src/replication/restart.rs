@@ -43,6 +43,8 @@ pub(crate) fn primary_in_cluster(server: &ServerState) -> Option<(Text, u16)> {
 /// Begins to wait for replicas and the log after a restart, unless none of them can have data that this server lacks.
 fn begin_restart_check(server: &mut ServerState) {
     let replication = &server.replication;
+    // A confirming link leads to a replication log, which stores changes that this server may lack.
+    // The wait for it has no limit if the local data may be old or missing.
     let log = if !replication.has_confirming_link() {
         LogWait::Over
     } else if replication.must_compare {
@@ -70,6 +72,8 @@ fn begin_restart_check(server: &mut ServerState) {
             .host
             .log(log_event::REPLICATION_LOG.at(LogLevel::Notice), line);
     }
+    // Note a start with neither data nor history. INFO reports it, so that replicas keep their
+    // data.
     if is_empty
         && server.replication.last_change.is_none()
         && server.replication.ancestors.is_empty()
@@ -78,6 +82,7 @@ fn begin_restart_check(server: &mut ServerState) {
     }
 
     let changes = server.keyspace.change_count();
+    // A server with data holds back writes until the check is over.
     let check = RestartCheck::new(server.now.monotonic, changes, !is_empty, log);
     server.replication.restart_check = Some(check);
     hold_writes(server);
@@ -228,6 +233,8 @@ fn borrow_data(server: &mut ServerState, offer: &Offer) {
 }
 
 /// Makes this server the primary again once it has copied its lost data back from a replica, or cannot do so.
+/// That temporary time as a replica is the `loan`, which names the replication ID and offset to
+/// reach.
 fn continue_loan(server: &mut ServerState) {
     let Some(primary) = server.replication.primary.as_deref_mut() else {
         return;
@@ -236,6 +243,7 @@ fn continue_loan(server: &mut ServerState) {
         return;
     };
     let is_online = primary.is_online();
+    // Whether the data come from a replica, as opposed to the replication log.
     let is_replica = primary.host.as_bytes() != LINK_HOST.as_bytes();
     let has_id = server.replication.history.id == loan.id;
     if is_online && is_replica && !has_id {
@@ -370,7 +378,8 @@ pub(super) fn begin_role(
         server.replication.ancestors.add_unknown();
     }
 
-    // A nominee compares its data with those of its replicas by their markers.
+    // In a linearizable shard, the election compares the data by their markers (quorum positions),
+    // so no restart check is needed.
     if replicaof.is_none() && !(has_marker && server.replication.is_linearizable()) {
         // With `appendfsync always` each write is on disk before its reply is sent.
         let is_synced = server.config.persistence.appendfsync == AppendFsync::Always;
@@ -380,6 +389,7 @@ pub(super) fn begin_role(
     }
 
     update_recording(&mut server.ctx());
+    // Map the offset of the next propagated change to the end of the replication stream.
     let end = server.propagation.end_offset();
     server.replication.align(end);
 

@@ -117,8 +117,10 @@ impl Replication {
             is_in_cluster: config.cluster.cluster_enabled,
         };
 
+        // The first matching arm wins. `Some` is a replica, and `None` a primary.
         self.restriction = match &self.primary {
             Some(_) if self.is_copying_as_nominee() => no_quorum,
+            // With a `loan`, a restarted primary follows its own replica to get lost data back.
             Some(primary) if primary.loan.is_some() => ReplicationRestriction::BehindReplica,
             // During a FAILOVER clients are paused, not refused: their writes go to the new primary or
             // continue here.
@@ -133,6 +135,7 @@ impl Replication {
             Some(_) if settings.replica_read_only => ReplicationRestriction::ReadOnly,
             Some(_) => ReplicationRestriction::None,
             None if self.needs_majority && !self.is_confirmed_primary() => no_quorum,
+            // `gives_way`: this restarted primary waits for a replica with more data to replace it.
             None if self.gives_way() => ReplicationRestriction::BehindReplica,
             None if self.refuses_for_log(now) => ReplicationRestriction::AwaitsLog,
             None if self.stalled.is_some() => ReplicationRestriction::Stalled,

@@ -57,6 +57,8 @@ impl Snapshots {
     /// Replies to the replicas that have sent PSYNC or SYNC in this iteration. Returns whether one begins to follow the stream.
     pub(super) fn answer_psync_requests(&mut self, server: &mut ServerState) -> bool {
         drop_replicas_without_snapshot(server);
+        // Requests wait during a slow script, and while this restarted primary may lack data that
+        // its replicas still have.
         if server.scripts.busy.is_some() || server.replication.delays_replicas() {
             return false;
         }
@@ -74,6 +76,7 @@ impl Snapshots {
             // needed.
             server.replication.must_compare &= !id.is_link();
             roles::start_streaming(&mut server.ctx());
+            // In a linearizable shard, the new replica needs a quorum marker with all fields.
             server.replication.repeat_marker();
 
             let (stage, reason) = match stage {
@@ -185,6 +188,7 @@ impl Snapshots {
     /// is.
     fn promise_snapshot(&self, server: &mut ServerState, row: &Replica, is_diskless: bool) {
         let offset = server.replication.backlog.end();
+        // The serial number of the save that has just begun.
         let child = server.persistence.saves_begun();
 
         if row.stage == Stage::WaitingForSnapshot(SyncCommand::Psync) {
@@ -206,6 +210,7 @@ impl Snapshots {
             0
         };
 
+        // In a linearizable shard, the new replica needs a quorum marker with all fields.
         server.replication.repeat_marker();
         if let Some(replica) = server.replication.replicas.get_mut(row.conn) {
             replica.sent_offset = offset;
@@ -226,6 +231,7 @@ impl Snapshots {
         format: Format,
         parts: SnapshotParts,
     ) -> Result<(), String> {
+        // A random ID serves as the EOF mark, which ends a snapshot of unknown length.
         let id = ReplicationId::draw(&mut server.rng);
         let mut ctx = server.ctx();
         flush_propagation(&mut ctx);
@@ -238,6 +244,8 @@ impl Snapshots {
 
         self.eof_mark = Some(id);
         self.holds_writes_since = None;
+        // This format cannot hold the expire times of fields and members, so they follow as
+        // commands.
         if server.keyspace.snapshot_format(format) != format {
             self.field_ttls.begin_walk();
         }
@@ -309,6 +317,7 @@ impl Snapshots {
             return;
         }
 
+        // The serial number of the latest save.
         let child = server.persistence.saves_begun();
         if server
             .replication

@@ -47,6 +47,7 @@ pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
         } else {
             LogWait::Over
         };
+        // `true`: writes wait until the check is over.
         ctx.server.replication.restart_check = Some(RestartCheck::new(now, changes, true, log));
         ctx.server.replication.must_compare = true;
         // The next request of the same pipeline may be a write.
@@ -97,8 +98,12 @@ fn follow(
     data_loss_policy: DataLossPolicy,
     promotion: Promotion,
 ) {
+    // Put all pending changes into the stream while this server is still the primary, including the
+    // position marker of a linearizable shard.
     write_last_marker(ctx);
     flush_propagation(ctx);
+    // A nominee (a primary that no majority has confirmed) has made no changes. With its previous
+    // replication ID, it can continue the stream of the new primary.
     if ctx.server.replication.is_nominee() {
         ctx.server.replication.return_to_previous_id();
     }

@@ -39,6 +39,9 @@ pub(super) fn end_handshake(
         return Err(PrimaryLost::new(line));
     }
 
+    // `dataset_summary` describes what a full resync would discard. In a linearizable shard, the
+    // replica votes first: the gate stays `Closed` until the other server's next report, is `Safe`
+    // if that server is not behind, and is `Open` if the usual check for lost data must decide.
     let mut dataset_summary = dataset_summary(server);
     let gate = if has_to_vote(server, &dataset_summary) {
         pass_gate(server)?
@@ -52,6 +55,8 @@ pub(super) fn end_handshake(
         Gate::Open => {}
     }
 
+    // If this replica is about to follow: leave the linearizable shard if the primary is in none,
+    // and adopt the primary's record of a truncated AOF.
     let is_refused = would_refuse(server, &dataset_summary);
     if gate == Gate::Open && !is_refused {
         leave_for_other_mode(server)?;

@@ -196,6 +196,7 @@ pub(super) fn prepare_run(
     );
 
     let declared = ctx.server.scripts.declared_by(&callee);
+    // `declared.any` means that the script declares its flags, as in a `#!` line.
     if access == Access::ReadOnly && declared.any && !declared.no_writes {
         return refuse("ERR Can not execute a script with write flag using *_ro command.");
     }

@@ -84,6 +84,7 @@ pub(super) fn next_debugger_step(
             0 => DEFAULT_LIMIT_MS,
             limit => limit,
         };
+        // `ran` is the time since the last stop in nanoseconds, and `limit` is in milliseconds.
         let is_time_up = debugging.ran >= limit.saturating_mul(1_000_000);
         // In a process forked for SCRIPT DEBUG whose client has gone, nobody could kill the script.
         let is_abandoned = debugging.is_detached && ctx.server.persistence.is_debug_child();
@@ -132,6 +133,7 @@ fn take_debugger_command(ctx: &mut ServerCtx<'_>, argv: &mut ArgBuffer) -> Resul
         return Ok(false);
     };
 
+    // Refuse large arguments, which the poller would have to receive into a separate buffer.
     let limits = Limits {
         arg_bytes_max: LARGE_ARG_BYTES as u64 - 1,
         authenticated: true,
@@ -145,6 +147,7 @@ fn take_debugger_command(ctx: &mut ServerCtx<'_>, argv: &mut ArgBuffer) -> Resul
         Ok(Some(true)) => true,
         Ok(None) if conn.input().len() <= COMMAND_BYTES_MAX => false,
         _ => {
+            // The input is invalid or too long: discard all of it.
             conn.input_mut().drain_into(<[u8]>::len);
             return Err(());
         }

@@ -146,7 +146,8 @@ pub(crate) enum ScriptEnd {
 }
 
 impl Dispatcher<'_> {
-    /// Begins to debug a script, here or in a child process.
+    /// Begins to debug a script: here for SCRIPT DEBUG SYNC, and otherwise in a child process.
+    /// `begun` is the time at which the command began, in nanoseconds.
     fn debug_script(
         &mut self,
         command: CommandId,
@@ -177,6 +178,7 @@ impl Dispatcher<'_> {
                 let line = format!("Debugging a script of client {peer} in process {pid}");
                 self.ctx.host.log(log_event::SCRIPT_DEBUGGED, &line);
                 self.ctx.server.persistence.note_fork(stopped_us);
+                // The child talks to the client now. Block the client here, without a timeout.
                 self.ctx.server.clients.block(self.ctx.conn, false);
                 self.debug_children.push(self.ctx.conn);
                 self.ctx.server.effects.recheck_client();
@@ -256,7 +258,8 @@ impl Dispatcher<'_> {
         }
     }
 
-    /// Runs the script that EVAL's handler has prepared.
+    /// Runs the script that EVAL's handler has prepared. `begun` is the time at which the command
+    /// began, in nanoseconds.
     #[cold]
     pub(crate) fn run_script(
         &mut self,
@@ -288,7 +291,8 @@ impl Dispatcher<'_> {
         self.begin_script(command, args, script, begun)
     }
 
-    /// Runs a script until it ends or must be suspended.
+    /// Runs a script until it ends or must be suspended. `begun` is the time at which its command
+    /// began, in nanoseconds.
     fn begin_script(
         &mut self,
         command: CommandId,
@@ -302,6 +306,7 @@ impl Dispatcher<'_> {
 
         let declared = self.ctx.server.scripts.declared_by(&run.callee);
         let is_limited = self.ctx.config.memory.maxmemory.bytes != 0 && !declared.allow_oom;
+        // A script that declares flags is limited to one hash slot, unless it opts out.
         let slots = if declared.any && !declared.allow_cross_slot_keys {
             ScriptSlots::one_of(args, run.keys)
         } else {
@@ -310,6 +315,7 @@ impl Dispatcher<'_> {
 
         let session = self.ctx.session();
         let last_write = session.last_write_offset();
+        // A unit is a transaction, or a script outside of one. Inside EXEC, it has begun already.
         let is_inside_unit = session.has(SessionFlags::EXECUTING);
         if !is_inside_unit {
             // Pass no flags: the script might never write, so the checks for writing are made at its first write.
@@ -362,11 +368,14 @@ impl Dispatcher<'_> {
             next_step = match step {
                 Yield::Call => {
                     self.run_script_command(running);
+                    // The command was MIGRATE: suspend the script until the target has replied.
                     if self.ctx.server.migrate.holds_unit() {
                         return VmEnd::Migrating;
                     }
                     Resume::Reply
                 }
+                // The VM yields at intervals for this time check. `Hurry` makes it yield more
+                // often.
                 Yield::Tick => {
                     running.ticks += 1;
                     let elapsed = time_of_slice(&self.ctx, running);
@@ -495,6 +504,7 @@ impl Dispatcher<'_> {
         let ctx = &mut self.ctx;
         ran.inspect_err(|_| ctx.server.stats.count_rejected(command))?;
 
+        // The reply has exceeded the size limit of its buffer.
         if ctx.reply.buf.is_cut() {
             ctx.reply.buf.clear(REPLY_KEPT_BYTES);
             reply_with_error(ctx, &CmdError::RESULT_TOO_LARGE);
@@ -529,6 +539,7 @@ impl Dispatcher<'_> {
             has_written: running.has_written,
             is_killed: false,
             is_debugged: running.debugging.is_some(),
+            // A script that only waits for MIGRATE has not exceeded `busy-reply-threshold`.
             is_within_limit: matches!(end, VmEnd::Migrating),
             now: self.ctx.now,
             function,
@@ -609,6 +620,7 @@ impl Dispatcher<'_> {
         if let Some(busy) = &mut self.ctx.server.scripts.busy {
             busy.now = now;
         }
+        // Without a script, this is a transaction that has waited for its MIGRATE.
         let Some(mut running) = suspended.running.take() else {
             return self.finish_migration_of_transaction(*suspended, now);
         };

@@ -7,7 +7,8 @@ use dovetail_command::{CmdError, CommandId, Outcome};
 use dovetail_lua::{Callee, LuaVm, NestedErrors, ScriptOutcome};
 use dovetail_resp::ReplyBuf;
 
-/// Gives the result of a script that has ended to its client.
+/// Gives the result of a script that has ended to its client. `counted` in an error outcome says
+/// whether the statistics have counted that error already.
 pub(super) fn pass_on_result(
     ctx: &mut ServerCtx<'_>,
     command: CommandId,

@@ -34,6 +34,7 @@ impl Dispatcher<'_> {
     }
 
     /// Blocks the client in the middle of `command`, and keeps the other clients away from the data.
+    /// `running` is `None` for a transaction that waits for its MIGRATE.
     pub(super) fn suspend(
         &mut self,
         running: Option<RunningScript>,
@@ -57,6 +58,7 @@ impl Dispatcher<'_> {
             conn: self.ctx.conn,
             command,
             args: OwnedArgs::copy_of(args),
+            // Block the client without a timeout.
             transaction: None,
             own_messages: std::mem::take(&mut self.ctx.server.own_messages),
         }));

@@ -250,6 +250,7 @@ impl ServerState {
                 commands: &self.commands,
                 modules: &self.modules,
                 host: &mut *self.host,
+                // No command is running yet.
                 command: u16::MAX,
                 first_key_hash: None,
                 clock_ns: self.clock_ns,

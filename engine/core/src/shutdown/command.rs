@@ -61,6 +61,7 @@ fn shutdown(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     } else {
         prepare_shutdown(ctx, options).map_err(|()| SHUTDOWN_FAILED)?;
         ctx.server.shutdown.request();
+        // Make the dispatcher notice the shutdown, so that the client's next request does not run.
         ctx.server.effects.recheck_client();
     }
     Ok(())

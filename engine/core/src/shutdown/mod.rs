@@ -213,6 +213,7 @@ fn has_handed_over(server: &ServerState) -> bool {
 /// Begins the final snapshot while the shutdown still waits for replicas, because the process may be killed before
 /// that wait ends. Containers, for example, are killed after ten seconds.
 pub(crate) fn begin_last_save(server: &mut ServerState) {
+    // Sealed means that writes are paused and the end of the replication stream is fixed.
     let is_sealed = server.replication.sealed_offset().is_some();
     let Some(pending) = server.shutdown.pending() else {
         return;
@@ -267,6 +268,7 @@ pub(crate) fn continue_shutdown(server: &mut ServerState, requests: &mut Request
 
     let bus = server.cluster.as_deref();
     let is_handing_over = bus.is_some_and(ClusterBus::is_handing_over);
+    // The sealed offset is the end of the replication stream, fixed since writes were paused.
     let Some((pending, offset)) = server
         .shutdown
         .pending
@@ -312,6 +314,7 @@ pub(crate) fn continue_shutdown(server: &mut ServerState, requests: &mut Request
         options.nosave = true;
     }
     shut_down_now(server, options);
+    // The shutdown has failed, for example because the dataset could not be saved.
     if !server.shutdown.is_requested() {
         abort_shutdown(&mut server.ctx());
     }

@@ -72,6 +72,7 @@ pub(crate) fn finish_command(
         reply_bytes: ctx.reply.buf.len().saturating_sub(start.reply_bytes),
     };
     let stats = &*ctx.server.stats;
+    // Only a sample of the commands is examined for hot keys.
     if stats.hot_keys.is_counted(stats.counter(Counter::Commands)) {
         count_keys(ctx, command, args, cost);
     }

@@ -57,6 +57,7 @@ pub(crate) fn note_disk_time(stats: &mut Stats, clients: &Clients, micros: u64) 
 #[cold]
 pub(crate) fn log_slow_replies(server: &mut ServerState, now: Now) {
     let end = server.propagation.last_record_end();
+    // Without an AOF no reply waits for the disk, so every offset counts as logged.
     let logged = if server.persistence.keeps_aof() {
         server.persistence.progress().released
     } else {

@@ -89,6 +89,7 @@ impl Stats {
             hot_keys: HotKeys::default(),
             slot_usages: None,
             compatibility_samples: 0,
+            // The maximum values turn the logs off until `apply` sets the configured thresholds.
             thresholds: RunCost {
                 nanos: u64::MAX,
                 request_bytes: usize::MAX,
@@ -281,6 +282,7 @@ impl Stats {
     /// Applies the thresholds in `config`.
     pub(crate) fn apply(&mut self, config: &Config) {
         let observe = &config.observe;
+        // A negative threshold turns its log off: it becomes the maximum value.
         self.slowlog_micros = u64::try_from(observe.slowlog_log_slower_than_us).unwrap_or(u64::MAX);
         let slow_max = usize::try_from(observe.slowlog_max_len).unwrap_or(usize::MAX);
         self.slowlog.set_len_max(slow_max);
@@ -305,6 +307,8 @@ impl Stats {
         } else {
             cluster.cluster_compatibility_sample_ratio.into()
         };
+        // Slot statistics and compatibility samples use the hook for hot keys, which must then see
+        // every command.
         let shows_all = self.slot_usages.is_some() || self.compatibility_samples > 0;
         self.hot_keys.show_all(shows_all);
 

@@ -102,6 +102,8 @@ impl Fetching {
     }
 
     /// The general case of [`Self::ask`]: several keys, cold values, or memory that is full.
+    /// Returns whether the values are in memory (hot), must be awaited from disk, or cannot be
+    /// read.
     #[inline(never)]
     fn ask_for_all(
         &mut self,
@@ -122,13 +124,16 @@ impl Fetching {
             return Values::Awaited;
         }
 
-        // The result of a long computation would be lost if its request waited again.
+        // A request waits at most `WAITS_MAX` times, so that it cannot starve when its values are
+        // spilled again. The result of a long computation would be lost if its request waited
+        // again.
         let waits = if ctx.server.clients.has_result_for(ctx.conn) {
             WAITS_MAX
         } else {
             ctx.session().cold_waits()
         };
 
+        // `spill_all` is a test setting that moves every value to disk.
         if ctx.config.tiered.spill_all && waits == 0 {
             spill_keys(ctx, command, args);
         }
@@ -138,6 +143,7 @@ impl Fetching {
             Ok(reads) => reads,
             Err(error) => return Values::Unreadable(error),
         };
+        // Count one miss for a request, however often it waits.
         if reads.counts && waits == 0 {
             ctx.server.stats.tiered_mut().misses += 1;
         }
@@ -166,7 +172,9 @@ impl Fetching {
         }
     }
 
-    /// Starts to read the cold values and pages of a request, if it `may_wait`.
+    /// Starts to read the cold (on-disk) values and pages of a request, if it `may_wait`. The
+    /// result has the last read that the request needs, and says whether the wait counts towards
+    /// `WAITS_MAX`.
     ///
     /// # Errors
     /// When a value cannot be read, or the values do not fit into memory together.
@@ -294,11 +302,13 @@ pub(crate) fn fetch_now(
     args: &Args<'_>,
 ) -> Result<(), CmdError> {
     eviction.spill_excess(ctx);
+    // `spill_all` is a test setting that moves every value to disk.
     if ctx.config.tiered.spill_all {
         spill_keys(ctx, command, args);
     }
 
-    // A decoded collection may take several times the bytes that it has in the store.
+    // `demand` adds up the memory of the values, and fails if they do not fit together. Measure it:
+    // a decoded collection may take several times the bytes that it has in the store.
     let mut demand = Demand::default();
     for (key_index, _) in needed_values(ctx, command, args)? {
         let begun = (ctx.clock_ns)();
@@ -352,6 +362,7 @@ fn needed_values(
     args: &Args<'_>,
 ) -> Result<Vec<(usize, Handle)>, CmdError> {
     let mut needed = Vec::new();
+    // The commands of a script fetch their own values.
     if !is_script(ctx, command) {
         each_cold(ctx, ctx.db, command, args, &mut |key_index, _, handle| {
             needed.push((key_index, handle));
@@ -441,6 +452,7 @@ pub(super) fn each_cold(
         {
             visit(key_arg.index, &key, handle);
         }
+        // Go on to the next key.
         false
     });
 }

@@ -50,6 +50,7 @@ impl Hold {
 
         let fetch = request_pages(ReadMode::Background);
 
+        // `taken` counts the pages that have arrived since the last call.
         if self.read.is_some() && fetch.taken == 0 {
             // The reads have failed. A second attempt gets the reason.
             return tiering.fetch_now(db, key).map(|()| true);
@@ -103,6 +104,7 @@ impl HeldValue {
         let Some(handle) = keyspace.peek_db(db).cold_handle(&key) else {
             return Ok(true);
         };
+        // Start the read only once, not on each call.
         if hold.read.replace(handle) != Some(handle) {
             tier.start_fetch(db, handle);
         }

@@ -27,7 +27,8 @@ pub(super) struct Probes {
 }
 
 impl Probes {
-    /// Finds the probe set of a command. `None` if the command needs all pages of all its keys.
+    /// Finds the probe set of an intersection or difference: the set whose members the command
+    /// looks up in its other sets. `None` if the command needs all pages of all its keys.
     pub(super) fn of(
         ctx: &ServerCtx<'_>,
         db: DbIndex,

@@ -62,6 +62,7 @@ fn request_pages(
         if value.has_cold_pages() {
             return Some(key_index);
         }
+        // The probe set is in memory now, so its members can be listed.
         probes = Probes::of(ctx, db, command, args);
     }
 
@@ -75,6 +76,8 @@ fn request_pages(
             && let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace)
             && let Some(value) = tiering.paged_value(db, &key)
         {
+            // Use the command's own plan of the pages it needs. Without one, it needs none for a
+            // value of the wrong type, the pages of the probed members, or else all pages.
             match row.spec.pages {
                 Some(plan) => plan(args, key_arg.index, value, fetch),
                 None if is_wrong_type(row.spec.group, value) => {}
@@ -126,6 +129,7 @@ pub(super) fn start_reads(
 ) -> Result<Reads, CmdError> {
     let mut fetch = PageFetch::new(tier, ReadMode::Background);
     let lacking = request_pages(ctx, ctx.db, command, args, &mut fetch);
+    // Whether this wait counts towards the limit on how often a request may wait.
     let mut counts = fetch.has_started;
 
     // A request that needs many pages gets them in several batches. Its key is protected from

@@ -72,7 +72,8 @@ impl ReadAhead {
         self.has_stopped()
     }
 
-    /// Starts the reads for the next changes of `reader`.
+    /// Starts to read the cold values for the next changes of `reader`, and pins their keys so that
+    /// they are not spilled again. The window is the range of the input that this covers.
     fn start_window(&mut self, ctx: &mut ServerCtx<'_>, reader: &Reader) {
         let Some(tier) = ctx.keyspace.tier().filter(|tier| tier.sizes().values > 0) else {
             return;

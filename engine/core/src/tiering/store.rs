@@ -127,7 +127,8 @@ impl StoreDriver {
 }
 
 impl Search {
-    /// Spills the hot values in the next buckets of the database `index`.
+    /// For the test setting `spill_all`: moves the values in the next hash table buckets of the
+    /// database `index` to disk.
     fn spill_next(&mut self, server: &mut ServerState, index: DbIndex) {
         let store = server.keyspace.peek_db(index).store();
         let mut names = Vec::new();

@@ -77,6 +77,7 @@ pub(crate) fn note_read_keys(ctx: &mut ServerCtx<'_>, command: CommandId, args: 
         return;
     }
 
+    // The index of the command's single key; 0 unless it has exactly one at a fixed position.
     if row.only_key > 0 {
         note_read_key(ctx, args.get(usize::from(row.only_key)));
         return;
@@ -226,6 +227,7 @@ pub(crate) fn send_broadcasts(ctx: &mut ServerCtx<'_>) {
         }
     }
 
+    // All collected invalidations are sent, so the keyspace need not ask for another call.
     ctx.keyspace.collect_until_end_of_iteration(false);
 }
 
@@ -239,6 +241,7 @@ fn may_be_told(ctx: &ServerCtx<'_>, conn: ConnId, keys: &[ChangedKey<'_>]) -> bo
 
 /// Sends `clients` an invalidation message for `keys`; `None` invalidates all keys.
 fn send_changed_keys(ctx: &mut ServerCtx<'_>, clients: &[ConnId], keys: Option<&[ChangedKey<'_>]>) {
+    // Encode each of the two messages once: the one with the key names, and the one for all keys.
     let mut named = EncodedMessage::default();
     let mut unnamed = EncodedMessage::default();
     for client in clients {

@@ -166,6 +166,7 @@ impl ReadKeys {
             name_bytes: 0,
         });
 
+        // The value of an entry is the list of its readers' numbers. Its type tag is always 0.
         let number = reader.to_le_bytes();
         let mut entry = match store.entry(key.hash, key.bytes) {
             Lookup::Occupied(entry) => entry,
@@ -216,6 +217,7 @@ impl ReadKeys {
 
         match staying {
             Some(staying) if taken.len() < before => {
+                // The value is the list of the readers' numbers. Its type tag is always 0.
                 entry.set(0, NewBody::Bytes(&staying.to_le_bytes()));
             }
             _ => {

@@ -220,6 +220,7 @@ impl Tracking {
         let mut memory = 0;
         for prefix in prefixes {
             if client.prefixes.insert((*prefix).into()) {
+                // The text is stored twice: with the client, and in `broadcasts`.
                 memory += PREFIX_BYTES + 2 * prefix.len();
                 self.broadcasts.add(prefix, client_id, conn);
             }

@@ -91,6 +91,7 @@ fn exec(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let Some(multi) = session.transaction().multi() else {
         return refuse("ERR EXEC without MULTI");
     };
+    // A transaction is broken if one of its commands was refused instead of queued.
     let is_broken = multi.broken;
     debug_assert!(
         session.has(SessionFlags::MULTI),

@@ -77,6 +77,8 @@ impl Dispatcher<'_> {
             output: self.ctx.reply.buf.mark(),
         };
         let flags = flags_of_all(&self.ctx, &multi.queue).any();
+        // The first `begin_unit` marks the session as executing a transaction. The second makes its
+        // changes one atomic group for the AOF and the replicas.
         begin_unit(&mut self.ctx, flags);
         self.ctx.reply.array(multi.queue.len());
         self.ctx.propagation.begin_unit();
@@ -102,11 +104,13 @@ impl Dispatcher<'_> {
 
             let primary_before = followed_primary(&self.ctx, queued.command);
             match self.run(Source::Transaction, queued.command, &args) {
+                // Only MIGRATE blocks inside a transaction.
                 Ok(Flow::Blocked) => self.suspend_for_migration(queued.command, &args),
                 Ok(_) => {}
                 Err(error) => reply_with_error(&mut self.ctx, &error),
             }
-            // The command was REPLICAOF or the like.
+            // The command was REPLICAOF or the like. Writes queued after it are not in the new
+            // primary's stream, so they must prevent a partial resync.
             if followed_primary(&self.ctx, queued.command) != primary_before {
                 forget_history_before(&mut self.ctx, &multi.queue[index + 1..]);
             }
@@ -163,6 +167,7 @@ pub(crate) fn queue_command(ctx: &mut ServerCtx<'_>, command: CommandId, args: &
         let error = CmdError::fixed("ERR Command not allowed inside a transaction");
         return refuse(ctx, command, &error);
     }
+    // A linearizable shard refuses MIGRATE in a transaction: no majority could confirm its values.
     if row.spec.traits.intersects(Traits::MOVES_KEYS)
         && let Err(error) = check_shard_for_unit(ctx)
     {

@@ -308,6 +308,7 @@ impl AccessTracker {
             Touch::Clock => entry.set_clock(self.clock.get()),
             Touch::FineClock => self.set_fine_clock(entry),
             Touch::FineClockOfWrites => {}
+            // The low bits of the mark count hits up to `most`, which is also their bit mask.
             Touch::Count { most } => {
                 entry.set_clock(self.clock.get());
                 let mark = entry.mark();
@@ -317,6 +318,8 @@ impl AccessTracker {
                 entry.set_mark(self.incremented_frequency(self.frequency(entry)));
                 entry.set_clock(self.clock.get());
             }
+            // The low bits count hits logarithmically. The clock and the other bits keep the
+            // creation time.
             Touch::Age => {
                 let mark = entry.mark();
                 let counter = self.incremented_hits(mark & HITS_MASK);

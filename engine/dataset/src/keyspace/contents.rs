@@ -46,6 +46,7 @@ impl Contents {
         scratch: &mut Store<Value>,
         with: impl FnOnce(Entry<'_>) -> R,
     ) -> R {
+        // The record is the only one in `scratch`, so any hash and key will do.
         let Lookup::Vacant(vacant) = scratch.entry(0, b"") else {
             unreachable!("each record is removed after its use");
         };

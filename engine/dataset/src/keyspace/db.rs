@@ -436,7 +436,8 @@ impl Db {
         self.observers.wake_waiters(key);
     }
 
-    /// Writes a value, whether the key exists or not.
+    /// Writes a value, whether the key exists or not, and returns whether that created the key.
+    /// `tag` names the type and encoding of `body`.
     #[inline]
     pub fn put(
         &mut self,
@@ -473,11 +474,15 @@ impl Db {
                     _ => entry.set_expire_time(None),
                 }
 
+                // CLIENT NO-TOUCH turns `touching` off, but a created key still needs an access
+                // time.
                 if self.common.touching.get() || stored == Stored::Created {
                     self.common.access.touch_written(&entry.as_ref(), || {
                         report_hit(self.evictor.as_ref(), key.hash)
                     });
                 }
+                // With its first TTL, the key enters a volatile eviction policy as a new key, so
+                // its earlier hits must not count.
                 if old.is_none()
                     && matches!(expire_time, ExpireTime::At(_))
                     && self.evictor.as_ref().is_some_and(Evictor::is_volatile)
@@ -500,6 +505,7 @@ impl Db {
             }
         }
 
+        // Update the secondary indexes: of the TTLs of fields and members, or of a module's labels.
         if is_expiring_tag(tag) {
             self.note_elements(key);
         } else if may_have_labels {

@@ -179,6 +179,8 @@ impl Eviction {
         dbs: impl Iterator<Item = &'a mut Db>,
     ) {
         self.configured = find_policy(self.policies, memory.maxmemory_policy.as_str());
+        // With tiering, the running policy chooses values to spill, among all keys.
+        // `maxmemory-policy` then only says which keys `evict_idle` may evict.
         let selected = match tiered {
             Some(tiered) => {
                 let name = spilling_policy(tiered, self.configured.map(|(_, entry)| entry));
@@ -188,6 +190,7 @@ impl Eviction {
             None => self.configured,
         };
 
+        // Without `maxmemory` no policy runs, except for LFU, which still counts accesses.
         let wanted = selected.and_then(|(scope, entry)| {
             let is_wanted = memory.maxmemory.bytes > 0 || entry.touch == Touch::Frequency;
             is_wanted.then_some(Policy {
@@ -203,6 +206,7 @@ impl Eviction {
             })
         });
 
+        // Keep the policy's state if the policy stays the same. Otherwise rebuild it.
         let can_continue = match (wanted, self.policy) {
             (Some(wanted), Some(present)) => wanted.can_continue(&present),
             (wanted, present) => wanted.is_none() && present.is_none(),
@@ -352,6 +356,8 @@ impl Eviction {
         let access = &self.common.access;
         let mut best = None;
         let mut has_keys = false;
+        // The highest rank is evicted. `bits` is a random number, and `!` makes the earliest expire
+        // time the highest rank.
         let rank_of = |entry: &Entry<'_>| match ranking {
             Ranking::Random => access.bits(),
             Ranking::Ttl => !entry.expire_time().unwrap_or(u64::MAX),
@@ -397,10 +403,12 @@ impl Eviction {
         Evicted::Key(index)
     }
 
-    /// The best candidate of all databases. The policy offers it again until it is forgotten or used.
+    /// Chooses the next key to evict or spill: the candidate with the highest rank among all
+    /// databases. The policy offers it again until it is forgotten or used. The search subtracts
+    /// its work from the budget `steps`.
     ///
     /// # Errors
-    /// Why there is none.
+    /// `OutOfSteps` if a search ended early and may succeed later, and `Nothing` otherwise.
     pub(super) fn choose(
         &mut self,
         dbs: &mut [Db],

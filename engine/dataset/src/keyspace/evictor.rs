@@ -262,6 +262,7 @@ fn next_refused(
     while let Some(&queued) = refused.front() {
         let key = queued.key;
         let found = keys.find(key);
+        // An access changes the clock or the mark, so an equal candidate has not been used.
         if found == Some(queued) {
             let rank = u64::MAX;
             return Some(Pick::Victim(Victim { key, rank }));
@@ -297,6 +298,8 @@ impl Db {
             "the policy would not be asked to admit keys"
         );
 
+        // Tell the store whether each key needs a mark (16 bits of policy data), and which new keys
+        // it must queue for the policy. `enters` is set if the policy wants to learn of new keys.
         let marks = policy.is_some_and(|policy| policy.entry.marks());
         let new_keys = match policy {
             Some(policy) if policy.entry.enters => match policy.among() {
@@ -387,6 +390,8 @@ impl Db {
                         Some(_) => 0,
                         None => common.access.policy_hits(new.mark),
                     };
+                    // While memory is full, a policy with admission control may refuse a key
+                    // without hits.
                     if evictor.admits && evictor.is_full && hits == 0 {
                         evictor.admit(new, store, &common.access, self.hasher.state(), among);
                     } else {
@@ -397,6 +402,7 @@ impl Db {
                         }
                     }
                 }
+                // Each new key pays for some cleanup of the policy's entries for deleted keys.
                 steps += TIDY_STEPS;
             }
             self.tidy(among, &mut steps);
@@ -421,12 +427,14 @@ impl Db {
         evictor.policy.get_mut().tidy(&mut keys, steps);
     }
 
-    /// Chooses the next key to evict from this database.
+    /// Chooses the next key to evict from this database, or to spill if `policy.spills`. Subtracts
+    /// the work from the budget `steps`.
     pub(super) fn candidate(&mut self, policy: Policy, steps: &mut u32) -> Pick {
         self.register_keys(Some(policy), steps, NEW_KEYS_AT_ONCE);
         let Some(evictor) = &mut self.evictor else {
             return Pick::Nothing;
         };
+        // No value in memory is worth moving to the cold store.
         if policy.spills && self.store.cold_counts().movable == 0 {
             return Pick::Nothing;
         }
@@ -463,6 +471,7 @@ impl Db {
             return match keys.sample() {
                 Some(candidate) => Pick::Victim(Victim {
                     key: candidate.key,
+                    // The highest rank is evicted, so the oldest access time must rank highest.
                     rank: !candidate.clock,
                 }),
                 None if keys.count() > 0 => Pick::OutOfSteps,
@@ -471,10 +480,12 @@ impl Db {
         }
 
         let pick = refused.unwrap_or_else(|| chooser.pick(&mut keys, steps));
+        // The policy may still find a victim among the new keys that it has not been told of yet.
         if pick == Pick::Nothing && keys.store.new_keys() > 0 {
             return Pick::OutOfSteps;
         }
 
+        // Remember the victim's present state, so that the next call can tell whether it was used.
         if let Pick::Victim(victim) = pick
             && let Some(entry) = keys.store.find_at(victim.key, policy.among())
         {

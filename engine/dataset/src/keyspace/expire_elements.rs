@@ -145,6 +145,7 @@ impl Keyspace {
             };
             let key: Box<[u8]> = entry.key().into();
             let most = (*steps / STEPS_PER_ELEMENT).max(1) as usize;
+            // A hollow value, all of whose elements have expired, is deleted without a read.
             let needs_read = is_on_disk(entry.as_ref()) && !is_hollow(entry.as_ref());
 
             let mut removed = 0;
@@ -215,6 +216,7 @@ impl Keyspace {
         let Some(found) = store.find(key.hash, key.bytes) else {
             return;
         };
+        // Hidden elements have expired but are still stored. A hollow value has no other elements.
         let hidden = hidden_len(found);
         // A value that is still cold is one that the command does not look at.
         if hidden == 0 || (found.is_cold() && !is_hollow(found)) {
@@ -254,7 +256,9 @@ impl Keyspace {
         let hidden = hidden_len(entry.as_ref());
         let latest = latest_due(entry.as_ref()).unwrap_or(0);
         let is_announced = names_fields && kind == Kind::Hash;
-        // If nothing is left of a value on disk, it need not be read.
+        // Delete the key as a whole if all its elements have expired (it is hollow), and it is
+        // either on disk, which saves a read, or large with no subscriber that needs the field
+        // names.
         let is_whole = is_hollow(entry.as_ref())
             && (is_on_disk(entry.as_ref()) || (hidden > NAMED_MAX && !is_announced));
         if is_whole

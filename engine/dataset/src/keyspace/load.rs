@@ -177,6 +177,8 @@ impl Keyspace {
                 "no key holds an empty collection"
             );
 
+            // Report the module types that this server cannot read: it keeps their values as opaque
+            // data.
             if loaded.tag == TAG_MODULE {
                 let mut modules = common.modules.borrow_mut();
                 let found = modules.note_value(loaded.tag, &loaded.body);

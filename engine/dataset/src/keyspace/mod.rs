@@ -155,6 +155,8 @@ impl Keyspace {
         Self::build(count, seed, true, pages)
     }
 
+    /// Creates `count` empty databases. With `knows_slots`, they also index their keys by hash
+    /// slot.
     fn build(count: u32, seed: u64, knows_slots: bool, pages: Rc<dyn PageSource>) -> Self {
         debug_assert!(count > 0, "a server has at least one database");
         let hasher = KeyHasher::new(seed, knows_slots);

@@ -80,6 +80,7 @@ impl Waiters {
         }
     }
 
+    /// Removes the blocked client with `ticket` from the queue of `key`, if it is there.
     pub(super) fn remove(&mut self, key: &[u8], ticket: u64) {
         let Some(queue) = self.queues.get_mut(key) else {
             return;
@@ -88,6 +89,8 @@ impl Waiters {
             return;
         };
 
+        // Deleting a key unblocks the clients that wait in a consumer group. `watching_removal`
+        // counts the keys that have such clients.
         match group {
             Some(group) => {
                 let consumers = queue.groups.entry(group).or_default();

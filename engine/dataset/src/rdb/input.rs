@@ -354,6 +354,8 @@ impl Input<'_> {
     fn compressed_string(&mut self) -> StepResult<Location> {
         let packed_len = self.length()?;
         let len = self.length()?;
+        // Charge the growth to the limit for decompression. An impossible length is not charged: it
+        // fails below as damage.
         if len <= lzf::longest_expansion(packed_len) {
             let left = self
                 .expansion_left

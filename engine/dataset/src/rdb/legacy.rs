@@ -21,6 +21,7 @@ const DAMAGED_MAP: RdbErrorKind = RdbErrorKind::LegacyEncoding("a zipmap is dama
 
 /// Calls `visit` for each element of a ziplist.
 pub(super) fn ziplist(blob: &[u8], visit: &mut dyn FnMut(Item<'_>)) -> StepResult<()> {
+    // The header: the total bytes, the offset of the last element, and the number of elements.
     let (head, body) = blob.split_at_checked(ZIPLIST_HEAD).ok_or(DAMAGED)?;
     let total = u32::from_le_bytes([head[0], head[1], head[2], head[3]]);
     let tail = u32::from_le_bytes([head[4], head[5], head[6], head[7]]) as usize;
@@ -35,6 +36,7 @@ pub(super) fn ziplist(blob: &[u8], visit: &mut dyn FnMut(Item<'_>)) -> StepResul
     let mut seen = 0_usize;
     while !rest.is_empty() {
         last_offset = blob.len() - 1 - rest.len();
+        // Each element begins with the length of the previous one.
         let (stated, after) = read_length(rest).ok_or(DAMAGED)?;
         let (item, after) = ziplist_item(after).ok_or(DAMAGED)?;
         if stated != previous_len {
@@ -129,6 +131,7 @@ pub(super) fn pack_of_zipmap(blob: &[u8]) -> Result<Vec<u8>, RdbErrorKind> {
         pairs += 1;
     }
 
+    // A count of `LONG_LENGTH` or more means that the number of pairs is unknown.
     if count < LONG_LENGTH && usize::from(count) != pairs {
         return Err(DAMAGED_MAP);
     }

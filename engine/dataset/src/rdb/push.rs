@@ -146,6 +146,9 @@ impl PushReader {
     )]
     pub fn next(&mut self) -> Result<Option<Event<'_>>, RdbError> {
         while !self.routine.done() {
+            // The decoder is a coroutine. Resume it with the buffers that the last event has
+            // borrowed, or with more bytes if it has asked for them. Empty bytes mark the end of
+            // the data.
             let given = if !self.needs_bytes {
                 Given::Data(std::mem::take(&mut self.data))
             } else if let Some(piece) = self.pieces.pop_front() {

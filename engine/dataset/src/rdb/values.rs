@@ -174,6 +174,7 @@ pub(super) fn begin_value(
             ModuleId(input.length()?).name(),
         ));
     }
+    // These type bytes mean something else in the other server's dialect.
     let is_foreign = matches!(
         (kind, context.dialect),
         (value_types::HASH_EXPIRE_TIMES_VALKEY, Dialect::Redis)
@@ -186,6 +187,7 @@ pub(super) fn begin_value(
         return templates::read_hash(kind, input, context, out).map(Progress::Done);
     }
 
+    // Only collections whose elements have TTLs store an earliest expire time here.
     let earliest = ElementReader::earliest(kind, input)?;
     let left = input.length()?;
     let mut parts = Parts::new(kind, left, earliest, &context.limits)?;
@@ -217,6 +219,7 @@ fn read_blob(
     out: &mut Vec<u8>,
 ) -> StepResult<BuiltValue> {
     debug_assert!(is_blob(kind), "a value of type {kind} is no single string");
+    // Skip the earliest expire time, if the type has one: the listpack has absolute times.
     let _earliest = ElementReader::earliest(kind, input)?;
     let blob = input.string()?;
     let DecodeContext { limits, seen, .. } = context;
@@ -327,6 +330,8 @@ impl PartialValue {
         );
         self.left -= done;
         self.is_started = true;
+        // With tiering, move a large collection to the cold store while it is read. `page_out`
+        // returns false if it needs further steps to merge the parts that it has moved.
         if let Some(tier) = &context.tier
             && !self.page_out(tier, input.offset())?
         {

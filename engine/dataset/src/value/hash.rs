@@ -261,6 +261,8 @@ pub fn set<'w>(
         });
     }
 
+    // A small hash is a listpack. It becomes a table before the write if the arguments are too
+    // large for it, and after the write if it then has too many fields.
     if let Body::Bytes(bytes) = entry.body() {
         if limits.allows_args(argv.clone(), bytes.len()) {
             let added = set_in_pack(entry, argv);

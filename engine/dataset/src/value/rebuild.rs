@@ -199,6 +199,7 @@ pub fn commands_of(entry: EntryRef<'_, Value>, out: &mut dyn CommandSink) {
             true
         });
     }
+    // Then set the TTLs of fields and members; 0 means no TTL.
     expiring::each(entry, Expired::Skipped, |element, _, at| {
         if at > 0 {
             out.expire_time(ExpireTimeCommand::of(kind_of(entry)), at, element);
@@ -267,7 +268,9 @@ pub fn commands_from(
     (next < end).then_some(PartStart::Element(next))
 }
 
-/// Adds one piece of a value that has cold pages, in the order in which it asks for them. Returns where the next one begins.
+/// Writes the commands for one piece of a value that has cold pages: one page, or some elements in
+/// memory. `from` is a hash position in a table, a node of a list, or the number of members of a
+/// sorted set that are written already. Returns where the next piece begins; `None` at the end.
 fn add_piece(
     entry: EntryRef<'_, Value>,
     value: &Value,

@@ -315,6 +315,7 @@ impl<'a> CanonicalListpack<'a> {
         let is_integer = |text: &[u8]| text.len() <= INT_TEXT_MAX && parse_i64(text).is_some();
         let readable = foreign::examine(pack, &is_integer, &mut |item| match item {
             Item::Bytes(text) => longest = longest.max(text.len()),
+            // An integer's digits matter only if they can exceed the limit.
             Item::Int(_) if limit < INT_TEXT_MAX => {
                 longest = longest.max(with_text(item, <[u8]>::len));
             }
@@ -564,6 +565,7 @@ impl ZsetLoader {
         if score.is_nan() {
             return Err(InvalidValue::Score);
         }
+        // `once` turns a member that was not new into the error for a duplicate.
         let (texts, pairs) = match self {
             Self::Large(zset) => return once(zset.insert(member, score).is_none()),
             Self::Small(texts, pairs) => (texts, pairs),
@@ -600,6 +602,7 @@ impl ZsetLoader {
             Self::Small(texts, pairs) => (texts, pairs),
         };
 
+        // Each pair is (start, end, score), with the member at `start..end` of `texts`.
         pairs.sort_by(|left, right| {
             let by_score = left.2.partial_cmp(&right.2).unwrap_or(Ordering::Equal);
             by_score.then_with(|| texts[left.0..left.1].cmp(&texts[right.0..right.1]))

@@ -489,6 +489,7 @@ pub fn add_one(entry: &mut EntryMut<'_, Value>, member: &[u8], limits: &Limits) 
 
     match SetRef::of(entry.as_ref()) {
         Some(SetRef::Small(_)) => match add_to_pack(entry, item_of(member), limits) {
+            // `None` means that the member does not fit into the listpack.
             Some(is_new) => return is_new,
             None => convert_to_large(entry, limits),
         },
@@ -501,6 +502,8 @@ pub fn add_one(entry: &mut EntryMut<'_, Value>, member: &[u8], limits: &Limits) 
                 return is_new;
             }
             Item::Bytes(text) => {
+                // An intset cannot hold text: convert the set to an encoding that can, and try
+                // again.
                 Form::for_text(ints, text, limits).replace(entry);
                 return add_one(entry, member, limits);
             }

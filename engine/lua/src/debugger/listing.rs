@@ -97,6 +97,7 @@ impl Listing {
             return one("Wrong line number.");
         }
         self.breakpoints.push(line);
+        // Show the new breakpoint with one line of context on each side.
         self.around(number, 1)
     }
 }

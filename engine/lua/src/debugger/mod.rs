@@ -138,6 +138,7 @@ impl<'a> Debugger<'a> {
         })?;
         redis.raw_set("breakpoint", breakpoint)?;
 
+        // These two run with the memory limit off: a Lua memory error would skip Rust destructors.
         let show = scope.create_function(|lua, values: MultiValue| {
             self.api.remove_memory_limit(lua)?;
             self.show(&values);
@@ -431,11 +432,13 @@ impl<'a> Debugger<'a> {
         let [create, resume] = &self.coroutines;
         let coroutine: Value = create.call(function)?;
         self.evaluation.set(Evaluation::Running);
+        // Limit the memory only while the client's code runs. The limit 0 means none.
         lua.set_memory_limit(MEMORY_BYTES_MAX)?;
         let result = resume.call::<(bool, Value)>(coroutine);
         lua.set_memory_limit(0)?;
 
         if self.evaluation.replace(Evaluation::None) == Evaluation::TimedOut {
+            // The timeout ends only the evaluated code. The debugged script goes on.
             self.link.forget_kill();
             watch_lines(lua)?;
             self.push("<error> The code has run for longer than busy-reply-threshold.");

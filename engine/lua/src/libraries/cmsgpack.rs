@@ -227,6 +227,7 @@ impl<'a> Input<'a> {
 
     /// Decodes the next value, which is inside `depth` tables. Its first byte has its type.
     fn value(&mut self, depth: usize) -> mlua::Result<Value> {
+        // Report the progress, so that a long input yields to the executor now and then.
         self.steps.reach(self.at)?;
         let head = self.take(1)?[0];
         let signed = |value: u64, bits: u32| {
@@ -236,6 +237,7 @@ impl<'a> Input<'a> {
         let unsigned = |value: u64| Value::Number(value.cast_signed() as f64);
 
         Ok(match head {
+            // Short forms, which have the value or the length in the type byte itself.
             0x00..=0x7f => unsigned(u64::from(head)),
             0xe0..=0xff => signed(u64::from(head), 8),
             0x80..=0x8f => return self.read_map(usize::from(head & 0xf), depth),
@@ -248,6 +250,7 @@ impl<'a> Input<'a> {
                 Value::Number(f64::from(f32::from_bits(bits)))
             }
             0xcb => Value::Number(f64::from_bits(self.number(8)?)),
+            // In each family below, the number or the length field doubles with each type byte.
             0xcc..=0xcf => unsigned(self.number(1 << (head - 0xcc))?),
             0xd0..=0xd3 => {
                 let len = 1 << (head - 0xd0);

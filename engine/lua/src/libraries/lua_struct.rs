@@ -69,6 +69,7 @@ impl<'a> Format<'a> {
             return Ok(None);
         };
         self.rest = rest;
+        // Report the progress, so that a long format yields to the executor now and then.
         self.steps.reach(self.len - rest.len())?;
 
         let size = match option {
@@ -176,6 +177,7 @@ fn pack(call: &Call<'_>) -> mlua::Result<mlua::LuaString> {
 
     while let Some(item) = format.next()? {
         check_output(call.lua, &out)?;
+        // Report the progress, so that a long output yields to the executor now and then.
         steps.reach(out.len())?;
         out.resize(out.len() + format.padding(item, out.len()), 0);
         match item.option {
@@ -205,6 +207,7 @@ fn pack(call: &Call<'_>) -> mlua::Result<mlua::LuaString> {
                     out.push(0);
                 }
             }
+            // Any other option has no value, and can only change how the later ones are packed.
             other => format.control(other)?,
         }
     }
@@ -233,6 +236,7 @@ fn unpack(call: &Call<'_>) -> mlua::Result<MultiValue> {
     let lua = call.lua;
     let text = call.string(0)?;
     let data = call.string(1)?;
+    // Errors number the arguments from 1, and `call.string` and `call.optional` from 0.
     let short = || call.bad(2, "data string too short");
     let mut offset = match call.optional(2)?.map_or(1, truncated) {
         0 => return Err(call.bad(3, "offset must be 1 or greater")),

@@ -100,6 +100,7 @@ impl<'a> Encoded<'a> {
     }
 }
 
+/// Writes the shortest listpack encoding of `value` to `head`, and returns its length in bytes.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
@@ -112,6 +113,7 @@ fn int_head(value: i64, head: &mut [u8; 9]) -> u8 {
         return 1;
     }
 
+    // A 13-bit integer follows the prefix bits 110.
     if (-INT13_MAX - 1..=INT13_MAX).contains(&value) {
         let bits = value as u16 & 0x1fff;
         head[..2].copy_from_slice(&(0xc000 | bits).to_be_bytes());

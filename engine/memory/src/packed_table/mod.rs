@@ -155,6 +155,7 @@ impl PackedTable {
         debug_assert_eq!(rehash(field), hash, "the hash is that of the field");
 
         let address = self.table.address(hash);
+        // `fill` is the number of elements that the bucket has so far.
         let fill = match self.find(self.table.at(address), hash, field) {
             Ok(element) => {
                 if self.shape == Shape::Pairs {
@@ -193,6 +194,7 @@ impl PackedTable {
     /// Replaces the value of `element`.
     fn replace(&mut self, address: usize, element: Element, value: &[u8]) {
         let block = self.table.at_mut(address);
+        // A long value is stored in `longs`, and the bucket has only its index.
         let old = element.value.long_string(block.bytes());
         let value = match old {
             Some(index) if value.len() > block::INLINE_MAX => {

@@ -307,7 +307,8 @@ impl Leaf {
         })
     }
 
-    /// Inserts a member before member `at`.
+    /// Inserts a member before member `at`. `tag` is one byte of its hash. A long member is stored
+    /// in `longs`, and the leaf has only its index.
     #[expect(clippy::cast_possible_truncation, reason = "inline lengths fit a byte")]
     pub(super) fn insert(
         &mut self,
@@ -388,6 +389,8 @@ impl Leaf {
         let mut offset = HEAD * room;
         self.fit(offset + sizes.map(held).map(usize::from).sum::<usize>());
 
+        // The block has four sections: `room` tags (a byte of each hash), `room` sizes, `room`
+        // scores, and the members.
         for (at, ((member, score), tag)) in members.iter().zip(tags).enumerate() {
             let member = member.as_ref();
             let size = size_of(member);
@@ -450,6 +453,7 @@ impl Leaf {
             }
         };
 
+        // Rotate each section of the block: tags, sizes, scores and members.
         rotate(&mut self.block[low..=high], 1);
         rotate(&mut self.block[room + low..=room + high], 1);
         rotate(
@@ -472,6 +476,8 @@ impl Leaf {
         let room = len.next_multiple_of(STEP);
         let used = HEAD * room + bodies.sum::<usize>();
 
+        // Copy each of the four sections: tags, sizes and scores with `room` places each, and
+        // members.
         let mut block = vec![0; heap_bytes(used)].into_boxed_slice();
         let mut at = 0;
         let mut offset = HEAD * room;

@@ -299,6 +299,7 @@ impl RankTree {
             debug_assert!(count > 0, "the leaf has a member of this rank");
             let end = spot.at + count;
 
+            // Three passes over the members, so that the cache misses in the index overlap.
             let mut hashes = [0; LEAF_MAX];
             for (hash, at) in hashes.iter_mut().zip(spot.at..end) {
                 let (score, member) = leaf.pair(at, &self.tree.longs);
@@ -459,6 +460,7 @@ impl RankTree {
         }
         assert_eq!(slots, self.len(), "number of members");
 
+        // Each slot has the low 32 bits of the hash of a member in its leaf.
         self.index.check(|bits, id| {
             let leaf = self.tree.leaf(id);
             if leaf.is_cold() {

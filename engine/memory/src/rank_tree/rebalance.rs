@@ -62,6 +62,8 @@ impl Tree {
                 self.unlink(id);
                 return None;
             }
+            // Moving members needs both leaves in memory, so a tree with cold leaves is left as it
+            // is.
             1..LEAF_MIN if self.cold_leaves == 0 => {}
             _ => return None,
         }

@@ -387,6 +387,8 @@ impl Tree {
         self.insert_child(node, old, (sides, counts), separator);
 
         while self.inners.get(node).len() > INNER_MAX {
+            // At an edge of the tree, split off only one child, so that ordered insertions fill the
+            // nodes.
             let at = match edge {
                 Edge::First => 1,
                 Edge::Inside => INNER_MAX / 2,
@@ -397,6 +399,7 @@ impl Tree {
             }
 
             let mut right = self.edit(node, |inner| inner.split_off(at));
+            // The separator of the right node's first child moves up into the parent.
             let separator = right.set_separator(0, (0.0, Box::default()));
             let parent = right.parent;
             let total = right.total();

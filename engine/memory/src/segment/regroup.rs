@@ -10,6 +10,7 @@ impl Segment {
         let depth = self.depth() + 1;
         self.set_depth(depth);
         buddy.init(depth);
+        // The buddy inherits the record of which buckets a running snapshot has read.
         buddy.captured.set(self.captured.get());
 
         let mut moved = 0;
@@ -25,9 +26,11 @@ impl Segment {
             moved <= self.count() as u64,
             "no more items have moved than the segment had"
         );
+        // The low bits of `head` are the number of items.
         self.head.set(self.head.get() - moved);
         buddy.head.set(buddy.head.get() + moved);
 
+        // Both have room now, so overflowed items can move closer to their home buckets.
         self.move_items_home();
         buddy.move_items_home();
     }

@@ -256,7 +256,8 @@ impl Slab {
         old.min(new) > CELL_BYTES_MAX && (capacity / 2..=capacity).contains(&new)
     }
 
-    /// Allocates a record of `bytes` bytes (not 0).
+    /// Allocates a record of `bytes` bytes (not 0), and returns its id and address. `room` matters
+    /// only for a record that is too large for a cell.
     #[inline]
     pub(crate) fn allocate(&mut self, bytes: usize, room: Room) -> (EntryId, NonNull<u8>) {
         self.live += 1;
@@ -297,6 +298,7 @@ impl Slab {
             );
         }
 
+        // The list of a size class has only pages with a free cell.
         if page.is_full() {
             self.unlink(number);
         }
@@ -337,6 +339,7 @@ impl Slab {
         page.live -= 1;
         self.live_bytes -= cell_bytes(usize::from(page.class));
 
+        // The list of a size class has only pages with a free cell, and an empty page is released.
         let number = low_u32(id.page() as u64);
         let is_empty = page.live == 0;
         if is_empty {
@@ -396,7 +399,8 @@ impl Slab {
             return;
         }
 
-        // A class with many pages, or with large cells, gets larger pages.
+        // A class with many pages, or with large cells, gets larger pages. `TIERS` has the three
+        // page sizes, and a page should hold at least four cells.
         let cell = cell_bytes(class);
         let held = self.classes[class].held as usize * TIERS[0];
         let by_held = TIER_ENDS.iter().filter(|&&end| held >= end).count();

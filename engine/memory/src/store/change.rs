@@ -239,6 +239,7 @@ impl<'a, T> EntryMut<'a, T> {
             expire_times,
             ..
         } = self.store;
+        // The word is the expire time as the record stores it, with a bit for the expiry index.
         let word = expire_times.note_change(table, locator, old_word, expire_time);
         match word {
             Some(word) if old_word.is_some() => self.record_mut().write_expire_time(&old, word),
@@ -248,6 +249,8 @@ impl<'a, T> EntryMut<'a, T> {
                 let new = old.with_ttl(word.is_some());
                 self.reshape(&old, &new, word, Room::Exact);
                 if word.is_none() {
+                    // A volatile eviction policy tracks one key per locator. Tell it of another key
+                    // with a TTL that shares this locator, if there is one.
                     self.store.table.requeue_with_ttl_at(locator);
                 }
             }

@@ -135,6 +135,7 @@ impl<T> Store<T> {
             record.write_body(&new, body);
             record.write_copy(&new, handle);
         });
+        // Report the record to the owner's search for values that can be spilled.
         self.table.note_unchecked(|| probe.locator());
         true
     }

@@ -339,6 +339,7 @@ impl<T> Store<T> {
     pub fn drain(&mut self, budget: &mut u32, discard: &mut dyn FnMut(Box<T>)) {
         debug_assert!(!self.is_capturing(), "a capture would miss these records");
 
+        // Free the indexes first. Each `drain` returns false if the budget ends before it is done.
         if !self.expire_times.queues.drain(budget) || !self.inner_expire_times.queues.drain(budget)
         {
             return;
@@ -353,6 +354,7 @@ impl<T> Store<T> {
 
         let is_empty = self.table.drain(budget, |freed| {
             self.expire_times.forget(freed.had_ttl);
+            // The new tag 0 stands for an entry that no longer exists.
             self.inner_expire_times.count(freed.tag, 0);
             if let Some(object) = freed.object {
                 discard(object);

@@ -58,6 +58,7 @@ impl<T> Table<T> {
 }
 
 /// Does one slice of the compaction pass. Returns the next stage, or `None` at the end of the pass.
+/// Subtracts the work from `steps`, and adds the number of moved records to `moved`.
 fn compact_slice(
     directory: &Directory,
     slab: &mut Slab,
@@ -71,6 +72,7 @@ fn compact_slice(
             spend(PAGES_STEPS);
             match slab.count_cells(first, PAGES_PER_SLICE, &mut census) {
                 Some(next) => Some(Stage::Counting(next, census)),
+                // No page has the number 0.
                 None => Some(Stage::Choosing(1, census)),
             }
         }
@@ -78,6 +80,7 @@ fn compact_slice(
             spend(PAGES_STEPS);
             match slab.choose_pages(first, PAGES_PER_SLICE, &mut census) {
                 Some(next) => Some(Stage::Choosing(next, census)),
+                // Leaving pages are those chosen to be emptied. The scan starts at hash prefix 0.
                 None if slab.has_leaving_pages() => Some(Stage::MovingRecords(0)),
                 None => begin_moving_pages(slab),
             }

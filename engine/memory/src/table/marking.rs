@@ -176,7 +176,10 @@ impl<T> Table<T> {
         self.marking.done = 0;
     }
 
-    /// See [`Store::update_marks`](crate::Store::update_marks).
+    /// After a change of eviction policy, allocates or frees the marks of each segment, and calls
+    /// `visit` for its entries. Continues where the last call stopped, until `steps` are used up.
+    /// Returns whether all segments are done. See
+    /// [`Store::update_marks`](crate::Store::update_marks).
     pub(crate) fn update_marks(
         &mut self,
         steps: &mut u32,

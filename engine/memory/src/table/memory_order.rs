@@ -28,6 +28,7 @@ impl<T> Table<T> {
         })
     }
 
+    /// Frees the hash table, and then visits the records in memory order and discards their memory.
     /// See [`Store::drain_in_memory_order`](crate::Store::drain_in_memory_order).
     ///
     /// # Safety
@@ -44,6 +45,7 @@ impl<T> Table<T> {
         // SAFETY: the segments named all marks and are gone.
         unsafe { self.marking.clear() }
 
+        // The access clocks were in the segments, so all entries share a dummy.
         let access_clock = Cell::new(0);
         let slab = &self.slab;
         let mut show = |id, at| {

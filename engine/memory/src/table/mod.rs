@@ -283,6 +283,8 @@ impl<T> Table<T> {
         let position = self.insert_slot(probe, id);
         debug_assert_eq!(self.len, self.slab.live(), "each record has a slot");
 
+        // Queue the key for the eviction policy, if that wants keys of this kind. With tiering, a
+        // movable record, whose body is worth spilling, is also reported to the owner's search.
         self.note_new_key(NewKeys::Inserted, probe.locator());
         if let Some(cold) = &mut self.cold {
             cold.count_record(&plan);
@@ -399,7 +401,8 @@ impl<T> Table<T> {
         }
     }
 
-    /// Merges the segment of `prefix` with its buddy if both have few items.
+    /// Merges the segment of `prefix` with its buddy, whose prefix differs only in the last bit, if
+    /// both have few items. Calls `before_merge` with each of the two first.
     fn merge(&mut self, prefix: u32, before_merge: impl Fn(&Self, &Segment)) {
         let probe = Probe::of_prefix(prefix);
         let Some(here) = self.directory.pointer(probe) else {
@@ -439,10 +442,12 @@ impl<T> Table<T> {
         unsafe { self.cells.give(high.cast()) }
 
         self.merges += 1;
+        // A statistic: the most segments that one operation has changed.
         self.largest_step = self.largest_step.max(2);
     }
 
-    /// See [`Store::reserve`](crate::Store::reserve).
+    /// Splits the segments of an empty table in advance, so that about `keys` keys will fit. See
+    /// [`Store::reserve`](crate::Store::reserve).
     pub(crate) fn reserve(&mut self, keys: usize) {
         if !self.is_empty() || keys <= RESERVE_FILL {
             return;
@@ -481,6 +486,8 @@ impl<T> Table<T> {
             unsafe { Box::from_raw(pointer.as_ptr()) }
         });
 
+        // If the cold store has the body, or a copy of it, tell the owner that its handle is
+        // unused.
         if plan.has_copy() || plan.kind() == Kind::Cold {
             self.drop_handle(record);
         }

@@ -53,6 +53,8 @@ impl<T> Table<T> {
     /// is in the store from the first call to the last is visited at least once. An entry can be visited
     /// again if segments are merged or split meanwhile.
     pub fn scan(&self, cursor: u64, visit: &mut dyn FnMut(EntryRef<'_, T>)) -> u64 {
+        // The cursor has three fields, from the top: a hash prefix, the depth of its segment, and
+        // the next home bucket.
         let start = low_u32(cursor >> PREFIX_SHIFT) % PREFIX_END;
         let mut bucket = index(cursor % (1 << DEPTH_SHIFT));
         let mut depth = low_u32(cursor >> DEPTH_SHIFT) % (1 << (PREFIX_SHIFT - DEPTH_SHIFT));

@@ -293,6 +293,9 @@ impl Accumulator {
                 *is_mean = true;
             }
             State::Variance(moments) => moments.add(value, self.count as f64),
+            // For twa (time-weighted average): add the area under the line from the previous
+            // sample. If that lies before the bucket, only the part from the time `since` on
+            // counts.
             State::Line {
                 area, since, last, ..
             } => match last.replace(sample) {

@@ -328,6 +328,8 @@ impl Chunk {
         let len: u32 = from.number()?;
         let size: u32 = from.number()?;
 
+        // Each sample after the first takes at least one bit, and the zeros before and after the
+        // XOR window must fit into a 64-bit value.
         let is_possible = size as usize <= LOADED_BYTES_MAX
             && tail.bits <= size * 8
             && (1..=tail.bits + 1).contains(&len)
@@ -390,6 +392,8 @@ impl Chunk {
         debug_assert!(sample.time > self.last().time, "samples are in order");
         let mut tail = self.tail;
 
+        // Each field is some bits and their number. The time is coded as the change of the
+        // interval, and the value as its XOR with the previous one.
         let fields = if encoding == ChunkEncoding::Compressed {
             tail.interval = sample.time - tail.last.time;
             let [a, b] = time_code(tail.interval.wrapping_sub(self.tail.interval));

@@ -115,6 +115,8 @@ pub(crate) fn chunks_of_query(series: &Series, query: &Query) -> Range<usize> {
         return all;
     }
 
+    // With COUNT, take chunks in the order of the query until they have enough samples. A chunk
+    // that is only partly in the range is taken, but its samples are not counted.
     let whole = all.clone();
     let mut found = 0;
     while found < query.count {

@@ -406,6 +406,7 @@ impl Rows<'_, '_> {
                 }
                 let (bucket, accumulator) = open.get_or_insert_with(|| {
                     let bucket = aggregation.bucket_of(first.time);
+                    // The start time and the earlier sample matter only for twa.
                     (bucket, Accumulator::new(aggregator, 0, None))
                 });
                 let inside = rest
@@ -419,6 +420,7 @@ impl Rows<'_, '_> {
         });
 
         if let Some(done) = open {
+            // The last bucket is passed as its own successor, so that no empty buckets follow.
             let _flow = close(self, done, done.0);
         }
     }

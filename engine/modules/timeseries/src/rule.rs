@@ -58,6 +58,8 @@ impl Rule {
             // TS.DEL has removed the samples of the open bucket.
             Some(open) if sample.time < open.start => return self.changed(sample.time, source),
             open => {
+                // The sample begins a new bucket. Only twa (time-weighted average) uses `later` and
+                // `earlier`: its line continues across the border between the buckets.
                 let later = match open {
                     Some(bucket) if !sample.value.is_nan() => Some((sample, bucket.end())),
                     _ => None,

@@ -89,6 +89,8 @@ impl Samples {
     /// Makes chunks cold while `out` wants them. Returns whether it has freed any.
     pub(crate) fn page_out(&mut self, out: &mut dyn PageWriter) -> bool {
         let before = self.cold_chunks;
+        // Go around once from `hand`, where the last search has stopped. `suits` skips the chunks
+        // that are too small to be worth a page, or not of the kind that `out` wants.
         let start = self.hand.min(self.chunks.len());
         for index in (start..self.chunks.len()).chain(0..start) {
             let chunk = &mut self.chunks[index];

@@ -72,6 +72,8 @@ pub(crate) fn save(series: &Series, from: Position, out: &mut dyn ItemWriter) ->
     let samples = &series.samples;
     let is_version_9 = needs_version_9(series);
     let mut bytes = Vec::new();
+    // A position is one of these three lists, and an index in it. A call writes at least one
+    // element.
     let lists = [
         (IN_LABELS, series.labels.len()),
         (IN_RULES, series.rules.len()),
@@ -138,6 +140,7 @@ fn save_rule(rule: &Rule, is_version_9: bool, out: &mut dyn ItemWriter) {
     out.text(&rule.destination);
     out.unsigned(rule.aggregation.duration);
     out.unsigned(rule.aggregation.align);
+    // The file numbers the aggregators from 1.
     out.unsigned(aggregator as u64 + 1);
     out.unsigned(rule.open.map_or(NO_BUCKET, |open| open.start));
     if is_version_9 {
@@ -276,6 +279,8 @@ pub(crate) fn load_series(version: u16, items: &mut ItemReader) -> Result<Series
         }
     }
 
+    // Files lack the precise state of a variance, so compute it from the samples. Only for a few
+    // rules, because more could stall the server.
     let is_variance = |rule: &&mut Rule| matches!(rule.accumulator.state, State::Variance(_));
     let variances = series.rules.iter_mut().filter(is_variance);
     for rule in variances.take(RECOMPUTED_MAX) {
@@ -319,7 +324,7 @@ fn load_settings(version: u16, items: &mut ItemReader) -> Result<Series, Damaged
         _ => ChunkEncoding::Uncompressed,
     };
 
-    // Old servers accepted any size.
+    // Old servers accepted any size. Make it a multiple of 8 between 48 bytes and 1 MiB.
     let chunk_size = u32::try_from(chunk_size).unwrap_or(u32::MAX);
     let chunk_size = chunk_size.clamp(48, 1 << 20) / 8 * 8;
     let mut series = Series::new(Samples::new(chunk_size, encoding));
@@ -354,6 +359,7 @@ fn load_rule(version: u16, items: &mut ItemReader) -> Result<Rule, Damaged> {
     }
 
     let align = if version >= 6 { items.unsigned()? } else { 0 };
+    // The file numbers the aggregators from 1.
     let aggregator = Aggregator::ALL.get(items.number::<usize>()?.wrapping_sub(1));
     let aggregator = *aggregator.ok_or(Damaged("the aggregator of a rule is unknown"))?;
     let aggregation = Aggregation {

@@ -78,9 +78,11 @@ fn save_node(set: &VectorSet, node: Node, out: &mut dyn ItemWriter) {
     let vector = set.vector(node);
     let top = graph.level(node);
 
+    // The second number has the node's top level in its low 24 bits, and the version above them.
     let mut numbers = vec![id_of(node), top as u64 | LINKS_VERSION << 24];
     for level in 0..=top {
         let links = graph.neighbours(node, level);
+        // A node may have M links on each level of the HNSW graph, and twice as many on level 0.
         let room = if level == 0 { 2 * set.m() } else { set.m() };
         numbers.extend([links.len() as u64, room as u64]);
         // The distance of the farthest link is in the upper 32 bits, and its index in the lower ones.
@@ -233,6 +235,7 @@ fn read_record(
     let left = items.left();
     let id = items.unsigned()?;
     let top = items.unsigned()?;
+    // The number has the element's top level in its low 24 bits, and the version above them.
     let version = top >> 24;
     let top = top & 0xff_ffff;
     if version > LINKS_VERSION || top > LEVEL_MAX as u64 {
@@ -257,6 +260,7 @@ fn read_record(
         return Err(Damaged("an element has the wrong count of numbers"));
     }
 
+    // Two `f32`: the largest absolute component of the unit vector, and the original length.
     let [range, length] = [floats >> 32, floats & 0xffff_ffff]
         .map(|bits| f32::from_bits(bits.try_into().unwrap_or_default()));
     Ok(Record {

@@ -95,7 +95,8 @@ pub(super) fn failover(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
         ));
     }
 
-    // The last INFO may be old. The failover requests a new INFO, and then selects only among connected replicas.
+    // The last INFO may be old, so pass `false` to accept disconnected replicas too. The failover
+    // requests a new INFO, and then selects only among connected replicas.
     if group.best_replica(false, &monitor.state).is_none() {
         return Err(CmdError::fixed(
             "NOGOODSLAVE No suitable replica to promote",

@@ -122,6 +122,7 @@ pub(super) fn primary<'w>(watched: &WatchedPrimary, state: &'w SentinelState) ->
     ]);
 
     let run_id = &node.server_info.run_id;
+    // The 1 is the field `link-refcount`.
     let mut fields = Fields::new(&group.name, node, run_id, &flags, 1, state);
     if let Some(attempt) = &watched.attempt {
         fields.add("failover-state", attempt.stage_name());
@@ -166,6 +167,7 @@ pub(super) fn replica<'w>(
     ]);
 
     let name = state.host_and_port(&node.address);
+    // The 1 is the field `link-refcount`.
     let mut fields = Fields::new(&name, node, &info.run_id, &flags, 1, state);
     fields.add_health(node, node.sdown_since, None, watched);
     fields.add_role(node);

@@ -73,6 +73,7 @@ pub(super) fn is_down(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
     // This finds nothing while a new hostname is still being resolved. The other sentinel will ask again.
     let found = address.and_then(|address| monitor.by_address(&address));
     let found = found.map(|watched| (watched.group.id, watched.group.primary.is_up()));
+    // In TILT mode, this sentinel distrusts its own timing, and so reports no primary as down.
     let is_down = matches!(found, Some((_, false))) && !monitor.state.tilt.is_on();
 
     let candidate = call.args.get(5);

@@ -13,6 +13,7 @@ pub(crate) fn edit(old: &[u8], state: &Config) -> Vec<u8> {
     let mut wanted: Vec<_> = lines(state).into_iter().map(with_key).collect();
 
     let mut new = Vec::with_capacity(old.len());
+    // Whether the file has `SIGNATURE` already, the comment above appended lines.
     let mut is_signed = false;
     let old = old.strip_suffix(b"\n").unwrap_or(old);
     // An empty file has no lines, although `split` yields an empty one.
@@ -22,6 +23,7 @@ pub(crate) fn edit(old: &[u8], state: &Config) -> Vec<u8> {
             push(&mut new, line);
             continue;
         }
+        // Replace the line by its new version, or drop it if `state` has none with its key.
         let key = key_of(line);
         if let Some(index) = wanted.iter().position(|(wanted, _)| *wanted == key) {
             push(&mut new, &wanted.remove(index).1);

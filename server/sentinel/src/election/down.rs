@@ -69,7 +69,8 @@ impl Election {
     }
 
     /// Asks the other sentinels whether they see the primary as down. If this sentinel `is_candidate`, the same command
-    /// asks for their vote.
+    /// asks for their vote. With `Urgency::Now` it asks all of them; with `Urgency::Due` only those
+    /// not asked within the last period, and only while the primary is down.
     pub(crate) fn ask_voters(
         &mut self,
         is_candidate: bool,

@@ -167,7 +167,8 @@ impl Attempt {
         self.cause != Cause::PrimaryDown
     }
 
-    /// Runs the current stage once.
+    /// Runs the current stage once. An `Abort` ends the attempt: it has the event to emit, and says
+    /// when an automatic failover may follow.
     pub(crate) fn step(
         &mut self,
         group: &mut Group,
@@ -212,6 +213,7 @@ impl Attempt {
             }
             &mut Stage::SendPromotion(id) => {
                 let server = ServerId::Replica(id);
+                // Without a target, this sends REPLICAOF NO ONE.
                 if group.send_replicaof(server, None, state) {
                     self.enter(Stage::AwaitPromotion(id), state);
                     group.emit(log_event::PLUS_STATE_WAIT_PROMOTION, server, state);
@@ -256,6 +258,8 @@ impl Attempt {
 
         let timeout = group.settings().failover_timeout;
         let has_time = state.since(self.started_at) <= timeout.min(state.timers.election_timeout);
+        // `Late` is after twice `failover-timeout`. After split votes no sentinel leads, so the
+        // next attempt comes `Soon`, after a short random delay.
         let retry = match tally {
             _ if state.epoch() > self.epoch => Retry::Late,
             ElectionState::Undecided if has_time => return Ok(Step::Wait),
@@ -291,6 +295,8 @@ impl Attempt {
             return Err(Abort(log_event::MINUS_ABORT_NO_GOOD_SLAVE, retry));
         };
 
+        // This enters the stage `SendPromotion`. A requested failover tries FAILOVER TO instead,
+        // which loses no writes.
         self.promote(best, group, state);
         if self.is_requested() {
             match FailoverTo::request(best, self.epoch, group, state) {
@@ -397,7 +403,8 @@ impl Attempt {
 
 /// Handlers for the replies of the servers.
 impl Attempt {
-    /// Advances the attempt after a server's reply to INFO.
+    /// Advances the attempt after a server's reply to INFO. The result tells the monitor to check
+    /// the primary again, and to save the configuration first if a replica has been promoted.
     pub(crate) fn follow_info(
         &mut self,
         server: ServerId,
@@ -405,6 +412,7 @@ impl Attempt {
         state: &mut SentinelState,
     ) -> Result<FollowUp, Abort> {
         match (&mut self.stage, server) {
+            // The primary has accepted the handover, but then aborted it.
             (Stage::FailoverTo(_, failover_to), ServerId::Primary)
                 if failover_to.is_given_up(group) =>
             {

@@ -398,6 +398,7 @@ impl Group {
             }
         }
         if changes.has_new_role {
+            // `+role-change` if the new role is the expected one, and `-role-change` otherwise.
             let event = if (role == Role::Primary) == is_primary {
                 log_event::PLUS_ROLE_CHANGE
             } else {
@@ -410,6 +411,7 @@ impl Group {
         match server {
             ServerId::Primary if role == Role::Primary => self.add_reported_replicas(state),
             ServerId::Primary => {}
+            // Remember that this replica has been in sync with the primary.
             ServerId::Replica(id) => self.note_sync(id, state),
         }
         true

@@ -107,6 +107,9 @@ impl ReplicaSelector<'_> {
         };
         let is_recent = |at| self.now.minus(at) <= info_age_max;
 
+        // Unless the primary still serves, the replica's link may have been down for as long as
+        // the primary, plus ten times `down-after-milliseconds`. A linearizable shard, whose
+        // primary serves only with a majority of the copies, has no such limit.
         let tolerance = group.settings.down_after.times(10);
         let apart_max = down_for.unwrap_or_default().plus(tolerance);
         let was_connected = if self.is_primary_serving {

@@ -21,6 +21,7 @@ impl WatchedPrimary {
             return;
         };
 
+        // Wait for a few hellos first: one of them may bring a newer configuration.
         let wait = state.timers.publish_period.times(REPAIR_HELLOS);
         let has_settled_role = node.is_up() && state.since(node.role_since) > wait;
         // The primary of a linearizable shard may need this replica in order to serve.

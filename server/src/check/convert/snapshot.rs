@@ -227,6 +227,7 @@ impl<'r> Converter<'r> {
             return Ok(());
         }
 
+        // The writer takes entries of a store, so the key is inserted into one for a moment.
         let Lookup::Vacant(position) = self.store.entry(ANY_HASH, loaded.key) else {
             unreachable!("the key before this one was removed");
         };
@@ -239,9 +240,11 @@ impl<'r> Converter<'r> {
         if kind != Kind::Module && dropped_types.any(|name| name == kind.name()) {
             *self.contents.dropped_keys.entry(kind.name()).or_default() += 1;
         } else if is_hollow(entry) {
+            // This is a hash or set whose elements have all expired.
             self.contents.expired += 1;
         } else {
             omission = self.request.format.omission(entry);
+            // An array is left out as a whole. Other omissions lose only a part of the key.
             if !matches!(omission, Some((Omission::Arrays, _))) {
                 self.contents.keys += 1;
                 self.writer.key(entry, loaded.usage)?;

@@ -103,6 +103,7 @@ impl Index {
             ensure(fits, "the size of the records of a file")?;
         }
 
+        // The entry of a handle has 6 bytes: its packed place, or zeros if it is free.
         let mut left = u32::try_from(handles).map_err(io::Error::other)?;
         let mut batch = vec![[0; 6]; BATCH_ENTRIES as usize];
         while left > 0 {
@@ -130,6 +131,7 @@ impl Index {
             record_bytes: input.number()?,
             rounded_bytes: input.number()?,
             is_closed: true,
+            // The index is that of a finished checkpoint, which keeps the file from being removed.
             holds: Holds {
                 by_ended: true,
                 by_running: false,

@@ -141,6 +141,7 @@ impl IndexWriter {
         } else if self.handles.is_empty() {
             return false;
         } else {
+            // 512 entries of 6 bytes make 3 KiB. An entry of zeros is a free handle.
             for handle in self.handles.by_ref().take(512) {
                 // A value that was put after the checkpoint began is not a part of it.
                 let place = contents.places.get(Handle(handle)).filter(|place| {

@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 use std::task::Poll;
 
 impl LogStore {
-    /// Takes over the files that `from` needs, and removes all others.
+    /// Starts the store: takes over the files that `from` needs, and removes all others. `nonce` is
+    /// a random number of this process, from which new files derive their identities.
     pub(super) fn start_from(&mut self, nonce: u64, from: StartFrom<'_>) -> ColdResult<()> {
         let device = &mut self.device;
         let mut found = BTreeMap::from_iter(device.io.open()?);
@@ -28,6 +29,7 @@ impl LogStore {
                     device.io.name(FileId::MARKER)
                 )));
             }
+            // The engine has found newer data than any checkpoint, so the old files may go.
             StartFrom::Replaced if has_marker => {
                 device.run(FileId::MARKER, Operation::Remove)?;
                 device.run(FileId::MARKER, Operation::SyncFolder)?;

@@ -212,6 +212,7 @@ impl LogStore {
                 self.reserve.end_pause();
             }
             (Operation::Sync | Operation::SyncFolder, Err(fault)) => {
+                // The system may have dropped the unwritten data: compaction copies these records.
                 self.distrust(file, &request.operation, fault);
             }
             _ => {}

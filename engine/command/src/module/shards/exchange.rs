@@ -176,6 +176,9 @@ impl Exchange {
     /// # Errors
     /// When it pauses, or when a shard cannot be asked or does not answer.
     pub fn advance(&mut self, ctx: &mut Ctx<'_>) -> SliceResult<Answers> {
+        // The stages are: ask the other shards (without a delay), receive their answers, and
+        // compute this node's own part. Each wait returns `Err`, and the next call resumes at
+        // `self.stage`.
         match self.stage {
             Stage::Ask => {
                 let requests = self.begin_attempt(ctx)?;

@@ -37,6 +37,7 @@ fn invalid(reason: &str) -> CmdError {
 impl Regex {
     /// Compiles `pattern` to a lazy DFA, and takes the time and the memory for that from `budget`.
     pub(super) fn new(pattern: &[u8], fold: CaseFold, budget: &Budget) -> Result<Self, CmdError> {
+        // Charge for compiling before it starts: a fixed number of steps, and more for each byte.
         budget.spend(2000 + 50 * pattern.len() as u64)?;
 
         let syntax = syntax::Config::new()
@@ -60,6 +61,8 @@ impl Regex {
             .map_err(|_| invalid("it is too large, or nested too deeply"))?;
 
         let nfa = dfa.get_nfa();
+        // Charge a multiple of the NFA's size as memory. Each DFA transition that `is_match` has to
+        // compute costs more steps the more states and byte classes the NFA has.
         budget.reserve(4 * nfa.memory_usage() as u64)?;
         let transition_steps = (20 + nfa.states().len() + dfa.byte_classes().alphabet_len()) as u64;
         Ok(Self {

@@ -155,6 +155,7 @@ impl Shape {
                 (up, across)
             }
             Outline::Rectangle { north, east } => {
+                // `north` is half the height in meters, and `east` the haversine of half the width.
                 let up = (north / EARTH_RADIUS_METERS).to_degrees();
                 // A degree of longitude is shortest at the rectangle's edge nearest to a pole, so that edge spans
                 // the most degrees.

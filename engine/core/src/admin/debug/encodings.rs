@@ -30,9 +30,11 @@ pub(super) fn listpack(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Replies: a line for each quicklist node. If the optional argument is not 0, also a line for each element.
+/// `DEBUG QUICKLIST key [level]`: replies with a line for each quicklist node. If `level` is not 0,
+/// it also adds a line for each element.
 pub(super) fn quicklist(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let is_detailed = args.try_get(3).is_some_and(is_on);
+    // If tiering has moved the value to disk (it is cold), read it back into memory.
     make_hot(ctx, args.get(2))?;
     let Some(ListRef::Large(list)) = ListRef::of(stored_entry(ctx, args.get(2))?) else {
         return refuse("ERR Not a quicklist encoded object.");

@@ -13,14 +13,15 @@ use dovetail_memory::listpack::FILE_EXTRA_BYTES;
 use dovetail_resp::Args;
 use std::fmt::Write;
 
-/// Replies: one line; `fast` leaves out the length of the serialized value. Also describes a key that has
-/// expired and is not removed yet.
+/// `DEBUG OBJECT key [FAST]`: replies with one line on how the value is stored. FAST leaves out the
+/// length of the serialized value. Also describes a key that has expired and is not removed yet.
 pub(super) fn object(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let is_fast = match args.try_get(3) {
         None => false,
         Some(arg) if is(arg, "fast") => true,
         Some(_) => return Err(ctx.usage_error(args)),
     };
+    // If tiering has moved the value to disk, read it back into memory.
     make_hot(ctx, args.get(2))?;
     let entry = stored_entry(ctx, args.get(2))?;
 

@@ -35,6 +35,7 @@ pub(super) fn client_eviction(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outc
 
 /// Formats one line for each size class. `clients` yields the memory use of each client.
 fn describe_classes(clients: impl Iterator<Item = usize>) -> String {
+    // Class 0 is for less than `FIRST_CLASS_BYTES`, and each further class ends at twice the size.
     let mut classes = [(0, 0); CLASSES];
     for bytes in clients {
         let class = (bytes / FIRST_CLASS_BYTES).checked_ilog2();

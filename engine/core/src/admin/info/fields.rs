@@ -205,6 +205,7 @@ impl InfoFields {
 
     /// Adds a metric that INFO does not show.
     pub(crate) fn export_only(&mut self, metric: Metric<'_>, value: SampleValue) {
+        // Samples are collected only for `/metrics`.
         let Some(Samples { metrics, .. }) = &mut self.samples else {
             return;
         };

@@ -86,6 +86,7 @@ pub(super) struct KeySizes {
 
 /// Scans the keys, and suspends the request after each slice. Transactions and scripts scan all keys at once.
 pub(super) fn count(ctx: &mut Ctx<'_>) -> Result<KeySizes, Waiting> {
+    // A request that was suspended runs again, and continues from its saved cursor.
     let mut sizes: KeySizes = resume(ctx).unwrap_or_default();
     let cluster = &ctx.config.cluster;
     let has_slot_memory =
@@ -110,6 +111,7 @@ pub(super) fn count(ctx: &mut Ctx<'_>) -> Result<KeySizes, Waiting> {
                 }
             })
         };
+        // Cursor 0 means that the scan of this database is complete.
         if sizes.cursor == 0 {
             sizes.db = DbIndex(sizes.db.0 + 1);
         }

@@ -23,7 +23,8 @@ pub(super) fn put_wanted(ctx: &ServerCtx<'_>, args: &Args<'_>, out: &mut InfoFie
         return;
     }
 
-    // A report names only the items whose key prefixes the user may read.
+    // A report names only the items (such as search indexes) whose key prefixes the user may read.
+    // Modules follow only the keys of database 0.
     let may_read = |prefixes: &[Vec<u8>]| {
         ctx.may_use_keys(DbIndex(0), |rules| {
             prefixes
@@ -45,6 +46,7 @@ pub(super) fn put_wanted(ctx: &ServerCtx<'_>, args: &Args<'_>, out: &mut InfoFie
 
 /// Writes the section of one module: its own fields, and then a line for each listed item.
 fn put(report: &Report, out: &mut InfoFields) {
+    // `item_words` has the singular and the plural name of an item, such as `index` and `indexes`.
     let (prefix, item_kind) = (report.name, report.item_words[0]);
     out.begin_section(prefix);
     for (name, value) in &report.info_fields {

@@ -101,6 +101,7 @@ impl<'a> Filter<'a> {
                 }
             } else {
                 let value = options.value()?;
+                // An unpaired argument is a syntax error, which takes precedence over a bad value.
                 let is_odd = !options.left().is_multiple_of(2);
                 let test = parse_condition(ctx, name, negated, value)
                     .map_err(|error| if is_odd { CmdError::Syntax } else { error })?;

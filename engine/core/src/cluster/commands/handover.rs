@@ -85,6 +85,8 @@ pub(super) fn prepare_export(
 }
 
 /// Checks that this shard may receive `slots` from a source with the record `source`.
+/// `source` is the ID of the source's slot record, which only a linearizable shard has. Both shards
+/// must be linearizable, or neither.
 pub(super) fn check_import(
     ctx: &mut ServerCtx<'_>,
     slots: &SlotSet,
@@ -100,6 +102,7 @@ pub(super) fn check_import(
     }
 
     check_primary(ctx)?;
+    // Refuse slots that the record says this shard owns, or has offered without an answer yet.
     let migrations = &ctx.server.migrations;
     let record = &migrations.known.record;
     let is_offered = |slot| migrations.is_closed(slot) && !record.foreign().has(slot);

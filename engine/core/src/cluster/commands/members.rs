@@ -50,6 +50,7 @@ pub(super) fn forget(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 /// `CLUSTER MEET ip port [bus-port]`: replies with OK at once. CLUSTER NODES shows whether the other
 /// node has answered.
 pub(super) fn meet(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    // Fails if cluster mode is off.
     bus(ctx)?;
     if args.len() > 5 {
         return Err(ctx.usage_error(args));

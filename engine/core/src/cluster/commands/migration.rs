@@ -197,6 +197,7 @@ pub(super) fn list_jobs(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let reply = &mut ctx.reply;
     reply.array(ctx.server.migrations.iter().count());
     for job in ctx.server.migrations.iter() {
+        // A replica only copies (inherits) its primary's job, and omits the two node fields.
         reply.map(if job.is_inherited { 10 } else { 12 });
         text_field(reply, "name", job.name);
         text_field(reply, "operation", job.operation.name());
@@ -457,6 +458,7 @@ fn write_status(reply: &mut Reply<'_>, job: &Job) {
 /// `CLUSTER MIGRATION IMPORT first last [first last ...]`: asks the owner of the slots for them, and
 /// replies with the id of the new job.
 fn import(ctx: &mut ServerCtx<'_>, view: &ClusterView, args: &Args<'_>) -> Outcome {
+    // `CLUSTER MIGRATION IMPORT` and pairs of slots make an odd number of arguments.
     if args.len().is_multiple_of(2) {
         return Err(CmdError::Arity("cluster|migration".into()));
     }

@@ -62,6 +62,7 @@ pub(super) fn cluster_scan(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome 
     let only_slot = options.slot.map(slot).transpose()?;
 
     let start = ctx.reply.position();
+    // A cursor names the process that has made it, by the first letters of its run ID.
     let name = ctx
         .server
         .identity

@@ -32,6 +32,7 @@ pub(super) fn remove(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Parses the slots of CLUSTER ADDSLOTS or DELSLOTS, or the ranges of slots of ADDSLOTSRANGE or DELSLOTSRANGE.
 fn listed(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Result<SlotSet, CmdError> {
+    // Fails if cluster mode is off.
     bus(ctx)?;
     let has_ranges = ctx.command_name().ends_with("range");
     if has_ranges && !args.len().is_multiple_of(2) {
@@ -39,6 +40,7 @@ fn listed(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Result<SlotSet, CmdError>
     }
 
     let mut slots = SlotSet::default();
+    // A single slot is read as a range whose first and last slot are the same argument.
     let distance = usize::from(has_ranges);
     for index in (2..args.len()).step_by(1 + distance) {
         let first = slot(args.get(index))?;
@@ -162,6 +164,7 @@ fn read_change(options: &mut Options<'_>) -> Result<SlotChange, CmdError> {
 /// `CLUSTER SETSLOT slot IMPORTING node|MIGRATING node|NODE node|STABLE [TIMEOUT ms]`. If all replicas
 /// understand it, it is propagated to them, and the reply waits until they have it.
 pub(super) fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    // Fails if cluster mode is off.
     bus(ctx)?;
     let slot = slot(args.get(2))?;
     let mut options = Options::from(args, 3);
@@ -179,6 +182,7 @@ pub(super) fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     }
 
+    // Refuse while the target of an atomic migration has the permission (grant) to take the slot.
     ctx.server
         .migrations
         .refuse_if_granted(|granted| granted == slot)?;
@@ -211,6 +215,8 @@ pub(super) fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         if waits {
             ctx.server.replication.request_acks();
             let arrived = is_deferred.then_some(slot);
+            // The offset 0 is a placeholder: blocking replaces it by that of this client's last
+            // write.
             let on = BlockedOn::SlotChange { offset: 0, arrived };
             return Err(ctx.server.wait(Wait::Event(on, deadline)).into());
         }

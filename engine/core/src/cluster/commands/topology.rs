@@ -77,6 +77,7 @@ pub(super) fn shards(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let reply = &mut ctx.reply;
     reply.array(shards.len());
     for shard in shards {
+        // The field `id` is shown only if `redis-version` is 9.0 or later.
         let id = shard.id.filter(|_| version.has(9, 0));
         reply.map(2 + usize::from(id.is_some()));
 
@@ -107,6 +108,8 @@ fn write_shard_node(reply: &mut Reply<'_>, member: &ShardNode, client: ClientSid
         ("availability-zone", &announced.zone),
     ];
     let optional = optional.iter().filter(|(_, text)| !text.is_empty());
+    // Seven fields are always there: id, one port, ip, endpoint, role, replication-offset and
+    // health.
     reply.map(7 + usize::from(has_both) + optional.clone().count());
 
     text_field(reply, "id", node.id);
@@ -155,6 +158,7 @@ pub(super) fn slots(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let mut count = 0;
     for (first, last, primary) in view.ranges() {
         let replicas = replicas.get(&primary.id).map_or(&[][..], Vec::as_slice);
+        // The first slot, the last slot and the primary come before the replicas.
         reply.array(3 + replicas.len());
         reply.integer(first.into());
         reply.integer(last.into());

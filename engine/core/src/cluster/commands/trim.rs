@@ -72,6 +72,7 @@ fn leave_to_cleanup(ctx: &mut ServerCtx<'_>, slots: &SlotSet) -> Outcome {
 /// Deletes the keys before any later change runs, because that may bring new keys of these slots. A replica deletes only
 /// some, and runs the command again in the next iteration.
 fn replay(ctx: &mut ServerCtx<'_>, slots: &SlotSet) {
+    // `LONE_CHANGE` marks a command of the primary outside any transaction, which may run again.
     let may_continue = ctx
         .server
         .clients

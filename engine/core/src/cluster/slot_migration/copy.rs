@@ -98,6 +98,7 @@ impl Export {
 /// When a cold value cannot be read.
 pub(super) fn copy_keys(server: &mut ServerState, export: &mut Export) -> Result<(), Failure> {
     let now = server.now;
+    // The export rests between time slices, to leave time for clients.
     let is_resting = !export.transfer.is_complete() && !export.pace.is_due(now);
     if !export.has_room(server) || is_resting {
         return Ok(());
@@ -105,6 +106,7 @@ pub(super) fn copy_keys(server: &mut ServerState, export: &mut Export) -> Result
 
     let limit = export.queue.len() + export.key_budget();
     let mut slice = TimeSlice::begin(server, Job::SlotExport).limited(SLICE_NANOS, STEPS_MAX);
+    // `is_hot` is false while the value of the next key is being read from the cold store.
     let mut is_hot = hold_next_value(&mut server.keyspace, export)?;
     while is_hot && export.queue.len() < limit {
         match export.transfer.next_step() {

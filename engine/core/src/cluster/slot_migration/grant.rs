@@ -131,6 +131,8 @@ impl RestoredGrant {
 impl Exports {
     /// Makes a job of each grant that was open when the former process ended. `view` is the first
     /// one since the start.
+    /// A grant is the permission for the target to take the slots. Until it is known whether the
+    /// target has used it, the job is undecided, and clients get TRYAGAIN.
     pub(in crate::cluster) fn restore_grants(
         &mut self,
         server: &mut ServerState,

@@ -462,6 +462,7 @@ fn execute_one(
     let row = dispatcher.ctx.commands.row(command);
 
     // Most commands have one key. Its hash is computed once, with its slot.
+    // `row.only_key` is the index of that argument, or 0 if the keys must be looked up.
     let only_key = match usize::from(row.only_key) {
         0 => None,
         index => args.try_get(index),
@@ -574,6 +575,7 @@ fn send_to_source(server: &mut ServerState, conn: ConnId, argv: &[&[u8]]) {
 fn take_slots_over(server: &mut ServerState, import: &Import) -> Result<(), String> {
     let job = server.migrations.find(import.name);
     let source_shard = job.and_then(|job| job.source_shard);
+    // Between linearizable shards, the takeover must also go into the replicated slot record.
     if source_shard.is_some() && !keeps_record(server) {
         return Err("this node is not the confirmed primary any more".to_owned());
     }

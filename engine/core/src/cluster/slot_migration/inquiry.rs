@@ -65,6 +65,8 @@ impl Inquiries {
 
     /// Asks about each offer, unless `is_fresh` says that the target is still about to take it. The question would
     /// prevent that.
+    /// An offer is a set of slots that this shard no longer serves, and that the target may have
+    /// taken.
     pub(super) fn ask(&mut self, server: &mut ServerState, is_fresh: impl Fn(NodeId) -> bool) {
         if !keeps_record(server) {
             return;
@@ -159,6 +161,7 @@ impl Inquiry {
             return;
         };
         reader.push(bytes);
+        // `Some` says whether the target has taken the slots. `None` means an error.
         let is_taken = loop {
             match reader.pull() {
                 Ok(None) => return,
@@ -186,6 +189,7 @@ impl Inquiry {
                 .migrations
                 .note_taken(self.offer.name, server.now.unix_ms());
         }
+        // The keys of the slots that now belong to the other shard can be deleted.
         let foreign = server.migrations.known.record.foreign();
         let given = self.offer.slots.common(foreign);
         server.migrations.slots.apply(SlotEvent::Lost, given.iter());

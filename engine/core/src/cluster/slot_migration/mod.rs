@@ -271,17 +271,20 @@ impl Node {
                     held.slots.extend(export.slots().iter());
                 }
                 let is_paused = export.machine.pauses_writes();
+                // At the final pause, scripts and writes without key arguments wait, too.
                 held.with_unnamed_keys |= is_paused;
                 // A read could miss a write that the target has accepted already.
                 if is_paused && server.replication.is_linearizable() {
                     held.with_reads.extend(export.slots().iter());
                 }
             } else {
+                // Otherwise hold only a slot with a partly sent key, or partly sent linked keys.
                 held.slots.extend(export.transfer.begun_slot());
                 held.slots.extend(export.transfer.half_linked_slot());
             }
         }
 
+        // Writes also wait for the slot that CLUSTER FLUSHSLOT is emptying.
         let flushed = server.migrations.flushes.front().copied();
         held.slots.extend(flushed);
         let held = Some(held).filter(|held| !held.slots.is_empty());

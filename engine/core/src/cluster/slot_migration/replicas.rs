@@ -22,6 +22,7 @@ impl Imports {
             return;
         }
 
+        // Only Dovetail replicas read the expire times of elements, so that identifies them.
         if server
             .replication
             .replicas()

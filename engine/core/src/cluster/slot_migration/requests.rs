@@ -116,6 +116,8 @@ impl SlotRequests {
                     let Value::Error(line) = value else {
                         continue;
                     };
+                    // An owner that does not know the option ID, such as Valkey, is asked again
+                    // without.
                     if request.has_id && line.starts_with(b"ERR syntax error") {
                         request.has_id = false;
                         send_slot_request(server, request);

@@ -180,6 +180,8 @@ pub(crate) fn admit_client(
     if flags.intersects(SessionFlags::CLOSING) {
         return Err(Refusal::Closing);
     }
+    // The client may have given up on its replies, so a command like BLPOP must not take data for
+    // it.
     if flags.intersects(SessionFlags::ABANDONED) && takes_or_blocks(ctx, flags, command) {
         ctx.server.clients.close_after_reply(ctx.conn);
         return Err(Refusal::Closing);
@@ -189,6 +191,7 @@ pub(crate) fn admit_client(
     if needs_login && flags.intersects(SessionFlags::UNAUTHENTICATED) {
         return Err(CmdError::NoAuth.into());
     }
+    // The client has one of the places beyond `maxclients` that are reserved for operators.
     if flags.intersects(SessionFlags::OPERATOR) {
         check_operator(ctx, command)?;
     }
@@ -215,6 +218,7 @@ pub(crate) fn admit_client(
             return Err(Refusal::Postponed(Awaited::Strings));
         }
     }
+    // A replica must execute the changes that it has received before it leaves its primary.
     if overtakes_changes(ctx, command, args) {
         return Err(Refusal::Postponed(Awaited::Changes));
     }
@@ -314,10 +318,14 @@ fn check_persistence(
 ) -> Result<(), CmdError> {
     let is_refused = match ctx.server.persistence.restriction() {
         PersistenceRestriction::None => false,
+        // `all` has the flags that all commands of the request share, and `any` those of at least
+        // one.
         PersistenceRestriction::Loading => !request.all.intersects(Flags::LOADING),
         PersistenceRestriction::AsyncLoading => request.any.intersects(Flags::NO_ASYNC_LOADING),
         PersistenceRestriction::ReadOnly => {
             let traits = ctx.commands.row(command).spec.traits;
+            // PING fails too, so that health checks notice. Deletions are allowed if the cause is
+            // an unreadable value on disk, because no snapshot succeeds until its key is gone.
             let reports = traits.intersects(Traits::REPORTS_DISK_ERRORS);
             let may_help = traits.intersects(Traits::ONLY_DELETES)
                 && ctx.server.persistence.allows_deletions();
@@ -470,6 +478,8 @@ fn leaves_primary(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> b
                 let is_same = primary.is_some_and(|primary| {
                     primary.port() == port && primary.host().as_bytes().eq_ignore_ascii_case(arg(1))
                 });
+                // Naming the same primary has no effect, unless this server only copies data
+                // from it in order to become a primary itself.
                 !is_same || replication.is_copying_as_nominee()
             }
             _ => is(arg(1), "no") && is(arg(2), "one"),
@@ -569,6 +579,7 @@ fn admit_script(
     {
         return Err(request.script_error(denial, &user));
     }
+    // A write is checked only once (`MAY_WRITE`), so that the script is never refused halfway.
     check_slots_in_script(ctx, script.slots, command, args)?;
     if writes && !session_flags.intersects(SessionFlags::MAY_WRITE) {
         check_first_write(ctx)?;
@@ -581,6 +592,7 @@ fn admit_script(
         let error = if ctx.server.replication.is_replica() {
             "ERR Can not execute the command on a stale replica"
         } else {
+            // `false` selects the error for a command that does not write.
             ctx.server.replication.restriction_error(false)
         };
         return Err(CmdError::fixed(error));
@@ -611,6 +623,7 @@ fn check_first_write(ctx: &ServerCtx<'_>) -> Result<(), CmdError> {
 }
 
 /// Checks that a command from the primary or the AOF is of a kind that can change the dataset.
+/// `refused` has the flags that rule a command out.
 fn check_is_change(
     ctx: &ServerCtx<'_>,
     command: CommandId,

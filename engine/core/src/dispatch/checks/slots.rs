@@ -120,6 +120,8 @@ pub(super) fn check_slots_in_script(
     let mut are_here = true;
     each_key(ctx, command, args, &mut |key| {
         let slot = slot_of(key);
+        // All keys must be in one slot, which this shard owns or imports, and which no slot
+        // migration keeps from clients.
         are_here &= *first_slot.get_or_insert(slot) == slot
             && !ctx.server.migrations.withholds(slot)
             && (view.is_in_my_shard(slot) || view.importing.contains_key(&slot));
@@ -262,6 +264,7 @@ pub(crate) fn judge_slots(
         return Ok(());
     }
     if is_arriving && (is_asking || row.flags.intersects(Flags::ASKING)) {
+        // A request for several keys needs all of them here: the others may be on the source node.
         return match presence() {
             Presence { here, missing } if here + missing > 1 && missing > 0 => Err(TRY_AGAIN),
             _ => Ok(()),

@@ -93,6 +93,7 @@ pub(super) fn load_commands(
         if part.damage.is_some() {
             break;
         }
+        // `ahead` stops when the next command needs a cold value that is still being read.
         if part.offset() >= until || loading.ahead.has_stopped() {
             return Ok(false);
         }
@@ -254,6 +255,8 @@ fn replay_some(
             }
             continue;
         }
+        // A PING is not replayed. Its argument, if any, is the quorum marker of a linearizable
+        // shard.
         if arg.eq_ignore_ascii_case(b"ping") && args.try_get(1).is_none_or(Marker::is_one) {
             if let Some(text) = args.try_get(1) {
                 loading.marker = Marker::read(text, loading.marker.take());

@@ -41,6 +41,8 @@ pub(super) fn finish_loading(server: &mut ServerState, mut loading: Loading) -> 
 
 /// After loading at startup, prepares the AOF so that new changes are appended after the loaded data.
 fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded> {
+    // The replication position at which the AOF ends comes from the file that a clean shutdown has
+    // left, or else from the last mark in the AOF. It is invalid if a command has failed.
     let position_in_aof = server
         .persistence
         .take_aof_position(&loading.parts, &server.config);

@@ -149,6 +149,7 @@ impl PromiseFile {
 }
 
 /// Writes the file if it lacks something. Returns whether it is up to date.
+/// The file holds this server's ID and its promise: the epoch whose primary it has voted for.
 pub(super) fn save(server: &mut ServerState) -> bool {
     let now = server.now.monotonic;
     let Some(quorum) = server.replication.quorum.as_deref_mut() else {
@@ -186,6 +187,7 @@ pub(super) fn save(server: &mut ServerState) -> bool {
                 let line = format!("No quorum with this server, because {why}");
                 server.host.log(log_event::QUORUM_PROBLEM, &line);
             }
+            // The failed write may have reached the disk or not, so assume nothing about the file.
             file.stored = None;
             file.says_durable |= wanted.is_durable;
             file.failure = Some((why, now.plus(RETRY)));

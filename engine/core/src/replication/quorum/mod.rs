@@ -209,6 +209,8 @@ pub(super) fn on_loaded(server: &mut ServerState, marker: Option<Marker>, has_ao
     server.update_restriction();
 }
 
+/// Sets up the quorum state from the promise file. `marker` is the quorum position of the loaded
+/// data, if they have one, and `has_aof` says that they came from an AOF.
 fn open(server: &mut ServerState, mut marker: Option<Marker>, has_aof: bool) {
     let now = server.now.monotonic;
     let (file, stored) = PromiseFile::open(server);
@@ -331,6 +333,8 @@ fn advance(server: &mut ServerState) {
         quorum.lease.until = now.plus(Micros::from_millis(quorum.lease.millis.into()));
     }
 
+    // A server is durable, and keeps its vote in a restart, once its AOF is synced on each write
+    // and is on disk up to `durable_at`.
     if !is_synced || !quorum.voter.is_complete() {
         quorum.is_durable = false;
         quorum.durable_at = server.propagation.last_record_end();
@@ -338,6 +342,8 @@ fn advance(server: &mut ServerState) {
         quorum.is_durable = true;
     }
 
+    // Store the vote before anything that depends on it is sent. Of the next two calls, `lead` acts
+    // only on a confirmed primary, and `campaign` only on a nominee, which awaits its majority.
     file::save(server);
     term::lead(server);
     nominee::campaign(server);

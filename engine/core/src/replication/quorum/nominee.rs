@@ -118,7 +118,9 @@ fn waiting_replicas(server: &ServerState) -> Vec<(&Replica, Ballot)> {
     rows
 }
 
-/// Takes the next step of a nominee.
+/// Takes the next step of a nominee: a server that was made a primary, and that no majority has
+/// confirmed yet. It decides from the reports (ballots) that replicas have sent since its
+/// nomination.
 pub(super) fn campaign(server: &mut ServerState) {
     continue_copying(server);
     let now = server.now.monotonic;
@@ -133,6 +135,7 @@ pub(super) fn campaign(server: &mut ServerState) {
     let rows = waiting_replicas(server).into_iter();
     let rows = rows.filter(|(_, ballot)| ballot.received_at >= campaign.since);
     let mut reports: Vec<_> = rows.map(|(_, ballot)| ballot.report).collect();
+    // During the pause after a failed copy, ignore the replicas that are ahead.
     if now < campaign.next_copy && voter.marker().is_some() {
         reports.retain(|report| report.position() <= voter.position());
     }

@@ -228,6 +228,9 @@ pub(in crate::replication) fn write_last_marker(ctx: &mut ServerCtx<'_>) {
 /// Appends a marker to the stream if this server leads and the stream lacks one, and asks for a
 /// round that confirms it.
 #[inline]
+///
+/// A marker is a PING whose argument is the quorum position of the data. A round is a request for
+/// acknowledgements that a majority must answer.
 fn mark(replication: &mut Replication, propagation: &mut Propagation, keyspace: &Keyspace) {
     let Some(quorum) = replication.quorum.as_deref_mut() else {
         return;
@@ -312,6 +315,8 @@ pub(super) fn count_acknowledgements(server: &mut ServerState) {
     };
 
     let epoch = marker.position.epoch;
+    // Up to which offset this primary's own vote counts: what is on its disk, if that is required.
+    // `None` while its AOF is unusable.
     let stored = if acknowledges_from_disk(server) {
         let progress = server.persistence.progress();
         (!progress.needs_base).then_some(progress.durable_offset)
@@ -340,6 +345,7 @@ pub(super) fn count_acknowledgements(server: &mut ServerState) {
         term.is_founding = are_founders || (term.is_founding && !term.has_confirmed_members());
     }
 
+    // Forget the rounds whose replies were released. The oldest remaining one may be overdue.
     let released = server.replication.released();
     let overdue = server.now.monotonic.minus(ack_timeout(server));
     let Some(term) = server.replication.term_mut() else {
@@ -378,11 +384,13 @@ pub(super) fn lead(server: &mut ServerState) {
         return;
     };
 
+    // A shard that still has its founding members checks them in every iteration.
     let is_new = quorum
         .voter
         .marker()
         .is_some_and(|marker| marker.members.are_founders());
     let is_check_due = is_new || now >= term.next_members_check.0;
+    // Outbid: a replica cannot follow this primary unless that begins a higher epoch.
     let is_outbid = |ballot: Ballot| quorum.voter.is_outbid_by(&ballot.report);
     let is_outbid = replication
         .replicas

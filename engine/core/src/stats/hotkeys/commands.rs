@@ -243,7 +243,8 @@ fn totals_of(session: &Session) -> Vec<(Totals, &'static str, &'static str)> {
     totals
 }
 
-/// `ranges` has the first and the last slot of each range that the session watches.
+/// Writes the reply of HOTKEYS GET for a tracking session. `ranges` has the first and the last slot
+/// of each range that the session watches.
 fn write_session(
     reply: &mut Reply<'_>,
     session: &Session,
@@ -253,6 +254,8 @@ fn write_session(
     let by_cpu = session.by_cpu();
     let by_net = session.by_net();
     let totals = totals_of(session);
+    // The map has five fixed fields, two for each total (time and bytes), three for the metric CPU
+    // and two for NET.
     let metric_fields = 3 * usize::from(by_cpu.is_some()) + 2 * usize::from(by_net.is_some());
     reply.array(1);
     reply.map(5 + 2 * totals.len() + metric_fields);

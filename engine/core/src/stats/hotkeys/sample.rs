@@ -23,6 +23,8 @@ pub(in crate::stats) fn count_keys(
     count_if_incompatible(ctx, command, args);
 
     let spec = ctx.commands.row(command).spec;
+    // Calls `found` with the index of each key argument, and whether it is a real key. Returning
+    // false makes `find_key` go on to the next one.
     let visit = |found: &mut dyn FnMut(usize, bool)| {
         // Ignore the error: a request with invalid key arguments was refused, so it has used no keys.
         let _ignored = find_key(spec, args, |word| {

@@ -116,7 +116,8 @@ impl HotKeys {
         self.next = next;
     }
 
-    /// Counts a command that has `keys` keys, the first one in `slot`. Returns the cost per key: pass it to [`Self::add`] for each key.
+    /// Counts a command that has `keys` keys, the first one in `slot`. `command` is its sequence
+    /// number among all commands. Returns the cost per key: pass it to `add` for each key.
     pub(crate) fn count(
         &mut self,
         command: u64,
@@ -127,6 +128,8 @@ impl HotKeys {
     ) -> KeyCost {
         let mut requests = 0;
         if command >= self.next_sampled {
+            // A sample stands for `gap` commands, each with the weight `REQUEST`. The mean gap
+            // doubles after every `SAME_GAP_COMMANDS` samples, up to `LONGEST_GAP`.
             requests = self.gap * REQUEST;
             self.counted += 1;
             let doubled = self.counted / SAME_GAP_COMMANDS;

@@ -52,6 +52,7 @@ pub(super) fn encode<R>(entry: Entry<'_>, put: impl FnOnce(&[&[u8]], usize) -> R
         }
     };
 
+    // The stored form: the form byte, the type tag, the key's length (4 bytes), the key, the value.
     let key = entry.key();
     let [a, b, c, d] = u32::try_from(key.len()).ok()?.to_le_bytes();
     let head = [form, entry.tag(), a, b, c, d];

@@ -173,6 +173,7 @@ impl CheckpointWriter {
             return Ok(is_packed);
         }
 
+        // The store also has a hot value that is unchanged since it was fetched: that is its copy.
         if !entry.is_cold() && entry.copy().is_none() {
             return Ok(false);
         }
@@ -288,6 +289,8 @@ impl<S: Source> IndexReader<S> {
 }
 
 impl<S: Source<Error: fmt::Display>> io::Read for IndexReader<S> {
+    /// Reads the bytes of the index, which the checkpoint splits over several fields. An error of
+    /// the file ends the data, and is kept for `failure`.
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         loop {
             let read = self.part.read(into)?;
@@ -340,7 +343,9 @@ impl CheckpointLoad {
         })
     }
 
-    /// Loads a field. Returns the database and the counts of its keys.
+    /// Loads one auxiliary `field` of a checkpoint, whose data is `value`. Returns the database and
+    /// the counts of the keys that it has loaded; for a field without keys, database 0 and zero
+    /// counts.
     ///
     /// # Errors
     /// When the field is damaged, or does not fit the store or this program.
@@ -352,9 +357,11 @@ impl CheckpointLoad {
         expired: Expired,
     ) -> Result<(DbIndex, LoadCounts), ColdKeyError> {
         match field {
+            // `IndexReader` reads these two.
             CheckpointField::Index | CheckpointField::Seed => {}
             CheckpointField::Lost => self.claims.declare_lost(value)?,
             CheckpointField::Types => {
+                // Map each module type, by its number in the file, to its number in this program.
                 let ours = type_names(keyspace);
                 let number = |name: &str| {
                     (0..=u8::MAX)

@@ -82,6 +82,7 @@ pub(super) fn pack_paged_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
         return false;
     };
 
+    // `own` collects the type's own directory data, which follows the list of pages.
     let mut own = Vec::new();
     match value {
         Value::Module(value) if !module::can_load_directory(entry, value.id()) => return false,
@@ -181,6 +182,8 @@ impl<'b> Listed<'b> {
     /// Takes the first item from `list`. `None` if it is incomplete or impossible.
     fn unpack(list: &mut &'b [u8]) -> Option<Self> {
         let [kind] = take(list)?;
+        // `kept_bytes`: the memory that the value keeps for the page while it is cold. `bytes`: the
+        // length of the page.
         let kept_bytes = try_take(list)?;
         let bytes =
             try_take::<u32>(list).filter(|len| (1..=VALUE_BYTES_MAX).contains(&(*len as usize)))?;
@@ -239,7 +242,8 @@ impl Tier {
         page.ok_or(ColdKeyError::NoRoom)
     }
 
-    /// Makes the value of a record with `tag` from its directory.
+    /// Builds a value of the type `tag` from its saved directory: the list of its pages, and the
+    /// data that stays in memory while they are cold.
     fn load_directory(
         &self,
         tag: u8,
@@ -247,6 +251,8 @@ impl Tier {
     ) -> Result<Value, ColdKeyError> {
         let limits = self.limits.borrow().clone();
         let mut fetch = PageFetch::new(self, ReadMode::Blocking);
+        // Used only if this program computes other hashes than the one that saved the value. The
+        // loader must then read all pages and write new ones.
         let rehashing = &mut Rehashing {
             hasher: &limits.hash.hasher,
             from: &mut fetch,
@@ -262,6 +268,8 @@ impl Tier {
                 Zset::load_directory(from, rehashing).map(|zset| Value::Zset(Box::new(zset)))
             }
             TAG_STREAM => {
+                // A stream's counters and groups are a DUMP payload. The 0 allows no growth by
+                // decompression.
                 let restored = restore_within(from.text()?, limits.clone(), NO_CHECKSUM, 0);
                 let mut restored = restored.map_err(|_| ColdKeyError::Damaged)?;
                 let mut stream =

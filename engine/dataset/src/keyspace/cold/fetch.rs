@@ -197,6 +197,7 @@ impl TieredKeyspace<'_> {
             };
             tier.read_queue.borrow_mut().running.bytes -= read.bytes;
             clients.extend(read.first.into_iter().chain(read.others));
+            // The record gave up its handle during the read, so the store can remove the value now.
             if read.is_dropped {
                 tier.dropped.borrow_mut().push(handle.0);
                 return;
@@ -287,6 +288,8 @@ fn install(
     }
 
     tier.stats.borrow_mut().fetched += u64::from(is_hot);
+    // Nothing else can be spilled at present (`is_stuck`). Remember this value: the store still has
+    // its copy, so it can be spilled again without a write.
     if is_hot && tier.is_stuck.get() {
         let locator = Store::<Value>::locator(key.hash);
         tier.borrowed.borrow_mut().push_back((db, locator));

@@ -95,6 +95,8 @@ impl HandleSet {
 
 /// Appends the record of a key to `out`, for [`TieredKeyspace::load_cold_keys`]. Returns false and does nothing if the store lacks its value.
 pub(super) fn pack_cold_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
+    // A stub is the handle and summary that a cold record has instead of its value. A hot value
+    // can get one too, if the store still has an equal copy of it.
     let copy = || {
         let handle = entry.copy()?;
         may_spill(entry).then(|| stub_of(entry, handle))
@@ -113,6 +115,7 @@ pub(super) fn pack_cold_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
     if let Some(expire_time) = expire_time {
         out.extend(expire_time.to_le_bytes());
     }
+    // A hash or set whose elements have TTLs also has a summary of their expire times.
     if let Some(summary) = stub.inner {
         out.extend(summary.earliest.to_le_bytes());
         out.extend(summary.latest.to_le_bytes());
@@ -131,7 +134,9 @@ struct ColdKey<'b> {
 }
 
 impl<'b> ColdKey<'b> {
-    /// Takes the first key from `bytes`. `None` if it is incomplete or impossible.
+    /// Takes the first key from `bytes`, as `pack_cold_key` has written it. `None` if it is
+    /// incomplete or impossible. `module_types` is the number of module types that the checkpoint
+    /// lists.
     fn unpack(bytes: &mut &'b [u8], module_types: usize) -> Option<Self> {
         fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
             bytes.split_off(..N)?.try_into().ok()
@@ -158,6 +163,7 @@ impl<'b> ColdKey<'b> {
             inner = Some(summary);
         }
 
+        // `note` is the number of a module value's type. Other values do not use it.
         let is_possible = match tag {
             TAG_MODULE => usize::from(note) < module_types,
             _ => note == 0,

@@ -304,9 +304,11 @@ impl Tier {
         self.remove_listed(limit) || has_more_pages
     }
 
-    /// Like [`Self::remove_dropped`], for the handles that are in `dropped` already. A value that
-    /// is being read is removed after that read.
+    /// Removes up to `limit` values from the store whose handles are in `dropped`, because no
+    /// record has them any longer. Returns whether more are left. A value that is being read is
+    /// removed after that read.
     fn remove_listed(&self, limit: usize) -> bool {
+        // While a snapshot scans the store, the values stay there and are only counted.
         if self.is_scanning() {
             return self.retain_dropped(limit);
         }

@@ -248,6 +248,8 @@ impl PageWriter for PageSpill<'_> {
         matches!(self.refusal, None | Some(Refusal::Busy))
     }
 
+    /// Stores `bytes` as a new page; `None` if they are too long or the store refuses them.
+    /// `kept_bytes` is about the memory that the value keeps for the page while it is cold.
     fn write(&mut self, bytes: &[u8], kept_bytes: usize) -> Option<Page> {
         let len = u32::try_from(bytes.len()).ok()?;
         if bytes.len() > VALUE_BYTES_MAX {
@@ -372,6 +374,7 @@ impl PageReader for PageFetch<'_> {
             return bytes;
         }
 
+        // A value may ask for the same page several times in a row. Count it only once.
         if self.last_missing.replace(handle) == Some(handle) {
             return None;
         }
@@ -380,6 +383,7 @@ impl PageReader for PageFetch<'_> {
 
         let may_start = match self.mode {
             ReadMode::Background => true,
+            // A read ahead, for a command that runs later, needs spare capacity in the store.
             ReadMode::Ahead => {
                 tier.has_room_to_read(handle) && !tier.paging.borrow().is_cached(handle)
             }

@@ -154,7 +154,9 @@ impl FrozenElements {
         self.memory
     }
 
-    /// Visits the elements of the next piece, and drops it. Returns why not, if the slice ends before that.
+    /// Visits the unexpired elements of the next piece (a cold page, or a copy of hot elements),
+    /// and drops it. If the time slice ends first, returns the reason for the pause and keeps the
+    /// piece.
     ///
     /// # Errors
     /// When its page cannot be read.

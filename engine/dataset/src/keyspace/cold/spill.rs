@@ -65,16 +65,19 @@ impl TieredKeyspace<'_> {
     /// Spills the value that the policy chooses, within about `steps` steps. The values of keys for which `is_used`
     /// returns true stay hot. A dataset that is being loaded beside the served one gives up its values first.
     pub fn spill(&mut self, steps: &mut u32, is_used: &dyn Fn(DbIndex, u64) -> bool) -> Spilled {
+        // In a child forked for SCRIPT DEBUG, the store belongs to the parent.
         if self.tier.is_debug_child.get() {
             return Spilled::Nothing;
         }
 
         let before = *steps;
+        // If the policy finds nothing, fall back to a scan of the table.
         let spilled = match self.spill_chosen(steps, is_used) {
             Spilled::Nothing => self.spill_unchecked(steps, is_used),
             other => other,
         };
         let tier = &*self.tier;
+        // As a last resort, stop protecting the pages of a key whose client waits for more of them.
         if spilled == Spilled::Nothing && tier.paging.borrow_mut().stop_gathering() {
             return Spilled::NotYet;
         }
@@ -109,6 +112,7 @@ impl TieredKeyspace<'_> {
         let tier = &*self.tier;
         let movable =
             |dbs: &[Db]| -> usize { dbs.iter().map(|db| db.store.cold_counts().movable).sum() };
+        // `async_load` is a dataset that is being loaded beside the served one.
         let dbs = if movable(&keyspace.async_load) > movable(&keyspace.dbs) {
             &mut keyspace.async_load
         } else {
@@ -160,6 +164,7 @@ impl TieredKeyspace<'_> {
         // Estimate the steps in which the policy sees every value once, and give up after several
         // passes.
         let steps_per_pass = match keyspace.eviction.policy {
+            // Such a policy is not told of new keys, and samples the table instead.
             Some(policy) if !policy.entry.enters => {
                 let segments: usize = dbs.iter().map(|db| db.store().segments()).sum();
                 segments * policy.settings.samples as usize
@@ -285,7 +290,8 @@ pub(super) fn spill_wholly(tier: &Tier, db: &mut Db, locator: Locator) -> Spille
     spill_pages_at(tier, db, locator, &|_| false, usize::MAX)
 }
 
-/// Like [`spill_at`], with a limit of `pages` for a value that moves in pages.
+/// Spills the value at `locator`, or up to `pages` pages of it if it moves in pages. Returns
+/// `Nothing` if it must stay in memory, for example because `is_used` is true for its key's hash.
 fn spill_pages_at(
     tier: &Tier,
     db: &mut Db,
@@ -306,6 +312,7 @@ fn spill_pages_at(
         db.store().capture_now(hash);
     }
 
+    // A value that is unchanged since it was fetched still has its copy in the store: no write.
     let handle = match entry.copy() {
         Some(handle) => {
             tier.stats.borrow_mut().unchanged += 1;

@@ -84,6 +84,8 @@ impl WriteBack {
         };
 
         if let Some(value) = paged_value(entry) {
+            // Leave a collection once as many bytes are written as it had in memory at the start.
+            // `write_back_step` writes the rest at the end of the pass.
             if self.collections.last() != Some(&(self.db, locator)) {
                 self.collections.push((self.db, locator));
                 self.enough = self.written + value.memory() as u64;

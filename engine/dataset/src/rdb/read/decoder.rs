@@ -106,6 +106,7 @@ impl Decoder {
         if self.has_ended {
             return Ok(Step::Other(Event::End(ChecksumStatus::Unverified)));
         }
+        // The version is 0 until the header is read.
         if self.version == 0 {
             self.read_header(input)?;
         }
@@ -134,6 +135,7 @@ impl Decoder {
             }
             let opcode = input.peek()?;
             match opcode {
+                // `KEPT_KEY` is the lowest opcode, so any byte below it is the type of a key.
                 ..opcodes::KEPT_KEY => self.begin_key(opcode, input)?,
                 opcodes::IDLE
                 | opcodes::FREQUENCY
@@ -253,6 +255,7 @@ impl Decoder {
             "the bytes of the key were dropped with those of its value"
         );
 
+        // A stream's idempotent ids may have come before its key, in an auxiliary field.
         if let Some(producers) = self.producers.take()
             && let Some(stream) = built.stream_mut()
         {

@@ -60,8 +60,9 @@ pub(super) fn page_in_place(
 }
 
 impl PartialValue {
-    /// Call it after each step, at this `offset` of the input. Returns false if all elements are read, but further steps must
-    /// put them together.
+    /// Moves the elements read so far to the cold store if they take too much memory. Call it after
+    /// each step, at this `offset` of the input. Returns false if all elements are read, but
+    /// further steps must merge them.
     pub(super) fn page_out(&mut self, tier: &Tier, offset: u64) -> StepResult<bool> {
         if self.left == 0 {
             return self.merge(tier);
@@ -85,6 +86,7 @@ impl PartialValue {
                 pageable.page_out(&mut out);
             }
             paging.directory_bytes = value.memory();
+            // The pages of a hash or set become one run of an external merge sort.
             if let Some(table) = self.parts.table_mut() {
                 paging.runs.add(table);
                 paging.directory_bytes = table.memory();

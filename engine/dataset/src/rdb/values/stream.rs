@@ -54,7 +54,7 @@ impl GroupsReader {
         })
     }
 
-    /// Reads more entries. Returns the stream when it is complete.
+    /// Reads the consumer groups for one more step. Returns the stream when it is complete.
     pub(super) fn read_more(&mut self, input: &mut Input<'_>) -> StepResult<Option<BuiltValue>> {
         let mut steps = STEP_ENTRIES;
         while steps > 0 {
@@ -115,6 +115,7 @@ pub(in crate::rdb) fn producers(input: &mut Input<'_>) -> StepResult<Option<Prod
         for _ in 0..input.length()? {
             let text = input.string()?.to_vec();
             let entry = id(input)?;
+            // At time 0 no id has expired, so this finds every duplicate.
             let is_known = producers.find(&name, &text, 0).is_some();
             if is_known || name.is_empty() || text.is_empty() {
                 return Err(InvalidValue::StreamProducer.into());
@@ -217,6 +218,7 @@ impl GroupReader {
             } else if consumers_left > 0 {
                 self.consumers_left = Some(consumers_left - 1);
                 self.read_consumer(kind, input)?;
+            // The newest format ends with the ids that XNACK has released, which have no consumer.
             } else if kind == value_types::STREAM_5 && !self.has_begun_released {
                 self.has_begun_released = true;
                 self.consumer = None;

@@ -16,6 +16,7 @@ impl Encoder<'_> {
         let until = self.written() + PART_BYTES;
         if from == 0 {
             self.length(array.count() as u64);
+            // A flag for whether the array has an insert cursor, and then the index inserted last.
             self.length((array.cursor > 0).into());
             if let Some(last) = array.cursor.checked_sub(1) {
                 self.length(last);

@@ -197,6 +197,7 @@ impl Encoder<'_> {
         let compressor = match &mut self.long_texts {
             LongTexts::Plain => return false,
             LongTexts::Compressed(compressor) => compressor,
+            // Only note the position: a `FilePacker` compresses the string later.
             LongTexts::Noted(notes) => {
                 let len = text.len();
                 notes.push(LongText { at, len });
@@ -253,6 +254,8 @@ impl Encoder<'_> {
         let bytes = match entry.body() {
             Body::Int(number) => return self.write_item(Item::Int(number)),
             Body::Object(_) => return self.all_parts(entry),
+            // Redis 6 lacks listpacks, so `plain` writes a list, hash or sorted set element by
+            // element.
             Body::Bytes(_) if self.format == Format::Redis6 && self.plain(entry) => return,
             Body::Bytes(bytes) => bytes,
         };
@@ -260,6 +263,7 @@ impl Encoder<'_> {
         match kind_of(entry) {
             Kind::String => self.text(bytes),
             Kind::List => {
+                // A list with one node, which is a listpack.
                 self.length(1);
                 self.length(NODE_LISTPACK);
                 self.pack(bytes);

@@ -116,6 +116,7 @@ impl Encoder<'_> {
                         .table_pages(table, has_values, position)
                         .map(PartStart::Page);
                 }
+                // A table's elements in memory come first, and then its cold pages.
                 (Value::Hash(_) | Value::Set(_), _) => {
                     let next = self.object_part(value, from.element());
                     return Some(next.map_or(PartStart::Page(0), PartStart::Element));
@@ -132,6 +133,7 @@ impl Encoder<'_> {
                 }
                 _ => {}
             }
+        // Redis 6 lacks listpacks: `plain` writes a list, hash or sorted set element by element.
         } else if self.format == Format::Redis6 && self.plain(entry) {
             return None;
         }

@@ -67,6 +67,7 @@ impl Encoder<'_> {
                 (0, GROUP_BEGINNING)
             }
             StreamPart::Group(number, position) => (number, position),
+            // Only the commands that rebuild a stream have this stage; RDB files do not.
             StreamPart::Placeholders(_) => (0, GROUP_BEGINNING),
         };
 

@@ -125,6 +125,8 @@ impl Small {
             return false;
         }
 
+        // A long element makes this a packed table: still a listpack, but clients see the encoding
+        // `hashtable`. It keeps the seed for the hash table that it may become.
         let is_long = element.len().max(value.len()) > limits.value_bytes;
         let is_table = is_long || self.table_seed.is_some();
         let bytes_max = if is_table {
@@ -140,6 +142,7 @@ impl Small {
         }
 
         match found {
+            // A width of 2 means a hash, whose value follows the field. A member has no value.
             Some((_, at)) if self.width == 2 => {
                 let at = self.pack().next(at);
                 listpack::replace(&mut self.pack, at, &Encoded::new(item_of(value)));
@@ -310,7 +313,8 @@ impl<'e, 's> Editor<'e, 's> {
         })
     }
 
-    /// Sets the value of `element`, which is empty for a member, or adds the element. Returns whether it is new.
+    /// Sets the value of `element`, which is empty for a member, or adds the element. Returns
+    /// whether it is new. `kept` says whether an existing element keeps its TTL.
     pub fn set(
         &mut self,
         element: &[u8],
@@ -318,6 +322,7 @@ impl<'e, 's> Editor<'e, 's> {
         kept: KeptExpireTime,
         limits: &Limits,
     ) -> bool {
+        // `stored` also finds an expired element. The inner option is its expire time.
         let stored = self.stored(element);
         let was_there = self.is_live(stored);
 
@@ -331,6 +336,7 @@ impl<'e, 's> Editor<'e, 's> {
         }
         self.is_changed = true;
 
+        // An expired element counts as new, so it never keeps its old TTL.
         if stored.flatten().is_some() && (kept == KeptExpireTime::No || !was_there) {
             self.write_expire_time(element, None);
         }

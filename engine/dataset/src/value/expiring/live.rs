@@ -102,6 +102,7 @@ impl<'a> LiveView<'a> {
                 while at < packed.pack.end() {
                     let (element, mut next) = packed.pack.step(at);
                     let mut value = Item::Bytes(&[]);
+                    // A width of 2 means a hash, whose value follows the field.
                     if width == 2 {
                         (value, next) = packed.pack.step(next);
                     }
@@ -194,6 +195,8 @@ impl<'a> LiveView<'a> {
         random: Random<'_>,
         visit: &mut dyn FnMut(Item<'_>, Item<'_>),
     ) {
+        // For a small share of a table, draw at random. The draws are limited, because they may
+        // keep hitting expired elements.
         let mut seen = BTreeSet::new();
         if let Source::Table(table) = self.source
             && wanted.saturating_mul(DRAWS_PER_PASS) < self.len()

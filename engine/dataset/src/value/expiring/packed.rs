@@ -96,7 +96,9 @@ pub(in crate::value) fn packed(bytes: &[u8]) -> &[u8] {
     Packed::new(bytes).pack.as_bytes()
 }
 
-/// Appends `expire_times`, which are in the order of the elements, to a listpack, and the seed of a packed table.
+/// Appends the trailer to the listpack in `out`: a word for each (element index, expire time) of
+/// `expire_times`, the hasher's seed if there is one, and the number of words minus 1. Only a
+/// collection that clients see as `hashtable` has a `table_seed`.
 pub(super) fn push_expire_times(
     out: &mut Vec<u8>,
     expire_times: &[(usize, u64)],

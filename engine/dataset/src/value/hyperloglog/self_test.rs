@@ -23,6 +23,7 @@ pub fn self_test() -> Result<(), String> {
         add_to_dense(&mut dense, std::iter::once(element));
         if hyperloglog(&sparse)?.form() == Form::Sparse {
             let old = hyperloglog(&sparse)?;
+            // 3000 is the default of `hll-sparse-max-bytes`. Beyond it, the form becomes dense.
             let new = old.add(std::iter::once(element), 3000).map_err(damaged)?;
             sparse = new.unwrap_or(sparse);
         } else {

@@ -151,6 +151,8 @@ pub(super) enum Raised {
 
 /// Sets the register that `element` selects to the element's value, if that is higher. `bytes` includes the header.
 /// The search for the register begins at `cursor` and moves it forward, so ascending registers are found quickly.
+/// The dense form is needed if the value is too high for a run, or the bytes would exceed
+/// `bytes_max`.
 pub(super) fn raise(
     bytes: &mut Cow<'_, [u8]>,
     cursor: &mut Cursor,
@@ -166,6 +168,7 @@ pub(super) fn raise(
         return Ok(Raised::NeedsDenseForm);
     }
 
+    // Split the run into three: the registers before this one, itself, and those after it.
     let mut runs = Replacement::default();
     let before = element.register - position.register;
     runs.push(run.value, before);

@@ -220,6 +220,7 @@ impl List {
         self.nodes.insert(next, node_of(text, limits));
         self.update_compression(Some(next), limits);
 
+        // The new node and the two halves may be small enough to merge with their neighbours.
         self.merge_at(next, limits);
         self.merge_at(next - 1, limits);
         self.update_compression(Some(next - 1), limits);

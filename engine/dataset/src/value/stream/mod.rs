@@ -238,6 +238,7 @@ impl Stream {
 
     /// Removes an entry without a change of [`Self::max_deleted_id`]. Returns whether there was one.
     fn remove(&mut self, id: StreamId) -> bool {
+        // `full` has all nodes but the tail, keyed by the id of their last entry.
         let is_removed = match self.full.range_mut(id..).next() {
             Some((&last, node)) => {
                 let is_removed = node.delete(id);
@@ -245,6 +246,8 @@ impl Stream {
                     self.full.remove(&last);
                 }
                 if is_removed {
+                    // The node's copy in the cold store is outdated now. `false`: the node was not
+                    // cold.
                     self.forget_page(last, false);
                 }
                 is_removed
@@ -270,6 +273,8 @@ impl Stream {
             return 0;
         }
 
+        // Allocate the extra state now: it stores the number of added entries, which is about to
+        // differ from the length.
         self.extra();
         let before = self.len;
         while let Some((last, node)) = self.front() {
@@ -279,6 +284,8 @@ impl Stream {
                 Threshold::MaxLen(max_len) => self.len - live >= max_len,
                 Threshold::MinId(lowest) => last < lowest,
             };
+            // Approximate trimming removes only whole nodes, and at most `most` entries (0: no
+            // limit).
             if let Accuracy::Nodes { most } = accuracy
                 && (!removes_node || (most > 0 && before - self.len + live > most))
             {

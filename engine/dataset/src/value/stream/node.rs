@@ -145,6 +145,8 @@ impl Node {
             self.first = id;
         }
 
+        // The entry omits the names, and even the value lengths, if they equal the node's shared
+        // ones.
         let shared = self.shared_with(texts.clone());
         let step = if is_first {
             IdStep::NONE
@@ -204,6 +206,8 @@ impl Node {
             "the first entry begins after the shared parts"
         );
 
+        // Track the size that the node would have as a listpack of Redis: it decides where nodes
+        // end.
         let listpack_names: usize = names.map(|name| item_bytes(item_of(name))).sum();
         let counts = item_bytes(int(fields)) + item_bytes(Item::Int(0));
         *self = Self {
@@ -657,6 +661,7 @@ impl<'a> Iterator for StoredEntries<'a> {
         let at = self.end - self.rest.len();
         let (head, mut rest) = self.rest.split_first()?;
         let id = take_id(*head, self.id, &mut rest);
+        // The node stores the first entry's id itself, because the entries before it may be gone.
         self.id = self.first.take().unwrap_or(id);
 
         let mut entry = Entry {
@@ -666,6 +671,7 @@ impl<'a> Iterator for StoredEntries<'a> {
             lengths: self.lengths,
             texts: &[],
         };
+        // The flags say what the entry stores instead of using the node's shared names and lengths.
         let bytes = match head & (OWN_NAMES | OWN_LENGTHS) {
             0 => self.value_bytes,
             OWN_LENGTHS => {

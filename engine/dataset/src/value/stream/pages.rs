@@ -109,7 +109,7 @@ impl Stream {
         }
     }
 
-    /// Like [`Self::page_in_range`], for the last `count` entries.
+    /// Pages in the last `count` entries with ids from `first` to `last`, and the one before them.
     pub fn page_in_reverse_range(
         &mut self,
         (first, last): (StreamId, StreamId),
@@ -128,6 +128,8 @@ impl Stream {
             return;
         }
 
+        // A node's key is its last id. Start at the node that may contain `last`, and count only
+        // the entries of nodes that end within the range.
         let end = nodes.range(last..).next().map_or(last, |(key, _)| *key);
         for (key, node) in nodes.range_mut(first..=end).rev() {
             if entries > count as u64 || (node.first <= last && !pages.page_in(*key, node, from)) {
@@ -182,6 +184,7 @@ impl Stream {
             let node = Node::unpack_cold(&mut from.bytes).ok_or(IMPOSSIBLE)?;
             ensure(before < node.first && node.first <= key && !node.is_empty())?;
             before = key;
+            // The page is `None` if `dovetail-check` has declared it lost.
             let Some(page) = page else {
                 // As if XDEL had removed the entries. Otherwise groups would report a wrong lag.
                 self.extra().max_deleted_id = self.max_deleted_id().max(key);
@@ -220,8 +223,8 @@ impl Pageable for Stream {
         self.pages().is_some_and(|pages| pages.cold_nodes > 0)
     }
 
-    /// Frees nodes from the hand on, and then from the first node. Returns whether it has freed
-    /// any.
+    /// Moves nodes to `out`, starting where the last call stopped (`hand`), and from the first node
+    /// if that frees none. Returns whether it has freed any.
     fn page_out(&mut self, out: &mut dyn PageWriter) -> bool {
         self.extra().pages.get_or_insert_default();
         let Some((nodes, pages)) = self.nodes_and_pages() else {

@@ -200,6 +200,7 @@ impl PendingList {
 
         match page.position(entry.id) {
             Ok(at) => {
+                // `note` updates the page's summary of consumers and delivery times.
                 page.note(entry);
                 Some(std::mem::replace(&mut page.entries[at], entry))
             }
@@ -209,6 +210,7 @@ impl PendingList {
                 self.len += 1;
                 None
             }
+            // The entry comes after all entries of a full page, which stays full.
             Err(PAGE_ENTRIES) => {
                 self.start_page(entry);
                 None
@@ -304,7 +306,8 @@ impl PendingList {
         released.into_iter().map(Stored::get).collect()
     }
 
-    /// See [`super::Group::first_idle`].
+    /// Up to `most` entries that may be claimed: first those released by XNACK, then those
+    /// delivered at or before `time_ms`, oldest first. See [`super::Group::first_idle`].
     ///
     /// # Cost
     /// Constant if no entry is idle. Otherwise it checks each page, and the entries of some pages.
@@ -315,6 +318,7 @@ impl PendingList {
         }
 
         let mut found: BinaryHeap<Stored> = BinaryHeap::new();
+        // `earliest` is a lower bound of the sort keys. The loop recomputes it from the pages.
         self.earliest = u64::MAX;
         for page in self.pages.values_mut() {
             let latest = match found.peek() {

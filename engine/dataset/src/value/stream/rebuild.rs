@@ -43,6 +43,8 @@ pub(in crate::value) fn commands_from(
     out: &mut dyn CommandSink,
 ) -> Option<StreamPart> {
     let groups = stream.groups();
+    // XCLAIM accepts only entries that exist. So a stream with groups first gets a placeholder for
+    // each pending id, then its groups, and after trimming the placeholders its real entries.
     match from {
         StreamPart::Entries(StreamId::MIN) if !groups.is_empty() => {
             create_empty(out);
@@ -216,6 +218,7 @@ fn add_to_group(
         claim(name, group, pending, out);
     }
 
+    // Entries that XNACK has released have no consumer.
     for pending in group.pending().released() {
         release(name, pending, out);
     }

@@ -78,6 +78,8 @@ fn write_listpack(node: &Node, out: &mut Vec<u8>) {
 
     for entry in node.entries() {
         let fields = entry.len() as u64;
+        // An entry ends with the number of its other elements: the flags, the two parts of the id,
+        // and the values. With its own names, it also has the field count and these names.
         let (flags, elements) = if entry.has_shared_names() {
             (SHARED_NAMES, fields + 3)
         } else {
@@ -180,9 +182,12 @@ impl Stream {
     /// Adds a node. `pack`: its listpack, as [`foreign::strip`] returns it. Fails if the listpack is damaged, or its
     /// ids are not above those of the nodes before it.
     pub(crate) fn load_node(&mut self, first: StreamId, pack: &[u8]) -> Result<(), InvalidValue> {
+        // Validate the encoding first, so that the listpack can be read safely.
         foreign::examine(pack, &|_| false, &mut |_| {})?;
         self.finish_tail();
 
+        // The master entry: the counts of live and deleted entries, the shared names, and a closing
+        // 0.
         let mut elements = Elements(Listpack::new(pack).iter());
         let live = elements.count()?;
         let deleted = elements.count()?;
@@ -232,6 +237,7 @@ impl Stream {
                 texts.extend([Text::of(elements.next()?), Text::of(elements.next()?)]);
             }
         }
+        // Skip the entry's element count, which Redis needs only to iterate backwards.
         let _elements = elements.count()?;
 
         if flags & DELETED != 0 {

@@ -296,6 +296,8 @@ impl Table {
     ) -> Option<u64> {
         if let Some((start, _)) = pages.containing(first) {
             let range = pages.ranges.get_mut(&start)?;
+            // A hot range still has its page, so its elements are freed without a write. The
+            // argument of `wants_kind` says whether the elements have a page.
             if !range.is_cold && out.wants_kind(true) {
                 if !out.wants_page() {
                     return None;
@@ -449,7 +451,9 @@ impl SortedRuns {
         }
     }
 
-    /// Moves the first page of all runs into `table`, and pages out the positions that no run has any longer.
+    /// One step of the external merge sort: moves the page with the lowest position of all runs
+    /// into `table`, and pages out the positions that no run has any longer. The position of an
+    /// element is its hash with the bits reversed.
     ///
     /// # Errors
     /// When an element occurs twice, or the page cannot be read.
@@ -466,6 +470,7 @@ impl SortedRuns {
         };
 
         self.runs.retain(|run| !run.is_empty());
+        // Resize the table, one bucket at a time, for all the elements that it will have.
         while table.fit_buckets_to(table.len() + self.elements) {}
         self.elements -= range.elements as usize;
         let page = from.read(&range.page).ok_or(InvalidValue::Page)?;

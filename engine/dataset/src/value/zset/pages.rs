@@ -152,6 +152,7 @@ impl Zset {
                 Direction::Ascending => (Layout::Leaf, ranks.clone().next()?),
                 Direction::Descending => (Layout::ReversedLeaf, ranks.clone().next_back()?),
             };
+            // The leaf has the ranks `start..end`, and `wanted` is relative to `start`.
             let (leaf, before) = self.ranked.leaf_at(rank);
             let (start, end) = (rank - before, rank - before + leaf.len);
             let wanted = ranks.start.max(start) - start..ranks.end.min(end) - start;

@@ -53,7 +53,9 @@ struct Reader<'a> {
     array_metatable: Option<Table>,
 }
 
+/// `cjson.decode`: parses `text`, which must be exactly one JSON value.
 pub(super) fn decode(lua: &Lua, settings: &Settings, text: &[u8]) -> mlua::Result<Value> {
+    // In those encodings, the first character has a zero in one of its first two bytes.
     if text.len() >= 2 && (text[0] == 0 || text[1] == 0) {
         let complaint = "JSON parser does not support UTF-16 or UTF-32";
         return Err(raise::text(lua, complaint));
@@ -116,6 +118,7 @@ impl Reader<'_> {
     /// Reads `true`, `false`, `null` or a number, which begins with the byte `first`.
     fn word_or_number(&mut self, first: u8) -> Token {
         let rest = &self.text[self.at..];
+        // An unusual number is one that C accepts and JSON does not, such as `0x10` or `inf`.
         if first == b'-' || first.is_ascii_digit() {
             if !self.settings.decode_invalid && is_unusual(rest) {
                 return Token::Error("invalid number");
@@ -389,6 +392,7 @@ fn hexadecimal(text: &[u8]) -> Option<(f64, usize)> {
     while let Some(byte) = text.get(index) {
         if let Some(digit) = char::from(*byte).to_digit(16) {
             value = value * 16.0 + f64::from(digit);
+            // `scale` is a binary exponent, and each digit after the point stands for 4 bits.
             scale -= if seen_point { 4 } else { 0 };
             has_digit = true;
         } else if *byte == b'.' && !seen_point {

@@ -133,6 +133,8 @@ impl Writer<'_> {
             max = max.max(crate::convert::truncated(key));
             items += 1;
         }
+        // An array is too sparse if its highest index is above `safe`, and more than `ratio` times
+        // its number of items. A ratio of 0 turns the check off.
         let ratio = self.settings.sparse_ratio;
         let safe = self.settings.sparse_safe;
         if ratio > 0 && max > items.saturating_mul(ratio) && max > safe {

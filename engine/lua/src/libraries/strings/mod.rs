@@ -126,7 +126,8 @@ fn nothing() -> MultiValue {
     MultiValue::from_vec(vec![Value::Nil])
 }
 
-/// `string.find`.
+/// `string.find(text, pattern [, init [, plain]])`: the first and last position of the match,
+/// counted from 1, and then its captures.
 fn find(call: &Call<'_>) -> mlua::Result<MultiValue> {
     let lua = call.lua;
     let text = call.string(0)?;
@@ -147,11 +148,13 @@ fn find(call: &Call<'_>) -> mlua::Result<MultiValue> {
         });
     }
 
+    // `true`: a leading `^` is an anchor.
     let mut matcher = Matcher::new(lua, &text, &pattern, true);
     let Some(found) = matcher.search(from)? else {
         return Ok(nothing());
     };
     let ends = [number(found.start + 1), number(found.end)];
+    // 0: a pattern without captures adds nothing to the two positions.
     with_captures(lua, &ends, &matcher, &found, 0)
 }
 
@@ -187,7 +190,7 @@ fn next_match(
     with_captures(lua, &ends, &matcher, &found, 1)
 }
 
-/// `string.gsub`, if the replacement is a string.
+/// `string.gsub`, if the replacement is a string. Returns the new text and the number of matches.
 fn substitute(call: &Call<'_>) -> mlua::Result<(LuaString, usize)> {
     let lua = call.lua;
     let text = call.string(0)?;
@@ -197,6 +200,7 @@ fn substitute(call: &Call<'_>) -> mlua::Result<(LuaString, usize)> {
         return Err(call.bad(3, "string/function/table expected"));
     };
 
+    // `true`: a leading `^` is an anchor.
     let mut matcher = Matcher::new(lua, &text, &pattern, true);
     let mut out = Vec::with_capacity(text.len());
     let mut copied = 0;
@@ -226,6 +230,7 @@ fn substitute(call: &Call<'_>) -> mlua::Result<(LuaString, usize)> {
                 Some(escaped) => out.push(escaped),
             }
             check_output(lua, &out)?;
+            // Count the work, so that a long substitution yields to the executor now and then.
             matcher.count(1 + out.len() - before)?;
         }
 

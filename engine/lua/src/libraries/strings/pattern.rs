@@ -193,7 +193,8 @@ impl<'a> Matcher<'a> {
         Ok(end.is_some())
     }
 
-    /// Matches a class of bytes with its optional quantifier (`*`, `+`, `-` or `?`).
+    /// Matches a class of bytes with its optional quantifier (`*`, `+`, `-` or `?`), and returns
+    /// whether it matches. `choose` records a point for backtracking, and returns true.
     #[inline]
     fn repeat(&mut self, state: &mut MatchState) -> mlua::Result<bool> {
         let class = self.class_at(state.item)?;
@@ -203,6 +204,7 @@ impl<'a> Matcher<'a> {
             Some(b'*') => (0, usize::MAX),
             Some(b'+') => (1, usize::MAX),
             Some(b'-') => {
+                // Match lazily: take nothing now, and one more byte on each backtrack.
                 state.item += 1;
                 self.count(class.len())?;
                 return self.choose(*state, Change::More(class));

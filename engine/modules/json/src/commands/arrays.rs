@@ -34,6 +34,8 @@ pub(super) fn arrinsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Inserts the values of the request before `index`, or appends them if there is none.
 fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, index: Option<i64>) -> Outcome {
+    // `first` is the index of the first value among the arguments. The values are packed one after
+    // the other; the error for invalid JSON has no code (`""`).
     let (first, event) = match index {
         None => (3, "json.arrappend"),
         Some(_) => (4, "json.arrinsert"),
@@ -48,9 +50,11 @@ fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, index: Option<i64>) -> Outcome {
 
     let key = ctx.key(args.get(1));
     let targets = Targets::find(ctx, args, &key, args.get(2))?;
+    // Before any change, charge the budget for the bytes added at each match, and for scanning it.
     targets.check_growth(ctx, elements.len())?;
     targets.afford_lookups()?;
 
+    // A path can match the same array twice. `previous` is then its length after the earlier match.
     let plan = targets.plan(|mut found, previous, edits| {
         let Some(len) = array_len(&found) else {
             return Ok(None);
@@ -76,6 +80,8 @@ pub(super) fn arrtrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     let key = ctx.key(args.get(1));
     let targets = Targets::find(ctx, args, &key, args.get(2))?;
+    // Charge the budget for scanning each match. If the path matches an array twice, `previous` is
+    // the range that the earlier match has kept, and this match trims within it.
     targets.afford_lookups()?;
     let plan = targets.plan(|found, previous: Option<&Range<usize>>, edits| {
         let Some(len) = array_len(&found) else {
@@ -121,6 +127,8 @@ pub(super) fn arrpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     let key = ctx.key(args.get(1));
     let targets = Targets::find(ctx, args, &key, path)?;
+    // Charge the budget for scanning each match. If the path matches an array twice, `gap` has the
+    // positions that the earlier matches have popped.
     targets.afford_lookups()?;
     let mut plan = targets.plan(|found, previous: Option<&Popped<'_>>, edits| {
         let gap = previous.map_or(0..0, |popped| popped.gap.clone());

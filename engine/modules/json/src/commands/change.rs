@@ -222,6 +222,9 @@ pub(super) fn commit(
     let db = ctx.keyspace.db(ctx.db);
     let mut entry = db.edit(key).expect("the edits are for a key that exists");
 
+    // A small document is one packed byte string, which is rewritten with some spare capacity. A
+    // large one is a tree, edited in place; `new` then stays empty unless it has become small
+    // again.
     let mut new = Vec::new();
     if let Some(old) = module::packed(entry.as_ref(), &JSON) {
         new.reserve(old.len() + 64);

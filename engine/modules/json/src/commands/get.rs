@@ -112,6 +112,8 @@ pub(super) fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let affordable = if request.style.is_compact() {
             usize::MAX
         } else {
+            // Raise the budget by the document's size only if usual white space could exceed it.
+            // The text may take half of what is left, because its copy takes the other half.
             if root.memory() > budget.memory_left() / WHITE_SPACE_FACTOR {
                 budget.allow_for(root);
             }
@@ -226,6 +228,7 @@ pub(super) fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         if failure.is_some() {
             return;
         }
+        // The budget grows with each distinct document, which it identifies by the hash of its key.
         budget.set_document(key.hash);
         let outcome = read(ctx, key, &mut |root, reply| {
             let (Some(root), Ok(path), false) = (root, &path, reply.buf.is_cut()) else {

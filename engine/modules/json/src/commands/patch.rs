@@ -152,6 +152,7 @@ fn merge<'p>(
         }
     }
 
+    // Even a patch that changes nothing must yield an edit, so the insertion may be empty.
     if !added.is_empty() || edits.len() == edits_before {
         let action = Action::Insert(added.into());
         edits.push(Edit::below(location, Edit::END, action));

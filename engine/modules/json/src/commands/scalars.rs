@@ -74,11 +74,13 @@ pub(super) fn calculate(ctx: &mut Ctx<'_>, args: &Args<'_>, operation: &Operatio
 
     // Before 8.8, Redis lets integers wrap around. Its replica must follow, and its AOF must load.
     let wraps = ctx.replays_records();
+    // A path can match the same number twice. `previous` is then the result of the earlier match.
     let mut plan = targets.plan(|found, previous, edits| {
         let View::Number(old) = found.value.view() else {
             return Ok(None);
         };
         let new = operation.apply(*previous.unwrap_or(&old), operand.clone()?, wraps)?;
+        // A packed number takes at most 9 bytes.
         let mut bytes = Vec::with_capacity(9);
         packed::push_number(&mut bytes, new);
         edits.push(found.edit(Action::Set(bytes.into())));
@@ -160,6 +162,8 @@ pub(super) fn strappend(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Err(error) => Err(error.clone()),
     };
 
+    // Charge the budget for the bytes added at each match. If the path matches a string twice,
+    // `previous` is its length after the earlier match.
     targets.check_growth(ctx, json.len())?;
     let plan = targets.plan(|found, previous, edits| {
         let View::String(old) = found.value.view() else {

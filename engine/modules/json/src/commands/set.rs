@@ -46,6 +46,7 @@ impl Write<'_> {
 /// `JSON.SET key path value [NX | XX] [FPHA type] [FORMAT format]`. Replies: OK, or null if the
 /// condition does not hold or the parent of the path is missing.
 pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    // `narrow` is the option FPHA: a float format of under 64 bits, to which arrays are rounded.
     let (condition, narrow) = set_options(ctx, args)?;
     let key = ctx.key(args.get(1));
     let root = peek(ctx, &key)?;
@@ -143,6 +144,8 @@ fn plan_set<'v>(
     }
 
     let matches = locate(&path, root, budget)?;
+    // Only a static path, one that has `steps`, can name a new member. So NX with any other path
+    // ends in the error of `add_member`, even if the path has matches.
     match (matches.is_empty(), condition) {
         (true, Condition::IfExists) => return Ok(Write::Nothing),
         (false, Condition::IfMissing) if path.steps().is_some() => return Ok(Write::Nothing),
@@ -220,6 +223,8 @@ pub(super) fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
     }
 
+    // An earlier write may multiply the matches of a later path, so try the writes on copies, and
+    // charge the budget for that. A replayed command was accepted once already.
     if !ctx.replays_records() {
         rehearse(ctx, args, &budget, &writes)?;
     }
@@ -238,6 +243,7 @@ pub(super) fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
     }
 
+    // Some writes were performed, but not all. `performed` begins with the command's name.
     let is_partial = (2..args.len()).contains(&performed.len());
     if is_partial {
         // A replica has other limits, so it might not skip the same writes.
@@ -255,6 +261,7 @@ fn rehearse(
     budget: &PathBudget,
     writes: &[(usize, Parsed)],
 ) -> Outcome {
+    // A query is a path that is not static, so it can have many matches.
     let is_query = |key_index: usize| {
         parse_path(args.get(key_index + 1)).is_ok_and(|path| path.steps().is_none())
     };
@@ -284,6 +291,7 @@ fn rehearse(
         budget.set_document(key.hash);
         // The original is measured now, so that the copy cannot raise the limits by growing.
         budget.allow_for(root);
+        // The copy briefly exists twice: packed, and as a document.
         budget.reserve(root, 2 * root.memory())?;
 
         let mut copy = Document::new(&root.to_packed());

@@ -164,6 +164,8 @@ impl Level {
             let target = group[0].location[depth];
             self.copy_entries(&mut run, position, target, out);
             position = target;
+            // `arrive` writes the insertions before this entry, notes removals in `removed_until`,
+            // and returns the edits that change the entry itself.
 
             let inner = self.arrive(group, out);
             if !inner.is_empty()
@@ -204,6 +206,8 @@ impl Level {
         let from = container.piece_at(edits[0].location[depth]);
         let to = container.piece_at(last) + 1;
 
+        // A piece is a run of consecutive entries. A long object also has an index from the hashes
+        // of its names to the labels of the pieces; `postings` lists those pairs for one piece.
         let mut new = Vec::new();
         let mut old_names = Vec::new();
         let mut new_names = Vec::new();
@@ -252,6 +256,7 @@ impl Level {
             }
         }
 
+        // Put the new pieces in, and correct the position of the first entry in all later pieces.
         let intact = from + new.len();
         container.pieces.splice(from..to, new);
         if container.pieces.len() < container.pieces.capacity() / 4 {
@@ -270,6 +275,7 @@ impl Level {
         new: &mut Vec<Piece>,
         garbage: &mut Vec<Piece>,
     ) {
+        // `removed_until` is the position after the last removed entry: the whole piece is removed.
         if edits.is_empty() && self.removed_until >= piece.first + piece.count {
             garbage.push(piece);
             return;
@@ -282,6 +288,8 @@ impl Level {
                 self.rewrite_run(Run { bytes, has_names }, piece.first, edits, &mut out);
             }
             Body::Large(large) => {
+                // The piece is one large child. `arrive` performs the insertions before it and
+                // notes removals. The child is then removed, replaced by a packed value, or kept.
                 let is_own = |edit: &Edit<'_>| edit.location[self.depth] == piece.first;
                 let (own, after) = edits.split_at(edits.partition_point(is_own));
                 let inner = self.arrive(own, &mut out);
@@ -296,6 +304,7 @@ impl Level {
                     tree::cut(Run { bytes, has_names }, new);
                     new.push(piece);
                 }
+                // The remaining edits come after this child, such as an append.
                 self.arrive(after, &mut out);
             }
         }

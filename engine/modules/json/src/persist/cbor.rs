@@ -114,6 +114,7 @@ impl<'c> Reader<'c> {
 
     /// Reads the byte string after the tag of a typed array.
     fn typed_array(&mut self, tag: u64) -> Result<(), Damaged> {
+        // The tags of RFC 8746 for little-endian elements. `width` is the size of one in bytes.
         let (width, element) = match tag {
             64 => (1, Element::Unsigned),
             69..=71 => (1 << (tag - 68), Element::Unsigned),

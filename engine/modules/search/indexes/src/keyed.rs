@@ -87,6 +87,8 @@ impl<C: Cover> Keyed<C> {
         steps: &mut Steps,
         docs: &mut Vec<DocId>,
     ) -> Option<Entry> {
+        // The cover is the set of key ranges in which the matching values lie. `TEST_STEPS` is the
+        // cost of testing one key, or `None` if all keys in these ranges match.
         let cover = C::of(condition)?;
         let cost = C::TEST_STEPS.unwrap_or(1);
         loop {
@@ -145,10 +147,12 @@ impl<C: Cover> FieldIndex for Keyed<C> {
             _ => Keys::Other(keys.into()),
         };
         if values.is_empty() {
+            // The document is removed. Free its block of slots if all of them are empty now.
             self.keys.shrink_at(id, |keys| keys.as_slice().is_empty());
         }
     }
 
+    /// Estimates how many entries lie in the key ranges of `condition`.
     fn estimate(&self, condition: &Condition) -> u64 {
         let Some(cover) = C::of(condition) else {
             return 0;

@@ -184,6 +184,7 @@ impl Fusion {
         };
 
         joined.set(column, Some(Value::Number(value)));
+        // Charge the time slice for the tree operations, and count the row's memory.
         costs.steps += 10 * u64::from((self.joined.len() + 1).ilog2());
         costs.hold(joined.bytes())?;
         self.joined.insert(joined.sequence, (joined, score + share));

@@ -98,6 +98,7 @@ impl Group {
         let key = &self.scratch[..];
         let reducers = &self.reducers;
         let reduce = |states: &mut [State], context: &mut StageContext<'_>| -> Outcome {
+            // Charge the row's budget first: for each reducer, and for the bytes that are read.
             context.costs.spend(5 + 3 * reducers.len())?;
             let columns = reducers
                 .iter()
@@ -112,6 +113,7 @@ impl Group {
             Ok(())
         };
 
+        // The first `FEW_MAX` groups are in a hash map, and all later ones in a tree.
         if let Some(states) = self.few.get_mut(key) {
             return reduce(states, context);
         }

@@ -137,6 +137,7 @@ impl<'a> Hybrid<'a> {
         };
 
         hybrid.read_reach(options)?;
+        // `YIELD_SCORE_AS` for the vector score may come before or after the FILTER.
         hybrid.read_name(VECTOR, options)?;
         if options.take("FILTER") {
             hybrid.read_filter(options)?;
@@ -279,6 +280,7 @@ impl<'a> Hybrid<'a> {
         }
         drop(index);
 
+        // Only the text search needs scores (`true`). The vector search ranks by distance.
         let mut text = options.search(ctx, shared, text.into(), true, budget);
         let mut similar = options.search(ctx, shared, similar, false, ctx.pooled_budget());
         similar.share_view(&mut text);

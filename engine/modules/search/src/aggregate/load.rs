@@ -104,6 +104,7 @@ impl Load {
             index,
             keyspace,
         };
+        // `false`: this read does not count as an access, for eviction or in the statistics.
         let read = data.read(doc, false, budget, &mut steps, || self.paths(), fill)?;
         context
             .costs

@@ -146,6 +146,7 @@ impl Pipeline {
         context: &mut StageContext<'_>,
         page: &mut Page,
     ) -> Outcome {
+        // The total in the reply is the number of rows that enter the stage at `counted`.
         page.count = page
             .count
             .saturating_add((self.counted == Some(from)).into());
@@ -236,6 +237,7 @@ impl Pipeline {
             // fails, the search must stop.
             let must_stop = page.is_full() || outcome.is_err();
             let ending = if must_stop { END_OF_SLICE } else { 0 };
+            // The callback returns the cost of this hit, which the search takes from `steps`.
             ROW_STEPS + ending + take(&mut context.costs.steps)
         });
         outcome.and(progress)
@@ -299,7 +301,8 @@ impl Pipeline {
     }
 }
 
-/// Prepares the search of a request. The second result is the vector search, if it runs both.
+/// Prepares the search of a request. The second result is the vector search of an FT.HYBRID that
+/// runs both its text search and its vector search.
 fn searches(
     ctx: &Ctx<'_>,
     index: &SharedIndex,
@@ -380,6 +383,8 @@ impl Aggregation {
         let counts_needed_only = orders_hits && !request.counts_all;
         // Each shard can put its own hits in document order, but the nearest K need all shards.
         let local = usize::from(orders_hits && nearest.is_none());
+        // `counted` is the position of the stage whose incoming rows make the total in the reply.
+        // Only a coordinator has a `feed`, which receives the rows of the shards.
         let (mut stages, counted, feed) = match side {
             Side::Whole => (plan.stages, Some(usize::from(counts_needed_only)), None),
             Side::Shard => (split(plan.stages, local, plan.width).shard, Some(0), None),
@@ -394,6 +399,8 @@ impl Aggregation {
             }
         };
 
+        // `LIMIT 0 0` needs only the number of hits. Otherwise the configured maximum limits the
+        // final rows, unless it is negative or the request has a cursor.
         if let [Stage::Count] = stages[..] {
             search.only_count();
         } else if side != Side::Shard

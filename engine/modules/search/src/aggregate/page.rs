@@ -58,6 +58,7 @@ impl Page {
 
     /// Adds a row with the columns `names`: packed on a shard, and otherwise as RESP.
     pub(super) fn add(&mut self, row: &Row, names: &[Vec<u8>], costs: &mut Costs) -> Outcome {
+        // Charge the row's budget for the copy, and for comparing field names with column names.
         let name_bytes: usize = names.iter().map(Vec::len).sum();
         costs
             .row
@@ -86,6 +87,7 @@ impl Page {
             row.reply(names, self.rows.is_expanded, &mut reply);
         }
 
+        // The reply has the total as it was when its first row was written.
         self.total.get_or_insert(self.count);
         costs.steps += 15 * row.values.len() as u64;
         self.rows.end_row(&mut costs.claim)

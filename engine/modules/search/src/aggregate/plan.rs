@@ -201,6 +201,8 @@ impl<'s> Plan<'s> {
     /// Loads `path` into the column `name`, unless that column has a value already, and returns the
     /// column. With `is_as_stored`, a reply shows a number as the hash has it.
     fn load(&mut self, path: &[u8], name: &[u8], is_as_stored: bool) -> usize {
+        // A `normalized` column has only the index's sort value (such as text in lower case), so
+        // it is loaded again.
         if let Some(column) = self.column(name)
             && !self.normalized.contains(&column)
         {
@@ -252,6 +254,7 @@ impl<'s> Plan<'s> {
         let (field_index, field) = self.schema.field(name)?;
         let is_loaded = self.loads_all && self.schema.key_type == KeyType::Hash;
         if is_loaded {
+            // After `LOAD *`, a reply shows the value as the hash stores it (`true`).
             return Some(self.load(name, name, true));
         }
         if !field.is_sortable {
@@ -347,6 +350,7 @@ impl<'s> Plan<'s> {
         let mut names = Vec::new();
 
         for name in properties {
+            // `true`: any field of the schema is loaded, even without a `LOAD`.
             let column = self.read(name, true);
             columns.push(column.ok_or_else(|| about("No such property", name, ""))?);
             names.push(name.to_vec());

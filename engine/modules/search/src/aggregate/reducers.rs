@@ -194,6 +194,7 @@ impl State {
         is_descending: bool,
         costs: &mut Costs,
     ) -> Outcome {
+        // `chosen` is empty, or has two items: the best value so far, and then its `by`.
         let chosen = &mut self.kept.get_or_insert_default().chosen;
         if let Some((best_position, best)) = chosen.last() {
             let order = if is_descending {
@@ -242,6 +243,7 @@ impl Reducer {
             );
         }
 
+        // A reducer without an input column is COUNT.
         let Some(column) = self.input else {
             state.count += 1;
             return Ok(());
@@ -249,6 +251,7 @@ impl Reducer {
         let Some(value) = row.get(column) else {
             return Ok(());
         };
+        // Reducers that keep values, and not only a running sum, need memory for them.
         if state.kept.is_none() && !self.is_summable() {
             state.kept = Some(Box::default());
             context.costs.hold(KEPT_BYTES)?;
@@ -292,6 +295,7 @@ impl Reducer {
             return collect.finish(collected, costs);
         }
         if self.role == Role::Part {
+            // A shard sends a summary, which the coordinator merges. The count travels as raw bits.
             let summary = [f64::from_bits(state.count), state.number, state.squares];
             return Some(Value::List(summary.map(Value::Number).into()));
         }

@@ -20,6 +20,7 @@ pub(super) fn split(mut stages: Vec<Stage>, local: usize, mut spare: usize) -> H
         |stage: &&Stage| matches!(stage, Stage::Load(_) | Stage::Apply(..) | Stage::Filter(_));
     let cut = local + stages[local..].iter().take_while(is_for_one_row).count();
     let mut coordinator = stages.split_off(cut);
+    // The shards may also do a part of the coordinator's first stage, to send fewer rows.
     stages.extend(coordinator.first_mut().and_then(share_of));
 
     // Collect the coordinator's loads into one last stage of the shards.
@@ -33,6 +34,7 @@ pub(super) fn split(mut stages: Vec<Stage>, local: usize, mut spare: usize) -> H
             ..*load
         });
         shard_load.loads_all |= load.loads_all;
+        // The shards load each value into a spare column, and the coordinator moves it into place.
         let mut moves = Vec::new();
         for (column, origin) in load.columns.drain(..) {
             shard_load.columns.push((spare, origin));

@@ -139,6 +139,7 @@ impl FieldState {
             }
         };
 
+        // `member` is the field's own index. A field with NOINDEX has none.
         if let Some(member) = &mut self.member {
             replace(member.as_mut(), doc, &indexed);
         }

@@ -378,7 +378,8 @@ impl Index {
         keeps_order: bool,
     ) -> Result<bool, CmdError> {
         if let Some(entry) = entry {
-            // A scan can retire a document whose key has not changed.
+            // Save the key's value for running queries: a scan can retire (remove) a document
+            // whose key has not changed.
             self.keep_old_key(entry, keyspace.tier().map(|tier| &**tier));
         }
 
@@ -401,6 +402,7 @@ impl Index {
             (Some(entry), None) => with_value(keyspace, entry, put),
         };
 
+        // The value could not be read. Remember the key for a retry, and count the failure once.
         if let Err(error) = &outcome {
             if self.unread.insert(key.to_vec()) {
                 self.failures
@@ -410,6 +412,7 @@ impl Index {
             self.unread.remove(key);
         }
 
+        // The key is not a document any more. Its old version stays while a query needs it.
         if !matches!(outcome, Ok(true))
             && let Some(doc) = self.documents.doc_of(key)
         {
@@ -617,6 +620,7 @@ impl Index {
         mut steps: Steps,
         may_wait: bool,
     ) {
+        // First index the changed keys for which their writes had no time left.
         if self.take_deferred(keyspace, buffers, &mut steps) == Progress::More {
             return;
         }
@@ -633,6 +637,7 @@ impl Index {
                 scan.seen += 1;
                 if self.schema.covers(entry.key()) {
                     buffers.spent = 0;
+                    // `take` records a failure itself. `true`: a known document keeps its order.
                     let _is_noted = self.take(keyspace, entry.key(), Some(entry), buffers, true);
                     steps.spend(scan_steps(buffers));
                 }
@@ -641,6 +646,7 @@ impl Index {
             self.scan = (scan.cursor != 0).then_some(Scan { waits: 0, ..scan });
             if self.scan.is_none() {
                 self.ahead = ScanAhead::default();
+                // The scan has ended, so the field indexes may do the work that they put off.
                 self.defer_work(false);
             }
             if !steps.spend(BUCKET_STEPS) {
@@ -667,6 +673,7 @@ impl Index {
     /// scan would have to do some of it.
     pub(super) fn work(&mut self, keyspace: &Keyspace, buffers: &mut Buffers, mut steps: Steps) {
         if self.is_dropped {
+            // Free the parts of a dropped index in order, as far as the steps last.
             self.is_freed = self.fields.iter_mut().all(|state| state.drain(&mut steps))
                 && self.documents.drain(&mut steps)
                 && self.text.drain(&mut steps) == Progress::Done;
@@ -680,6 +687,8 @@ impl Index {
         let member = others
             .chain([&mut self.text])
             .find(|member| member.has_work());
+        // A field index with pending work goes first, but delays a scan for at most
+        // `SCAN_WAITS_MAX` calls. `true`: the scan may stop to wait for values on disk.
         match (member, &mut self.scan) {
             (Some(member), None) if self.deferred.is_empty() => member.work(&mut steps),
             (Some(member), Some(scan)) if scan.waits < SCAN_WAITS_MAX => {

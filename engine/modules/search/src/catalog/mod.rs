@@ -221,6 +221,7 @@ impl Catalog {
         shared: &SharedIndex,
     ) -> Result<Progress, CmdError> {
         let mut index = shared.borrow_mut();
+        // Memory is full, so the scan cannot go on. Wait, and fail if that has lasted a while.
         if !self.room.is_left(ctx) && index.scanned().is_some() {
             if self.room.holds_up_scans(ctx.now.monotonic) {
                 return Err(CmdError::fixed(
@@ -237,6 +238,7 @@ impl Catalog {
 
         let step = |_| index.build(ctx.keyspace, &mut self.buffers, STEP);
         let outcome = (0..STEPS_OF_REQUEST).try_for_each(step);
+        // Leave the remaining work to the background, even after an error.
         enqueue(&mut self.busy, shared, &mut index);
         outcome?;
         Ok(if index.is_whole() {
@@ -347,6 +349,7 @@ impl Catalog {
             if deadline > now {
                 self.deadlines.insert(name, deadline);
             } else {
+                // `true`: the documents of a temporary index are deleted with it.
                 self.drop_index(ctx, &name, true, module::propagate);
                 self.note_change(ctx.keyspace);
             }
@@ -506,6 +509,8 @@ impl ModuleState for Catalog {
         }
     }
 
+    /// Does a slice of background work: frees old document versions, expires idle cursors and
+    /// temporary indexes, and lets the first index in the queue `busy` do a step.
     fn work(&mut self, ctx: &mut Ctx<'_>) {
         let now = ctx.now.monotonic;
         if self.pinned.has_garbage() {

@@ -50,6 +50,7 @@ impl Originals {
         let path = &index.schema().fields[self.field].path;
         let db = keyspace.peek_db(DB);
 
+        // `false`: only the records of the documents are needed, not their terms.
         index.prefetch(docs, false);
         let documents = docs.iter().filter_map(|doc| index.document(*doc));
         let keys: Vec<_> = documents

@@ -51,6 +51,7 @@ impl ScanAhead {
             }
         }
 
+        // `buckets` counts the buckets that the batch still covers. The scan now takes one of them.
         let is_ready = self.running().is_none();
         self.buckets -= u32::from(is_ready);
         is_ready
@@ -73,7 +74,9 @@ pub(crate) struct QueryAhead {
 }
 
 impl QueryAhead {
-    /// Call it before each time slice. `upcoming` returns up to so many documents whose values the query will read next.
+    /// Starts to read the query's next cold values from disk, and returns `Waiting` until they have
+    /// arrived. Call it before each time slice. `upcoming(n)` returns up to `n` documents whose
+    /// values the query will read next.
     pub(crate) fn await_values(
         &mut self,
         ctx: &mut Ctx<'_>,

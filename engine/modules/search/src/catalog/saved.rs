@@ -131,7 +131,8 @@ impl Catalog {
             for alias in aliases {
                 self.aliases.insert(alias, name.clone());
             }
-            // As in Redis, also after SKIPINITIALSCAN: a snapshot does not say which keys were documents.
+            // `true`: index the existing keys. As in Redis, that happens also after
+            // SKIPINITIALSCAN: a snapshot does not say which keys were documents.
             self.define(keyspace, schema, true);
             self.mark_rebuild(&name);
         }

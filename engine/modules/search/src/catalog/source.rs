@@ -115,6 +115,7 @@ impl Values {
             (View::String(text), _) => text.len(),
             _ => 0,
         };
+        // Charge the budget for indexing a value of this size, before it is copied.
         afford_value(bytes, budget)?;
 
         match (node.view(), kind) {
@@ -297,6 +298,7 @@ impl<'e> Source<'e> {
                     return Ok(false);
                 };
                 with_text(item, |text| {
+                    // Charge the budget for indexing a value of this size, before it is copied.
                     afford_value(text.len(), budget)?;
                     match field.kind {
                         FieldKind::Numeric => values.numbers.push(number(text)?),

@@ -101,7 +101,8 @@ impl Running {
         Ok(running)
     }
 
-    /// Begins one `side` of an aggregation of `index`.
+    /// Begins an aggregation of `index`, whose query starts at the argument `from`. `side` says
+    /// whether this node runs all stages, those of a shard, or those of the coordinator.
     pub(super) fn on(
         ctx: &mut Ctx<'_>,
         index: SharedIndex,
@@ -115,6 +116,7 @@ impl Running {
         let request = Request::read(args, from, form, rows_max.unwrap_or(usize::MAX), &budget);
         let request = request.map_err(CmdError::text)?;
 
+        // The stages may hold as many bytes as the reply buffer may.
         let mut room = ctx.reply.buf.most();
         if request.paging.is_some() {
             let catalog = state::<Catalog>(ctx);
@@ -229,6 +231,7 @@ impl Running {
             return Err(batches::GONE.into());
         }
 
+        // On a coordinator: first finish the open round of requests to the shards.
         if let Some((shard_request, round)) = &mut self.round {
             match round.advance(ctx) {
                 // An error does not matter here: a shard that has missed `END` drops its rows after a timeout.
@@ -242,6 +245,7 @@ impl Running {
         let is_done = self.is_deleted || self.advance(ctx)? == Progress::Done;
         let has_ended = is_done && !self.page.is_full();
         let now = ctx.now.monotonic;
+        // Decide whether the shards must now send more rows, keep their cursors, or drop them.
         let shard_request = ShardRequest::of(&self.aggregation, has_ended, now);
         self.round = shard_request.map(|shard_request| {
             (
@@ -251,6 +255,7 @@ impl Running {
         });
 
         match shard_request {
+            // A transaction or a script cannot pause, so it goes on with the next slice at once.
             Some(_) if !module::may_suspend(ctx) => self.run_slice(ctx),
             None if is_done => Ok(()),
             _ => Err(Stop::Yield),
@@ -284,6 +289,7 @@ fn aggregate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Runs or continues the aggregation of a client.
 pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
+    // "Spread" means that other shards have keys too, so this node must coordinate them.
     let is_spread = shards::is_spread(ctx);
     if !is_spread {
         cluster::await_slots(ctx)?;
@@ -300,6 +306,7 @@ pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
     }
 
     if !is_spread {
+        // Wait until the index is built, and run all stages here. The query is argument 2.
         let mut continuation: Continuation = module::resume(ctx).flatten();
         return match Running::await_index(ctx, args, 2, form, &mut continuation) {
             Ok(()) => Running::start(ctx, args, 2, form)?.run(ctx),
@@ -307,6 +314,7 @@ pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
         };
     }
 
+    // Find the definition of the index first, which may mean asking the other shards.
     let mut lookup = module::resume(ctx).unwrap_or_else(|| Lookup::new(args.get(1)));
     let index = match lookup.advance(ctx) {
         Ok(index) => index.ok_or_else(|| common::no_such_index(args.get(1)))?,

@@ -160,9 +160,11 @@ pub(super) fn first_part(
     args: &Args<'_>,
     continuation: &mut Continuation,
 ) -> SliceResult {
+    // The id under which the aggregation waits between batches. It follows from the token.
     let id = cursor_id(ctx, args, 0)?;
     let form = choice(args.get(0), &FORMS).ok_or(CmdError::Syntax)?;
 
+    // The query starts at argument 4.
     Running::await_index(ctx, args, 4, form, continuation)?;
     if let Some(running) = resumed(continuation) {
         return work(ctx, running, id, continuation);
@@ -179,6 +181,7 @@ pub(super) fn first_part(
 
     let index = common::open(ctx, args.get(1), common::no_such_index)?;
     let mut running = Running::on(ctx, index, args, 4, form, Side::Shard)?;
+    // `loads` is the number of columns that the coordinator's plan loads from documents.
     if parse_u64(args.get(3)) != Some(running.aggregation.loads) {
         let text =
             "ERR the shards have different fields in this index; repeat FT.ALTER if it has failed";
@@ -188,7 +191,9 @@ pub(super) fn first_part(
     work(ctx, running, id, continuation)
 }
 
-/// `ROWS index token shard_request`: a further batch, which may be empty.
+/// `ROWS index token shard_request`: a further batch, which may be empty. The aggregation waits as
+/// the cursor for this token (`cursor_id` with 0), and afterwards as that for the next token (1).
+/// So a repeated request cannot skip a batch.
 pub(super) fn next_part(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
@@ -210,6 +215,7 @@ pub(super) fn next_part(
         return Ok(());
     }
 
+    // `Wait` only keeps the cursor alive, so its batch has room for no rows.
     let bytes = if shard_request == ShardRequest::Rows {
         BATCH_BYTES
     } else {
@@ -241,6 +247,7 @@ fn work(
     }
 
     if running.page.is_full() {
+        // A full batch may not be the last. Keep the cursor for longer than the client's may idle.
         let idle = running.aggregation.paging.map(|paging| paging.idle);
         running.park(ctx, id, idle.unwrap_or_default().plus(PATIENCE));
     } else {

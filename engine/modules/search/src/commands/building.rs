@@ -64,6 +64,7 @@ pub(super) fn await_index(
         return Err(LOADING.into());
     }
 
+    // If the scan waits for values from disk, sleep until they arrive. Otherwise only yield.
     if let Some(batch) = index.borrow().awaited_batch()
         && let Err(waiting) = await_batch(ctx, batch)
     {

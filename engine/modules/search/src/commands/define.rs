@@ -204,6 +204,7 @@ fn alter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Err(error) if field_exists => return unchanged(ctx, error),
         Err(error) => return Err(error),
     }
+    // Replicas and the AOF get the form that succeeds even if the field exists already.
     changed(ctx, args, "FT._ALTERIFNX")
 }
 
@@ -231,12 +232,15 @@ fn drop_index(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     common::check_acl(ctx, index.borrow().schema(), deletes)?;
 
     if deletes {
+        // In a cluster, wait until the index shows only the documents of this node's slots.
         cluster::await_slots(ctx)?;
     }
+    // If the request may pause, delete the documents in slices until few are left.
     if deletes && may_suspend(ctx) && catalog.borrow_mut().thin_out(ctx, &index) == Progress::More {
         return Err(suspend(ctx, ()).into());
     }
-    // To delete all documents, the index must be complete.
+    // To delete all documents, the index must be complete. A replayed command can neither wait nor
+    // fail, so it finishes the scan at once. A transaction or script fails if the scan is too long.
     if deletes && ctx.replays_records() {
         catalog.borrow_mut().finish_scan(ctx.keyspace, &index);
     } else if deletes && !may_suspend(ctx) {
@@ -362,6 +366,7 @@ fn update_synonyms(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             .len() as u64
     };
     let comparisons = args.iter_from(3).map(groups).sum::<u64>();
+    // Refuse the command before any change if these steps and bytes exceed its budget.
     ctx.afford(
         args,
         comparisons.saturating_mul(1 + args.get(2).len() as u64 / 64),

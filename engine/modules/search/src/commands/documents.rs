@@ -66,6 +66,7 @@ fn reply_documents(
 
         let start = reply.position();
         let mut len = 0;
+        // With dialect 2, a JSON document is shown as it is, and not inside an array.
         source.each(2, &mut |field, value| {
             if !schema.hides(field) {
                 reply.bulk(field);

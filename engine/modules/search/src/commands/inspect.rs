@@ -129,6 +129,7 @@ pub(super) fn info_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Continuation
 /// Writes the reply of FT.INFO.
 fn describe(ctx: &mut Ctx<'_>, index: &Index, mut stats: IndexStats) {
     let schema = index.schema();
+    // `failures` has those of the whole index first, and then those of each field.
     stats
         .failures
         .resize_with(1 + schema.fields.len(), Failures::default);

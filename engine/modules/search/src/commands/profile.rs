@@ -64,6 +64,7 @@ fn is_limited(args: &Args<'_>) -> bool {
 
 /// Does one time slice of the profiled query. After the last, replies with results and profile.
 fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, continuation: &mut Continuation) -> SliceResult {
+    // The syntax is `FT.PROFILE index {SEARCH | AGGREGATE | HYBRID} [LIMITED] QUERY query ...`.
     let query_at = 4 + usize::from(is_limited(args));
     if is(args.get(2), "search") {
         let mut job = Job::run(ctx, args, query_at, None, continuation)?;

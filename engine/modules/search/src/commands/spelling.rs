@@ -239,6 +239,7 @@ impl Similar {
             if is_plain_word(term.text)
                 && let count @ 1.. = counter.count(text, term, &mut counting_steps)
             {
+                // Charge the budget for the memory of this suggestion.
                 outcome = keep(budget, term.text);
                 if outcome.is_err() {
                     return ControlFlow::Break(());
@@ -641,6 +642,7 @@ fn check_here(
     }
     drop(counter);
     drop(index);
+    // Keep the view stable during the pause. `false`: the check reads no values of keys.
     view.pin(ctx, false);
     pause(continuation, (view, (check, budget)))
 }

@@ -55,6 +55,7 @@ impl Walk {
         let mut outcome = Ok(());
         let counter = self.view.counter_of_shown(&index);
         let progress = tags.terms(&all, &mut self.from, &mut steps, &mut |tag| {
+            // Skip tags that occur only in documents which this view does not see.
             if counter.has(tags, tag, &mut 0) {
                 let buf = &mut self.written.buf;
                 let protocol = Protocol::Resp2;

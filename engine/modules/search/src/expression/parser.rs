@@ -235,6 +235,7 @@ impl<'t> Parser<'t> {
 
     /// Parses one operand. All recursion passes through here, so it limits the depth.
     fn operand(&mut self) -> Result<Node, String> {
+        // A group in parentheses that is parsed already may be the first operand.
         if let Some(closed) = self.closed.take() {
             return Ok(closed);
         }
@@ -262,6 +263,7 @@ impl<'t> Parser<'t> {
             (Kind::Symbol, name) => {
                 return Err(format!("Unknown symbol '{}'", shown(name)));
             }
+            // `!` binds tighter than `&&` and `||` (level 0), but looser than comparisons.
             (_, b"!") => Node::Not(Box::new(self.level(1)?)),
             (_, b"(") => self.in_parentheses()?,
             (_, sign) => {

@@ -178,6 +178,7 @@ pub(super) fn format(date: Date, mut pattern: &[u8]) -> Option<Vec<u8>> {
         && let Some((letter, flag)) = next_part(&mut pattern)
     {
         let start = text.len();
+        // A part without a flag is a plain byte. `spelled_out` expands shorthands such as `%F`.
         if flag.is_none() {
             text.push(letter);
         } else if let Some(inner) = spelled_out(letter) {

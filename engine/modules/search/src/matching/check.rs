@@ -114,12 +114,15 @@ impl Check<'_> {
         Some(())
     }
 
-    /// [`Self::part`] without the weight of `part`.
+    /// The score of the document in `part` before the weight of `part` is applied; `None` if it
+    /// does not match. `is_candidate` says that the part's own lookup has found the document, which
+    /// saves some checks. `needs` says whether the score and the term positions are wanted.
     fn unweighted(&mut self, part: &mut Part, is_candidate: bool, needs: Needs) -> Option<f64> {
         self.spend(1)?;
         match &mut part.kind {
             Kind::All => Some(self.scoring.term(1.0, 1, self.damping)),
             Kind::Missing(field) => self.index.missing(*field).contains(self.doc).then_some(0.0),
+            // A tag that has found the document needs no lookup: its frequency is always 1.
             Kind::Word { term, idf, .. } if is_candidate && term.field.is_some() => {
                 Some(self.scoring.term(*idf, 1, self.damping))
             }
@@ -194,12 +197,14 @@ impl Check<'_> {
         is_candidate: bool,
         needs: Needs,
     ) -> Option<f64> {
+        // The group collects the term positions of the parts, for the slop and the proximity check.
         let mut group = self.open(needs, all.asks_for_positions());
         let mut sum = 0.0;
         for part in &mut all.parts {
             sum += self.member(&mut group, part, is_candidate)?;
         }
 
+        // Compute the slop, if the scorer uses it.
         self.measure(&group);
         if all.asks_for_positions() {
             let positions = self.scratch.positions.len() - group.first_position;
@@ -211,6 +216,7 @@ impl Check<'_> {
             return None;
         }
 
+        // Sort the collected positions, if the parent needs them.
         self.close(&group, needs);
         Some(sum)
     }
@@ -233,6 +239,7 @@ impl Check<'_> {
             };
             match self.member(&mut group, &mut any.parts[position], is_candidate) {
                 None => {}
+                // The first match is enough if later ones can add neither positions nor score.
                 Some(score) if !needs.positions && (!needs.score || any.is_one_pattern) => {
                     return Some(score);
                 }
@@ -245,6 +252,7 @@ impl Check<'_> {
         if group.members == 0 {
             return None;
         }
+        // Compute the slop if the scorer uses it, and sort the positions if the parent needs them.
         self.measure(&group);
         self.close(&group, needs);
         Some(total)

@@ -319,7 +319,9 @@ impl Rerank {
         docs.take(count).collect()
     }
 
-    /// Continues. When it is done, `found` has the nearest documents with their distances, the nearest first.
+    /// Continues to rerank the KNN candidates of a lossy index by the exact distances of their
+    /// original vectors. When it is done, `found` has the nearest documents with their distances,
+    /// the nearest first.
     pub(super) fn advance(
         &mut self,
         distances: &mut Distances,

@@ -105,6 +105,8 @@ impl Expansion {
             // Patterns for text must not match the marked terms: stems, synonyms and phonetic
             // codes.
             let takes_all = field.is_some() || matches!(pattern, Pattern::Exact(_));
+            // Some patterns take several passes: the word itself first, then ever more distant
+            // terms, so that the limit cuts off the worst. `narrow` is `None` in the last pass.
             let narrow = narrowed(pattern, self.pass);
             // Skip the terms that the previous pass has taken.
             let earlier = self
@@ -383,7 +385,8 @@ struct Builder<'b> {
 }
 
 impl Builder<'_> {
-    /// Turns `node` and the nodes below it into parts, with estimates of their costs.
+    /// Turns `node` and the nodes below it into parts. Each has three estimates: its number of
+    /// documents, the steps for finding them, and the steps for checking one document.
     fn part(&mut self, node: &Node) -> Part {
         let all = self.scoring.documents;
         let mut part = match &node.test {
@@ -410,6 +413,7 @@ impl Builder<'_> {
                         .then_some(self.ranges),
                     from: None,
                 };
+                // Vector ranges are numbered in the order of the query.
                 self.ranges += usize::from(matches!(condition, Condition::Near { .. }));
                 Part::new(kind, documents, documents.saturating_mul(cost), cost)
             }

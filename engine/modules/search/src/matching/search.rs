@@ -145,6 +145,7 @@ impl Search {
             bounds,
             run: Run::of(&query),
             highest: None,
+            // BM25STD.NORM divides by the highest score, so a first run only finds that score.
             is_calibrating: scorer.needs_scores && scorer.scoring.scorer == Scorer::Normalized,
             is_only_counting: false,
             is_view_shared: false,
@@ -290,6 +291,7 @@ impl Search {
         let mut stage = std::mem::replace(&mut self.run.stage, Stage::Done);
         while !matches!(stage, Stage::Done) {
             let next = self.work(&mut stage, &index, keyspace, steps, visit)?;
+            // Fail if the check of a document has exceeded its step limit.
             self.scorer.scratch.verdict()?;
             let Some(next) = next else {
                 self.run.stage = stage;
@@ -399,11 +401,14 @@ impl Search {
             candidates &= self.view.docs(index);
         }
 
+        // From now on the index needs to keep old versions only of the candidates, unless a second
+        // run or another search will use this view too.
         if !self.is_calibrating && !self.is_view_shared {
             self.view.narrow(&candidates);
         }
 
         if self.scorer.distances.refines() {
+            // A lossy index has answered a vector range, so the original vectors must decide.
             return Stage::Refine(Refine::of(candidates, &mut self.scorer.distances));
         }
         if precision == Precision::Exact && self.query.knn.is_some() {
@@ -568,6 +573,7 @@ impl Search {
         knn_distance: Option<f64>,
         visit: &mut Visit<'_>,
     ) -> u64 {
+        // For BM25STD.NORM, a first run finds the highest score, and a second divides by it.
         if self.is_calibrating {
             self.highest = Some(self.highest.map_or(score, |highest| highest.max(score)));
             return 0;

@@ -105,7 +105,8 @@ impl Top {
         }
     }
 
-    /// Scores the next block. Returns the number of its hits that have not `entered`; `None` after the last block.
+    /// Scores the next block of candidates, and puts the hits that are among the best so far into
+    /// `entered`. Returns the number of the block's other hits; `None` after the last block.
     pub(super) fn next_block(
         &mut self,
         index: &Index,
@@ -114,6 +115,7 @@ impl Top {
         steps: &mut Steps,
     ) -> Option<u64> {
         let mut docs = [0; BLOCK];
+        // Take only as many candidates as the remaining steps pay for, at about 4 steps each.
         let room =
             usize::try_from(steps.0 / 4).map_or(BLOCK, |affordable| affordable.clamp(1, BLOCK));
         let mut len = 0;
@@ -332,7 +334,8 @@ impl<'b> Block<'b> {
         matched
     }
 
-    /// Sets [`Union::in_block`], unless the first pass has done so.
+    /// Finds out which parts of the union have which documents of this block, and stores that in
+    /// `in_block` as one bit mask per part. Does nothing if the first pass over the block has.
     fn distribute(&mut self, any: &mut Union) {
         let docs = self.docs;
         let last = docs[docs.len() - 1];
@@ -341,6 +344,7 @@ impl<'b> Block<'b> {
         }
 
         any.in_block.clear();
+        // `heads` is a min-heap of each part's next candidate, and `rests` has the later ones.
         while let Some(mut head) = any.heads.peek_mut().filter(|head| head.0.0 <= last) {
             let Reverse((first, position)) = *head;
             let rest = &mut any.rests[position];

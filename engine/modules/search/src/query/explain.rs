@@ -187,6 +187,7 @@ fn condition_text(field: &str, condition: &Condition, distance_as: Option<&[u8]>
             format!("GEO {field}:{{{x:.6},{y:.6} --> {metres:.6} m}}")
         }
         Condition::Shape(relation, shape) => {
+            // A relation is printed as its position in `RELATIONS`, counted from 1.
             let number = 1 + RELATIONS
                 .iter()
                 .take_while(|(_, other)| other != relation)

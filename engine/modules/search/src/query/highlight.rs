@@ -299,6 +299,7 @@ fn hits(
     let patterns = patterns.into_iter().take(MAX_PATTERNS);
     let selectors: Vec<_> = patterns.map(dovetail_indexes::selector).collect();
 
+    // The query has synonym groups, stems and phonetic codes as terms with a marker byte in front.
     let has_marked = |mark: u8, rest: &[u8]| terms.contains(&[&[mark], rest].concat()[..]);
     let is_wanted = |term: &[u8]| {
         let groups = schema.synonyms.groups_of(term);

@@ -119,6 +119,7 @@ impl<'q> Lexer<'q> {
 
     /// A token with a text at the beginning of `rest`, with its length.
     fn value(&self, rest: &'q [u8]) -> Option<(Token<'q>, usize)> {
+        // A wildcard pattern: `w'text'` or `w'$parameter'`. The `w` and the quotes are 3 bytes.
         if !self.is_dialect_1
             && rest.starts_with(b"w'")
             && let Some(text @ [_, ..]) = quoted(&rest[1..])
@@ -130,6 +131,7 @@ impl<'q> Lexer<'q> {
             return Some((token, text.len() + 3));
         }
 
+        // Otherwise a value, which stars around it turn into a suffix, prefix or infix pattern.
         let is_after_star = rest.starts_with(b"*");
         let (kind, text, length) = self.bare_value(&rest[usize::from(is_after_star)..])?;
         let end = usize::from(is_after_star) + length;

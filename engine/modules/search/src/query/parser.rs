@@ -192,6 +192,7 @@ impl<'q> Parser<'q> {
 
         let query = if self.kind() == Kind::Arrow {
             let is_star = root.as_ref().is_some_and(|root| root.test == Test::All);
+            // Dialect 1 has no KNN. Its error points at the arrow after `*`, and else behind it.
             if is_star && self.is_dialect_1() {
                 return Err(self.unexpected());
             }
@@ -418,6 +419,7 @@ impl<'q> Parser<'q> {
         }
 
         while self.eat(b'|') {
+            // Charge the query's budget for one more node, so that the list cannot grow unbounded.
             self.use_room(0)?;
             names.push(self.take(&[Kind::Word, Kind::Number])?);
         }
@@ -435,6 +437,7 @@ impl<'q> Parser<'q> {
             fields |= found.map_or(0, |(_, field)| field.text_bit());
         }
 
+        // Parse the text with these fields as its scope. A nested `@field:` can only narrow it.
         let outer = self.scope;
         self.scope = Some(fields & outer.unwrap_or(TextFields::MAX));
         let part = self.factor();

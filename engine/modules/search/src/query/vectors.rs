@@ -95,6 +95,7 @@ impl<'q> Parser<'q> {
         };
         let distance_as =
             distance_as.unwrap_or_else(|| [b"__", &found.name[..], b"_score"].concat());
+        // Fail if a field or another distance has this name already.
         self.claim(&distance_as)?;
         let search = match filter.test {
             Test::All => Search::Nearest,

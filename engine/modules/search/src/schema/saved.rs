@@ -157,6 +157,7 @@ impl Schema {
         for field in &self.fields {
             items.string(&field.name);
             items.optional((field.path != field.name).then_some(&field.path));
+            // A sortable field has its position among the sortable ones. All others have -1.
             let position = if field.is_sortable {
                 sortable.next()
             } else {
@@ -187,6 +188,7 @@ impl Schema {
                 items.string(term).strings(groups);
             }
         }
+        // The idle time in milliseconds. An index that is not temporary has -1 second.
         items.number(self.temporary_ms.unwrap_or((-1000_i64).cast_unsigned()));
     }
 
@@ -408,6 +410,7 @@ fn save_vector(items: &mut Items, algorithm: &str, settings: &VectorSettings, ha
     items.count(settings.bytes());
     if let Some(compression) = settings.compression {
         items.number(COMPRESSED).string(compression.name.as_bytes());
+        // An optional number is stored plus 1, so that 0 can mean none.
         for number in [compression.reduce, compression.training_threshold] {
             items.count(number.map_or(0, |number| number + 1));
         }
@@ -425,6 +428,7 @@ fn save_vector(items: &mut Items, algorithm: &str, settings: &VectorSettings, ha
     items.count(number_of(METRICS, &settings.metric));
     items.number(has_several).number(CAPACITY);
     match algorithm {
+        // FLAT has the default BLOCK_SIZE here, after the default INITIAL_CAP above.
         FLAT => items.number(CAPACITY),
         _ => items
             .count(settings.links)
@@ -465,6 +469,7 @@ fn load_vector(items: &mut ItemReader, members: &Members) -> Result<FieldKind, D
     let name = match first {
         FLAT_ALGORITHM => FLAT.into(),
         NAMED_ALGORITHM => string(items)?,
+        // HNSW is stored as three numbers. All are read, but only the first two must match.
         _ if [first, items.unsigned()?, items.unsigned()?][..2] == GRAPH_ALGORITHM[..2] => {
             HNSW.into()
         }
@@ -482,6 +487,7 @@ fn load_vector(items: &mut ItemReader, members: &Members) -> Result<FieldKind, D
     let _has_several = items.unsigned()?;
     let _capacity = items.unsigned()?;
     if algorithm == FLAT {
+        // BLOCK_SIZE, which has no effect here.
         items.unsigned()?;
     } else {
         settings.links = within(items, LINKS)?;

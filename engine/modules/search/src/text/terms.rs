@@ -160,6 +160,7 @@ impl Terms {
             self.count_term(weight);
             self.push_word(term.clone(), hash, field.number, weight);
             let start = self.bytes.len();
+            // A stem counts once, whatever the weight of the field.
             if field.has_stems && self.write_stem(analysis.language, term.clone(), hash) {
                 self.push(start, field.number, 1);
             }
@@ -281,6 +282,7 @@ impl Terms {
     fn write_stem(&mut self, language: Language, term: Range<usize>, hash: u64) -> bool {
         let set = &mut self.stems[set_of(hash)].0;
         let term = &self.bytes[term];
+        // The hash selects a set of the stem cache. One more byte of it rules out most other words.
         let tag = hash.to_le_bytes()[4];
         let is_known = |known: &&KnownStem| {
             known.tag == tag && known.language == language && known.term() == term

@@ -92,6 +92,8 @@ fn add_sample(
             return Ok((Added { time, ..added }, series.source.is_some()));
         }
 
+        // A change among the stored samples makes each rule compute its bucket again. Check that
+        // this fits the work budget; 0 is the number of samples that the command adds before.
         if !series.rules.is_empty() && !series.is_after_newest(sample.time) {
             let budget = Budget::new(limits);
             budget.add_input(series.input());
@@ -183,6 +185,8 @@ pub(super) fn madd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Err(NOT_A_SERIES);
     }
     afford_samples(ctx, args)?;
+    // With tiering, fetch the cold chunks first: after a wait, the command runs again from its
+    // start.
     if pages::are_possible(ctx) {
         let samples = keys_and_times(ctx, args);
         await_for_samples(ctx, &samples)?;
@@ -195,6 +199,7 @@ pub(super) fn madd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let key = ctx.key(args.get(at));
         let sample = parse_sample(ctx, args, at + 1);
         match sample.and_then(|sample| {
+            // No limits here, because `afford_samples` has charged all samples.
             add_sample(ctx, &key, sample, None, Limits::NONE)?.ok_or(NOT_A_SERIES)
         }) {
             Ok(added) => {
@@ -316,6 +321,7 @@ pub(super) fn increase(
     if before.value.is_nan() {
         return Err(error("cannot increment/decrement NaN value"));
     }
+    // Fetch any cold chunks before the first change: after a wait, the command runs again.
     await_for_samples(ctx, &[(key.bytes, time)])?;
 
     if newest.is_none() {
@@ -350,6 +356,8 @@ pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ));
     }
 
+    // Only the chunks and buckets at both ends are computed again. Charge the budget for those, and
+    // fetch them if they are cold: after a wait, the command runs again from its start.
     let budget = ctx.budget(args);
     budget.add_input(series.input());
     budget.spend(series.change_steps(from, 0) + series.change_steps(to, 0))?;

@@ -166,6 +166,7 @@ fn parse_bucketing(
     aggregation: Aggregation,
     command: &str,
 ) -> Result<Bucketing, CmdError> {
+    // Where an option stands, given the arguments after it: the aggregator is 1, the duration 2.
     let distance = |later: Argv<'_>| rest.len().saturating_sub(later.len());
     let empty = after(argv, "EMPTY");
     if empty.is_some_and(|later| ![3, 5].contains(&distance(later))) {

@@ -91,6 +91,8 @@ pub(super) fn read(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let newest = series.and_then(|series| series.samples.newest());
     let from = start_time(args.get(2), newest).ok_or_else(|| error("invalid timestamp"))?;
 
+    // `cold` reads the chunks that are on disk and remembers a failure, which `check_reads` turns
+    // into an error. A partial reply is then taken back.
     let cold = ColdReads::new(ctx.keyspace.tier());
     let count = |series: &Series| {
         let len = series.visible().reading(&cold).len_from(from);

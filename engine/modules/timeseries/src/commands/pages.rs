@@ -82,12 +82,15 @@ impl Needed {
         self.add(source, chunk_for(&series.samples, time));
 
         for rule in &series.rules {
+            // The rule computes the bucket again from the source, unless the sample only extends
+            // the open bucket or begins a new one.
             let is_before_open = rule.open.is_some_and(|open| time < open.start);
             if change != Change::Append || is_before_open {
                 let bucket = rule.aggregation.bucket_of(time);
                 self.add(source, chunks_of_bucket(&series.samples, rule, bucket));
             }
 
+            // An addition to the open bucket does not reach the destination yet.
             if change != Change::Delete && rule.open.is_some_and(|open| open.contains(time)) {
                 continue;
             }

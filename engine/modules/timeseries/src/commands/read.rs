@@ -113,6 +113,8 @@ pub(super) fn range(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcome
     }
 
     let budget = ctx.budget(args);
+    // `cold` reads the chunks that are still on disk and remembers a failure, which `check_reads`
+    // turns into an error at the end. The partial reply is then taken back.
     let cold = ColdReads::new(ctx.keyspace.tier());
     read_series(ctx, args.get(1), &|series, links, reply| {
         let query = parse_query(&argv, 1, order, command)?;
@@ -152,6 +154,7 @@ pub(super) fn nrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcom
     let has_latest = position(options, "LATEST").is_some();
     await_for_query(ctx, names, &query)?;
 
+    // `cold` reads the chunks that are still on disk; `check_reads` reports its failures.
     let cold = ColdReads::new(ctx.keyspace.tier());
     let budget = ctx.budget(args);
     let mut room = room_for(&ctx.reply, &budget);
@@ -164,6 +167,7 @@ pub(super) fn nrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcom
         let visible = Links::of(ctx)
             .visible(name, series, has_latest)
             .reading(&cold);
+        // A series raises the work budget only once. Each repetition of its key is charged instead.
         if seen.insert(name) {
             budget.add_input(series.input());
         } else {

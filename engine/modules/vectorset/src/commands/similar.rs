@@ -130,6 +130,8 @@ impl<'a> Query<'a> {
         let mut found = if self.is_exact {
             set.graph().search_exactly(vector, count, accepts)
         } else {
+            // Approximate search in the graph. `effort` (FILTER-EF) bounds the search for elements
+            // that pass the filter, and `ef` is the size of the candidate list.
             let usual = count.saturating_mul(EFFORT_PER_RESULT);
             let effort = self.effort.unwrap_or(usual);
             let filter = self.filter.is_some().then_some(Filter { accepts, effort });
@@ -141,6 +143,7 @@ impl<'a> Query<'a> {
             return Err(OverBudget::Steps.into());
         }
         if let Some(epsilon) = self.epsilon {
+            // The cosine distance ranges from 0 to 2, and EPSILON from 0 to 1.
             found.retain(|near| f64::from(near.distance()) / 2.0 <= epsilon);
         }
         Ok(found)

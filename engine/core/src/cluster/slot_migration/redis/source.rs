@@ -240,6 +240,8 @@ impl RedisSource {
         let Some(main) = &mut self.main else {
             return self.connect(server);
         };
+        // `early` counts the bytes of changes that wait for the end of the snapshot. It is `None`
+        // after that end, when the snapshot's connection is no longer needed.
         let early = self.early.as_ref().map(|(_, len)| *len);
         main.pause(server, early.or(waiting) > Some(CHANGES_BYTES_MAX));
 

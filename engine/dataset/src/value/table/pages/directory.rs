@@ -83,6 +83,7 @@ impl Table {
         from: &mut DirectoryReader<'_>,
         rehashing: &mut Rehashing<'_>,
     ) -> Result<Box<Self>, Damaged> {
+        // `None` if this program computes other hashes. The pages must then be rehashed.
         let hasher = ElementHasher::from_bytes(from.array()?);
         let mut pages = Box::<Pages>::default();
         let mut before = None;
@@ -92,7 +93,9 @@ impl Table {
             let elements: u32 = from.number()?;
             ensure(before < Some(first) && first <= last && elements > 0)?;
             before = Some(last);
+            // Skip a page that `dovetail-check` has declared lost.
             let Some(page) = page else { continue };
+            // Each element takes at least two bytes: the lengths of its field and its value.
             ensure(elements as usize <= page.bytes() / 2)?;
             pages.cold_elements += elements as usize;
             let is_cold = true;
@@ -112,6 +115,7 @@ impl Table {
             return Self::rehashed(kind, *pages, &expire_times, rehashing);
         };
         let mut table = Self::new(kind, &hasher);
+        // Resize the table, one bucket at a time. The counts are untrusted, so they are capped.
         while table.fit_buckets_to(pages.cold_elements.min(pages.len() * TRUSTED_ELEMENTS)) {}
         table.pages = Some(pages);
 
@@ -125,7 +129,9 @@ impl Table {
         Ok(table)
     }
 
-    /// A table with the elements of `old`, in new pages.
+    /// Builds a table with the elements of the pages `old`, for a new hash function. It may not fit
+    /// into memory, so this is an external merge sort: it pages out runs of elements, and merges
+    /// them.
     fn rehashed(
         kind: Kind,
         old: Pages,

@@ -39,6 +39,8 @@ impl Table {
 
         std::iter::from_fn(move || {
             let first = next?;
+            // A piece is a cold page, a copy of a hot range, or a copy from the gap before the next
+            // range.
             let (content, len, last) = match ranges.next_if(|(start, _)| *start <= first) {
                 Some((_, range)) if range.is_cold => (
                     Content::Cold(range.page.clone()),
@@ -77,6 +79,7 @@ impl Table {
     ) -> Option<Box<Self>> {
         let mut excerpt = Self::new(Kind::Hash, &self.hasher);
         for field in fields.iter().map(AsRef::as_ref) {
+            // Pages cover ranges of positions. A position is the hash with its bits reversed.
             let position = self.hash(field).reverse_bits();
             let range = self
                 .pages
@@ -110,7 +113,8 @@ impl Table {
         Some(Drawn::Hot(self.hash(field).reverse_bits()))
     }
 
-    /// The places of `drawn`, in the same order.
+    /// Converts randomly drawn elements to their places, in the same order. A place is a range of
+    /// hash positions and an index in it. `Drawn::Cold` has an index among all cold elements.
     pub(in crate::value) fn places(&self, drawn: Vec<Drawn>) -> Vec<Place> {
         let mut sorted: Vec<(Drawn, usize)> = drawn.into_iter().zip(0..).collect();
         sorted.sort_unstable();

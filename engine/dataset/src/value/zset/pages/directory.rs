@@ -35,6 +35,8 @@ impl Zset {
             next += 1;
         });
 
+        // A slot of the index has the leaf's position in its upper half, and 32 bits of the
+        // member's hash in its lower half.
         let out = out.bytes();
         out.reserve(self.len() * SLOT_BYTES);
         self.ranked.each_slot(|hash, leaf| {
@@ -48,6 +50,8 @@ impl Zset {
         from: &mut DirectoryReader<'_>,
         rehashing: &mut Rehashing<'_>,
     ) -> Result<Self, Damaged> {
+        // `None` if this program computes other hashes. The index must then be rebuilt from the
+        // pages.
         let hasher = ElementHasher::from_bytes(from.array()?);
         let (mut tree, mut pages) = (ColdTreeBuilder::default(), Box::<Pages>::default());
         // `None` for a lost leaf.
@@ -67,6 +71,8 @@ impl Zset {
             });
         }
 
+        // The index by member: a slot has the leaf's position in its upper half, and 32 bits of the
+        // member's hash in its lower half.
         let slots = from.bytes.split_off(..members * SLOT_BYTES);
         let slots = slots.ok_or(IMPOSSIBLE)?.as_chunks().0.iter();
         let ranked = if hasher.is_some() {

@@ -138,6 +138,7 @@ impl InvertedIndex {
                     Verdict::Yes => visit(self.dictionary.info(id)).continue_value()?,
                     Verdict::No => {}
                     Verdict::NoneUntil { shared, letter } => {
+                        // A whole run of terms cannot match. Seek to the first bytes behind it.
                         write_next(shared, letter, &mut next)?;
                         if steps.spend(SEEK_STEPS) {
                             continue 'seek;
@@ -168,6 +169,8 @@ impl FieldIndex for InvertedIndex {
 
     /// Changes only the posting lists of the terms that the document gains or loses.
     fn replace(&mut self, doc: DocId, values: &[Value<'_>]) {
+        // Prefetch in two stages, with other work in between to hide the cache misses: first the
+        // dictionary entries of the old terms, and below their posting lists.
         let old_terms = |record: &Record| record.terms().take(PREFETCHED).collect::<Vec<_>>();
         let old_terms = self.records.get(doc).map(old_terms).unwrap_or_default();
         old_terms

@@ -149,6 +149,7 @@ fn fault(rings: &[Vec<Point>], surface: Surface) -> Option<&'static str> {
     let rings = rings.iter().filter_map(|ring| Ring::new(ring, surface));
     let rings: Vec<Ring> = rings.collect();
 
+    // Check each ring alone: no edge may double back on the next one, or meet any other edge.
     for ring in &rings {
         let count = ring.edges.len();
         for (index, edge) in ring.edges.iter().enumerate() {
@@ -167,10 +168,12 @@ fn fault(rings: &[Vec<Point>], surface: Surface) -> Option<&'static str> {
         }
     }
 
+    // No ring may cross an earlier one.
     if (1..rings.len()).any(|index| cross(&rings[index..=index], &rings[..index])) {
         return Some(CROSSING);
     }
 
+    // Every part of each hole must lie inside the outer ring.
     let (outer, holes) = rings.split_at(1);
     parts(holes, outer).find_map(|part| match part {
         Location::Inside => None,

@@ -165,6 +165,8 @@ impl FieldIndex for VectorIndex {
         self.store.remove(doc);
     }
 
+    /// Replaces the vectors of `doc` by `values`. Most new vectors are linked into the graph later,
+    /// in the background.
     fn replace(&mut self, doc: DocId, values: &[Value<'_>]) {
         let stored = |value: &Value<'_>| match value {
             Value::Vector(vector) => self.store.space().stored(vector),
@@ -181,6 +183,7 @@ impl FieldIndex for VectorIndex {
 
         self.store.remove(doc);
         self.store.add(doc, &vectors);
+        // Once there is a sample of vectors, decide whether the index stores them quantized.
         if self.is_on_trial && self.store.sizes().records >= trial::SAMPLE {
             self.end_trial();
         }
@@ -202,6 +205,8 @@ impl FieldIndex for VectorIndex {
         }
     }
 
+    /// Adds the documents within the radius of a range query to `found`. If `steps` run out, it
+    /// saves the search in `from`, and the next call continues it.
     fn find(
         &self,
         condition: &Condition,
@@ -226,6 +231,8 @@ impl FieldIndex for VectorIndex {
             query: &query,
             among: None,
         };
+        // The graph walk goes the fraction `epsilon` beyond the radius, so that it misses fewer
+        // vectors. `ef` is the number of candidates that it keeps.
         let beyond = radius.abs() * epsilon.unwrap_or(self.settings.epsilon);
         #[expect(clippy::cast_possible_truncation, reason = "a walk needs few digits")]
         let reach = radius.max(radius + beyond) as f32;
@@ -253,6 +260,8 @@ impl FieldIndex for VectorIndex {
         self.is_on_trial || self.store.space().is_quantized()
     }
 
+    /// KNN search: fills `found` with the nearest documents and their distances (lower bounds, if
+    /// the vectors are quantized). If `steps` run out, it saves its state in `from`.
     fn nearest(
         &self,
         search: Nearest<'_>,

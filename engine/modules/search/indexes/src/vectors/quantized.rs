@@ -46,6 +46,8 @@ pub(super) fn quantize(numbers: &[f32]) -> Vec<u8> {
     let rounded = |number: &f32| (number * factor + 0.5_f32.copysign(*number)) as i8;
     bytes.extend(numbers.iter().map(|number| rounded(number).cast_unsigned()));
 
+    // The tail behind the components has the scale, the sum of the squared bytes, and upper bounds
+    // of the vector's length and of its distance from the original.
     let squares = dot_product::of_bytes(&bytes, &bytes).cast_unsigned();
     let restored = |byte: &u8| f64::from(scale) * f64::from(byte.cast_signed());
     let errors = numbers.iter().zip(&bytes);

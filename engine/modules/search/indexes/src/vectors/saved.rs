@@ -235,6 +235,7 @@ impl Restore {
         }
 
         store.add_to_graph(owner, saved.levels.len() - 1);
+        // The node begins as a connected component of its own, in a union-find structure.
         let index = self.nodes.len();
         self.nodes.push()[0] = Restored {
             owner,
@@ -244,6 +245,7 @@ impl Restore {
             size: 1,
         };
 
+        // Restore the links to the nodes that are back already. Links on level 0 merge components.
         for (level, names) in saved.levels.iter().enumerate() {
             for name in *names {
                 if let Some(&other) = self.names.get(name)

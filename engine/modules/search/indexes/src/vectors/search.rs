@@ -67,6 +67,8 @@ impl Search {
     }
 
     /// A search that walks along the graph; `None` if comparing all allowed vectors is cheaper.
+    /// The walk keeps `ef` candidates. For a range query it also goes to all nodes within the
+    /// distance `reach`.
     fn with_walk(question: Question<'_>, ef: usize, reach: Option<f32>) -> Option<Self> {
         let Question { store, among, .. } = question;
         let graph = store.graph()?;
@@ -95,6 +97,8 @@ impl Search {
             trail.reach(distance + noise);
         }
 
+        // No walk can find the vectors that still wait for their links, so they are candidates from
+        // the start. The walk is given up when it has cost as much as a scan.
         let waiting = store.waiting();
         Some(Self {
             walk: Some((trail, allowed * vectors_per_doc / 2)),
@@ -292,6 +296,7 @@ impl Ranking {
             }
         }
 
+        // The shortlist returns the farthest first, and each removal counts as 10 steps.
         while let Some(listed) = best.pop() {
             found.extend(listed);
             if !steps.spend(10) {

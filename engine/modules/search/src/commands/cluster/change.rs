@@ -143,6 +143,7 @@ impl Change {
     /// Finishes the lookups, makes the change on this shard, and sends it to the others. When they
     /// have answered, the next call replies.
     fn advance(&mut self, ctx: &mut Ctx<'_>, args: &Args<'_>) -> SliceResult {
+        // `own` is this node's reply. It is set only once the other shards have been asked.
         if let Some(own) = self.own.take() {
             return Ok(conclude(ctx, own)?);
         }
@@ -156,6 +157,7 @@ impl Change {
         let subject = self.subject(ctx, args);
         let mut reply = ReplyBuf::new();
         let changes = ctx.keyspace.change_count();
+        // Apply the change here, but capture its reply: the client's depends on all shards.
         let own = match aside(ctx, &mut reply, |ctx| define::apply(ctx, args)) {
             Err(CmdError::Waits) => return Err(Stop::Waits),
             Ok(()) => {
@@ -167,15 +169,20 @@ impl Change {
         };
 
         let has_changed = ctx.keyspace.change_count() != changes;
+        // If nothing has changed here, the others are asked only if they may have missed this
+        // command earlier, and never after an ACL refusal.
         if !has_changed && (is_error(&own, "NOPERM") || !self.may_be_repeated(ctx)) {
             return Ok(write(ctx, own)?);
         }
 
         self.own = Some(own);
+        // Wrap the command in an internal one that carries the client's ACL rules. Indexes exist
+        // only in database 0.
         let mut argv = on_behalf(ctx, carrier(ctx, ctx.command), DbIndex(0));
         argv.extend([ctx.command_name().into(), subject]);
         argv.extend(args.iter_from(2).map(Vec::from));
         let requests = others.map(|shard| (shard.id, argv.clone())).collect();
+        // The request runs again as soon as all have answered, with no further delay.
         Err(shards::ask(ctx, requests, Micros(0)).into())
     }
 

@@ -102,6 +102,7 @@ fn slice(ctx: &mut Ctx<'_>, args: &Args<'_>, continuation: &mut Continuation) ->
         }
     }
 
+    // After a change of slots, the indexes must first hide the documents that have moved away.
     match follow_slots(ctx) {
         Progress::More => Err(Stop::Yield),
         Progress::Done => part(ctx, args, continuation),

@@ -94,6 +94,7 @@ impl Columns {
                 (Content::Whole, names.map(|name| (name, name)).collect())
             }
         };
+        // Of several columns with the same name, only the first stays.
         let mut names = BTreeSet::new();
         wanted.retain(|(_, name)| names.insert(*name));
         let position = |name| distance(name).unwrap_or(usize::MAX);
@@ -206,6 +207,7 @@ impl Columns {
         let budget = self.budget();
         let load = |source: Source<'_>| source.load(&field.path, 2, &budget);
         let paths = || Some(vec![field.path.clone()]);
+        // `false`: this read does not count as an access, for eviction or in the statistics.
         let value = data.read(doc, false, &budget, steps, paths, load)?;
         *steps += budget.steps();
         value.unwrap_or(Ok(None)).map_err(CmdError::text)

@@ -65,6 +65,8 @@ fn bytes_of(answer: &Value) -> usize {
 }
 
 impl Merge {
+    /// Parses the request, and prepares the message for the shards: `SEARCH index protocol query
+    /// option ...`. The shards write their rows in the RESP version of the client.
     fn begin(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<Self, CmdError> {
         let options = Options::read(args, 2, &ctx.config.search).map_err(CmdError::text)?;
         let protocol: &[u8] = if ctx.reply.is_resp3() { b"3" } else { b"2" };
@@ -133,6 +135,8 @@ impl Merge {
             if !self.unseen.is_empty() {
                 self.take_row().ok_or(BAD_ANSWER)?;
             } else if let Some(((near, shard), (order_key, row))) = self.nearest.pop_first() {
+                // With KNN, `nearest` has the K nearest rows of all shards. Without SORTBY, a page
+                // that cannot show all of them is ordered by distance, and otherwise by score.
                 let hits = usize::try_from(self.hits()).unwrap_or(usize::MAX);
                 let is_near = !self.is_sorted && is_by_distance(hits, self.offset, self.count);
                 self.rank_row((if is_near { near } else { order_key }, shard), row);
@@ -145,6 +149,7 @@ impl Merge {
                     self.rows.end_row(&mut self.claim)?;
                 }
             } else if self.keys.pop_first().is_none() {
+                // All rows are written, and `keys` is freed, one key per step.
                 let total = self.hits();
                 self.rows.reply(total, self.width, &mut ctx.reply);
                 return Ok(());
@@ -162,6 +167,7 @@ impl Merge {
             return Some(());
         };
 
+        // A shard sends each row as three strings: its key, its sort keys, and its RESP bytes.
         let three = [key, values.next()?, values.next()?];
         let [Value::Bulk(key), Value::Bulk(order_keys), Value::Bulk(row)] = three else {
             return None;

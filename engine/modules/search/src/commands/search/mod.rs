@@ -124,6 +124,7 @@ impl Job {
 
         let result = job.advance(ctx);
         if let Err(pause @ (Stop::Yield | Stop::Waits)) = result {
+            // Other commands run during the pause, so make the index keep what this search sees.
             job.search
                 .shared_view()
                 .pin(ctx, job.page.columns.needs_values());
@@ -199,6 +200,7 @@ impl Job {
         let ranking = &mut self.ranking;
         let page = &mut self.page;
         let view = search.shared_view();
+        // If the search or the sort reads keys, first fetch those values that are on disk.
         let reads_hits = page.columns.sorts_by_key();
         if reads_hits || search.reads_keys() {
             let upcoming = |count| search.upcoming(count, reads_hits);

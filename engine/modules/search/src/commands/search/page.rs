@@ -76,12 +76,14 @@ impl Page {
 
         let reads_values = self.columns.reads_values();
         let budget = self.columns.budget();
+        // If hashes may have pages on disk, name the fields of the reply, so only these are read.
         let paths = keyspace.tier().filter(|tier| tier.has_pages());
         let paths = paths.and_then(|_| self.columns.paths(index.schema()));
         let write = |source: Option<Source<'_>>| {
             self.write(row, index, search, source, sort_value, &budget)
         };
         let written = if reads_values {
+            // `true`: this read counts as an access, for eviction and in the statistics.
             data.read(
                 row.doc,
                 true,

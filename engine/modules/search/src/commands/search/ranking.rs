@@ -177,6 +177,7 @@ impl Ranking {
 
         let Data { view, index, .. } = data;
         let mut steps = 1;
+        // Rank by the SORTBY value, by ascending KNN distance, or by descending score.
         let rank = if columns.is_sorted() {
             let found = Found {
                 doc: hit.doc,

@@ -150,10 +150,12 @@ fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (width, depth) = destination.ok_or(CountMin::MISSING)?.shape();
     let sources = source_count(args)?;
     let cells = width * depth;
+    // Check the command's budget: one step for four cells of a source, and an `i64` for each sum.
     ctx.afford(args, sources as u64 * cells / 4, 8 * cells)?;
 
     let mut sum = Sum::new(cells)?;
     for index in 3..3 + sources {
+        // The weights follow the sources and the keyword WEIGHTS. Without them, each weight is 1.
         let weight = args.try_get(index + sources + 1).map_or(Some(1), parse_i64);
         let weight = weight.ok_or(CmdError::fixed("CMS: invalid weight value"))?;
         let sketch: &CountMin = source(ctx, args.get(index))?;

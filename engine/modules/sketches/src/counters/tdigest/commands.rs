@@ -187,6 +187,7 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Effects: the destination loses its expire time, as in Redis.
 fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
+    // Only checks the type of the destination, before the errors of the arguments.
     peek::<Digest>(ctx, &key)?;
 
     let count = parse_i64(args.get(2)).ok_or_else(|| error("error parsing numkeys"))?;
@@ -264,7 +265,8 @@ fn answer_each(
 ) -> Outcome {
     let budget = ctx.budget(args);
     read(ctx, args, &|digest: &Digest, reply| {
-        // Each estimate passes the centroids.
+        // Each estimate walks over the centroids, at one step of the budget for every four. The
+        // digest and the number of arguments raise the budget before it is charged.
         let pass = digest.centroids.len() as u64 / 4;
         budget.add_input(4 * pass);
         budget.add_items(args.len() - 2);

@@ -98,6 +98,8 @@ impl Digest {
                 return (below + equal.map(|centroid| centroid.weight).sum::<f64>() / 2.0) / total;
             }
             if value < right.mean {
+                // Interpolate between the two means. A centroid of one value has no spread, so
+                // `exact_half` takes its half weight out of the interpolation.
                 let spread =
                     (left.weight + right.weight) / 2.0 - exact_half(left) - exact_half(right);
                 let mut part = spread * (value - left.mean) / (right.mean - left.mean);

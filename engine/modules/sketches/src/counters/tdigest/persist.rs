@@ -40,6 +40,7 @@ impl Digest {
         let buffered = items.unsigned()?;
         digest.compressions = items.unsigned()?;
         let _weights = (items.double()?, items.double()?);
+        // Each centroid takes two items: its mean and its weight.
         if len > digest.capacity() || len > items.left() / 2 {
             return Err(Damaged("the number of centroids is wrong"));
         }

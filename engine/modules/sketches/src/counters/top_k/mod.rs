@@ -129,6 +129,8 @@ impl TopK {
 
         for index in indexes {
             let old = Tally::from_bytes(cells[index]);
+            // In a cell of another item, the count decays at random. At 0, this item takes the
+            // cell.
             let decayed = if old.count == 0 || old.fingerprint == fingerprint {
                 Decayed::Taken(old.count.saturating_add(increment))
             } else {
@@ -145,6 +147,7 @@ impl TopK {
             has_changed |= new != old;
         }
 
+        // The number of random draws is part of the saved state, so a draw is a change too.
         (highest, has_changed || self.decay.draws != draws)
     }
 

@@ -70,6 +70,7 @@ impl TopK {
             });
         }
 
+        // The first record also carries how many random numbers the decay has drawn.
         let draws = field(&records[0], 5);
         Ok(Self {
             cells,

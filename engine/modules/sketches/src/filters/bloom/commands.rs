@@ -130,7 +130,8 @@ fn add_to_existing(
         return Ok(false);
     };
 
-    // A new filter is stored already, and is propagated with its first item.
+    // `afford` checks in advance that the work budget covers all items. A new filter is exempt: it
+    // is stored already, and is propagated only with its first item.
     let afford = |steps| items.afford(&budget, if is_new { 0 } else { steps });
     let answer = |result: Result<bool, _>, format, reply: &mut Reply<'_>| {
         let is_added = result.map_err(|reason| refusal(reason, format))?;
@@ -138,6 +139,8 @@ fn add_to_existing(
         Ok(is_added)
     };
 
+    // A filter has the format of Redis or of Valkey. `close` returns a replacement for the stored
+    // value if a packed filter had to be unpacked for the change.
     let (added, replacement) = if let Ok(mut filter) = Open::<RedisBloom>::of(&mut entry) {
         afford(filter.item_steps())?;
         let added = items.add(&mut ctx.reply, &mut |item, reply| {

@@ -71,6 +71,8 @@ impl Facts {
     fn fields(&self, bounds: Bounds) -> Vec<(&'static str, &'static str, Field)> {
         use Field::{Double, Integer, Null};
         let mut capacity = 0_u64;
+        // A link describes one table. As in Redis, the size includes a fixed overhead for the
+        // filter (`.0`) and for each link (`.1`).
         let mut size = OVERHEAD.0;
         for (link, bytes, _) in &self.links {
             capacity = capacity.saturating_add(link.capacity);

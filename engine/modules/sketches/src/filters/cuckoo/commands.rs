@@ -303,6 +303,7 @@ fn add_to_existing(
     if is_limited && filter.table_count() >= tables_max {
         return Err(TOO_MANY_TABLES);
     }
+    // Check in advance that the work budget covers the lookups of all items.
     items.afford(&budget, filter.add_steps().0)?;
 
     // An item that finds no slot has relocated others in vain. That shows only in its result, so the
@@ -341,6 +342,7 @@ fn add_to_existing(
     })?;
 
     if added.has_changed {
+        // If a packed filter had to be unpacked for the change, the copy replaces the stored value.
         let replacement = filter.close();
         store(ctx, key, replacement, "cuckoo.add");
         let name: &[u8] = match copies {

@@ -107,6 +107,7 @@ impl<'w> Grouping<'w> {
 
         // In RESP3 the reducer and the sources have notes of their own, and are not shown as labels.
         let is_noted = reply.is_resp3() && matches!(shown, Shown::All);
+        // The entry is named `label=value`, and in RESP3 it has the two notes below.
         begin_entry(reply, &[self.label, value].join(&b'='), 2);
         shown.reply(reply, &Labels::new(&labels[..if is_noted { 1 } else { 3 }]));
         reply_note(reply, "reducers", &[reducer]);

@@ -155,6 +155,7 @@ impl<'w> LabelQuery<'w> {
                 recipient.begin_entries(reply, matches.len());
                 for (name, series) in &matches {
                     recipient.write_entry(reply, name, &|reply| {
+                        // In RESP3, 0 notes (extra maps) come between the labels and the sample.
                         begin_entry(reply, name, 0);
                         shown.reply(reply, &series.labels);
                         reply_newest(reply, links.visible(name, series, *has_latest));
@@ -162,6 +163,7 @@ impl<'w> LabelQuery<'w> {
                 }
             }
             Wanted::Samples(range) => {
+                // `cold` reads the chunks that are on disk. After a failure, take the reply back.
                 let cold = ColdReads::new(ctx.keyspace.tier());
                 let start = reply.buf.mark();
                 range.reply(reply, recipient, &matches, links, &cold, budget)?;

@@ -139,6 +139,7 @@ impl<'w> MultiRange<'w> {
         recipient.begin_entries(reply, results.len());
         for (name, labels, visible, table) in results {
             recipient.write_entry(reply, name, &|reply| {
+                // In RESP3, one note (an extra map) comes between the labels and the samples.
                 begin_entry(reply, name, 1);
                 self.shown.reply(reply, labels);
                 reply_note(reply, "aggregators", &aggregators);

@@ -45,6 +45,7 @@ impl Patterns {
         text: &[u8],
         spend: Spend<'_>,
     ) -> Result<bool, Stop> {
+        // Charge the budget for searching the cache `kept`, and for the ASCII test of the text.
         spend(8 + (source.len() * self.kept.len() + text.len()) / 32)?;
 
         let for_ascii = text.is_ascii();
@@ -70,6 +71,7 @@ impl Patterns {
         else {
             return Ok(false);
         };
+        // A search costs up to the length of the text times the size of the automaton.
         spend((text.chars().count() + 1).saturating_mul(size / 64))?;
         if !for_ascii && translate::ignores_case(source) {
             return Ok(regex.is_match(&text.chars().map(translate::fold_case).collect::<String>()));
@@ -95,6 +97,7 @@ fn compile(
     // `regex-lite` does not tell the size of an automaton, but it refuses one above a given limit.
     let mut size = 512;
     while size <= MAX_SIZE {
+        // Charge each attempt to compile: more for a longer pattern and for a higher limit.
         spend(100 + 4 * translated.len() + size / 8)?;
         match RegexBuilder::new(&translated).size_limit(size).build() {
             // A search needs memory for each state times each capture group. Only a pattern that

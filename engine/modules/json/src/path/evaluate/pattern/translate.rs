@@ -111,6 +111,8 @@ struct Translator<'s> {
 impl<'s> Translator<'s> {
     /// Translates `character`, and the following characters that belong to it.
     fn translate(&mut self, character: char) -> Option<()> {
+        // The functions `match` and `search` take an I-Regexp (RFC 9485); the operator `=~` does
+        // not.
         let is_i_regexp = self.usage != PatternUse::Operator;
         match (character, self.is_in_class) {
             ('\\', _) => self.escape()?,
@@ -192,6 +194,8 @@ impl<'s> Translator<'s> {
                 }
                 self.class(&[name], negated, "");
             }
+            // The Unicode general categories: Nd digits, L letters, M marks, Nl letter numbers,
+            // Pc connectors such as `_`, and Z separators.
             'd' | 'D' if !self.for_ascii => self.class(&["Nd"], negated, ""),
             'w' | 'W' if !self.for_ascii => self.class(&["L", "M", "Nd", "Nl", "Pc"], negated, ""),
             's' if !self.for_ascii => self.class(&["Z"], false, r"\s\x85"),
@@ -223,6 +227,7 @@ impl<'s> Translator<'s> {
         };
         self.steps += runs.len() * (1 + categories.len());
 
+        // A run is the first and the last of some consecutive characters, and their category.
         let is_member =
             |run: &Run| categories.iter().any(|name| run.2.starts_with(name)) != negated;
         for adjacent in runs.chunk_by(|a, b| is_member(a) == is_member(b)) {

@@ -194,10 +194,12 @@ impl<F: Measure> Hnsw<F> {
         self.links.push(level)
     }
 
-    /// Links a node that has no links to the nodes around it.
+    /// Links a node that has no links to the nodes around it. `ef` is the number of candidates
+    /// that the search keeps on each level.
     fn link(&mut self, node: Node, vector: &[u8], ef: usize) {
         let level = self.level(node);
         let top = self.top_level();
+        // HNSW's `M`: the most links that a node may have on a level above 0.
         let m = self.capacity(1);
         let Some(mut start) = self.walk(vector).descend(level) else {
             self.entry = Some(node);
@@ -213,6 +215,8 @@ impl<F: Measure> Hnsw<F> {
                 if linked.len() >= m || refusals == REFUSALS_MAX {
                     break;
                 }
+                // Skip a candidate that is nearer to a linked node than to this one. A candidate
+                // refuses the link if it is full and cannot give up another one.
                 if !linked.contains(&candidate.node()) && !self.is_covered(candidate, linked) {
                     refusals += usize::from(!self.offer(node, candidate, level));
                 }
@@ -223,6 +227,7 @@ impl<F: Measure> Hnsw<F> {
                 self.force(node, start.node(), level);
             }
         }
+        // The node becomes the entry point of all searches if it is now the highest.
         self.offer_entry(node);
     }
 
