@@ -89,6 +89,7 @@ fn store(ctx: &mut Ctx<'_>, key: &Key<'_>, sum: Number, expire_time: ExpireTime,
         }
     };
 
+    // The counter only changes its value, so it does not count as overwritten.
     let stored = without_overwrite_events(ctx.keyspace, ctx.db, |db| {
         db.put(key, TAG_STRING, body, expire_time)
     });

@@ -77,6 +77,7 @@ impl TopK {
             });
         }
 
+        // The first record also carries how many random numbers the decay has drawn.
         let draws = field(&records[0], DRAWS);
         Ok(Self {
             cells,
