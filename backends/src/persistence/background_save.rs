@@ -34,6 +34,7 @@ impl FileWriter {
 
         // Tell the packer which strings in these pieces it may compress.
         self.packer.announce(&raw.long_texts);
+        // `Pieces` is a queue, so `pop` returns the oldest piece.
         let mut pieces = raw.pieces;
         let mut written = Ok(());
         while written.is_ok()

@@ -87,7 +87,8 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
             return Processed::Bytes(id, lease);
         }
 
-        // Buffer a copy: the bytes are part of a large value, or earlier input still waits, or reading is paused.
+        // Buffer a copy: the bytes are part of a large value, or earlier input still waits, or reading is
+        // paused, or this poller is handing its sockets to another one (`is_releasing`).
         conn.undelivered.extend_from_slice(self.ring.bytes(&lease));
         self.ring.give_back(lease);
         if let Some(fill) = &mut conn.fill {

@@ -266,7 +266,7 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     }
 
-    // Note the old value's type, and store with the overwrite notifications turned off (`without_overwrite_events`).
+    // Note the old value's type, and store with the overwrite notifications turned off.
     // `overwrite.notify` sends those below, after `new` and `restore`.
     let overwrite = Overwrite::of(ctx.keyspace, ctx.db, &key);
     let stored = without_overwrite_events(ctx.keyspace, ctx.db, |db| {

@@ -90,7 +90,7 @@ fn copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     let is_module = kind_of(source) == Kind::Module;
     let contents = Contents::copy_of(source);
-    // Note the old value's type, and store with the overwrite notifications turned off (`without_overwrite_events`).
+    // Note the old value's type, and store with the overwrite notifications turned off.
     // `overwrite.notify` sends those below, after `new` and `copy_to`.
     let overwrite = Overwrite::of(ctx.keyspace, to_db, &to);
     without_overwrite_events(ctx.keyspace, to_db, |db| db.put_contents(&to, contents));

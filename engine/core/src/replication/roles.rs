@@ -38,8 +38,9 @@ pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
     };
 
     if primary.host.as_bytes() == LINK_HOST.as_bytes() && primary.loan.is_none() {
-        // This server followed a shared log instead of a primary, and that log may hold changes that it has not
-        // read.
+        // This server followed a shared log instead of a primary, and not just to get lost data back
+        // (a loan). The log may hold changes that it has not read, so it compares its dataset with
+        // the log first. That is the same check as after a restart.
         let now = ctx.now.monotonic;
         let changes = ctx.keyspace.change_count();
         let log = if ctx.server.replication.has_confirming_link() {

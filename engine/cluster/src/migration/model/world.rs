@@ -151,6 +151,8 @@ pub(super) struct World {
     is_grant_sent: bool,
     /// The source has accepted a write after the last change. Clients write whenever they can.
     has_unsent_write: bool,
+    /// The source refuses commands for the slots, because it does not know who owns them.
+    withholds_slots: bool,
 }
 
 impl World {
@@ -180,6 +182,7 @@ impl World {
             is_last_change_sent: false,
             is_grant_sent: false,
             has_unsent_write: false,
+            withholds_slots: false,
         };
         let has_lease = target.has_lease();
         world.step_export(export::Event::Accepted { has_lease });
@@ -187,10 +190,9 @@ impl World {
     }
 
     fn source_accepts_writes(&self) -> bool {
-        let is_withheld = self.export.is_some_and(|export| {
-            export.pauses_writes() || matches!(export.phase(), Phase::Undecided(_))
-        });
-        !is_withheld
+        let is_paused = self.export.is_some_and(|export| export.pauses_writes());
+        !is_paused
+            && !self.withholds_slots
             && self.claim != Claim::InView
             && self.offer == Entry::Absent
             && self.starting_since.is_none()
@@ -218,7 +220,8 @@ impl World {
             return;
         };
         match export.step(event, self.now) {
-            Ok(None | Some(Action::BeginCopy | Action::PingTarget | Action::WithholdSlots)) => {}
+            Ok(None | Some(Action::BeginCopy | Action::PingTarget)) => {}
+            Ok(Some(Action::WithholdSlots)) => self.withholds_slots = true,
             Ok(Some(Action::RequestAck)) => self.send_to_target(ToTarget::Ack),
             Ok(Some(Action::EndSnapshot)) => {
                 self.send_to_target(ToTarget::SnapshotEnd);
@@ -265,6 +268,7 @@ impl World {
     }
 
     fn end_export(&mut self) {
+        self.withholds_slots = false;
         self.export = None;
         self.open_grant = Entry::Absent;
         self.close();
@@ -320,6 +324,7 @@ impl World {
         self.end_export();
         if has_open_grant {
             self.export = Some(ExportMachine::restored(self.now));
+            self.withholds_slots = true;
             self.open_grant = Entry::Durable;
         }
 

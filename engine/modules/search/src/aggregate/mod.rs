@@ -332,7 +332,7 @@ fn searches(
     })
 }
 
-/// Turns the steps of `request` into stages for the hits of `search`.
+/// Takes the steps out of `request`, and turns them into stages for the hits of `search`.
 fn plan<'s>(
     ctx: &mut Ctx<'_>,
     schema: &'s Schema,
@@ -348,7 +348,9 @@ fn plan<'s>(
         names.push(b"__score".to_vec());
     }
     let dialect = request.matching.dialect(&ctx.config.search);
-    let mut plan = Plan::new(schema, names, dialect, ctx.rng.bits());
+    // The hash tables of GROUPBY need a seed that clients cannot guess.
+    let seed = ctx.rng.bits();
+    let mut plan = Plan::new(schema, names, dialect, seed);
 
     let (steps, budget) = (take(&mut request.steps), search.budget());
     match &request.hybrid {
