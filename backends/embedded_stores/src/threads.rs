@@ -115,7 +115,7 @@ impl<T> Queue<T> {
     }
 }
 
-/// What the event loop shares with the threads.
+/// The state that the event loop shares with the threads.
 struct Shared {
     library: Box<dyn Library>,
     file: PathBuf,

@@ -34,7 +34,7 @@ pub(crate) enum Topic {
     Requests,
 }
 
-/// What the brokers have for a log.
+/// The number of brokers, and the topics of a log that do not exist yet.
 struct Inventory {
     /// The number of brokers.
     brokers: usize,

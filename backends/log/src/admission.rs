@@ -18,7 +18,7 @@ use tokio::time::timeout;
 /// The timeout for looking up the end of the log after an error.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a primary needs to write to the log.
+/// The end of the log and the handles that a primary needs to write to it.
 pub(crate) struct Admitted<W> {
     pub(crate) end: End,
     pub(crate) requests: Responder,

@@ -1,4 +1,4 @@
-//! What a message broker must offer to carry the log.
+//! The interface that a message broker must implement to carry the log.
 //!
 //! Each message of the log has a *sequence*. Sequences begin with 1, and grow. A broker may skip some.
 

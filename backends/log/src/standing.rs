@@ -1,5 +1,5 @@
-//! What a server knows about its own place in the log. It keeps a former primary from overwriting the log when its
-//! successor ends.
+//! A server's knowledge of its own place in the log.
+//! It keeps a former primary from overwriting the log when its successor ends.
 //!
 //! Shape: a publisher stores its [`Claim`] in a file, so after a restart it knows whether the log still ends with its own
 //! changes. Only then may it read those that its AOF lacks without an operator's decision.
@@ -60,7 +60,7 @@ enum Reason {
     Admitted(Claim),
 }
 
-/// What a server has learned about other primaries of the log.
+/// A server's knowledge of other primaries of the log.
 #[derive(Debug)]
 pub(crate) struct Standing {
     reason: Reason,

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 /// After so long without a message, the reader checks whether the log was replaced, and whether it has more messages.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// What a reader of the log sees next.
+/// The next event for a reader of the log.
 pub(crate) enum Next {
     /// The message with this sequence.
     Message(u64, Result<Message, Invalid>),

@@ -1,4 +1,4 @@
-//! What a failed send does to its connection, for all pollers.
+//! The handling of a failed send on a connection, shared by all pollers.
 
 use super::sockets::{Conn, Output, Phase};
 use dovetail_seam::poller::SystemError;

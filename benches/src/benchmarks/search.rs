@@ -78,7 +78,7 @@ const QUERIES: &[Query] = &[
     ("groupby", |_| GROUP.to_owned()),
 ];
 
-/// What building the index has cost. Memory and CPU time are for one document.
+/// The cost of building the index. Memory and CPU time are for one document.
 struct Built {
     samples: Percentiles,
     cpu_us: f64,

@@ -1,4 +1,4 @@
-//! What a client must know to reach a server or a cluster: addresses, TLS, credentials and the owners of hash slots.
+//! The addresses, TLS settings, credentials and slot owners needed to reach a server or a cluster.
 
 use std::fmt;
 use std::net::{SocketAddr, TcpStream};

@@ -51,7 +51,7 @@ impl Outcome {
     }
 }
 
-/// What a generator sends.
+/// The source of the requests that a generator sends.
 #[derive(Debug)]
 pub(crate) enum Source {
     Requests(Requests),

@@ -74,7 +74,7 @@ pub(super) fn named(name: &str) -> Option<CoreWorkload> {
     WORKLOADS.into_iter().find(|known| known.name == name)
 }
 
-/// What a connection does when its reply has come.
+/// The next step of a connection after its reply has arrived.
 #[derive(Clone, Debug, Default)]
 enum Next {
     #[default]

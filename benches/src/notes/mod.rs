@@ -48,9 +48,9 @@ pub(crate) struct Lesson {
     /// The name for `--name`.
     pub(crate) name: &'static str,
     pub(crate) title: &'static str,
-    /// What the notes say, in two sentences.
+    /// The claim of the notes, in two sentences.
     pub(crate) claim: &'static str,
-    /// What was measured, and under which conditions.
+    /// A description of the measurement and its conditions.
     pub(crate) method: &'static str,
     /// A benchmark with its parameters. All rounds together take under half a minute, and need no peer.
     pub(crate) command: &'static str,
@@ -83,12 +83,12 @@ pub(crate) enum Figure {
         /// The label of the metric.
         metric: &'static str,
         heading: fn(&Scenario) -> String,
-        /// What else happened in a row. It follows the name of its bar.
+        /// An optional remark on a row. It follows the name of its bar.
         remark: fn(&Row) -> Option<String>,
     },
     /// A group of bars for each row, under a heading that says what else happened in that row.
     BarsPerRow {
-        /// What the bars show, with their common unit.
+        /// The quantity that the bars show, with their common unit.
         title: &'static str,
         /// The label of each metric, and the name of its bar.
         bars: &'static [(&'static str, &'static str)],

@@ -34,7 +34,7 @@ pub(crate) struct Group {
     pub(crate) bars: Vec<Bar>,
 }
 
-/// What makes the bars of several groups comparable.
+/// The common scale that makes the bars of several groups comparable.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Scale {
     /// The value at the end of the longest bar.

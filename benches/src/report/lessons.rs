@@ -118,7 +118,7 @@ impl Experiment<'_> {
         tables.collect()
     }
 
-    /// What is missing or invalid, and the notes of the rows.
+    /// The warnings about missing or invalid results, and the notes of the rows.
     fn caveats(&self) -> Vec<String> {
         let rows = shortened(self.section).0;
         let mut lines = overview::caveats(self.section);

@@ -22,7 +22,7 @@ use anyhow::{Context as _, Result};
 
 use crate::parameters::owned;
 
-/// What stands in place of the value of an invalid row.
+/// The placeholder for the value of an invalid row.
 const INVALID: &str = "INVALID";
 
 /// Prints a line or a paragraph to standard output.

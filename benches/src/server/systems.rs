@@ -48,7 +48,7 @@ pub(crate) struct System {
     pub(crate) variant: String,
     /// The compared parameters that apply to this system, each as `NAME=VALUE`.
     pub(crate) settings: Vec<String>,
-    /// What the reader of the results must know about this system.
+    /// Remarks on this system for the reader of the results.
     pub(crate) remarks: Vec<String>,
 }
 

@@ -22,7 +22,7 @@ pub(super) struct Record {
     pub(super) ttl: u32,
 }
 
-/// What the requests so far have shown of a key.
+/// The statistics of a key, from the requests so far.
 #[derive(Clone, Copy, Default)]
 struct Key {
     /// Saturates.

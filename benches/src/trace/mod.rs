@@ -42,7 +42,7 @@ const ATTRIBUTION: &str = "web12 and orm-busy: cache2k benchmark traces, copyrig
 /// The position of a request that never comes.
 pub(crate) const NEVER: u64 = u64::MAX >> 8;
 
-/// What a request does.
+/// The operation of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Op {
     /// Reads an object. After a miss, the client stores it.

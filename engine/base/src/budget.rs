@@ -56,7 +56,7 @@ impl fmt::Display for OverBudget {
 
 impl std::error::Error for OverBudget {}
 
-/// What a command with a small input may use.
+/// The step and memory limits of a command with a small input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// The steps that it may take while other clients wait.

@@ -282,7 +282,7 @@ fn read_ranges(text: &str) -> Result<SlotSet, String> {
     Ok(slots)
 }
 
-/// What [`read_ranges`] reads.
+/// Formats `slots` as comma-separated ranges, which [`read_ranges`] parses.
 fn ranges_text(slots: &SlotSet) -> String {
     let ranges = slots.ranges().into_iter();
     let ranges: Vec<_> = ranges

@@ -26,7 +26,7 @@ pub use dovetail_seam::host::{
 };
 use std::ops::Range;
 
-/// What a blocked client waits for.
+/// The event that a blocked client waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BlockedOn {
     /// WAIT: until enough replicas have acknowledged the client's last write.
@@ -156,7 +156,7 @@ impl NullReply {
     }
 }
 
-/// What a command that cannot finish yet waits for. Other clients are served meanwhile.
+/// The reason why a command cannot finish yet and must wait. Other clients are served meanwhile.
 #[derive(Debug)]
 pub enum Wait {
     /// The result of this long computation. Then the request runs again, and uses the result.

@@ -1,4 +1,4 @@
-//! What a data command may ask of the rest of the server.
+//! The interface through which a data command uses the rest of the server.
 
 use crate::computation::Computation;
 use crate::continuation::Continuations;

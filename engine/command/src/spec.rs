@@ -115,7 +115,7 @@ bit_set! {
 }
 
 bit_set! {
-    /// What a command does with the keys of one specification.
+    /// The ways in which a command accesses the keys of one specification.
     KeyFlags: u16 {
         /// Reads and writes.
         RW = 0, "RW";
@@ -459,7 +459,7 @@ pub struct CommandInfo {
     pub cost: &'static str,
     /// The arguments in the notation of the Redis command reference.
     pub syntax: &'static str,
-    /// What the command does, in one sentence.
+    /// A description of the command, in one sentence.
     pub summary: &'static str,
     /// Hints for clients and proxies.
     pub tips: &'static [&'static str],

@@ -5,7 +5,7 @@ use super::setting::{Kind, Setting, Source, single};
 use super::{Config, Directive};
 use std::fmt;
 
-/// What a directive selects by name. Each has its own list of registered names.
+/// A kind of backend that a directive selects by name. Each has its own list of registered names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Selector {
     /// `poller`.

@@ -17,7 +17,8 @@ pub struct Directive {
     pub kind: Kind,
     /// Says whether CONFIG SET may change the directive, or it can be set only at start.
     pub mutability: Mutability,
-    /// What must be applied again after CONFIG SET has changed the directive; see [`Changes::affect`](crate::Changes::affect).
+    /// The parts of the server to set up again after CONFIG SET has changed the directive; see
+    /// [`Changes::affect`](crate::Changes::affect).
     pub(super) applies: &'static [Apply],
     /// Says whether CONFIG GET and the generated documents show the directive.
     pub visibility: Visibility,
@@ -99,7 +100,7 @@ pub enum Apply {
     PersistenceBackend,
     /// How far a replica may fall behind.
     ReplicaBuffers,
-    /// What the cluster bus does, and tells other nodes.
+    /// The settings of the cluster bus, including those that it announces to other nodes.
     ClusterBus,
     /// The password of the default user.
     DefaultUser,

@@ -1,4 +1,5 @@
-//! What directives need from the program around the engine. A program that embeds the server or the engine may lack some of it.
+//! The facilities that directives need from the program around the engine.
+//! A program that embeds the server or the engine may lack some of them.
 
 use super::error::{ConfigError, Unsupported};
 use super::{Config, Directive, SavePoints, all};

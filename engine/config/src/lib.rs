@@ -125,7 +125,7 @@ pub struct Config {
     included: BTreeMap<&'static str, Secret>,
     /// The names that the directives which select a backend take.
     backends: backend::Registered,
-    /// What the program around the engine lacks.
+    /// The facilities that the program around the engine lacks.
     missing: Vec<Facility>,
 }
 

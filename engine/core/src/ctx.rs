@@ -37,7 +37,7 @@ use dovetail_seam::machine::Outbox;
 use dovetail_seam::outbound::OutboundConnections;
 use std::rc::Rc;
 
-/// What the handler of a server command gets.
+/// The context that the handler of a server command receives.
 pub type ServerCtx<'a> = Ctx<'a, Subsystems<'a>>;
 /// The function that runs a server command.
 pub type ServerHandler = for<'c, 'a> fn(&mut ServerCtx<'c>, &Args<'a>) -> Outcome;
@@ -55,7 +55,7 @@ pub struct Subsystems<'a> {
     pub(crate) migrations: &'a mut SlotMigrations,
     pub(crate) stats: &'a mut Stats,
     pub(crate) identity: &'a ProcessInfo,
-    /// What the dispatcher does after the handler has returned.
+    /// The actions that the dispatcher performs after the handler has returned.
     pub(crate) effects: &'a mut Effects,
     pub(crate) persistence: &'a mut PersistenceState,
     pub(crate) replication: &'a mut Replication,

@@ -56,7 +56,7 @@ struct Peer {
     id: ConnId,
     /// The large argument that is being received, and its full length.
     filling: Option<(Vec<u8>, usize)>,
-    /// What the engine has sent to it since the test last looked.
+    /// The bytes that the engine has sent to this peer since the test last read them.
     received: Vec<u8>,
     /// If set, the peer reads nothing, and this many bytes wait for it.
     unread_bytes: Option<usize>,

@@ -52,7 +52,7 @@ pub(super) struct Api<'a> {
 const NEST: &str = "return setmetatable({}, { \
                     __index = function(nest, levels) return levels == 0 or nest[levels - 1] end })";
 
-/// What to do with an error reply: `redis.call` raises it, `redis.pcall` returns it.
+/// The handling of an error reply: `redis.call` raises it, `redis.pcall` returns it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum OnError {
     Raise,

@@ -10,7 +10,7 @@ use dovetail_seam::log_event::LogLevel;
 use dovetail_seam::replication::ChangeTargets;
 use std::cell::{Cell, RefCell};
 
-/// What the VM yields to the executor: a request of the script, or a result.
+/// A message that the VM yields to the executor: a request of the script, or a result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Yield {
     /// The VM is idle and waits for work.
@@ -67,7 +67,8 @@ pub struct NestedErrors {
     pub uncounted: Vec<Box<[u8]>>,
 }
 
-/// What the executor resumes the VM with: the answer to a [`Yield`], or work for an idle VM.
+/// A message with which the executor resumes the VM: the answer to a [`Yield`], or work for an idle
+/// VM.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Resume {
     /// The command that the script called has run. Its reply is in the shared buffer `reply`.

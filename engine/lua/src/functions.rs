@@ -52,7 +52,7 @@ pub struct Library {
     pub functions: Vec<Rc<Function>>,
 }
 
-/// What happens to the existing libraries when others are added.
+/// The treatment of the existing libraries when others are added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestorePolicy {
     /// APPEND: the existing libraries stay, and a new library with the name of an existing one is an error.

@@ -52,7 +52,7 @@ pub struct Stub {
     pub inner: Option<InnerSummary>,
 }
 
-/// What a cold record remembers of the TTLs of its elements, so that they expire on time.
+/// A summary of the elements' TTLs, which a cold record keeps so that they expire on time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InnerSummary {
     /// When the first element expires, in unix milliseconds.

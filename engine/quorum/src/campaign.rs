@@ -1,4 +1,4 @@
-//! What a nominated primary does with the reports of its replicas.
+//! How a nominated primary chooses its next step from the reports of its replicas.
 
 use crate::{Epoch, Members, Report, Role, Rule, ServerId, Voter};
 

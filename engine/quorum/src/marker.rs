@@ -17,7 +17,8 @@ pub struct Marker {
     pub position: Position,
     /// The servers whose votes count.
     pub members: Members,
-    /// What else the shard agrees on, such as slots that it has handed over. ASCII without spaces.
+    /// Further state that the shard agrees on, such as slots that it has handed over. ASCII without
+    /// spaces.
     pub state: String,
 }
 

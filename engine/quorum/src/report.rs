@@ -1,9 +1,9 @@
-//! What a replica and its primary tell each other before the replica may sync.
+//! The reports that a replica and its primary exchange before the replica may sync.
 
 use crate::{Epoch, Position, ServerId, ShardId};
 use std::fmt;
 
-/// What a server is meant to be.
+/// The intended role of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
     /// The server follows another one.
@@ -19,7 +19,7 @@ pub enum Role {
 pub struct Report {
     /// The server.
     pub id: ServerId,
-    /// What it is meant to be.
+    /// Its intended role.
     pub role: Role,
     /// It acknowledges nothing to the primaries of lower epochs.
     pub promise: Epoch,

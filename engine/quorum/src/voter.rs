@@ -2,7 +2,8 @@
 
 use crate::{Epoch, Marker, Members, Position, Report, Role, Rule, ServerId, ShardId};
 
-/// What one server knows. `id`, `promise` and `shard` must be on disk before it sends a report.
+/// The quorum state of one server. `id`, `promise` and `shard` must be on disk before it sends a
+/// report.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Voter {
     id: ServerId,
@@ -16,7 +17,7 @@ pub struct Voter {
     complete_at: Option<Position>,
 }
 
-/// What a replica does about the report of the server that it was told to follow.
+/// A replica's reaction to the report of the server that it was told to follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// It asks again later.

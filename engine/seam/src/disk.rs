@@ -4,7 +4,7 @@
 //! wait. A background thread can therefore do a sync ([`Disk::start_sync`]) or any other work
 //! ([`Disk::start_job`]).
 //!
-//! What must hold (the conformance suite tests it for every backend):
+//! Guarantees (the conformance suite tests them for every backend):
 //! 1. *Order.* A file contains its bytes in the order in which they were written.
 //! 2. *Visibility.* Every later call sees what was written, also after the process was killed.
 //! 3. *Durability.* Bytes survive a power failure if they were written before the start of a sync that has
@@ -36,7 +36,7 @@ pub enum Open {
     CreateNew,
 }
 
-/// What a sync makes durable.
+/// The parts of a file that a sync makes durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sync {
     /// The bytes of the file, and the metadata that is necessary to read them (`fdatasync`).

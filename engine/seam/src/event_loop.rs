@@ -31,7 +31,7 @@ pub enum LoopEnd<Sockets> {
     },
 }
 
-/// What the event loop does after an iteration.
+/// The next step of the event loop after an iteration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IterationOutcome {
     /// The loop runs another iteration.

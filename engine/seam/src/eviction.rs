@@ -252,7 +252,7 @@ pub enum Scope {
 }
 
 impl Scope {
-    /// What precedes the name of a policy in `maxmemory-policy`.
+    /// The prefix of a policy's name in `maxmemory-policy`.
     #[must_use]
     pub const fn prefix(self) -> &'static str {
         match self {

@@ -102,7 +102,7 @@ pub enum Value<'v> {
         field: u8,
         /// The position among the terms of the document, from 1. A term and its stem have the same.
         position: u32,
-        /// What the occurrence adds to [`Occurrences::frequency`].
+        /// The amount that the occurrence adds to [`Occurrences::frequency`].
         weight: u32,
     },
     /// A tag, compared byte by byte. It may be empty.
@@ -147,7 +147,7 @@ pub enum Relation {
     Disjoint,
 }
 
-/// What a search asks of a document. One of its values must meet it.
+/// The condition that a search places on a document. One of its values must meet it.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Condition {
     /// It has this tag, or this term in any text field.
@@ -326,7 +326,7 @@ pub trait FieldIndex: Debug {
     /// documents have other numbers now, and may have other values.
     fn load_cache(&mut self, _part: Rc<[u8]>) {}
 
-    /// What the index holds. Must cost O(1).
+    /// The counts and the memory use of the index. Must cost O(1).
     fn sizes(&self) -> Sizes;
 
     /// Frees a part of the index. When it is done, dropping the index is quick. Nothing else is called in between.
@@ -336,7 +336,7 @@ pub trait FieldIndex: Debug {
     fn check(&self) {}
 }
 
-/// What an index holds.
+/// The counts and the memory use of an index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sizes {
     /// Different terms or tags.
@@ -436,7 +436,7 @@ impl VectorSettings {
     }
 }
 
-/// What an index is told when it is made.
+/// The settings with which an index is created.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Settings {
     /// Seeds hash tables, so that clients cannot choose terms that collide. No result may depend on it.
@@ -456,7 +456,7 @@ pub struct Settings {
 pub struct IndexType {
     /// The name in lower case. For vectors it is the algorithm in `FT.CREATE`; for other kinds the first backend is used.
     pub name: &'static str,
-    /// What it indexes.
+    /// The kind of values that it indexes.
     pub kind: Kind,
     /// Whether its searches find everything.
     pub is_exact: bool,

@@ -8,7 +8,7 @@
 //! file name. The engine, or a child process, writes the file through a [`Disk`] and then calls
 //! [`Persistence::finish_save`] or [`Persistence::abort_save`].
 //!
-//! What must hold (the conformance suite tests it for every backend):
+//! Guarantees (the conformance suite tests them for every backend):
 //! 1. *Order.* Records are stored in order, and each batch completely or not at all.
 //! 2. *Durability.* What lies before [`Progress::released`] survives when the process is killed. With
 //!    [`Fsync::Always`] it also survives a power failure.

@@ -5,7 +5,7 @@
 //! replies. The readiness pollers (epoll, poll, select) do the reads and writes themselves and report them
 //! in the same way as `io_uring`.
 //!
-//! What must hold (the conformance suite tests it for every poller):
+//! Guarantees (the conformance suite tests them for every poller):
 //! 1. *Ownership.* `send` takes the bytes and keeps them until the kernel has sent them. The bytes of
 //!    `Received` are valid until the next call to the poller.
 //! 2. *Streams.* An accepted or connected socket delivers its input without further requests, until

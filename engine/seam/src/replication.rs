@@ -12,7 +12,7 @@
 //! The engine passes the acknowledgements of replicas to the policy ([`AckPolicy::on_ack`],
 //! [`AckPolicy::on_replica_gone`]), and sends the replies to all writes before [`AckPolicy::released_offset`].
 //!
-//! What must hold for a policy (the conformance suite tests it for each):
+//! Guarantees of a policy (the conformance suite tests them for each):
 //! 1. A write is released exactly when as many replicas have it as the name of the policy promises.
 //! 2. The released offset never falls, except when a replica disconnects.
 //! 3. A policy does not time out, send requests or log.
@@ -199,7 +199,7 @@ impl LinkStatus {
 pub struct LinkNotice {
     /// Whether this needs the attention of an operator.
     pub is_problem: bool,
-    /// What has happened.
+    /// The text of the message.
     pub text: String,
 }
 

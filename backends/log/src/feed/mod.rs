@@ -34,7 +34,7 @@ pub enum Begin {
 pub struct Gap {
     /// The position up to which the consumer has all changes.
     pub after: Position,
-    /// What the log has instead.
+    /// The reason why the log does not continue from that position.
     pub why: &'static str,
 }
 

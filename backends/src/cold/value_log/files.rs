@@ -1,4 +1,4 @@
-//! What each data file holds, and the removal of files that hold no value any more.
+//! The state of each data file, and the removal of files that hold no value any more.
 //!
 //! Invariant: a file is removed only when it is closed, has no value, no checkpoint holds it, and no request or write buffer
 //! uses it. Its id is used again only after the removal has succeeded.

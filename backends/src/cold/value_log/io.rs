@@ -48,7 +48,7 @@ pub struct Request {
     pub token: u64,
     /// The file to operate on.
     pub file: FileId,
-    /// What to do.
+    /// The operation to perform on the file.
     pub operation: Operation,
 }
 

@@ -16,7 +16,7 @@ pub(super) struct Marker {
     ask_from: Micros,
 }
 
-/// What is known about the file. The flag says whether it exists.
+/// The known state of the marker file on disk. The flag says whether it exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
     Unknown,

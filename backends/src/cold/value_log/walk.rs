@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// What a walk has found in one step.
+/// The result of one step of a walk.
 #[derive(Debug)]
 pub(super) enum Step<'b> {
     /// A live and intact record, with its location.

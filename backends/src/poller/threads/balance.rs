@@ -282,8 +282,9 @@ mod tests {
         assert!(shared > 7900, "{shared} of 8000 windows");
     }
 
-    /// What two CPUs receive in a window, without a thread and with one, if the clients run there too. A request costs
-    /// the server ten units of time, and a twelfth more with a thread.
+    /// The number of requests that two CPUs receive in a window, without a thread and with one, if
+    /// the clients run there too. A request costs the server ten units of time, and a twelfth more
+    /// with a thread.
     fn on_two_cpus(client_cost: u64) -> [u64; 2] {
         let both = 2 * WINDOW.0;
         [

@@ -49,7 +49,7 @@ fn certificate_reason(why: &CertificateError) -> &'static str {
     }
 }
 
-/// What an alert from the peer means, as a text for the operator.
+/// Explains a TLS alert from the peer in a text for the operator.
 fn alert_reason(alert: AlertDescription) -> &'static str {
     match alert {
         AlertDescription::UnknownCA

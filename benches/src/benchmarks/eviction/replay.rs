@@ -133,7 +133,8 @@ impl Policy {
     }
 }
 
-/// What a replay asks of a policy. `position` is that of the request in the trace.
+/// The interface through which a replay drives an eviction policy. `position` is that of the
+/// request in the trace.
 pub(super) trait Chooser {
     /// Whether room is made before a new key enters. Otherwise it is made afterwards.
     fn picks_ahead(&self) -> bool {

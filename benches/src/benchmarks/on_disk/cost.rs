@@ -1,4 +1,4 @@
-//! What a load costs a server, with the background work that it causes: CPU time, I/O, and space on the disk.
+//! The CPU time, I/O and disk space that a load costs a server, including its background work.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;

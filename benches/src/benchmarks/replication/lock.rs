@@ -69,7 +69,7 @@ const CLIENTS_PER_LOCK: usize = 2;
 /// The pause of a client before its next attempt to take the lock.
 const RETRY: Duration = Duration::from_millis(1);
 
-/// What the clients do.
+/// The parameters of the clients' workload.
 #[derive(Clone, Copy, Debug)]
 struct Plan {
     uses_script: bool,

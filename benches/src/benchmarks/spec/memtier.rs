@@ -35,7 +35,7 @@ pub(super) struct Command {
     pub(super) pattern: Pattern,
 }
 
-/// What one run of memtier_benchmark sends.
+/// The workload of one run of memtier_benchmark.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Load {
     pub(super) commands: Vec<Command>,

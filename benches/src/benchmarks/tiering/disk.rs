@@ -1,4 +1,4 @@
-//! What the disk can do without a server: a baseline with direct I/O, on a file as large as all values.
+//! The baseline performance of the disk alone, with direct I/O on a file as large as all values.
 
 use std::fs::File;
 use std::os::fd::{AsFd as _, BorrowedFd};

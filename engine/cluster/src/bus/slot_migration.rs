@@ -42,7 +42,7 @@ impl ClusterBus {
         self.ownership.granted_slots = grants;
     }
 
-    /// What [`Self::set_granted_slots`] has recorded.
+    /// The nodes and slots that [`Self::set_granted_slots`] has recorded.
     #[must_use]
     pub fn granted_slots(&self) -> &[(NodeId, SlotSet)] {
         &self.ownership.granted_slots

@@ -97,7 +97,7 @@ pub enum Grant {
     },
 }
 
-/// What the bus knows about the slots and the target.
+/// The state of the slots and the target, as the cluster bus knows it.
 #[derive(Clone, Copy, Debug)]
 pub struct BusFacts {
     /// This node owns all the slots. The view may still show that after the bus has lost them.
@@ -183,7 +183,7 @@ pub enum Event {
     },
 }
 
-/// What the server must do for an export.
+/// An action that the server must perform for an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Send what precedes the keys.

@@ -79,7 +79,7 @@ pub enum Event {
     Tick,
 }
 
-/// What the server must do for an import.
+/// An action that the server must perform for an import.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Report [`Event::Replicated`] or [`Event::ReplicasLag`] in each iteration, until the next

@@ -1,4 +1,4 @@
-//! What clients see of a slot migration: its direction, its dialect and its stage.
+//! The properties of a slot migration that clients see: its direction, its dialect and its stage.
 
 use super::rule::Rule;
 

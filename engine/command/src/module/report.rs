@@ -1,4 +1,4 @@
-//! What the state of a module shows to operators: in INFO, in `/metrics`, on the status page, and as alerts.
+//! The reports and alerts of a module, for INFO, `/metrics` and the status page.
 //!
 //! Shape: a report is a table. Its columns are metrics, and its rows are the items that the state keeps, such as indexes.
 //! Invariant: a report and an alert quote no keys and no values. HTTP clients see them without a password.
@@ -24,7 +24,7 @@ impl std::fmt::Debug for Audience<'_> {
     }
 }
 
-/// What the values of a metric mean.
+/// The type and unit of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
     /// A gauge: a number of things.
@@ -44,7 +44,7 @@ pub enum Unit {
 pub struct Metric {
     /// The name in lower case with underscores, without the unit. It never changes, because dashboards use it.
     pub name: &'static str,
-    /// What its values mean.
+    /// The type and unit of its values.
     pub unit: Unit,
     /// One sentence that describes it.
     pub help: &'static str,
@@ -99,7 +99,7 @@ impl Item {
 pub struct Report {
     /// The name of the section of INFO, such as `search`. The names of its fields and metrics begin with it.
     pub name: &'static str,
-    /// What one item is called, and what several are: `index` and `indexes`.
+    /// The singular and plural noun for an item, such as `index` and `indexes`.
     pub item_words: [&'static str; 2],
     /// The number of all items, listed or not.
     pub count: usize,

@@ -4,7 +4,7 @@ use crate::rows::{CHANGE, CREATE, DELETE, FAST_READ, GROW, INSERT, READ, UPDATE}
 use crate::spec::Handler;
 use crate::{Flags, Group, Keys, Spec};
 
-/// What a command does with its only key: the flags of the command, and the specification of the key.
+/// How a command accesses its only key: the flags of the command, and the specification of the key.
 #[derive(Clone, Copy, Debug)]
 pub struct Access(Flags, &'static [Keys]);
 

@@ -33,7 +33,7 @@ pub(super) fn reply_range(
     })
 }
 
-/// What a command does with the elements that it finds.
+/// Whether a command only counts the elements that it finds, or changes them.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Count,

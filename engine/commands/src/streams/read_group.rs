@@ -473,7 +473,7 @@ pub(super) fn record_delivery(
         None => &[b"JUSTID"],
     };
 
-    // Room for the 10 words of `claim` and up to 4 of `options`, without an allocation.
+    // Room for the 10 arguments in `claim` and up to 4 in `options`, without an allocation.
     let mut argv = [b"".as_slice(); 14];
     let len = claim.len() + options.len();
     argv[..claim.len()].copy_from_slice(&claim);

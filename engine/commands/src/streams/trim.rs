@@ -10,7 +10,7 @@ use dovetail_dataset::value::stream::{Accuracy, Stream, StreamId, Threshold};
 use dovetail_resp::Args;
 use dovetail_seam::value_type::PageReader;
 
-/// What happens to a removed entry in the pending lists of consumer groups.
+/// The treatment of a removed entry in the pending lists of consumer groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum References {
     /// KEEPREF: the entry stays in the pending lists.

@@ -289,7 +289,7 @@ impl Blocked {
         !self.flush_waits.is_empty()
     }
 
-    /// What the blocked command of `conn` waits for.
+    /// The event that the blocked command of `conn` waits for.
     pub(crate) fn awaited_by(&self, conn: ConnId) -> Option<&BlockedOn> {
         self.waiting.get(&conn).map(|waiting| &waiting.on)
     }

@@ -1,4 +1,5 @@
-//! What must be true of the connections between two iterations. Only tests call these functions.
+//! Checks of the invariants that connections must satisfy between two iterations.
+//! Only tests call these functions.
 
 use super::connection::Conn;
 use super::memory::EXEMPT;

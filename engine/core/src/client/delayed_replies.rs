@@ -37,7 +37,7 @@ impl Errors<'_> {
     }
 }
 
-/// What the request of a reply has done with the data.
+/// Whether the request of a reply has read or written data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Access {
     Read,

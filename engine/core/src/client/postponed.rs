@@ -9,7 +9,7 @@ use super::table::Clients;
 use dovetail_base::{ConnId, Micros};
 use std::collections::VecDeque;
 
-/// What a postponed request waits for.
+/// The event that a postponed request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Awaited {
     /// The end of a pause: CLIENT PAUSE, a pause of writes or of hash slots, or the script debugger.

@@ -229,7 +229,7 @@ pub(crate) struct Session {
     pub(super) db: DbIndex,
     /// The protocol of the replies.
     pub(super) protocol: Protocol,
-    /// What the postponed request of the client waits for.
+    /// The event that the postponed request of the client waits for.
     pub(super) awaited: Option<Awaited>,
     /// The command table index of the client's last command. `u16::MAX` before the first one.
     pub(super) last_command: u16,

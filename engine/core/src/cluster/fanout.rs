@@ -37,7 +37,7 @@ const HANDOVER_ANSWER_BYTES: usize = 64 << 10;
 /// Where a connection leads, and the arguments of its AUTH.
 type Setup = (Target, Vec<Vec<u8>>);
 
-/// What a call waits for.
+/// The event that a call waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Awaited {
     Connection,

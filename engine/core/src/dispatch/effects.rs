@@ -3,7 +3,7 @@
 use dovetail_command::{Wait, Waiting};
 use dovetail_resp::OwnedArgs;
 
-/// What the dispatcher does after the handler has returned.
+/// The actions that the dispatcher performs after the handler has returned.
 #[derive(Debug, Default)]
 pub(crate) struct Effects {
     /// A shortcut, so that the dispatcher checks only one field after most commands: true if a field other than

@@ -769,7 +769,8 @@ fn restore_request(
     pieces
 }
 
-/// What an idle connection must have in common with a migration to be used for it.
+/// The target, credentials and database that an idle connection must match to be reused for a
+/// migration.
 fn setup(asked: &Migration) -> Setup {
     (target(asked), asked.auth_args.clone(), asked.target_db)
 }

@@ -20,7 +20,7 @@ enum Pass {
     Sending,
 }
 
-/// What a step has done.
+/// The result of one step.
 pub(super) enum Step {
     /// Nothing can be sent yet.
     Counting,

@@ -4,7 +4,7 @@ use super::unit::UnitMigration;
 use bytes::Bytes;
 use dovetail_base::{ConnId, DbIndex, Endpoint, Micros};
 
-/// What this server does with the keys once the other server has them.
+/// Whether this server removes or keeps the keys once the other server has them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SourceKeys {
     /// This server removes the keys.
@@ -13,7 +13,7 @@ pub(crate) enum SourceKeys {
     Keep,
 }
 
-/// What the other server does when it already has a key of the same name.
+/// The behavior of the other server when it already has a key of the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OnConflict {
     /// The other server keeps its own key and replies with an error.
@@ -45,7 +45,7 @@ pub(crate) struct Migration {
     pub(super) timeout: Micros,
 }
 
-/// What the handler of MIGRATE and the `Migrator` pass to each other.
+/// The state that the handler of MIGRATE and the `Migrator` pass to each other.
 #[derive(Debug, Default)]
 pub(crate) struct RequestedMigration {
     /// The MIGRATE that a client has sent in this iteration. It begins at the end of the iteration.

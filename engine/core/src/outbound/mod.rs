@@ -32,7 +32,7 @@ pub(crate) enum Purpose {
     Fanout,
 }
 
-/// What the engine stores with a connection.
+/// The state that the engine stores with an outgoing connection.
 #[derive(Debug)]
 pub(crate) struct Outgoing {
     purpose: Purpose,

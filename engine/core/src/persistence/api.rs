@@ -1,4 +1,4 @@
-//! What other features may read of persistence, and ask of it. They never write its fields.
+//! The interface of persistence for other features, which never write its fields.
 
 use super::state::{LoadProgress, PersistenceState, SaveHistory};
 use dovetail_base::ConnId;

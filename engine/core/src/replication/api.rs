@@ -1,4 +1,4 @@
-//! What other features may read of replication, and ask of it. They never write its fields.
+//! The interface of replication for other features, which never write its fields.
 
 use super::backlog::Backlog;
 use super::history::{History, ReplicationId};

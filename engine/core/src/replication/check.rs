@@ -1,4 +1,5 @@
-//! What must be true of replication between two iterations. Only tests call these functions.
+//! Checks of the invariants that replication must satisfy between two iterations.
+//! Only tests call these functions.
 
 use super::failover::Promotion;
 use super::replicas::Stage;

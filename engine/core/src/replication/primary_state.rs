@@ -1,4 +1,4 @@
-//! What a replica knows about its primary, and the state of the connection to it.
+//! A replica's information about its primary, and the state of the connection to it.
 
 use super::data_loss::{Ancestors, DataLossPolicy, DatasetSummary, SyncRefusal};
 use super::failover::Promotion;

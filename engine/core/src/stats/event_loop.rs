@@ -13,7 +13,7 @@ const SAMPLE_PERIOD: Micros = Micros::from_millis(100);
 /// After this many samples, the largest recent buffers of clients are forgotten.
 const SAMPLES_OF_RECENT: u32 = 64;
 
-/// What the event loop has done since the start. CONFIG RESETSTAT keeps it.
+/// The statistics of the event loop since the start. CONFIG RESETSTAT keeps them.
 #[derive(Debug, Default)]
 pub(super) struct LoopStats {
     poller: &'static str,

@@ -3,7 +3,7 @@
 
 use dovetail_base::hash_slot::SLOTS;
 
-/// What the requests for one slot have cost.
+/// The run time and network traffic of the requests for one slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SlotUsage {
     /// The run time of the requests, in nanoseconds.

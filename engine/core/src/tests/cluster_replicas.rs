@@ -1,4 +1,5 @@
-//! What a replica in a cluster knows of the slots that migrate to and from its primary. The test plays the primary.
+//! How a replica in a cluster tracks the slots that migrate to and from its primary.
+//! The test plays the primary.
 
 use super::cluster_commands::restarted;
 use super::replication::{HISTORY, answers, stream_position};
@@ -261,7 +262,7 @@ fn a_primary_tells_new_replicas_what_is_left_of_moves() {
     assert_eq!(stream, format!("+CONTINUE {history}\r\n{moves}"));
 }
 
-/// What a primary of Redis 8.8 says about its import of slot A.
+/// The text with which a Redis 8.8 primary describes its import of slot A.
 fn task(state: &str) -> String {
     format!("{}:{}:{}:import:{state}:{A}-{A}", id(7), id(2), id(1))
 }

@@ -51,7 +51,7 @@ impl Rig {
         self.received(client)
     }
 
-    /// What DUMP returns, without compression.
+    /// The DUMP payload of `key`, without compression.
     pub(super) fn payload_of(&self, key: &str) -> Vec<u8> {
         let key = self.engine.server.keyspace.key(key.as_bytes());
         let db = self.engine.server.keyspace.peek_db(DbIndex(0));

@@ -11,7 +11,7 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-/// What a link and the engine have sent each other.
+/// The events and bytes that a link and the engine have sent each other.
 #[derive(Debug, Default)]
 struct Wire {
     events: VecDeque<LinkEvent>,
@@ -273,7 +273,7 @@ fn a_server_follows_a_link_like_a_primary() {
     rig.end_iteration();
     assert_eq!(info(&mut rig, client, "master_link_status"), "up");
     assert_eq!(rig.run(client, &["GET a"]), "$1\r\n1\r\n");
-    // What arrives together with the end is executed.
+    // A command that arrives together with the end of the connection is executed.
     send(&wire, &super::wire(&[b"SET", b"a", b"2"]));
     wire.borrow_mut().events.push_back(LinkEvent::Closed);
     rig.end_iteration();

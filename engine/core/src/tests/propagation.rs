@@ -1,4 +1,4 @@
-//! What each command propagates to the AOF and replicas.
+//! The records that each command propagates to the AOF and replicas.
 
 use super::Rig;
 

@@ -1,4 +1,4 @@
-//! What was received is executed, whatever it waits for and however its connection ends.
+//! A received request is executed, whatever it waits for and however its connection ends.
 //! `tests/simulation/tiering/endings.rs` crosses these at random, and with cold values.
 
 use super::replication::{HISTORY, follow_primary, greet, info, rig_with, stream_position};

@@ -121,7 +121,7 @@ fn options(config: Config) -> EngineOptions {
     }
 }
 
-/// What the features have derived from the configuration, and all their other state.
+/// The state of each feature as text, including the values derived from the configuration.
 fn state_of(engine: &Engine) -> [(&'static str, String); 6] {
     let server = &engine.server;
     let keyspace = &server.keyspace;

@@ -1,4 +1,4 @@
-//! What a client has for transactions: the queue between MULTI and EXEC, and the keys that it watches.
+//! A client's transaction state: the queue between MULTI and EXEC, and the keys that it watches.
 
 use crate::client::{Clients, SessionFlags};
 use crate::ctx::{Caller as _, ServerCtx};

@@ -5,7 +5,7 @@ use dovetail_base::number::parse_i64;
 use dovetail_command::options::{Options, is};
 use std::ops::RangeInclusive;
 
-/// What can be wrong with the value of an option.
+/// The error texts for a missing or invalid value of an option.
 pub(crate) const ABSENT: &str = "Expected an argument, but none provided";
 pub(crate) const MALFORMED: &str = "Could not convert argument to expected type";
 pub(crate) const OUT_OF_BOUNDS: &str = "Value is outside acceptable bounds";

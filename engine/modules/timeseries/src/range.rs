@@ -183,7 +183,7 @@ pub(crate) enum TooLarge {
     OverBudget(OverBudget),
 }
 
-/// What the queries of one command may still collect.
+/// The remaining limits on the rows that the queries of one command collect.
 #[derive(Debug)]
 pub(crate) struct Room<'b> {
     /// The rows that the client may get.

@@ -23,7 +23,7 @@ pub(crate) const M_RANGE: RangeInclusive<usize> = 4..=4096;
 /// The value of M if none is given.
 pub(crate) const M_DEFAULT: usize = 16;
 
-/// What a set knows about a node, besides its vector.
+/// The name and attributes that a set stores for a node, besides its vector.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Element {
     pub(crate) name: Box<[u8]>,
@@ -225,7 +225,7 @@ impl VectorSet {
     }
 }
 
-/// What [`VectorSet::put`] has done.
+/// The result of [`VectorSet::put`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Put {
     Added,

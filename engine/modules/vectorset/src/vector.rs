@@ -24,7 +24,7 @@ pub(crate) enum Quantization {
     Binary,
 }
 
-/// What all vectors of a set have in common.
+/// The dimension and quantization that all vectors of a set share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Form {
     /// The number of components: from 1 to 65,536.

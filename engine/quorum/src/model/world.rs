@@ -8,7 +8,7 @@ use std::rc::Rc;
 /// The number of members in a new shard.
 const COPIES: usize = 3;
 
-/// What may still happen.
+/// The limits on the events that may still happen in the model.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Limits {
     /// The highest number of an epoch.

@@ -17,7 +17,7 @@ use std::fmt;
 use std::io::Read;
 use std::task::Poll;
 
-/// What a store contains when it starts.
+/// The initial contents of a store.
 pub enum StartFrom<'a> {
     /// Nothing, and old files are removed. If they belong to a [`CheckpointEnd::Committed`] checkpoint, the start fails instead:
     /// they may have the only copy of its values.
@@ -54,7 +54,7 @@ impl fmt::Debug for StartFrom<'_> {
     }
 }
 
-/// What has become of the file with the index of a checkpoint.
+/// The outcome of saving the file with the index of a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckpointEnd {
     /// No start will use it. The store holds the earlier checkpoints as before.

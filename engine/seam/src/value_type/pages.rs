@@ -20,7 +20,7 @@ use std::sync::mpsc::Sender;
 #[derive(Clone, Debug)]
 pub struct Page(Arc<Stored>);
 
-/// What the engine counts of a page.
+/// The handle and the sizes of a page, for the engine's accounting.
 #[derive(Clone, Copy, Debug)]
 pub struct PageInfo {
     /// The name of the bytes in the store.

@@ -8,7 +8,7 @@ const MINE: u64 = 100;
 const MY_SLOTS: Range<u16> = 0..5001;
 const OTHER: u64 = 200;
 
-/// What another node says about itself.
+/// The state that another node announces about itself.
 #[derive(Clone)]
 struct Peer {
     number: u64,

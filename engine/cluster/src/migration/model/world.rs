@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 const TIME_STEP: Micros = LEASE;
 const TIME_MAX: Micros = TIME_STEP.times(4);
 
-/// What the target runs.
+/// The kind of server that the target runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Target {
     Dovetail,
@@ -68,7 +68,7 @@ impl Entry {
     }
 }
 
-/// What the source knows about a claim of the target.
+/// How far the source has learned of the target's claim to the slots.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Claim {
     Unheard,

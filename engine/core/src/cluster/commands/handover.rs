@@ -1,4 +1,4 @@
-//! What CLUSTER subcommands about hash slots do differently in a linearizable shard, which has a slot record.
+//! The variants of CLUSTER's slot subcommands for a linearizable shard, which has a slot record.
 
 use super::bus;
 use super::migration::{add_job, view};

@@ -13,7 +13,8 @@ use dovetail_command::options::is;
 use dovetail_command::{CmdError, Outcome};
 use dovetail_resp::Args;
 
-/// What the snapshot of a primary says about migrating slots. Dovetail says it in the changes after the snapshot.
+/// The state of migrating slots in the snapshot of a primary. Dovetail sends it in the changes
+/// after the snapshot.
 #[derive(Debug, Default)]
 pub(crate) struct SlotStates {
     /// From Valkey: the slots that migrate key by key.

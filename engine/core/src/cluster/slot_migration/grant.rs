@@ -21,7 +21,7 @@ impl SlotMigrations {
         leaving.filter(|job| !job.has_lease)
     }
 
-    /// What `nodes.conf` must record of the open grants: each target with its slots.
+    /// The open grants as `nodes.conf` must record them: each target with its slots.
     pub(super) fn granted_slots(&self) -> Vec<(NodeId, SlotSet)> {
         let grants = self.open_grants();
         grants.map(|job| (job.target, job.slots.clone())).collect()
@@ -66,7 +66,7 @@ pub(super) fn moved_slots(server: &ServerState, slots: &SlotSet, target: NodeId)
     Some(Event::SlotsMoved { to_target })
 }
 
-/// What the bus knows about `slots` and `target`.
+/// An event with the state of `slots` and `target`, as the cluster bus knows it.
 pub(super) fn bus_event(server: &ServerState, slots: &SlotSet, target: NodeId) -> Option<Event> {
     let bus = server.cluster.as_deref()?;
     let view = bus.present_view();

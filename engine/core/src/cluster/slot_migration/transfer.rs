@@ -37,7 +37,7 @@ pub(crate) struct ChangedKey<'a> {
     pub(in crate::cluster) place: Place,
 }
 
-/// What the source does next.
+/// The next step of the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Send the keys from this scan position on, then call [`Transfer::advance`].

@@ -41,7 +41,7 @@ pub(crate) fn redirection(ctx: &ServerCtx<'_>, flags: SessionFlags) -> Option<Cm
     Some(CmdError::text(format!("REDIRECT {host}:{port}")))
 }
 
-/// What happens to a blocked client when its server becomes a replica.
+/// The outcome for a blocked client when its server becomes a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AfterDemotion {
     /// Its wait ends, usually with the error `UNBLOCKED`.
@@ -52,7 +52,7 @@ pub(crate) enum AfterDemotion {
     KeepsWaiting,
 }
 
-/// What happens to the blocked client `conn` when this server becomes a replica.
+/// Decides the outcome for the blocked client `conn` when this server becomes a replica.
 pub(crate) fn after_demotion(ctx: &ServerCtx<'_>, conn: ConnId) -> AfterDemotion {
     let server = &ctx.server;
     let waits_for_keys = matches!(

@@ -1,4 +1,4 @@
-//! What operators and Sentinel learn about the quorum: INFO, conditions, and why a primary does not serve.
+//! Quorum status for operators and Sentinel: INFO, conditions, and why a primary does not serve.
 
 use super::{Quorum, Stage};
 use crate::admin::InfoFields;

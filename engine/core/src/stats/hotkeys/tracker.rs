@@ -284,7 +284,7 @@ pub(crate) struct SessionOptions {
     pub(in crate::stats) slots: Option<SlotSet>,
 }
 
-/// What some commands have cost together.
+/// The total run time and network traffic of a set of commands.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Totals {
     /// Their duration in nanoseconds.
@@ -312,7 +312,7 @@ pub(crate) struct SessionUsage {
 /// A session of HOTKEYS.
 #[derive(Debug)]
 pub(crate) struct Session {
-    /// What HOTKEYS START has asked for.
+    /// The options that were given to HOTKEYS START.
     pub(in crate::stats) options: SessionOptions,
     /// When the session began.
     pub(in crate::stats) started: Now,

@@ -12,7 +12,7 @@ pub(super) struct Collection {
     pub(super) elements: BTreeMap<String, Element>,
 }
 
-/// What a write does with the expire times of its elements.
+/// The effect of a write on the expire times of its elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NewExpireTime {
     None,

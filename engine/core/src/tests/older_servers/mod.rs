@@ -1,5 +1,5 @@
-//! The AOF and the replicas get words that Redis 7.0 knows, whatever clients send: every command that writes is tried with
-//! all of its options.
+//! The AOF and the replicas get only commands and options that Redis 7.0 knows.
+//! That holds whatever clients send: every writing command is tried with all of its options.
 
 mod words;
 

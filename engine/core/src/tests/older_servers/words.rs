@@ -1,4 +1,4 @@
-//! Whether a record has only words that Redis 7.0 knows.
+//! Whether a record has only a command and options that Redis 7.0 knows.
 
 use crate::commands::SERVER_FAMILIES;
 use crate::tests::FAMILIES;

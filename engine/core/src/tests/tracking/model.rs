@@ -22,7 +22,7 @@ const KINDS: [(u8, &str); 7] = [
     (2, "on NOLOOP"),
 ];
 
-/// What other clients do. `$s` stands for a string, `$h` for a hash.
+/// The writes that other clients send. `$s` stands for a string, `$h` for a hash.
 const WRITES: &[&str] = &[
     "SET $s 1",
     "SET $s 2 PX 5",

@@ -25,7 +25,7 @@ const fn id(ms: u64, seq: u64) -> StreamId {
     StreamId { ms, seq }
 }
 
-/// What the stream in the payload remembers.
+/// The producers and their IDs that the stream in the payload remembers.
 pub(super) fn remembered() -> Producers {
     let mut producers = Producers::new(Retention { secs: 5, ids: 9 });
     producers.restore(b"p", b"i", id(1, 1));

@@ -14,7 +14,7 @@ const CAPTURES_MAX: usize = 32;
 /// The maximum number of backtracking points that a match may have at a time.
 const CHOICES_MAX: usize = 32 * 1024;
 
-/// What a pair of parentheses has captured.
+/// The text or position that a pair of parentheses has captured.
 pub(super) enum Capture<'a> {
     Text(&'a [u8]),
     /// The position of `()`, counted from 1.

@@ -1,4 +1,4 @@
-//! What the searches of all backends share: where they continue, and how they add documents to a set.
+//! Helpers for the searches of all backends: pausing, resuming, and adding documents to a set.
 
 use dovetail_seam::index::{DocId, DocSet, Progress, Resume};
 

@@ -6,7 +6,8 @@ use crate::expression::Value;
 use dovetail_command::{CmdError, Outcome};
 use std::rc::Rc;
 
-/// What `COLLECT` takes of each row, and which rows it keeps.
+/// The options of `COLLECT`: the properties that it takes from each row, and the rows that it
+/// keeps.
 #[derive(Debug)]
 pub(super) struct Collect {
     /// The names and columns of the properties.

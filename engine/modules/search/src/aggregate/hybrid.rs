@@ -29,7 +29,7 @@ const SCORE_NAME: &[u8] = b"__score";
 /// The column after the scores.
 const KEY: usize = SCORE + 1;
 
-/// What FT.HYBRID asks for, besides its text query and its steps.
+/// The options of FT.HYBRID, besides its text query and its steps.
 pub(super) struct Hybrid<'a> {
     similarity: Similarity<'a>,
     /// The query that limits the vector search.

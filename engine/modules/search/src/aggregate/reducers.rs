@@ -10,7 +10,7 @@ use std::rc::Rc;
 /// Lists share their items, so each further level could multiply the size of a reply.
 pub(super) const NESTED: &str = "Lists are nested too deeply";
 
-/// What a reducer computes.
+/// The aggregate function that a reducer computes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Function {
     Count,
@@ -30,8 +30,8 @@ pub(super) enum Function {
 /// The memory of a [`Kept`] with the first node of its tree.
 const KEPT_BYTES: usize = 200;
 
-/// What a reducer takes and returns. In a cluster, shards return a *summary*: a list of the three numbers of a
-/// [`State`].
+/// The role of a reducer, which decides its input and output. In a cluster, shards return a
+/// *summary*: a list of the three numbers of a [`State`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     /// Takes values and returns the result.

@@ -76,7 +76,7 @@ pub(crate) enum Form {
     Vectors,
 }
 
-/// What FT.AGGREGATE or FT.HYBRID asks for.
+/// A parsed FT.AGGREGATE or FT.HYBRID request.
 #[derive(Default)]
 pub(crate) struct Request<'a> {
     pub(crate) paging: Option<Paging>,

@@ -124,7 +124,7 @@ fn footprint(bytes: usize) -> usize {
     bytes + bytes.min(1024) + 32
 }
 
-/// What all stages may use besides the row.
+/// The context that all stages may use besides the row.
 pub(super) struct StageContext<'a> {
     pub(super) view: &'a View,
     pub(super) index: &'a Index,

@@ -97,7 +97,7 @@ fn items_of<'w>(argv: impl Iterator<Item = &'w [u8]>) -> Option<ItemReader> {
     Some(ItemReader::new(argv.map(item).collect::<Option<_>>()?))
 }
 
-/// What the catalog remembers for copies.
+/// The catalog's state for definitions that are copied between shards.
 #[derive(Debug, Default)]
 pub(crate) struct Copies {
     /// The names of removed indexes and aliases, each with the end of its refusal, the earliest first.

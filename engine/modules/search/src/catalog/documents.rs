@@ -12,7 +12,7 @@ use std::num::NonZeroU64;
 /// The steps for freeing an entry that owns memory.
 pub(super) const FREE_STEPS: u64 = 3;
 
-/// What an index knows of a document.
+/// The metadata that an index keeps for a document.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Document<'d> {
     pub(crate) key: &'d [u8],

@@ -1,4 +1,4 @@
-//! What an index keeps of one field: the backend that finds documents, and the values by which they are sorted.
+//! The index data of one field: the backend that finds documents, and the values that sort them.
 
 use super::documents::FREE_STEPS;
 use super::source::Values;

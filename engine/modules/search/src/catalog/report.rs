@@ -1,4 +1,4 @@
-//! What operators see of the indexes: the metrics for INFO, `/metrics` and the status page, and the alerts.
+//! The metrics of the indexes for INFO, `/metrics` and the status page, and their alerts.
 //!
 //! Cost: a report reads a few counters for each field of each index.
 

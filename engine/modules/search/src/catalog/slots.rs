@@ -31,7 +31,7 @@ impl Served {
     }
 }
 
-/// What the catalog knows of slots.
+/// The hash slots that the catalog serves, and the progress of the scan after they have changed.
 #[derive(Debug, Default)]
 pub(super) struct Slots {
     pub(super) served: Served,

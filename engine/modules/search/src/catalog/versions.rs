@@ -40,14 +40,14 @@ pub(super) enum OldKey {
     Value(Copied),
 }
 
-/// What a pin holds of a document that has changed.
+/// The old version that a pin holds of a document that has changed.
 #[derive(Debug)]
 struct Kept {
     key: OldKey,
     bytes: usize,
 }
 
-/// What one query needs of the index as it was at its start.
+/// Keeps the documents that one query needs as they were at its start.
 #[derive(Debug)]
 pub(super) struct Pin {
     pub(super) time: ReadTime,

@@ -87,7 +87,7 @@ impl Data<'_> {
     }
 }
 
-/// What a query sees.
+/// The index as one query sees it.
 #[derive(Debug)]
 pub(crate) struct View {
     pub(crate) index: SharedIndex,

@@ -42,7 +42,7 @@ pub(super) const GONE: CmdError = CmdError::fixed(
     "ERR a shard no longer has the rows of this aggregation: its slots have changed, or it has waited too long",
 );
 
-/// What a coordinator wants of the shards that have more rows.
+/// A coordinator's request to the shards that have more rows.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ShardRequest {
     /// The next batch.
@@ -60,7 +60,8 @@ impl ShardRequest {
         (Self::End, "END"),
     ];
 
-    /// What the coordinator must ask now, if anything. `has_ended` says that `aggregation` needs no more rows.
+    /// The request that the coordinator must send now, if any. `has_ended` says that `aggregation`
+    /// needs no more rows.
     pub(super) fn of(aggregation: &Aggregation, has_ended: bool, now: Micros) -> Option<Self> {
         match aggregation.open_shards().is_empty() {
             true => None,

@@ -1,4 +1,4 @@
-//! What the handlers share: finding an index, and the checks before it is used.
+//! Helpers that the handlers share: finding an index, and the checks before it is used.
 
 use crate::catalog::{Catalog, SharedIndex};
 use crate::matching::SLICE;

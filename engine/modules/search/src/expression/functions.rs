@@ -19,7 +19,7 @@ pub(super) struct Function {
     body: Body,
 }
 
-/// What a function computes.
+/// The implementation of a function.
 #[derive(Debug)]
 enum Body {
     /// A function of one number. Any other argument gives NaN.

@@ -18,7 +18,7 @@ pub(crate) enum Failure {
     Error(String),
 }
 
-/// What stands between two operands.
+/// A binary operator.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Operator {
     And,
@@ -47,7 +47,7 @@ pub(super) enum Node {
     Chain(Box<Self>, Vec<(Operator, Self)>),
 }
 
-/// What one computation of an expression uses.
+/// The properties and the budget for one evaluation of an expression.
 pub(super) struct Scope<'s> {
     /// Gives the value of the property at a position.
     pub(super) property: &'s mut dyn FnMut(usize) -> Option<Value>,

@@ -29,7 +29,7 @@ struct VectorRange {
     distances: Vec<f64>,
 }
 
-/// What the index knows about a document and a [`VectorRange`].
+/// Whether a document is within a [`VectorRange`], as far as the index can tell.
 #[derive(PartialEq, Eq)]
 enum Verdict {
     Outside,

@@ -67,7 +67,7 @@ struct Run {
     spare: usize,
 }
 
-/// What a search does next.
+/// The stage that a search runs next.
 enum Stage {
     Expand(Expansion),
     /// Finds the candidates.
@@ -183,7 +183,7 @@ impl Search {
         self.hits
     }
 
-    /// What the search sees. The caller must pin it before other commands run.
+    /// The search's view of the index. The caller must pin it before other commands run.
     pub(crate) fn shared_view(&self) -> Rc<View> {
         Rc::clone(&self.view)
     }

@@ -68,7 +68,7 @@ fn has_bounds(part: &Part) -> bool {
         && (0.0..=f64::from(f32::MAX)).contains(&part.weight)
 }
 
-/// What decides the rank of a hit.
+/// The values that decide the rank of a hit.
 #[derive(Clone, Copy)]
 struct Ranked {
     score: f64,

@@ -134,7 +134,7 @@ impl Printer<'_> {
     }
 }
 
-/// What follows a part that has attributes.
+/// Formats the attributes of `node`, which follow it in the explanation.
 fn attributes(node: &Node) -> String {
     let mut list = String::new();
     if node.weight != 1.0 {

@@ -117,7 +117,8 @@ impl Node {
     }
 }
 
-/// What a part of a query asks of a document. `field` is a position in the schema, and that field is indexed.
+/// The condition that a part of a query places on a document. `field` is a position in the schema,
+/// and that field is indexed.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Test {
     /// `*`.
@@ -182,7 +183,7 @@ pub(crate) struct Knn {
     pub(crate) distance_as: Vec<u8>,
 }
 
-/// What a term of a query finds besides itself.
+/// The kinds of related terms that a term of a query also matches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Expander {
     /// All that the others find.
@@ -210,7 +211,7 @@ impl Expander {
     }
 }
 
-/// What a request says about its query, besides the text.
+/// The schema and the request's options with which the text of a query is parsed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reading<'r> {
     pub(crate) schema: &'r Schema,

@@ -49,7 +49,8 @@ const VAMANA_LINKS: usize = 32;
 
 const UNKNOWN: &str = "Unknown argument";
 
-/// What `algorithm` calls the links of a node, and the candidates for building and for searching.
+/// The attribute names that `algorithm` uses for the links of a node, and for the candidates for
+/// building and for searching.
 fn graph_attributes(algorithm: &str) -> [&'static str; 3] {
     match algorithm {
         VAMANA => [

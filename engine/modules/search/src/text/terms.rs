@@ -28,7 +28,7 @@ pub(crate) struct Analysis<'a> {
     pub(crate) synonyms: &'a Synonyms,
 }
 
-/// What the schema says about a text field.
+/// The settings of a text field in the schema.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TextField {
     pub(crate) number: u8,

@@ -17,7 +17,7 @@ pub(super) const PAUSE_TIMEOUT: &str = "cluster-slot-migration-write-pause-timeo
 /// The maximum length of a reply, in bytes.
 const REPLY_BYTES_MAX: usize = 1 << 20;
 
-/// What the source has answered.
+/// The source's answers to an inspection.
 #[derive(Debug)]
 pub(in crate::cluster::slot_migration) struct Report {
     /// How often it has run MSETEX, as INFO shows it. Empty if it never has.

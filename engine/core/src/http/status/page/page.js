@@ -64,7 +64,7 @@ function age(secs) {
 
 const plural = (number, one, many) => `${count(number)} ${number === 1 ? one : many}`;
 
-// What has happened between two samples
+// Differences between two samples
 
 /** The increase of a counter. After CONFIG RESETSTAT it counts from 0. */
 const grown = (before, now) => now >= before ? now - before : now;

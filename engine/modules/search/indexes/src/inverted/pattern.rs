@@ -5,7 +5,7 @@ use dovetail_seam::index::Pattern;
 /// The largest distance of a fuzzy pattern.
 const MAX_DISTANCE: usize = 4;
 
-/// What a pattern says of a term.
+/// The result of matching a term against a pattern.
 #[derive(Debug)]
 pub(super) enum Verdict<'w> {
     Yes,
@@ -124,7 +124,7 @@ impl<'p> Matcher<'p> {
 /// Whether `term` matches a wildcard pattern: `*` stands for any text, `?` for one character, and
 /// `\` escapes. After a mismatch, the last star takes one more character.
 fn fits_wildcard(mut pattern: &[u8], mut term: &[u8]) -> bool {
-    // What follows the last star, and the rest of the term at which that was tried.
+    // The pattern after the last star, and the rest of the term at which it was tried.
     let mut retry = None;
     loop {
         (pattern, term) = match (pattern, term) {

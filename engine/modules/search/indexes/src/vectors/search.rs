@@ -18,7 +18,7 @@ const BATCH: usize = 64;
 const SCAN_STEPS: u64 = 2;
 pub(super) const WALK_STEPS: u64 = 6;
 
-/// What all calls of a search have in common.
+/// The inputs that all calls of one search share.
 #[derive(Clone, Copy)]
 pub(super) struct Question<'q> {
     pub(super) store: &'q Store,

@@ -122,7 +122,7 @@ impl ExactDistance {
     }
 }
 
-/// What all vectors of a field have in common.
+/// The format and the distance formula that all vectors of a field share.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Space {
     component: Component,
@@ -351,7 +351,8 @@ impl Space {
     }
 }
 
-/// What [`Space::unit`] gives for floats of 32 bits, several times faster: reranking does this for each document.
+/// Normalizes a vector of 32-bit floats like [`Space::unit`], but several times faster: reranking
+/// does this for each document.
 #[expect(clippy::cast_possible_truncation, reason = "it is to be rounded")]
 fn unit_of_floats(vector: &[u8]) -> Vec<u8> {
     let read = |bytes| f64::from(f32::from_le_bytes(bytes));

@@ -413,8 +413,8 @@ fn saved(pair: &mut Pair, mut between: impl FnMut(&mut Pair)) -> Vec<Rc<[u8]>> {
     parts
 }
 
-/// What a start makes of `parts`, if the keys have those vectors of [`Pair::filled`] that `keeps` allows. The documents
-/// have other numbers. Nothing is linked yet.
+/// The indexes that a start loads from `parts`, if the keys have those vectors of [`Pair::filled`]
+/// that `keeps` allows. The documents have other numbers. Nothing is linked yet.
 fn loading(parts: &[Rc<[u8]>], keeps: impl Fn(DocId) -> bool) -> Pair {
     let mut pair = Pair::new(Component::Float32, Metric::L2);
     pair.graph.defer_work(true);

@@ -33,7 +33,7 @@ pub(super) struct Found<'f> {
     pub(super) distances: &'f [Option<f64>],
 }
 
-/// What a reply shows of each document.
+/// The values that a reply shows for each document, and their format.
 pub(super) struct Columns {
     /// Values with their names.
     named: Vec<(Vec<u8>, Origin)>,

@@ -27,7 +27,7 @@ pub(super) struct Options<'a> {
     pub(super) count: usize,
 }
 
-/// What the reply shows between the key of a document and its content.
+/// The optional items that the reply shows between the key of a document and its content.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Extras {
     pub(super) has_scores: bool,

@@ -91,7 +91,7 @@ pub(super) struct Row {
 }
 
 impl Row {
-    /// What a coordinator needs to know to find the [`OrderKey`] of the row.
+    /// Encodes the values from which a coordinator finds the [`OrderKey`] of the row.
     pub(super) fn order_keys(&self) -> Vec<u8> {
         let (kind, rank): (_, &[u8]) = match &self.order.0 {
             Rank::Number(bits) => (b"#", &bits.to_le_bytes()),

@@ -47,7 +47,7 @@ struct LabelQuery<'w> {
     wanted: Wanted<'w>,
 }
 
-/// What a reply shows of the matching series, in ascending order.
+/// The data that a reply shows for the matching series, in ascending order.
 #[derive(Debug)]
 enum Wanted<'w> {
     /// TS.QUERYINDEX: their keys.

@@ -55,7 +55,7 @@ impl<F: Measure> Hnsw<F> {
         }
     }
 
-    /// What all its vectors have in common.
+    /// The format that all vectors of the graph share.
     pub fn form(&self) -> F {
         self.vectors.form
     }
