@@ -1,6 +1,7 @@
 //! Runs servers as child processes: start them, wait until they answer, send signals, stop them, and keep
 //! their logs.
 
+use std::collections::VecDeque;
 use std::env;
 use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Write};
@@ -9,6 +10,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
@@ -66,13 +68,29 @@ impl Drop for TempDir {
     }
 }
 
-/// A port on 127.0.0.1 that was free a moment ago.
+/// A port on 127.0.0.1 that was free a moment ago, and that no other test of this process has got lately.
 ///
 /// # Errors
 /// When no port is free.
 pub fn free_port() -> Result<u16> {
-    let listener = TcpListener::bind(("127.0.0.1", 0)).context("looking for a free port")?;
-    Ok(listener.local_addr()?.port())
+    /// The number of ports that are remembered. The system has many more to choose from.
+    const REMEMBERED: usize = 1024;
+    // A port stays free until its server has started, so the system may offer it again meanwhile.
+    static RECENT: Mutex<VecDeque<u16>> = Mutex::new(VecDeque::new());
+
+    let mut recent = RECENT.lock().unwrap_or_else(PoisonError::into_inner);
+    for _ in 0..REMEMBERED {
+        let listener = TcpListener::bind(("127.0.0.1", 0)).context("looking for a free port")?;
+        let port = listener.local_addr()?.port();
+        if recent.contains(&port) {
+            continue;
+        }
+
+        recent.truncate(REMEMBERED - 1);
+        recent.push_front(port);
+        return Ok(port);
+    }
+    bail!("the system offers only ports that other tests have got")
 }
 
 /// The variable with the number of threads that serve the clients.
