@@ -250,7 +250,7 @@ impl IoThread {
     ) -> Option<Delivery> {
         let place = served(placements, conn).filter(|place| !place.has_input_ended);
         let Some(place) = place else {
-            // Nobody wants this input any more: skip its bytes in the batch.
+            // The engine no longer reads this input, so skip its bytes in the batch.
             self.from += len;
             return None;
         };
