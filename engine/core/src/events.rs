@@ -52,11 +52,12 @@ impl Engine {
         }
 
         if let Event::Received { conn, bytes } = event {
-            return match self.requests.on_received(server, conn, bytes) {
+            match self.requests.on_received(server, conn, bytes) {
                 Origin::Client => {}
                 Origin::SlotPeer => self.node.on_slot_peer_received(server, conn, bytes),
                 Origin::Other => self.pass_on(&Event::Received { conn, bytes }),
-            };
+            }
+            return;
         }
 
         // Collected requests arrived before this event, so they run first.

@@ -237,11 +237,13 @@ impl Eviction {
         mut excess: u64,
         means: Means,
     ) -> Room {
+        /// Freeing this many allocations counts as one step.
+        const ALLOCATIONS_PER_STEP: u32 = 4;
+
         let limit = ctx.config.memory.maxmemory.bytes;
 
-        // False if `maxmemory` has changed, and the background task has not applied the new value
-        // yet.
-        let is_known = self.limit == limit;
+        // After a change of `maxmemory`, the background task applies the new value.
+        let is_limit_new = self.limit != limit;
         let clients = &*ctx.server.clients;
         // Commands that a pause holds back, and a suspended script, must find the dataset
         // unchanged. So must a nominee: a new primary that no majority has confirmed, and that may
@@ -253,6 +255,7 @@ impl Eviction {
             excess == 0 || limit > 0,
             "without a limit no key may be evicted"
         );
+
         loop {
             if excess == 0 {
                 self.note_below_limit(ctx);
@@ -263,16 +266,16 @@ impl Eviction {
             }
             if steps == 0 {
                 // After a change of `maxmemory` there may be much to evict: leave it to the background.
-                if !is_known || excess <= tolerance(limit).max(self.last_excess_bytes) {
+                let is_tolerable = excess <= tolerance(limit).max(self.last_excess_bytes);
+                if is_limit_new || is_tolerable {
                     return self.note_over_limit(ctx, excess);
                 }
                 steps = STEPS_MIN;
             }
-            // Free values that are deleted already before evicting others. Four allocations count
-            // as one step.
+            // Free values that are deleted already before evicting others.
             if ctx.keyspace.pending_free() > 0 {
                 free_discarded(ctx.keyspace, ctx.host, PIECES);
-                steps = steps.saturating_sub(PIECES / 4);
+                steps = steps.saturating_sub(PIECES / ALLOCATIONS_PER_STEP);
                 excess = ctx.excess_memory();
                 continue;
             }
@@ -291,10 +294,10 @@ impl Eviction {
             }
             if let Some(room) = free_one(ctx, &mut steps, may_remove, means) {
                 // Eviction in the background goes on only if it has means that this attempt did not have.
-                let goes_on =
+                let stays_pending =
                     self.is_pending && means == Means::Spilling && room == Room::NothingToEvict;
                 self.note_over_limit(ctx, excess);
-                self.is_pending = goes_on;
+                self.is_pending = stays_pending;
                 return room;
             }
             excess = ctx.excess_memory();

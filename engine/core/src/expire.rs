@@ -204,20 +204,20 @@ impl Expiry {
 
         // Expired elements get at most half of the time; the rest is for expired keys.
         self.expire_elements_in_order(server, begun + budget_ns / 2);
-        let ends = begun + budget_ns;
-        let mut looked = 0;
-        let mut stale = 0;
+        let deadline_ns = begun + budget_ns;
+        let mut total_sampled = 0;
+        let mut total_expired = 0;
 
         for index in self.in_turn(server) {
             loop {
                 let (sampled, expired) = draw_keys(server, index);
-                looked += sampled;
-                stale += expired;
+                total_sampled += sampled;
+                total_expired += expired;
 
-                if (server.clock_ns)() >= ends && expired > 0 {
+                if (server.clock_ns)() >= deadline_ns && expired > 0 {
                     server.stats.add(Counter::ExpireTimeCapReached, 1);
                     self.from = index.index() + 1;
-                    end_sampling(&mut server.stats, looked, stale);
+                    end_sampling(&mut server.stats, total_sampled, total_expired);
                     return;
                 }
                 // Go to the next database if at most one in `STALE_SHARE` sampled keys had expired.
@@ -226,7 +226,7 @@ impl Expiry {
                 }
             }
         }
-        end_sampling(&mut server.stats, looked, stale);
+        end_sampling(&mut server.stats, total_sampled, total_expired);
     }
 
     /// Removes expired elements of values until none is left, or the monotonic clock reaches `ends`. Elements expire in

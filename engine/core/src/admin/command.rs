@@ -73,13 +73,17 @@ fn command_docs(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         let find = |name| commands.find_full(name);
         args.iter_from(2).filter_map(find).collect()
     };
-    afford_descriptions(ctx, args, &rows)?;
+    check_budget_for_descriptions(ctx, args, &rows)?;
     docs::write_all(&mut ctx.reply, commands, &rows);
     Ok(())
 }
 
 /// Checks that the command may describe `rows` with their subcommands. It may always describe as many as the table has.
-fn afford_descriptions(ctx: &ServerCtx<'_>, args: &Args<'_>, rows: &[CommandId]) -> Outcome {
+fn check_budget_for_descriptions(
+    ctx: &ServerCtx<'_>,
+    args: &Args<'_>,
+    rows: &[CommandId],
+) -> Outcome {
     /// The steps for the description or the documentation of one command.
     const ROW_STEPS: usize = 500;
     let with_subcommands = |id: &CommandId| 1 + ctx.commands.row(*id).subcommands.len();
@@ -105,7 +109,7 @@ fn getkeysandflags(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.array(2);
         ctx.reply.bulk(request.get(key.index));
         let flags = resolved_flags(spec, key.flags, &request);
-        write_words(&mut ctx.reply, flags.names(), "");
+        write_names(&mut ctx.reply, flags.names());
     }
     Ok(())
 }
@@ -126,11 +130,8 @@ fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         .map(|name| ctx.commands.find_full(name))
         .collect();
     // A request may repeat names, so check that the descriptions fit into its work budget.
-    afford_descriptions(
-        ctx,
-        args,
-        &found.iter().flatten().copied().collect::<Vec<_>>(),
-    )?;
+    let existing: Vec<_> = found.iter().flatten().copied().collect();
+    check_budget_for_descriptions(ctx, args, &existing)?;
 
     ctx.reply.array(found.len());
     for id in found {
@@ -224,7 +225,7 @@ fn describe(reply: &mut Reply<'_>, commands: &CommandTable, id: CommandId) {
     reply.bulk(row.full_name.as_bytes());
     reply.integer(i64::from(spec.arity));
     let flags = row.flags.without(Flags::MAY_REPLICATE).names();
-    write_words(reply, flags.chain(row.module.map(|_| "module")), "");
+    write_names(reply, flags.chain(row.module.map(|_| "module")));
 
     // The first key, the last key and the step; all 0 if no key has a fixed position.
     let (first, last, step) = legacy_range(spec).unwrap_or_default();
@@ -232,8 +233,7 @@ fn describe(reply: &mut Reply<'_>, commands: &CommandTable, id: CommandId) {
     reply.integer(last);
     reply.integer(step);
 
-    // ACL categories, each with the prefix `@`.
-    write_words(reply, spec.all_categories().names(), "@");
+    write_prefixed_names(reply, "@", spec.all_categories().names());
     reply.set(spec.tips.len());
     for tip in spec.tips {
         reply.bulk(tip.as_bytes());
@@ -252,11 +252,20 @@ fn describe(reply: &mut Reply<'_>, commands: &CommandTable, id: CommandId) {
     }
 }
 
-fn write_words<'n>(reply: &mut Reply<'_>, names: impl Iterator<Item = &'n str>, sign: &str) {
+/// Writes `names` as a set of simple strings.
+fn write_names<'n>(reply: &mut Reply<'_>, names: impl Iterator<Item = &'n str>) {
+    write_prefixed_names(reply, "", names);
+}
+
+fn write_prefixed_names<'n>(
+    reply: &mut Reply<'_>,
+    prefix: &str,
+    names: impl Iterator<Item = &'n str>,
+) {
     let names: Vec<&str> = names.collect();
     reply.set(names.len());
     for name in names {
-        reply.simple(&format!("{sign}{name}"));
+        reply.simple(&format!("{prefix}{name}"));
     }
 }
 
@@ -266,46 +275,53 @@ fn describe_keys(reply: &mut Reply<'_>, keys: &Keys) {
     if !keys.notes.is_empty() {
         reply.field("notes").bulk(keys.notes.as_bytes());
     }
-    write_words(reply.field("flags"), keys.flags.names(), "");
+    write_names(reply.field("flags"), keys.flags.names());
 
     reply.bulk(b"begin_search");
     match keys.begin {
-        Begin::Index(index) => write_method(reply, "index", &["index"], &[index.into()]),
+        Begin::Index(index) => write_search_method(reply, "index", &[("index", index.into())]),
         Begin::Keyword(keyword, from) => {
-            head_of_method(reply, "keyword", 2);
+            write_search_method_header(reply, "keyword", 2);
             reply.field("keyword").bulk(keyword.as_bytes());
             reply.field("startfrom").integer(i64::from(from));
         }
-        Begin::HiddenKeyword(..) | Begin::Unknown => write_method(reply, "unknown", &[], &[]),
+        Begin::HiddenKeyword(..) | Begin::Unknown => write_search_method(reply, "unknown", &[]),
     }
 
     reply.bulk(b"find_keys");
     let is_hidden = matches!(keys.begin, Begin::HiddenKeyword(..));
     match keys.find {
-        _ if is_hidden => write_method(reply, "unknown", &[], &[]),
+        _ if is_hidden => write_search_method(reply, "unknown", &[]),
         Find::Range { last, step, limit } => {
-            let numbers = [last.into(), step.into(), limit.into()];
-            write_method(reply, "range", &["lastkey", "keystep", "limit"], &numbers);
+            let fields = [
+                ("lastkey", last.into()),
+                ("keystep", step.into()),
+                ("limit", limit.into()),
+            ];
+            write_search_method(reply, "range", &fields);
         }
         Find::KeyNum { count, first, step } => {
-            let names = ["keynumidx", "firstkey", "keystep"];
-            let numbers = [count, first, step].map(i64::from);
-            write_method(reply, "keynum", &names, &numbers);
+            let fields = [
+                ("keynumidx", count.into()),
+                ("firstkey", first.into()),
+                ("keystep", step.into()),
+            ];
+            write_search_method(reply, "keynum", &fields);
         }
-        Find::Unknown => write_method(reply, "unknown", &[], &[]),
+        Find::Unknown => write_search_method(reply, "unknown", &[]),
     }
 }
 
-fn head_of_method(reply: &mut Reply<'_>, kind: &str, fields: usize) {
+fn write_search_method_header(reply: &mut Reply<'_>, kind: &str, field_count: usize) {
     reply.map(2);
     reply.field("type").bulk(kind.as_bytes());
-    reply.field("spec").map(fields);
+    reply.field("spec").map(field_count);
 }
 
 /// Writes the value of `begin_search` or `find_keys`: its type `kind`, and its parameters, which are all numbers.
-fn write_method(reply: &mut Reply<'_>, kind: &str, names: &[&str], numbers: &[i64]) {
-    head_of_method(reply, kind, names.len());
-    for (name, number) in names.iter().zip(numbers) {
+fn write_search_method(reply: &mut Reply<'_>, kind: &str, fields: &[(&str, i64)]) {
+    write_search_method_header(reply, kind, fields.len());
+    for (name, number) in fields {
         reply.field(name).integer(*number);
     }
 }

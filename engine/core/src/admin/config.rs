@@ -14,6 +14,7 @@ use dovetail_config::{
 use dovetail_dataset::keyspace::KeyspaceStats;
 use dovetail_resp::Args;
 use dovetail_seam::log_event;
+use std::borrow::Borrow;
 
 const PER_LINE: &str = "O(N) where N is the length of the file";
 const PER_DIRECTIVE: &str = "O(N) where N is the number of directives";
@@ -59,7 +60,10 @@ pub(crate) const SPECS: &[ServerSpec] = &[container("config", Group::Server, "2.
 
 /// Returns the patterns of CONFIG GET or CONFIG INFO. Fails if matching them against the names of
 /// all directives exceeds the work budget of the request.
-fn afford_patterns<'a>(ctx: &ServerCtx<'_>, args: &Args<'a>) -> Result<Vec<&'a [u8]>, CmdError> {
+fn patterns_within_budget<'a>(
+    ctx: &ServerCtx<'_>,
+    args: &Args<'a>,
+) -> Result<Vec<&'a [u8]>, CmdError> {
     let budget = ctx.budget(args);
     let names = || dovetail_config::all().flat_map(Directive::names);
     for (index, pattern) in args.iter_from(2).filter(|arg| is_pattern(arg)).enumerate() {
@@ -78,7 +82,7 @@ fn afford_patterns<'a>(ctx: &ServerCtx<'_>, args: &Args<'a>) -> Result<Vec<&'a [
 
 /// Replies: a map of names to values.
 fn get(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let patterns = afford_patterns(ctx, args)?;
+    let patterns = patterns_within_budget(ctx, args)?;
     let found = ctx.config.get(&patterns);
     let is_unique = |index: usize| {
         found[index + 1..]
@@ -100,8 +104,7 @@ fn get(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 /// `CONFIG INFO pattern ...`: replies with a map for each matching directive. The fields `syntax`,
 /// `default` and `summary` are additions to Valkey's.
 fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    // This fails if matching the patterns would exceed the work budget of the request.
-    let patterns = afford_patterns(ctx, args)?;
+    let patterns = patterns_within_budget(ctx, args)?;
     // A directive may match under several aliases. List it once.
     let mut rows: Vec<&Directive> = Vec::new();
     for (_, row) in matching(&patterns) {
@@ -112,15 +115,15 @@ fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 
     ctx.reply.array(rows.len());
     for row in rows {
-        let (kind, values, range) = syntax_of(&row.kind, ctx.config);
+        let accepted = accepted_values(&row.kind, ctx.config);
         let default = row.value(&Config::default());
         let fields = [
             ("name", row.name.to_owned()),
-            ("type", kind.to_owned()),
+            ("type", accepted.type_name.to_owned()),
             ("flags", flags_of(row)),
             ("alias", row.aliases.join(" ")),
-            ("values", values),
-            ("range", range),
+            ("values", accepted.keywords),
+            ("range", accepted.range.unwrap_or_default()),
             ("syntax", row.syntax(ctx.config)),
             ("default", String::from_utf8_lossy(&default).into_owned()),
             ("summary", row.summary()),
@@ -133,27 +136,57 @@ fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Describes a directive's values for CONFIG INFO: the type name, the allowed words, and the numeric range.
-fn syntax_of(kind: &Kind, config: &Config) -> (&'static str, String, String) {
-    let number = |range: String| ("numeric", String::new(), range);
-    match kind {
-        Kind::Bool => ("bool", "yes no".to_owned(), String::new()),
-        Kind::Int { low, high } | Kind::Clamped { low, high } => number(format!("{low}..{high}")),
-        Kind::Octal { high } => number(format!("0..{high:o}")),
-        Kind::Memory { low, high } => number(format!("{low}..{high}")),
-        Kind::SignedMemory => number(format!("-1..{}", i64::MAX)),
-        Kind::MemoryOrPercent => number(String::new()),
-        Kind::OrAuto(inner) => ("special", "auto".to_owned(), syntax_of(inner, config).2),
-        Kind::Choice(words) | Kind::Choices(words) => ("enum", words.join(" "), String::new()),
-        Kind::Backend(selector) => (
-            "enum",
-            config.backend_names(*selector).join(" "),
-            String::new(),
-        ),
-        Kind::Text | Kind::PlainText | Kind::Checked { .. } | Kind::Secret => {
-            ("string", String::new(), String::new())
+/// The values that a directive accepts, as CONFIG INFO describes them.
+struct AcceptedValues {
+    type_name: &'static str,
+    /// The allowed keywords, separated by spaces.
+    keywords: String,
+    /// The smallest and the largest number, as `low..high`.
+    range: Option<String>,
+}
+
+impl AcceptedValues {
+    const fn of_type(type_name: &'static str) -> Self {
+        Self {
+            type_name,
+            keywords: String::new(),
+            range: None,
         }
-        Kind::Letters | Kind::List { .. } => ("special", String::new(), String::new()),
+    }
+
+    fn with_keywords(self, keywords: &[impl Borrow<str>]) -> Self {
+        Self {
+            keywords: keywords.join(" "),
+            ..self
+        }
+    }
+
+    fn numeric(range: String) -> Self {
+        Self {
+            range: Some(range),
+            ..Self::of_type("numeric")
+        }
+    }
+}
+
+fn accepted_values(kind: &Kind, config: &Config) -> AcceptedValues {
+    let of_type = AcceptedValues::of_type;
+    let numeric = AcceptedValues::numeric;
+    match kind {
+        Kind::Bool => of_type("bool").with_keywords(&["yes", "no"]),
+        Kind::Int { low, high } | Kind::Clamped { low, high } => numeric(format!("{low}..{high}")),
+        Kind::Octal { high } => numeric(format!("0..{high:o}")),
+        Kind::Memory { low, high } => numeric(format!("{low}..{high}")),
+        Kind::SignedMemory => numeric(format!("-1..{}", i64::MAX)),
+        Kind::MemoryOrPercent => of_type("numeric"),
+        Kind::OrAuto(inner) => AcceptedValues {
+            range: accepted_values(inner, config).range,
+            ..of_type("special").with_keywords(&["auto"])
+        },
+        Kind::Choice(keywords) | Kind::Choices(keywords) => of_type("enum").with_keywords(keywords),
+        Kind::Backend(selector) => of_type("enum").with_keywords(config.backend_names(*selector)),
+        Kind::Text | Kind::PlainText | Kind::Checked { .. } | Kind::Secret => of_type("string"),
+        Kind::Letters | Kind::List { .. } => of_type("special"),
     }
 }
 

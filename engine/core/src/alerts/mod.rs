@@ -90,16 +90,7 @@ const CHECKS: &[(&str, Check)] = &[
 
 /// Checks which conditions hold, and logs those that have begun or ended. `used_memory` is in bytes.
 fn check_conditions(ctx: &mut ServerCtx<'_>, used_memory: u64) {
-    // Find the earliest expiry time of the TLS certificates.
-    let has_tls = ctx.config.tls.tls_port != 0;
-    let certificates = has_tls.then(|| ctx.host.tls_certificates());
-    let certificates = certificates
-        .into_iter()
-        .flat_map(|all| [all.server, all.client, all.authority]);
-    let certificate = certificates
-        .flatten()
-        .map(|certificate| certificate.expires_unix_secs)
-        .min();
+    let certificate = earliest_certificate_expiry(ctx);
     let now = read_counters(ctx);
     let replica_stop = reason_to_stop_replica(ctx);
     // `before` has the counters of a minute ago, so that the checks can see their growth.
@@ -123,23 +114,42 @@ fn check_conditions(ctx: &mut ServerCtx<'_>, used_memory: u64) {
     for state in ctx.modules.iter() {
         for Condition { name, text } in state.borrow_mut().conditions(ctx.keyspace) {
             module_names.push(name);
-            present.extend(text.map(|text| Alert { name, text }));
+            if let Some(text) = text {
+                present.push(Alert { name, text });
+            }
         }
     }
 
-    // Store the alerts of this check, and get those of the previous one.
-    let past = ctx
-        .server
-        .stats
-        .alerts_mut()
-        .end_check(present.clone(), module_names);
+    let alerts = ctx.server.stats.alerts_mut();
+    let previous = alerts.end_check(present.clone(), module_names);
+    log_changed_alerts(ctx, &previous, &present);
+}
 
+/// When the first of the TLS certificates expires, in Unix seconds. `None` without TLS.
+fn earliest_certificate_expiry(ctx: &mut ServerCtx<'_>) -> Option<u64> {
+    if ctx.config.tls.tls_port == 0 {
+        return None;
+    }
+    let certificates = ctx.host.tls_certificates();
+    [
+        certificates.server,
+        certificates.client,
+        certificates.authority,
+    ]
+    .into_iter()
+    .flatten()
+    .map(|certificate| certificate.expires_unix_secs)
+    .min()
+}
+
+/// Logs the alerts that have begun or ended since the previous check.
+fn log_changed_alerts(ctx: &mut ServerCtx<'_>, previous: &[Alert], present: &[Alert]) {
     let lacks = |all: &[Alert], one: &Alert| all.iter().all(|other| other.name != one.name);
-    for begun in present.iter().filter(|alert| lacks(&past, alert)) {
+    for begun in present.iter().filter(|alert| lacks(previous, alert)) {
         let line = format!("Alert ({}): {}", begun.name, begun.text);
         ctx.host.log(log_event::CONDITION_BEGAN, &line);
     }
-    for ended in past.iter().filter(|alert| lacks(&present, alert)) {
+    for ended in previous.iter().filter(|alert| lacks(present, alert)) {
         let line = format!("Over ({}): {}", ended.name, ended.text);
         ctx.host.log(log_event::CONDITION_ENDED, &line);
     }

@@ -190,7 +190,9 @@ impl Blocked {
         if waiting.on == BlockedOn::Flush {
             self.flush_waits.add(conn);
         }
-        self.group_waits += usize::from(waiting.waits_for_group());
+        if waiting.waits_for_group() {
+            self.group_waits += 1;
+        }
 
         let former = self.waiting.insert(conn, waiting);
         debug_assert!(
@@ -212,7 +214,9 @@ impl Blocked {
         if waiting.on == BlockedOn::Flush {
             self.flush_waits.remove(conn);
         }
-        self.group_waits -= usize::from(waiting.waits_for_group());
+        if waiting.waits_for_group() {
+            self.group_waits -= 1;
+        }
         let had_deadline = self
             .deadlines
             .remove(&(waiting.deadline, waiting.ticket, conn));
@@ -401,13 +405,14 @@ impl Blocked {
     /// client may have read their entries already.
     pub(super) fn check_served(&self, clients: &Clients, keyspace: &Keyspace) {
         for waiter in self.waiters() {
-            let wake = self.waiting.get(&waiter.conn).and_then(BlockedClient::wake);
-            let wake = wake.filter(|wake| {
-                !matches!(
-                    wake,
-                    WakeOn::Value(Kind::Stream) | WakeOn::Batch { .. } | WakeOn::Group { .. }
-                )
-            });
+            let wake = match self.waiting.get(&waiter.conn).and_then(BlockedClient::wake) {
+                None
+                | Some(WakeOn::Value(Kind::Stream) | WakeOn::Batch { .. } | WakeOn::Group { .. }) =>
+                {
+                    continue;
+                }
+                Some(wake) => wake,
+            };
 
             let key = keyspace.key(waiter.key);
             // A lookup through the database would note expired keys, and so change it.
@@ -419,15 +424,15 @@ impl Blocked {
             let found = entry.filter(|entry| is_alive(entry.expire_time()));
 
             // The number of elements of a cold value is not known.
-            let is_uncounted = |wake: &WakeOn| {
-                matches!(wake, WakeOn::Elements(..)) && found.is_some_and(|entry| entry.is_cold())
-            };
-            let is_served = wake.is_some_and(|wake| !is_uncounted(&wake) && wake.accepts(found));
+            if matches!(wake, WakeOn::Elements(..)) && found.is_some_and(|entry| entry.is_cold()) {
+                continue;
+            }
+            let could_be_served = wake.accepts(found);
 
             let flags = clients.get(waiter.conn).map(|conn| conn.session().flags());
             let ending = SessionFlags::UNBLOCKED | SessionFlags::CLOSING;
             assert!(
-                !is_served || flags.is_none_or(|flags| flags.intersects(ending)),
+                !could_be_served || flags.is_none_or(|flags| flags.intersects(ending)),
                 "{:?} waits for a key that has enough elements: {}",
                 waiter.conn,
                 waiter.key.escape_ascii()
@@ -474,13 +479,20 @@ pub(crate) fn block_client(
 ) {
     // The command was retried and blocks again: update only the event that it waits for.
     if ctx.server.blocked.waiting.contains_key(&ctx.conn) {
-        return ctx.server.blocked.wait_on(ctx.conn, on);
+        ctx.server.blocked.wait_on(ctx.conn, on);
+        return;
     }
     debug_assert!(
         deadline.is_none_or(|deadline| deadline > ctx.now.monotonic),
         "the client would time out before it waits"
     );
-    ctx.server.clients.block(ctx.conn, deadline.is_some());
+
+    if deadline.is_some() {
+        ctx.server.clients.block_with_timeout(ctx.conn);
+    } else {
+        ctx.server.clients.block(ctx.conn);
+    }
+
     let db = ctx.db;
     let args = OwnedArgs::copy_of(args);
     let session = ctx.session();
@@ -504,7 +516,8 @@ pub(crate) fn block_client(
 
     // The copied arguments and the queue entries count as memory of the client while it waits.
     let queue_bytes = waiting.queue_memory(ctx.keyspace);
-    ctx.session().hold_args(waiting.args.memory() + queue_bytes);
+    ctx.session()
+        .set_blocked_args_bytes(waiting.args.memory() + queue_bytes);
     ctx.server.clients.update_memory(ctx.conn);
     ctx.server.blocked.add(ctx.conn, waiting, ctx.keyspace);
 }

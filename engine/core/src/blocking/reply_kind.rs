@@ -116,12 +116,14 @@ fn classify_noted_reply(ctx: &mut ServerCtx<'_>, command: CommandId, start: Repl
     if start.is_exec_without_data || (shows_nothing(row) && !is_handover) {
         // The reply does not depend on the dataset, so it need not wait for replicas.
         conn.delayed_mut().note_unrelated(end - start.reply_bytes);
-    } else if replication.is_linearizable()
-        && !replication.is_replica()
-        && (is_handover
-            || row.flags.intersects(USES_DATA)
-            || row.spec.traits.intersects(Traits::RUNS_QUEUE))
-    {
+        return;
+    }
+
+    let uses_data = is_handover
+        || row.flags.intersects(USES_DATA)
+        || row.spec.traits.intersects(Traits::RUNS_QUEUE);
+    let is_linearizable_primary = replication.is_linearizable() && !replication.is_replica();
+    if is_linearizable_primary && uses_data {
         let range = start.reply_bytes..end;
         ctx.server.clients.note_read_reply(ctx.conn, range);
     }

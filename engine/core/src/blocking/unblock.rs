@@ -21,6 +21,12 @@ const FLUSH_GOES_ON: CmdError =
 const IMPORT_GOES_ON: CmdError = CmdError::fixed(
     "ERR The slot migration goes on, but this client does not wait for it any more",
 );
+const MIGRATE_INTERRUPTED: CmdError =
+    CmdError::fixed("IOERR MIGRATE was interrupted before the target instance had replied");
+const ROLE_CHANGED: CmdError = CmdError::fixed(
+    "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)",
+);
+const TOO_FEW_REPLICAS: CmdError = CmdError::fixed("NOREPLICAS Not enough good replicas to write.");
 
 /// Why a client is unblocked.
 #[derive(Debug)]
@@ -102,24 +108,23 @@ pub(crate) fn unblock_satisfied_waits(server: &mut ServerState) {
     let persistence = &server.persistence;
     let replication = &server.replication;
     let replicas = replication.replicas();
-    // `offset` is the end of the client's writes among the propagated changes, and `there` is the
-    // same position in the replication stream.
+    // `offset` is the end of the client's writes among the propagated changes.
     let is_met = |demand, offset| match demand {
         Demand::Replicas(wanted) => replicas.count_acked(offset) as u64 >= wanted,
         Demand::AllReplicas => {
-            let there = replication.stream_offset(offset);
-            replication.lagging(there).next().is_none()
+            let stream_offset = replication.stream_offset(offset);
+            replication.lagging(stream_offset).next().is_none()
         }
         Demand::Disks {
             local,
             replicas: wanted,
         } => {
             // If the AOF was turned off meanwhile, waiting for it would never end.
-            let is_here = local == 0
+            let is_on_local_disk = local == 0
                 || !persistence.keeps_aof()
                 || persistence.progress().durable_offset >= offset;
-            let there = replication.stream_offset(offset);
-            is_here && replicas.count_durable(there) as u64 >= wanted
+            let stream_offset = replication.stream_offset(offset);
+            is_on_local_disk && replicas.count_durable(stream_offset) as u64 >= wanted
         }
     };
 
@@ -176,7 +181,6 @@ fn end_blocked_command(ctx: &mut ServerCtx<'_>, waiting: &BlockedClient, how: Wa
 /// With the error that the client gets instead.
 fn reply_to_waiting(ctx: &mut ServerCtx<'_>, on: &BlockedOn, how: WaitEnd) -> Outcome {
     let reply = &mut ctx.reply;
-    let mut outcome = Ok(());
     let is_satisfied = matches!(how, WaitEnd::Unblocked(UnblockReason::Satisfied));
     if on.completes_import() && !is_satisfied {
         ctx.server.migrations.note_abandoned_import();
@@ -189,7 +193,7 @@ fn reply_to_waiting(ctx: &mut ServerCtx<'_>, on: &BlockedOn, how: WaitEnd) -> Ou
             },
             _,
         ) => reply.ok(),
-        (WaitEnd::Finished { outcome: error, .. }, _) => outcome = error,
+        (WaitEnd::Finished { outcome: error, .. }, _) => return error,
         (
             WaitEnd::Unblocked(UnblockReason::Satisfied),
             BlockedOn::SlotChange {
@@ -208,50 +212,42 @@ fn reply_to_waiting(ctx: &mut ServerCtx<'_>, on: &BlockedOn, how: WaitEnd) -> Ou
         }
         (WaitEnd::Unblocked(UnblockReason::Error), _) => {
             let text = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
-            outcome = Err(CmdError::fixed(text));
+            return Err(CmdError::fixed(text));
         }
         (WaitEnd::Unblocked(UnblockReason::RoleChange), _) | (_, BlockedOn::Flush) => {
-            let text = "UNBLOCKED force unblock from blocking operation, instance state changed \
-                            (master -> replica?)";
-            outcome = Err(CmdError::fixed(text));
             // Close the connection, so that a client with a connection pool searches for the new primary.
             ctx.server.clients.close_after_reply(ctx.conn);
+            return Err(ROLE_CHANGED);
         }
         (_, BlockedOn::Keys { .. }) => reply.null_array(),
-        (_, BlockedOn::Shutdown) => outcome = Err(CmdError::fixed(SHUTDOWN_FAILED)),
+        (_, BlockedOn::Shutdown) => return Err(CmdError::fixed(SHUTDOWN_FAILED)),
         (_, BlockedOn::Replicas { offset, .. }) => {
             reply.count(ctx.server.replication.replicas().count_acked(*offset));
         }
-        (_, BlockedOn::SlotChange { .. }) => {
-            outcome = Err(CmdError::fixed(
-                "NOREPLICAS Not enough good replicas to write.",
-            ));
-        }
+        (_, BlockedOn::SlotChange { .. }) => return Err(TOO_FEW_REPLICAS),
         (_, BlockedOn::Durability { local: 1.., .. }) if !ctx.server.persistence.keeps_aof() => {
-            outcome = Err(CmdError::fixed(WAITAOF_NEEDS_AOF));
+            return Err(CmdError::fixed(WAITAOF_NEEDS_AOF));
         }
-        (_, BlockedOn::SlotFlush { .. }) => outcome = Err(FLUSH_GOES_ON),
-        (_, BlockedOn::SlotImport { .. }) => outcome = Err(IMPORT_GOES_ON),
-        (_, BlockedOn::Migration) => {
-            let text = "IOERR MIGRATE was interrupted before the target instance had replied";
-            outcome = Err(CmdError::fixed(text));
-        }
-        (_, BlockedOn::Durability { offset, .. }) => {
-            let progress = ctx.server.persistence.progress();
-            let is_durable =
-                ctx.server.persistence.keeps_aof() && progress.durable_offset >= *offset;
-            let stream_offset = ctx.server.replication.stream_offset(*offset);
-            reply.array(2);
-            reply.integer(i64::from(is_durable));
-            reply.count(
-                ctx.server
-                    .replication
-                    .replicas()
-                    .count_durable(stream_offset),
-            );
-        }
+        (_, BlockedOn::SlotFlush { .. }) => return Err(FLUSH_GOES_ON),
+        (_, BlockedOn::SlotImport { .. }) => return Err(IMPORT_GOES_ON),
+        (_, BlockedOn::Migration) => return Err(MIGRATE_INTERRUPTED),
+        (_, BlockedOn::Durability { offset, .. }) => reply_to_waitaof(ctx, *offset),
     }
-    outcome
+    Ok(())
+}
+
+/// Writes the reply of WAITAOF: whether the local disk has the changes up to `offset`, and how many
+/// replicas have them on disk.
+fn reply_to_waitaof(ctx: &mut ServerCtx<'_>, offset: u64) {
+    let persistence = &ctx.server.persistence;
+    let is_durable = persistence.keeps_aof() && persistence.progress().durable_offset >= offset;
+    let replication = &ctx.server.replication;
+    let stream_offset = replication.stream_offset(offset);
+
+    ctx.reply.array(2);
+    ctx.reply.integer(i64::from(is_durable));
+    ctx.reply
+        .count(replication.replicas().count_durable(stream_offset));
 }
 
 /// Makes this node the owner of an imported slot, now that all its replicas know of the change.

@@ -32,22 +32,23 @@ impl Dispatcher<'_> {
     /// long as the key can serve them.
     fn serve_clients_blocked_on(&mut self, db: DbIndex, key: &[u8]) {
         // The lowest ticket (position in the key's queue) that was not visited yet.
-        let mut from = 0;
+        let mut next_ticket = 0;
         // The consumer groups that have turned out to have no entries left for their consumers.
         let mut idle_groups = BTreeSet::new();
         loop {
             let key = self.ctx.keyspace.key(key);
             let keyspace = &*self.ctx.keyspace;
             let entry = keyspace.peek_db(db).peek(&key);
-            let is_useful = entry.is_some_and(unblocks_clients);
+            let can_serve = entry.is_some_and(unblocks_clients);
             // Readers of a consumer group must also be woken if their stream is gone.
-            if !is_useful && !self.ctx.server.blocked.has_group_waits() {
+            if !can_serve && !self.ctx.server.blocked.has_group_waits() {
                 return;
             }
-            let Some((ticket, conn)) = keyspace.peek_db(db).next_waiter(key.bytes, from) else {
+            let Some((ticket, conn)) = keyspace.peek_db(db).next_waiter(key.bytes, next_ticket)
+            else {
                 return;
             };
-            from = ticket + 1;
+            next_ticket = ticket + 1;
             debug_assert!(
                 self.ctx.server.blocked.wake_of(conn).is_some(),
                 "{conn:?} stands in the queue of a key but is not blocked"
@@ -58,8 +59,10 @@ impl Dispatcher<'_> {
                 Some(wake) if wake.accepts(entry) => None,
                 _ => continue,
             };
-            // The command has run and blocked again, so its group, if any, has no entries left.
-            if self.retry(conn) && self.ctx.server.blocked.wake_of(conn).is_some() {
+            let has_run = self.retry(conn);
+            let has_blocked_again = has_run && self.ctx.server.blocked.wake_of(conn).is_some();
+            if has_blocked_again {
+                // The client's group, if any, has no entries left.
                 idle_groups.extend(group);
 
                 // Do not walk past all the other consumers of these groups for each new entry.

@@ -52,19 +52,7 @@ impl Acceptor {
             .flags
             .put(SessionFlags::IN_CLUSTER, server.cluster.is_some());
 
-        // Clients that have disconnected, and whose requests still wait, make room for new ones.
-        let max_clients = server.clients.places(server.config.limits.maxclients);
-        close_abandoned(&mut server.clients, &mut server.out, max_clients);
-        let mut is_full = server.clients.counted() >= max_clients;
-        if is_full {
-            self.warn_of_maxclients(server);
-            // A few more places are reserved for local operators, so that they can still inspect a full server.
-            let with_operators = max_clients + server.config.limits.maxclients_reserved as usize;
-            if conn.session.is_local() && server.clients.counted() < with_operators {
-                conn.session.flags.set(SessionFlags::OPERATOR);
-                is_full = false;
-            }
-        }
+        let is_full = !self.find_room(server, &mut conn);
 
         // A refused client is added too: it needs a connection on which to get the error.
         let is_protected = is_refused_by_protected_mode(&server.config, &server.acl, &conn);
@@ -83,6 +71,27 @@ impl Acceptor {
                 log_in_by_certificate(server, id, users);
             }
         }
+    }
+
+    /// Returns whether `maxclients` leaves room for `conn`. Marks a client that takes one of the
+    /// connections reserved for operators.
+    fn find_room(&mut self, server: &mut ServerState, conn: &mut Conn) -> bool {
+        // Clients that have disconnected, and whose requests still wait, make room for new ones.
+        let max_clients = server.clients.places(server.config.limits.maxclients);
+        close_abandoned(&mut server.clients, &mut server.out, max_clients);
+        if server.clients.counted() < max_clients {
+            return true;
+        }
+        self.warn_of_maxclients(server);
+
+        // A few more connections are reserved for local operators, so that they can still inspect a
+        // full server.
+        let with_operators = max_clients + server.config.limits.maxclients_reserved as usize;
+        let is_operator = conn.session.is_local() && server.clients.counted() < with_operators;
+        if is_operator {
+            conn.session.flags.set(SessionFlags::OPERATOR);
+        }
+        is_operator
     }
 
     /// Logs that new clients are refused, once a minute at most.
@@ -105,8 +114,8 @@ impl Acceptor {
 /// Authenticates the client as the first user named in its TLS certificate who may log in. If there is none, the
 /// client stays the default user, and may send AUTH.
 fn log_in_by_certificate(server: &mut ServerState, id: ConnId, users: &CertificateUsers) {
-    let existing = users.names.iter().filter_map(|name| server.acl.find(name));
-    let user = existing.into_iter().find(|user| user.is_on()).cloned();
+    let mut existing = users.names.iter().filter_map(|name| server.acl.find(name));
+    let user = existing.find(|user| user.is_on()).cloned();
     let Some(conn) = server.clients.get_mut(id) else {
         return;
     };
@@ -126,7 +135,7 @@ fn log_in_by_certificate(server: &mut ServerState, id: ConnId, users: &Certifica
                 object: Box::default(),
                 user: name.clone(),
             };
-            log_denial(&mut server.lend(id, None, 0).ctx, denied);
+            log_denial(&mut server.ctx_of(id), denied);
             "names no user who may log in: see ACL LOG"
         }
     };

@@ -1,6 +1,7 @@
 //! Pipelining: a batch of requests is parsed, their keys are prefetched together, and then they run in order.
 
 use super::session::SessionFlags;
+use crate::ctx::ServerCtx;
 use crate::dispatch::{Dispatcher, Flow, are_replies_whole};
 use crate::server_state::ServerState;
 use crate::tiering::fetch_ahead;
@@ -55,7 +56,7 @@ pub(super) struct LargeArg {
 /// Why running the requests of a buffer has stopped.
 pub(super) enum RunEnd {
     /// All complete requests were run. At this offset the buffer ends or an incomplete request begins.
-    Continuations(usize),
+    NeedsInput(usize),
     /// The poller must receive a large argument into a buffer of its own.
     Large(LargeArg),
     /// The connection is blocked; everything from this offset on was not run.
@@ -68,7 +69,7 @@ pub(super) enum RunEnd {
         end: usize,
     },
     /// The connection is being closed; no further request is run.
-    Over,
+    Closing,
 }
 
 /// Parses up to [`BATCH_MAX`] requests into `frames`, and returns why it has stopped. `request_start`
@@ -219,8 +220,8 @@ fn prefetch_elements_of_one_key(
         // The index of the `member` or `field` argument; 0 if the command has none.
         let element = usize::from(row.element_arg);
         let args = frame.args_in(parser, bytes);
-        let names_one = element > 0 && element < args.len();
-        names_one.then(|| (args.get(first_key), args.get(element)))
+        let has_element = element > 0 && element < args.len();
+        has_element.then(|| (args.get(first_key), args.get(element)))
     });
 
     let mut elements = elements.peekable();
@@ -288,36 +289,38 @@ pub(super) fn run_batch(
                 args.get(0).escape_ascii()
             ),
             Flow::Postponed => {
-                // While this request waits, start to read the cold values of those behind it.
-                if dispatcher.ctx.keyspace.tier().is_some() {
-                    for later in frames {
-                        if let Ok(command) = later.command {
-                            fetch_ahead(
-                                &mut dispatcher.ctx,
-                                command,
-                                &later.args_in(parser, bytes),
-                            );
-                        }
-                    }
-                }
-
-                let arg_range = frame.arg_range.clone();
-                let start = frame.start;
-                let end = frame.end;
+                fetch_cold_values_ahead(&mut dispatcher.ctx, bytes, parser, frames.as_slice());
                 return Some(RunEnd::Postponed {
-                    arg_range,
-                    start,
-                    end,
+                    arg_range: frame.arg_range.clone(),
+                    start: frame.start,
+                    end: frame.end,
                 });
             }
             Flow::Blocked | Flow::Halt => {
                 let ctx = &dispatcher.ctx;
                 if ctx.server.clients.is_closing(ctx.conn) {
-                    return Some(RunEnd::Over);
+                    return Some(RunEnd::Closing);
                 }
                 return Some(RunEnd::Halted(frame.end));
             }
         }
     }
     None
+}
+
+/// With tiering, starts to read the cold values of the requests behind a postponed one.
+fn fetch_cold_values_ahead(
+    ctx: &mut ServerCtx<'_>,
+    bytes: &[u8],
+    parser: &Parser,
+    frames: &[Frame],
+) {
+    if ctx.keyspace.tier().is_none() {
+        return;
+    }
+    for frame in frames {
+        if let Ok(command) = frame.command {
+            fetch_ahead(ctx, command, &frame.args_in(parser, bytes));
+        }
+    }
 }

@@ -150,29 +150,25 @@ pub(crate) fn close_marked_connections(server: &mut ServerState) -> Vec<ConnId> 
             continue;
         };
 
-        let how = if conn.session.flags.intersects(SessionFlags::CLOSE_ASAP) {
+        let flags = conn.session.flags;
+        let how = if flags.intersects(SessionFlags::CLOSE_ASAP) {
             Close::Now
-        } else if conn
-            .session
-            .flags
-            .intersects(SessionFlags::CLOSE_AFTER_REPLY)
+        } else if flags.intersects(SessionFlags::CLOSE_AFTER_REPLY) && !is_close_delayed(server, id)
         {
-            if is_close_delayed(server, id) {
-                // The connection will be marked for closing again once its last delayed reply has been sent.
-                continue;
-            }
             Close::Graceful
         } else {
+            // A connection with delayed replies is marked again once the last one has been sent.
             continue;
         };
 
-        let Some(conn) = server.clients.get_mut(id) else {
-            continue;
-        };
-        if conn.session.flags.intersects(SessionFlags::GONE) {
+        if flags.intersects(SessionFlags::GONE) {
             gone.push(id);
+            continue;
+        }
         // Ask the poller only once, unless an immediate close must replace a graceful one.
-        } else if !conn.closing || how == Close::Now {
+        if let Some(conn) = server.clients.get_mut(id)
+            && (!conn.closing || how == Close::Now)
+        {
             conn.closing = true;
             server.out.actions.push(Action::Close(id, how));
         }

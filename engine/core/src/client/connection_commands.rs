@@ -101,7 +101,7 @@ fn authenticate(ctx: &mut ServerCtx<'_>, user: &[u8], password: &[u8], args: &Ar
     if let Some(user) = ctx.acl.authenticate(user, password).cloned() {
         ctx.session().log_in(&user);
         let conn = ctx.server.clients.get(ctx.conn);
-        if conn.is_some_and(|conn| !conn.session.may_go_on(ctx.acl)) {
+        if conn.is_some_and(|conn| !conn.session.may_stay_connected(ctx.acl)) {
             // Close the connection: the new user may not receive what the previous user has subscribed to.
             ctx.server.clients.close_after_reply(ctx.conn);
             ctx.server.effects.recheck_client();
@@ -197,21 +197,31 @@ fn describe_server(ctx: &mut ServerCtx<'_>) {
     let protocol = if ctx.reply.is_resp3() { 3 } else { 2 };
     let zone = &ctx.config.network.availability_zone;
     let is_sentinel = ctx.host.sentinel().is_some();
-    let reply = &mut ctx.reply;
+    let mode = if ctx.server.cluster.is_some() {
+        "cluster"
+    } else if is_sentinel {
+        "sentinel"
+    } else {
+        "standalone"
+    };
+
     // Six fields are always there; `role` and `availability_zone` are optional.
-    reply.map(6 + usize::from(!is_sentinel) + usize::from(!zone.is_empty()));
+    let mut field_count = 6;
+    if !is_sentinel {
+        field_count += 1;
+    }
+    if !zone.is_empty() {
+        field_count += 1;
+    }
+
+    let reply = &mut ctx.reply;
+    reply.map(field_count);
     reply.field("server").bulk(b"redis");
     let version = ctx.config.process.redis_version.to_string();
     reply.field("version").bulk(version.as_bytes());
     reply.field("proto").integer(protocol);
     reply.field("id").unsigned(id);
-    reply
-        .field("mode")
-        .bulk(match ctx.server.cluster.is_some() {
-            true => b"cluster".as_slice(),
-            false if is_sentinel => b"sentinel",
-            false => b"standalone",
-        });
+    reply.field("mode").bulk(mode.as_bytes());
     if !is_sentinel {
         let is_replica = ctx.server.replication.is_replica();
         let role = if is_replica { "replica" } else { "master" };
@@ -230,13 +240,10 @@ fn ping(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     }
 
     // An error makes Sentinel treat this primary as down, and start a failover.
-    if ctx.server.replication.is_linearizable()
-        && ctx.session().is_sentinel()
-        && ctx
-            .server
-            .replication
-            .lacks_majority(ctx.now.monotonic, ctx.config)
-    {
+    let is_asked_by_sentinel =
+        ctx.server.replication.is_linearizable() && ctx.session().is_sentinel();
+    let replication = &ctx.server.replication;
+    if is_asked_by_sentinel && replication.lacks_majority(ctx.now.monotonic, ctx.config) {
         return Err(CmdError::fixed("NOQUORUM No majority confirms this master"));
     }
 

@@ -180,7 +180,7 @@ impl CrossClientBatch {
 /// the monotonic time from before the requests, and returns the one after them.
 fn run_chunk(
     server: &mut ServerState,
-    coalesced: &CrossClientBatch,
+    batch: &CrossClientBatch,
     chunk: &Chunk,
     measured_ns: u64,
 ) -> u64 {
@@ -198,9 +198,9 @@ fn run_chunk(
     );
 
     let mut output = server.take_output(id);
-    let mut dispatcher = server.lend(id, Some(&mut output), measured_ns);
-    let frames = &coalesced.frames[chunk.frames.clone()];
-    let end = run_batch(&mut dispatcher, &coalesced.bytes, &coalesced.parser, frames);
+    let mut dispatcher = server.borrow_as_dispatcher(id, Some(&mut output), measured_ns);
+    let frames = &batch.frames[chunk.frames.clone()];
+    let end = run_batch(&mut dispatcher, &batch.bytes, &batch.parser, frames);
     let measured_ns = dispatcher.ctx.measured_ns;
     drop(dispatcher);
     server.return_output(id, output);
@@ -215,7 +215,7 @@ fn run_chunk(
             &mut server.stats,
             &mut server.clients,
             id,
-            &coalesced.bytes[not_run_from..chunk.end],
+            &batch.bytes[not_run_from..chunk.end],
         );
     }
 

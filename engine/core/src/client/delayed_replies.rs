@@ -29,10 +29,10 @@ impl Errors<'_> {
         writes: Vec<Range<usize>>,
         reads: Vec<Range<usize>>,
     ) -> ReplyBuf {
-        let writes = writes.into_iter().map(|at| (at, self.write));
-        let reads = reads.into_iter().map(|at| (at, self.read));
+        let writes = writes.into_iter().map(|range| (range, self.write));
+        let reads = reads.into_iter().map(|range| (range, self.read));
         let mut edits: Vec<_> = writes.chain(reads).collect();
-        edits.sort_by_key(|(at, _)| at.start);
+        edits.sort_by_key(|(range, _)| range.start);
         replies.replaced(&edits)
     }
 }
@@ -345,20 +345,24 @@ impl DelayedReplies {
     }
 
     /// Removes and returns the replies that may be sent now, given that the AOF and the replicas have `reached` these
-    /// offsets, and that version `saved` of `nodes.conf` is on disk.
+    /// offsets, and that `saved_version` of `nodes.conf` is on disk.
     pub(crate) fn release(
         &mut self,
         reached: Offsets,
         has_write_error: bool,
-        saved: u64,
+        saved_version: u64,
     ) -> ReplyBuf {
         let mut ready = ReplyBuf::new();
         // While the AOF cannot be written, a batch waits there only for its client's own writes, so reads are answered.
+        let is_ready = |batch: &Batch| {
+            let is_logged = batch.until.logged <= reached.logged
+                || (has_write_error && batch.own_offset <= reached.logged);
+            batch.cluster_version <= saved_version
+                && batch.until.replicated <= reached.replicated
+                && is_logged
+        };
         while let Some(first) = self.batches.front_mut()
-            && first.cluster_version <= saved
-            && first.until.replicated <= reached.replicated
-            && (first.until.logged <= reached.logged
-                || (has_write_error && first.own_offset <= reached.logged))
+            && is_ready(first)
         {
             self.memory -= first.replies.memory();
             self.spliced -= first.replies.spliced();

@@ -1,7 +1,7 @@
 //! Describes a connection in one line, for CLIENT LIST and CLIENT INFO.
 
 use super::connection::Conn;
-use super::session::SessionFlags;
+use super::session::{NO_COMMAND, SessionFlags};
 use crate::pubsub::Topic;
 use crate::tracking::Tracking;
 use dovetail_base::Now;
@@ -22,9 +22,8 @@ pub(crate) fn describe(
     let shards = session.subscriptions.count(Topic::Shard);
     let multi = session.transaction().multi();
     let queued = multi.map_or(-1, |multi| multi.queue().len().cast_signed());
-    // `u16::MAX` means that the client has not sent a command yet.
     let command = match session.last_command {
-        u16::MAX => "NULL",
+        NO_COMMAND => "NULL",
         row => &commands.row(row).full_name,
     };
     let redirects = session.flags.intersects(SessionFlags::CAPA_REDIRECT);

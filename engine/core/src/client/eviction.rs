@@ -13,6 +13,13 @@ const LIMIT_MIN: u64 = 128 << 10;
 /// Replies up to this many bytes are always written, without a check against a limit.
 const REPLIES_MIN: usize = 1 << 20;
 
+/// How many bytes of replies a connection may get in this iteration.
+pub(crate) struct OutputRoom {
+    pub(crate) bytes: usize,
+    /// The directive that sets this limit.
+    pub(crate) directive: &'static str,
+}
+
 /// Keeps the memory of clients below its limit.
 #[derive(Debug)]
 pub(crate) struct ClientLimit {
@@ -35,12 +42,7 @@ impl Default for ClientLimit {
 impl ClientLimit {
     /// How many bytes of replies a connection may get in this iteration, and the directive that sets this limit: the
     /// tighter of `client-output-buffer-limit` and the room that all clients leave under `maxmemory-clients`.
-    pub(crate) fn output_room(
-        &self,
-        id: ConnId,
-        clients: &Clients,
-        config: &Config,
-    ) -> (usize, &'static str) {
+    pub(crate) fn output_room(&self, id: ConnId, clients: &Clients, config: &Config) -> OutputRoom {
         let conn = clients.get(id);
         let class = conn.map_or(ClientClass::Normal, |conn| conn.session.class());
         let own_limit = match config.limits.output_limit(class).hard_bytes {
@@ -50,8 +52,7 @@ impl ClientLimit {
 
         let used = limited_memory(clients, config) + clients.replies();
         let shared_room = self.bytes.saturating_sub(used);
-        // `is_chosen` means that the operator has set no limit, and the server has computed one.
-        let shared_room = if is_chosen(config) {
+        let shared_room = if is_limit_automatic(config) {
             // Allow only half: while a buffer grows, its contents are in memory twice.
             shared_room / 2
         } else {
@@ -60,9 +61,15 @@ impl ClientLimit {
 
         // Replies up to `REPLIES_MIN` bytes are always allowed.
         if own_limit <= shared_room {
-            (own_limit.max(REPLIES_MIN), "client-output-buffer-limit")
+            OutputRoom {
+                bytes: own_limit.max(REPLIES_MIN),
+                directive: "client-output-buffer-limit",
+            }
         } else {
-            (shared_room.max(REPLIES_MIN), "maxmemory-clients")
+            OutputRoom {
+                bytes: shared_room.max(REPLIES_MIN),
+                directive: "maxmemory-clients",
+            }
         }
     }
 
@@ -91,20 +98,8 @@ fn is_exceeded(server: &ServerState) -> bool {
 /// Closes clients, those with the most memory first, until the rest fit into `maxmemory-clients`.
 #[cold]
 fn evict_clients(server: &mut ServerState) {
-    // `is_chosen` means that the operator has set no limit, and the server has computed one.
-    for id in server.clients.heaviest(is_chosen(&server.config)) {
-        if let Some(conn) = server.clients.get(id)
-            && LogLevel::Notice.is_logged_at(server.config.logging.loglevel)
-        {
-            let client = if server.config.logging.hide_user_data_from_log {
-                format!("id={}", conn.session.client_id)
-            } else {
-                describe(conn, &server.tracking, &server.commands, server.now)
-            };
-            let text = format!("Evicting client: {client}");
-            server.host.log(log_event::CLIENT_EVICTED, &text);
-        }
-
+    for id in server.clients.heaviest(is_limit_automatic(&server.config)) {
+        log_eviction(server, id);
         server.stats.add(Counter::EvictedClients, 1);
         server.clients.close_now(id);
         if !is_exceeded(server) {
@@ -112,9 +107,24 @@ fn evict_clients(server: &mut ServerState) {
         }
     }
 
-    if !std::mem::replace(&mut server.outputs.limit.has_warned, true) {
+    if !server.outputs.limit.has_warned {
+        server.outputs.limit.has_warned = true;
         let line = "Over client maxmemory after evicting all evictable clients";
         server.host.log(log_event::CLIENTS_MEMORY_LIMIT, line);
+    }
+}
+
+fn log_eviction(server: &mut ServerState, id: ConnId) {
+    if let Some(conn) = server.clients.get(id)
+        && LogLevel::Notice.is_logged_at(server.config.logging.loglevel)
+    {
+        let client = if server.config.logging.hide_user_data_from_log {
+            format!("id={}", conn.session.client_id)
+        } else {
+            describe(conn, &server.tracking, &server.commands, server.now)
+        };
+        let text = format!("Evicting client: {client}");
+        server.host.log(log_event::CLIENT_EVICTED, &text);
     }
 }
 
@@ -127,7 +137,7 @@ fn present_limit(server: &mut ServerState) -> usize {
         return usize::MAX;
     }
     let mut limit = bytes.max(LIMIT_MIN);
-    if is_chosen(&server.config) {
+    if is_limit_automatic(&server.config) {
         // While the dataset is small, clients may also use the memory that is meant for the dataset.
         let most = match maxmemory {
             0 => bytes.saturating_mul(3),
@@ -141,14 +151,14 @@ fn present_limit(server: &mut ServerState) -> usize {
 }
 
 /// Whether `maxmemory-clients` is automatic: the server computes the limit, because the operator has set none.
-fn is_chosen(config: &Config) -> bool {
+fn is_limit_automatic(config: &Config) -> bool {
     matches!(config.limits.maxmemory_clients, MemoryOrPercent::Auto(_))
 }
 
 /// The bytes that count towards `maxmemory-clients`.
 #[inline]
 fn limited_memory(clients: &Clients, config: &Config) -> usize {
-    if is_chosen(config) {
+    if is_limit_automatic(config) {
         clients.memory_beyond_data()
     } else {
         clients.limited_memory()

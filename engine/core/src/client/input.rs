@@ -18,9 +18,9 @@ pub(crate) struct Partial {
     pub(super) parser: Parser,
     /// The length of a large argument that is being received into a separate buffer, held by the poller. 0 if there
     /// is none.
-    pub(super) filling: usize,
+    pub(super) large_arg_len: usize,
     /// How many bytes of the large argument had arrived before the poller got a separate buffer for it.
-    pub(super) early: usize,
+    pub(super) large_arg_prefix_len: usize,
 }
 
 impl Input {
@@ -31,15 +31,16 @@ impl Input {
             return;
         };
         assert!(
-            !partial.bytes.is_empty() || partial.filling > 0,
+            !partial.bytes.is_empty() || partial.large_arg_len > 0,
             "an idle connection keeps a buffer"
         );
         // The 2 is the CRLF after the argument, which is received together with it.
         assert!(
-            partial.early == 0 || partial.early < partial.filling + 2,
+            partial.large_arg_prefix_len == 0
+                || partial.large_arg_prefix_len < partial.large_arg_len + 2,
             "{} bytes of an argument of {} bytes had arrived: it was complete",
-            partial.early,
-            partial.filling
+            partial.large_arg_prefix_len,
+            partial.large_arg_len
         );
     }
 
@@ -89,7 +90,9 @@ impl Input {
             other => return Err(other),
         };
 
-        self.partial = Some(partial).filter(|partial| !partial.bytes.is_empty());
+        if !partial.bytes.is_empty() {
+            self.partial = Some(partial);
+        }
         Ok(request)
     }
 
@@ -99,7 +102,7 @@ impl Input {
     pub(crate) fn len(&self) -> usize {
         self.partial
             .as_ref()
-            .map_or(0, |partial| partial.bytes.len() + partial.filling)
+            .map_or(0, |partial| partial.bytes.len() + partial.large_arg_len)
     }
 
     /// Whether nothing is buffered.
@@ -129,7 +132,7 @@ impl Input {
     pub(crate) fn memory(&self) -> usize {
         self.partial.as_ref().map_or(0, |partial| {
             partial.bytes.capacity()
-                + partial.filling
+                + partial.large_arg_len
                 + partial.parser.memory()
                 + size_of::<Partial>()
         })

@@ -110,15 +110,15 @@ pub(crate) fn check_output_limit(server: &mut ServerState, id: ConnId) {
     let limit = server.config.limits.output_limit(conn.session.class());
     let over_hard = limit.hard_bytes > 0 && used >= limit.hard_bytes;
     let over_soft = limit.soft_bytes > 0 && used >= limit.soft_bytes;
-    // `NEVER` is the latest possible time: `min` replaces it with now, and no time has passed
-    // since.
-    conn.over_soft_limit_since = if over_soft {
-        conn.over_soft_limit_since.min(server.now.monotonic)
+    let soft_time_is_up = if over_soft {
+        let now = server.now.monotonic;
+        // Start the timer, unless it is running already.
+        conn.over_soft_limit_since = conn.over_soft_limit_since.min(now);
+        now.minus(conn.over_soft_limit_since) > Micros::from_secs(limit.soft_secs)
     } else {
-        Micros::NEVER
+        conn.over_soft_limit_since = Micros::NEVER;
+        false
     };
-    let soft_time = Micros::from_secs(limit.soft_secs);
-    let soft_time_is_up = server.now.monotonic.minus(conn.over_soft_limit_since) > soft_time;
 
     if over_hard || soft_time_is_up {
         server.stats.add(Counter::OutputLimitCloses, 1);

@@ -37,5 +37,5 @@ pub(crate) use pause::{HeldSlots, PauseScope, WritePause, pause_writes, resume_w
 pub(crate) use postponed::Awaited;
 pub(crate) use read::{Origin, Requests};
 pub(crate) use reply::{send_all_replies, start_reply_timeouts};
-pub(crate) use session::{Session, SessionFlags};
+pub(crate) use session::{NO_COMMAND, Session, SessionFlags};
 pub(crate) use table::Clients;

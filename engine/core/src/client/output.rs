@@ -34,7 +34,7 @@ impl ServerState {
         self.outputs
             .limit
             .output_room(id, &self.clients, &self.config)
-            .0
+            .bytes
     }
 
     /// Closes a connection whose replies were truncated because they exceeded the output limit.
@@ -44,11 +44,12 @@ impl ServerState {
         // Otherwise the allocator would keep the pages of this buffer, and use new pages for the next buffer.
         self.host.purge_memory();
         self.stats.add(Counter::OutputLimitCloses, 1);
-        let (room, directive) = self
-            .outputs
-            .limit
-            .output_room(id, &self.clients, &self.config);
-        let reason = format!("output of more than {room} bytes is over {directive}");
+        let limit = &self.outputs.limit;
+        let room = limit.output_room(id, &self.clients, &self.config);
+        let reason = format!(
+            "output of more than {} bytes is over {}",
+            room.bytes, room.directive
+        );
         self.log_and_close(id, log_event::CLIENT_DROPPED, &reason);
     }
 

@@ -106,10 +106,13 @@ impl Clients {
     }
 
     /// Stops the requests of a client until its present command has a reply.
-    pub(crate) fn block(&mut self, id: ConnId, has_timeout: bool) {
-        let mut flags = SessionFlags::BLOCKED;
-        flags.put(SessionFlags::HAS_TIMEOUT, has_timeout);
-        self.begin_wait(id, flags, None);
+    pub(crate) fn block(&mut self, id: ConnId) {
+        self.begin_wait(id, SessionFlags::BLOCKED, None);
+    }
+
+    /// Like [`Self::block`], for a command that has a timeout.
+    pub(crate) fn block_with_timeout(&mut self, id: ConnId) {
+        self.begin_wait(id, SessionFlags::BLOCKED | SessionFlags::HAS_TIMEOUT, None);
     }
 
     fn begin_wait(&mut self, id: ConnId, flags: SessionFlags, awaited: Option<Awaited>) {

@@ -25,11 +25,13 @@ use dovetail_seam::machine::Action;
 const UNFINISHED_NANOS: u64 = 200_000;
 /// The maximum number of slices that all yielded requests get in one iteration.
 const UNFINISHED_SLICES_MAX: u32 = 4;
+/// The length of the line end that follows each argument.
+const CRLF_BYTES: usize = 2;
 
 /// A buffer of requests.
 enum Chunk<'a> {
     /// The buffer belongs to the poller.
-    Lent(&'a [u8]),
+    Borrowed(&'a [u8]),
     /// The buffer belongs to the connection.
     Owned(Vec<u8>),
 }
@@ -37,7 +39,7 @@ enum Chunk<'a> {
 impl Chunk<'_> {
     fn contents(&self) -> &[u8] {
         match self {
-            Self::Lent(bytes) => bytes,
+            Self::Borrowed(bytes) => bytes,
             Self::Owned(bytes) => bytes,
         }
     }
@@ -45,7 +47,7 @@ impl Chunk<'_> {
     /// The bytes from offset `from` on, to be kept with the connection.
     fn rest(self, from: usize) -> Vec<u8> {
         match self {
-            Self::Lent(bytes) => bytes[from..].to_vec(),
+            Self::Borrowed(bytes) => bytes[from..].to_vec(),
             Self::Owned(mut bytes) => {
                 bytes.drain(..from);
                 bytes
@@ -73,7 +75,7 @@ pub(crate) struct Requests {
     /// An idle parser. A field only so that its memory is reused.
     parser: Parser,
     /// Small requests of several connections, which run together later in this iteration.
-    coalesced: CrossClientBatch,
+    cross_client_batch: CrossClientBatch,
     activity: Activity,
     /// The earliest time for the next warning that a client speaks TLS to a plain-text port.
     next_tls_warning: Micros,
@@ -93,7 +95,7 @@ impl Requests {
         server.stats.add(Counter::Reads, 1);
 
         // Requests that were collected from other clients arrived first, so they run first.
-        let may_batch = self.coalesced.may_take(server, id, bytes);
+        let may_batch = self.cross_client_batch.may_take(server, id, bytes);
         if !may_batch {
             self.run_cross_client_batch(server);
         }
@@ -108,10 +110,10 @@ impl Requests {
 
         // A connection that sends no requests is either closing, and its input is dropped, or it is
         // a peer in a slot migration, which handles the input itself.
-        let sends_none = session.flags.intersects(SessionFlags::NO_REQUESTS) || conn.closing;
-        if sends_none || server.shutdown.is_requested() {
-            let is_over = session.flags.intersects(SessionFlags::CLOSING) || conn.closing;
-            return if is_over || server.shutdown.is_requested() {
+        let sends_no_requests = session.flags.intersects(SessionFlags::NO_REQUESTS) || conn.closing;
+        if sends_no_requests || server.shutdown.is_requested() {
+            let is_closing = session.flags.intersects(SessionFlags::CLOSING) || conn.closing;
+            return if is_closing || server.shutdown.is_requested() {
                 Origin::Client
             } else {
                 Origin::SlotPeer
@@ -127,17 +129,17 @@ impl Requests {
                 keep_input(&mut server.stats, &mut server.clients, id, bytes);
                 check_input_limit(server, id);
             }
-            None if may_batch && self.coalesced.collect_chunk(server, id, bytes) => {}
+            None if may_batch && self.cross_client_batch.collect_chunk(server, id, bytes) => {}
             None => {
                 let mut parser = std::mem::take(&mut self.parser);
                 debug_assert_eq!(parser.position(), 0, "a parser is kept between buffers");
                 let end = self.run_requests(server, id, bytes, &mut parser);
-                self.keep_unfinished(server, id, end, Chunk::Lent(bytes), parser);
+                self.keep_unfinished(server, id, end, Chunk::Borrowed(bytes), parser);
                 check_input_limit(server, id);
             }
             Some(mut partial) => {
                 debug_assert_eq!(
-                    partial.filling, 0,
+                    partial.large_arg_len, 0,
                     "the poller has not put these bytes into the buffer of the large argument"
                 );
                 partial.bytes.extend_from_slice(bytes);
@@ -159,7 +161,7 @@ impl Requests {
     /// Runs the collected requests of several connections.
     #[inline]
     pub(crate) fn run_cross_client_batch(&mut self, server: &mut ServerState) {
-        self.coalesced.run_all(server);
+        self.cross_client_batch.run_all(server);
     }
 
     /// Counts an iteration of the event loop, for [`Self::batch_options`].
@@ -175,7 +177,7 @@ impl Requests {
     /// Asserts that no request of this iteration is left for the next one.
     pub(crate) fn check(&self) {
         assert!(
-            self.coalesced.has_no_chunk(),
+            self.cross_client_batch.has_no_chunk(),
             "requests were collected and not run"
         );
     }
@@ -363,13 +365,13 @@ impl Requests {
         };
 
         // The first bytes of the argument arrived with the request, and were counted then.
-        let new_bytes = buffer.len().saturating_sub(partial.early) as u64;
+        let new_bytes = buffer.len().saturating_sub(partial.large_arg_prefix_len) as u64;
         server.stats.add(Counter::BytesIn, new_bytes);
         conn.session.bytes_in += new_bytes;
-        let len = std::mem::take(&mut partial.filling);
+        let len = std::mem::take(&mut partial.large_arg_len);
         debug_assert_eq!(
             buffer.len(),
-            len + 2,
+            len + CRLF_BYTES,
             "the poller has received another number of bytes than it was asked for"
         );
 
@@ -400,7 +402,7 @@ impl Requests {
             return;
         }
         debug_assert_eq!(
-            partial.filling, 0,
+            partial.large_arg_len, 0,
             "a large argument is still being received"
         );
         let Partial {
@@ -428,7 +430,7 @@ impl Requests {
         let len = chunk.contents().len();
         let (from, parser) = match end {
             // All complete requests have run. An incomplete one, if any, begins at `from`.
-            RunEnd::Continuations(from) => {
+            RunEnd::NeedsInput(from) => {
                 parser.cut(from);
                 if from == len {
                     debug_assert!(
@@ -454,9 +456,10 @@ impl Requests {
             // The rest of the argument will never arrive.
             RunEnd::Large(_) if server.clients.has_flag(id, SessionFlags::HALF_CLOSED) => return,
             RunEnd::Large(arg) => {
-                return receive_large_arg(server, id, chunk.contents(), arg, parser);
+                receive_large_arg(server, id, chunk.contents(), arg, parser);
+                return;
             }
-            RunEnd::Halted(_) | RunEnd::Over => return,
+            RunEnd::Halted(_) | RunEnd::Closing => return,
         };
 
         let bytes = chunk.rest(from);
@@ -497,23 +500,24 @@ impl Requests {
             requests += frames.len();
             if !frames.is_empty() {
                 prefetch_keys(server, id, bytes, parser, &mut frames);
-                if let Some(end) = run_batch(
+                let stopped = run_batch(
                     &mut server.dispatcher(id, &mut output),
                     bytes,
                     parser,
                     &frames,
-                ) {
+                );
+                if let Some(end) = stopped {
                     break end;
                 }
                 // The replies have exceeded the output limit, so the connection must be closed.
                 if output.is_cut() {
-                    break RunEnd::Over;
+                    break RunEnd::Closing;
                 }
                 parser.forget();
             }
             match stop {
                 Stop::Request | Stop::Inline => {}
-                Stop::NeedMore => break RunEnd::Continuations(request_start),
+                Stop::NeedMore => break RunEnd::NeedsInput(request_start),
                 Stop::Large { start, len } => {
                     break RunEnd::Large(LargeArg {
                         request: request_start,
@@ -523,7 +527,7 @@ impl Requests {
                 }
                 Stop::Bad(error) => {
                     self.refuse_bytes(server, id, error, &mut output);
-                    break RunEnd::Over;
+                    break RunEnd::Closing;
                 }
             }
         };
@@ -588,9 +592,10 @@ fn receive_large_arg(
         len,
     } = arg;
 
-    // Two more bytes for the CRLF. The client chooses the length, so the allocation may fail.
+    // The client chooses the length, so the allocation may fail.
+    let wanted = len + CRLF_BYTES;
     let mut buffer = Vec::new();
-    if buffer.try_reserve_exact(len + 2).is_err() {
+    if buffer.try_reserve_exact(wanted).is_err() {
         server.log_and_close(
             id,
             log_event::CLIENT_DROPPED,
@@ -600,30 +605,23 @@ fn receive_large_arg(
     }
     buffer.extend_from_slice(&bytes[start..]);
     debug_assert!(
-        buffer.len() < len + 2,
+        buffer.len() < wanted,
         "the argument is complete: what follows it would become a part of it"
     );
 
-    // Keep the part of the request before the large argument. `early` counts the bytes of the
-    // argument that have arrived already.
-    let kept = bytes[request..start].to_vec();
-    let early = buffer.len();
+    // Keep the part of the request before the large argument.
     parser.cut(request);
+    let partial = Box::new(Partial {
+        bytes: bytes[request..start].to_vec(),
+        parser,
+        large_arg_len: len,
+        large_arg_prefix_len: buffer.len(),
+    });
 
     server.out.actions.push(Action::Fill {
         conn: id,
         buffer,
-        wanted: len + 2,
+        wanted,
     });
-    store_partial(
-        &mut server.stats,
-        &mut server.clients,
-        id,
-        Box::new(Partial {
-            bytes: kept,
-            parser,
-            filling: len,
-            early,
-        }),
-    );
+    store_partial(&mut server.stats, &mut server.clients, id, partial);
 }

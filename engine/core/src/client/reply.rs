@@ -19,6 +19,15 @@ const UNCERTAIN: &[u8] =
 /// A shorter iteration is not worth correcting timeouts for.
 const LONG_ITERATION: Micros = Micros::from_millis(5);
 
+/// Whether a majority must confirm this primary before the linearizable reads of an iteration are
+/// answered.
+#[derive(Clone, Copy, Debug)]
+enum ReadRound {
+    NotNeeded,
+    /// The reads are confirmed once the replicas have acknowledged this offset.
+    ConfirmedAt(u64),
+}
+
 /// The error line for a read that no majority has confirmed.
 fn unconfirmed_read(is_in_cluster: bool) -> String {
     format!("-{}\r\n", no_quorum_error(is_in_cluster))
@@ -51,9 +60,9 @@ fn send_delayed_replies(
         replicated: server.replication.released(),
     };
     let timeout = u64::from(server.config.replication.repl_ack_timeout_ms);
-    let overdue = server.now.monotonic.minus(Micros::from_millis(timeout));
-    let unlogged = server.persistence.error_for_unlogged_writes();
-    let saved = server.saved_cluster_version();
+    let overdue_before = server.now.monotonic.minus(Micros::from_millis(timeout));
+    let aof_error = server.persistence.error_for_unlogged_writes();
+    let saved_version = server.saved_cluster_version();
 
     // A connection stays in the list while it has delayed replies.
     let mut delayed_conns = std::mem::take(&mut server.outputs.delayed);
@@ -62,23 +71,25 @@ fn send_delayed_replies(
             return false;
         };
         // Replies that have waited too long for replicas, or whose write the AOF has lost, become errors.
-        if unlogged.is_some() || conn.delayed.is_older_than(overdue) {
+        if aof_error.is_some() || conn.delayed.is_older_than(overdue_before) {
             let read = unconfirmed_read(server.cluster.is_some());
             let errors = Errors {
                 write: UNCERTAIN,
                 read: read.as_bytes(),
             };
-            if conn.delayed.time_out(overdue, reached, errors) {
+            if conn.delayed.time_out(overdue_before, reached, errors) {
                 server.stats.add(Counter::AckTimeouts, 1);
             }
-            if let Some(error) = &unlogged {
+            if let Some(error) = &aof_error {
                 let write = error.as_bytes();
                 conn.delayed
                     .refuse_unlogged(reached.logged, Errors { write, ..errors });
             }
         }
 
-        let ready = conn.delayed.release(reached, has_write_error, saved);
+        let ready = conn
+            .delayed
+            .release(reached, has_write_error, saved_version);
         let is_empty = conn.delayed.is_empty();
         let flags = conn.session.flags;
         server.clients.update_memory(*id);
@@ -123,9 +134,8 @@ fn may_delay_replies(server: &ServerState) -> bool {
 }
 
 /// The offsets that the AOF and replicas must reach before this connection's replies may be sent; `None` if they may
-/// be sent now. Both are 0 if they wait only for earlier delayed replies or for `nodes.conf`. `round` is the offset that
-/// confirms the reads of this iteration, or 0 if they need no round.
-fn delay_until(server: &ServerState, id: ConnId, round: u64) -> Option<Offsets> {
+/// be sent now. Both are 0 if they wait only for earlier delayed replies or for `nodes.conf`.
+fn delay_until(server: &ServerState, id: ConnId, round: ReadRound) -> Option<Offsets> {
     let conn = server.clients.get(id)?;
     // A client may have sent other requests just before PSYNC.
     let has_data = conn.delayed.has_new_read_replies() || conn.delayed.has_new_write_replies();
@@ -142,9 +152,8 @@ fn delay_until(server: &ServerState, id: ConnId, round: u64) -> Option<Offsets> 
 }
 
 /// The offsets that the AOF and the replicas must reach before this iteration's replies to `conn`
-/// may be sent; 0 means no wait. `round` is the replicated offset at which a majority has confirmed
-/// this primary for linearizable reads, or 0 if no confirmation is needed.
-fn required_offsets(server: &ServerState, conn: &Conn, round: u64) -> Offsets {
+/// may be sent; 0 means no wait.
+fn required_offsets(server: &ServerState, conn: &Conn, round: ReadRound) -> Offsets {
     let end = server.propagation.last_record_end();
     let is_answered =
         server.persistence.has_aof_given_up() && !conn.delayed.has_new_write_replies();
@@ -166,14 +175,15 @@ fn required_offsets(server: &ServerState, conn: &Conn, round: u64) -> Offsets {
         && replication.released() < end
         && (has_data || (may_show_data && !conn.delayed.is_unrelated(conn.output.len())));
 
-    let confirmed_at = if has_data { round } else { 0 };
-    Offsets {
-        logged: server
-            .persistence
-            .delays_until(end, last_write)
-            .unwrap_or(0),
-        replicated: confirmed_at.max(if waits_for_replicas { end } else { 0 }),
+    let mut replicated = if waits_for_replicas { end } else { 0 };
+    if has_data && let ReadRound::ConfirmedAt(offset) = round {
+        replicated = replicated.max(offset);
     }
+    let logged = server
+        .persistence
+        .delays_until(end, last_write)
+        .unwrap_or(0);
+    Offsets { logged, replicated }
 }
 
 /// Delays this iteration's replies to a connection until the AOF and the replicas have reached `until`.
@@ -196,7 +206,7 @@ fn delay_replies(server: &mut ServerState, id: ConnId, until: Offsets) {
 
 /// Prepares the replies of this iteration for [`delay_until`], and returns its `round`. `None` if no reply can be delayed.
 #[inline]
-fn prepare_delays(server: &mut ServerState) -> Option<u64> {
+fn prepare_delays(server: &mut ServerState) -> Option<ReadRound> {
     let is_abandoned = server.replication.take_abandoned_replies();
     let needs_round = server.clients.has_read_replies()
         && server.replication.is_linearizable()
@@ -215,9 +225,11 @@ fn prepare_delays(server: &mut ServerState) -> Option<u64> {
     }
 
     if needs_round {
-        Some(server.replication.confirm(&server.propagation))
+        Some(ReadRound::ConfirmedAt(
+            server.replication.confirm(&server.propagation),
+        ))
     } else {
-        Some(0)
+        Some(ReadRound::NotNeeded)
     }
 }
 
@@ -225,8 +237,10 @@ fn prepare_delays(server: &mut ServerState) -> Option<u64> {
 pub(super) fn is_close_delayed(server: &ServerState, id: ConnId) -> bool {
     let conn = server.clients.get(id);
     // In a linearizable shard, only `send_all_replies` knows. It marks the connection again if nothing is delayed.
-    let may_be_delayed =
-        || server.replication.is_linearizable() || delay_until(server, id, 0).is_some();
+    let may_be_delayed = || {
+        server.replication.is_linearizable()
+            || delay_until(server, id, ReadRound::NotNeeded).is_some()
+    };
     conn.is_some_and(|conn| {
         !conn.delayed.is_empty() || (!conn.output.is_empty() && may_be_delayed())
     })
@@ -245,8 +259,7 @@ pub(crate) fn send_all_replies(
     server: &mut ServerState,
     send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize,
 ) {
-    // `None` if no reply of this iteration can be delayed. Otherwise the offset at which a majority
-    // has confirmed this primary for linearizable reads, or 0 if that is not needed.
+    // `None` if no reply of this iteration can be delayed.
     let round = prepare_delays(server);
     server.outbound.send_output(send);
     if let Some(bus) = &mut server.cluster {
@@ -258,33 +271,7 @@ pub(crate) fn send_all_replies(
     }
     let mut ids = std::mem::take(&mut server.clients.with_replies);
     for id in ids.drain(..) {
-        let Some(conn) = server.clients.get_mut(id) else {
-            continue;
-        };
-        conn.has_replies = false;
-        if let Some(until) = round.and_then(|round| delay_until(server, id, round)) {
-            delay_replies(server, id, until);
-            check_output_limit(server, id);
-            continue;
-        }
-        let Some(conn) = server.clients.get_mut(id) else {
-            continue;
-        };
-        if conn.output.len() > OUTPUT_UNCHECKED_BYTES {
-            check_output_limit(server, id);
-        }
-        let Some(conn) = server.clients.get_mut(id) else {
-            continue;
-        };
-        if conn.session.flags.intersects(SessionFlags::CLOSE_ASAP) {
-            continue;
-        }
-        conn.delayed.clear_iteration();
-        let output = std::mem::take(&mut conn.output);
-        if conn.session.has(SessionFlags::CLOSE_AFTER_REPLY) && !conn.closing {
-            server.clients.to_close.push(id);
-        }
-        send_replies(server, id, output, send);
+        send_or_delay_replies(server, id, round, send);
     }
     debug_assert!(
         server.clients.with_replies.is_empty(),
@@ -292,6 +279,46 @@ pub(crate) fn send_all_replies(
     );
     server.clients.with_replies = ids;
     server.clients.forget_replies();
+}
+
+/// Gives this iteration's replies of one connection to the poller, or delays them. `round` is the
+/// result of [`prepare_delays`].
+#[inline(always)]
+fn send_or_delay_replies(
+    server: &mut ServerState,
+    id: ConnId,
+    round: Option<ReadRound>,
+    send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize,
+) {
+    let Some(conn) = server.clients.get_mut(id) else {
+        return;
+    };
+    conn.has_replies = false;
+    if let Some(round) = round
+        && let Some(until) = delay_until(server, id, round)
+    {
+        delay_replies(server, id, until);
+        check_output_limit(server, id);
+        return;
+    }
+
+    let conn = server.clients.get(id);
+    if conn.is_some_and(|conn| conn.output.len() > OUTPUT_UNCHECKED_BYTES) {
+        check_output_limit(server, id);
+    }
+    let Some(conn) = server.clients.get_mut(id) else {
+        return;
+    };
+    if conn.session.flags.intersects(SessionFlags::CLOSE_ASAP) {
+        return;
+    }
+
+    conn.delayed.clear_iteration();
+    let output = std::mem::take(&mut conn.output);
+    if conn.session.has(SessionFlags::CLOSE_AFTER_REPLY) && !conn.closing {
+        server.clients.to_close.push(id);
+    }
+    send_replies(server, id, output, send);
 }
 
 /// Gives the replies of one connection to the poller. `send` returns how many bytes of the
@@ -335,18 +362,13 @@ fn send_replies(
         }
     } else {
         // The poller has kept a part. Track how much of that shares its memory with the dataset.
-        let shared_before = if was_unsent > 0 {
-            conn.unsent_shared
-        } else {
-            0
-        };
-        conn.unsent_shared = shared_before + shared;
-        if is_replica
-            && is_sending_snapshot_to(&server.replication, id)
-            && let Some(conn) = server.clients.get_mut(id)
-        {
+        if is_replica && is_sending_snapshot_to(&server.replication, id) {
             // A snapshot shares no memory with the dataset.
             conn.unsent_shared = 0;
+        } else if was_unsent > 0 {
+            conn.unsent_shared += shared;
+        } else {
+            conn.unsent_shared = shared;
         }
         server.clients.update_memory(id);
         check_output_limit(server, id);

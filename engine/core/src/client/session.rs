@@ -13,6 +13,10 @@ use dovetail_seam::poller::{Endpoint, SocketInfo};
 use std::net::IpAddr;
 use std::rc::Rc;
 
+/// The command table index that stands for no command. It is no `Option`, because every request
+/// stores its command.
+pub(crate) const NO_COMMAND: CommandId = CommandId::MAX;
+
 /// Modes of a connection, one bit each. If no flag of [`Self::SLOW_PATH`] is set, a command skips most
 /// checks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -231,7 +235,7 @@ pub(crate) struct Session {
     pub(super) protocol: Protocol,
     /// The event that the postponed request of the client waits for.
     pub(super) awaited: Option<Awaited>,
-    /// The command table index of the client's last command. `u16::MAX` before the first one.
+    /// The command table index of the client's last command. [`NO_COMMAND`] before the first one.
     pub(super) last_command: u16,
     /// When the client last sent something.
     pub(super) last_active: Micros,
@@ -280,8 +284,7 @@ impl Session {
             db: DbIndex(0),
             protocol: Protocol::Resp2,
             awaited: None,
-            // No command has run yet.
-            last_command: u16::MAX,
+            last_command: NO_COMMAND,
             client_id,
             last_active: now,
             bytes_in: 0,
@@ -391,7 +394,7 @@ impl Session {
     }
 
     /// Counts the arguments of a blocking command and the queues of its keys as memory of the client, until it is unblocked.
-    pub(crate) const fn hold_args(&mut self, bytes: usize) {
+    pub(crate) const fn set_blocked_args_bytes(&mut self, bytes: usize) {
         self.blocked_args_bytes = bytes;
     }
 
@@ -560,18 +563,19 @@ impl Session {
             (SessionFlags::IMPORT_SOURCE, 'I'),
         ];
 
-        let unix = self.is_unix().then_some('U');
         let mut flags = self.flags;
         // A client that only waits for the disk is not shown as blocked.
         if self.awaited == Some(Awaited::Store) {
             flags.clear(SessionFlags::PAUSED);
         }
 
-        let has = |(flag, letter): (SessionFlags, char)| flags.intersects(flag).then_some(letter);
-        let letters = before_unix.into_iter().filter_map(has).chain(unix);
-        let mut letters: String = letters
-            .chain(after_unix.into_iter().filter_map(has))
-            .collect();
+        let letter_if_set =
+            |(flag, letter): (SessionFlags, char)| flags.intersects(flag).then_some(letter);
+        let mut letters: String = before_unix.into_iter().filter_map(letter_if_set).collect();
+        if self.is_unix() {
+            letters.push('U');
+        }
+        letters.extend(after_unix.into_iter().filter_map(letter_if_set));
         if letters.is_empty() {
             letters.push('N');
         }
@@ -603,7 +607,7 @@ impl Session {
         &self.socket_info
     }
 
-    /// The command table index of the client's last command. `u16::MAX` before the first one.
+    /// The command table index of the client's last command. [`NO_COMMAND`] before the first one.
     pub(crate) const fn last_command(&self) -> u16 {
         self.last_command
     }

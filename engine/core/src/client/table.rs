@@ -286,7 +286,9 @@ impl Clients {
         // A client that has disconnected, but still had requests to run, has no row any more.
         if let Some(index) = self.detached.iter().position(|conn| conn.id == id) {
             let conn = self.detached.remove(index);
-            self.gone -= usize::from(conn.session.flags.intersects(SessionFlags::GONE));
+            if conn.session.flags.intersects(SessionFlags::GONE) {
+                self.gone -= 1;
+            }
             self.by_client_id.remove(&conn.session.client_id);
             self.totals.remove_conn(&conn);
             return Some(conn);

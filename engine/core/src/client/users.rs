@@ -31,7 +31,7 @@ impl Clients {
                 Some(new_user) if Rc::ptr_eq(old_user, new_user) => {}
                 Some(new_user) => {
                     session.follow_rules_of(new_user);
-                    if !session.may_go_on(acl) {
+                    if !session.may_stay_connected(acl) {
                         to_close.push(conn.id);
                     }
                 }
@@ -62,7 +62,7 @@ impl Clients {
                 conn.id
             );
             assert!(
-                conn.session.may_go_on(acl) || is_closing,
+                conn.session.may_stay_connected(acl) || is_closing,
                 "{:?} gets messages that its user may not read",
                 conn.id
             );
@@ -80,7 +80,7 @@ impl Session {
     /// Whether the user's rules still allow everything that is pushed to the connection: messages of its
     /// subscriptions, MONITOR output, and the replication stream.
     #[must_use]
-    pub(super) fn may_go_on(&self, acl: &Acl) -> bool {
+    pub(super) fn may_stay_connected(&self, acl: &Acl) -> bool {
         let Some(user) = self.user.as_ref().filter(|user| !user.is_unrestricted()) else {
             return true;
         };

@@ -36,7 +36,7 @@ pub(crate) use propagate::{check, end_record, flush_propagation, flush_units, up
 pub(crate) use refuse::refuse;
 pub(crate) use replay::{ReplayError, find_command, replay_aof_command, replay_change, shown};
 pub(crate) use request_info::{
-    ACCESSES_KEYS, USES_DATA, commands_of_exec, each_key, first_slot, flags_of_all, runs_queue,
+    ACCESSES_KEYS, USES_DATA, commands_of_exec, each_key, flags_of_all, request_slots, runs_queue,
 };
 pub(crate) use whole_replies::are_replies_whole;
 

@@ -121,8 +121,11 @@ pub(super) fn refuse_malformed(
             }
             ctx.session().transaction_mut().abort();
             // In Sentinel mode, give no hint: the command may be valid, but only on data servers.
-            let hint = ctx.host.sentinel().is_none().then(|| hint_for(ctx, args));
-            let error = unknown_command(args, hint.flatten());
+            let hint = match ctx.host.sentinel() {
+                Some(_) => None,
+                None => hint_for(ctx, args),
+            };
+            let error = unknown_command(args, hint);
             send_refusal(ctx, None, &CmdError::Bytes(error))
         }
     }
@@ -148,6 +151,9 @@ fn hint_for(ctx: &ServerCtx<'_>, args: &Args<'_>) -> Option<String> {
     })
 }
 
+/// The error for an unknown command repeats at most this many bytes of its name.
+const QUOTED_NAME_BYTES: usize = 128;
+
 /// The error for an unknown command. It repeats the arguments up to a length, and ends with the `hint`.
 fn unknown_command(args: &Args<'_>, hint: Option<String>) -> Box<[u8]> {
     let name = args.get(0);
@@ -163,8 +169,8 @@ fn unknown_command(args: &Args<'_>, hint: Option<String>) -> Box<[u8]> {
         quoted_args.extend_from_slice(b"' ");
     }
 
-    let name = &name[..name.len().min(128)];
-    let hint = hint.map_or_else(String::new, |hint| format!("({hint})"));
+    let name = &name[..name.len().min(QUOTED_NAME_BYTES)];
+    let hint = hint.map(|hint| format!("({hint})")).unwrap_or_default();
     let separator: &[u8] = if args.len() > 1 {
         b"', with args beginning with: "
     } else if hint.is_empty() {

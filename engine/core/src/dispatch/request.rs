@@ -94,13 +94,14 @@ impl Dispatcher<'_> {
             .and_then(|()| check_redirect(ctx, flags, command, args));
 
         let flow = match admitted {
-            Ok(()) => self.make_room_and_fetch(command, args).unwrap_or_else(|| {
+            Ok(()) if let Some(flow) = self.make_room_and_fetch(command, args) => flow,
+            Ok(()) => {
                 let reply_start = note_reply_start(&mut self.ctx);
                 let flow = self.run_admitted(Source::Client, command, args);
                 classify_reply(&mut self.ctx, command, reply_start);
                 flow
-            }),
-            Err(error) => refuse(ctx, command, &error),
+            }
+            Err(error) => refuse(&mut self.ctx, command, &error),
         };
 
         // Push messages that the command has caused for its own client follow the reply.

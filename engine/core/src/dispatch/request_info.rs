@@ -149,19 +149,30 @@ fn declared_flags(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> F
     flags
 }
 
-/// Returns the hash slot of a request's first key, and whether any other key is in a different slot.
-pub(crate) fn first_slot(
+/// The hash slots of a request's keys.
+pub(crate) struct RequestSlots {
+    /// The slot of the first key; `None` without keys.
+    pub(crate) first: Option<u16>,
+    /// Whether any other key is in a different slot.
+    pub(crate) is_cross_slot: bool,
+}
+
+/// Computes the hash slots of a request's keys.
+pub(crate) fn request_slots(
     ctx: &ServerCtx<'_>,
     command: CommandId,
     args: &Args<'_>,
-) -> (Option<u16>, bool) {
+) -> RequestSlots {
     let mut first = None;
-    let mut crosses = false;
+    let mut is_cross_slot = false;
     each_key(ctx, command, args, &mut |key| {
         let slot = slot_of(key);
-        crosses |= *first.get_or_insert(slot) != slot;
+        is_cross_slot |= *first.get_or_insert(slot) != slot;
     });
-    (first, crosses)
+    RequestSlots {
+        first,
+        is_cross_slot,
+    }
 }
 
 /// Calls `visit` with each key of a request; for EXEC, also with those of all queued commands. Shard channels count

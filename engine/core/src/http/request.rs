@@ -55,45 +55,31 @@ pub(super) fn parse(input: &[u8]) -> Parsed {
 
 /// Checks a parsed head, and extracts the request. The error is the status to refuse it with.
 fn accept(request: &httparse::Request<'_, '_>) -> Result<Request, Status> {
-    let header_values = |name: &str| {
-        let headers = request.headers.iter();
-        let named: Vec<&[u8]> = headers
-            .filter(|header| header.name.eq_ignore_ascii_case(name))
-            .map(|header| header.value)
-            .collect();
-        named
-    };
-
     let wants_body = match request.method {
         Some("GET") => true,
         Some("HEAD") => false,
         _ => return Err(Status::MethodNotAllowed),
     };
-    let has_body = header_values("content-length")
-        .iter()
-        .any(|length| *length != b"0")
-        || !header_values("transfer-encoding").is_empty();
+    let has_body = header_values(request, "content-length").any(|length| length != b"0")
+        || header_values(request, "transfer-encoding").next().is_some();
     let is_http_1_1 = request.version == Some(1);
     // HTTP/1.1 requires exactly one Host.
-    if has_body || (is_http_1_1 && header_values("host").len() != 1) {
+    if has_body || (is_http_1_1 && header_values(request, "host").count() != 1) {
         return Err(Status::BadRequest);
     }
 
-    let options = header_values("connection").join(&b',');
-    let mut options = options.split(|byte| *byte == b',');
-    let closes = options.any(|option| option.trim_ascii().eq_ignore_ascii_case(b"close"));
+    let closes = header_values(request, "connection")
+        .flat_map(|options| options.split(|byte| *byte == b','))
+        .any(|option| option.trim_ascii().eq_ignore_ascii_case(b"close"));
 
+    let host_header = header_values(request, "host").next().unwrap_or_default();
+    let host_header = std::str::from_utf8(host_header).map_err(|_| Status::BadRequest)?;
     let target = request.path.unwrap_or_default();
-    // A proxy may send an absolute URL instead of a path.
-    let address = target.strip_prefix("http://").map(|address| {
-        let end = address.find('/').unwrap_or(address.len());
-        address.split_at(end)
-    });
-    let host = header_values("host")
-        .first()
-        .map_or(Ok(""), |host| std::str::from_utf8(host));
-    let host = host.map_err(|_| Status::BadRequest)?;
-    let (host, target) = address.unwrap_or((host, target));
+    let (host, target) = match target.strip_prefix("http://") {
+        // A proxy may send an absolute URL instead of a path.
+        Some(url) => url.split_at(url.find('/').unwrap_or(url.len())),
+        None => (host_header, target),
+    };
     let path = target.split_once('?').map_or(target, |(path, _)| path);
 
     Ok(Request {
@@ -102,6 +88,18 @@ fn accept(request: &httparse::Request<'_, '_>) -> Result<Request, Status> {
         wants_body,
         keeps_connection: is_http_1_1 && !closes,
     })
+}
+
+/// The values of all headers with this name.
+fn header_values<'r>(
+    request: &'r httparse::Request<'_, '_>,
+    name: &'static str,
+) -> impl Iterator<Item = &'r [u8]> {
+    request
+        .headers
+        .iter()
+        .filter(move |header| header.name.eq_ignore_ascii_case(name))
+        .map(|header| header.value)
 }
 
 fn without_port(host: &str) -> &str {

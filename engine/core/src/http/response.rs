@@ -53,6 +53,13 @@ pub(crate) struct Response {
     pub(super) body: Bytes,
 }
 
+/// Whether the connection stays open after a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum AfterResponse {
+    KeepAlive,
+    Close,
+}
+
 impl Response {
     /// A response that only says why there is no document.
     pub(crate) fn error(status: Status) -> Self {
@@ -70,13 +77,16 @@ impl Response {
         }
     }
 
-    /// Writes the response to `out`. `closes` is whether the connection is closed afterwards.
-    pub(super) fn write(self, out: &mut ReplyBuf, wants_body: bool, closes: bool) {
+    /// Writes the status line and the headers to `out`.
+    pub(super) fn write_head(&self, out: &mut ReplyBuf, after: AfterResponse) {
         let allow = match self.status {
             Status::MethodNotAllowed => "Allow: GET, HEAD\r\n",
             _ => "",
         };
-        let connection = if closes { "Connection: close\r\n" } else { "" };
+        let connection = match after {
+            AfterResponse::Close => "Connection: close\r\n",
+            AfterResponse::KeepAlive => "",
+        };
 
         let head = format!(
             "HTTP/1.1 {}\r\nContent-Type: {}\r\nContent-Length: {}\r\n{allow}{connection}{HEADERS}\r\n",
@@ -85,8 +95,10 @@ impl Response {
             self.body.len()
         );
         out.tail().extend_from_slice(head.as_bytes());
-        if wants_body {
-            out.splice(self.body);
-        }
+    }
+
+    /// Writes the body to `out`, after the head.
+    pub(super) fn write_body(self, out: &mut ReplyBuf) {
+        out.splice(self.body);
     }
 }

@@ -8,7 +8,7 @@
 
 use super::request;
 use super::request::{HEAD_BYTES_MAX, Parsed, Request};
-use super::response::{Response, Status};
+use super::response::{AfterResponse, Response, Status};
 use dovetail_base::{ConnId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::machine::Action;
@@ -264,17 +264,26 @@ impl HttpServer {
         let mut output = ReplyBuf::new();
         match request {
             Ok(request) => {
-                let closes = !request.keeps_connection || connection.has_finished;
-                response.write(&mut output, request.wants_body, closes);
+                let after = if request.keeps_connection && !connection.has_finished {
+                    AfterResponse::KeepAlive
+                } else {
+                    AfterResponse::Close
+                };
+                response.write_head(&mut output, after);
+                if request.wants_body {
+                    response.write_body(&mut output);
+                }
+
                 connection.stage = Stage::Reading;
                 connection.deadline = now.plus(RESPONSE_TIME);
-                if closes {
+                if after == AfterResponse::Close {
                     connection.close(Close::Graceful, conn, actions);
                 }
             }
             Err(_) => {
-                // Write the refusal with its body, and announce that the connection closes.
-                response.write(&mut output, true, true);
+                response.write_head(&mut output, AfterResponse::Close);
+                response.write_body(&mut output);
+
                 connection.stage = Stage::Closing;
                 connection.deadline = now.plus(REFUSAL_TIME);
                 // Do not close yet: with unread input, the kernel would drop the response.

@@ -436,10 +436,12 @@ fn usage(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             let len = text.len();
             // Editing a long string leaves spare capacity. Such a string also has a separate header
             // of `HEAD_BYTES`.
-            let room = string_capacity(ctx, args.get(2)).filter(|room| *room != len);
-            room.map_or(0, |room| {
-                heap_bytes(room) - heap_bytes(len) + heap_bytes(HEAD_BYTES)
-            })
+            match string_capacity(ctx, args.get(2)) {
+                Some(capacity) if capacity != len => {
+                    heap_bytes(capacity) - heap_bytes(len) + heap_bytes(HEAD_BYTES)
+                }
+                _ => 0,
+            }
         }
         _ => 0,
     };

@@ -134,8 +134,13 @@ impl Defrag {
             return;
         }
 
-        // The CPU share grows with the idle percentage. With tiering, always use the maximum.
-        let cpu_percent = cpu_percent(config, if is_tiered { u64::MAX } else { percent });
+        let cpu_percent = if is_tiered {
+            config
+                .active_defrag_cycle_max
+                .max(config.active_defrag_cycle_min)
+        } else {
+            cpu_percent(config, percent)
+        };
         server
             .stats
             .set(Gauge::DefragCpuPercent, cpu_percent.into());
@@ -157,11 +162,7 @@ impl Defrag {
             return;
         }
 
-        let save = server.persistence.running_save();
-        if save.is_some_and(|save| !save.is_in_slices())
-            || (!is_tiered(server) && (save.is_some() || server.is_loading()))
-        {
-            // Put off the slice while a child saves: copy-on-write would copy every page that it changes.
+        if must_postpone_slice(server) {
             pass.next_slice = server.now.monotonic.plus(Micros::from_secs(1));
             self.pass = Some(pass);
             return;
@@ -174,23 +175,40 @@ impl Defrag {
         }
 
         let is_over = run_slice(server, &mut pass);
-        self.pass = (!is_over).then_some(pass);
         if is_over {
-            server.stats.set(Gauge::DefragCpuPercent, 0);
-            let idle = server.keyspace.idle_memory();
-            // The pass has failed if most of the idle memory is still there. The next one then
-            // waits.
-            let has_failed = idle > pass.idle_before * FAILED_PASS_PERCENT / 100;
+            self.end_pass(server, &pass);
+        } else {
+            self.pass = Some(pass);
+        }
+    }
+
+    /// Ends a pass. It has failed if most of the idle memory is still there, and the next one then
+    /// waits.
+    fn end_pass(&mut self, server: &mut ServerState, pass: &Pass) {
+        self.pass = None;
+        self.failure = None;
+        server.stats.set(Gauge::DefragCpuPercent, 0);
+
+        let idle = server.keyspace.idle_memory();
+        if idle > pass.idle_before * FAILED_PASS_PERCENT / 100 {
             let pause = if is_tiered(server) {
                 TIERED_PAUSE
             } else {
                 PAUSE_AFTER_FAILURE
             };
-            self.failure = has_failed.then_some(Failure {
-                pause_ends: server.now.monotonic.plus(pause),
-                idle,
-            });
+            let pause_ends = server.now.monotonic.plus(pause);
+            self.failure = Some(Failure { pause_ends, idle });
         }
+    }
+}
+
+/// Whether a save or a load keeps the next slice from running now.
+fn must_postpone_slice(server: &ServerState) -> bool {
+    match server.persistence.running_save() {
+        // Copy-on-write would copy every page that the slice changes.
+        Some(save) if !save.is_in_slices() => true,
+        Some(_) => !is_tiered(server),
+        None => server.is_loading() && !is_tiered(server),
     }
 }
 
@@ -214,7 +232,9 @@ fn run_slice(server: &mut ServerState, pass: &mut Pass) -> bool {
         let mut steps = STEPS_PER_BATCH;
         let (moved, is_done) = server.keyspace.compact(pass.db, &mut steps);
         server.stats.add(Counter::DefragHits, moved as u64);
-        pass.db.0 += u32::from(is_done);
+        if is_done {
+            pass.db.0 += 1;
+        }
         if !time_slice.goes_on() {
             break;
         }

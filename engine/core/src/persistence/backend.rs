@@ -214,36 +214,47 @@ impl PersistenceState {
             return found;
         }
 
-        let marker = Marker::of(config);
-        let mut note = None;
-        if self.keeps_aof() {
-            let marked = marker.read(&mut *self.disk.borrow_mut());
-            let marked = marked.map_err(|error| error.to_string())?;
-            if let Some(name) = marked.filter(|name| name != self.name()) {
-                let entry = find(self.backends, &name).ok_or_else(|| {
-                    format!(
-                        "the newest data are in the persistence backend '{name}', which this program does not \
-                         have. To start with older data, remove {}",
-                        marker.path.display()
-                    )
-                })?;
-                self.store = (entry.open)(self.disk.clone(), &settings(config, self.pid));
-                // The built-in AOF backends share their files, and turn into each other by their settings.
-                self.apply(config);
-                if self.needs_switch(config) {
-                    self.selection.backend = entry.name.into();
-                    note = Some(format!(
-                        "The newest data are in the persistence backend {name}: loading them, and then switching to {}",
-                        selected(self.backends, config).name
-                    ));
-                }
-            }
-        }
+        let note = if self.keeps_aof() {
+            self.open_marked_backend(config)?
+        } else {
+            None
+        };
 
         self.switches_after_load = note.is_some();
         let mut stored = self.stored().map_err(|error| error.to_string())?;
         stored.notes.extend(note);
         Ok(stored)
+    }
+
+    /// Opens the backend that the marker names, if that is not the present one. Returns a note for
+    /// the server's log if the server must switch to the configured backend after loading.
+    fn open_marked_backend(&mut self, config: &Config) -> Result<Option<String>, String> {
+        let marker = Marker::of(config);
+        let marked = marker.read(&mut *self.disk.borrow_mut());
+        let marked = marked.map_err(|error| error.to_string())?;
+        let Some(name) = marked.filter(|name| name != self.name()) else {
+            return Ok(None);
+        };
+        let Some(entry) = find(self.backends, &name) else {
+            return Err(format!(
+                "the newest data are in the persistence backend '{name}', which this program does not \
+                 have. To start with older data, remove {}",
+                marker.path.display()
+            ));
+        };
+
+        self.store = (entry.open)(self.disk.clone(), &settings(config, self.pid));
+        // The built-in AOF backends share their files, and turn into each other by their settings.
+        self.apply(config);
+        if !self.needs_switch(config) {
+            return Ok(None);
+        }
+
+        self.selection.backend = entry.name.into();
+        Ok(Some(format!(
+            "The newest data are in the persistence backend {name}: loading them, and then switching to {}",
+            selected(self.backends, config).name
+        )))
     }
 
     /// Whether `config` selects another backend than the one in use.
@@ -279,27 +290,7 @@ impl PersistenceState {
         offset: u64,
         config: &Config,
     ) -> PersistResult<Option<PersistError>> {
-        let wanted = selected(self.backends, config).name;
-        let is_wanted = |transition: &mut Transition| {
-            transition
-                .old
-                .as_ref()
-                .is_some_and(|old| old.name() == wanted)
-        };
-        if let Some(Transition {
-            old: Some(mut old),
-            snapshot,
-            ..
-        }) = self.transition.take_if(is_wanted)
-        {
-            // The switch is undone: return to the old backend, which still has all changes.
-            if self.running_file().is_none()
-                && let Some(save) = snapshot
-            {
-                let _ended = old.finish_save(now, save);
-            }
-            let _incomplete = self.store.close(now);
-            self.install(old, now, config);
+        if self.undo_switch(now, config) {
             return Ok(None);
         }
 
@@ -334,14 +325,7 @@ impl PersistenceState {
         if !next.keeps_aof() {
             let lost_by_old = self.close_old(now).err();
             self.transition = None;
-            // No AOF has the data any more, and the new backend may have none of them.
-            // The store holds the files of a checkpoint until it has them.
-            if config.persistence.backend != BackendName::AUTO
-                || self.checkpoint != StoredCheckpoint::None
-            {
-                self.snapshot_scheduled = true;
-                self.owed_snapshot = Some(self.saves_begun);
-            }
+            self.schedule_snapshot_after_aof(config);
             self.install(next, now, config);
             return Ok(lost.or(lost_by_old));
         }
@@ -357,6 +341,47 @@ impl PersistenceState {
         }
         self.install(next, now, config);
         Ok(lost)
+    }
+
+    /// If `config` selects the old backend of an unfinished switch, returns to that backend, which
+    /// still has all changes. Returns whether it has done so.
+    fn undo_switch(&mut self, now: Now, config: &Config) -> bool {
+        let wanted = selected(self.backends, config).name;
+        let is_wanted = |transition: &mut Transition| {
+            transition
+                .old
+                .as_ref()
+                .is_some_and(|old| old.name() == wanted)
+        };
+        let Some(Transition {
+            old: Some(mut old),
+            snapshot,
+            ..
+        }) = self.transition.take_if(is_wanted)
+        else {
+            return false;
+        };
+
+        if self.running_file().is_none()
+            && let Some(save) = snapshot
+        {
+            let _ended = old.finish_save(now, save);
+        }
+        let _incomplete = self.store.close(now);
+        self.install(old, now, config);
+        true
+    }
+
+    /// Schedules a snapshot if needed, after a switch to a backend without an AOF. No AOF has the
+    /// data any more, and the new backend may have none of them. The store keeps the files of a
+    /// checkpoint until the snapshot exists.
+    fn schedule_snapshot_after_aof(&mut self, config: &Config) {
+        if config.persistence.backend != BackendName::AUTO
+            || self.checkpoint != StoredCheckpoint::None
+        {
+            self.snapshot_scheduled = true;
+            self.owed_snapshot = Some(self.saves_begun);
+        }
     }
 
     /// Begins a new AOF after a full resync: the old one belongs to the dataset that was replaced.

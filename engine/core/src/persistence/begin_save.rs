@@ -126,8 +126,23 @@ impl PersistenceState {
             "the result would count for the other kind of save"
         );
 
-        // A checkpoint leaves the cold values in their store. Write a full RDB file if no store can
-        // keep them.
+        let options = self.choose_options(&mut save, context);
+
+        let begun = self.begin_background(Some(&save), context, &options);
+        if begun.is_err() {
+            self.store.abort_save(context.now, save);
+        }
+        begun
+    }
+
+    /// Returns the options with which `save` is written. Changes its format to RDB if the one that
+    /// the backend has asked for is not possible.
+    fn choose_options(
+        &mut self,
+        save: &mut Save,
+        context: &mut SaveContext<'_>,
+    ) -> SnapshotOptions {
+        // A checkpoint leaves the cold values in their store, so it needs a store that can keep them.
         if save.format == persistence::Format::Checkpoint {
             let tier = context.keyspace.tier();
             if !tier.is_some_and(|tier| tier.has_checkpoints()) {
@@ -139,7 +154,7 @@ impl PersistenceState {
             persistence::Format::Checkpoint => context.checkpoint_options(),
             _ => context.snapshot_options(),
         };
-        options.is_emptied = purpose == SaveKind::Base && self.is_emptied(context);
+        options.is_emptied = save.purpose == SaveKind::Base && self.is_emptied(context);
         if save.format == persistence::Format::Commands && !options.allows_child() {
             // All servers recognize a snapshot in a base file by its first bytes, whatever the name of the file is.
             save.format = persistence::Format::Rdb;
@@ -147,17 +162,13 @@ impl PersistenceState {
                         child process, which cannot read this tiered-store";
             context.log(log_event::SNAPSHOT_FORMAT, line);
         }
+
         match save.format {
             persistence::Format::Rdb => self.report_format(context, options.format),
             persistence::Format::Commands => options.prefer_commands(context.modules),
             persistence::Format::Checkpoint => {}
         }
-
-        let begun = self.begin_background(Some(&save), context, &options);
-        if begun.is_err() {
-            self.store.abort_save(context.now, save);
-        }
-        begun
+        options
     }
 
     /// Starts a snapshot for a diskless full resync, with only the parts that the replicas want: see
@@ -201,34 +212,49 @@ impl PersistenceState {
             Some(persistence::Format::Checkpoint) => SnapshotMethod::Slices,
         };
 
-        // Why `snapshot-method auto` uses no child process.
-        let mut reason = None;
-        if options.allows_child() && method != SnapshotMethod::Slices {
-            if method == SnapshotMethod::Auto {
-                reason = context.obstacle_to_fork();
-            }
-            if reason.is_none() {
-                match fork(save, context, options) {
-                    Ok((stopped_us, pid)) => {
-                        self.note_fork(stopped_us);
-                        return Ok(self.track(SavedBy::Child(pid), save, context, options));
-                    }
-                    Err(refusal) if method == SnapshotMethod::Auto => {
-                        reason = Some(refusal.to_string());
-                    }
-                    Err(refusal) => return Err(refusal),
-                }
-                if let Some(cold) = &options.cold {
-                    cold.end_scan();
-                }
-            }
+        if method == SnapshotMethod::Slices || !options.allows_child() {
+            return self.begin_in_slices(save, context, options);
+        }
+        if method != SnapshotMethod::Auto {
+            return self.begin_in_child(save, context, options);
         }
 
-        if let Some(reason) = reason {
-            let line = format!("snapshot-method auto: no child process is used, because {reason}");
-            context.log(log_event::SAVE_STARTED, &line);
-        }
+        let reason = match context.obstacle_to_fork() {
+            Some(obstacle) => obstacle,
+            None => match self.begin_in_child(save, context, options) {
+                Ok(writer) => return Ok(writer),
+                Err(refusal) => {
+                    if let Some(cold) = &options.cold {
+                        cold.end_scan();
+                    }
+                    refusal.to_string()
+                }
+            },
+        };
+        let line = format!("snapshot-method auto: no child process is used, because {reason}");
+        context.log(log_event::SAVE_STARTED, &line);
+        self.begin_in_slices(save, context, options)
+    }
 
+    /// Like [`Self::begin_background`], but always in a child process.
+    fn begin_in_child(
+        &mut self,
+        save: Option<&Save>,
+        context: &mut SaveContext<'_>,
+        options: &SnapshotOptions,
+    ) -> Result<String, SeamError> {
+        let (stopped_us, pid) = fork(save, context, options)?;
+        self.note_fork(stopped_us);
+        Ok(self.track(SavedBy::Child(pid), save, context, options))
+    }
+
+    /// Like [`Self::begin_background`], but always in time slices of the event loop.
+    fn begin_in_slices(
+        &mut self,
+        save: Option<&Save>,
+        context: &mut SaveContext<'_>,
+        options: &SnapshotOptions,
+    ) -> Result<String, SeamError> {
         let purpose = save.map_or(SaveKind::Snapshot, |save| save.purpose);
         let (writer, file) = match save {
             Some(save) => {

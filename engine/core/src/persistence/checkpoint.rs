@@ -22,7 +22,7 @@ use dovetail_seam::persistence::{FileRole, SaveKind, StoredFile};
 use std::path::Path;
 
 /// A checkpoint is due when the space that only the last one needs is this fraction of the live bytes in the store.
-const HELD_SHARE: u64 = 8;
+const RECLAIMABLE_SHARE: u64 = 8;
 
 /// Whether the stored AOF begins with a checkpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -115,7 +115,11 @@ impl PersistenceState {
             return Ok(start.hash_seed);
         }
 
-        let from = base.map_or(StartFrom::Empty, |_| StartFrom::Replaced);
+        let from = if base.is_some() {
+            StartFrom::Replaced
+        } else {
+            StartFrom::Empty
+        };
         let started = start.store.start(nonce, from);
         // The store may refuse only because the checkpoint was not found.
         started.map_err(|error| match problem {
@@ -182,18 +186,18 @@ impl PersistenceState {
 
         let sizes = tier.sizes();
         // Disk space of deleted values that only the last checkpoint still needs.
-        let held = sizes.checkpoint_bytes;
+        let reclaimable_bytes = sizes.checkpoint_bytes;
         // A checkpoint that frees less than it writes is not worth it.
         let cost = self.progress.base_size + self.written_back.min(sizes.live_bytes);
-        let is_worthwhile = held > (sizes.live_bytes / HELD_SHARE).max(cost);
+        let is_worthwhile = reclaimable_bytes > (sizes.live_bytes / RECLAIMABLE_SHARE).max(cost);
         // With timestamps, an operator may want to go back to before the deletions that have left this space.
         let is_worthwhile = is_worthwhile && !config.persistence.aof_timestamp_enabled;
-        let is_needed = held > 0 && matches!(tier.refusal(), Some(Refusal::Failed(_)));
+        let is_needed = reclaimable_bytes > 0 && matches!(tier.refusal(), Some(Refusal::Failed(_)));
 
         let why = match (self.store.writes_checkpoints(), self.checkpoint) {
             (true, StoredCheckpoint::Committed) if is_worthwhile || is_needed => format!(
                 "Starting a checkpoint, which frees {} MB in tiered-dir",
-                held >> 20
+                reclaimable_bytes >> 20
             ),
             (true, StoredCheckpoint::Committed) => return None,
             (true, _) if sizes.values > 0 => {

@@ -100,14 +100,10 @@ fn serves_slots(ctx: &ServerCtx<'_>) -> bool {
 /// Writes the final snapshot if one is wanted. Returns whether this shutdown has saved all changes in a snapshot. An
 /// earlier snapshot does not count, because an operator may have replaced its file.
 fn save_before_shutdown(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> Result<bool, ()> {
-    let has_last_save = ctx
-        .server
-        .shutdown
-        .has_last_save(ctx.server.replication.backlog().end())
-        && ctx
-            .server
-            .persistence
-            .has_saved(ctx.keyspace.change_count());
+    let stream_end = ctx.server.replication.backlog().end();
+    let changes = ctx.keyspace.change_count();
+    let has_last_save =
+        ctx.server.shutdown.has_last_save(stream_end) && ctx.server.persistence.has_saved(changes);
 
     cancel_running_save(ctx);
     let (persistence, mut context) = save_context(ctx);
@@ -121,13 +117,15 @@ fn save_before_shutdown(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> Re
         return Ok(true);
     }
 
-    let (line, done) = if options.force {
-        ("Error trying to save the DB, exiting anyway.", Ok(false))
+    if options.force {
+        let line = "Error trying to save the DB, exiting anyway.";
+        context.host.log(log_event::SAVE_FAILED, line);
+        Ok(false)
     } else {
-        ("Error trying to save the DB, can't exit.", Err(()))
-    };
-    context.host.log(log_event::SAVE_FAILED, line);
-    done
+        let line = "Error trying to save the DB, can't exit.";
+        context.host.log(log_event::SAVE_FAILED, line);
+        Err(())
+    }
 }
 
 /// Closes the AOF, if there is one. Returns whether it has all changes.

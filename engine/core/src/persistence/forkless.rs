@@ -223,11 +223,13 @@ impl Encoded {
             return true;
         }
 
-        let begun = self.long.take();
-        let new = || Some((self.writer.as_ref()?.beside(), PartStart::BEGINNING));
-        let Some((mut long, from)) = begun.or_else(new) else {
-            debug_assert!(false, "{AFTER_THE_END}");
-            return true;
+        let (mut long, from) = match (self.long.take(), &self.writer) {
+            (Some(begun), _) => begun,
+            (None, Some(writer)) => (writer.beside(), PartStart::BEGINNING),
+            (None, None) => {
+                debug_assert!(false, "{AFTER_THE_END}");
+                return true;
+            }
         };
 
         self.steps += 1;

@@ -39,6 +39,14 @@ const SAMPLE_BYTES: usize = 4096;
 /// `ENOENT` ("No such file or directory").
 pub(super) const NO_SUCH_FILE: i32 = 2;
 
+/// Identifies the files that a start would load.
+struct StoredFingerprint {
+    /// A checksum over the files, and over the directives that decide how they are loaded.
+    checksum: u64,
+    /// The total length of the files.
+    bytes: u64,
+}
+
 /// If `bytes` are the beginning of a resume file, the offset at which its checkpoint begins.
 #[must_use]
 pub fn checkpoint_in_resume_file(bytes: &[u8]) -> Option<usize> {
@@ -132,7 +140,7 @@ impl PersistenceState {
             files,
             aof_len,
             aof_checksum,
-            is_covered,
+            ends_with_checksum,
             sum,
         ] = head.map(u64::from_le_bytes);
         if magic != MAGIC || sum != checksum(head[..HEAD_NUMBERS - 1].as_flattened()) {
@@ -141,7 +149,7 @@ impl PersistenceState {
         if program != self.resuming.program {
             return Err("another build of the server has written it".to_owned());
         }
-        if files != self.fingerprint_of_stored(config)?.0 {
+        if files != self.fingerprint_of_stored(config)?.checksum {
             let why = "the snapshot, the append-only file or their configuration has changed since the shutdown";
             return Err(why.to_owned());
         }
@@ -151,14 +159,13 @@ impl PersistenceState {
             aof_end: AofEnd {
                 len: aof_len,
                 checksum: aof_checksum,
-                ends_with_checksum: is_covered != 0,
+                ends_with_checksum: ends_with_checksum != 0,
             },
         }))
     }
 
-    /// A number that identifies the files that a start would load, and the directives that decide how. Also returns
-    /// the total length of these files.
-    fn fingerprint_of_stored(&mut self, config: &Config) -> Result<(u64, u64), String> {
+    /// Computes the fingerprint of the files that a start would load.
+    fn fingerprint_of_stored(&mut self, config: &Config) -> Result<StoredFingerprint, String> {
         let files = self.stored().map_err(|error| error.to_string())?.files;
         if files.is_empty() {
             return Err("there is no snapshot and no append-only file".to_owned());
@@ -174,14 +181,14 @@ impl PersistenceState {
         let mut identity = format!("{} {}", self.name(), config.limits.databases).into_bytes();
         for file in &files {
             let file_fingerprint = fingerprint(&mut *self.disk.borrow_mut(), &file.path);
-            identity.extend(
-                file_fingerprint
-                    .map_err(|error| error.to_string())?
-                    .to_le_bytes(),
-            );
+            let file_fingerprint = file_fingerprint.map_err(|error| error.to_string())?;
+            identity.extend(file_fingerprint.to_le_bytes());
             identity.extend(file.name.bytes());
         }
-        Ok((checksum(&identity), files.iter().map(|file| file.len).sum()))
+        Ok(StoredFingerprint {
+            checksum: checksum(&identity),
+            bytes: files.iter().map(|file| file.len).sum(),
+        })
     }
 
     /// Writes the resume file, and lets the store keep its values. The stored files must have all changes, and
@@ -193,10 +200,10 @@ impl PersistenceState {
         &mut self,
         context: &mut SaveContext<'_>,
     ) -> Result<(), String> {
-        let (files, stored_bytes) = self.fingerprint_of_stored(context.config)?;
+        let stored = self.fingerprint_of_stored(context.config)?;
         let end = match self.store.aof_end() {
             _ if !self.keeps_aof() => AofEnd::default(),
-            Some(end) if stored_bytes == self.progress.size => end,
+            Some(end) if stored.bytes == self.progress.size => end,
             Some(_) => return Err("another program has changed the append-only file".to_owned()),
             None => return Err("the end of the append-only file is not known".to_owned()),
         };
@@ -204,7 +211,7 @@ impl PersistenceState {
         let numbers: [u64; HEAD_NUMBERS - 1] = [
             MAGIC,
             self.resuming.program,
-            files,
+            stored.checksum,
             end.len,
             end.checksum,
             end.ends_with_checksum.into(),
@@ -220,14 +227,11 @@ impl PersistenceState {
 
         let save = resume_save(context.config);
         let disk = &mut *self.disk.borrow_mut();
-        let written = SaveFile::create(disk, &save)
-            .map_err(SeamError::from)
-            .and_then(|mut file| {
-                let written =
-                    write_contents(FileSink(disk, &mut file), &head, &mut checkpoint, context);
-                file.complete(disk, &save, written)
-            });
-        written.map_err(|error| error.to_string())?;
+        let mut file =
+            SaveFile::create(disk, &save).map_err(|error| SeamError::from(error).to_string())?;
+        let written = write_contents(FileSink(disk, &mut file), &head, &mut checkpoint, context);
+        file.complete(disk, &save, written)
+            .map_err(|error| error.to_string())?;
         checkpoint.set_end(CheckpointEnd::Possible);
         Ok(())
     }

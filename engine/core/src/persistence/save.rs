@@ -25,6 +25,14 @@ use std::task::Poll;
 /// SIGUSR1. A child that this signal ends was stopped on purpose, so its save does not count as failed.
 const SIGNAL_WITHOUT_FAILURE: i32 = 10;
 
+/// The name of a background save in the log lines about its end.
+const fn activity_name(purpose: SaveKind) -> &'static str {
+    match purpose {
+        SaveKind::Snapshot => "Background saving",
+        SaveKind::Base => "Background AOF rewrite",
+    }
+}
+
 /// The parts of the engine that a save uses.
 pub(crate) struct SaveContext<'w> {
     /// The dataset.
@@ -241,13 +249,11 @@ impl PersistenceState {
 
         // A new base file either is a checkpoint, or replaces the previous checkpoint.
         if end == ChildEnd::Done && running.purpose() == SaveKind::Base {
-            self.checkpoint = match self.checkpoint {
-                _ if running.end_checkpoint_as(CheckpointEnd::Committed) => {
-                    StoredCheckpoint::Committed
-                }
-                StoredCheckpoint::None => StoredCheckpoint::None,
-                _ => StoredCheckpoint::Replaced,
-            };
+            if running.end_checkpoint_as(CheckpointEnd::Committed) {
+                self.checkpoint = StoredCheckpoint::Committed;
+            } else if self.checkpoint != StoredCheckpoint::None {
+                self.checkpoint = StoredCheckpoint::Replaced;
+            }
         }
 
         if running.is_in_slices() {
@@ -306,18 +312,13 @@ impl PersistenceState {
     /// Records and logs how the save of a file has ended.
     fn record_end(&mut self, running: &RunningSave, end: &ChildEnd, context: &mut SaveContext<'_>) {
         let purpose = running.purpose();
-        // Index 1 is the peak of the copy-on-write memory.
-        let cow_bytes = running.facts.cow_bytes[1];
+        let [_, peak_cow_bytes] = running.facts.cow_bytes;
         let history = self.history_mut(purpose);
         history.last_secs = Some(context.now.monotonic.minus(running.since).as_secs());
-        history.cow_bytes = cow_bytes;
+        history.cow_bytes = peak_cow_bytes;
 
-        let activity = match purpose {
-            SaveKind::Snapshot => "Background saving",
-            SaveKind::Base => "Background AOF rewrite",
-        };
         if let ChildEnd::Killed(signal) = end {
-            let line = format!("{activity} terminated by signal {signal}");
+            let line = format!("{} terminated by signal {signal}", activity_name(purpose));
             context.log(log_event::SAVE_FAILED, &line);
         }
 
@@ -326,36 +327,48 @@ impl PersistenceState {
             failure.is_some() || running.written_at.is_some(),
             "a file that the store has not taken over counts as saved"
         );
-        if let Some(why) = &failure {
-            self.note_failed_child(purpose, end, why, context);
-        } else {
-            if purpose == SaveKind::Snapshot {
-                self.saved_changes = running.changes;
-                // A save that began before the switch lacks later changes.
-                self.owed_snapshot
-                    .take_if(|begun| *begun < self.saves_begun);
-                context.log(log_event::SAVE_ENDED, "DB saved on disk");
-            }
-
-            let megabytes = cow_bytes >> 20;
-            let used_by = match running.by {
-                SavedBy::Child(_) => "by copy-on-write",
-                SavedBy::Slices(_) => "for data that waited for the disk",
-            };
-            let line = format!("{activity}: {megabytes} MB of memory used {used_by}");
-            context.log(log_event::SAVE_ENDED, &line);
-            let line = format!("{activity} terminated with success");
-            context.log(log_event::SAVE_ENDED, &line);
-            if purpose == SaveKind::Base {
-                let line = "Background AOF rewrite finished successfully";
-                context.log(log_event::SAVE_ENDED, line);
-            }
-            self.record_success(purpose, context.now, cow_bytes);
+        match &failure {
+            Some(why) => self.note_failed_child(purpose, end, why, context),
+            None => self.note_completed_save(running, peak_cow_bytes, context),
         }
 
         if let Some((event, line)) = self.advance(context.now, context.config) {
             context.log(event, &line);
         }
+    }
+
+    /// Records and logs the success of a save in the background.
+    fn note_completed_save(
+        &mut self,
+        running: &RunningSave,
+        peak_cow_bytes: u64,
+        context: &mut SaveContext<'_>,
+    ) {
+        let purpose = running.purpose();
+        if purpose == SaveKind::Snapshot {
+            self.saved_changes = running.changes;
+            // A save that began before the switch lacks later changes.
+            self.owed_snapshot
+                .take_if(|begun| *begun < self.saves_begun);
+            context.log(log_event::SAVE_ENDED, "DB saved on disk");
+        }
+
+        let activity = activity_name(purpose);
+        let megabytes = peak_cow_bytes >> 20;
+        let used_by = match running.by {
+            SavedBy::Child(_) => "by copy-on-write",
+            SavedBy::Slices(_) => "for data that waited for the disk",
+        };
+        let line = format!("{activity}: {megabytes} MB of memory used {used_by}");
+        context.log(log_event::SAVE_ENDED, &line);
+        let line = format!("{activity} terminated with success");
+        context.log(log_event::SAVE_ENDED, &line);
+        if purpose == SaveKind::Base {
+            let line = "Background AOF rewrite finished successfully";
+            context.log(log_event::SAVE_ENDED, line);
+        }
+
+        self.record_success(purpose, context.now, peak_cow_bytes);
     }
 
     /// Records and logs the failure of a save in the background. A child that SIGUSR1 has ended does not count as failed.

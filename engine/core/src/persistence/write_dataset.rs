@@ -202,6 +202,13 @@ struct Dataset<'k, 't> {
     counter: KeyCounter<'k, 't>,
 }
 
+/// Whether the visited records have their access clocks, for the LRU or LFU data of a snapshot.
+#[derive(Clone, Copy, Debug)]
+enum AccessClocks {
+    Included,
+    Omitted,
+}
+
 impl<'k, 't> Dataset<'k, 't> {
     fn new(
         keyspace: &'k mut Keyspace,
@@ -238,12 +245,12 @@ impl<'k, 't> Dataset<'k, 't> {
         databases.iter().map(keys_of).sum()
     }
 
-    /// Calls `visit` with every hot record of one database, expired ones included, until `visit` fails. The records have
-    /// their access clocks only if `with_clocks` is set. Most cold records are left to [`Self::each_cold`].
+    /// Calls `visit` with every hot record of one database, expired ones included, until `visit` fails.
+    /// Most cold records are left to [`Self::each_cold`].
     fn each(
         &mut self,
         index: DbIndex,
-        with_clocks: bool,
+        clocks: AccessClocks,
         visit: &mut dyn FnMut(Entry<'_>) -> Result<(), SeamError>,
     ) -> Result<(), SeamError> {
         let cold = self.options.cold.as_deref();
@@ -261,10 +268,9 @@ impl<'k, 't> Dataset<'k, 't> {
             _ => count_and_visit(entry),
         };
 
-        if with_clocks {
-            self.keyspace.walk_with_clocks(index, &mut visit)
-        } else {
-            self.keyspace.walk(index, self.after_visit, &mut visit)
+        match clocks {
+            AccessClocks::Included => self.keyspace.walk_with_clocks(index, &mut visit),
+            AccessClocks::Omitted => self.keyspace.walk(index, self.after_visit, &mut visit),
         }
     }
 
@@ -322,28 +328,7 @@ pub(super) fn write_head<S: Sink>(
         writer.begin_format(options.format)?;
     }
 
-    let is_base = u8::from(purpose == SaveKind::Base);
-    let fields = [
-        ("redis-ver", REDIS_VERSION.to_owned()),
-        ("redis-bits", usize::BITS.to_string()),
-        ("ctime", options.unix_secs.to_string()),
-        ("used-mem", options.used_memory.to_string()),
-        ("aof-base", is_base.to_string()),
-    ];
-    let position = options.position.iter().flat_map(|position| {
-        [
-            ("repl-stream-db", position.db.0.to_string()),
-            ("repl-id", position.id.to_string()),
-            ("repl-offset", position.offset.to_string()),
-        ]
-    });
-    let ancestors = options.position.map(|position| position.ancestors);
-    let ancestors = ancestors.filter(|ancestors| !ancestors.is_empty());
-    let ancestors = ancestors.map(|ancestors| ("repl-ancestors", ancestors.to_string()));
-    let marker = options.marker.clone().map(|text| ("quorum-marker", text));
-    let emptied = options.is_emptied.then(|| (EMPTIED, "1".to_owned()));
-    let optional = position.chain(ancestors).chain(marker).chain(emptied);
-    for (name, value) in fields.into_iter().chain(optional) {
+    for (name, value) in aux_fields(purpose, options) {
         writer.aux(name.as_bytes(), value.as_bytes())?;
     }
 
@@ -354,6 +339,34 @@ pub(super) fn write_head<S: Sink>(
         }
     }
     Ok(())
+}
+
+/// The names and values of the auxiliary fields at the beginning of an RDB file.
+fn aux_fields(purpose: SaveKind, options: &SnapshotOptions) -> Vec<(&'static str, String)> {
+    let is_base = u8::from(purpose == SaveKind::Base);
+    let mut fields = vec![
+        ("redis-ver", REDIS_VERSION.to_owned()),
+        ("redis-bits", usize::BITS.to_string()),
+        ("ctime", options.unix_secs.to_string()),
+        ("used-mem", options.used_memory.to_string()),
+        ("aof-base", is_base.to_string()),
+    ];
+
+    if let Some(position) = &options.position {
+        fields.push(("repl-stream-db", position.db.0.to_string()));
+        fields.push(("repl-id", position.id.to_string()));
+        fields.push(("repl-offset", position.offset.to_string()));
+        if !position.ancestors.is_empty() {
+            fields.push(("repl-ancestors", position.ancestors.to_string()));
+        }
+    }
+    if let Some(marker) = &options.marker {
+        fields.push(("quorum-marker", marker.clone()));
+    }
+    if options.is_emptied {
+        fields.push((EMPTIED, "1".to_owned()));
+    }
+    fields
 }
 
 /// Writes a key that is not cold. Its value may have cold pages.
@@ -390,12 +403,17 @@ fn write_snapshot<S: Sink<Error = SeamError>>(
         Vec::new()
     };
     let keys = dataset.keys_in(&databases);
+    let clocks = if dataset.keyspace.records_usage() {
+        AccessClocks::Included
+    } else {
+        AccessClocks::Omitted
+    };
     for index in databases {
         let usage_of = dataset.keyspace.usage_reader();
         let db = dataset.keyspace.peek_db(index);
         writer.select(index.0.into(), db.len() as u64, db.with_ttl() as u64)?;
         let mut write = |entry: Entry<'_>| write_hot_key(&mut writer, entry, usage_of(entry));
-        dataset.each(index, dataset.keyspace.records_usage(), &mut write)?;
+        dataset.each(index, clocks, &mut write)?;
     }
 
     let cold_usage = dataset.keyspace.usage_of_cold();
@@ -438,25 +456,7 @@ fn write_commands(sink: FileSink<'_>, dataset: &mut Dataset<'_, '_>) -> Result<(
         failure: None,
     };
 
-    if !options.module_blocks.is_empty() {
-        out.sink.chunk(&module_preamble(options))?;
-    }
-    if options.timestamps {
-        let time = i64::try_from(options.unix_secs).unwrap_or(i64::MAX);
-        log::timestamp(&mut out.bytes, time);
-    }
-    if options.is_emptied {
-        log::annotation(&mut out.bytes, EMPTIED);
-    }
-    if let Some(marker) = &options.marker {
-        log::command(&mut out.bytes, ["PING", marker]);
-    }
-    out.bytes.extend_from_slice(&options.module_commands);
-    for library in dataset.functions.libraries() {
-        let argv = [b"FUNCTION".as_slice(), b"LOAD", &library.source];
-        log::command(&mut out.bytes, argv);
-        out.flush_if_full();
-    }
+    write_head_as_commands(&mut out, dataset.functions, options)?;
 
     let databases = dataset.databases();
     let keys = dataset.keys_in(&databases);
@@ -478,8 +478,10 @@ fn write_commands(sink: FileSink<'_>, dataset: &mut Dataset<'_, '_>) -> Result<(
 
     for index in databases {
         let mut select = Some(index);
-        // `false`: commands need no access clocks. Only the first key is preceded by a SELECT.
-        dataset.each(index, false, &mut |entry| write(select.take(), entry))?;
+        // Only the first key is preceded by a SELECT.
+        dataset.each(index, AccessClocks::Omitted, &mut |entry| {
+            write(select.take(), entry)
+        })?;
     }
     dataset.each_cold(&mut write)?;
 
@@ -489,6 +491,35 @@ fn write_commands(sink: FileSink<'_>, dataset: &mut Dataset<'_, '_>) -> Result<(
     );
     out.flush();
     out.failure.map_or(Ok(()), Err)
+}
+
+/// Writes everything that comes before the keys in a base file of commands.
+fn write_head_as_commands(
+    out: &mut CommandStream<'_>,
+    functions: &Functions,
+    options: &SnapshotOptions,
+) -> Result<(), SeamError> {
+    if !options.module_blocks.is_empty() {
+        out.sink.chunk(&module_preamble(options))?;
+    }
+    if options.timestamps {
+        let time = i64::try_from(options.unix_secs).unwrap_or(i64::MAX);
+        log::timestamp(&mut out.bytes, time);
+    }
+    if options.is_emptied {
+        log::annotation(&mut out.bytes, EMPTIED);
+    }
+    if let Some(marker) = &options.marker {
+        log::command(&mut out.bytes, ["PING", marker]);
+    }
+
+    out.bytes.extend_from_slice(&options.module_commands);
+    for library in functions.libraries() {
+        let argv = [b"FUNCTION".as_slice(), b"LOAD", &library.source];
+        log::command(&mut out.bytes, argv);
+        out.flush_if_full();
+    }
+    Ok(())
 }
 
 /// Buffers commands for the file. After a write error it discards them, so that memory use stays small

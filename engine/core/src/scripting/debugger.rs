@@ -35,7 +35,15 @@ pub(super) struct Debugging {
     /// The client has gone: the script runs to its end without the debugger.
     is_detached: bool,
     /// How long the script has run since its last stop in the debugger, in nanoseconds.
-    ran: u64,
+    ran_ns: u64,
+}
+
+/// The result of looking for a debugger command in the client's input.
+#[derive(Clone, Copy, Debug)]
+enum DebuggerInput {
+    Command,
+    Incomplete,
+    Invalid,
 }
 
 impl SuspendedScript {
@@ -78,30 +86,17 @@ pub(super) fn next_debugger_step(
     let debugging = running.debugging.as_mut()?;
     debugging.waits = false;
 
-    // The script is running: it goes on until it reaches a breakpoint or the time limit.
     if !debugging.is_stopped {
-        let limit = match ctx.config.limits.busy_reply_threshold_ms {
-            0 => DEFAULT_LIMIT_MS,
-            limit => limit,
-        };
-        // `ran` is the time since the last stop in nanoseconds, and `limit` is in milliseconds.
-        let is_time_up = debugging.ran >= limit.saturating_mul(1_000_000);
-        // In a process forked for SCRIPT DEBUG whose client has gone, nobody could kill the script.
-        let is_abandoned = debugging.is_detached && ctx.server.persistence.is_debug_child();
-        return Some(match (is_time_up, is_abandoned) {
-            (true, true) => Resume::Kill(KillReason::ByUser),
-            (true, false) => Resume::TimeUp,
-            (false, _) => Resume::Continue,
-        });
+        return Some(step_of_running_script(ctx, debugging));
     }
 
     // The script has stopped, and waits for a command of the debugger.
     let step = match take_debugger_command(ctx, &mut running.vm.buffers().argv.borrow_mut()) {
         _ if debugging.is_detached || is_gone => Resume::Detach,
-        Ok(true) => Resume::Command,
-        Err(()) => Resume::Kill(KillReason::BadInput),
-        Ok(false) if has_input_ended(ctx) => Resume::Detach,
-        Ok(false) => {
+        DebuggerInput::Command => Resume::Command,
+        DebuggerInput::Invalid => Resume::Kill(KillReason::BadInput),
+        DebuggerInput::Incomplete if has_input_ended(ctx) => Resume::Detach,
+        DebuggerInput::Incomplete => {
             debugging.waits = true;
             return None;
         }
@@ -116,8 +111,25 @@ pub(super) fn next_debugger_step(
 
     debugging.is_detached |= step == Resume::Detach;
     debugging.is_stopped = false;
-    debugging.ran = 0;
+    debugging.ran_ns = 0;
     Some(step)
+}
+
+/// The next step of a debugged script that has not stopped. It goes on until it reaches a
+/// breakpoint or the time limit.
+fn step_of_running_script(ctx: &ServerCtx<'_>, debugging: &Debugging) -> Resume {
+    let limit_ms = match ctx.config.limits.busy_reply_threshold_ms {
+        0 => DEFAULT_LIMIT_MS,
+        limit_ms => limit_ms,
+    };
+    if debugging.ran_ns < limit_ms.saturating_mul(1_000_000) {
+        Resume::Continue
+    } else if debugging.is_detached && ctx.server.persistence.is_debug_child() {
+        // In a process forked for SCRIPT DEBUG whose client has gone, nobody could kill the script.
+        Resume::Kill(KillReason::ByUser)
+    } else {
+        Resume::TimeUp
+    }
 }
 
 /// Whether the client has closed its sending side, so that no more debugger commands can come.
@@ -126,11 +138,10 @@ fn has_input_ended(ctx: &mut ServerCtx<'_>) -> bool {
     flags.intersects(SessionFlags::HALF_CLOSED)
 }
 
-/// Moves the next command that the client has sent for the debugger to `argv`. Returns false if there is none,
-/// and an error if the input is no command.
-fn take_debugger_command(ctx: &mut ServerCtx<'_>, argv: &mut ArgBuffer) -> Result<bool, ()> {
+/// Moves the next command that the client has sent for the debugger to `argv`, if there is one.
+fn take_debugger_command(ctx: &mut ServerCtx<'_>, argv: &mut ArgBuffer) -> DebuggerInput {
     let Some(conn) = ctx.server.clients.get_mut(ctx.conn) else {
-        return Ok(false);
+        return DebuggerInput::Incomplete;
     };
 
     // Refuse large arguments, which the poller would have to receive into a separate buffer.
@@ -143,18 +154,18 @@ fn take_debugger_command(ctx: &mut ServerCtx<'_>, argv: &mut ArgBuffer) -> Resul
         argv.clear();
         args.iter_from(0).all(|arg| argv.push(arg))
     });
-    let is_complete = match fits {
-        Ok(Some(true)) => true,
-        Ok(None) if conn.input().len() <= COMMAND_BYTES_MAX => false,
+    let input = match fits {
+        Ok(Some(true)) => DebuggerInput::Command,
+        Ok(None) if conn.input().len() <= COMMAND_BYTES_MAX => DebuggerInput::Incomplete,
         _ => {
             // The input is invalid or too long: discard all of it.
             conn.input_mut().drain_into(<[u8]>::len);
-            return Err(());
+            return DebuggerInput::Invalid;
         }
     };
 
     ctx.server.clients.update_memory(ctx.conn);
-    Ok(is_complete)
+    input
 }
 
 /// Sends the client the debugger's output since the last stop, when the script has stopped at a line.
@@ -170,7 +181,7 @@ pub(super) fn show_stop(ctx: &mut ServerCtx<'_>, running: &mut RunningScript) {
 pub(super) fn note_pause(ctx: &ServerCtx<'_>, running: &mut RunningScript) {
     let passed = time_of_slice(ctx, running);
     if let Some(debugging) = &mut running.debugging {
-        debugging.ran = debugging.ran.saturating_add(passed);
+        debugging.ran_ns = debugging.ran_ns.saturating_add(passed);
     }
 }
 

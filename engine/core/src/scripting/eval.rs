@@ -179,7 +179,7 @@ impl Dispatcher<'_> {
                 self.ctx.host.log(log_event::SCRIPT_DEBUGGED, &line);
                 self.ctx.server.persistence.note_fork(stopped_us);
                 // The child talks to the client now. Block the client here, without a timeout.
-                self.ctx.server.clients.block(self.ctx.conn, false);
+                self.ctx.server.clients.block(self.ctx.conn);
                 self.debug_children.push(self.ctx.conn);
                 self.ctx.server.effects.recheck_client();
                 ScriptEnd::Over(Ok(()))
@@ -608,7 +608,7 @@ impl Dispatcher<'_> {
     /// Runs a slice of a suspended script. If it ends, continues its transaction. The client stays blocked
     /// while `suspended_script` is set afterwards.
     fn continue_script(&mut self, mut suspended: Box<SuspendedScript>) {
-        let Some(with) = self.next_step(&mut suspended) else {
+        let Some(resume) = self.next_step(&mut suspended) else {
             *self.suspended_script = Some(suspended);
             return;
         };
@@ -625,10 +625,10 @@ impl Dispatcher<'_> {
             return self.finish_migration_of_transaction(*suspended, now);
         };
 
-        let driven = self.run_slice(&mut running, with);
-        match driven {
+        let vm_end = self.run_slice(&mut running, resume);
+        match vm_end {
             VmEnd::Finished(_) | VmEnd::Failed => {
-                return self.finish_suspended_script(*suspended, running, &driven, now);
+                return self.finish_suspended_script(*suspended, running, &vm_end, now);
             }
             VmEnd::Stopped => show_stop(&mut self.ctx, &mut running),
             VmEnd::TimeUp => note_pause(&self.ctx, &mut running),
@@ -637,7 +637,7 @@ impl Dispatcher<'_> {
 
         if let Some(busy) = &mut self.ctx.server.scripts.busy {
             busy.has_written = running.has_written;
-            if busy.is_within_limit && matches!(driven, VmEnd::TimeUp) {
+            if busy.is_within_limit && matches!(vm_end, VmEnd::TimeUp) {
                 busy.is_within_limit = false;
                 log_slow_script(&mut self.ctx, &running);
             }
@@ -673,7 +673,7 @@ impl Dispatcher<'_> {
     }
 
     /// Continues a suspended script: for one slice if it is slow, and otherwise for the rest of its time limit.
-    fn run_slice(&mut self, running: &mut RunningScript, with: Resume) -> VmEnd {
+    fn run_slice(&mut self, running: &mut RunningScript, resume: Resume) -> VmEnd {
         if self.ctx.server.migrate.has_result() {
             // The VM still holds the arguments of its call of MIGRATE.
             self.run_script_command(running);
@@ -682,12 +682,12 @@ impl Dispatcher<'_> {
         let busy = self.ctx.server.scripts.busy.as_ref();
         if busy.is_some_and(|busy| busy.is_within_limit) {
             let limit = time_limit(&self.ctx);
-            return self.run_vm(running, with, limit);
+            return self.run_vm(running, resume, limit);
         }
 
         running.since = self.ctx.measured_ns;
         running.ticks = 0;
-        self.run_vm(running, with, SLICE_NANOS)
+        self.run_vm(running, resume, SLICE_NANOS)
     }
 
     /// Ends a script that was suspended, and continues its transaction. `now` is the time that other commands see
@@ -696,7 +696,7 @@ impl Dispatcher<'_> {
         &mut self,
         mut suspended: SuspendedScript,
         running: RunningScript,
-        driven: &VmEnd,
+        vm_end: &VmEnd,
         now: Now,
     ) {
         let reply = self.begin_late_reply(&mut suspended, running.last_write);
@@ -707,7 +707,7 @@ impl Dispatcher<'_> {
             db: self.ctx.db,
         };
 
-        let outcome = self.finish_script(command, running, driven);
+        let outcome = self.finish_script(command, running, vm_end);
         finish_command(&mut self.ctx, command, &args, outcome, start);
         if self.ctx.propagation.is_recording() {
             // The script's commands were propagated when they ran, so only its unit (the MULTI/EXEC around them) must

@@ -75,33 +75,31 @@ fn reply_with_script_error(
 /// itself, so that it behaves the same on every server.
 pub(super) fn sort_elements(reply: &mut ReplyBuf) {
     let text = reply.to_vec();
-    let mut elements = Vec::new();
-    let Some(header) = text
-        .iter()
-        .position(|byte| *byte == b'\n')
-        .map(|end| end + 1)
-    else {
+    let Some(header_end) = text.iter().position(|byte| *byte == b'\n') else {
         return;
     };
+    let (header, mut rest) = text.split_at(header_end + 1);
 
-    let mut rest = &text[header..];
     // Each element is a bulk string: `$<length>`, and the bytes in a line of their own.
-    while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
-        let len = parse_i64(&rest[1..end.saturating_sub(1).max(1)]);
-        let len = len.and_then(|len| usize::try_from(len).ok());
-        let Some((element, after)) = len.and_then(|len| rest.split_at_checked(end + 1 + len + 2))
-        else {
+    let mut elements = Vec::new();
+    while let Some(newline) = rest.iter().position(|byte| *byte == b'\n') {
+        let digits = &rest[1..newline.saturating_sub(1).max(1)];
+        let Some(Ok(len)) = parse_i64(digits).map(usize::try_from) else {
             return;
         };
-        elements.push((&element[end + 1..element.len() - 2], element));
+        let content = newline + 1..newline + 1 + len;
+        let Some((encoded, after)) = rest.split_at_checked(content.end + b"\r\n".len()) else {
+            return;
+        };
+        elements.push((&encoded[content], encoded));
         rest = after;
     }
 
     elements.sort_unstable();
     reply.clear(REPLY_KEPT_BYTES);
-    reply.tail().extend_from_slice(&text[..header]);
-    for (_, element) in elements {
-        reply.tail().extend_from_slice(element);
+    reply.tail().extend_from_slice(header);
+    for (_, encoded) in elements {
+        reply.tail().extend_from_slice(encoded);
     }
     debug_assert_eq!(reply.len(), text.len(), "the reply has lost an element");
 }

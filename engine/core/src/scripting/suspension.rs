@@ -52,13 +52,12 @@ impl Dispatcher<'_> {
         );
 
         self.ctx.server.scripts.busy = Some(busy);
-        self.ctx.server.clients.block(self.ctx.conn, false);
+        self.ctx.server.clients.block(self.ctx.conn);
         *self.suspended_script = Some(Box::new(SuspendedScript {
             running,
             conn: self.ctx.conn,
             command,
             args: OwnedArgs::copy_of(args),
-            // Block the client without a timeout.
             transaction: None,
             own_messages: std::mem::take(&mut self.ctx.server.own_messages),
         }));

@@ -8,7 +8,9 @@ mod slice;
 pub(crate) use slice::{Pace, TimeSlice, cron_period};
 
 use crate::blocking::Blocked;
-use crate::client::{Clients, Outputs, SessionFlags, WritePause, pause_writes, resume_writes};
+use crate::client::{
+    Clients, NO_COMMAND, Outputs, SessionFlags, WritePause, pause_writes, resume_writes,
+};
 use crate::cluster::{FanoutQueue, SlotMigrations};
 use crate::cron::Cron;
 use crate::ctx::{ServerCtx, Subsystems};
@@ -128,8 +130,15 @@ impl ServerState {
         .map_err(StartError::Persistence)?;
         if let Some(store) = options.cold {
             let program = Path::new(&options.identity.executable);
-            let start = (program, rng.bits());
-            attach_cold_store(store, &mut keyspace, &mut persistence, &config, start)?;
+            let nonce = rng.bits();
+            attach_cold_store(
+                store,
+                &mut keyspace,
+                &mut persistence,
+                &config,
+                program,
+                nonce,
+            )?;
         }
 
         let stats = Stats::new(commands.len());
@@ -179,12 +188,18 @@ impl ServerState {
 
     /// The context of the server itself, without a client.
     pub(crate) fn ctx(&mut self) -> ServerCtx<'_> {
-        self.lend(INTERNAL, None, 0).ctx
+        self.ctx_of(INTERNAL)
+    }
+
+    /// The context of `conn`, for work outside of its commands. Replies are dropped.
+    pub(crate) fn ctx_of(&mut self, conn: ConnId) -> ServerCtx<'_> {
+        // No command is timed, so the clock need not be read.
+        self.borrow_as_dispatcher(conn, None, 0).ctx
     }
 
     /// A dispatcher for the server itself, without a client.
     pub(crate) fn own_dispatcher(&mut self) -> Dispatcher<'_> {
-        self.lend(INTERNAL, None, (self.clock_ns)())
+        self.borrow_as_dispatcher(INTERNAL, None, (self.clock_ns)())
     }
 
     /// A dispatcher for the commands of `conn`, which writes their replies to `replies`.
@@ -193,7 +208,7 @@ impl ServerState {
         conn: ConnId,
         replies: &'a mut ReplyBuf,
     ) -> Dispatcher<'a> {
-        self.lend(conn, Some(replies), (self.clock_ns)())
+        self.borrow_as_dispatcher(conn, Some(replies), (self.clock_ns)())
     }
 
     /// Calls `run` with a dispatcher for a client. The replies are sent to the client.
@@ -211,7 +226,7 @@ impl ServerState {
     /// Borrows all features as a [`Dispatcher`] that runs commands for `conn`. Replies go to `replies`, or
     /// nowhere. `measured_ns` is a reading of the monotonic clock that the caller has just taken.
     #[inline]
-    pub(crate) fn lend<'a>(
+    pub(crate) fn borrow_as_dispatcher<'a>(
         &'a mut self,
         conn: ConnId,
         replies: Option<&'a mut ReplyBuf>,
@@ -250,8 +265,7 @@ impl ServerState {
                 commands: &self.commands,
                 modules: &self.modules,
                 host: &mut *self.host,
-                // No command is running yet.
-                command: u16::MAX,
+                command: NO_COMMAND,
                 first_key_hash: None,
                 clock_ns: self.clock_ns,
                 measured_ns,
@@ -384,13 +398,16 @@ fn attach_cold_store(
     keyspace: &mut Keyspace,
     persistence: &mut PersistenceState,
     config: &Config,
-    (program, nonce): (&Path, u64),
+    program: &Path,
+    nonce: u64,
 ) -> Result<(), StartError> {
     let limits = keyspace.limits(&config.encodings);
     let hash_seed = persistence
         .start_cold_store(&mut *store, config, &limits, program, nonce)
         .map_err(|why| StartError::ColdStore(why.to_string()))?;
-    if let Some(seed) = hash_seed.filter(|_| config.memory.hash_seed.is_empty()) {
+    if let Some(seed) = hash_seed
+        && config.memory.hash_seed.is_empty()
+    {
         keyspace.set_hash_seed(seed);
     }
     let limits = keyspace.limits(&config.encodings);

@@ -43,26 +43,33 @@ fn shutdown(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     }
 
     if abort {
-        let waits_for_aof = ctx.server.shutdown.after_rewrite.take().is_some();
-        if ctx.server.shutdown.pending().is_none() && !waits_for_aof {
-            return refuse("ERR No shutdown in progress.");
-        }
-        ctx.host
-            .log(log_event::STOP_ABORTED, "Shutdown manually aborted.");
-        abort_shutdown(ctx);
-        ctx.reply.ok();
-    } else if wait_for_replicas(ctx, options) {
+        return abort_pending_shutdown(ctx);
+    }
+    if wait_for_replicas(ctx, options) {
         debug_assert!(
             ctx.server.shutdown.pending().is_some(),
             "the client would wait for a shutdown that never comes"
         );
         let wait = Wait::Event(BlockedOn::Shutdown, None);
         return Err(ctx.server.wait(wait).into());
-    } else {
-        prepare_shutdown(ctx, options).map_err(|()| SHUTDOWN_FAILED)?;
-        ctx.server.shutdown.request();
-        // Make the dispatcher notice the shutdown, so that the client's next request does not run.
-        ctx.server.effects.recheck_client();
     }
+
+    prepare_shutdown(ctx, options).map_err(|()| SHUTDOWN_FAILED)?;
+    ctx.server.shutdown.request();
+    // Make the dispatcher notice the shutdown, so that the client's next request does not run.
+    ctx.server.effects.recheck_client();
+    Ok(())
+}
+
+/// `SHUTDOWN ABORT`: cancels a shutdown that waits for replicas or for an AOF rewrite.
+fn abort_pending_shutdown(ctx: &mut ServerCtx<'_>) -> Outcome {
+    let waits_for_aof = ctx.server.shutdown.after_rewrite.take().is_some();
+    if ctx.server.shutdown.pending().is_none() && !waits_for_aof {
+        return refuse("ERR No shutdown in progress.");
+    }
+    ctx.host
+        .log(log_event::STOP_ABORTED, "Shutdown manually aborted.");
+    abort_shutdown(ctx);
+    ctx.reply.ok();
     Ok(())
 }

@@ -143,18 +143,12 @@ fn wait_for_replicas(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> bool 
 
     let end = ctx.server.replication.backlog().end();
     // A replica that is still loading a snapshot could not take over in time.
-    let has_follower = ctx
-        .server
-        .replication
-        .replicas()
-        .servers()
-        .any(Replica::is_follower);
-    let hands_over = has_follower
-        && ctx
-            .server
-            .cluster
-            .as_mut()
-            .is_some_and(|bus| bus.offer_takeover());
+    let replicas = ctx.server.replication.replicas();
+    let has_follower = replicas.servers().any(Replica::is_follower);
+    let hands_over = match &mut ctx.server.cluster {
+        Some(bus) if has_follower => bus.offer_takeover(),
+        _ => false,
+    };
     if !hands_over && ctx.server.replication.lagging(end).next().is_none() {
         return false;
     }
@@ -213,8 +207,8 @@ fn has_handed_over(server: &ServerState) -> bool {
 /// Begins the final snapshot while the shutdown still waits for replicas, because the process may be killed before
 /// that wait ends. Containers, for example, are killed after ten seconds.
 pub(crate) fn begin_last_save(server: &mut ServerState) {
-    // Sealed means that writes are paused and the end of the replication stream is fixed.
-    let is_sealed = server.replication.sealed_offset().is_some();
+    // The end of the replication stream is fixed once writes are paused.
+    let is_stream_end_fixed = server.replication.sealed_offset().is_some();
     let Some(pending) = server.shutdown.pending() else {
         return;
     };
@@ -222,7 +216,7 @@ pub(crate) fn begin_last_save(server: &mut ServerState) {
     let is_wanted = server
         .persistence
         .saves_at_end(pending.options, &server.config);
-    if !is_wanted || !is_sealed || pending.saved_at.is_some() || server.cron.is_paused() {
+    if !is_wanted || !is_stream_end_fixed || pending.saved_at.is_some() || server.cron.is_paused() {
         return;
     }
     // Do not cancel an AOF rewrite for the snapshot: the AOF may need the new base file, and has all changes anyway.
@@ -269,11 +263,8 @@ pub(crate) fn continue_shutdown(server: &mut ServerState, requests: &mut Request
     let bus = server.cluster.as_deref();
     let is_handing_over = bus.is_some_and(ClusterBus::is_handing_over);
     // The sealed offset is the end of the replication stream, fixed since writes were paused.
-    let Some((pending, offset)) = server
-        .shutdown
-        .pending
-        .zip(server.replication.sealed_offset())
-    else {
+    let sealed_offset = server.replication.sealed_offset();
+    let (Some(pending), Some(offset)) = (server.shutdown.pending, sealed_offset) else {
         return;
     };
     debug_assert!(
@@ -284,28 +275,12 @@ pub(crate) fn continue_shutdown(server: &mut ServerState, requests: &mut Request
         return;
     }
 
-    let followers = server.replication.replicas().iter();
-    let count = followers.filter(|row| row.is_follower()).count();
-    let lagging: Vec<_> = server.replication.lagging(offset).collect();
-    let waits_for_replicas = !lagging.is_empty() && now.monotonic < pending.deadline;
+    let has_lagging_replica = server.replication.lagging(offset).next().is_some();
+    let waits_for_replicas = has_lagging_replica && now.monotonic < pending.deadline;
     if waits_for_replicas || is_saving_for_shutdown(server) {
         return;
     }
-
-    for row in &lagging {
-        let address = replica_address(row, &server.clients).unwrap_or_default();
-        let port = row.port();
-        let behind = offset - row.acked_offset();
-        let lag = row.lag_secs(now.monotonic);
-        let state = row.stage().name().unwrap_or_default();
-        let line = format!(
-            "Lagging replica {address}:{port} reported offset {behind} behind master, lag={lag}, state={state}."
-        );
-        server.host.log(log_event::STOP_WAITS, &line);
-    }
-    let in_sync = count - lagging.len();
-    let line = format!("{in_sync} of {count} replicas are in sync when shutting down.");
-    server.host.log(log_event::STOP_WAITS, &line);
+    log_lagging_replicas(server, offset);
 
     // A snapshot that was taken during the wait is still current, so no second one is needed.
     let mut options = pending.options;
@@ -318,6 +293,28 @@ pub(crate) fn continue_shutdown(server: &mut ServerState, requests: &mut Request
     if !server.shutdown.is_requested() {
         abort_shutdown(&mut server.ctx());
     }
+}
+
+/// Logs each replica that has not acknowledged `offset`, and how many replicas are in sync.
+fn log_lagging_replicas(server: &mut ServerState, offset: u64) {
+    let lagging: Vec<_> = server.replication.lagging(offset).collect();
+    for replica in &lagging {
+        let address = replica_address(replica, &server.clients).unwrap_or_default();
+        let port = replica.port();
+        let behind = offset - replica.acked_offset();
+        let lag = replica.lag_secs(server.now.monotonic);
+        let state = replica.stage().name().unwrap_or_default();
+        let line = format!(
+            "Lagging replica {address}:{port} reported offset {behind} behind master, lag={lag}, state={state}."
+        );
+        server.host.log(log_event::STOP_WAITS, &line);
+    }
+
+    let replicas = server.replication.replicas().iter();
+    let count = replicas.filter(|replica| replica.is_follower()).count();
+    let in_sync = count - lagging.len();
+    let line = format!("{in_sync} of {count} replicas are in sync when shutting down.");
+    server.host.log(log_event::STOP_WAITS, &line);
 }
 
 /// Redirects the clients with postponed writes to the new primary, and then ends the process.

@@ -158,19 +158,24 @@ fn report_run(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>, cost
     let watchdog_ms = u64::from(ctx.config.test_aids.watchdog_period_ms);
     let millis = request.stalled_ns / 1_000_000;
     if watchdog_ms > 0 && millis >= watchdog_ms {
-        let name = &ctx.commands.row(command).full_name;
-        let client = &request.client;
-        let line = format!(
-            "WATCHDOG TIMER EXPIRED: the command '{name}' of the client {client} has blocked the server for \
-                 {millis} ms"
-        );
-        let fields = [
-            ("command", LogValue::Text(name)),
-            ("client", LogValue::Text(client)),
-            ("millis", LogValue::Number(millis)),
-        ];
-        ctx.host.log_with(log_event::SERVER_BLOCKED, &line, &fields);
+        let client = request.client;
+        log_watchdog_expiry(ctx, command, &client, millis);
     }
+}
+
+/// Logs that a command of the client with the address `client` has blocked the server.
+fn log_watchdog_expiry(ctx: &mut ServerCtx<'_>, command: CommandId, client: &str, millis: u64) {
+    let name = &ctx.commands.row(command).full_name;
+    let line = format!(
+        "WATCHDOG TIMER EXPIRED: the command '{name}' of the client {client} has blocked the server for \
+         {millis} ms"
+    );
+    let fields = [
+        ("command", LogValue::Text(name)),
+        ("client", LogValue::Text(client)),
+        ("millis", LogValue::Number(millis)),
+    ];
+    ctx.host.log_with(log_event::SERVER_BLOCKED, &line, &fields);
 }
 
 /// The line of an error for the log: shortened, and without the generic prefix `ERR`.

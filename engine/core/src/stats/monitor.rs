@@ -77,37 +77,43 @@ fn monitor_line(ctx: &mut ServerCtx<'_>, args: &Args<'_>, origin: Option<&str>) 
     let now = ctx.now.unix_us;
     let secs = now / 1_000_000;
     let micros = now % 1_000_000;
-    let from = match &ctx.session().socket_info().peer {
-        _ if origin.is_some() => origin.unwrap_or_default().to_owned(),
-        Endpoint::Unix(_) => {
-            let Endpoint::Unix(path) = &ctx.session().socket_info().local else {
-                return String::new();
-            };
-            format!("unix:{path}")
-        }
-        ip @ Endpoint::Ip(_) => ip.to_string(),
+    let socket = ctx.session().socket_info();
+    let from = match (origin, &socket.peer, &socket.local) {
+        (Some(origin), _, _) => origin.to_owned(),
+        (None, peer @ Endpoint::Ip(_), _) => peer.to_string(),
+        (None, Endpoint::Unix(_), Endpoint::Unix(path)) => format!("unix:{path}"),
+        (None, Endpoint::Unix(_), Endpoint::Ip(_)) => return String::new(),
     };
 
     let mut line = format!("+{secs}.{micros:06} [{} {from}]", ctx.db.0);
     for arg in args.iter_from(0) {
-        line.push_str(" \"");
-        for byte in arg {
-            match byte {
-                b'\\' | b'"' => line.extend(['\\', char::from(*byte)]),
-                b'\n' => line.push_str("\\n"),
-                b'\r' => line.push_str("\\r"),
-                b'\t' => line.push_str("\\t"),
-                0x07 => line.push_str("\\a"),
-                0x08 => line.push_str("\\b"),
-                b' '..=b'~' => line.push(char::from(*byte)),
-                _ => {
-                    // Writing to a string cannot fail.
-                    let _ = write!(line, "\\x{byte:02x}");
-                }
-            }
-        }
-        line.push('"');
+        line.push(' ');
+        push_quoted(&mut line, arg);
     }
     line.push_str("\r\n");
     line
+}
+
+/// Appends `arg` in double quotes, with escapes for all bytes but printable ASCII.
+fn push_quoted(line: &mut String, arg: &[u8]) {
+    const BELL: u8 = 0x07;
+    const BACKSPACE: u8 = 0x08;
+
+    line.push('"');
+    for &byte in arg {
+        match byte {
+            b'\\' | b'"' => line.extend(['\\', char::from(byte)]),
+            b'\n' => line.push_str("\\n"),
+            b'\r' => line.push_str("\\r"),
+            b'\t' => line.push_str("\\t"),
+            BELL => line.push_str("\\a"),
+            BACKSPACE => line.push_str("\\b"),
+            b' '..=b'~' => line.push(char::from(byte)),
+            _ => {
+                // Writing to a string cannot fail.
+                let _ = write!(line, "\\x{byte:02x}");
+            }
+        }
+    }
+    line.push('"');
 }

@@ -6,6 +6,17 @@
 use super::slowlog::log::{RequestTimes, SlowEntry, SlowLog};
 use dovetail_base::{ConnId, Micros};
 
+/// How far the propagated changes have come, as offsets.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ChangeProgress {
+    /// The end of all changes.
+    pub(super) end: u64,
+    /// The changes are on disk up to here.
+    pub(super) logged: u64,
+    /// The changes delay no replies up to here.
+    pub(super) released: u64,
+}
+
 /// A request that is being timed until its reply is sent.
 #[derive(Debug)]
 pub(crate) struct Watched {
@@ -100,36 +111,40 @@ impl SlowReplies {
         }
     }
 
-    /// Removes the timed requests whose replies are sent in this iteration, and returns the late ones. The propagated
-    /// changes end at offset `end`, are on disk up to `logged`, and hold back no replies up to `released`.
+    /// Removes the timed requests whose replies are sent in this iteration, and returns the late ones.
     /// `is_delayed` says whether a client has delayed replies.
     pub(super) fn take_answered(
         &mut self,
         now: Micros,
-        end: u64,
-        logged: u64,
-        released: u64,
+        progress: ChangeProgress,
         is_delayed: &dyn Fn(ConnId) -> bool,
     ) -> Vec<Watched> {
-        let limit = self.limit;
-        let answered = self.watched.extract_if(.., |watched| {
+        for watched in &mut self.watched {
             // A request that was held back before has waited for the disk first, then for replicas.
             if watched.until.is_some() {
                 let waited = now.minus(watched.since).0;
                 if watched.was_logged {
-                    watched.times.replicas += waited
+                    watched.times.replicas += waited;
                 } else {
-                    watched.times.disk += waited
+                    watched.times.disk += waited;
                 }
             }
 
-            let until = *watched.until.get_or_insert(end);
+            let until = *watched.until.get_or_insert(progress.end);
             watched.since = now;
-            watched.was_logged = logged >= until;
-            released >= until || !is_delayed(watched.client)
-        });
+            watched.was_logged = progress.logged >= until;
+        }
 
-        let answered = answered.filter(|watched| watched.times.total() >= limit);
-        answered.collect()
+        let is_answered = |watched: &mut Watched| {
+            watched
+                .until
+                .is_some_and(|until| progress.released >= until)
+                || !is_delayed(watched.client)
+        };
+        let limit = self.limit;
+        self.watched
+            .extract_if(.., is_answered)
+            .filter(|watched| watched.times.total() >= limit)
+            .collect()
     }
 }

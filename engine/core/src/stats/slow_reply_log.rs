@@ -1,6 +1,6 @@
 //! Finds out what delayed the slow replies. See `super::slow_replies`.
 
-use super::slow_replies::Watched;
+use super::slow_replies::{ChangeProgress, Watched};
 use super::slowlog::log::{EntryLimits, LoggedRun, RequestTimes, RunCost, SlowEntry};
 use crate::client::{Clients, SessionFlags};
 use crate::server_state::ServerState;
@@ -69,9 +69,14 @@ pub(crate) fn log_slow_replies(server: &mut ServerState, now: Now) {
         conn.is_some_and(|conn| !conn.delayed().is_empty())
     };
     let released = logged.min(server.replication.released());
+    let progress = ChangeProgress {
+        end,
+        logged,
+        released,
+    };
 
     let slow_replies = &mut server.stats.slow_replies;
-    for watched in slow_replies.take_answered(now.monotonic, end, logged, released, &is_delayed) {
+    for watched in slow_replies.take_answered(now.monotonic, progress, &is_delayed) {
         let Watched {
             client,
             entry,

@@ -298,21 +298,39 @@ impl Stats {
             .set_threshold(observe.latency_monitor_threshold_ms);
         self.has_histograms = observe.latency_tracking;
 
+        self.apply_cluster_settings(config);
+        self.thresholds = self.lowest_thresholds(config);
+        debug_assert!(
+            self.thresholds.nanos / 1000 <= self.slowlog_micros,
+            "some slow commands would never be compared with the limit of the slow log"
+        );
+    }
+
+    /// Turns the slot statistics and the sampling for cluster compatibility on or off.
+    fn apply_cluster_settings(&mut self, config: &Config) {
         let cluster = &config.cluster;
-        let is_counted = cluster.cluster_enabled && cluster.cluster_slot_stats_enabled.is_on();
-        let usages = self.slot_usages.take();
-        self.slot_usages = is_counted.then(|| usages.unwrap_or_default());
+        if cluster.cluster_enabled && cluster.cluster_slot_stats_enabled.is_on() {
+            self.slot_usages.get_or_insert_default();
+        } else {
+            self.slot_usages = None;
+        }
         self.compatibility_samples = if cluster.cluster_enabled {
             0
         } else {
             cluster.cluster_compatibility_sample_ratio.into()
         };
+
         // Slot statistics and compatibility samples use the hook for hot keys, which must then see
         // every command.
         let shows_all = self.slot_usages.is_some() || self.compatibility_samples > 0;
         self.hot_keys.show_all(shows_all);
+    }
 
-        // A command is compared with only one duration: the lowest threshold of all its users.
+    /// The costs from which a command is reported. A command is compared with only one duration: the
+    /// lowest threshold of the slow log, the latency monitor and the watchdog.
+    fn lowest_thresholds(&self, config: &Config) -> RunCost {
+        let observe = &config.observe;
+        // A threshold that is turned off becomes the maximum value, which no command reaches.
         let latency_micros = match observe.latency_monitor_threshold_ms {
             0 => u64::MAX,
             millis => millis.saturating_mul(1000),
@@ -323,15 +341,11 @@ impl Stats {
         };
         let lowest_micros = self.slowlog_micros.min(latency_micros).min(watchdog_micros);
         let bytes = |limit: i64| usize::try_from(limit).unwrap_or(usize::MAX);
-        self.thresholds = RunCost {
+        RunCost {
             nanos: lowest_micros.saturating_mul(1000),
             request_bytes: bytes(observe.commandlog_request_larger_than),
             reply_bytes: bytes(observe.commandlog_reply_larger_than),
-        };
-        debug_assert!(
-            self.thresholds.nanos / 1000 <= self.slowlog_micros,
-            "some slow commands would never be compared with the limit of the slow log"
-        );
+        }
     }
 
     /// Whether the current command is among those that `cluster-compatibility-sample-ratio` selects for a check.

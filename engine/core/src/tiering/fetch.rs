@@ -58,7 +58,7 @@ pub(super) struct Reads {
     pub(super) last: Option<Handle>,
     /// Whether this wait counts towards [`WAITS_MAX`], which keeps a request from starving when its
     /// values are spilled again as fast as they are read.
-    pub(super) counts: bool,
+    pub(super) counts_as_attempt: bool,
 }
 
 /// The clients that wait for the store, apart from those that the tier lists with their reads.
@@ -144,7 +144,7 @@ impl Fetching {
             Err(error) => return Values::Unreadable(error),
         };
         // Count one miss for a request, however often it waits.
-        if reads.counts && waits == 0 {
+        if reads.counts_as_attempt && waits == 0 {
             ctx.server.stats.tiered_mut().misses += 1;
         }
 
@@ -152,7 +152,7 @@ impl Fetching {
             tier.wait_for(handle, ctx.conn);
             let stats = ctx.server.stats.tiered_mut();
             stats.readers.begin(ctx.now.monotonic);
-            ctx.session().note_cold_wait(reads.counts);
+            ctx.session().note_cold_wait(reads.counts_as_attempt);
             return Values::Awaited;
         }
 
@@ -197,7 +197,7 @@ impl Fetching {
             if let Some((_, error)) = self.failures.iter().find(|(failed, _)| *failed == handle) {
                 failure = Some(unreadable(key, error));
             } else if may_wait {
-                reads.counts |= tier.start_fetch(db, handle);
+                reads.counts_as_attempt |= tier.start_fetch(db, handle);
             }
             reads.last = Some(handle);
         };

@@ -26,6 +26,25 @@ pub(super) struct Probes {
     members: Option<Vec<Vec<u8>>>,
 }
 
+/// An input set of a command.
+#[derive(Clone, Copy, Debug)]
+struct Operand {
+    /// The index of its key among the arguments.
+    key_index: usize,
+    len: usize,
+}
+
+/// The probe set of a difference: the first set, unless reading all the others is cheaper than the
+/// lookups.
+fn probe_set_of_difference(operands: &[Operand]) -> Option<Operand> {
+    let (first, others) = operands.split_first()?;
+    let non_empty_others = others.iter().filter(|other| other.len > 0).count();
+    let others_len: usize = others.iter().map(|other| other.len).sum();
+
+    let lookups = first.len.saturating_mul(non_empty_others);
+    (lookups <= first.len + others_len).then_some(*first)
+}
+
 impl Probes {
     /// Finds the probe set of an intersection or difference: the set whose members the command
     /// looks up in its other sets. `None` if the command needs all pages of all its keys.
@@ -66,24 +85,19 @@ impl Probes {
             return None;
         }
 
-        let mut sizes = Vec::new();
-        for (key_index, entry) in &inputs {
-            let set = entry.and_then(ScoredMembers::of);
-            sizes.push((*key_index, set.map_or(0, ScoredMembers::len)));
+        let mut operands = Vec::new();
+        for &(key_index, entry) in &inputs {
+            let len = entry
+                .and_then(ScoredMembers::of)
+                .map_or(0, ScoredMembers::len);
+            operands.push(Operand { key_index, len });
         }
 
-        // This must be the set that the handler chooses: the smallest one for an intersection, and the
-        // first one for a difference, unless reading all the others is cheaper than the lookups.
-        let (key_index, len) = if intersects {
-            *sizes.iter().min_by_key(|(_, len)| *len)?
+        // This must be the set that the handler chooses.
+        let Operand { key_index, len } = if intersects {
+            *operands.iter().min_by_key(|operand| operand.len)?
         } else {
-            let (first_index, first_len) = sizes[0];
-            let others = sizes[1..].iter().filter(|(_, len)| *len > 0);
-            let others_len: usize = others.clone().map(|(_, len)| len).sum();
-            if first_len.saturating_mul(others.count()) > first_len + others_len {
-                return None;
-            }
-            (first_index, first_len)
+            probe_set_of_difference(&operands)?
         };
         if len > PROBES_MAX {
             return None;

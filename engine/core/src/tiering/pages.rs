@@ -69,22 +69,21 @@ fn request_pages(
     let _invalid = find_key(row.spec, args, |key_arg| {
         let key = ctx.keyspace.key(args.get(key_arg.index));
         let missing_before = fetch.missing;
-        // No command reads a key that has expired.
-        if ctx.keyspace.peek_db(db).has_cold_pages(&key)
-            && needs_value(row, key_arg.flags, args)
-            && let expired = ctx.keyspace.peek_db(db).peek(&key).map_or(0, hidden_len)
-            && let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace)
-            && let Some(value) = tiering.paged_value(db, &key)
-        {
-            // Use the command's own plan of the pages it needs. Without one, it needs none for a
-            // value of the wrong type, the pages of the probed members, or else all pages.
-            match row.spec.pages {
-                Some(plan) => plan(args, key_arg.index, value, fetch),
-                None if is_wrong_type(row.spec.group, value) => {}
-                None => match &probes {
-                    Some(probes) => probes.page_in(value, expired, fetch),
-                    None => value.page_in(fetch),
-                },
+        if ctx.keyspace.peek_db(db).has_cold_pages(&key) && needs_value(row, key_arg.flags, args) {
+            // The elements that have expired, and are still stored.
+            let expired = ctx.keyspace.peek_db(db).peek(&key).map_or(0, hidden_len);
+            // No command reads a key that has expired.
+            if let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace)
+                && let Some(value) = tiering.paged_value(db, &key)
+            {
+                // Use the command's own plan of the pages it needs. Without one, it needs none for a
+                // value of the wrong type, the pages of the probed members, or else all pages.
+                match (row.spec.pages, &probes) {
+                    (Some(plan), _) => plan(args, key_arg.index, value, fetch),
+                    (None, _) if is_wrong_type(row.spec.group, value) => {}
+                    (None, Some(probes)) => probes.page_in(value, expired, fetch),
+                    (None, None) => value.page_in(fetch),
+                }
             }
         }
         if fetch.missing > missing_before {
@@ -130,7 +129,7 @@ pub(super) fn start_reads(
     let mut fetch = PageFetch::new(tier, ReadMode::Background);
     let lacking = request_pages(ctx, ctx.db, command, args, &mut fetch);
     // Whether this wait counts towards the limit on how often a request may wait.
-    let mut counts = fetch.has_started;
+    let mut counts_as_attempt = fetch.has_started;
 
     // A request that needs many pages gets them in several batches. Its key is protected from
     // spilling meanwhile, and then a wait that has made progress does not count as an attempt.
@@ -142,7 +141,10 @@ pub(super) fn start_reads(
         let hash = ctx.keyspace.key(args.get(key_index)).hash;
         let is_protected =
             (limit == 0 || bytes <= limit / 2) && tier.gather(hash, ctx.conn, ctx.now.monotonic);
-        counts &= !is_protected || fetch.taken == 0;
+        let has_made_progress = fetch.taken > 0;
+        if is_protected && has_made_progress {
+            counts_as_attempt = false;
+        }
     }
 
     let queue = commands_of_exec(ctx, command).iter();
@@ -156,11 +158,14 @@ pub(super) fn start_reads(
             break;
         }
         request_pages(ctx, ctx.db, *command, &args.args(), &mut fetch);
-        counts |= fetch.has_started;
+        counts_as_attempt |= fetch.has_started;
     }
 
     let last = fetch.reads.last().copied();
-    Ok(Reads { last, counts })
+    Ok(Reads {
+        last,
+        counts_as_attempt,
+    })
 }
 
 /// Starts to read the pages of a command that will run soon in `db`.

@@ -72,8 +72,19 @@ impl StoreDriver {
         };
         self.due = Some(tier.tick(server.now.monotonic));
 
-        match (tier.refusal(), self.has_failed) {
-            (Some(Refusal::Failed(error)), false) => {
+        self.log_write_failure(server);
+
+        // The write-back runs before the writers that wait for the store, or they could postpone a
+        // checkpoint forever.
+        if server.scripts.busy.is_none() && write_back_slice(server) {
+            self.due = Some(AT_ONCE);
+        }
+    }
+
+    /// Logs once when the store becomes unable to write, and once when it recovers.
+    fn log_write_failure(&mut self, server: &mut ServerState) {
+        match server.keyspace.tier().and_then(|tier| tier.refusal()) {
+            Some(Refusal::Failed(error)) if !self.has_failed => {
                 self.has_failed = true;
                 server.stats.tiered_mut().write_failures += 1;
                 let line = format!(
@@ -82,19 +93,13 @@ impl StoreDriver {
                 );
                 server.host.log(log_event::TIERED_WRITE_FAILED, &line);
             }
-            (None, true) => {
+            None if self.has_failed => {
                 self.has_failed = false;
                 server
                     .host
                     .log(log_event::TIERED_NOTE, "Cold values can be written again");
             }
             _ => {}
-        }
-
-        // The write-back runs before the writers that wait for the store, or they could postpone a
-        // checkpoint forever.
-        if server.scripts.busy.is_none() && write_back_slice(server) {
-            self.due = Some(AT_ONCE);
         }
     }
 

@@ -37,9 +37,9 @@ impl<'a> TrackingOptions<'a> {
                     return refuse("ERR A client can only redirect to a single other client");
                 }
                 let id = u64::try_from(options.integer()?).ok();
-                let known = id.filter(|id| ctx.server.clients.find(*id).is_some());
+                let existing = id.filter(|id| ctx.server.clients.find(*id).is_some());
                 let missing = "ERR The client ID you want redirect to does not exist";
-                request.redirect = Some(known.ok_or(missing)?);
+                request.redirect = Some(existing.ok_or(missing)?);
             } else if is(arg, "prefix") {
                 request.prefixes.push(options.value()?);
             } else if is(arg, "bcast") {

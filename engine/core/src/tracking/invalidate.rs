@@ -27,6 +27,13 @@ struct ChangedKey<'k> {
     name: &'k [u8],
 }
 
+/// The connection that gets a client's invalidation messages.
+struct Receiver {
+    conn: ConnId,
+    /// Whether the client has chosen it with REDIRECT.
+    is_redirected: bool,
+}
+
 /// Notes a new request of a client that caches keys, because CLIENT CACHING applies to one request only. `command`
 /// is `None` if the request is malformed.
 pub(crate) fn begin_tracked_request(ctx: &mut ServerCtx<'_>, command: Option<CommandId>) {
@@ -93,7 +100,7 @@ pub(crate) fn note_read_keys(ctx: &mut ServerCtx<'_>, command: CommandId, args: 
         if reads_others {
             // The reply depends on untracked keys (SORT with BY or GET): invalidate it at once, so it is not cached.
             let key = ChangedKey { db: ctx.db, name };
-            send_changed_keys(ctx, &[ctx.conn], Some(&[key]));
+            invalidate_keys(ctx, &[ctx.conn], &[key]);
         } else {
             note_read_key(ctx, name);
         }
@@ -164,14 +171,14 @@ fn tell_readers(ctx: &mut ServerCtx<'_>, db: DbIndex, name: &[u8], by: Option<Co
     let hashed = ctx.keyspace.key(name);
     let readers = ctx.server.tracking.take_readers(db, &hashed, by);
     if !readers.is_empty() {
-        send_changed_keys(ctx, &readers, Some(&[ChangedKey { db, name }]));
+        invalidate_keys(ctx, &readers, &[ChangedKey { db, name }]);
     }
 }
 
 /// Tells the clients that may have cached keys of these databases that all keys there have changed.
 pub(crate) fn announce_replaced(ctx: &mut ServerCtx<'_>, dbs: &[DbIndex]) {
     let readers = ctx.server.tracking.take_readers_of_dbs(dbs);
-    send_changed_keys(ctx, &readers, None);
+    invalidate_all_keys(ctx, &readers);
 }
 
 /// Ends tracking for a disconnected client. Its keys are no longer invalidated, so its REDIRECT connection is told
@@ -183,7 +190,7 @@ pub(crate) fn forget_caching_client(ctx: &mut ServerCtx<'_>, conn: ConnId) {
         .get(conn)
         .is_some_and(|client| client.has_cached_keys())
     {
-        send_changed_keys(ctx, &[conn], None);
+        invalidate_all_keys(ctx, &[conn]);
     }
     stop_tracking(ctx, conn);
 }
@@ -197,32 +204,32 @@ pub(crate) fn send_broadcasts(ctx: &mut ServerCtx<'_>) {
         let mut filtered = Vec::new();
         for client in clients {
             let caching = ctx.server.tracking.get(client);
-            let writer = caching.filter(|caching| caching.options.no_loop);
-            let writer = writer.map(|_| Writer::One(client));
+            let has_no_loop = caching.is_some_and(|caching| caching.options.no_loop);
+            // The writer whose changes this client does not want to hear of.
+            let ignored_writer = has_no_loop.then_some(Writer::One(client));
             let mut writers = changed.values().flat_map(BTreeMap::values);
-            let has_written = writer.is_some_and(|writer| writers.any(|by| *by == writer));
-            if has_written
-                || ctx
-                    .server
-                    .clients
-                    .has_flag(client, SessionFlags::RESTRICTED)
-            {
-                filtered.push((client, writer));
+            let has_own_changes = has_no_loop && writers.any(|by| *by == Writer::One(client));
+            let has_rules = ctx
+                .server
+                .clients
+                .has_flag(client, SessionFlags::RESTRICTED);
+            if has_own_changes || has_rules {
+                filtered.push((client, ignored_writer));
             } else {
                 unfiltered.push(client);
             }
         }
 
         let keys = list_changed(&changed, |_, _| true);
-        send_changed_keys(ctx, &unfiltered, Some(&keys));
-        for (client, writer) in filtered {
+        invalidate_keys(ctx, &unfiltered, &keys);
+        for (client, ignored_writer) in filtered {
             let session = ctx.server.clients.session(client);
             let keys = list_changed(&changed, |key, by| {
-                Some(by) != writer
+                Some(by) != ignored_writer
                     && session.is_some_and(|session| session.may_read(key.db, key.name))
             });
             if !keys.is_empty() {
-                send_changed_keys(ctx, &[client], Some(&keys));
+                invalidate_keys(ctx, &[client], &keys);
             }
         }
     }
@@ -239,13 +246,25 @@ fn may_be_told(ctx: &ServerCtx<'_>, conn: ConnId, keys: &[ChangedKey<'_>]) -> bo
     !ctx.server.clients.has_flag(conn, SessionFlags::RESTRICTED) || keys.iter().all(may_read)
 }
 
+fn invalidate_keys(ctx: &mut ServerCtx<'_>, clients: &[ConnId], keys: &[ChangedKey<'_>]) {
+    send_invalidation(ctx, clients, Some(keys));
+}
+
+fn invalidate_all_keys(ctx: &mut ServerCtx<'_>, clients: &[ConnId]) {
+    send_invalidation(ctx, clients, None);
+}
+
 /// Sends `clients` an invalidation message for `keys`; `None` invalidates all keys.
-fn send_changed_keys(ctx: &mut ServerCtx<'_>, clients: &[ConnId], keys: Option<&[ChangedKey<'_>]>) {
+fn send_invalidation(ctx: &mut ServerCtx<'_>, clients: &[ConnId], keys: Option<&[ChangedKey<'_>]>) {
     // Encode each of the two messages once: the one with the key names, and the one for all keys.
     let mut named = EncodedMessage::default();
     let mut unnamed = EncodedMessage::default();
     for client in clients {
-        let Some((receiver, is_redirected)) = receiver_for(ctx, *client) else {
+        let Some(Receiver {
+            conn: receiver,
+            is_redirected,
+        }) = receiver_for(ctx, *client)
+        else {
             continue;
         };
         let Some(conn) = ctx.server.clients.get(receiver) else {
@@ -272,20 +291,23 @@ fn send_changed_keys(ctx: &mut ServerCtx<'_>, clients: &[ConnId], keys: Option<&
     }
 }
 
-/// The connection that gets a client's invalidation messages, and whether it was chosen with REDIRECT. If that
-/// connection is closed, tells the client so and returns `None`.
-fn receiver_for(ctx: &mut ServerCtx<'_>, client: ConnId) -> Option<(ConnId, bool)> {
+/// Finds the receiver of a client's invalidation messages. If that connection is closed, tells the
+/// client so and returns `None`.
+fn receiver_for(ctx: &mut ServerCtx<'_>, client: ConnId) -> Option<Receiver> {
     let Some(redirect) = ctx.server.tracking.get(client)?.options.redirect else {
-        return Some((client, false));
+        return Some(Receiver {
+            conn: client,
+            is_redirected: false,
+        });
     };
 
-    if let Some(receiver) = ctx
-        .server
-        .clients
-        .find(redirect)
-        .filter(|conn| !ctx.server.clients.is_closing(*conn))
+    if let Some(conn) = ctx.server.clients.find(redirect)
+        && !ctx.server.clients.is_closing(conn)
     {
-        return Some((receiver, true));
+        return Some(Receiver {
+            conn,
+            is_redirected: true,
+        });
     }
 
     let session = ctx.server.clients.session_mut(client)?;

@@ -15,6 +15,8 @@ use std::rc::Rc;
 pub(crate) type ReaderNumber = u32;
 
 const NUMBER_BYTES: usize = size_of::<ReaderNumber>();
+/// The type tag of all records. Their value is the list of the readers' numbers.
+const READERS_TAG: u8 = 0;
 /// The memory of a key besides its name and its readers, in bytes: the header of its record and its place in the table.
 const KEY_BYTES: usize = 24;
 /// Once a key has this many readers, disconnected ones are removed each time its list has doubled.
@@ -166,12 +168,11 @@ impl ReadKeys {
             name_bytes: 0,
         });
 
-        // The value of an entry is the list of its readers' numbers. Its type tag is always 0.
         let number = reader.to_le_bytes();
         let mut entry = match store.entry(key.hash, key.bytes) {
             Lookup::Occupied(entry) => entry,
             Lookup::Vacant(place) => {
-                place.insert(0, NewBody::Bytes(&number), None);
+                place.insert(READERS_TAG, NewBody::Bytes(&number), None);
                 *pairs += 1;
                 *name_bytes += key.bytes.len();
                 return;
@@ -179,17 +180,17 @@ impl ReadKeys {
         };
 
         let count = readers(entry.body()).len();
-        if readers(entry.body()).any(|known| known == reader) {
+        if readers(entry.body()).any(|listed| listed == reader) {
             return;
         }
 
         // Disconnected clients leave their numbers behind. Drop those each time the list has doubled.
         if count >= READERS_CHECKED_MIN && count.is_power_of_two() {
-            let connected = readers(entry.body()).filter(|known| is_connected(*known));
+            let connected = readers(entry.body()).filter(|listed| is_connected(*listed));
             let mut kept: Vec<u8> = connected.flat_map(ReaderNumber::to_le_bytes).collect();
             kept.extend(number);
             *pairs = *pairs + kept.len() / NUMBER_BYTES - count;
-            entry.set(0, NewBody::Bytes(&kept));
+            entry.set(READERS_TAG, NewBody::Bytes(&kept));
         } else if let Some(bytes) = entry.resize_bytes((count + 1) * NUMBER_BYTES) {
             bytes[count * NUMBER_BYTES..].copy_from_slice(&number);
             *pairs += 1;
@@ -217,8 +218,7 @@ impl ReadKeys {
 
         match staying {
             Some(staying) if taken.len() < before => {
-                // The value is the list of the readers' numbers. Its type tag is always 0.
-                entry.set(0, NewBody::Bytes(&staying.to_le_bytes()));
+                entry.set(READERS_TAG, NewBody::Bytes(&staying.to_le_bytes()));
             }
             _ => {
                 entry.remove();

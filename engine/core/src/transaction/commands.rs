@@ -103,12 +103,24 @@ fn exec(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     }
 
     let is_dirty = session.has(SessionFlags::DIRTY_WATCH) || watched_key_expired(ctx);
-    if !is_dirty && conditions_hold(ctx, args).inspect_err(|_| discard_transaction(ctx))? {
-        unwatch_all(ctx);
-        ctx.server.effects.run_transaction();
+    let may_run = if is_dirty {
+        Ok(false)
     } else {
-        discard_transaction(ctx);
-        ctx.reply.null_array();
+        conditions_hold(ctx, args)
+    };
+    match may_run {
+        Ok(true) => {
+            unwatch_all(ctx);
+            ctx.server.effects.run_transaction();
+        }
+        Ok(false) => {
+            discard_transaction(ctx);
+            ctx.reply.null_array();
+        }
+        Err(error) => {
+            discard_transaction(ctx);
+            return Err(error);
+        }
     }
     Ok(())
 }

@@ -33,29 +33,44 @@ pub(super) fn client_eviction(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outc
     Ok(())
 }
 
+/// The clients of one size class.
+#[derive(Clone, Copy, Default)]
+struct SizeClass {
+    bytes: usize,
+    clients: usize,
+}
+
+/// The index of the size class of a client that uses `bytes` of memory.
+fn class_index(bytes: usize) -> usize {
+    match (bytes / FIRST_CLASS_BYTES).checked_ilog2() {
+        None => 0,
+        Some(doublings) => (doublings as usize + 1).min(CLASSES - 1),
+    }
+}
+
 /// Formats one line for each size class. `clients` yields the memory use of each client.
 fn describe_classes(clients: impl Iterator<Item = usize>) -> String {
-    // Class 0 is for less than `FIRST_CLASS_BYTES`, and each further class ends at twice the size.
-    let mut classes = [(0, 0); CLASSES];
+    let mut classes = [SizeClass::default(); CLASSES];
     for bytes in clients {
-        let class = (bytes / FIRST_CLASS_BYTES).checked_ilog2();
-        let class = class.map_or(0, |power| power as usize + 1);
-        let (sum, count) = &mut classes[class.min(CLASSES - 1)];
-        *sum += bytes;
-        *count += 1;
+        let class = &mut classes[class_index(bytes)];
+        class.bytes += bytes;
+        class.clients += 1;
     }
 
     let mut text = String::new();
     let mut from = 0;
-    for (class, (sum, count)) in classes.iter().enumerate() {
-        let end = FIRST_CLASS_BYTES << class;
-        let range = if class + 1 == CLASSES {
+    for (index, SizeClass { bytes, clients }) in classes.iter().enumerate() {
+        let end = FIRST_CLASS_BYTES << index;
+        let range = if index + 1 == CLASSES {
             format!("{from:>10}+            ")
         } else {
             format!("{from:>10} - {:>10}", end - 1)
         };
         // Writing to a string cannot fail.
-        let _ = writeln!(text, "bucket {range}: tot-mem: {sum:>10}, clients: {count}");
+        let _ = writeln!(
+            text,
+            "bucket {range}: tot-mem: {bytes:>10}, clients: {clients}"
+        );
         from = end;
     }
     text

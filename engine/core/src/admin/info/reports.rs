@@ -13,8 +13,8 @@ const ITEMS_MAX: usize = 100;
 
 /// Writes the sections that `args` names. As in Redis, `modules` and `everything` include them, and `all` does not.
 pub(super) fn put_wanted(ctx: &ServerCtx<'_>, args: &Args<'_>, out: &mut InfoFields) {
-    let names = |title: &str| args.iter_from(1).any(|arg| is(arg, title));
-    let wants_all = names("modules") || names("everything");
+    let is_named = |title: &str| args.iter_from(1).any(|arg| is(arg, title));
+    let wants_all = is_named("modules") || is_named("everything");
     let is_built_in = |arg: &[u8]| {
         is(arg, "all") || is(arg, "default") || SECTIONS.iter().any(|section| is(arg, section.0))
     };
@@ -38,7 +38,7 @@ pub(super) fn put_wanted(ctx: &ServerCtx<'_>, args: &Args<'_>, out: &mut InfoFie
     };
 
     for report in ctx.modules.reports(ctx.keyspace, audience) {
-        if wants_all || names(report.name) {
+        if wants_all || is_named(report.name) {
             put(&report, out);
         }
     }
@@ -46,8 +46,8 @@ pub(super) fn put_wanted(ctx: &ServerCtx<'_>, args: &Args<'_>, out: &mut InfoFie
 
 /// Writes the section of one module: its own fields, and then a line for each listed item.
 fn put(report: &Report, out: &mut InfoFields) {
-    // `item_words` has the singular and the plural name of an item, such as `index` and `indexes`.
-    let (prefix, item_kind) = (report.name, report.item_words[0]);
+    let prefix = report.name;
+    let [item_kind, _plural] = report.item_words;
     out.begin_section(prefix);
     for (name, value) in &report.info_fields {
         out.put(format_args!("{prefix}_{name}"), value);
@@ -64,11 +64,9 @@ fn put(report: &Report, out: &mut InfoFields) {
             };
             pairs.push(format!("{}{suffix}={value}", metric.name));
         }
-        pairs.extend(
-            item.last_error
-                .iter()
-                .map(|error| format!("last_error={error}")),
-        );
+        if let Some(error) = &item.last_error {
+            pairs.push(format!("last_error={error}"));
+        }
         out.put(
             format_args!("{prefix}_{item_kind}{number}"),
             pairs.join(","),

@@ -3,6 +3,10 @@
 use super::{InfoFields, SampleValue, View, counter, gauge};
 use crate::stats::Counter;
 
+const SECONDS_PER_DAY: u64 = 86_400;
+/// The LRU clock of Redis has 24 bits.
+const LRU_CLOCK_MASK: u64 = (1 << 24) - 1;
+
 /// Writes the `server` section of INFO: version, process, uptime and listeners.
 pub(super) fn server(view: &View<'_, '_>, out: &mut InfoFields) {
     let ctx = view.ctx;
@@ -45,12 +49,11 @@ pub(super) fn server(view: &View<'_, '_>, out: &mut InfoFields) {
 
     out.put("server_time_usec", ctx.now.unix_us);
     out.export(gauge("uptime_in_seconds"), uptime);
-    out.put("uptime_in_days", uptime / 86_400);
+    out.put("uptime_in_days", uptime / SECONDS_PER_DAY);
     out.put("hz", network.hz);
     out.put("configured_hz", network.hz);
     out.put("clients_hz", network.hz);
-    // The LRU clock of Redis has 24 bits.
-    out.put("lru_clock", ctx.now.unix_secs() & 0x00ff_ffff);
+    out.put("lru_clock", ctx.now.unix_secs() & LRU_CLOCK_MASK);
 
     out.put("executable", &identity.executable);
     out.put("config_file", &identity.config_file);

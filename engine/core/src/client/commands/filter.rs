@@ -47,6 +47,13 @@ enum Test<'a> {
     Ip(&'a [u8]),
 }
 
+/// The subcommand of CLIENT that a filter is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FilterUse {
+    Kill,
+    List,
+}
+
 /// Conditions that must all hold. Of a condition that is given twice, the last one counts.
 #[derive(Clone, Debug)]
 pub(super) struct Filter<'a> {
@@ -57,23 +64,18 @@ pub(super) struct Filter<'a> {
 }
 
 impl<'a> Filter<'a> {
-    /// Parses the `name value` pairs of CLIENT KILL (`kills`) or CLIENT LIST. ID takes several values.
+    /// Parses the `name value` pairs of CLIENT KILL or CLIENT LIST. ID takes several values.
     pub(super) fn parse(
         ctx: &ServerCtx<'_>,
         args: &Args<'a>,
-        kills: bool,
+        purpose: FilterUse,
     ) -> Result<Self, CmdError> {
         let mut tests = Vec::new();
         let mut wanted_ids = Vec::new();
         let mut excluded_ids = Vec::new();
-        let mut skip_me = kills;
+        let mut skip_me = purpose == FilterUse::Kill;
+
         let mut options = Options::from(args, 2);
-        let bad_id = if kills {
-            "ERR client-id should be greater than 0"
-        } else {
-            "ERR Invalid client ID"
-        };
-        let client_id = |arg| parse_as::<u64>(arg).filter(|id| *id > 0).ok_or(bad_id);
         while let Some(arg) = options.next() {
             let (name, negated) = match arg {
                 [b'n' | b'N', b'o' | b'O', b't' | b'T', b'-', rest @ ..] => (rest, true),
@@ -82,23 +84,14 @@ impl<'a> Filter<'a> {
             if is(arg, "skipme") {
                 let answer = choice(options.value()?, &[("yes", true), ("no", false)]);
                 skip_me = answer.ok_or(CmdError::Syntax)?;
+            } else if is(name, "id") && negated {
+                parse_ids(&mut options, purpose, &mut excluded_ids)?;
             } else if is(name, "id") {
                 // Several lists of ids add up as in Valkey, unless Redis accepts the request too.
-                if kills && !negated {
+                if purpose == FilterUse::Kill {
                     wanted_ids.clear();
                 }
-                let ids = if negated {
-                    &mut excluded_ids
-                } else {
-                    &mut wanted_ids
-                };
-                ids.push(client_id(options.value()?)?);
-                while let Some(next) = options.peek()
-                    && next.iter().all(u8::is_ascii_digit)
-                {
-                    ids.push(client_id(next)?);
-                    options.next();
-                }
+                parse_ids(&mut options, purpose, &mut wanted_ids)?;
             } else {
                 let value = options.value()?;
                 // An unpaired argument is a syntax error, which takes precedence over a bad value.
@@ -128,6 +121,24 @@ impl<'a> Filter<'a> {
         let mut tests = self.tests.iter();
         tests.all(|(test, negated)| test.holds(conn, now) != *negated)
     }
+}
+
+/// Parses the one or more values of the filter ID, and appends them to `ids`.
+fn parse_ids(options: &mut Options<'_>, purpose: FilterUse, ids: &mut Vec<u64>) -> Outcome {
+    let bad_id = match purpose {
+        FilterUse::Kill => "ERR client-id should be greater than 0",
+        FilterUse::List => "ERR Invalid client ID",
+    };
+    let client_id = |arg| parse_as::<u64>(arg).filter(|id| *id > 0).ok_or(bad_id);
+
+    ids.push(client_id(options.value()?)?);
+    while let Some(next) = options.peek()
+        && next.iter().all(u8::is_ascii_digit)
+    {
+        ids.push(client_id(next)?);
+        options.next();
+    }
+    Ok(())
 }
 
 /// Adds a condition in place of an earlier one with the same name.

@@ -17,7 +17,7 @@ use dovetail_command::rows::{ADMIN, ALL_NODES, CLIENTS_ONLY, VARIES};
 use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, Flags, Group, Outcome, refuse};
 use dovetail_resp::Args;
-use filter::Filter;
+use filter::{Filter, FilterUse};
 
 const QUICK: Flags = CLIENTS_ONLY.union(Flags::ALLOW_BUSY);
 
@@ -183,7 +183,7 @@ fn kill(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.ok();
         return Ok(());
     }
-    let filter = Filter::parse(ctx, args, true)?;
+    let filter = Filter::parse(ctx, args, FilterUse::Kill)?;
     let victims = matching(ctx, &filter);
     ctx.reply.count(victims.len());
     for victim in victims {
@@ -200,7 +200,7 @@ fn matching(ctx: &ServerCtx<'_>, filter: &Filter<'_>) -> Vec<ConnId> {
 }
 
 fn list(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let filter = Filter::parse(ctx, args, false)?;
+    let filter = Filter::parse(ctx, args, FilterUse::List)?;
     describe(ctx, &matching(ctx, &filter))
 }
 
@@ -244,7 +244,7 @@ fn unblock(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let found =
         found.filter(|conn| ctx.server.blocked.awaited_by(*conn) != Some(&BlockedOn::Flush));
 
-    let ending = SessionFlags(SessionFlags::UNBLOCKED.0 | SessionFlags::CLOSE_ASAP.0);
+    let ending = SessionFlags::UNBLOCKED | SessionFlags::CLOSE_ASAP;
     if let Some(conn) = found.and_then(|conn| ctx.server.clients.get_mut(conn))
         && conn.session.flags.intersects(SessionFlags::BLOCKED)
         && !conn.session.flags.intersects(ending)

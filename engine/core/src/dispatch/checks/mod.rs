@@ -211,7 +211,7 @@ pub(crate) fn admit_client(
     // A replica's commands are postponed only if they write: it must still acknowledge earlier changes during a
     // pause.
     if !flags.intersects(SessionFlags::REPLICA) || request.any.intersects(Flags::WRITE) {
-        if must_wait_for_pause(ctx, request) || uses_held_slot(ctx, request, command, args) {
+        if must_wait_for_pause(ctx, request) || uses_paused_slot(ctx, request, command, args) {
             return Err(Refusal::Postponed(Awaited::EndOfPause));
         }
         if changes_computed_string(ctx, command, args) {
@@ -280,23 +280,28 @@ fn check_modes(
         return Err(CmdError::text(text).into());
     }
 
-    match &ctx.server.scripts.busy {
-        // SCRIPT KILL and FUNCTION STATS wait too: for them, no script is busy yet.
-        Some(unit) if unit.is_within_limit => {
-            if row.spec.group != Group::Scripting && may_run_during_script(ctx, command, args) {
-                Ok(())
-            } else {
-                Err(Refusal::Postponed(Awaited::EndOfPause))
-            }
-        }
-        Some(script) if !may_run_during_script(ctx, command, args) => {
-            if script.is_debugged {
-                Err(Refusal::Postponed(Awaited::EndOfPause))
-            } else {
-                Err(CmdError::fixed(script.error()).into())
-            }
-        }
-        _ => Ok(()),
+    check_busy_script(ctx, command, args)
+}
+
+/// Postpones or refuses a command that may not run while a script is suspended.
+fn check_busy_script(
+    ctx: &ServerCtx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), Refusal> {
+    let Some(script) = &ctx.server.scripts.busy else {
+        return Ok(());
+    };
+
+    // Within the time limit, SCRIPT KILL and FUNCTION STATS wait too: for them, no script is busy yet.
+    let is_too_early =
+        script.is_within_limit && ctx.commands.row(command).spec.group == Group::Scripting;
+    if !is_too_early && may_run_during_script(ctx, command, args) {
+        Ok(())
+    } else if script.is_within_limit || script.is_debugged {
+        Err(Refusal::Postponed(Awaited::EndOfPause))
+    } else {
+        Err(CmdError::fixed(script.error()).into())
     }
 }
 
@@ -316,31 +321,38 @@ fn check_persistence(
     command: CommandId,
     request: RequestFlags,
 ) -> Result<(), CmdError> {
-    let is_refused = match ctx.server.persistence.restriction() {
-        PersistenceRestriction::None => false,
-        // `all` has the flags that all commands of the request share, and `any` those of at least
-        // one.
-        PersistenceRestriction::Loading => !request.all.intersects(Flags::LOADING),
-        PersistenceRestriction::AsyncLoading => request.any.intersects(Flags::NO_ASYNC_LOADING),
-        PersistenceRestriction::ReadOnly => {
-            let traits = ctx.commands.row(command).spec.traits;
-            // PING fails too, so that health checks notice. Deletions are allowed if the cause is
-            // an unreadable value on disk, because no snapshot succeeds until its key is gone.
-            let reports = traits.intersects(Traits::REPORTS_DISK_ERRORS);
-            let may_help = traits.intersects(Traits::ONLY_DELETES)
-                && ctx.server.persistence.allows_deletions();
-            if reports || (request.any.intersects(Flags::WRITE) && !may_help) {
-                return Err(CmdError::text(ctx.server.persistence.restriction_error()));
-            }
-            false
+    // `request.all` has the flags that all commands of the request share, and `request.any` those
+    // of at least one.
+    match ctx.server.persistence.restriction() {
+        PersistenceRestriction::Loading if !request.all.intersects(Flags::LOADING) => {
+            Err(CmdError::LOADING)
         }
-    };
-
-    if is_refused {
-        Err(CmdError::LOADING)
-    } else {
-        Ok(())
+        PersistenceRestriction::AsyncLoading if request.any.intersects(Flags::NO_ASYNC_LOADING) => {
+            Err(CmdError::LOADING)
+        }
+        PersistenceRestriction::ReadOnly => check_after_disk_error(ctx, command, request),
+        PersistenceRestriction::None
+        | PersistenceRestriction::Loading
+        | PersistenceRestriction::AsyncLoading => Ok(()),
     }
+}
+
+/// Refuses writes while the disk cannot store them. PING fails too, so that health checks notice.
+fn check_after_disk_error(
+    ctx: &ServerCtx<'_>,
+    command: CommandId,
+    request: RequestFlags,
+) -> Result<(), CmdError> {
+    let traits = ctx.commands.row(command).spec.traits;
+    // Deletions are allowed if the cause is an unreadable value on disk, because no snapshot
+    // succeeds until its key is gone.
+    let is_allowed_deletion =
+        traits.intersects(Traits::ONLY_DELETES) && ctx.server.persistence.allows_deletions();
+    let is_refused_write = request.any.intersects(Flags::WRITE) && !is_allowed_deletion;
+    if is_refused_write || traits.intersects(Traits::REPORTS_DISK_ERRORS) {
+        return Err(CmdError::text(ctx.server.persistence.restriction_error()));
+    }
+    Ok(())
 }
 
 /// Refuses a command that the replication state forbids, such as a write on a read-only replica or with too few
@@ -469,40 +481,46 @@ fn leaves_primary(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> b
     }
 
     let replication = &ctx.server.replication;
-    let primary = replication.primary();
     let arg = |index| args.try_get(index).unwrap_or_default();
     match spec.name {
         "replicaof" | "slaveof" | "failover" if ctx.server.cluster.is_some() => false,
-        "replicaof" | "slaveof" => match parse_u64(arg(2)).map(u16::try_from) {
-            Some(Ok(port)) => {
-                let is_same = primary.is_some_and(|primary| {
-                    primary.port() == port && primary.host().as_bytes().eq_ignore_ascii_case(arg(1))
-                });
-                // Naming the same primary has no effect, unless this server only copies data
-                // from it in order to become a primary itself.
-                !is_same || replication.is_copying_as_nominee()
-            }
-            _ => is(arg(1), "no") && is(arg(2), "one"),
-        },
+        "replicaof" | "slaveof" => replicaof_has_effect(ctx, arg(1), arg(2)),
         "failover" => is(arg(1), "abort") && replication.failover() != FailoverPhase::None,
         "psync" => is(arg(3), "failover") && ReplicationId::parse(arg(1)) == Some(replication.id()),
-        "shutdown" => {
-            let mut options = ShutdownOptions::default();
-            for arg in args.iter_from(1) {
-                // SHUTDOWN ABORT, or a syntax error: the server does not shut down.
-                let Some(option) = options.named(arg) else {
-                    return false;
-                };
-                *option = true;
-            }
-            !(options.save && options.nosave)
-        }
+        "shutdown" => is_valid_shutdown(args),
         _ => true,
     }
 }
 
+/// Whether `REPLICAOF host port` is valid, and changes the primary of this replica.
+fn replicaof_has_effect(ctx: &ServerCtx<'_>, host: &[u8], port: &[u8]) -> bool {
+    let Some(Ok(port)) = parse_u64(port).map(u16::try_from) else {
+        return is(host, "no") && is(port, "one");
+    };
+
+    let replication = &ctx.server.replication;
+    let is_same = replication.primary().is_some_and(|primary| {
+        primary.port() == port && primary.host().as_bytes().eq_ignore_ascii_case(host)
+    });
+    // Naming the same primary has no effect, unless this server only copies data from it in order
+    // to become a primary itself.
+    !is_same || replication.is_copying_as_nominee()
+}
+
+/// Whether `args` ask for a shutdown, unlike SHUTDOWN ABORT or a request with a syntax error.
+fn is_valid_shutdown(args: &Args<'_>) -> bool {
+    let mut options = ShutdownOptions::default();
+    for arg in args.iter_from(1) {
+        let Some(option) = options.named(arg) else {
+            return false;
+        };
+        *option = true;
+    }
+    !(options.save && options.nosave)
+}
+
 /// Whether a command may write to a hash slot whose writes are paused, or read one whose reads are.
-fn uses_held_slot(
+fn uses_paused_slot(
     ctx: &ServerCtx<'_>,
     request: RequestFlags,
     command: CommandId,
@@ -511,29 +529,30 @@ fn uses_held_slot(
     let writes = request
         .any
         .intersects(Flags::WRITE.union(Flags::MAY_REPLICATE));
-    let Some(held) = ctx.server.clients.held_slots() else {
+    let Some(paused) = ctx.server.clients.held_slots() else {
         return false;
     };
-    if !writes && held.with_reads.is_empty() {
+    if !writes && paused.with_reads.is_empty() {
         return false;
     }
 
     let slots = if writes {
-        &held.slots
+        &paused.slots
     } else {
-        &held.with_reads
+        &paused.with_reads
     };
 
     let mut has_keys = false;
-    let mut is_held = false;
+    let mut has_paused_key = false;
     each_key(ctx, command, args, &mut |key| {
         has_keys = true;
-        is_held |= slots.has(slot_of(key));
+        has_paused_key |= slots.has(slot_of(key));
     });
 
     // A write without keys, such as FLUSHALL, and a script can change keys that they do not name.
     let writes_all = !has_keys && request.any.intersects(Flags::WRITE);
-    is_held || (writes && held.with_unnamed_keys && (writes_all || runs_script(ctx, command)))
+    let may_write_unnamed_keys = || writes && (writes_all || runs_script(ctx, command));
+    has_paused_key || (paused.with_unnamed_keys && may_write_unnamed_keys())
 }
 
 /// Checks a command that a script calls. The first write also decides whether the script may write.
@@ -579,8 +598,8 @@ fn admit_script(
     {
         return Err(request.script_error(denial, &user));
     }
-    // A write is checked only once (`MAY_WRITE`), so that the script is never refused halfway.
     check_slots_in_script(ctx, script.slots, command, args)?;
+    // A write is checked only once (`MAY_WRITE`), so that the script is never refused halfway.
     if writes && !session_flags.intersects(SessionFlags::MAY_WRITE) {
         check_first_write(ctx)?;
     }

@@ -6,10 +6,10 @@ use crate::client::SessionFlags;
 use crate::cluster::client_side;
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::request_info::{
-    commands_of_exec, each_arg_with_slot, each_key, first_slot, request_flags,
+    commands_of_exec, each_arg_with_slot, each_key, request_flags, request_slots,
 };
 use dovetail_base::hash_slot::slot_of;
-use dovetail_cluster::NodeView;
+use dovetail_cluster::{ClusterView, NodeView};
 use dovetail_command::keys::keys_of;
 use dovetail_command::spec::{Flags, Traits};
 use dovetail_command::{CmdError, CommandId, KeyFlags};
@@ -157,8 +157,8 @@ fn count_incompatible_script(
         return;
     }
 
-    let (first, crosses) = first_slot(ctx, command, args);
-    if crosses || first.is_some_and(|slot| !slots.accept(slot)) {
+    let used = request_slots(ctx, command, args);
+    if used.is_cross_slot || used.first.is_some_and(|slot| !slots.accept(slot)) {
         slots.is_counted.set(true);
         ctx.server.stats.count_incompatible();
     }
@@ -208,12 +208,12 @@ pub(crate) fn judge_slots(
     };
 
     let view = bus.present_view();
-    let (first, crosses_slots) = first_slot(ctx, command, args);
-    let Some(slot) = first else {
+    let slots = request_slots(ctx, command, args);
+    let Some(slot) = slots.first else {
         return Ok(());
     };
     let owner = view.owner(slot).ok_or(UNASSIGNED)?;
-    if crosses_slots {
+    if slots.is_cross_slot {
         return Err(CROSSES_SLOTS);
     }
 
@@ -225,9 +225,6 @@ pub(crate) fn judge_slots(
     if !view.is_ok {
         check_when_down(ctx, is_for_channels, writes)?;
     }
-    let presence = || presence(ctx, command, args);
-    let follows_owner = view.me().primary == Some(owner.id);
-    let may_read = flags.intersects(SessionFlags::READS_REPLICA) && !writes;
 
     if is_for_channels {
         // A slot's owner serves its shard channels until the whole slot has moved to another node.
@@ -238,40 +235,62 @@ pub(crate) fn judge_slots(
         };
     }
 
+    let may_read_replica = flags.intersects(SessionFlags::READS_REPLICA) && !writes;
+    let is_replica_read = may_read_replica && view.me().primary == Some(owner.id);
     let moves_keys = row.spec.traits.intersects(Traits::MOVES_KEYS);
-    if view.is_mine(slot) || follows_owner && may_read {
+    if view.is_mine(slot) || is_replica_read {
         check_open(ctx, slot)?;
-        let target = view.migrating.get(&slot);
-        let target = target.and_then(|id| view.nodes.iter().find(|node| node.id == *id));
-        let Some(target) = target else {
-            return Ok(());
-        };
-        if moves_keys {
-            return Ok(());
-        }
-
-        // The slot is migrating key by key. Keys that are missing here may be on the target.
-        return match presence() {
-            Presence { missing: 0, .. } => Ok(()),
-            Presence { here: 0, .. } => Err(redirection(ctx, "ASK", slot, target)),
-            _ => Err(TRY_AGAIN),
-        };
-    }
-
-    let is_arriving = view.importing.contains_key(&slot);
-    if is_arriving && moves_keys {
-        // Allow MIGRATE on an importing slot: `redis-cli --cluster fix` uses it to return keys to the owner.
-        return Ok(());
-    }
-    if is_arriving && (is_asking || row.flags.intersects(Flags::ASKING)) {
-        // A request for several keys needs all of them here: the others may be on the source node.
-        return match presence() {
-            Presence { here, missing } if here + missing > 1 && missing > 0 => Err(TRY_AGAIN),
+        return match migration_target(view, slot) {
+            Some(target) if !moves_keys => check_migrating_keys(ctx, slot, target, command, args),
             _ => Ok(()),
         };
     }
 
+    let is_importing = view.importing.contains_key(&slot);
+    if is_importing && moves_keys {
+        // Allow MIGRATE on an importing slot: `redis-cli --cluster fix` uses it to return keys to the owner.
+        return Ok(());
+    }
+    if is_importing && (is_asking || row.flags.intersects(Flags::ASKING)) {
+        return check_importing_keys(ctx, command, args);
+    }
+
     Err(redirection(ctx, "MOVED", slot, owner))
+}
+
+/// The node to which `slot` is migrating key by key, if any.
+fn migration_target(view: &ClusterView, slot: u16) -> Option<&NodeView> {
+    let target_id = view.migrating.get(&slot)?;
+    view.nodes.iter().find(|node| node.id == *target_id)
+}
+
+/// Checks a request for a migrating slot. Keys that are missing here may be on `target` already.
+fn check_migrating_keys(
+    ctx: &ServerCtx<'_>,
+    slot: u16,
+    target: &NodeView,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), CmdError> {
+    match presence(ctx, command, args) {
+        Presence { missing: 0, .. } => Ok(()),
+        Presence { here: 0, .. } => Err(redirection(ctx, "ASK", slot, target)),
+        _ => Err(TRY_AGAIN),
+    }
+}
+
+/// Checks a request for an importing slot. A request for several keys needs all of them here: the
+/// others may be on the source node.
+fn check_importing_keys(
+    ctx: &ServerCtx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), CmdError> {
+    let Presence { here, missing } = presence(ctx, command, args);
+    if here + missing > 1 && missing > 0 {
+        return Err(TRY_AGAIN);
+    }
+    Ok(())
 }
 
 /// Refuses a slot that the bus still gives to this shard, although it is closed or undecided. During the short pause of a
@@ -295,8 +314,8 @@ pub(super) fn check_slot_of_blocked(
     if ctx.server.cluster.is_none() {
         return Ok(());
     }
-    match first_slot(ctx, command, args) {
-        (Some(slot), _) if ctx.server.migrations.withholds(slot) => Err(HANDED_OVER),
+    match request_slots(ctx, command, args).first {
+        Some(slot) if ctx.server.migrations.withholds(slot) => Err(HANDED_OVER),
         _ => Ok(()),
     }
 }

@@ -9,7 +9,7 @@ use crate::memory::Usage;
 use crate::replication::replica_address;
 use crate::stats::{Counter, SlowEntry};
 use crate::tiering::{info::tiered, state};
-use dovetail_command::module::report::Unit;
+use dovetail_command::module::report::{Report, Unit};
 use dovetail_resp::OwnedArgs;
 
 /// The page shows this many of the newest entries of the slow log.
@@ -169,47 +169,57 @@ fn tiering(view: &View<'_, '_>, json: &mut JsonText) {
 
 /// Writes the report of each module that has items, as a table.
 fn modules(ctx: &ServerCtx<'_>, json: &mut JsonText) {
-    let values = |json: &mut JsonText, name: &str, values: &[u64]| {
-        json.name(name).open('[');
-        for value in values {
-            json.value(value);
-        }
-        json.close(']');
-    };
-
     json.name("modules").open('[');
     for report in reports(ctx).iter().filter(|report| report.count > 0) {
-        json.open('{').name("name").text(report.name);
-        json.name("item").text(report.item_words[0]);
-        json.name("plural").text(report.item_words[1]);
-        json.name("count").value(report.count);
+        module(report, json);
+    }
+    json.close(']');
+}
 
-        json.name("metrics").open('[');
-        for metric in report.metrics {
-            json.open('{').name("name").text(metric.name);
-            json.name("help").text(metric.help);
-            json.name("unit").text(match metric.unit {
-                Unit::Things => "things",
-                Unit::Bytes => "bytes",
-                Unit::Percent => "percent",
-                Unit::Events => "events",
-                Unit::Micros => "us",
-            });
-            json.close('}');
-        }
-        json.close(']');
-        values(json, "totals", &report.totals);
+/// Writes the report of one module: its metrics, their totals, and their values for each item.
+fn module(report: &Report, json: &mut JsonText) {
+    let [singular, plural] = report.item_words;
+    json.open('{').name("name").text(report.name);
+    json.name("item").text(singular);
+    json.name("plural").text(plural);
+    json.name("count").value(report.count);
 
-        json.name("items").open('[');
-        for item in &report.items {
-            json.open('{').name("name").text(item.name());
-            values(json, "values", &item.values);
-            if let Some(error) = &item.last_error {
-                json.name("last_error").text(error);
-            }
-            json.close('}');
+    json.name("metrics").open('[');
+    for metric in report.metrics {
+        json.open('{').name("name").text(metric.name);
+        json.name("help").text(metric.help);
+        json.name("unit").text(unit_name(metric.unit));
+        json.close('}');
+    }
+    json.close(']');
+    number_array(json, "totals", &report.totals);
+
+    json.name("items").open('[');
+    for item in &report.items {
+        json.open('{').name("name").text(item.name());
+        number_array(json, "values", &item.values);
+        if let Some(error) = &item.last_error {
+            json.name("last_error").text(error);
         }
-        json.close(']').close('}');
+        json.close('}');
+    }
+    json.close(']').close('}');
+}
+
+const fn unit_name(unit: Unit) -> &'static str {
+    match unit {
+        Unit::Things => "things",
+        Unit::Bytes => "bytes",
+        Unit::Percent => "percent",
+        Unit::Events => "events",
+        Unit::Micros => "us",
+    }
+}
+
+fn number_array(json: &mut JsonText, name: &str, numbers: &[u64]) {
+    json.name(name).open('[');
+    for number in numbers {
+        json.value(number);
     }
     json.close(']');
 }

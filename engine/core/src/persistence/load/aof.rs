@@ -107,7 +107,8 @@ pub(super) fn load_commands(
     }
 
     drop(dispatcher);
-    end_aof(server, loading, part).map(|()| true)
+    end_aof(server, loading, part)?;
+    Ok(true)
 }
 
 /// Finishes loading an AOF file. If its end is incomplete, truncates the file if that is allowed, and fails
@@ -115,7 +116,10 @@ pub(super) fn load_commands(
 fn end_aof(server: &mut ServerState, loading: &mut Loading, part: &mut AofPart) -> LoadResult<()> {
     let file = loading.file().clone();
     let is_last = loading.index + 1 == loading.parts.len();
-    let tail = match part.damage.map_or_else(|| part.reader.end(), Err) {
+    if let Some(error) = part.damage {
+        return drop_damaged_tail(server, loading, part, &error);
+    }
+    let tail = match part.reader.end() {
         Ok(tail) => tail,
         Err(error) => return drop_damaged_tail(server, loading, part, &error),
     };
@@ -169,7 +173,7 @@ fn drop_damaged_tail(
 ) -> LoadResult<()> {
     let file = loading.file().clone();
     let name = &file.name;
-    let refusal = bad(name, error);
+    let refusal = bad_format_error(name, error);
     let lost_max = server.config.persistence.aof_load_corrupt_tail_max_size;
     if lost_max == 0 {
         return Err(refusal);
@@ -211,7 +215,7 @@ fn drop_damaged_tail(
 /// Runs the commands that were read, up to offset `until`.
 fn replay_some(
     dispatcher: &mut Dispatcher<'_>,
-    name: &str,
+    file_name: &str,
     loading: &mut Loading,
     part: &mut AofPart,
     until: u64,
@@ -234,20 +238,18 @@ fn replay_some(
         };
 
         if let AofItem::Annotation(text) = item {
-            let mark = AofMark::read(text, loading.commands, loading.mark.as_ref());
-            loading.mark = mark.or(loading.mark);
-            loading.is_emptied |= text == EMPTIED.as_bytes();
+            read_annotation(loading, text);
         }
         let AofItem::Command { args, start, .. } = item else {
             continue;
         };
 
-        let arg = args.get(0);
-        if arg.eq_ignore_ascii_case(b"multi") {
+        let command_name = args.get(0);
+        if command_name.eq_ignore_ascii_case(b"multi") {
             part.queue = Some(Vec::new());
             continue;
         }
-        if arg.eq_ignore_ascii_case(b"exec")
+        if command_name.eq_ignore_ascii_case(b"exec")
             && let Some(queue) = part.queue.take()
         {
             for (command, args, start) in queue {
@@ -257,7 +259,8 @@ fn replay_some(
         }
         // A PING is not replayed. Its argument, if any, is the quorum marker of a linearizable
         // shard.
-        if arg.eq_ignore_ascii_case(b"ping") && args.try_get(1).is_none_or(Marker::is_one) {
+        if command_name.eq_ignore_ascii_case(b"ping") && args.try_get(1).is_none_or(Marker::is_one)
+        {
             if let Some(text) = args.try_get(1) {
                 loading.marker = Marker::read(text, loading.marker.take());
             }
@@ -265,12 +268,12 @@ fn replay_some(
         }
 
         let Ok(command) = find_command(&dispatcher.ctx, &args) else {
-            let why = unknown_command(arg, name, start);
-            let module = opaque::module_of_command(dispatcher.ctx.commands.modules(), arg);
-            return Err(match module {
-                Some(module) => format!("{why}: it needs {module}; {}", opaque::LOG_ADVICE),
-                None => why,
-            });
+            return Err(explain_unknown_command(
+                &dispatcher.ctx,
+                command_name,
+                file_name,
+                start,
+            ));
         };
         match &mut part.queue {
             Some(queue) => queue.push((command, OwnedArgs::copy_of(&args), start)),
@@ -278,6 +281,30 @@ fn replay_some(
         }
     }
     Ok(())
+}
+
+/// Notes what an annotation says: a replication position, or that clients have emptied the dataset.
+fn read_annotation(loading: &mut Loading, text: &[u8]) {
+    if let Some(mark) = AofMark::read(text, loading.commands, loading.mark.as_ref()) {
+        loading.mark = Some(mark);
+    }
+    if text == EMPTIED.as_bytes() {
+        loading.is_emptied = true;
+    }
+}
+
+/// The error for an unknown command at `offset`. It names the missing module, if that is known.
+fn explain_unknown_command(
+    ctx: &ServerCtx<'_>,
+    command_name: &[u8],
+    file_name: &str,
+    offset: u64,
+) -> String {
+    let why = unknown_command(command_name, file_name, offset);
+    match opaque::module_of_command(ctx.commands.modules(), command_name) {
+        Some(module) => format!("{why}: it needs {module}; {}", opaque::LOG_ADVICE),
+        None => why,
+    }
 }
 
 /// Runs one command, which begins at `offset` in the file.
@@ -373,7 +400,7 @@ fn aof_end(len: u64, reader: &Reader) -> AofEnd {
     }
 }
 
-fn bad(name: &str, error: &AofError) -> String {
+fn bad_format_error(name: &str, error: &AofError) -> String {
     format!(
         "Bad file format reading the append only file {name}: {error}; make a backup of your AOF file, \
          then use dovetail-check {name}"

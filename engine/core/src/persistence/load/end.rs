@@ -68,8 +68,9 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
     }
     // A snapshot's replication id and offset are valid only if no AOF is loaded after it: the AOF's changes are not
     // counted in that offset.
-    let is_alone = matches!(loading.parts.as_slice(), [part] if part.role == FileRole::Snapshot);
-    let place = if is_alone {
+    let is_snapshot_only =
+        matches!(loading.parts.as_slice(), [part] if part.role == FileRole::Snapshot);
+    let position_in_snapshot = if is_snapshot_only {
         loading.place.place()
     } else {
         None
@@ -82,8 +83,8 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
     server.persistence.has_loaded_history = !is_blank;
 
     Some(Loaded::Stored {
-        place: place.or(position_in_aof).map(Box::new),
-        has_aof: !is_alone && !loading.parts.is_empty(),
+        place: position_in_snapshot.or(position_in_aof).map(Box::new),
+        has_aof: !is_snapshot_only && !loading.parts.is_empty(),
         may_lack_writes: is_blank || loading.has_dropped_tail,
         expired: loading.expired_names,
         // After a failed command, the data may not be those that the marker describes.

@@ -332,8 +332,8 @@ impl Loader {
     /// Loads some more of the dataset. Returns the result if loading is over and the server goes on.
     pub(crate) fn tick(&mut self, server: &mut ServerState) -> Option<Loaded> {
         let mut loading = self.loading.take()?;
-        let is_beside = loading.reason == LoadReason::PrimaryStream;
-        if is_beside && !(server.replication.primary()).is_some_and(Primary::is_syncing) {
+        let is_async = loading.reason == LoadReason::PrimaryStream;
+        if is_async && !(server.replication.primary()).is_some_and(Primary::is_syncing) {
             drop_second_dataset(server);
             return None;
         }
@@ -343,7 +343,7 @@ impl Loader {
                 self.loading = Some(loading);
                 return None;
             }
-            Ok(true) if is_beside && !has_whole_snapshot(&server.replication) => {
+            Ok(true) if is_async && !has_whole_snapshot(&server.replication) => {
                 "it has more data after its end".to_owned()
             }
             Ok(true) => {
@@ -372,7 +372,7 @@ impl Loader {
         }
         Some(Loaded::BadSnapshot {
             why,
-            keeps_dataset: is_beside,
+            keeps_dataset: is_async,
         })
     }
 }
@@ -518,21 +518,12 @@ fn load_slice(server: &mut ServerState, loading: &mut Loading) -> LoadResult<boo
         OpenPart::Log(part) => (load_commands(server, loading, part, budget)?, part.offset()),
     };
     loading.reading = match reading {
-        OpenPart::Snapshot(part) if is_done => end_snapshot(server, loading, part),
-        reading => (!is_done).then_some(reading),
+        unfinished if !is_done => Some(unfinished),
+        OpenPart::Snapshot(part) => end_snapshot(server, loading, part),
+        OpenPart::Log(_) => None,
     };
 
-    if let Some(load) = &mut server.persistence.load {
-        debug_assert!(
-            load.loaded <= loading.before + offset,
-            "loading goes back in {}",
-            loading.file().name
-        );
-        load.loaded = loading.before + offset;
-        if loading.reason == LoadReason::Start {
-            server.host.on_loading(load.loaded, load.total);
-        }
-    }
+    report_progress(server, loading, offset);
 
     if loading.reading.is_none() {
         log_loaded_part(server, loading);
@@ -544,6 +535,23 @@ fn load_slice(server: &mut ServerState, loading: &mut Loading) -> LoadResult<boo
         open_part(server, loading)?;
     }
     Ok(false)
+}
+
+/// Updates the progress that INFO and the host show. `offset` is the position in the current file.
+fn report_progress(server: &mut ServerState, loading: &Loading, offset: u64) {
+    let Some(load) = &mut server.persistence.load else {
+        return;
+    };
+    debug_assert!(
+        load.loaded <= loading.before + offset,
+        "loading goes back in {}",
+        loading.file().name
+    );
+
+    load.loaded = loading.before + offset;
+    if loading.reason == LoadReason::Start {
+        server.host.on_loading(load.loaded, load.total);
+    }
 }
 
 /// Spills values if memory is full. Returns whether loading must pause until the store takes values again.

@@ -2,7 +2,7 @@
 
 use super::end::{end_loading, fail_loading, record_expired};
 use super::source::FileSource;
-use super::{LoadReason, Loader, flush_all, load_slice, new_loading, open_part};
+use super::{LoadReason, Loader, Loading, flush_all, load_slice, new_loading, open_part};
 use crate::blocking::announce_own_changes;
 use crate::client::Clients;
 use crate::ctx::ServerCtx;
@@ -15,6 +15,7 @@ use crate::stats::reply_with_error;
 use dovetail_aof::names::BaseFormat;
 use dovetail_base::ConnId;
 use dovetail_command::{CmdError, Outcome, refuse};
+use dovetail_seam::persistence::StoredFile;
 
 /// The source from which the dataset is reloaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +35,7 @@ pub(crate) fn request_reload(ctx: &mut ServerCtx<'_>, reload: Reload) -> Outcome
             "ERR the dataset cannot be reloaded inside a transaction or script, or twice at once",
         );
     }
-    ctx.server.clients.block(ctx.conn, false);
+    ctx.server.clients.block(ctx.conn);
     ctx.server.effects.recheck_client();
     ctx.server.persistence.requested_reload = Some((reload, ctx.conn));
     Ok(())
@@ -83,17 +84,7 @@ impl Loader {
         }
 
         let parts = if reload == Reload::Aof {
-            let stored = server.persistence.stored_aof(&server.config);
-            let files = stored.map_err(|error| error.to_string())?.files;
-            if let Some(first) = files.first()
-                && FileSource::open(server.persistence.disk(), &first.path)?.format()?
-                    == BaseFormat::Checkpoint
-            {
-                return Err(
-                    "the AOF begins with a checkpoint, which only a restart can load".to_owned(),
-                );
-            }
-            files
+            reloadable_aof_files(server)?
         } else {
             server.persistence.snapshot_part(&server.config)?
         };
@@ -105,22 +96,9 @@ impl Loader {
         server.set_recording(false);
 
         let mut loading = new_loading(server, parts, LoadReason::Reload);
-        if !loading.parts.is_empty() {
-            let mut done = open_part(server, &mut loading).map(|()| false);
-            while done == Ok(false) {
-                done = load_slice(server, &mut loading);
-                if let Some(tier) = server.keyspace.tier() {
-                    tier.tick(server.now.monotonic);
-                    if !tier.wait_until_ready() {
-                        // The running save keeps the former values in the store, and makes no progress before this load ends.
-                        super::cancel_obsolete_save(server);
-                    }
-                }
-            }
-            if let Err(why) = done {
-                fail_loading(&mut server.shutdown, &why);
-                return Err(why);
-            }
+        if let Err(why) = load_at_once(server, &mut loading) {
+            fail_loading(&mut server.shutdown, &why);
+            return Err(why);
         }
 
         end_loading(server, &loading);
@@ -134,6 +112,43 @@ impl Loader {
             &loading.expired_names,
         );
         Ok(())
+    }
+}
+
+/// The files of the AOF. Fails if they begin with a checkpoint.
+fn reloadable_aof_files(server: &mut ServerState) -> Result<Vec<StoredFile>, String> {
+    let stored = server.persistence.stored_aof(&server.config);
+    let files = stored.map_err(|error| error.to_string())?.files;
+    if let Some(first) = files.first() {
+        let format = FileSource::open(server.persistence.disk(), &first.path)?.format()?;
+        if format == BaseFormat::Checkpoint {
+            return Err(
+                "the AOF begins with a checkpoint, which only a restart can load".to_owned(),
+            );
+        }
+    }
+    Ok(files)
+}
+
+/// Loads all files of `loading` without returning to the event loop.
+fn load_at_once(server: &mut ServerState, loading: &mut Loading) -> Result<(), String> {
+    if loading.parts.is_empty() {
+        return Ok(());
+    }
+
+    open_part(server, loading)?;
+    loop {
+        let is_done = load_slice(server, loading);
+        if let Some(tier) = server.keyspace.tier() {
+            tier.tick(server.now.monotonic);
+            if !tier.wait_until_ready() {
+                // The running save keeps the former values in the store, and makes no progress before this load ends.
+                super::cancel_obsolete_save(server);
+            }
+        }
+        if is_done? {
+            return Ok(());
+        }
     }
 }
 

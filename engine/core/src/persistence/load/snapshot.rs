@@ -126,26 +126,9 @@ pub(super) fn load_keys(
 
         let located = |why: String| format!("{} at byte {offset}: {why}", file.name);
         match event {
-            Event::Aux {
-                name: b"cluster-slot-states",
-                value,
-            } => loading.slot_states.open = read_open_slots(value),
-            Event::Aux {
-                name: b"cluster-asm-task",
-                value,
-            } => loading.slot_states.task = value.to_vec(),
-            Event::Aux { name, value } if let Some(field) = CheckpointField::of(name) => {
-                load_cold_keys(server, loading, field, value).map_err(located)?;
+            Event::Aux { name, value } => {
+                load_aux_field(server, loading, name, value).map_err(located)?
             }
-            Event::Aux { name, value } => match name.strip_prefix(CACHE_FIELD_PREFIX) {
-                Some(label) => loading.module_caches.push(CachePart {
-                    label: label.to_vec(),
-                    bytes: value.into(),
-                }),
-                None if name == b"quorum-marker" => loading.marker = Marker::read(value, None),
-                None if name == EMPTIED.as_bytes() => loading.is_emptied = true,
-                None => read_aux_field(server, &mut loading.place, name, value),
-            },
             Event::Function(source) => {
                 let functions = loading.functions.as_mut();
                 let functions = functions.unwrap_or(&mut server.scripts.functions);
@@ -172,6 +155,32 @@ pub(super) fn load_keys(
             Event::End(_) => return Ok(true),
         }
     }
+}
+
+/// Takes over an auxiliary field of the snapshot.
+fn load_aux_field(
+    server: &mut ServerState,
+    loading: &mut Loading,
+    name: &[u8],
+    value: &[u8],
+) -> LoadResult<()> {
+    match name {
+        b"cluster-slot-states" => loading.slot_states.open = read_open_slots(value),
+        b"cluster-asm-task" => loading.slot_states.task = value.to_vec(),
+        _ if let Some(field) = CheckpointField::of(name) => {
+            load_cold_keys(server, loading, field, value)?;
+        }
+        _ if let Some(label) = name.strip_prefix(CACHE_FIELD_PREFIX) => {
+            loading.module_caches.push(CachePart {
+                label: label.to_vec(),
+                bytes: value.into(),
+            });
+        }
+        b"quorum-marker" => loading.marker = Marker::read(value, None),
+        _ if name == EMPTIED.as_bytes() => loading.is_emptied = true,
+        _ => read_aux_field(server, &mut loading.place, name, value),
+    }
+    Ok(())
 }
 
 /// Moves a batch of keys into the database `db`, and counts them.
@@ -304,19 +313,7 @@ pub(super) fn end_snapshot(
         install_blocks(server, loading);
     }
 
-    let skipped = match &part.reader {
-        SnapshotReader::File(reader) => reader.empty_keys_skipped(),
-        SnapshotReader::Primary(reader) => reader.empty_keys_skipped(),
-    };
-    loading.skipped += skipped.count;
-    for name in &skipped.names {
-        let line = if server.config.logging.hide_user_data_from_log {
-            "skipping empty key: *redacted*".to_owned()
-        } else {
-            format!("skipping empty key: {}", name.escape_ascii())
-        };
-        server.host.log(log_event::LOAD_PART_SKIPPED, &line);
-    }
+    note_skipped_keys(server, loading, &part.reader);
 
     let line = format!(
         "Done loading RDB, keys loaded: {}, keys expired: {}.",
@@ -336,6 +333,24 @@ pub(super) fn end_snapshot(
             Some(OpenPart::Log(Box::new(tail)))
         }
         _ => None,
+    }
+}
+
+/// Counts and logs the empty keys that `reader` has skipped.
+fn note_skipped_keys(server: &mut ServerState, loading: &mut Loading, reader: &SnapshotReader) {
+    let skipped = match reader {
+        SnapshotReader::File(reader) => reader.empty_keys_skipped(),
+        SnapshotReader::Primary(reader) => reader.empty_keys_skipped(),
+    };
+    loading.skipped += skipped.count;
+
+    for name in &skipped.names {
+        let line = if server.config.logging.hide_user_data_from_log {
+            "skipping empty key: *redacted*".to_owned()
+        } else {
+            format!("skipping empty key: {}", name.escape_ascii())
+        };
+        server.host.log(log_event::LOAD_PART_SKIPPED, &line);
     }
 }
 

@@ -254,28 +254,22 @@ fn write_session(
     let by_cpu = session.by_cpu();
     let by_net = session.by_net();
     let totals = totals_of(session);
-    // The map has five fixed fields, two for each total (time and bytes), three for the metric CPU
-    // and two for NET.
-    let metric_fields = 3 * usize::from(by_cpu.is_some()) + 2 * usize::from(by_net.is_some());
+    // The map has five fixed fields, and two for each total (time and bytes).
+    let mut field_count = 5 + 2 * totals.len();
+    if by_cpu.is_some() {
+        field_count += 3;
+    }
+    if by_net.is_some() {
+        field_count += 2;
+    }
     reply.array(1);
-    reply.map(5 + 2 * totals.len() + metric_fields);
+    reply.map(field_count);
 
     let is_active = session.is_active();
     let ratio = session.options.sample_ratio;
     reply.field("tracking-active").unsigned(is_active.into());
     reply.field("sample-ratio").unsigned(ratio);
-    reply.field("selected-slots").array(ranges.len());
-    for &(first, last) in ranges {
-        let ends = if first == last {
-            &[first][..]
-        } else {
-            &[first, last]
-        };
-        reply.array(ends.len());
-        for slot in ends {
-            reply.integer((*slot).into());
-        }
-    }
+    write_slot_ranges(reply.field("selected-slots"), ranges);
 
     for (total, name, _) in &totals {
         reply.field(name).unsigned(total.nanos.div_ceil(1000));
@@ -283,12 +277,12 @@ fn write_session(
     for (total, _, name) in &totals {
         reply.field(name).unsigned(total.bytes);
     }
-    for (name, number) in [
-        ("collection-start-time-unix-ms", session.started.unix_ms()),
-        ("collection-duration-ms", usage.duration.as_millis()),
-    ] {
-        reply.field(name).unsigned(number);
-    }
+    reply
+        .field("collection-start-time-unix-ms")
+        .unsigned(session.started.unix_ms());
+    reply
+        .field("collection-duration-ms")
+        .unsigned(usage.duration.as_millis());
 
     if by_cpu.is_some() {
         let [system, user] = usage.cpu.map(millis);
@@ -304,6 +298,21 @@ fn write_session(
     }
     if let Some((keys, _)) = by_net {
         write_keys(reply, "by-net-bytes", &keys, |bytes| bytes);
+    }
+}
+
+/// Writes each range as its first and its last slot, or as one slot if they are the same.
+fn write_slot_ranges(reply: &mut Reply<'_>, ranges: &[(u16, u16)]) {
+    reply.array(ranges.len());
+    for &(first, last) in ranges {
+        if first == last {
+            reply.array(1);
+            reply.integer(first.into());
+        } else {
+            reply.array(2);
+            reply.integer(first.into());
+            reply.integer(last.into());
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Samples the keys of commands, to find the hot keys.
 
 use crate::ctx::ServerCtx;
-use crate::dispatch::first_slot;
+use crate::dispatch::request_slots;
 use crate::server_state::ServerState;
 use crate::stats::Counter;
 use crate::stats::slot_usage::SlotUsage;
@@ -27,8 +27,8 @@ pub(in crate::stats) fn count_keys(
     // false makes `find_key` go on to the next one.
     let visit = |found: &mut dyn FnMut(usize, bool)| {
         // Ignore the error: a request with invalid key arguments was refused, so it has used no keys.
-        let _ignored = find_key(spec, args, |word| {
-            found(word.index, !word.flags.intersects(KeyFlags::NOT_KEY));
+        let _ignored = find_key(spec, args, |key_arg| {
+            found(key_arg.index, !key_arg.flags.intersects(KeyFlags::NOT_KEY));
             false
         });
     };
@@ -37,7 +37,9 @@ pub(in crate::stats) fn count_keys(
     let mut keys = 0;
     let mut first = None;
     visit(&mut |index, is_key| {
-        keys += usize::from(is_key);
+        if is_key {
+            keys += 1;
+        }
         first.get_or_insert(index);
     });
     let slot = || first.map(|index| slot_of(args.get(index)));
@@ -73,12 +75,16 @@ pub(in crate::stats) fn count_keys(
         }
     });
 
+    charge_counting_time(ctx);
+}
+
+/// During a HOTKEYS session, charges the time for counting to it, and not to the next command.
+fn charge_counting_time(ctx: &mut ServerCtx<'_>) {
     if let Some(session) = &mut ctx.server.stats.hot_keys.session
         && session.is_active()
     {
         let counted_ns = (ctx.clock_ns)();
         session.counting_nanos += counted_ns.saturating_sub(ctx.measured_ns);
-        // Do not charge the time for counting to the next command.
         ctx.measured_ns = counted_ns;
     }
 }
@@ -97,7 +103,7 @@ pub(crate) fn age_hot_keys(server: &mut ServerState) {
 /// If this request is sampled and its keys are in different hash slots, counts it as one that a cluster would
 /// refuse.
 pub(crate) fn count_if_incompatible(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
-    if ctx.server.stats.samples_compatibility() && first_slot(ctx, command, args).1 {
+    if ctx.server.stats.samples_compatibility() && request_slots(ctx, command, args).is_cross_slot {
         ctx.server.stats.count_incompatible();
     }
 }
