@@ -1,6 +1,6 @@
 //! Reads the arguments that several commands have in common, with the error texts of Redis.
 
-use crate::text::shown;
+use crate::text::utf8_lossy;
 use dovetail_base::number::parse_i64;
 use dovetail_command::options::{Options, is};
 use std::ops::RangeInclusive;
@@ -20,7 +20,7 @@ pub(crate) fn bad(option: &str, problem: &str) -> String {
 
 /// The error for an argument that is no option of `context`.
 pub(crate) fn unknown(arg: &[u8], position: usize, context: &str) -> String {
-    let arg = shown(arg);
+    let arg = utf8_lossy(arg);
     format!("Unknown argument `{arg}` at position {position} for {context}")
 }
 

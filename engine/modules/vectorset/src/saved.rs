@@ -38,6 +38,8 @@ const PROJECTION: u64 = 1;
 const ATTRIBUTES: u64 = 2;
 /// The version of an element's numbers. Version 0 lacks the farthest links.
 const LINKS_VERSION: u64 = 1;
+/// An element's second number has its top level in this many low bits, and the version above them.
+const LEVEL_BITS: u32 = 24;
 /// The first number of a [`Position`] is 0 for the matrix, and then counts this many sections for each element: its
 /// name, its attributes, and the rest. The second number is the next byte of a string.
 const SECTIONS: usize = 3;
@@ -78,8 +80,7 @@ fn save_node(set: &VectorSet, node: Node, out: &mut dyn ItemWriter) {
     let vector = set.vector(node);
     let top = graph.level(node);
 
-    // The second number has the node's top level in its low 24 bits, and the version above them.
-    let mut numbers = vec![id_of(node), top as u64 | LINKS_VERSION << 24];
+    let mut numbers = vec![id_of(node), top as u64 | LINKS_VERSION << LEVEL_BITS];
     for level in 0..=top {
         let links = graph.neighbours(node, level);
         // A node may have M links on each level of the HNSW graph, and twice as many on level 0.
@@ -214,7 +215,7 @@ fn load(items: &mut ItemReader) -> Result<VectorSet, Damaged> {
     };
     let records = (0..len).map(|_| read_record(items, form, flags & ATTRIBUTES != 0));
     let records = records.collect::<Result<_, _>>()?;
-    fill(VectorSet::new(form, m, projection), records)
+    insert_records(VectorSet::new(form, m, projection), records)
 }
 
 /// Reads one element: its name, attributes and vector, and its links on each level of the graph.
@@ -224,8 +225,12 @@ fn read_record(
     has_attributes: bool,
 ) -> Result<Record, Damaged> {
     let name = items.text()?.into();
-    let attributes = has_attributes.then(|| items.text()).transpose()?;
-    let attributes = attributes.unwrap_or_default().into();
+    let attributes = if has_attributes {
+        items.text()?
+    } else {
+        Vec::new()
+    };
+    let attributes = attributes.into();
     let stored = items.text()?;
     if stored.len() != form.stored_bytes() {
         return Err(Damaged("a vector has the wrong size"));
@@ -234,27 +239,7 @@ fn read_record(
     let count = items.number::<usize>()?;
     let left = items.left();
     let id = items.unsigned()?;
-    let top = items.unsigned()?;
-    // The number has the element's top level in its low 24 bits, and the version above them.
-    let version = top >> 24;
-    let top = top & 0xff_ffff;
-    if version > LINKS_VERSION || top > LEVEL_MAX as u64 {
-        return Err(Damaged(
-            "the version or the level of an element is out of range",
-        ));
-    }
-
-    let mut levels = Vec::new();
-    for _ in 0..=top {
-        let links = items.unsigned()?;
-        let _room = items.unsigned()?;
-        let ids = (0..links).map(|_| items.unsigned());
-        levels.push(ids.collect::<Result<_, _>>()?);
-        if version > 0 {
-            let _farthest = items.unsigned()?;
-        }
-    }
-
+    let levels = read_links(items)?;
     let floats = items.unsigned()?;
     if left - items.left() != count {
         return Err(Damaged("an element has the wrong count of numbers"));
@@ -271,8 +256,32 @@ fn read_record(
     })
 }
 
+/// Reads the top level of an element, and then the ids of its neighbours on each level.
+fn read_links(items: &mut ItemReader) -> Result<Vec<Vec<u64>>, Damaged> {
+    let version_and_level = items.unsigned()?;
+    let version = version_and_level >> LEVEL_BITS;
+    let top = version_and_level & ((1 << LEVEL_BITS) - 1);
+    if version > LINKS_VERSION || top > LEVEL_MAX as u64 {
+        return Err(Damaged(
+            "the version or the level of an element is out of range",
+        ));
+    }
+
+    let mut levels = Vec::new();
+    for _ in 0..=top {
+        let links = items.unsigned()?;
+        let _room = items.unsigned()?;
+        let ids = (0..links).map(|_| items.unsigned());
+        levels.push(ids.collect::<Result<_, _>>()?);
+        if version > 0 {
+            let _farthest = items.unsigned()?;
+        }
+    }
+    Ok(levels)
+}
+
 /// Puts the elements into an empty set.
-fn fill(mut set: VectorSet, records: Vec<Record>) -> Result<VectorSet, Damaged> {
+fn insert_records(mut set: VectorSet, records: Vec<Record>) -> Result<VectorSet, Damaged> {
     let mut nodes: Vec<(u64, Node)> = records.iter().map(|record| record.id).zip(0..).collect();
     nodes.sort_unstable();
     if nodes.windows(2).any(|pair| pair[0].0 == pair[1].0) {

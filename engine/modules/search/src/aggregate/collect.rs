@@ -89,9 +89,9 @@ fn add_loaded(pairs: &mut Vec<Value>, row: &Row, costs: &Costs) -> Outcome {
         {
             continue;
         }
-        // FORMAT EXPAND parses a value as JSON only if it is a `Value::Shown`.
+        // FORMAT EXPAND parses a value as JSON only if it is a `Value::Formatted`.
         let value = if is_document {
-            Value::Shown(Rc::new((value.clone(), value.clone())))
+            Value::Formatted(Rc::new((value.clone(), value.clone())))
         } else {
             value.clone()
         };

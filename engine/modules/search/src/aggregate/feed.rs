@@ -57,7 +57,7 @@ impl Feed {
         };
 
         if !batch.rows.is_empty() {
-            costs.hold(batch.rows.len())?;
+            costs.charge_memory(batch.rows.len())?;
             self.batches.push_back((position, batch.rows));
         }
 

@@ -67,7 +67,7 @@ fn similarity(metric: Metric, distance: f64) -> f64 {
 
 /// A sort that keeps the `limit` rows with the lowest values in `column`.
 fn least_first(column: usize, limit: usize) -> Sort {
-    Sort::new([(column, false)].into(), limit)
+    Sort::ascending_by(column, limit)
 }
 
 impl Fusion {
@@ -186,7 +186,7 @@ impl Fusion {
         joined.set(column, Some(Value::Number(value)));
         // Charge the time slice for the tree operations, and count the row's memory.
         costs.steps += 10 * u64::from((self.joined.len() + 1).ilog2());
-        costs.hold(joined.bytes())?;
+        costs.charge_memory(joined.bytes())?;
         self.joined.insert(joined.sequence, (joined, score + share));
         Ok(())
     }

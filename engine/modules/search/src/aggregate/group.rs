@@ -126,7 +126,7 @@ impl Group {
         let mut states: Box<[State]> = reducers.iter().map(|_| State::default()).collect();
         reduce(&mut states, context)?;
         context.costs.steps += 20;
-        context.costs.hold(bytes_of(key, &states))?;
+        context.costs.charge_memory(bytes_of(key, &states))?;
         if self.few.len() < FEW_MAX {
             self.few.insert(key.into(), states);
         } else {

@@ -10,7 +10,7 @@ use crate::expression::{Expression, HIDDEN};
 use crate::matching::{self, Search};
 use crate::query::{Node, Reach, Similarity, Test};
 use crate::schema::Schema;
-use crate::text::shown;
+use crate::text::utf8_lossy;
 use dovetail_base::number::{parse_double, parse_u64};
 use dovetail_command::Ctx;
 use dovetail_command::budget::Budget;
@@ -240,7 +240,7 @@ impl<'a> Hybrid<'a> {
         self.window = clause.positive("WINDOW")?.unwrap_or(WINDOW_DEFAULT);
         self.names[COMBINED] = clause.take(YIELD);
         if let Some((name, _)) = clause.pairs.first() {
-            let problem = format!("Unknown or repeated option `{}`", shown(name));
+            let problem = format!("Unknown or repeated option `{}`", utf8_lossy(name));
             return Err(bad(title, &problem));
         }
         Ok(())
@@ -280,9 +280,15 @@ impl<'a> Hybrid<'a> {
         }
         drop(index);
 
-        // Only the text search needs scores (`true`). The vector search ranks by distance.
-        let mut text = options.search(ctx, shared, text.into(), true, budget);
-        let mut similar = options.search(ctx, shared, similar, false, ctx.pooled_budget());
+        let mut text = options.search(ctx, shared, text.into(), matching::Scores::Needed, budget);
+        // The vector search ranks by distance.
+        let mut similar = options.search(
+            ctx,
+            shared,
+            similar,
+            matching::Scores::Unneeded,
+            ctx.pooled_budget(),
+        );
         similar.share_view(&mut text);
         Ok([text, similar])
     }
@@ -295,7 +301,7 @@ impl<'a> Hybrid<'a> {
                 columns.push(HIDDEN.to_vec());
                 continue;
             };
-            let refuse = |problem: &str| Err(format!("Property `{}` {problem}", shown(name)));
+            let refuse = |problem: &str| Err(format!("Property `{}` {problem}", utf8_lossy(name)));
             if schema.field(name).is_some() {
                 return refuse("already exists in schema");
             }
@@ -336,7 +342,7 @@ impl<'a> Hybrid<'a> {
     fn refuse_reserved_names(&self, paths: &[(&[u8], &[u8])]) -> Result<(), String> {
         let mut renamed = paths.iter().filter(|(path, name)| path != name);
         match renamed.find(|(_, name)| *name == KEY_NAME || self.is_score(name)) {
-            Some((_, name)) => Err(format!("Property `{}` is reserved", shown(name))),
+            Some((_, name)) => Err(format!("Property `{}` is reserved", utf8_lossy(name))),
             None => Ok(()),
         }
     }

@@ -2,7 +2,7 @@
 
 use super::row::{Row, StageContext};
 use crate::budget::RowBudget;
-use crate::catalog::{Data, Index, Source};
+use crate::catalog::{Access, DIALECT_OF_ARRAYS, DIALECT_OF_FIRST_MATCH, Data, Index, Source};
 use crate::expression::Value;
 use crate::schema::KeyType;
 use dovetail_command::CmdError;
@@ -98,14 +98,20 @@ impl Load {
 
         let budget = &context.costs.row;
         let mut steps = 0;
-        let fill = |source: Source<'_>| self.read(&source, index, row, budget);
+        let read_columns = |source: Source<'_>| self.read(&source, index, row, budget);
         let data = Data {
             view: context.view,
             index,
             keyspace,
         };
-        // `false`: this read does not count as an access, for eviction or in the statistics.
-        let read = data.read(doc, false, budget, &mut steps, || self.paths(), fill)?;
+        let read = data.read(
+            doc,
+            Access::NoTouch,
+            budget,
+            &mut steps,
+            || self.paths(),
+            read_columns,
+        )?;
         context
             .costs
             .spend(usize::try_from(steps).unwrap_or(usize::MAX))?;
@@ -121,10 +127,10 @@ impl Load {
         budget: &RowBudget,
     ) -> Result<(), String> {
         let key_type = index.schema().key_type;
-        // Later stages compute with `plain`, and the reply shows `shown`.
-        let shown_as = |plain: Option<Value>, shown: Value| match plain {
-            Some(plain) => Value::Shown(Rc::new((plain, shown))),
-            None => shown,
+        // Later stages compute with `plain`, and the reply has `formatted`.
+        let formatted_as = |plain: Option<Value>, formatted: Value| match plain {
+            Some(plain) => Value::Formatted(Rc::new((plain, formatted))),
+            None => formatted,
         };
 
         for (column, origin) in &self.columns {
@@ -141,30 +147,41 @@ impl Load {
                 continue;
             };
             let value = match origin {
-                Origin::Digits(_) => shown_as(value.number().map(Value::Number), value),
+                Origin::Digits(_) => formatted_as(value.number().map(Value::Number), value),
                 _ if indexed_number.is_some() && !matches!(value, Value::Number(_)) => {
-                    shown_as(indexed_number.map(Value::Number), value)
+                    formatted_as(indexed_number.map(Value::Number), value)
                 }
                 // From dialect 3 on, replies show all values of a path, but only the first one counts.
-                _ if key_type == KeyType::Json && self.dialect >= 3 => {
-                    shown_as(source.load(path, 2, budget)?, value)
+                _ if key_type == KeyType::Json && self.dialect >= DIALECT_OF_ARRAYS => {
+                    formatted_as(source.load(path, DIALECT_OF_FIRST_MATCH, budget)?, value)
                 }
                 _ => value,
             };
             row.set(*column, Some(value));
         }
 
-        let mut outcome = Ok(());
         if self.loads_all {
-            source.each(self.dialect, &mut |name, value| {
-                if outcome.is_ok() {
-                    outcome = budget.reserve(FIELD_BYTES + name.len() + value.len());
-                }
-                if outcome.is_ok() {
-                    row.fields.push((name.into(), Value::text(value)));
-                }
-            });
+            self.read_all_fields(source, row, budget)?;
         }
+        Ok(())
+    }
+
+    /// `LOAD *`: copies all fields of the document to `row`.
+    fn read_all_fields(
+        &self,
+        source: &Source<'_>,
+        row: &mut Row,
+        budget: &RowBudget,
+    ) -> Result<(), String> {
+        let mut outcome = Ok(());
+        source.each(self.dialect, &mut |name, value| {
+            if outcome.is_ok() {
+                outcome = budget.reserve(FIELD_BYTES + name.len() + value.len());
+            }
+            if outcome.is_ok() {
+                row.fields.push((name.into(), Value::text(value)));
+            }
+        });
         outcome
     }
 }

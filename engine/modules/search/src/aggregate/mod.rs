@@ -43,7 +43,7 @@ pub(crate) use request::{Form, Paging, Request};
 use crate::budget::RowBudget;
 use crate::catalog::{Catalog, Claim, QueryAhead, Remainder, SharedIndex};
 use crate::expression::Value;
-use crate::matching::Search;
+use crate::matching::{Scores, Search};
 use crate::schema::Schema;
 use dovetail_base::Micros;
 use dovetail_command::budget::Budget;
@@ -119,7 +119,83 @@ struct Pipeline {
     adds_scores: bool,
 }
 
+/// The part of a plan that one node runs.
+struct LocalPlan {
+    stages: Vec<Stage>,
+    /// See [`Pipeline::counted`].
+    counted: Option<usize>,
+    /// Receives the rows of the shards. Only a coordinator has one.
+    feed: Option<Feed>,
+}
+
+impl LocalPlan {
+    /// Puts a stage that orders the hits of `search` in front of `plan`, if it needs one. Then
+    /// takes the stages that run on `side` out of it.
+    fn take_from(plan: &mut Plan<'_>, request: &Request<'_>, search: &Search, side: Side) -> Self {
+        let hits_have_values = request.adds_scores || !search.distance_names().is_empty();
+        let nearest = search.query().knn.as_ref().map(|knn| knn.count);
+        let orders_hits = plan.order_hits(nearest, hits_have_values);
+        let stages = take(&mut plan.stages);
+
+        // Like Redis, count only the documents that were needed for the first row, unless
+        // WITHCOUNT is given. These are the rows that the ordering stage has let out by then.
+        let counts_needed_only = orders_hits && !request.counts_all;
+        // Each shard can put its own hits in document order, but the nearest K need all shards.
+        let shard_only_stages = if orders_hits && nearest.is_none() {
+            1
+        } else {
+            0
+        };
+
+        match side {
+            Side::Whole => Self {
+                stages,
+                counted: Some(if counts_needed_only { 1 } else { 0 }),
+                feed: None,
+            },
+            Side::Shard => Self {
+                stages: split(stages, shard_only_stages, plan.width).shard,
+                counted: Some(0),
+                feed: None,
+            },
+            Side::Coordinator => {
+                let stages = split(stages, shard_only_stages, plan.width).coordinator;
+                let (counted, hits_max) = match counting(&stages, counts_needed_only, nearest) {
+                    Counting::Rows { position } => (Some(position), 0),
+                    Counting::ShardHits { max } => (None, max),
+                    Counting::Fusion => (None, 0),
+                };
+                Self {
+                    stages,
+                    counted,
+                    feed: Some(Feed::new(hits_max)),
+                }
+            }
+        }
+    }
+}
+
 impl Pipeline {
+    /// A pipeline through which no row has passed yet.
+    fn new(
+        stages: Vec<Stage>,
+        names: Vec<Vec<u8>>,
+        counted: Option<usize>,
+        adds_scores: bool,
+    ) -> Self {
+        Self {
+            counters: vec![0; stages.len()],
+            last_load: stages
+                .iter()
+                .rposition(|stage| matches!(stage, Stage::Load(_))),
+            stages,
+            names,
+            draining: 0,
+            adds_scores,
+            counted,
+        }
+    }
+
     /// Sends a row through the stages, beginning with the one at `from`. It has a budget of its own for that.
     fn push(
         &mut self,
@@ -147,9 +223,9 @@ impl Pipeline {
         page: &mut Page,
     ) -> Outcome {
         // The total in the reply is the number of rows that enter the stage at `counted`.
-        page.count = page
-            .count
-            .saturating_add((self.counted == Some(from)).into());
+        if self.counted == Some(from) {
+            page.count = page.count.saturating_add(1);
+        }
 
         for (position, stage) in self.stages.iter_mut().enumerate().skip(from) {
             let passes = stage.push(row, context)?;
@@ -316,7 +392,12 @@ fn searches(
     }
 
     let Some(hybrid) = &request.hybrid else {
-        let search = options.start(ctx, index, request.query, request.adds_scores, budget)?;
+        let scores = if request.adds_scores {
+            Scores::Needed
+        } else {
+            Scores::Unneeded
+        };
+        let search = options.start(ctx, index, request.query, scores, budget)?;
         return Ok((search, None));
     };
 
@@ -374,32 +455,13 @@ impl Aggregation {
         budget: Budget,
     ) -> Result<Self, String> {
         let (mut search, vector_search) = searches(ctx, &index, &request, side, budget)?;
-        let hits_have_values = request.adds_scores || !search.distance_names().is_empty();
         let borrowed = index.borrow();
         let mut plan = plan(ctx, borrowed.schema(), &mut request, &search)?;
-        let nearest = search.query().knn.as_ref().map(|knn| knn.count);
-        let orders_hits = plan.order_hits(nearest, hits_have_values);
-
-        // Like Redis, count only the documents that were needed for the first row, unless
-        // WITHCOUNT is given. These are the rows that the ordering stage has let out by then.
-        let counts_needed_only = orders_hits && !request.counts_all;
-        // Each shard can put its own hits in document order, but the nearest K need all shards.
-        let local = usize::from(orders_hits && nearest.is_none());
-        // `counted` is the position of the stage whose incoming rows make the total in the reply.
-        // Only a coordinator has a `feed`, which receives the rows of the shards.
-        let (mut stages, counted, feed) = match side {
-            Side::Whole => (plan.stages, Some(usize::from(counts_needed_only)), None),
-            Side::Shard => (split(plan.stages, local, plan.width).shard, Some(0), None),
-            Side::Coordinator => {
-                let stages = split(plan.stages, local, plan.width).coordinator;
-                let (counted, hits_max) = match counting(&stages, counts_needed_only, nearest) {
-                    Counting::Rows { position } => (Some(position), 0),
-                    Counting::ShardHits { max } => (None, max),
-                    Counting::Fusion => (None, 0),
-                };
-                (stages, counted, Some(Feed::new(hits_max)))
-            }
-        };
+        let LocalPlan {
+            mut stages,
+            counted,
+            feed,
+        } = LocalPlan::take_from(&mut plan, &request, &search, side);
 
         // `LIMIT 0 0` needs only the number of hits. Otherwise the configured maximum limits the
         // final rows, unless it is negative or the request has a cursor.
@@ -437,17 +499,7 @@ impl Aggregation {
                 limits: ctx.limits(),
                 row: RowBudget::new(ctx.limits()),
             },
-            pipeline: Pipeline {
-                counters: vec![0; stages.len()],
-                last_load: stages
-                    .iter()
-                    .rposition(|stage| matches!(stage, Stage::Load(_))),
-                stages,
-                names,
-                draining: 0,
-                adds_scores: request.adds_scores,
-                counted,
-            },
+            pipeline: Pipeline::new(stages, names, counted, request.adds_scores),
         };
 
         if aggregation.paging.is_some() || side == Side::Shard {
@@ -508,12 +560,11 @@ impl Aggregation {
 
         // Once no stage will read another document, the index need not keep old versions for it.
         let draining = self.pipeline.draining;
-        if has_all_hits
-            && self
-                .pipeline
-                .last_load
-                .is_none_or(|position| position < draining)
-        {
+        let has_loaded_all = self
+            .pipeline
+            .last_load
+            .is_none_or(|position| position < draining);
+        if has_all_hits && has_loaded_all {
             view.close();
         }
         Ok(progress)

@@ -10,7 +10,7 @@ use super::stage::{Formula, Stage};
 use crate::budget::refusal;
 use crate::expression::{Expression, HIDDEN, MATCHED_TERMS, Value};
 use crate::schema::{FieldKind, KeyType, Schema};
-use crate::text::shown;
+use crate::text::utf8_lossy;
 use dovetail_command::budget::Budget;
 use std::rc::Rc;
 
@@ -20,6 +20,24 @@ const SORTED_ROWS: usize = 10;
 const NAME_BYTES: u64 = 128;
 /// The most columns of a row.
 const COLUMNS_MAX: usize = 2048;
+/// The column in which the hits of a KNN query have their distance.
+const DISTANCE_COLUMN: usize = 0;
+
+/// How a reply shows a numeric field of a hash.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NumberFormat {
+    /// With the digits that the hash has, such as `1.50`.
+    AsStored,
+    /// As the number that the index has, such as `1.5`.
+    Parsed,
+}
+
+/// Which fields of the schema a step may read without a `LOAD` before it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ImplicitLoad {
+    SortableFields,
+    AllFields,
+}
 
 /// The stages so far.
 pub(super) struct Plan<'s> {
@@ -45,7 +63,7 @@ pub(super) struct Plan<'s> {
 
 /// An error message: `before`, the name in quotes, and `after`.
 fn about(before: &str, name: &[u8], after: &str) -> String {
-    format!("{before} `{}`{after}", shown(name))
+    format!("{before} `{}`{after}", utf8_lossy(name))
 }
 
 impl<'s> Plan<'s> {
@@ -87,13 +105,13 @@ impl<'s> Plan<'s> {
                     // Replace the index's values for sorting with those that the hash has.
                     for column in self.normalized.clone() {
                         let name = self.names[column].clone();
-                        self.load(&name, &name, true);
+                        self.load(&name, &name, NumberFormat::AsStored);
                     }
                 }
             }
             Step::Load(paths) => {
                 for (path, name) in paths {
-                    self.load(path, name, false);
+                    self.load(path, name, NumberFormat::Parsed);
                 }
             }
             Step::Apply(expression, name) => {
@@ -135,37 +153,39 @@ impl<'s> Plan<'s> {
     }
 
     /// Inserts a first stage that sorts the hits, unless the first `SORTBY` or `GROUPBY` makes their order irrelevant.
-    /// Returns whether it did. With KNN, the stage sorts by the distance in column 0, and keeps `nearest` rows.
+    /// Returns whether it did. With KNN, the stage sorts by distance, and keeps `nearest` rows.
     pub(super) fn order_hits(&mut self, nearest: Option<usize>, hits_have_values: bool) -> bool {
-        // The first stage that does not work on single rows decides.
-        let mut limit = usize::MAX;
-        let is_load = |stage: &Stage| matches!(stage, Stage::Load(_));
-        for (position, stage) in self.stages.iter().enumerate() {
-            match stage {
-                Stage::Load(_) | Stage::Apply(..) | Stage::Filter(_) => continue,
-                Stage::Limit { skip, left } if self.stages[..position].iter().all(is_load) => {
-                    // No earlier stage drops rows by their values, so only the first hits matter.
-                    limit = skip.saturating_add(*left);
-                }
-                Stage::Limit { .. } => {}
-                Stage::Fuse(_) => return false,
-                _ if nearest.is_none() && !self.asks_search => return false,
-                _ => {}
-            }
-            break;
-        }
-
-        let stage = if hits_have_values {
-            let keys = match nearest {
-                Some(_) => [(0, false)].into(),
-                None => [].into(),
-            };
-            Stage::Sort(Sort::new(keys, limit.min(nearest.unwrap_or(limit))))
-        } else {
-            Stage::Order(Order::new(limit))
+        let Some(limit) = self.ordered_hits_needed(nearest) else {
+            return false;
+        };
+        let stage = match nearest {
+            _ if !hits_have_values => Stage::Order(Order::new(limit)),
+            Some(count) => Stage::Sort(Sort::ascending_by(DISTANCE_COLUMN, limit.min(count))),
+            None => Stage::Sort(Sort::new([].into(), limit)),
         };
         self.stages.insert(0, stage);
         true
+    }
+
+    /// How many of the first hits the stages need in order; `None` if the order is irrelevant. The
+    /// first stage that does not work on single rows decides.
+    fn ordered_hits_needed(&self, nearest: Option<usize>) -> Option<usize> {
+        const ALL: usize = usize::MAX;
+        let is_load = |stage: &Stage| matches!(stage, Stage::Load(_));
+        for (position, stage) in self.stages.iter().enumerate() {
+            return match stage {
+                Stage::Load(_) | Stage::Apply(..) | Stage::Filter(_) => continue,
+                // No earlier stage drops rows by their values, so only the first hits matter.
+                Stage::Limit { skip, left } if self.stages[..position].iter().all(is_load) => {
+                    Some(skip.saturating_add(*left))
+                }
+                Stage::Limit { .. } => Some(ALL),
+                Stage::Fuse(_) => None,
+                _ if nearest.is_none() && !self.asks_search => None,
+                _ => Some(ALL),
+            };
+        }
+        Some(ALL)
     }
 
     fn column(&self, name: &[u8]) -> Option<usize> {
@@ -199,8 +219,8 @@ impl<'s> Plan<'s> {
     }
 
     /// Loads `path` into the column `name`, unless that column has a value already, and returns the
-    /// column. With `is_as_stored`, a reply shows a number as the hash has it.
-    fn load(&mut self, path: &[u8], name: &[u8], is_as_stored: bool) -> usize {
+    /// column.
+    fn load(&mut self, path: &[u8], name: &[u8], number_format: NumberFormat) -> usize {
         // A `normalized` column has only the index's sort value (such as text in lower case), so
         // it is loaded again.
         if let Some(column) = self.column(name)
@@ -217,7 +237,7 @@ impl<'s> Plan<'s> {
             }
             None => Origin::Path(path.to_vec()),
             Some((field_index, field)) => match (self.schema.key_type, &field.kind) {
-                (KeyType::Hash, FieldKind::Numeric) if is_as_stored => {
+                (KeyType::Hash, FieldKind::Numeric) if number_format == NumberFormat::AsStored => {
                     Origin::Digits(field.path.clone())
                 }
                 (KeyType::Hash, FieldKind::Numeric) => Origin::Sorted(field_index),
@@ -237,9 +257,9 @@ impl<'s> Plan<'s> {
         column
     }
 
-    /// The column from which a stage reads `name`, or `None` if it is not available. A sortable
-    /// field is loaded without an explicit `LOAD`; with `may_load`, every field of the schema is.
-    fn read(&mut self, name: &[u8], may_load: bool) -> Option<usize> {
+    /// The column from which a stage reads `name`, or `None` if it is not available. Loads the
+    /// field of that name first, if `implicit_load` allows it.
+    fn read(&mut self, name: &[u8], implicit_load: ImplicitLoad) -> Option<usize> {
         if self.is_grouped || self.column(name).is_some() {
             return self.column(name);
         }
@@ -254,14 +274,13 @@ impl<'s> Plan<'s> {
         let (field_index, field) = self.schema.field(name)?;
         let is_loaded = self.loads_all && self.schema.key_type == KeyType::Hash;
         if is_loaded {
-            // After `LOAD *`, a reply shows the value as the hash stores it (`true`).
-            return Some(self.load(name, name, true));
+            return Some(self.load(name, name, NumberFormat::AsStored));
         }
         if !field.is_sortable {
-            if !may_load {
-                return None;
-            }
-            return Some(self.load(name, name, false));
+            return match implicit_load {
+                ImplicitLoad::SortableFields => None,
+                ImplicitLoad::AllFields => Some(self.load(name, name, NumberFormat::Parsed)),
+            };
         }
 
         let column = self.output_column(name);
@@ -276,7 +295,7 @@ impl<'s> Plan<'s> {
             if self.is_grouped && name == MATCHED_TERMS {
                 return Ok(self.output_column(name));
             }
-            let column = self.read(name, false);
+            let column = self.read(name, ImplicitLoad::SortableFields);
             column.ok_or_else(|| about("Property", name, " not loaded nor in pipeline"))
         });
         let columns = columns.collect::<Result<_, _>>()?;
@@ -293,7 +312,9 @@ impl<'s> Plan<'s> {
         }
         if let Some(keys) = step.keys {
             let keys = keys.into_iter().map(|(name, is_descending)| {
-                let key = self.read(name, true).map(|column| (column, is_descending));
+                let key = self
+                    .read(name, ImplicitLoad::AllFields)
+                    .map(|column| (column, is_descending));
                 key.ok_or_else(|| about("Property", name, " not loaded nor in schema"))
             });
             let sort = Sort::new(keys.collect::<Result<_, _>>()?, skip.saturating_add(left));
@@ -305,7 +326,7 @@ impl<'s> Plan<'s> {
 
     /// The column from which a reducer reads `name`.
     fn reducer_column(&mut self, name: &[u8]) -> Result<usize, String> {
-        let column = self.read(name, true);
+        let column = self.read(name, ImplicitLoad::AllFields);
         column.ok_or_else(|| about("Property", name, " not present in document or pipeline"))
     }
 
@@ -350,8 +371,7 @@ impl<'s> Plan<'s> {
         let mut names = Vec::new();
 
         for name in properties {
-            // `true`: any field of the schema is loaded, even without a `LOAD`.
-            let column = self.read(name, true);
+            let column = self.read(name, ImplicitLoad::AllFields);
             columns.push(column.ok_or_else(|| about("No such property", name, ""))?);
             names.push(name.to_vec());
         }

@@ -156,7 +156,7 @@ impl State {
         self.count += u64::from(is_new || function != Function::Distinct);
         context.costs.steps += 5 * u64::from(counts.len().ilog2() + 1);
         if is_new {
-            context.costs.hold(value.bytes())?;
+            context.costs.charge_memory(value.bytes())?;
         }
         Ok(())
     }
@@ -172,12 +172,12 @@ impl State {
         self.count += 1;
         let chosen = &mut self.kept.get_or_insert_default().chosen;
         if chosen.len() < size {
-            context.costs.hold(value.bytes())?;
+            context.costs.charge_memory(value.bytes())?;
             chosen.push((position, value));
         } else if let Ok(slot) = usize::try_from(context.rng.below(self.count))
             && slot < size
         {
-            context.costs.hold(value.bytes())?;
+            context.costs.charge_memory(value.bytes())?;
             context.costs.release(chosen[slot].1.bytes());
             chosen[slot] = (position, value);
         }
@@ -210,8 +210,8 @@ impl State {
         for (_, replaced) in chosen.drain(..) {
             costs.release(replaced.bytes());
         }
-        costs.hold(value.bytes())?;
-        costs.hold(by.bytes())?;
+        costs.charge_memory(value.bytes())?;
+        costs.charge_memory(by.bytes())?;
         chosen.extend([(position, value.clone()), (position, by.clone())]);
         Ok(())
     }
@@ -233,7 +233,7 @@ impl Reducer {
     ) -> Outcome {
         if let Some(collect) = &self.collect {
             if state.kept.is_none() {
-                context.costs.hold(2 * KEPT_BYTES)?;
+                context.costs.charge_memory(2 * KEPT_BYTES)?;
             }
             let collected = &mut state.kept.get_or_insert_default().collected;
             return collect.add(
@@ -254,7 +254,7 @@ impl Reducer {
         // Reducers that keep values, and not only a running sum, need memory for them.
         if state.kept.is_none() && !self.is_summable() {
             state.kept = Some(Box::default());
-            context.costs.hold(KEPT_BYTES)?;
+            context.costs.charge_memory(KEPT_BYTES)?;
         }
 
         match self.function {

@@ -6,7 +6,7 @@ use crate::arguments::{self, ABSENT, MALFORMED, Renamed, bad, renamed, unknown, 
 use crate::budget::refusal;
 use crate::expression::Expression;
 use crate::matching;
-use crate::text::shown;
+use crate::text::utf8_lossy;
 use dovetail_base::Micros;
 use dovetail_base::number::{parse_double, parse_i64};
 use dovetail_command::budget::Budget;
@@ -145,20 +145,26 @@ impl<'a> Request<'a> {
         }
 
         request.matching.allow_vectors_in(request.query);
-        let is_sorted =
-            |step: &Step<'_>| matches!(step, Step::Arrange(arrange) if arrange.keys.is_some());
-        let is_unsorted = request
-            .hybrid
-            .as_ref()
-            .is_some_and(|hybrid| hybrid.is_unsorted);
-        if is_unsorted && request.steps.iter().any(is_sorted) {
-            return Err("NOSORT is not allowed with SORTBY".into());
-        }
+        request.check_nosort()?;
         if form == Form::Hybrid {
             // FT.HYBRID always has a limit. This adds the default one if the request has none.
             request.arrange(rows_max, |_| Ok(()))?;
         }
         Ok(request)
+    }
+
+    /// Refuses a request that has both NOSORT and SORTBY.
+    fn check_nosort(&self) -> Result<(), String> {
+        let is_sortby =
+            |step: &Step<'_>| matches!(step, Step::Arrange(arrange) if arrange.keys.is_some());
+        let has_nosort = self
+            .hybrid
+            .as_ref()
+            .is_some_and(|hybrid| hybrid.is_unsorted);
+        if has_nosort && self.steps.iter().any(is_sortby) {
+            return Err("NOSORT is not allowed with SORTBY".into());
+        }
+        Ok(())
     }
 
     pub(crate) const fn timeout_ms(&self) -> Option<u64> {
@@ -173,7 +179,7 @@ impl<'a> Request<'a> {
         rows_max: usize,
         budget: &Budget,
     ) -> Result<bool, String> {
-        let keyword = shown(arg).to_ascii_uppercase();
+        let keyword = utf8_lossy(arg).to_ascii_uppercase();
         match keyword.as_str() {
             "LOAD" if options.take("*") => self.steps.push(Step::LoadAll),
             "LOAD" => {
@@ -262,7 +268,7 @@ impl<'a> Arrange<'a> {
                     *is_descending = is(arg, "DESC")
                 }
                 _ => {
-                    let arg = shown(arg);
+                    let arg = utf8_lossy(arg);
                     return Err(format!("MISSING ASC or DESC after sort field ({arg})"));
                 }
             }
@@ -322,7 +328,7 @@ fn read_group<'a>(options: &mut Options<'a>) -> Result<Step<'a>, String> {
     for name in &mut names {
         let arg = *name;
         *name = arg.strip_prefix(b"@").ok_or_else(|| {
-            let name = shown(arg);
+            let name = utf8_lossy(arg);
             let problem = format!("Unknown property `{name}`. Did you mean `@{name}`?");
             bad("GROUPBY", &problem)
         })?;
@@ -330,67 +336,83 @@ fn read_group<'a>(options: &mut Options<'a>) -> Result<Step<'a>, String> {
 
     let mut reducers = Vec::new();
     while reducers.len() < ITEMS_MAX && options.take("REDUCE") {
-        let function = options.next().ok_or_else(|| bad("REDUCE", ABSENT))?;
-        let function = shown(function);
-        // `COLLECT` has options of its own, so it reads its arguments again, from this copy.
-        let mut at_arguments = *options;
-        let arguments = counted(options, &function)?;
-        let name = if options.take("AS") {
-            options.next().ok_or_else(|| bad("AS", ABSENT))?.to_vec()
-        } else {
-            let list: Vec<_> = arguments.iter().map(|arg| bare(arg)).collect();
-            let parts = [b"__generated_alias", function.as_bytes(), &list.join(&b',')];
-            parts.concat().to_ascii_lowercase()
-        };
-        at_arguments.skip(1);
-        reducers.push(if is(function.as_bytes(), "COLLECT") {
-            read_collect(at_arguments, arguments.len(), name)?
-        } else {
-            reducer(&function, &arguments, name)?
-        });
+        reducers.push(read_reduce(options)?);
     }
     Ok(Step::Group(names, reducers))
 }
 
-/// Reads the `count` arguments of `COLLECT`: `FIELDS {* | count name ...} [SORTBY ...] [LIMIT
-/// ...]`.
-fn read_collect(
-    mut options: Options<'_>,
-    count: usize,
-    name: Vec<u8>,
-) -> Result<Reduce<'_>, String> {
-    let end = options.position() + count;
-    if !options.take("FIELDS") {
-        return Err(bad("COLLECT", "FIELDS is required"));
-    }
+/// Reads what follows `REDUCE`: `function count arg ... [AS name]`.
+fn read_reduce<'a>(options: &mut Options<'a>) -> Result<Reduce<'a>, String> {
+    let function = options.next().ok_or_else(|| bad("REDUCE", ABSENT))?;
+    let function = utf8_lossy(function);
+    let mut at_count = *options;
+    let arguments = counted(options, &function)?;
+    let name = if options.take("AS") {
+        options.next().ok_or_else(|| bad("AS", ABSENT))?.to_vec()
+    } else {
+        let list: Vec<_> = arguments.iter().map(|arg| bare(arg)).collect();
+        let parts = [b"__generated_alias", function.as_bytes(), &list.join(&b',')];
+        parts.concat().to_ascii_lowercase()
+    };
 
-    let mut fields = Vec::new();
-    if !options.take("*") {
-        fields.extend(counted(&mut options, "FIELDS")?.into_iter().map(bare));
-        if fields.is_empty() {
-            return Err(bad("FIELDS", ABSENT));
-        }
+    if !is(function.as_bytes(), "COLLECT") {
+        return reducer(&function, &arguments, name);
     }
-
-    let mut order = Arrange::default();
-    while options.position() < end {
-        match options.next().unwrap_or_default() {
-            arg if is(arg, "SORTBY") => order.read_sorting(&mut options)?,
-            arg if is(arg, "LIMIT") => order.read_limit(&mut options)?,
-            arg => return Err(unknown(arg, options.position() + count - end, "COLLECT")),
-        }
-    }
-    if options.position() > end {
-        return Err(bad("COLLECT", "The count does not match its arguments"));
-    }
-
+    // The arguments of `COLLECT` are options, so read them again as such.
+    at_count.skip(1);
+    let collect = read_collect(at_count, arguments.len())?;
     Ok(Reduce {
         function: Function::Collect,
         input: None,
         by: None,
         name,
-        collect: Some(CollectArgs { fields, order }),
+        collect: Some(collect),
     })
+}
+
+/// Reads the arguments of `COLLECT`: `FIELDS {* | count name ...} [SORTBY ...] [LIMIT ...]`.
+/// `options` is at the first of them, and the request has announced `argument_count`.
+fn read_collect(
+    mut options: Options<'_>,
+    argument_count: usize,
+) -> Result<CollectArgs<'_>, String> {
+    let start = options.position();
+    let end = start + argument_count;
+    let fields = read_collected_fields(&mut options)?;
+
+    let mut order = Arrange::default();
+    while options.position() < end
+        && let Some(keyword) = options.next()
+    {
+        if is(keyword, "SORTBY") {
+            order.read_sorting(&mut options)?;
+        } else if is(keyword, "LIMIT") {
+            order.read_limit(&mut options)?;
+        } else {
+            return Err(unknown(keyword, options.position() - start, "COLLECT"));
+        }
+    }
+
+    // `options` goes on to the end of the request, so the last clause may have read too far.
+    if options.position() > end {
+        return Err(bad("COLLECT", "The count does not match its arguments"));
+    }
+    Ok(CollectArgs { fields, order })
+}
+
+/// Reads `FIELDS {* | count name ...}`, and returns the names. `*` gives none.
+fn read_collected_fields<'a>(options: &mut Options<'a>) -> Result<Vec<&'a [u8]>, String> {
+    if !options.take("FIELDS") {
+        return Err(bad("COLLECT", "FIELDS is required"));
+    }
+    if options.take("*") {
+        return Ok(Vec::new());
+    }
+    let names = counted(options, "FIELDS")?;
+    if names.is_empty() {
+        return Err(bad("FIELDS", ABSENT));
+    }
+    Ok(names.into_iter().map(bare).collect())
 }
 
 /// Parses the `arguments` of the reducer function `title`. Its result goes to the column `name`.

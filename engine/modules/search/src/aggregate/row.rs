@@ -103,7 +103,7 @@ impl Costs {
     }
 
     /// Counts bytes that a stage keeps. Fails if the stages then hold more than `room`.
-    pub(super) fn hold(&mut self, bytes: usize) -> Outcome {
+    pub(super) fn charge_memory(&mut self, bytes: usize) -> Outcome {
         self.copy(bytes);
         self.claim.resize(self.claim.bytes() + footprint(bytes))?;
         if self.claim.bytes() > self.room {
@@ -112,7 +112,7 @@ impl Costs {
         Ok(())
     }
 
-    /// Undoes one call of [`Self::hold`].
+    /// Undoes one call of [`Self::charge_memory`].
     pub(super) fn release(&mut self, bytes: usize) {
         self.claim.release(footprint(bytes));
     }

@@ -42,7 +42,7 @@ impl Order {
         self.unsorted.push((row.sequence, row.doc));
         if self.unsorted.len() == RUN {
             self.close_run();
-            costs.hold(RUN.min(self.limit) * size_of::<(u64, DocId)>())?;
+            costs.charge_memory(RUN.min(self.limit) * size_of::<(u64, DocId)>())?;
         }
         Ok(())
     }
@@ -176,6 +176,12 @@ impl Sort {
         }
     }
 
+    /// A sorting by one column, the least value first.
+    pub(super) fn ascending_by(column: usize, limit: usize) -> Self {
+        let is_descending = false;
+        Self::new([(column, is_descending)].into(), limit)
+    }
+
     /// An empty sorting with the same columns and limit.
     pub(super) fn empty_copy(&self) -> Self {
         Self::new(Rc::clone(&self.keys), self.limit)
@@ -207,7 +213,7 @@ impl Sort {
         });
         // In a large tree, most comparisons wait for memory.
         costs.steps += 10 * u64::from(self.rows.len().ilog2() + 1);
-        costs.hold(row.bytes())
+        costs.charge_memory(row.bytes())
     }
 
     /// Returns the first row, with its rank (from 1) as its position.

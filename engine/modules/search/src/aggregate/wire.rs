@@ -11,7 +11,7 @@ const NULL: u8 = 1;
 const NUMBER: u8 = 2;
 const TEXT: u8 = 3;
 const LIST: u8 = 4;
-const SHOWN: u8 = 5;
+const FORMATTED: u8 = 5;
 const MAP: u8 = 6;
 /// No value of a document is nested so deeply.
 const DEPTH_MAX: usize = 8;
@@ -53,8 +53,8 @@ fn pack_value(value: &Value, out: &mut Vec<u8>) {
                 pack_value(item, out);
             }
         }
-        Value::Shown(both) => {
-            out.push(SHOWN);
+        Value::Formatted(both) => {
+            out.push(FORMATTED);
             pack_value(&both.0, out);
             pack_value(&both.1, out);
         }
@@ -110,9 +110,9 @@ fn unpack_value(rest: &mut &[u8], depth: usize) -> Option<Value> {
             let make = if kind == MAP { Value::Map } else { Value::List };
             make(items.collect::<Option<Vec<_>>>()?.into())
         }
-        SHOWN => {
+        FORMATTED => {
             let plain = unpack_value(rest, depth)?;
-            Value::Shown(Rc::new((plain, unpack_value(rest, depth)?)))
+            Value::Formatted(Rc::new((plain, unpack_value(rest, depth)?)))
         }
         _ => return None,
     })

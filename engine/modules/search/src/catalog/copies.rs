@@ -2,7 +2,7 @@
 
 use super::saved::dictionary_commands;
 use super::slots::Served;
-use super::{Catalog, Index, SharedIndex};
+use super::{Catalog, ExistingKeys, Index, SharedIndex};
 use crate::schema::saved::{Items, VERSION, list, string};
 use crate::schema::{Members, Schema};
 use dovetail_base::Micros;
@@ -192,7 +192,7 @@ impl Catalog {
                 return false;
             }
             copy.schema.commands(&mut |argv| ctx.propagate_as(argv));
-            self.define(ctx.keyspace, copy.schema, true);
+            self.define(ctx.keyspace, copy.schema, ExistingKeys::Scan);
             self.mark_rebuild(&name);
         }
 

@@ -45,7 +45,7 @@ struct Record {
 #[derive(Debug)]
 pub(super) struct Documents {
     /// The documents in the hash slots that this node serves, and those in other slots.
-    pub(super) shown: DocSet,
+    pub(super) visible: DocSet,
     pub(super) hidden: DocSet,
     /// The old versions of documents, which only queries that began before their change may see.
     pub(super) retired: DocSet,
@@ -68,7 +68,7 @@ pub(super) struct Documents {
 impl Documents {
     pub(super) fn new(seed: u64, served: Served) -> Self {
         Self {
-            shown: DocSet::new(),
+            visible: DocSet::new(),
             hidden: DocSet::new(),
             retired: DocSet::new(),
             served,
@@ -143,9 +143,9 @@ impl Documents {
     /// Hides or shows a document, by the slot of its key.
     pub(super) fn follow_slot(&mut self, doc: DocId, key: &[u8]) {
         let (from, to) = if self.served.hides(key) {
-            (&mut self.shown, &mut self.hidden)
+            (&mut self.visible, &mut self.hidden)
         } else {
-            (&mut self.hidden, &mut self.shown)
+            (&mut self.hidden, &mut self.visible)
         };
         from.remove(doc);
         to.insert(doc);
@@ -195,7 +195,7 @@ impl Documents {
         let key = &self.records.slot(doc).key;
         self.numbers.remove(hash(self.seed, key), key);
         self.total_length -= u64::from(self.norms(doc).length);
-        self.shown.remove(doc);
+        self.visible.remove(doc);
         self.hidden.remove(doc);
         self.retired.insert(doc);
     }

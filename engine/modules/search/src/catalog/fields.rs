@@ -80,24 +80,11 @@ impl FieldState {
         field: &Field,
         buffers: &mut Buffers,
     ) -> Result<(), String> {
-        let values = &buffers.values;
         if field.is_sortable {
-            if values.is_list {
-                self.lists.insert(doc);
-            } else {
-                self.lists.remove(doc);
-            }
-            let first = values.strings().next();
-            let sorted = first.map(|value| {
-                if field.is_unnormalized {
-                    Cow::Borrowed(value)
-                } else {
-                    text::lower(value)
-                }
-            });
-            self.set_string(doc, sorted.as_deref());
+            self.put_sort_value(doc, field, &buffers.values);
         }
 
+        let values = &buffers.values;
         let parsed_shapes: Vec<_>;
         let indexed: Vec<_> = match field.kind {
             FieldKind::Text(_) => {
@@ -144,6 +131,21 @@ impl FieldState {
             replace(member.as_mut(), doc, &indexed);
         }
         Ok(())
+    }
+
+    /// Stores the first of `values` as the text by which `doc` is sorted.
+    fn put_sort_value(&mut self, doc: DocId, field: &Field, values: &Values) {
+        if values.is_list {
+            self.lists.insert(doc);
+        } else {
+            self.lists.remove(doc);
+        }
+        let sort_value = match values.strings().next() {
+            Some(first) if field.is_unnormalized => Some(Cow::Borrowed(first)),
+            Some(first) => Some(text::lower(first)),
+            None => None,
+        };
+        self.set_string(doc, sort_value.as_deref());
     }
 
     fn set_string(&mut self, doc: DocId, string: Option<&[u8]>) {

@@ -45,6 +45,24 @@ struct Scan {
     is_rebuild: bool,
 }
 
+/// What happens to the [sequence](Index::sequence_of) of a document that is indexed again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sequence {
+    /// It stays, because no client has written the key.
+    Keep,
+    /// The document gets the next sequence if an indexed value has changed.
+    RenewIfChanged,
+}
+
+/// How a scan reads values that are on disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ColdReads {
+    /// It reads each value when it needs it, and all clients wait.
+    Blocking,
+    /// It starts to read a batch of values, and pauses until they have arrived.
+    Batched,
+}
+
 /// The documents of a schema. Once it [is dropped](Self::is_dropped), nothing else may be asked of it.
 #[derive(Debug)]
 pub(crate) struct Index {
@@ -113,7 +131,7 @@ impl Index {
 
     /// All documents that are not hidden.
     pub(crate) const fn all_docs(&self) -> &DocSet {
-        &self.documents.shown
+        &self.documents.visible
     }
 
     /// The documents in slots that this node does not serve. The indexes of fields have them, but no result may.
@@ -166,12 +184,9 @@ impl Index {
         self.documents.norms(doc)
     }
 
-    /// Loads the documents, and perhaps their terms, into the CPU cache. The loads overlap.
-    pub(crate) fn prefetch(&self, docs: &[DocId], with_terms: bool) {
+    /// Loads the records of the documents into the CPU cache. The loads overlap.
+    pub(crate) fn prefetch_documents(&self, docs: &[DocId]) {
         docs.iter().for_each(|&doc| self.documents.prefetch(doc));
-        if with_terms {
-            self.text.prefetch(docs);
-        }
     }
 
     /// The position in the order of writes: a write that changes an indexed value gives the document a higher one. It
@@ -329,7 +344,8 @@ impl Index {
         entry: Option<Entry<'_>>,
         buffers: &mut Buffers,
     ) {
-        if matches!(self.take(keyspace, key, entry, buffers, false), Ok(true)) {
+        let is_document = self.index_key(keyspace, key, entry, buffers, Sequence::RenewIfChanged);
+        if matches!(is_document, Ok(true)) {
             self.keep_alive(keyspace.now().monotonic);
         }
     }
@@ -367,15 +383,15 @@ impl Index {
         self.spared
     }
 
-    /// Indexes a key, or removes its document. Returns whether the key is a document now. A scan sets `keeps_order`, so
-    /// that a known document keeps its sequence. After an error, the key is in `unread`.
-    fn take(
+    /// Indexes a key, or removes its document. Returns whether the key is a document now. After an
+    /// error, the key is in `unread`.
+    fn index_key(
         &mut self,
         keyspace: &Keyspace,
         key: &[u8],
         entry: Option<Entry<'_>>,
         buffers: &mut Buffers,
-        keeps_order: bool,
+        sequence: Sequence,
     ) -> Result<bool, CmdError> {
         if let Some(entry) = entry {
             // Save the key's value for running queries: a scan can retire (remove) a document
@@ -387,11 +403,13 @@ impl Index {
         // Of a hash with cold pages, only the fields of the schema are read.
         let paths = entry.and_then(paged_value).map(|_| self.schema.paths());
         let put = |entry: Entry<'_>| {
-            let source =
-                Source::of(entry, key_type).filter(|source| self.passes_filter(key, source));
             let budget = RowBudget::default();
-            let is_put =
-                source.is_some_and(|source| self.put(key, &source, buffers, keeps_order, &budget));
+            let is_put = match Source::of(entry, key_type) {
+                Some(source) if self.passes_filter(key, &source) => {
+                    self.put(key, &source, buffers, sequence, &budget)
+                }
+                _ => false,
+            };
             buffers.spent += DOCUMENT_STEPS + budget.steps();
             is_put
         };
@@ -447,11 +465,11 @@ impl Index {
         key: &[u8],
         source: &Source<'_>,
         buffers: &mut Buffers,
-        keeps_order: bool,
+        sequence: Sequence,
         budget: &RowBudget,
     ) -> bool {
         let mut existing = self.documents.doc_of(key);
-        let position = existing.map(|doc| self.documents.position_of(doc));
+        let old_position = existing.map(|doc| self.documents.position_of(doc));
         // A running query must keep its version of the document, so the new one gets another id.
         if let Some(doc) = existing.take_if(|doc| self.disturbs_query(*doc, source, buffers)) {
             self.retire(doc);
@@ -459,21 +477,59 @@ impl Index {
         let doc = existing.unwrap_or_else(|| self.documents.add(key));
 
         let mut checksum = self.documents.hasher();
+        if !self.put_fields(doc, key, source, buffers, &mut checksum, budget) {
+            return false;
+        }
+        match buffers.texts.admit(source, &self.schema, budget) {
+            Ok(language) => self.put_texts(doc, language, &mut buffers.texts),
+            Err(error) => {
+                self.failures.note(&error, key);
+                return false;
+            }
+        }
+        self.put_score_and_payload(doc, source);
+
+        // A write that leaves the indexed values as they are, such as EXPIRE, must not move the
+        // document to another page.
+        let checksum = self.finish_checksum(source, checksum);
+        let kept_sequence = match old_position {
+            Some((old_sequence, old_checksum))
+                if sequence == Sequence::Keep || old_checksum == checksum =>
+            {
+                Some(old_sequence)
+            }
+            _ => None,
+        };
+        self.documents.set_position(doc, kept_sequence, checksum);
+        true
+    }
+
+    /// Gives the value of each field to its index, and adds it to `checksum`. Texts are only
+    /// collected in `buffers.texts`. Returns false if a value makes the whole document invalid.
+    fn put_fields(
+        &mut self,
+        doc: DocId,
+        key: &[u8],
+        source: &Source<'_>,
+        buffers: &mut Buffers,
+        checksum: &mut impl Hasher,
+        budget: &RowBudget,
+    ) -> bool {
         buffers.texts.clear();
-        for (field_index, (field, state)) in
-            self.schema.fields.iter().zip(&mut self.fields).enumerate()
-        {
-            let read = source.read(field, &mut buffers.values, budget);
-            hash_field(field_index, &read, &buffers.values, &mut checksum);
+        let fields = self.schema.fields.iter().zip(&mut self.fields);
+        for (field_index, (field, state)) in fields.enumerate() {
+            let has_field = source.read(field, &mut buffers.values, budget);
+            hash_field(field_index, &has_field, &buffers.values, checksum);
             if field.indexes_missing {
-                match read {
+                match has_field {
                     Ok(false) => state.missing.insert(doc),
                     _ => state.missing.remove(doc),
                 };
             }
+
             // An invalid shape leaves its field empty, but does not refuse the document.
-            let is_tolerant = read.is_ok() && matches!(field.kind, FieldKind::Shape { .. });
-            if let Err(error) = read.and_then(|_| state.put(doc, field, buffers)) {
+            let is_tolerant = has_field.is_ok() && matches!(field.kind, FieldKind::Shape { .. });
+            if let Err(error) = has_field.and_then(|_| state.put(doc, field, buffers)) {
                 state.failures.note(&error, key);
                 self.failures.note(&error, key);
                 state.remove(doc);
@@ -482,34 +538,18 @@ impl Index {
                 }
             }
         }
+        true
+    }
 
+    /// Stores the values of SCORE_FIELD and PAYLOAD_FIELD in the record of `doc`.
+    fn put_score_and_payload(&mut self, doc: DocId, source: &Source<'_>) {
         let schema = &self.schema;
-        let language = buffers.texts.admit(source, schema, budget);
-        let language = match language {
-            Ok(language) => language,
-            Err(error) => {
-                self.failures.note(&error, key);
-                return false;
-            }
-        };
-        self.put_texts(doc, language, &mut buffers.texts);
-
-        let schema = &self.schema;
-        let score = schema
-            .score_field
-            .as_deref()
-            .and_then(|path| number_at(source, path, &RowBudget::default()));
+        let score_field = schema.score_field.as_deref();
+        let score = score_field.and_then(|path| number_at(source, path, &RowBudget::default()));
         #[expect(clippy::cast_possible_truncation, reason = "scores have 32 bits")]
         let score = score.unwrap_or(schema.score) as f32;
         let payload = text_at(source, schema.payload_field.as_deref());
         self.documents.describe(doc, score, payload.as_deref());
-
-        let checksum = self.finish_checksum(source, checksum);
-        // A write that leaves the indexed values as they are, such as EXPIRE, must not move the document to another page.
-        let kept = position.filter(|(_, old_checksum)| keeps_order || *old_checksum == checksum);
-        self.documents
-            .set_position(doc, kept.map(|(sequence, _)| sequence), checksum);
-        true
     }
 
     /// Indexes the texts of a document, unless they would give the terms that it has.
@@ -536,18 +576,18 @@ impl Index {
             ..Scan::default()
         });
         self.was_scanned = true;
-        self.defer_work(true);
+        self.members_mut()
+            .for_each(|member| member.defer_work(true));
+        self.is_catching_up = false;
     }
 
-    fn defer_work(&mut self, defers: bool) {
-        let others = self
-            .fields
-            .iter_mut()
-            .filter_map(|state| state.member.as_mut());
-        for member in others.chain([&mut self.text]) {
-            member.defer_work(defers);
-        }
-        self.is_catching_up = !defers && self.has_work();
+    /// Ends the scan, and lets the field indexes do the work that they have deferred during it.
+    fn end_scan(&mut self) {
+        self.scan = None;
+        self.ahead = ScanAhead::default();
+        self.members_mut()
+            .for_each(|member| member.defer_work(false));
+        self.is_catching_up = self.has_work();
     }
 
     pub(super) fn load_cache(&mut self, field: usize, part: Rc<[u8]>) {
@@ -582,7 +622,7 @@ impl Index {
         } else if let Some(key) = self.unread.first().cloned() {
             let store = keyspace.peek_db(DB).store();
             let entry = store.find(keyspace.key(&key).hash, &key);
-            self.take(keyspace, &key, entry, buffers, true)?;
+            self.index_key(keyspace, &key, entry, buffers, Sequence::Keep)?;
         }
         Ok(())
     }
@@ -599,7 +639,8 @@ impl Index {
             let entry = store.find(keyspace.key(&key).hash, &key);
             buffers.spent = 0;
             // An error is noted in `unread`.
-            let _is_document = self.take(keyspace, &key, entry, buffers, false);
+            let _is_document =
+                self.index_key(keyspace, &key, entry, buffers, Sequence::RenewIfChanged);
             if !steps.spend(scan_steps(buffers)) {
                 return Progress::More;
             }
@@ -609,16 +650,16 @@ impl Index {
 
     /// Continues the scan. All clients wait for the cold values that it meets.
     pub(super) fn scan(&mut self, keyspace: &Keyspace, buffers: &mut Buffers, steps: Steps) {
-        self.scan_buckets(keyspace, buffers, steps, false);
+        self.scan_buckets(keyspace, buffers, steps, ColdReads::Blocking);
     }
 
-    /// Continues the scan. If it `may_wait`, it stops until the next cold values have been read.
+    /// Continues the scan, until `steps` are used up or it must wait for a batch of cold values.
     fn scan_buckets(
         &mut self,
         keyspace: &Keyspace,
         buffers: &mut Buffers,
         mut steps: Steps,
-        may_wait: bool,
+        cold_reads: ColdReads,
     ) {
         // First index the changed keys for which their writes had no time left.
         if self.take_deferred(keyspace, buffers, &mut steps) == Progress::More {
@@ -629,7 +670,9 @@ impl Index {
         while let Some(mut scan) = self.scan {
             let (schema, kind) = (&self.schema, stored_kind(self.schema.key_type));
             let is_needed = |entry: Entry<'_>| schema.covers(entry.key()) && kind_of(entry) == kind;
-            if may_wait && !self.ahead.admits(keyspace, scan.cursor, &is_needed) {
+            if cold_reads == ColdReads::Batched
+                && !self.ahead.admits(keyspace, scan.cursor, &is_needed)
+            {
                 break;
             }
 
@@ -637,17 +680,17 @@ impl Index {
                 scan.seen += 1;
                 if self.schema.covers(entry.key()) {
                     buffers.spent = 0;
-                    // `take` records a failure itself. `true`: a known document keeps its order.
-                    let _is_noted = self.take(keyspace, entry.key(), Some(entry), buffers, true);
+                    // An error is noted in `unread`.
+                    let _is_document =
+                        self.index_key(keyspace, entry.key(), Some(entry), buffers, Sequence::Keep);
                     steps.spend(scan_steps(buffers));
                 }
             });
 
-            self.scan = (scan.cursor != 0).then_some(Scan { waits: 0, ..scan });
-            if self.scan.is_none() {
-                self.ahead = ScanAhead::default();
-                // The scan has ended, so the field indexes may do the work that they put off.
-                self.defer_work(false);
+            if scan.cursor == 0 {
+                self.end_scan();
+            } else {
+                self.scan = Some(Scan { waits: 0, ..scan });
             }
             if !steps.spend(BUCKET_STEPS) {
                 break;
@@ -661,6 +704,15 @@ impl Index {
         others.chain([self.text()])
     }
 
+    /// Like [`Self::members`], for changing them.
+    fn members_mut(&mut self) -> impl Iterator<Item = &mut Box<dyn FieldIndex>> {
+        let others = self
+            .fields
+            .iter_mut()
+            .filter_map(|state| state.member.as_mut());
+        others.chain([&mut self.text])
+    }
+
     pub(super) fn has_work(&self) -> bool {
         if self.is_dropped {
             !self.is_freed
@@ -669,35 +721,46 @@ impl Index {
         }
     }
 
-    /// Does a part of the work. The indexes of fields come before a scan: if their work piled up, each write of the
-    /// scan would have to do some of it.
+    /// Does a part of the background work: frees a dropped index, lets a field index work, or
+    /// continues the scan.
     pub(super) fn work(&mut self, keyspace: &Keyspace, buffers: &mut Buffers, mut steps: Steps) {
         if self.is_dropped {
-            // Free the parts of a dropped index in order, as far as the steps last.
-            self.is_freed = self.fields.iter_mut().all(|state| state.drain(&mut steps))
-                && self.documents.drain(&mut steps)
-                && self.text.drain(&mut steps) == Progress::Done;
+            self.is_freed = self.free_some(&mut steps) == Progress::Done;
             return;
         }
 
-        let others = self
-            .fields
-            .iter_mut()
-            .filter_map(|state| state.member.as_mut());
-        let member = others
-            .chain([&mut self.text])
-            .find(|member| member.has_work());
-        // A field index with pending work goes first, but delays a scan for at most
-        // `SCAN_WAITS_MAX` calls. `true`: the scan may stop to wait for values on disk.
-        match (member, &mut self.scan) {
-            (Some(member), None) if self.deferred.is_empty() => member.work(&mut steps),
-            (Some(member), Some(scan)) if scan.waits < SCAN_WAITS_MAX => {
+        // The field indexes come before a scan: if their work piled up, each write of the scan
+        // would have to do some of it. But they must not starve the scan, nor delay deferred keys.
+        let field_indexes_go_first = match self.scan {
+            Some(scan) => scan.waits < SCAN_WAITS_MAX,
+            None => self.deferred.is_empty(),
+        };
+        let busy_field_index = self.members_mut().find(|member| member.has_work());
+        if field_indexes_go_first && let Some(field_index) = busy_field_index {
+            field_index.work(&mut steps);
+            if let Some(scan) = &mut self.scan {
                 scan.waits += 1;
-                member.work(&mut steps);
             }
-            _ => self.scan_buckets(keyspace, buffers, steps, true),
+        } else {
+            self.scan_buckets(keyspace, buffers, steps, ColdReads::Batched);
         }
-        self.is_catching_up = self.is_catching_up && self.has_work();
+
+        if self.is_catching_up && !self.has_work() {
+            self.is_catching_up = false;
+        }
+    }
+
+    /// Frees the parts of a dropped index in order, until `steps` are used up.
+    fn free_some(&mut self, steps: &mut Steps) -> Progress {
+        for state in &mut self.fields {
+            if !state.drain(steps) {
+                return Progress::More;
+            }
+        }
+        if !self.documents.drain(steps) {
+            return Progress::More;
+        }
+        self.text.drain(steps)
     }
 
     /// Asserts that each document is a key. Also asserts that each fitting key is a document, unless a running or

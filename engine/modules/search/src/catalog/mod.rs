@@ -53,8 +53,8 @@ pub(crate) use fields::Failures;
 pub(crate) use index::Index;
 pub(crate) use originals::Originals;
 pub(crate) use read_ahead::QueryAhead;
-pub(crate) use source::{KEY_STEPS, Source};
-pub(crate) use view::{Counter, DENSE, Data, LOOKUP, View};
+pub(crate) use source::{DIALECT_OF_ARRAYS, DIALECT_OF_FIRST_MATCH, KEY_STEPS, Source};
+pub(crate) use view::{Access, Counter, DENSE, Data, LOOKUP, View};
 
 use crate::schema::{Members, Schema};
 use copies::Copies;
@@ -94,6 +94,21 @@ const EXPIRY_RETRY: Micros = Micros::from_secs(1);
 /// An index, as the catalog and the searches that are under way share it.
 pub(crate) type SharedIndex = Rc<RefCell<Index>>;
 
+/// Whether a new or changed index also indexes the keys that exist already.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ExistingKeys {
+    Scan,
+    /// `SKIPINITIALSCAN`.
+    Skip,
+}
+
+/// What happens to the documents of an index that is dropped.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OnDrop {
+    KeepDocuments,
+    DeleteDocuments,
+}
+
 /// The state of the module.
 #[derive(Debug, Default)]
 pub(crate) struct Catalog {
@@ -118,8 +133,8 @@ pub(crate) struct Catalog {
     deadlines: Names<Micros>,
     /// When they are looked at next.
     next_expiry: Micros,
-    /// The last time at which the server was seen to keep what has expired.
-    held_at: Micros,
+    /// The last time at which the server was seen to keep what has expired, as a replica does.
+    expiry_paused_at: Micros,
     /// Whether the blocks that were loaded are out of date.
     has_changed: bool,
     /// The blocks of this module that could not be read. They are saved again as they are.
@@ -156,13 +171,17 @@ impl Catalog {
         self.indexes.get(name).or_else(by_alias).cloned()
     }
 
-    /// Adds an index. If one has the name of `schema` already, it gets the additional fields. With `scans`, the existing
-    /// keys are indexed too.
-    pub(crate) fn define(&mut self, keyspace: &Keyspace, schema: Schema, scans: bool) {
+    /// Adds an index. If one has the name of `schema` already, it gets the additional fields.
+    pub(crate) fn define(
+        &mut self,
+        keyspace: &Keyspace,
+        schema: Schema,
+        existing_keys: ExistingKeys,
+    ) {
         self.members.is_tiered = keyspace.tier().is_some();
         schema.language.prepare();
         if let Some(shared) = self.indexes.get(&schema.name).cloned() {
-            self.revise(keyspace, &shared, scans, |old| *old = schema);
+            self.revise(keyspace, &shared, existing_keys, |old| *old = schema);
             return;
         }
 
@@ -179,24 +198,29 @@ impl Catalog {
             .borrow_mut()
             .insert(&shared.borrow().schema().prefixes, &shared);
         self.indexes.insert(name, Rc::clone(&shared));
-        self.begin_work(keyspace, &shared, scans);
+        self.begin_work(keyspace, &shared, existing_keys);
     }
 
-    /// Adds fields or synonyms to the schema of an index. With `scans`, its documents are indexed again.
+    /// Adds fields or synonyms to the schema of an index.
     pub(crate) fn revise(
         &mut self,
         keyspace: &Keyspace,
         shared: &SharedIndex,
-        scans: bool,
+        existing_keys: ExistingKeys,
         change: impl FnOnce(&mut Schema),
     ) {
         shared.borrow_mut().revise(&self.members, change);
-        self.begin_work(keyspace, shared, scans);
+        self.begin_work(keyspace, shared, existing_keys);
     }
 
-    fn begin_work(&mut self, keyspace: &Keyspace, shared: &SharedIndex, scans: bool) {
+    fn begin_work(
+        &mut self,
+        keyspace: &Keyspace,
+        shared: &SharedIndex,
+        existing_keys: ExistingKeys,
+    ) {
         let mut index = shared.borrow_mut();
-        if scans {
+        if existing_keys == ExistingKeys::Scan {
             index.begin_scan();
             if keyspace.peek_db(DB).len() <= SMALL_DATABASE {
                 index.scan(keyspace, &mut self.buffers, SMALL_SCAN);
@@ -223,7 +247,7 @@ impl Catalog {
         let mut index = shared.borrow_mut();
         // Memory is full, so the scan cannot go on. Wait, and fail if that has lasted a while.
         if !self.room.is_left(ctx) && index.scanned().is_some() {
-            if self.room.holds_up_scans(ctx.now.monotonic) {
+            if self.room.blocks_scans(ctx.now.monotonic) {
                 return Err(CmdError::fixed(
                     "OOM the index cannot be built within 'maxmemory'",
                 ));
@@ -255,13 +279,12 @@ impl Catalog {
             .scan(keyspace, &mut self.buffers, Steps::ALL);
     }
 
-    /// Drops an index with its aliases, and with `deletes` also its documents. Calls `propagate` with the commands that
-    /// do the same.
+    /// Drops an index with its aliases. Calls `propagate` with the commands that do the same.
     pub(crate) fn drop_index(
         &mut self,
         ctx: &mut Ctx<'_>,
         name: &[u8],
-        deletes: bool,
+        on_drop: OnDrop,
         propagate: fn(&mut Ctx<'_>, &[&[u8]]),
     ) {
         let Some(shared) = self.indexes.remove(name) else {
@@ -274,7 +297,7 @@ impl Catalog {
         }
         self.retire(&shared);
 
-        if deletes {
+        if on_drop == OnDrop::DeleteDocuments {
             delete_documents(ctx, &shared.borrow(), 0, propagate);
         }
         propagate(ctx, &[b"FT._DROPINDEXIFX", name, b"_FORCEKEEPDOCS"]);
@@ -329,28 +352,29 @@ impl Catalog {
         let now = ctx.now.monotonic;
         // A replica does not see the queries that its primary gets. After a failover, the idle time begins anew.
         if ctx.keeps_expired() && self.deadlines.lowest().is_some() {
-            self.held_at = now;
+            self.expiry_paused_at = now;
             self.next_expiry = now.plus(EXPIRY_RETRY);
             return;
         }
 
-        if let Some((_, name)) = self
-            .deadlines
-            .lowest()
-            .filter(|(deadline, _)| *deadline <= now)
-            .cloned()
+        if let Some((deadline, name)) = self.deadlines.lowest()
+            && *deadline <= now
         {
+            let name = name.clone();
             let mut index = self.indexes[&name].borrow_mut();
             // An index that ended during its scan would leave some of its documents behind.
             let is_scanning = index.scanned().is_some();
-            index.keep_alive(if is_scanning { now } else { self.held_at });
+            index.keep_alive(if is_scanning {
+                now
+            } else {
+                self.expiry_paused_at
+            });
             let deadline = index.expires_at();
             drop(index);
             if deadline > now {
                 self.deadlines.insert(name, deadline);
             } else {
-                // `true`: the documents of a temporary index are deleted with it.
-                self.drop_index(ctx, &name, true, module::propagate);
+                self.drop_index(ctx, &name, OnDrop::DeleteDocuments, module::propagate);
                 self.note_change(ctx.keyspace);
             }
         }

@@ -1,7 +1,7 @@
 //! The original vectors of documents, which a lossy index does not keep. They are read from the keys.
 
 use super::source::{Source, Values};
-use super::{DB, Data, View};
+use super::{Access, DB, Data, View};
 use crate::budget::RowBudget;
 use crate::schema::FieldKind;
 use dovetail_command::CmdError;
@@ -13,6 +13,8 @@ use dovetail_seam::index::DocId;
 /// The bytes of a line of the CPU cache, and how many lines of a vector are prefetched. The CPU continues by itself.
 const LINE_BYTES: usize = 64;
 const LINES_AHEAD: usize = 24;
+/// How many bytes of a vector are compared in one step.
+const BYTES_PER_STEP: u64 = 16;
 
 /// Measures the exact distances between the vector of a query and those in one field.
 #[derive(Debug)]
@@ -44,45 +46,12 @@ impl Originals {
     /// pointers. This follows one pointer for all documents before the next, so that their cache
     /// misses overlap.
     pub(crate) fn prefetch(&self, data: Data<'_>, docs: &[DocId]) {
-        let Data {
-            index, keyspace, ..
-        } = data;
-        let path = &index.schema().fields[self.field].path;
-        let db = keyspace.peek_db(DB);
-
-        // `false`: only the records of the documents are needed, not their terms.
-        index.prefetch(docs, false);
-        let documents = docs.iter().filter_map(|doc| index.document(*doc));
-        let keys: Vec<_> = documents
-            .map(|document| keyspace.key(document.key))
-            .collect();
-        db.prefetch(&keys);
-
-        let values = keys.iter().filter_map(|key| db.large(key));
-        let values: Vec<_> = values.inspect(|value| prefetch(*value)).collect();
-        let tables = values.iter().filter_map(|value| match value {
-            Value::Hash(table) if !value.has_cold_pages() => {
-                Some((table, value, value.element_hash(path)?))
+        let path = &data.index.schema().fields[self.field].path;
+        let values = prefetch_values(data, docs);
+        for vector in prefetch_hash_fields(&values, path) {
+            for first_byte in vector.iter().step_by(LINE_BYTES).take(LINES_AHEAD) {
+                prefetch(first_byte);
             }
-            _ => None,
-        });
-        let tables: Vec<_> = tables.collect();
-        for step in 0..Value::PREFETCH_STEPS {
-            for (_, value, hash) in &tables {
-                value.prefetch_element(*hash, step);
-            }
-        }
-
-        let vectors: Vec<_> = tables
-            .iter()
-            .filter_map(|(table, ..)| table.get(path))
-            .collect();
-        for vector in vectors {
-            vector
-                .iter()
-                .step_by(LINE_BYTES)
-                .take(LINES_AHEAD)
-                .for_each(prefetch);
         }
     }
 
@@ -101,10 +70,59 @@ impl Originals {
             Ok::<_, String>(self.exact.to_nearest(self.values.strings()))
         };
         let path = || Some(vec![field.path.clone()]);
-        let distance = data.read(doc, false, &budget, steps, path, measure)?;
+        let distance = data.read(doc, Access::NoTouch, &budget, steps, path, measure)?;
 
         let vectors = self.values.strings();
-        *steps += vectors.map(|vector| vector.len() as u64 / 16).sum::<u64>();
+        *steps += vectors
+            .map(|vector| vector.len() as u64 / BYTES_PER_STEP)
+            .sum::<u64>();
         Ok(distance.transpose().map_err(CmdError::text)?.flatten())
     }
+}
+
+/// Prefetches the records of `docs`, then their keys, and then the values of these keys. Returns
+/// the values, except the small ones that are stored together with their key.
+fn prefetch_values<'d>(data: Data<'d>, docs: &[DocId]) -> Vec<&'d Value> {
+    let Data {
+        index, keyspace, ..
+    } = data;
+    index.prefetch_documents(docs);
+
+    let db = keyspace.peek_db(DB);
+    let documents = docs.iter().filter_map(|doc| index.document(*doc));
+    let keys: Vec<_> = documents
+        .map(|document| keyspace.key(document.key))
+        .collect();
+    db.prefetch(&keys);
+
+    let mut values = Vec::new();
+    for value in keys.iter().filter_map(|key| db.large(key)) {
+        prefetch(value);
+        values.push(value);
+    }
+    values
+}
+
+/// Prefetches the hash table entries of `field` in those of `values` that are hashes in memory.
+/// Returns the contents of these fields, whose bytes are not prefetched yet.
+fn prefetch_hash_fields<'v>(values: &[&'v Value], field: &[u8]) -> Vec<&'v [u8]> {
+    let mut lookups = Vec::new();
+    for &value in values {
+        if let Value::Hash(table) = value
+            && !value.has_cold_pages()
+            && let Some(field_hash) = value.element_hash(field)
+        {
+            lookups.push((table, value, field_hash));
+        }
+    }
+
+    // Each step follows one more pointer of the hash table.
+    for step in 0..Value::PREFETCH_STEPS {
+        for (_, value, field_hash) in &lookups {
+            value.prefetch_element(*field_hash, step);
+        }
+    }
+
+    let tables = lookups.iter().map(|&(table, ..)| table);
+    tables.filter_map(|table| table.get(field)).collect()
 }

@@ -34,27 +34,31 @@ impl ScanAhead {
         is_needed: &dyn Fn(Entry<'_>) -> bool,
     ) -> bool {
         if self.buckets == 0 {
-            // Begin a batch: a copy of the scan's cursor runs ahead, and collects the values.
             self.batch = new_batch(keyspace);
             let Some(batch) = &mut self.batch else {
                 return true;
             };
-            while self.buckets == 0
-                || (cursor != 0 && self.buckets < BUCKETS_MAX && !batch.is_full())
-            {
-                cursor = keyspace.peek_db(DB).store().scan(cursor, &mut |entry| {
+            // A copy of the scan's cursor runs ahead, and collects the values.
+            let store = keyspace.peek_db(DB).store();
+            loop {
+                cursor = store.scan(cursor, &mut |entry| {
                     if is_needed(entry) {
                         batch.add(entry);
                     }
                 });
                 self.buckets += 1;
+                if cursor == 0 || self.buckets >= BUCKETS_MAX || batch.is_full() {
+                    break;
+                }
             }
         }
 
+        if self.running().is_some() {
+            return false;
+        }
         // `buckets` counts the buckets that the batch still covers. The scan now takes one of them.
-        let is_ready = self.running().is_none();
-        self.buckets -= u32::from(is_ready);
-        is_ready
+        self.buckets -= 1;
+        true
     }
 
     /// The batch, if the scan waits for it.

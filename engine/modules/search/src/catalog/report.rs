@@ -6,6 +6,7 @@ use super::{Catalog, DB, Index};
 use dovetail_base::Micros;
 use dovetail_command::module::report::{Audience, Condition, Item, Metric, Report, Unit};
 use dovetail_dataset::keyspace::Keyspace;
+use std::cell::Ref;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -156,8 +157,8 @@ impl Catalog {
     }
 
     /// The number of indexes whose scan waits for memory.
-    fn held_up(&self, keyspace: &Keyspace) -> usize {
-        if !self.room.holds_up_scans(keyspace.now().monotonic) {
+    fn blocked_scans(&self, keyspace: &Keyspace) -> usize {
+        if !self.room.blocks_scans(keyspace.now().monotonic) {
             return 0;
         }
         let scanning = self
@@ -183,40 +184,7 @@ impl Catalog {
             failures: each(|figures| figures.failures).sum::<u64>() + self.tally.past_failures,
             queries: self.tally.queries,
         };
-
-        let queries = total.queries;
-        // All names but the last are those of Redis.
-        let info_fields = vec![
-            ("number_of_indexes", all.len() as u64),
-            (
-                "number_of_active_indexes_indexing",
-                each(|figures| (figures.percent < 100).into()).sum(),
-            ),
-            ("total_num_docs_in_indexes", total.documents),
-            ("used_memory_indexes", total.bytes),
-            (
-                "smallest_memory_index",
-                each(|figures| figures.bytes).min().unwrap_or(0),
-            ),
-            (
-                "largest_memory_index",
-                each(|figures| figures.bytes).max().unwrap_or(0),
-            ),
-            ("global_idle", self.cursors.len() as u64),
-            ("global_total", self.cursors.len() as u64),
-            ("errors_indexing_failures", total.failures),
-            (
-                "errors_for_index_with_max_failures",
-                each(|figures| figures.failures).max().unwrap_or(0),
-            ),
-            (
-                "OOM_indexing_failures_indexes_count",
-                self.held_up(keyspace) as u64,
-            ),
-            ("total_query_commands", queries.count),
-            ("total_query_execution_time_ms", queries.nanos / 1_000_000),
-            ("total_query_errors", queries.errors),
-        ];
+        let info_fields = self.info_fields(keyspace, &all, &total);
 
         all.retain(|(_, index)| {
             audience.items_max > 0 && (audience.may_read)(&index.schema().prefixes)
@@ -245,6 +213,43 @@ impl Catalog {
         }
     }
 
+    /// The fields of `INFO search`, from the figures of `all` indexes and their `total`. All names
+    /// but the last are those of Redis.
+    fn info_fields(
+        &self,
+        keyspace: &Keyspace,
+        all: &[(Figures, Ref<'_, Index>)],
+        total: &Figures,
+    ) -> Vec<(&'static str, u64)> {
+        let figures = || all.iter().map(|(figures, _)| figures);
+        let indexing = figures().filter(|figures| figures.percent < 100).count();
+        let bytes_min = figures().map(|figures| figures.bytes).min();
+        let bytes_max = figures().map(|figures| figures.bytes).max();
+        let failures_max = figures().map(|figures| figures.failures).max();
+        let blocked_scans = self.blocked_scans(keyspace);
+        let queries = total.queries;
+
+        vec![
+            ("number_of_indexes", all.len() as u64),
+            ("number_of_active_indexes_indexing", indexing as u64),
+            ("total_num_docs_in_indexes", total.documents),
+            ("used_memory_indexes", total.bytes),
+            ("smallest_memory_index", bytes_min.unwrap_or(0)),
+            ("largest_memory_index", bytes_max.unwrap_or(0)),
+            ("global_idle", self.cursors.len() as u64),
+            ("global_total", self.cursors.len() as u64),
+            ("errors_indexing_failures", total.failures),
+            (
+                "errors_for_index_with_max_failures",
+                failures_max.unwrap_or(0),
+            ),
+            ("OOM_indexing_failures_indexes_count", blocked_scans as u64),
+            ("total_query_commands", queries.count),
+            ("total_query_execution_time_ms", queries.nanos / 1_000_000),
+            ("total_query_errors", queries.errors),
+        ]
+    }
+
     /// Updates the alerts: for scans that wait for memory, and for recent indexing failures.
     pub(super) fn check_conditions(&mut self, keyspace: &Keyspace) -> Vec<Condition> {
         let now = keyspace.now().monotonic;
@@ -265,7 +270,7 @@ impl Catalog {
         }
 
         let failing = tally.alert.map(|alert| failures - alert.earlier_failures);
-        let waiting = Some(self.held_up(keyspace)).filter(|count| *count > 0);
+        let waiting = Some(self.blocked_scans(keyspace)).filter(|count| *count > 0);
         vec![
             Condition {
                 name: "index-waits-for-memory",

@@ -35,7 +35,7 @@ impl Room {
     }
 
     /// Whether scans have been waiting for a while.
-    pub(crate) fn holds_up_scans(&self, now: Micros) -> bool {
+    pub(crate) fn blocks_scans(&self, now: Micros) -> bool {
         self.full_since
             .is_some_and(|since| since.plus(SHOWN_AFTER) <= now)
     }

@@ -5,7 +5,7 @@
 //! then for each dictionary its name, a count, and its terms, each with the score 1. The cache of the index of a field
 //! has the label `search:`, the position of the field, `:`, and the name of the index.
 
-use super::{Catalog, Definition, SharedIndex};
+use super::{Catalog, Definition, ExistingKeys, SharedIndex};
 use crate::schema::saved::{Items, VERSION, VERSIONS, list, string};
 use dovetail_base::number::parse_u64;
 use dovetail_command::module::CachePart;
@@ -131,9 +131,9 @@ impl Catalog {
             for alias in aliases {
                 self.aliases.insert(alias, name.clone());
             }
-            // `true`: index the existing keys. As in Redis, that happens also after
-            // SKIPINITIALSCAN: a snapshot does not say which keys were documents.
-            self.define(keyspace, schema, true);
+            // As in Redis, the keys are scanned also after SKIPINITIALSCAN: a snapshot does not say
+            // which keys were documents.
+            self.define(keyspace, schema, ExistingKeys::Scan);
             self.mark_rebuild(&name);
         }
         Ok(())

@@ -3,7 +3,7 @@
 use crate::budget::{RowBudget, is_refusal, refusal};
 use crate::expression::Value;
 use crate::schema::{Field, FieldKind, KeyType, Schema, json_path};
-use crate::text::{Language, shown};
+use crate::text::{Language, utf8_lossy};
 use dovetail_base::double::parse_score;
 use dovetail_command::budget::ELEMENT_BYTES;
 use dovetail_dataset::keyspace::{Entry, Keyspace};
@@ -23,7 +23,9 @@ pub(crate) const KEY_STEPS: u64 = 150;
 /// The steps for reading a value from disk.
 pub(super) const COLD_STEPS: u64 = 10_000;
 /// From this dialect on, a JSONPath gives an array of all its matches.
-const DIALECT_OF_ARRAYS: u8 = 3;
+pub(crate) const DIALECT_OF_ARRAYS: u8 = 3;
+/// The last dialect in which a JSONPath gives only its first match.
+pub(crate) const DIALECT_OF_FIRST_MATCH: u8 = 2;
 /// The steps for indexing a byte of a value, and for each value.
 const BYTE_STEPS: usize = 4;
 const VALUE_STEPS: usize = 64;
@@ -115,8 +117,7 @@ impl Values {
             (View::String(text), _) => text.len(),
             _ => 0,
         };
-        // Charge the budget for indexing a value of this size, before it is copied.
-        afford_value(bytes, budget)?;
+        charge_for_value(bytes, budget)?;
 
         match (node.view(), kind) {
             (View::Null, _) => {}
@@ -215,7 +216,7 @@ impl<'e> Source<'e> {
             return Ok(schema.language);
         };
         let own = Language::from_name(&name).or_else(|| Language::from_tag(&name));
-        let own = own.ok_or_else(|| format!("Unsupported language `{}`", shown(&name)))?;
+        let own = own.ok_or_else(|| format!("Unsupported language `{}`", utf8_lossy(&name)))?;
         own.check_feature().map(|()| own)
     }
 
@@ -298,8 +299,7 @@ impl<'e> Source<'e> {
                     return Ok(false);
                 };
                 with_text(item, |text| {
-                    // Charge the budget for indexing a value of this size, before it is copied.
-                    afford_value(text.len(), budget)?;
+                    charge_for_value(text.len(), budget)?;
                     match field.kind {
                         FieldKind::Numeric => values.numbers.push(number(text)?),
                         _ => values.push(text),
@@ -325,8 +325,8 @@ impl<'e> Source<'e> {
     }
 }
 
-/// Takes the steps for indexing a value of `bytes` bytes.
-fn afford_value(bytes: usize, budget: &RowBudget) -> Result<(), String> {
+/// Takes the steps for indexing a value of `bytes` bytes. Call it before the value is copied.
+fn charge_for_value(bytes: usize, budget: &RowBudget) -> Result<(), String> {
     budget.spend(VALUE_STEPS + BYTE_STEPS * bytes)
 }
 
@@ -377,10 +377,10 @@ pub(super) fn number_at(source: &Source<'_>, path: &[u8], budget: &RowBudget) ->
 /// A number in a hash.
 fn number(text: &[u8]) -> Result<f64, String> {
     /// The most bytes of the text that the error shows.
-    const SHOWN: usize = 128;
+    const QUOTED_MAX: usize = 128;
     parse_score(text).ok_or_else(|| {
-        let shown = String::from_utf8_lossy(&text[..text.len().min(SHOWN)]);
-        format!("Invalid numeric value: '{shown}'")
+        let start = utf8_lossy(&text[..text.len().min(QUOTED_MAX)]);
+        format!("Invalid numeric value: '{start}'")
     })
 }
 

@@ -1,6 +1,6 @@
 //! Tests of the catalog with a keyspace, but without a server.
 
-use super::{Catalog, DB, SMALL_DATABASE};
+use super::{Catalog, DB, ExistingKeys, SMALL_DATABASE};
 use crate::schema::Schema;
 use dovetail_base::Micros;
 use dovetail_command::Options;
@@ -96,7 +96,7 @@ impl Server {
             }
             _ => Schema::parse(argv[1], &mut from(2), &catalog.members),
         };
-        catalog.define(&self.keyspace, schema.unwrap(), true);
+        catalog.define(&self.keyspace, schema.unwrap(), ExistingKeys::Scan);
     }
 
     fn say(&mut self, line: &str) {
@@ -315,7 +315,9 @@ fn a_change_of_a_definition_copies_neither_the_others_nor_its_lists_of_words() {
     let borrowed = other.borrow_mut();
     server.say("FT._ALTERIFNX a SCHEMA ADD x TAG");
     let add = |schema: &mut Schema| schema.synonyms.add(b"g3", b"girl");
-    server.catalog.revise(&server.keyspace, &index, false, add);
+    server
+        .catalog
+        .revise(&server.keyspace, &index, ExistingKeys::Skip, add);
     server.say("FT.CREATE d SCHEMA n NUMERIC");
     server.catalog.note_change(&mut server.keyspace);
     assert_eq!(addresses(), before);

@@ -51,13 +51,13 @@ impl Texts {
     ) -> Result<Language, String> {
         let language = source.language(schema)?;
         source.within(budget, || {
-            self.afford_synonyms(&schema.synonyms, language, budget)
+            self.charge_for_synonyms(&schema.synonyms, language, budget)
         })?;
         Ok(language)
     }
 
     /// Charges `budget` for the synonyms: a term occurs once more for each of its groups.
-    fn afford_synonyms(
+    fn charge_for_synonyms(
         &self,
         synonyms: &Synonyms,
         language: Language,

@@ -23,6 +23,13 @@ pub(crate) const LOOKUP: u64 = 12;
 /// About how many documents of a set are copied or combined in one step.
 pub(crate) const DENSE: u64 = 16;
 
+/// Whether a read of a key counts as an access, for eviction and in the statistics.
+#[derive(Clone, Copy)]
+pub(crate) enum Access {
+    Touch,
+    NoTouch,
+}
+
 /// Where a query reads its documents, during one time slice.
 #[derive(Clone, Copy)]
 pub(crate) struct Data<'d> {
@@ -36,13 +43,13 @@ impl Data<'_> {
     /// Calls `with` with the value that `doc` has in the view. Returns `None` if its key had
     /// expired.
     ///
-    /// With `is_access`, the read counts for eviction and in the statistics. Its cost is added to
-    /// `steps`, and the value counts as input for `budget`. `paths` returns the fields that `with`
-    /// looks at, or `None` for all; it is called only for a hash with cold pages.
+    /// The cost of the read is added to `steps`, and the value counts as input for `budget`.
+    /// `paths` returns the fields that `with` looks at, or `None` for all; it is called only for a
+    /// hash with cold pages.
     pub(crate) fn read<R>(
         self,
         doc: DocId,
-        is_access: bool,
+        access: Access,
         budget: &RowBudget,
         steps: &mut u64,
         paths: impl FnOnce() -> Option<Vec<Vec<u8>>>,
@@ -75,7 +82,7 @@ impl Data<'_> {
             };
         }
 
-        let Some(entry) = view.unchanged_entry(index, keyspace, doc, is_access) else {
+        let Some(entry) = view.unchanged_entry(index, keyspace, doc, access) else {
             *steps += KEY_STEPS;
             return Ok(None);
         };
@@ -111,6 +118,12 @@ impl View {
     pub(crate) fn keep_values(&self) {
         debug_assert!(self.keeps_values.get() || self.as_pin().is_none());
         self.keeps_values.set(true);
+    }
+
+    /// Like [`Self::pin`], for a query that reads only the index, and no values of keys.
+    pub(crate) fn pin_index_only(&self, ctx: &mut Ctx<'_>) {
+        let reads_values = false;
+        self.pin(ctx, reads_values);
     }
 
     /// Keeps the view as it is while other commands run. Without `reads_values`, [`Data::read`] may
@@ -163,7 +176,7 @@ impl View {
     }
 
     /// Like [`Self::counter`], without the hidden documents.
-    pub(crate) fn counter_of_shown(&self, index: &Index) -> Counter<'static> {
+    pub(crate) fn counter_of_visible(&self, index: &Index) -> Counter<'static> {
         Counter(Cow::Owned(index.stored_docs() - self.docs(index)))
     }
 
@@ -191,7 +204,9 @@ impl View {
     pub(crate) fn is_alive(&self, index: &Index, keyspace: &Keyspace, doc: DocId) -> bool {
         match self.as_pin().and_then(|pin| pin.old_key(doc)) {
             Some(old) => !matches!(old, OldKey::Expired),
-            None => self.unchanged_entry(index, keyspace, doc, false).is_some(),
+            None => self
+                .unchanged_entry(index, keyspace, doc, Access::NoTouch)
+                .is_some(),
         }
     }
 
@@ -201,14 +216,13 @@ impl View {
         index: &Index,
         keyspace: &'k Keyspace,
         doc: DocId,
-        is_access: bool,
+        access: Access,
     ) -> Option<Entry<'k>> {
         let db = keyspace.peek_db(DB);
         let key = keyspace.key(index.document(doc)?.key);
-        let alive_now = if is_access {
-            db.read(&key)
-        } else {
-            db.peek(&key)
+        let alive_now = match access {
+            Access::Touch => db.read(&key),
+            Access::NoTouch => db.peek(&key),
         };
 
         let Some(pin) = self.as_pin() else {

@@ -247,11 +247,9 @@ impl Running {
         let now = ctx.now.monotonic;
         // Decide whether the shards must now send more rows, keep their cursors, or drop them.
         let shard_request = ShardRequest::of(&self.aggregation, has_ended, now);
-        self.round = shard_request.map(|shard_request| {
-            (
-                shard_request,
-                shard_request.to_round(&mut self.aggregation, now),
-            )
+        self.round = shard_request.map(|request| {
+            let round = request.to_round(&mut self.aggregation, now);
+            (request, round)
         });
 
         match shard_request {
@@ -289,6 +287,7 @@ fn aggregate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Runs or continues the aggregation of a client.
 pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
+    const QUERY_AT: usize = 2;
     // "Spread" means that other shards have keys too, so this node must coordinate them.
     let is_spread = shards::is_spread(ctx);
     if !is_spread {
@@ -306,10 +305,10 @@ pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
     }
 
     if !is_spread {
-        // Wait until the index is built, and run all stages here. The query is argument 2.
+        // Wait until the index is built, and run all stages here.
         let mut continuation: Continuation = module::resume(ctx).flatten();
-        return match Running::await_index(ctx, args, 2, form, &mut continuation) {
-            Ok(()) => Running::start(ctx, args, 2, form)?.run(ctx),
+        return match Running::await_index(ctx, args, QUERY_AT, form, &mut continuation) {
+            Ok(()) => Running::start(ctx, args, QUERY_AT, form)?.run(ctx),
             Err(stop) => stop.outcome(ctx, continuation),
         };
     }

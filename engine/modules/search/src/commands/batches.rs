@@ -149,10 +149,22 @@ fn batch_of(from: NodeId, answer: Value) -> Option<Batch> {
     })
 }
 
-/// The id of the cursor for the token in argument 2. With `later` = 1, the id for the token of the next request.
-fn cursor_id(ctx: &Ctx<'_>, args: &Args<'_>, later: u64) -> Result<u64, CmdError> {
-    let token = parse_u64(args.get(2)).ok_or(CmdError::NotInteger)?;
-    Ok(PART_IDS + (token.wrapping_add(later) ^ shards::own_slots(ctx)) % PART_IDS)
+/// The id of the cursor for the token in argument 2.
+fn cursor_id(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<u64, CmdError> {
+    Ok(id_of_token(ctx, token(args)?))
+}
+
+/// The id of the cursor for the token of the coordinator's next request.
+fn next_cursor_id(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<u64, CmdError> {
+    Ok(id_of_token(ctx, token(args)?.wrapping_add(1)))
+}
+
+fn token(args: &Args<'_>) -> Result<u64, CmdError> {
+    parse_u64(args.get(2)).ok_or(CmdError::NotInteger)
+}
+
+fn id_of_token(ctx: &Ctx<'_>, token: u64) -> u64 {
+    PART_IDS + (token ^ shards::own_slots(ctx)) % PART_IDS
 }
 
 /// `AGGREGATE index token loads query ...`, or another of the [`FORMS`]: the first batch.
@@ -161,12 +173,12 @@ pub(super) fn first_part(
     args: &Args<'_>,
     continuation: &mut Continuation,
 ) -> SliceResult {
+    const QUERY_AT: usize = 4;
     // The id under which the aggregation waits between batches. It follows from the token.
-    let id = cursor_id(ctx, args, 0)?;
+    let id = cursor_id(ctx, args)?;
     let form = choice(args.get(0), &FORMS).ok_or(CmdError::Syntax)?;
 
-    // The query starts at argument 4.
-    Running::await_index(ctx, args, 4, form, continuation)?;
+    Running::await_index(ctx, args, QUERY_AT, form, continuation)?;
     if let Some(running) = resumed(continuation) {
         return work(ctx, running, id, continuation);
     }
@@ -181,7 +193,7 @@ pub(super) fn first_part(
     }
 
     let index = common::open(ctx, args.get(1), common::no_such_index)?;
-    let mut running = Running::on(ctx, index, args, 4, form, Side::Shard)?;
+    let mut running = Running::on(ctx, index, args, QUERY_AT, form, Side::Shard)?;
     // `loads` is the number of columns that the coordinator's plan loads from documents.
     if parse_u64(args.get(3)) != Some(running.aggregation.loads) {
         let text =
@@ -193,22 +205,22 @@ pub(super) fn first_part(
 }
 
 /// `ROWS index token shard_request`: a further batch, which may be empty. The aggregation waits as
-/// the cursor for this token (`cursor_id` with 0), and afterwards as that for the next token (1).
-/// So a repeated request cannot skip a batch.
+/// the cursor for this token, and afterwards as that for the next token. So a repeated request
+/// cannot skip a batch.
 pub(super) fn next_part(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
     continuation: &mut Continuation,
 ) -> SliceResult {
     if let Some(running) = resumed(continuation) {
-        let cursor = cursor_id(ctx, args, 1)?;
+        let cursor = next_cursor_id(ctx, args)?;
         return work(ctx, running, cursor, continuation);
     }
 
     let mut requests = ShardRequest::ALL.into_iter();
     let found = requests.find(|(_, keyword)| is(args.get(3), keyword));
     let (shard_request, _) = found.ok_or(CmdError::Syntax)?;
-    let mut running = Running::of(ctx, take(ctx, cursor_id(ctx, args, 0)?, GONE)?, None);
+    let mut running = Running::of(ctx, take(ctx, cursor_id(ctx, args)?, GONE)?, None);
 
     if shard_request == ShardRequest::End {
         running.discard(ctx);
@@ -223,7 +235,7 @@ pub(super) fn next_part(
         0
     };
     running.page = Page::for_batch(&ctx.reply, bytes);
-    let cursor = cursor_id(ctx, args, 1)?;
+    let cursor = next_cursor_id(ctx, args)?;
     work(ctx, running, cursor, continuation)
 }
 

@@ -32,17 +32,11 @@ pub(super) fn check_use(ctx: &Ctx<'_>, schema: &Schema) -> Outcome {
     if ctx.db != DbIndex(0) && !ctx.replays_records() {
         return Err(CmdError::fixed("Cannot use an index on db != 0"));
     }
-    check_acl(ctx, schema, false)
+    check_acl(ctx, schema, KeyAccess::READ)
 }
 
-/// Refuses a user who may not read all keys with the prefixes of `schema`. With `deletes`, the user must also be
-/// allowed to change them.
-pub(super) fn check_acl(ctx: &Ctx<'_>, schema: &Schema, deletes: bool) -> Outcome {
-    let access = if deletes {
-        KeyAccess::BOTH
-    } else {
-        KeyAccess::READ
-    };
+/// Refuses a user who lacks `access` to any key with the prefixes of `schema`.
+pub(super) fn check_acl(ctx: &Ctx<'_>, schema: &Schema, access: KeyAccess) -> Outcome {
     let is_allowed = ctx.may_use_keys(DbIndex(0), |rules| {
         schema
             .prefixes

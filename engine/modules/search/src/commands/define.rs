@@ -5,10 +5,11 @@
 
 use super::common::{self, SINCE, UNKNOWN_INDEX};
 use super::{building, cluster, spelling};
-use crate::catalog::Catalog;
-use crate::schema::Schema;
+use crate::catalog::{Catalog, ExistingKeys, OnDrop, SharedIndex};
+use crate::schema::{DUPLICATE_FIELD, Schema};
 use crate::text::lower;
 use dovetail_base::DbIndex;
+use dovetail_command::acl::KeyAccess;
 use dovetail_command::budget::ELEMENT_BYTES;
 use dovetail_command::module::{may_suspend, state, suspend};
 use dovetail_command::options::is;
@@ -87,11 +88,48 @@ pub(super) const SPECS: &[Spec] = &[
         ),
 ];
 
-/// The errors that say that a change was made before.
-const INDEX_EXISTS: &str = "Index already exists";
-const NO_INDEX: &str = "Unknown Index name";
-const ALIAS_EXISTS: &str = "Alias already exists";
-const NO_ALIAS: &str = "Alias does not exist";
+/// An error that says that a change was made before.
+#[derive(Clone, Copy)]
+pub(super) enum AlreadyApplied {
+    IndexExists,
+    NoIndex,
+    FieldExists,
+    AliasExists,
+    NoAlias,
+}
+
+impl AlreadyApplied {
+    const ALL: [Self; 5] = [
+        Self::IndexExists,
+        Self::NoIndex,
+        Self::FieldExists,
+        Self::AliasExists,
+        Self::NoAlias,
+    ];
+
+    /// The text with which the error reply begins.
+    const fn prefix(self) -> &'static str {
+        match self {
+            Self::IndexExists => "Index already exists",
+            Self::NoIndex => "Unknown Index name",
+            Self::FieldExists => DUPLICATE_FIELD,
+            Self::AliasExists => "Alias already exists",
+            Self::NoAlias => "Alias does not exist",
+        }
+    }
+
+    const fn error(self) -> CmdError {
+        CmdError::fixed(self.prefix())
+    }
+
+    /// Decodes the error reply of another shard. It arrives as a line of RESP, and these errors of
+    /// Redis have no code. `None` for any other error.
+    pub(super) fn from_reply(line: &[u8]) -> Option<Self> {
+        Self::ALL
+            .into_iter()
+            .find(|error| line.starts_with(error.prefix().as_bytes()))
+    }
+}
 
 /// Makes the change of the running command on this node.
 pub(super) fn apply(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -108,13 +146,6 @@ pub(super) fn apply(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         _ => return Err(CmdError::Syntax),
     };
     handler(ctx, args)
-}
-
-/// Whether the `error` of a shard says that it has made the change before.
-pub(super) fn says_unchanged(error: &[u8]) -> bool {
-    let texts = [INDEX_EXISTS, NO_INDEX, ALIAS_EXISTS, NO_ALIAS];
-    texts.iter().any(|text| error.starts_with(text.as_bytes()))
-        || error.starts_with(b"Duplicate field")
 }
 
 /// Ends a command whose change was made before: with OK in the forms that begin with `FT._`, or else with `error`.
@@ -154,29 +185,50 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let catalog = state::<Catalog>(ctx);
     let name = args.get(1);
     if catalog.borrow().has_index(name) {
-        return unchanged(ctx, CmdError::fixed(INDEX_EXISTS));
+        return unchanged(ctx, AlreadyApplied::IndexExists.error());
     }
 
     let schema = Schema::parse(name, &mut Options::from(args, 2), &catalog.borrow().members);
     let schema = schema.map_err(CmdError::text)?;
     check_features(ctx, &schema)?;
-    common::check_acl(ctx, &schema, schema.temporary_ms.is_some())?;
+    // A temporary index deletes its documents when it expires.
+    let access = if schema.temporary_ms.is_some() {
+        KeyAccess::BOTH
+    } else {
+        KeyAccess::READ
+    };
+    common::check_acl(ctx, &schema, access)?;
     if catalog.borrow().aliases.contains_key(name) {
         // The new index will get the queries for the alias of the same name. So the client must be allowed to use the
         // alias's index.
         open_aliased(ctx, name)?;
     }
 
-    let scans = !schema.options.skip_initial_scan;
-    catalog.borrow_mut().define(ctx.keyspace, schema, scans);
+    let existing_keys = if schema.options.skip_initial_scan {
+        ExistingKeys::Skip
+    } else {
+        ExistingKeys::Scan
+    };
+    catalog
+        .borrow_mut()
+        .define(ctx.keyspace, schema, existing_keys);
     changed(ctx, args, "FT._CREATEIFNX")
+}
+
+/// Reads the option `SKIPINITIALSCAN`, if it is next.
+fn read_scan_option(options: &mut Options<'_>) -> ExistingKeys {
+    if options.take("SKIPINITIALSCAN") {
+        ExistingKeys::Skip
+    } else {
+        ExistingKeys::Scan
+    }
 }
 
 /// `FT.ALTER index [SKIPINITIALSCAN] SCHEMA ADD field [AS name] type [option ...] ...`.
 fn alter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
     let mut options = Options::from(args, 2);
-    let scans = !options.take("SKIPINITIALSCAN");
+    let existing_keys = read_scan_option(&mut options);
     if !options.take("SCHEMA") {
         return Err(CmdError::fixed("ALTER must be followed by SCHEMA"));
     }
@@ -199,7 +251,9 @@ fn alter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     match schema.map_err(CmdError::text) {
         Ok(schema) => {
             check_features(ctx, &schema)?;
-            catalog.borrow_mut().define(ctx.keyspace, schema, scans);
+            catalog
+                .borrow_mut()
+                .define(ctx.keyspace, schema, existing_keys);
         }
         Err(error) if field_exists => return unchanged(ctx, error),
         Err(error) => return Err(error),
@@ -216,49 +270,70 @@ fn drop_index(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let catalog = state::<Catalog>(ctx);
     if catalog.borrow().resolve(args.get(1)).is_none() {
-        return unchanged(ctx, CmdError::fixed(NO_INDEX));
+        return unchanged(ctx, AlreadyApplied::NoIndex.error());
     }
     let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
     let name = index.borrow().schema().name.clone();
-    let is_temporary = index.borrow().schema().temporary_ms.is_some();
 
-    let has = |option| args.try_get(2).is_some_and(|arg| is(arg, option));
-    let deletes = if ctx.command_name().contains("dropindex") {
-        has("DD")
-    } else {
-        !has("KEEPDOCS")
-    };
-    let deletes = (deletes || is_temporary) && !has("_FORCEKEEPDOCS");
-    common::check_acl(ctx, index.borrow().schema(), deletes)?;
-
-    if deletes {
-        // In a cluster, wait until the index shows only the documents of this node's slots.
-        cluster::await_slots(ctx)?;
-    }
-    // If the request may pause, delete the documents in slices until few are left.
-    if deletes && may_suspend(ctx) && catalog.borrow_mut().thin_out(ctx, &index) == Progress::More {
-        return Err(suspend(ctx, ()).into());
-    }
-    // To delete all documents, the index must be complete. A replayed command can neither wait nor
-    // fail, so it finishes the scan at once. A transaction or script fails if the scan is too long.
-    if deletes && ctx.replays_records() {
-        catalog.borrow_mut().finish_scan(ctx.keyspace, &index);
-    } else if deletes && !may_suspend(ctx) {
-        let built = building::await_index(ctx, &name, &mut None, |_| None);
-        built.or_else(|stop| stop.outcome(ctx, ()))?;
+    let on_drop = requested_on_drop(ctx, args, index.borrow().schema());
+    match on_drop {
+        OnDrop::KeepDocuments => common::check_acl(ctx, index.borrow().schema(), KeyAccess::READ)?,
+        OnDrop::DeleteDocuments => {
+            common::check_acl(ctx, index.borrow().schema(), KeyAccess::BOTH)?;
+            prepare_deletion(ctx, &index, &name)?;
+        }
     }
 
     catalog
         .borrow_mut()
-        .drop_index(ctx, &name, deletes, |ctx, argv| ctx.propagate_as(argv));
+        .drop_index(ctx, &name, on_drop, |ctx, argv| ctx.propagate_as(argv));
     common::definitions_changed(ctx);
     ctx.reply.ok();
     Ok(())
 }
 
+/// What the running FT.DROPINDEX or FT.DROP does with the documents of the index with `schema`.
+fn requested_on_drop(ctx: &Ctx<'_>, args: &Args<'_>, schema: &Schema) -> OnDrop {
+    let has = |option| args.try_get(2).is_some_and(|arg| is(arg, option));
+    let asks_to_delete = if ctx.command_name().contains("dropindex") {
+        has("DD")
+    } else {
+        !has("KEEPDOCS")
+    };
+    let is_temporary = schema.temporary_ms.is_some();
+    if (asks_to_delete || is_temporary) && !has("_FORCEKEEPDOCS") {
+        OnDrop::DeleteDocuments
+    } else {
+        OnDrop::KeepDocuments
+    }
+}
+
+/// Returns `Ok` when all remaining documents of `index` can be deleted at once. For that, the index
+/// must be complete.
+fn prepare_deletion(ctx: &mut Ctx<'_>, index: &SharedIndex, name: &[u8]) -> Outcome {
+    // In a cluster, wait until the index shows only the documents of this node's slots.
+    cluster::await_slots(ctx)?;
+
+    // If the request may pause, delete the documents in slices until few are left.
+    let catalog = state::<Catalog>(ctx);
+    if may_suspend(ctx) && catalog.borrow_mut().thin_out(ctx, index) == Progress::More {
+        return Err(suspend(ctx, ()).into());
+    }
+
+    if ctx.replays_records() {
+        // A replayed command can neither wait nor fail, so it finishes the scan at once.
+        catalog.borrow_mut().finish_scan(ctx.keyspace, index);
+    } else if !may_suspend(ctx) {
+        // A transaction or script fails if the scan is too long.
+        let built = building::await_index(ctx, name, &mut None, |_| None);
+        built.or_else(|stop| stop.outcome(ctx, ()))?;
+    }
+    Ok(())
+}
+
 fn add_alias(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if check_alias(ctx, args)? {
-        return unchanged(ctx, CmdError::fixed(ALIAS_EXISTS));
+        return unchanged(ctx, AlreadyApplied::AliasExists.error());
     }
     set_alias(ctx, args, "FT._ALIASADDIFNX")
 }
@@ -308,11 +383,11 @@ fn delete_alias(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let alias = args.get(1);
     if !catalog.borrow().aliases.contains_key(alias) {
         let error = if catalog.borrow().has_index(alias) {
-            "Alias does not belong to provided spec"
+            CmdError::fixed("Alias does not belong to provided spec")
         } else {
-            NO_ALIAS
+            AlreadyApplied::NoAlias.error()
         };
-        return unchanged(ctx, CmdError::fixed(error));
+        return unchanged(ctx, error);
     }
     open_aliased(ctx, alias)?;
     catalog.borrow_mut().aliases.remove(alias);
@@ -341,7 +416,9 @@ fn list_all_aliases(ctx: &mut Ctx<'_>, _: &Args<'_>) -> Outcome {
     let catalog = catalog.borrow();
     let may_use = |(_, name): &(&Vec<u8>, &Vec<u8>)| {
         let index = catalog.resolve(name);
-        index.is_some_and(|index| common::check_acl(ctx, index.borrow().schema(), false).is_ok())
+        index.is_some_and(|index| {
+            common::check_acl(ctx, index.borrow().schema(), KeyAccess::READ).is_ok()
+        })
     };
     let aliases: Vec<_> = catalog.aliases.iter().filter(may_use).collect();
     ctx.reply.map(aliases.len());
@@ -374,13 +451,15 @@ fn update_synonyms(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     )?;
 
     let mut options = Options::from(args, 3);
-    let scans = !options.take("SKIPINITIALSCAN");
+    let existing_keys = read_scan_option(&mut options);
     let add = |schema: &mut Schema| {
         while let Some(arg) = options.next() {
             schema.synonyms.add(args.get(2), arg);
         }
     };
-    (state::<Catalog>(ctx).borrow_mut()).revise(ctx.keyspace, &index, scans, add);
+    state::<Catalog>(ctx)
+        .borrow_mut()
+        .revise(ctx.keyspace, &index, existing_keys, add);
     changed(ctx, args, "FT.SYNUPDATE")
 }
 

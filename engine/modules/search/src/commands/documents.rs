@@ -2,7 +2,7 @@
 
 use super::building::await_index;
 use super::common::{self, SINCE, UNKNOWN_INDEX_CAPITAL};
-use crate::catalog::Source;
+use crate::catalog::{DIALECT_OF_FIRST_MATCH, Source};
 use dovetail_command::module::resumable::{Continuation, SliceResult};
 use dovetail_command::rows::{DELETE, READ};
 use dovetail_command::{Ctx, Flags, Group, Keys, Options, Outcome, Spec};
@@ -59,15 +59,19 @@ fn reply_documents(
         let reply = &mut ctx.reply;
         let source = entry.and_then(|entry| Source::of(entry, schema.key_type));
         // A reply that is too long is cut, and becomes an error.
-        let (Some(source), false) = (source, reply.buf.is_cut()) else {
+        if reply.buf.is_cut() {
+            reply.null();
+            continue;
+        }
+        let Some(source) = source else {
             reply.null();
             continue;
         };
 
         let start = reply.position();
         let mut len = 0;
-        // With dialect 2, a JSON document is shown as it is, and not inside an array.
-        source.each(2, &mut |field, value| {
+        // A JSON document is written as it is, and not inside an array.
+        source.each(DIALECT_OF_FIRST_MATCH, &mut |field, value| {
             if !schema.hides(field) {
                 reply.bulk(field);
                 reply.bulk(value);

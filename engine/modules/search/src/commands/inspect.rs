@@ -5,11 +5,12 @@ use super::common::{self, SINCE, UNKNOWN_INDEX};
 use super::stats::IndexStats;
 use super::valkey;
 use crate::arguments::whole_number;
-use crate::catalog::{CURSORS_MAX, Catalog, Failures, Index};
+use crate::catalog::{CURSORS_MAX, Catalog, Cursors, Failures, Index};
 use crate::schema::vector::{COMPONENTS, FLAT, METRICS, VAMANA, name_of};
 use crate::schema::{Field, FieldKind, Members, Schema, surface_name};
 use crate::text::Language;
 use dovetail_base::number::parse_i64;
+use dovetail_command::acl::KeyAccess;
 use dovetail_command::module::resumable::{self, Continuation, SliceResult};
 use dovetail_command::module::shards::{self, BAD_ANSWER};
 use dovetail_command::module::state;
@@ -161,34 +162,45 @@ fn describe(ctx: &mut Ctx<'_>, index: &Index, mut stats: IndexStats) {
     map.member("cleaning").integer(0);
     garbage(map.member("gc_stats"));
 
-    let mut cursors = Map::begin(map.member("cursor_stats"));
-    let open = &catalog.borrow().cursors;
-    cursors.member("global_idle").count(open.len());
-    cursors.member("global_total").count(open.len());
-    cursors.member("index_capacity").count(CURSORS_MAX);
-    cursors
-        .member("index_total")
-        .count(open.count_of(&schema.name));
-    cursors.end();
-
+    let cursors = &catalog.borrow().cursors;
+    cursor_stats(map.member("cursor_stats"), cursors, &schema.name);
     if let Some(stop_words) = schema.stop_words.own_words() {
         map.member("stopwords_list").bulks(stop_words);
     }
+    dialect_stats(map.member("dialect_stats"), &stats);
 
-    let mut dialects = Map::begin(map.member("dialect_stats"));
-    for (dialect, seen) in (1..).zip(stats.dialects) {
-        dialects
-            .member(&format!("dialect_{dialect}"))
-            .integer((seen > 0).into());
-    }
-    dialects.end();
-
-    failures(&mut map, &stats.failures[0], stats.held_up > 0);
+    let waits_for_memory = stats.blocked_scans > 0;
+    failures(
+        &mut map,
+        &stats.failures[0],
+        waits_for_memory.then_some("OOM failure"),
+    );
     map.member("field statistics").array(schema.fields.len());
     for (field, field_failures) in schema.fields.iter().zip(&stats.failures[1..]) {
         let mut statistics = begin_field(map.reply, field);
-        failures(&mut statistics, field_failures, false);
+        failures(&mut statistics, field_failures, None);
         statistics.end();
+    }
+    map.end();
+}
+
+/// Writes the numbers of open cursors: of all indexes, and of the one with `index_name`.
+fn cursor_stats(reply: &mut Reply<'_>, cursors: &Cursors, index_name: &[u8]) {
+    let mut map = Map::begin(reply);
+    map.member("global_idle").count(cursors.len());
+    map.member("global_total").count(cursors.len());
+    map.member("index_capacity").count(CURSORS_MAX);
+    map.member("index_total")
+        .count(cursors.count_of(index_name));
+    map.end();
+}
+
+/// Writes for each dialect whether a query has used it.
+fn dialect_stats(reply: &mut Reply<'_>, stats: &IndexStats) {
+    let mut map = Map::begin(reply);
+    for (dialect, nodes) in (1..).zip(stats.dialects) {
+        map.member(&format!("dialect_{dialect}"))
+            .integer((nodes > 0).into());
     }
     map.end();
 }
@@ -349,7 +361,8 @@ fn garbage(reply: &mut Reply<'_>) {
     map.end();
 }
 
-fn failures(outer: &mut Map<'_, '_>, failures: &Failures, waits_for_memory: bool) {
+/// Adds the member `Index Errors`. `scan_status` says why the scan has stopped, if it has.
+fn failures(outer: &mut Map<'_, '_>, failures: &Failures, scan_status: Option<&str>) {
     let last = failures.last.as_ref();
     let mut map = Map::begin(outer.member("Index Errors"));
     map.member("indexing failures").unsigned(failures.count);
@@ -359,8 +372,8 @@ fn failures(outer: &mut Map<'_, '_>, failures: &Failures, waits_for_memory: bool
     );
     map.member("last indexing error key")
         .bulk(last.map_or(b"N/A", |(_, key)| key));
-    if waits_for_memory {
-        map.name("background indexing status", "OOM failure");
+    if let Some(status) = scan_status {
+        map.name("background indexing status", status);
     }
     map.end();
 }
@@ -379,7 +392,9 @@ pub(super) fn list_part(ctx: &mut Ctx<'_>, _: &Args<'_>, _: &mut Continuation) -
     let catalog = catalog.borrow();
     let may_use = |name: &&[u8]| {
         let index = catalog.resolve(name);
-        index.is_some_and(|index| common::check_acl(ctx, index.borrow().schema(), false).is_ok())
+        index.is_some_and(|index| {
+            common::check_acl(ctx, index.borrow().schema(), KeyAccess::READ).is_ok()
+        })
     };
     let names: Vec<_> = catalog.names().filter(may_use).collect();
     ctx.reply.set(names.len());

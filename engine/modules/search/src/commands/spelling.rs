@@ -341,10 +341,15 @@ impl Check {
             let pattern = Pattern::Fuzzy(unknown.term.clone(), distance);
             if search.compare_included(&self.included, &pattern, unknown, budget, &mut steps)?
                 == Progress::More
-                || search.find_in_index(text, counter, &pattern, unknown, budget, &mut steps)?
-                    == Progress::More
-                || search.count_in_fields(text, counter, unknown, &mut steps) == Progress::More
             {
+                return Ok(Progress::More);
+            }
+            if search.find_in_index(text, counter, &pattern, unknown, budget, &mut steps)?
+                == Progress::More
+            {
+                return Ok(Progress::More);
+            }
+            if search.count_in_fields(text, counter, unknown, &mut steps) == Progress::More {
                 return Ok(Progress::More);
             }
 
@@ -407,13 +412,7 @@ impl Check {
                 };
                 let (votes, similar) = terms.entry((*position, term)).or_default();
                 *votes += 1;
-                for pair in pairs.chunks(2) {
-                    let [Value::Bulk(term), Value::Integer(count)] = pair else {
-                        return None;
-                    };
-                    let sum = similar.entry(term.clone()).or_default();
-                    *sum = sum.checked_add(u64::try_from(*count).ok()?)?;
-                }
+                add_counts(similar, pairs)?;
             }
         }
 
@@ -457,24 +456,7 @@ impl Check {
         // number.
         let divisor = if shows_counts { 1 } else { total.max(1) };
         for unknown in self.terms {
-            if !is_resp3 {
-                reply.array(3);
-                reply.simple("TERM");
-            }
-            reply.bulk(&unknown.term);
-            let mut similar = Vec::from_iter(unknown.similar);
-            similar.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-            reply.array(similar.len());
-            for (term, count) in similar {
-                reply.map(1);
-                if is_resp3 {
-                    reply.bulk(&term);
-                }
-                reply.double(count as f64 / divisor as f64);
-                if !is_resp3 {
-                    reply.bulk(&term);
-                }
-            }
+            unknown.reply(divisor, reply);
         }
         Ok(())
     }
@@ -514,34 +496,10 @@ fn begin(
         ..Check::default()
     };
 
-    let mut existing = |names: &[&[u8]]| {
-        // A dictionary counts once, however often the request names it.
-        let mut seen = BTreeSet::new();
-        let mut found = Vec::new();
-        for &name in names {
-            if !seen.insert(name.to_vec()) {
-                continue;
-            }
-            match catalog.dictionaries.get(name) {
-                Some(dictionary) => found.push(dictionary),
-                None => check.missing.push(name.to_vec()),
-            }
-        }
-        found
-    };
-    let included = existing(&options.included);
-    let excluded = existing(&options.excluded);
-
-    check.add(&query::parse(query, &reading, budget)?.root, &|term| {
-        let text = index.text();
-        let term = Pattern::Exact(term.to_vec());
-        let mut is_known = false;
-        let _done = text.terms(&term, &mut None, &mut { Steps::ALL }, &mut |term| {
-            is_known = counter.has(text, term, &mut 0);
-            ControlFlow::Break(())
-        });
-        is_known
-    });
+    let included = find_dictionaries(catalog, &options.included, &mut check.missing);
+    let excluded = find_dictionaries(catalog, &options.excluded, &mut check.missing);
+    let root = query::parse(query, &reading, budget)?.root;
+    check.add(&root, &|term| is_indexed(index.text(), counter, term));
 
     let lookups = (check.terms.len() * excluded.len()) as u64;
     budget.spend(lookups * LOOKUP).map_err(refusal)?;
@@ -558,6 +516,78 @@ fn begin(
         }
     }
     Ok(check)
+}
+
+/// The dictionaries with these `names`, each once. Adds the names that have none to `missing`.
+fn find_dictionaries<'c>(
+    catalog: &'c Catalog,
+    names: &[&[u8]],
+    missing: &mut Vec<Vec<u8>>,
+) -> Vec<&'c Dictionary> {
+    let mut seen = BTreeSet::new();
+    let mut found = Vec::new();
+    for &name in names {
+        if !seen.insert(name) {
+            continue;
+        }
+        match catalog.dictionaries.get(name) {
+            Some(dictionary) => found.push(dictionary),
+            None => missing.push(name.to_vec()),
+        }
+    }
+    found
+}
+
+/// Whether a document that `counter` sees has `term` in a text.
+fn is_indexed(text: &dyn FieldIndex, counter: &Counter<'_>, term: &[u8]) -> bool {
+    let pattern = Pattern::Exact(term.to_vec());
+    let mut is_found = false;
+    let _done = text.terms(&pattern, &mut None, &mut { Steps::ALL }, &mut |term| {
+        is_found = counter.has(text, term, &mut 0);
+        ControlFlow::Break(())
+    });
+    is_found
+}
+
+/// Adds the `pairs` of a term and its count, which a shard has sent, to `counts`. `None` if they
+/// have the wrong form.
+fn add_counts(counts: &mut BTreeMap<Vec<u8>, u64>, pairs: &[Value]) -> Option<()> {
+    for pair in pairs.chunks(2) {
+        let [Value::Bulk(term), Value::Integer(count)] = pair else {
+            return None;
+        };
+        let sum = counts.entry(term.clone()).or_default();
+        *sum = sum.checked_add(u64::try_from(*count).ok()?)?;
+    }
+    Some(())
+}
+
+impl Unknown {
+    /// Writes the term with its suggestions, the most frequent first. The score of each is its
+    /// number of documents, divided by `divisor`.
+    fn reply(self, divisor: u64, reply: &mut Reply<'_>) {
+        let is_resp3 = reply.is_resp3();
+        if !is_resp3 {
+            reply.array(3);
+            reply.simple("TERM");
+        }
+        reply.bulk(&self.term);
+
+        let mut similar = Vec::from_iter(self.similar);
+        similar.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+        reply.array(similar.len());
+        for (term, count) in similar {
+            let score = count as f64 / divisor as f64;
+            reply.map(1);
+            if is_resp3 {
+                reply.bulk(&term);
+                reply.double(score);
+            } else {
+                reply.double(score);
+                reply.bulk(&term);
+            }
+        }
+    }
 }
 
 fn check(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -642,7 +672,6 @@ fn check_here(
     }
     drop(counter);
     drop(index);
-    // Keep the view stable during the pause. `false`: the check reads no values of keys.
-    view.pin(ctx, false);
+    view.pin_index_only(ctx);
     pause(continuation, (view, (check, budget)))
 }

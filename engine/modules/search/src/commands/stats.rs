@@ -41,7 +41,7 @@ pub(super) struct IndexStats {
     pub(super) scanned: u64,
     /// The number of running scans, and of those that wait for memory.
     pub(super) scans: u64,
-    pub(super) held_up: u64,
+    pub(super) blocked_scans: u64,
     /// For each dialect, on how many nodes a query has used it.
     pub(super) dialects: [u64; 4],
     pub(super) uses: u64,
@@ -72,7 +72,7 @@ impl IndexStats {
         let keys = ctx.keyspace.peek_db(ctx.db).len();
         let is_scanning = index.scanned().is_some();
         let catalog = module::state::<Catalog>(ctx);
-        let is_held_up = is_scanning && catalog.borrow().room.holds_up_scans(ctx.now.monotonic);
+        let is_blocked = is_scanning && catalog.borrow().room.blocks_scans(ctx.now.monotonic);
 
         Self {
             documents: index.all_docs().len(),
@@ -82,7 +82,7 @@ impl IndexStats {
             keys: keys as u64,
             scanned: index.scanned().unwrap_or(keys) as u64,
             scans: index.is_indexing().into(),
-            held_up: is_held_up.into(),
+            blocked_scans: is_blocked.into(),
             dialects: [1, 2, 3, 4].map(|dialect| index.has_seen(dialect).into()),
             uses: index.uses(),
             failures,
@@ -100,7 +100,7 @@ impl IndexStats {
             &mut self.keys,
             &mut self.scanned,
             &mut self.scans,
-            &mut self.held_up,
+            &mut self.blocked_scans,
         ];
         single
             .into_iter()

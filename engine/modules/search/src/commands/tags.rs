@@ -53,7 +53,7 @@ impl Walk {
 
         let all = Pattern::Prefix(Vec::new());
         let mut outcome = Ok(());
-        let counter = self.view.counter_of_shown(&index);
+        let counter = self.view.counter_of_visible(&index);
         let progress = tags.terms(&all, &mut self.from, &mut steps, &mut |tag| {
             // Skip tags that occur only in documents which this view does not see.
             if counter.has(tags, tag, &mut 0) {
@@ -95,7 +95,7 @@ pub(super) fn part(
     common::check_use(ctx, walk.view.index.borrow().schema())?;
     let steps = common::slice_steps(ctx, &walk.view.index);
     if walk.collect_some(steps)? == Progress::More {
-        walk.view.pin(ctx, false);
+        walk.view.pin_index_only(ctx);
         return pause(continuation, walk);
     }
     ctx.reply.set(walk.written.len);

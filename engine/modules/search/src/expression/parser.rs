@@ -6,7 +6,7 @@
 use super::functions;
 use super::tree::{Node, Operator};
 use super::value::Value;
-use crate::text::{shown, unescape};
+use crate::text::{unescape, utf8_lossy};
 use dovetail_base::double::parse_bound;
 use std::cmp::Ordering;
 
@@ -167,7 +167,7 @@ impl<'t> Parser<'t> {
 
     /// The error for a token that does not fit.
     fn syntax_error(&self) -> String {
-        let near = shown(self.near);
+        let near = utf8_lossy(self.near);
         format!("Syntax error at offset {} near '{near}'", self.offset)
     }
 
@@ -261,7 +261,7 @@ impl<'t> Parser<'t> {
             (Kind::Symbol, b"NULL") => Node::Constant(Value::Null),
             (Kind::Symbol, b"inf") => number(f64::INFINITY),
             (Kind::Symbol, name) => {
-                return Err(format!("Unknown symbol '{}'", shown(name)));
+                return Err(format!("Unknown symbol '{}'", utf8_lossy(name)));
             }
             // `!` binds tighter than `&&` and `||` (level 0), but looser than comparisons.
             (_, b"!") => Node::Not(Box::new(self.level(1)?)),
@@ -297,7 +297,7 @@ impl<'t> Parser<'t> {
             arguments.push(self.level(0)?);
         }
 
-        let name = shown(name);
+        let name = utf8_lossy(name);
         let lower = name.to_ascii_lowercase();
         let invalid = |_| functions::invalid_arguments(&lower);
         match lower.as_str() {

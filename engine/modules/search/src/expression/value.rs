@@ -21,7 +21,7 @@ pub(crate) enum Value {
     Map(Rc<[Self]>),
     /// Computations use the first value, and replies show the second. Example: 1.5, which dialect 3 shows as `[1.5]`.
     /// Only aggregations make such values.
-    Shown(Rc<(Self, Self)>),
+    Formatted(Rc<(Self, Self)>),
 }
 
 impl Value {
@@ -37,7 +37,7 @@ impl Value {
     /// The value that counts in computations.
     pub(crate) fn plain(&self) -> &Self {
         match self {
-            Self::Shown(both) => &both.0,
+            Self::Formatted(both) => &both.0,
             _ => self,
         }
     }
@@ -97,7 +97,7 @@ impl Value {
                 Self::Null | Self::Number(_) => 0,
                 Self::Text(text) => text.len(),
                 Self::List(items) | Self::Map(items) => items.iter().map(Self::bytes).sum(),
-                Self::Shown(both) => both.0.bytes() + both.1.bytes(),
+                Self::Formatted(both) => both.0.bytes() + both.1.bytes(),
             }
     }
 
@@ -118,11 +118,11 @@ impl Value {
                 reply.map(items.len() / 2);
                 items.iter().for_each(|item| item.reply(reply));
             }
-            Self::Shown(both) => both.1.reply(reply),
+            Self::Formatted(both) => both.1.reply(reply),
         }
     }
 
-    /// Writes it for `FORMAT EXPAND`, with the types of RESP3. There, what [`Self::Shown`] shows is JSON.
+    /// Writes it for `FORMAT EXPAND`, with the types of RESP3. There, what [`Self::Formatted`] shows is JSON.
     pub(crate) fn reply_expanded(&self, reply: &mut Reply<'_>) {
         match self {
             Self::Number(number) => match whole(*number) {
@@ -137,7 +137,7 @@ impl Value {
                 reply.map(items.len() / 2);
                 items.iter().for_each(|item| item.reply_expanded(reply));
             }
-            Self::Shown(both) => both.1.reply_json(reply),
+            Self::Formatted(both) => both.1.reply_json(reply),
             Self::Null | Self::Text(_) => self.reply(reply),
         }
     }

@@ -198,14 +198,13 @@ impl Check<'_> {
         needs: Needs,
     ) -> Option<f64> {
         // The group collects the term positions of the parts, for the slop and the proximity check.
-        let mut group = self.open(needs, all.asks_for_positions());
+        let mut group = self.begin_group(needs, all.asks_for_positions());
         let mut sum = 0.0;
         for part in &mut all.parts {
             sum += self.member(&mut group, part, is_candidate)?;
         }
 
-        // Compute the slop, if the scorer uses it.
-        self.measure(&group);
+        self.compute_slop(&group);
         if all.asks_for_positions() {
             let positions = self.scratch.positions.len() - group.first_position;
             self.spend((positions * (all.parts.len() / 4)) as u64)?;
@@ -216,15 +215,15 @@ impl Check<'_> {
             return None;
         }
 
-        // Sort the collected positions, if the parent needs them.
-        self.close(&group, needs);
+        self.merge_positions(&group, needs);
         Some(sum)
     }
 
     /// The sum of the scores of the parts that match (their maximum with DISMAX); `None` if none
     /// does. Of the terms of one pattern, only the first that matches counts for the score.
     fn union(&mut self, any: &mut Union, is_candidate: bool, needs: Needs) -> Option<f64> {
-        let mut group = self.open(needs, false);
+        let checks_proximity = false;
+        let mut group = self.begin_group(needs, checks_proximity);
         let mut total = 0.0_f64;
         let mut all = 0..any.parts.len();
         loop {
@@ -252,9 +251,8 @@ impl Check<'_> {
         if group.members == 0 {
             return None;
         }
-        // Compute the slop if the scorer uses it, and sort the positions if the parent needs them.
-        self.measure(&group);
-        self.close(&group, needs);
+        self.compute_slop(&group);
+        self.merge_positions(&group, needs);
         Some(total)
     }
 
@@ -278,11 +276,11 @@ impl Check<'_> {
         }
     }
 
-    fn open(&self, needs: Needs, asks_for_positions: bool) -> Group {
+    fn begin_group(&self, needs: Needs, checks_proximity: bool) -> Group {
         let has_slop = needs.score && self.scoring.scorer.uses_slop();
         Group {
             needs: Needs {
-                positions: needs.positions || asks_for_positions || has_slop,
+                positions: needs.positions || checks_proximity || has_slop,
                 ..needs
             },
             has_slop,
@@ -305,15 +303,16 @@ impl Check<'_> {
         Some(score)
     }
 
-    fn measure(&mut self, group: &Group) {
+    /// Computes the slop of a group, if the scorer uses it.
+    fn compute_slop(&mut self, group: &Group) {
         if group.has_slop {
             let lists = &self.scratch.lists[group.first_list..];
             self.slop = slop::slop(&self.scratch.positions, lists, group.members);
         }
     }
 
-    /// Merges the positions of the parts of a group.
-    fn close(&mut self, group: &Group, needs: Needs) {
+    /// Merges the positions of the parts of a group, if its parent needs them.
+    fn merge_positions(&mut self, group: &Group, needs: Needs) {
         if needs.positions {
             self.scratch.positions[group.first_position..].sort_unstable();
         }

@@ -32,7 +32,7 @@ mod slop;
 mod top;
 
 pub(crate) use report::begin_profile;
-pub(crate) use request::{BAD_DIALECT, Request, default_dialect, read_list};
+pub(crate) use request::{BAD_DIALECT, Request, Scores, default_dialect, read_list};
 pub(crate) use results::{Rows, elapsed_millis, named};
 pub(crate) use search::{Hit, Search};
 

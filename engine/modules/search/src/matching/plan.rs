@@ -16,6 +16,17 @@ use std::ops::ControlFlow;
 
 /// The most terms and tags into which a query is expanded.
 const TERMS_MAX: usize = 100_000;
+/// The steps that each point of a query's polygon adds to the check of a document.
+const POLYGON_POINT_STEPS: u64 = 4;
+
+/// What the parts of a union are.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum UnionOf {
+    /// The operands of `|`.
+    Alternatives,
+    /// The terms into which one pattern was expanded. Only the first that matches is scored.
+    TermsOfOnePattern,
+}
 
 /// The documents of a set that are still to come, in the order of their numbers.
 pub(super) type Rest = <DocSet as IntoIterator>::IntoIter;
@@ -71,6 +82,16 @@ fn narrowed(pattern: &Pattern, pass: u8) -> Option<Pattern> {
     }
 }
 
+/// Whether MINPREFIX forbids `pattern`, because its text has fewer than `min_prefix` bytes.
+fn is_too_short(pattern: &Pattern, min_prefix: u64) -> bool {
+    match pattern {
+        Pattern::Prefix(text) | Pattern::Suffix(text) | Pattern::Infix(text) => {
+            (text.len() as u64) < min_prefix
+        }
+        _ => false,
+    }
+}
+
 impl Expansion {
     /// Begins the search for the patterns below `root`.
     pub(super) fn of(root: &Node) -> Self {
@@ -99,63 +120,22 @@ impl Expansion {
         budget: &Budget,
         steps: &mut Steps,
     ) -> Result<Progress, String> {
-        while let Some((field, pattern)) = self.patterns.get(self.next) {
-            let is_short = matches!(pattern, Pattern::Prefix(text) | Pattern::Suffix(text) | Pattern::Infix(text)
-                if (text.len() as u64) < bounds.min_prefix);
-            // Patterns for text must not match the marked terms: stems, synonyms and phonetic
-            // codes.
-            let takes_all = field.is_some() || matches!(pattern, Pattern::Exact(_));
+        while let Some((_, pattern)) = self.patterns.get(self.next) {
             // Some patterns take several passes: the word itself first, then ever more distant
             // terms, so that the limit cuts off the worst. `narrow` is `None` in the last pass.
             let narrow = narrowed(pattern, self.pass);
-            // Skip the terms that the previous pass has taken.
-            let earlier = self
-                .pass
-                .checked_sub(1)
-                .and_then(|pass| narrowed(pattern, pass));
-            let was_taken = earlier.as_ref().map(dovetail_indexes::selector);
-            let pattern = narrow.as_ref().unwrap_or(pattern);
-
-            let before = self.terms.len();
-            let mut counting_steps = 0;
-            let mut held = Ok(());
-            let inverted = inverted_index(index, *field);
-            let mut progress = Progress::Done;
-            if !is_short && let Some(inverted) = inverted {
-                progress = inverted.terms(pattern, &mut self.from, steps, &mut |token| {
-                    if (takes_all || is_plain_word(token.text))
-                        && !was_taken
-                            .as_ref()
-                            .is_some_and(|selects| selects(token.text))
-                        && let documents @ 1.. = counter.count(inverted, token, &mut counting_steps)
-                    {
-                        held = budget.hold((size_of::<Part>() + token.text.len()) as u64);
-                        if held.is_err() {
-                            return ControlFlow::Break(());
-                        }
-                        let term = Term {
-                            field: *field,
-                            text: token.text.to_vec(),
-                            id: token.id,
-                            documents,
-                        };
-                        self.terms.push((self.next, term));
-                        self.count += 1;
-                    }
-                    if self.count < bounds.max_expansions && self.terms.len() <= TERMS_MAX {
-                        ControlFlow::Continue(())
-                    } else {
-                        ControlFlow::Break(())
-                    }
-                });
-            }
-            held.map_err(refusal)?;
+            let terms_before = self.terms.len();
+            let progress = if is_too_short(pattern, bounds.min_prefix) {
+                Progress::Done
+            } else {
+                self.collect_terms(index, counter, narrow.as_ref(), bounds, budget, steps)?
+            };
             if self.terms.len() > TERMS_MAX {
                 return Err(format!("The query stands for more than {TERMS_MAX} words"));
             }
 
-            let may_go_on =
-                steps.spend(counting_steps + LOOKUP * (1 + self.terms.len() - before) as u64);
+            let new_terms = (self.terms.len() - terms_before) as u64;
+            let may_go_on = steps.spend(LOOKUP * (1 + new_terms));
             if progress == Progress::More {
                 return Ok(progress);
             }
@@ -165,6 +145,65 @@ impl Expansion {
             }
         }
         Ok(Progress::Done)
+    }
+
+    /// Continues one pass over the terms of the current pattern, or of `narrow` if the pass has a
+    /// narrower one. Adds those that some document has to `terms`.
+    fn collect_terms(
+        &mut self,
+        index: &Index,
+        counter: &Counter<'_>,
+        narrow: Option<&Pattern>,
+        bounds: Bounds,
+        budget: &Budget,
+        steps: &mut Steps,
+    ) -> Result<Progress, String> {
+        let (field, pattern) = &self.patterns[self.next];
+        let Some(inverted) = inverted_index(index, *field) else {
+            return Ok(Progress::Done);
+        };
+
+        // Patterns for text must not match the marked terms: stems, synonyms and phonetic codes.
+        let takes_marked = field.is_some() || matches!(pattern, Pattern::Exact(_));
+        // Skip the terms that the previous pass has taken.
+        let previous_pass = self.pass.checked_sub(1);
+        let previous_pattern = previous_pass.and_then(|pass| narrowed(pattern, pass));
+        let was_taken = previous_pattern.as_ref().map(dovetail_indexes::selector);
+        let is_wanted = |text: &[u8]| {
+            (takes_marked || is_plain_word(text))
+                && !was_taken.as_ref().is_some_and(|selects| selects(text))
+        };
+
+        let pattern = narrow.unwrap_or(pattern);
+        let mut counting_steps = 0;
+        let mut reserved = Ok(());
+        let progress = inverted.terms(pattern, &mut self.from, steps, &mut |token| {
+            if is_wanted(token.text)
+                && let documents @ 1.. = counter.count(inverted, token, &mut counting_steps)
+            {
+                reserved = budget.hold((size_of::<Part>() + token.text.len()) as u64);
+                if reserved.is_err() {
+                    return ControlFlow::Break(());
+                }
+                let term = Term {
+                    field: *field,
+                    text: token.text.to_vec(),
+                    id: token.id,
+                    documents,
+                };
+                self.terms.push((self.next, term));
+                self.count += 1;
+            }
+            if self.count < bounds.max_expansions && self.terms.len() <= TERMS_MAX {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        });
+
+        reserved.map_err(refusal)?;
+        steps.spend(counting_steps);
+        Ok(progress)
     }
 
     /// Goes on to the next pass, or after the last one to the next pattern.
@@ -313,11 +352,11 @@ impl Part {
 
     /// The part that matches nothing.
     pub(super) fn nothing() -> Self {
-        Self::union(Vec::new(), false)
+        Self::union(Vec::new(), UnionOf::Alternatives)
     }
 
     /// The union of `parts`, without those that match nothing.
-    fn union(mut parts: Vec<Self>, is_one_pattern: bool) -> Self {
+    fn union(mut parts: Vec<Self>, members: UnionOf) -> Self {
         parts.retain(|part| !matches!(&part.kind, Kind::Or(union) if union.parts.is_empty()));
         if parts.len() == 1 {
             return parts.remove(0);
@@ -330,7 +369,7 @@ impl Part {
         );
         let union = Union {
             parts,
-            is_one_pattern,
+            is_one_pattern: members == UnionOf::TermsOfOnePattern,
             ..Union::default()
         };
         Self::new(Kind::Or(union), documents, finding, checking)
@@ -394,29 +433,12 @@ impl Builder<'_> {
             Test::Nothing => Part::nothing(),
             Test::Term(_, fields) => self.terms(Some(*fields)),
             Test::Tags { patterns, .. } => {
-                Part::union(patterns.iter().map(|_| self.terms(None)).collect(), false)
+                let tags = patterns.iter().map(|_| self.terms(None));
+                Part::union(tags.collect(), UnionOf::Alternatives)
             }
             Test::Field {
                 field, condition, ..
-            } => {
-                let index = self.index.field_index(*field);
-                let documents = index.map_or(0, |index| index.estimate(condition));
-                let mut cost = comparison(self.index.schema(), *field);
-                if let Condition::Shape(_, Shape::Polygon(rings)) = condition {
-                    cost += 4 * rings.iter().map(Vec::len).sum::<usize>() as u64;
-                }
-                let kind = Kind::Field {
-                    field: *field,
-                    condition: condition.clone(),
-                    lossy_range: index
-                        .is_some_and(FieldIndex::is_lossy)
-                        .then_some(self.ranges),
-                    from: None,
-                };
-                // Vector ranges are numbered in the order of the query.
-                self.ranges += usize::from(matches!(condition, Condition::Near { .. }));
-                Part::new(kind, documents, documents.saturating_mul(cost), cost)
-            }
+            } => self.field_condition(*field, condition),
             Test::Missing { field } => {
                 let documents = self.index.missing(*field).len();
                 Part::new(Kind::Missing(*field), documents, documents / DENSE, 1)
@@ -425,12 +447,38 @@ impl Builder<'_> {
                 all.iter().map(|child| self.part(child)).collect(),
                 *proximity,
             ),
-            Test::Or(any) => Part::union(any.iter().map(|child| self.part(child)).collect(), false),
+            Test::Or(any) => {
+                let parts = any.iter().map(|child| self.part(child));
+                Part::union(parts.collect(), UnionOf::Alternatives)
+            }
             Test::Not(inner) => self.unary(inner, Kind::Not),
             Test::Optional(inner) => self.unary(inner, Kind::Optional),
         };
         part.weight *= node.weight;
         part
+    }
+
+    /// The part for a `condition` on the numbers, points, shapes or vectors of `field`.
+    fn field_condition(&mut self, field: usize, condition: &Condition) -> Part {
+        let index = self.index.field_index(field);
+        let documents = index.map_or(0, |index| index.estimate(condition));
+        let mut cost = comparison(self.index.schema(), field);
+        if let Condition::Shape(_, Shape::Polygon(rings)) = condition {
+            cost += POLYGON_POINT_STEPS * rings.iter().map(Vec::len).sum::<usize>() as u64;
+        }
+
+        let is_lossy = index.is_some_and(FieldIndex::is_lossy);
+        let kind = Kind::Field {
+            field,
+            condition: condition.clone(),
+            lossy_range: is_lossy.then_some(self.ranges),
+            from: None,
+        };
+        // Vector ranges are numbered in the order of the query.
+        if matches!(condition, Condition::Near { .. }) {
+            self.ranges += 1;
+        }
+        Part::new(kind, documents, documents.saturating_mul(cost), cost)
     }
 
     /// `-` or `~` around `inner`. Either can match any document, which decides its costs.
@@ -460,6 +508,6 @@ impl Builder<'_> {
             };
             parts.push(Part::new(kind, documents, 20 + documents / DENSE, LOOKUP));
         }
-        Part::union(parts, true)
+        Part::union(parts, UnionOf::TermsOfOnePattern)
     }
 }

@@ -2,6 +2,7 @@
 
 use super::check::{Check, Needs};
 use super::plan::{Kind, Part};
+use super::scores::Scoring;
 use dovetail_config::Scorer;
 use dovetail_resp::Reply;
 use dovetail_seam::index::Condition;
@@ -104,7 +105,7 @@ pub(super) fn score(check: &mut Check<'_>, plan: &mut Part, reply: &mut Reply<'_
     };
 
     check.damping = scoring.damping(document.length);
-    let terms = check.part(plan, false, Needs::SCORE).unwrap_or(0.0);
+    let terms = score_of(check, plan).unwrap_or(0.0);
     let document_score = document.score;
     let slop = check.slop;
     let product = format!("{terms:.2} * document score {document_score:.2}");
@@ -145,12 +146,18 @@ fn irrelevant() -> Reason {
     Reason("Irrelevant token -> score is 0".to_owned(), Vec::new())
 }
 
+/// The score of the document in `part`; `None` if it does not match.
+fn score_of(check: &mut Check<'_>, part: &mut Part) -> Option<f64> {
+    // The document need not be among the candidates of this part, so no check may be skipped.
+    let is_candidate = false;
+    check.part(part, is_candidate, Needs::SCORE)
+}
+
 /// Explains the score of `part` in a document of this `length`; `None` if it does not match.
 fn reason(check: &mut Check<'_>, part: &mut Part, length: u32) -> Option<Reason> {
-    let score = check.part(part, false, Needs::SCORE)?;
+    let score = score_of(check, part)?;
     check.spend(REASON_STEPS)?;
     let scorer = check.scoring.scorer;
-    let mean = check.scoring.mean_length;
     let weight = part.weight;
 
     let mut reasons_max = usize::MAX;
@@ -165,27 +172,15 @@ fn reason(check: &mut Check<'_>, part: &mut Part, length: u32) -> Option<Reason>
         }
         _ if score == 0.0 => return Some(irrelevant()),
         leaf => {
-            let (token, idf, f) = match leaf {
+            let (token, idf, frequency) = match leaf {
                 Kind::Word { term, idf, .. } => {
-                    let found = check.occurrences(term, false)?;
+                    let needs_positions = false;
+                    let found = check.occurrences(term, needs_positions)?;
                     (&term.text[..], *idf, found.frequency)
                 }
                 _ => (&b"*"[..], 1.0, 1),
             };
-            let token = String::from_utf8_lossy(token).replace(['\r', '\n'], " ");
-            let text = match scorer {
-                Scorer::DisMax => format!("DISMAX {score:.2} = Weight {weight:.2} * Frequency {f}"),
-                Scorer::TfIdf | Scorer::TfIdfByLength => {
-                    format!("(TFIDF {score:.2} = Weight {weight:.2} * TF {f} * IDF {idf:.2})")
-                }
-                Scorer::Bm25 => format!(
-                    "({score:.2} = Weight {weight:.2} * IDF {idf:.2} * F {f} / (F {f} + k1 1.2 * (1 - b 0.5 + b 0.5 * Average Len {mean:.2})))"
-                ),
-                _ => format!(
-                    "{token}: ({score:.2} = Weight {weight:.2} * IDF {idf:.2} * (F {f}.00 * (k1 1.2 + 1)) / (F {f}.00 + k1 1.2 * \
-                     (1 - b 0.5 + b 0.5 * Doc Len {length} / Average Doc Len {mean:.2})))"
-                ),
-            };
+            let text = term_formula(check.scoring, token, score, weight, idf, frequency, length);
             return Some(Reason(text, Vec::new()));
         }
     };
@@ -202,6 +197,34 @@ fn reason(check: &mut Check<'_>, part: &mut Part, length: u32) -> Option<Reason>
         .iter_mut()
         .filter_map(|child| reason(check, child, length));
     Some(Reason(text, reasons.take(reasons_max).collect()))
+}
+
+/// The formula by which `token`, with the frequency `f` in a document of this `length`, has got its
+/// `score`.
+fn term_formula(
+    scoring: &Scoring,
+    token: &[u8],
+    score: f64,
+    weight: f64,
+    idf: f64,
+    f: u32,
+    length: u32,
+) -> String {
+    let mean = scoring.mean_length;
+    let token = String::from_utf8_lossy(token).replace(['\r', '\n'], " ");
+    match scoring.scorer {
+        Scorer::DisMax => format!("DISMAX {score:.2} = Weight {weight:.2} * Frequency {f}"),
+        Scorer::TfIdf | Scorer::TfIdfByLength => {
+            format!("(TFIDF {score:.2} = Weight {weight:.2} * TF {f} * IDF {idf:.2})")
+        }
+        Scorer::Bm25 => format!(
+            "({score:.2} = Weight {weight:.2} * IDF {idf:.2} * F {f} / (F {f} + k1 1.2 * (1 - b 0.5 + b 0.5 * Average Len {mean:.2})))"
+        ),
+        _ => format!(
+            "{token}: ({score:.2} = Weight {weight:.2} * IDF {idf:.2} * (F {f}.00 * (k1 1.2 + 1)) / (F {f}.00 + k1 1.2 * \
+             (1 - b 0.5 + b 0.5 * Doc Len {length} / Average Doc Len {mean:.2})))"
+        ),
+    }
 }
 
 /// Adds the terms and tags of `part` by which the document of `check` matches.

@@ -11,7 +11,7 @@ use crate::budget::refusal;
 use crate::catalog::SharedIndex;
 use crate::query::{self, Expander, Node, Proximity, Query, Reading, Test, metres_in};
 use crate::schema::{FieldKind, KeyType, Schema};
-use crate::text::{Language, shown};
+use crate::text::{Language, utf8_lossy};
 use dovetail_base::double::parse_score;
 use dovetail_base::number::{parse_i64, parse_u64};
 use dovetail_command::Ctx;
@@ -27,6 +27,13 @@ use std::rc::Rc;
 
 pub(crate) const BAD_DIALECT: &str = "DIALECT requires a non negative integer >=1 and <= 4";
 const TANH_FACTOR_DEFAULT: u64 = 4;
+
+/// Whether a search must compute the scores of its hits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scores {
+    Needed,
+    Unneeded,
+}
 
 /// The options of a request that concern its query.
 #[derive(Debug, Default)]
@@ -116,11 +123,11 @@ impl<'a> Request<'a> {
             self.language = Some(language);
         } else if options.take("expander") {
             let name = value(options, "EXPANDER")?;
-            let unknown = || format!("No such expander {}", shown(name));
+            let unknown = || format!("No such expander {}", utf8_lossy(name));
             self.expander = Expander::named(name).ok_or_else(unknown)?;
         } else if options.take("scorer") {
             let name = value(options, "SCORER")?;
-            let unknown = || format!("No such scorer {}", shown(name));
+            let unknown = || format!("No such scorer {}", utf8_lossy(name));
             self.scorer = Some(Scorer::named(name).ok_or_else(unknown)?);
         } else if options.take("bm25std_tanh_factor") {
             let factor = parse_u64(value(options, "BM25STD_TANH_FACTOR")?);
@@ -156,7 +163,7 @@ impl<'a> Request<'a> {
             .windows(2)
             .find(|pair| pair[0].0 == pair[1].0)
         {
-            Some(twice) => Err(format!("Duplicate parameter `{}`", shown(twice[0].0))),
+            Some(twice) => Err(format!("Duplicate parameter `{}`", utf8_lossy(twice[0].0))),
             None => Ok(()),
         }
     }
@@ -249,11 +256,11 @@ impl<'a> Request<'a> {
         ctx: &Ctx<'_>,
         shared: &SharedIndex,
         text: &[u8],
-        needs_scores: bool,
+        scores: Scores,
         budget: Budget,
     ) -> Result<Search, String> {
         let query = self.query(shared.borrow().schema(), text, &ctx.config.search, &budget)?;
-        Ok(self.search(ctx, shared, query, needs_scores, budget))
+        Ok(self.search(ctx, shared, query, scores, budget))
     }
 
     /// Like [`Self::start`], for a query that is parsed.
@@ -262,7 +269,7 @@ impl<'a> Request<'a> {
         ctx: &Ctx<'_>,
         shared: &SharedIndex,
         query: Query,
-        needs_scores: bool,
+        scores: Scores,
         budget: Budget,
     ) -> Search {
         let config = &ctx.config.search;
@@ -278,7 +285,7 @@ impl<'a> Request<'a> {
         };
         let docs = |keys: &[&[u8]]| keys.iter().filter_map(|key| index.doc_of(key)).collect();
         let scorer = DocumentScorer {
-            needs_scores: needs_scores && !scoring.is_void(),
+            needs_scores: scores == Scores::Needed && !scoring.is_void(),
             scoring,
             keys: self.keys.as_deref().map(docs),
             scratch: Positions::new(ctx.limits().steps),
@@ -296,7 +303,7 @@ impl<'a> Request<'a> {
 fn read_format(options: &mut Options<'_>) -> Result<bool, String> {
     match options.next().ok_or("Need an argument for FORMAT")? {
         format if is(format, "STRING") || is(format, "EXPAND") => Ok(is(format, "EXPAND")),
-        format => Err(format!("FORMAT {} is not supported", shown(format))),
+        format => Err(format!("FORMAT {} is not supported", utf8_lossy(format))),
     }
 }
 
@@ -317,7 +324,7 @@ fn bound(arg: &[u8], which: &str) -> Result<Bound<f64>, String> {
         [b'(', number @ ..] => parse_score(number).map(Bound::Excluded),
         number => parse_score(number).map(Bound::Included),
     };
-    bound.ok_or_else(|| format!("Bad {which} range: {}", shown(arg)))
+    bound.ok_or_else(|| format!("Bad {which} range: {}", utf8_lossy(arg)))
 }
 
 /// The circle of GEOFILTER.
@@ -326,7 +333,8 @@ fn circle([x, y, radius, unit]: [&[u8]; 4]) -> Result<Condition, String> {
     let x = number(x, "<lon>")?;
     let y = number(y, "<lat>")?;
     let radius = number(radius, "<radius>")?;
-    let metres = metres_in(unit).ok_or_else(|| format!("Unknown distance unit {}", shown(unit)))?;
+    let metres =
+        metres_in(unit).ok_or_else(|| format!("Unknown distance unit {}", utf8_lossy(unit)))?;
     if !geo::is_on_map(Point { x, y }) {
         return Err("Invalid GeoFilter lat/lon".to_owned());
     }

@@ -105,7 +105,10 @@ impl Candidates {
     fn next_doc(&mut self, index: &Index, with_terms: bool) -> Option<DocId> {
         if self.batch.is_empty() {
             self.batch.extend(self.rest.by_ref().take(Self::BATCH));
-            index.prefetch(&self.batch, with_terms);
+            index.prefetch_documents(&self.batch);
+            if with_terms {
+                index.text().prefetch(&self.batch);
+            }
             self.batch.reverse();
         }
         self.batch.pop()

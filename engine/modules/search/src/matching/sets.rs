@@ -23,8 +23,8 @@ pub(super) struct Finder<'f> {
     pub(super) budget: &'f Budget,
 }
 
-/// `None` if the steps are used up, otherwise whether all candidates match.
-type Found = Result<Option<bool>, String>;
+/// The precision of the candidates that were found, or `None` if the steps are used up.
+type Found = Result<Option<Precision>, String>;
 
 impl Finder<'_> {
     /// Continues to find the candidates of `part`, unless it is cheaper to check the `among` documents that can still
@@ -39,10 +39,10 @@ impl Finder<'_> {
         let found = &mut part.found;
         let mut copy = |set: &DocSet| {
             found.clone_from(set);
-            Some(true)
+            Some(Precision::Exact)
         };
-        // `None` if the steps are used up; otherwise whether `found` has only documents that match.
-        let is_exact = match &mut part.kind {
+        // `None` if the steps are used up.
+        let precision = match &mut part.kind {
             Kind::All => copy(all_docs),
             Kind::Missing(field) => copy(index.missing(*field)),
             Kind::Word {
@@ -54,7 +54,7 @@ impl Finder<'_> {
                 if progress == Some(Progress::More) {
                     None
                 } else {
-                    Some(fields.is_none())
+                    Some(exact_if(fields.is_none()))
                 }
             }
             Kind::Field {
@@ -68,20 +68,20 @@ impl Finder<'_> {
                 if progress == Some(Progress::More) {
                     None
                 } else {
-                    Some(lossy_range.is_none())
+                    Some(exact_if(lossy_range.is_none()))
                 }
             }
             Kind::And(intersection) => self.intersect(intersection, found)?,
             Kind::Or(union) => self.unite(union, found)?,
             Kind::Not(inner) => {
-                let is_exact = self.keep(inner)?;
-                match is_exact {
-                    Some(true) => *found = all_docs - &inner.found,
+                let precision = self.keep(inner)?;
+                match precision {
+                    Some(Precision::Exact) => *found = all_docs - &inner.found,
                     // The complement of a superset would miss documents.
-                    Some(false) => *found = all_docs.clone(),
+                    Some(_) => *found = all_docs.clone(),
                     None => {}
                 }
-                is_exact
+                precision
             }
             Kind::Optional(inner) => match self.keep(inner)? {
                 Some(_) => copy(all_docs),
@@ -89,11 +89,10 @@ impl Finder<'_> {
             },
         };
 
-        part.precision = match is_exact {
-            None => return Ok(Progress::More),
-            Some(true) => Precision::Exact,
-            Some(false) => Precision::Superset,
+        let Some(precision) = precision else {
+            return Ok(Progress::More);
         };
+        part.precision = precision;
         part.counter = part.found.len();
         self.steps.spend(10 + bytes(&part.found) / BYTES_PER_STEP);
         Ok(Progress::Done)
@@ -105,7 +104,7 @@ impl Finder<'_> {
             return Ok(None);
         }
         self.budget.hold(bytes(&part.found)).map_err(refusal)?;
-        Ok(Some(part.precision == Precision::Exact))
+        Ok(Some(exact_if(part.precision == Precision::Exact)))
     }
 
     /// Continues to intersect the candidates of the parts in `found`, the rarest part first.
@@ -129,7 +128,9 @@ impl Finder<'_> {
                 return Ok(None);
             }
         }
-        Ok(Some(are_exact(&all.parts) && !all.asks_for_positions()))
+        Ok(Some(exact_if(
+            are_exact(&all.parts) && !all.asks_for_positions(),
+        )))
     }
 
     fn unite(&mut self, any: &mut Union, found: &mut DocSet) -> Found {
@@ -146,7 +147,16 @@ impl Finder<'_> {
                 return Ok(None);
             }
         }
-        Ok(Some(are_exact(&any.parts)))
+        Ok(Some(exact_if(are_exact(&any.parts))))
+    }
+}
+
+/// The precision of a set that has all matches, and perhaps other documents.
+const fn exact_if(has_only_matches: bool) -> Precision {
+    if has_only_matches {
+        Precision::Exact
+    } else {
+        Precision::Superset
     }
 }
 

@@ -4,7 +4,7 @@ use super::lexer::Kind;
 use super::parser::Parser;
 use super::terms::{TERMS, is_expansion};
 use super::{Node, Proximity, Test};
-use crate::text::{PHONETIC_MARK, shown};
+use crate::text::{PHONETIC_MARK, utf8_lossy};
 use dovetail_base::number::{parse_double, parse_i64};
 use dovetail_seam::index::{Condition, Pattern};
 
@@ -53,7 +53,13 @@ impl<'q> Parser<'q> {
     /// Sets one of the attributes that every part can have.
     pub(super) fn set(&self, node: &mut Node, attribute: Attribute<'_>) -> Result<(), String> {
         let (name, value) = attribute;
-        let invalid = || format!("Invalid value ({}) for `{}`", shown(value), shown(name));
+        let invalid = || {
+            format!(
+                "Invalid value ({}) for `{}`",
+                utf8_lossy(value),
+                utf8_lossy(name)
+            )
+        };
         let truth = || match &value.to_ascii_lowercase()[..] {
             b"true" | b"1" => Ok(true),
             b"false" | b"0" => Ok(false),
@@ -92,7 +98,7 @@ impl<'q> Parser<'q> {
                     return Err("field does not support phonetics".to_owned());
                 }
             }
-            _ => return Err(format!("Invalid attribute {}", shown(name))),
+            _ => return Err(format!("Invalid attribute {}", utf8_lossy(name))),
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use super::terms::is_expansion;
 use super::{Knn, Node, Proximity, Query, Test};
 use crate::expression::number_text;
 use crate::schema::Schema;
-use crate::text::shown;
+use crate::text::utf8_lossy;
 use dovetail_seam::index::{Condition, Pattern, Point, Shape, TextFields};
 use std::borrow::Cow;
 use std::ops::Bound;
@@ -52,7 +52,7 @@ impl Printer<'_> {
     }
 
     fn name(&self, field: usize) -> Cow<'_, str> {
-        shown(&self.schema.fields[field].name)
+        utf8_lossy(&self.schema.fields[field].name)
     }
 
     /// Prints `node`: a leaf as one line, and any other node as a block with its parts.
@@ -112,7 +112,7 @@ impl Printer<'_> {
     fn prefix(&self, fields: TextFields) -> String {
         let all = self.schema.fields.iter();
         let selected = all.filter(|field| field.text_bit() & fields != 0);
-        let names: Vec<_> = selected.map(|field| shown(&field.name)).collect();
+        let names: Vec<_> = selected.map(|field| utf8_lossy(&field.name)).collect();
         match fields {
             TextFields::MAX => String::new(),
             0 => "@NULL:".to_owned(),
@@ -129,7 +129,7 @@ impl Printer<'_> {
             knn.count,
             self.name(knn.field),
             effort.unwrap_or_default(),
-            shown(&knn.distance_as)
+            utf8_lossy(&knn.distance_as)
         )
     }
 }
@@ -160,19 +160,19 @@ fn attributes(node: &Node) -> String {
 fn pattern_text(pattern: &Pattern) -> String {
     match pattern {
         Pattern::Exact(term) if term.is_empty() => "\"\"".to_owned(),
-        Pattern::Exact(term) => shown(term).into_owned(),
-        Pattern::Prefix(term) => format!("PREFIX{{{}*}}", shown(term)),
-        Pattern::Suffix(term) => format!("SUFFIX{{*{}}}", shown(term)),
-        Pattern::Infix(term) => format!("INFIX{{*{}*}}", shown(term)),
-        Pattern::Wildcard(term) => format!("WILDCARD{{{}}}", shown(term)),
-        Pattern::Fuzzy(term, _) => format!("FUZZY{{{}}}", shown(term)),
+        Pattern::Exact(term) => utf8_lossy(term).into_owned(),
+        Pattern::Prefix(term) => format!("PREFIX{{{}*}}", utf8_lossy(term)),
+        Pattern::Suffix(term) => format!("SUFFIX{{*{}}}", utf8_lossy(term)),
+        Pattern::Infix(term) => format!("INFIX{{*{}*}}", utf8_lossy(term)),
+        Pattern::Wildcard(term) => format!("WILDCARD{{{}}}", utf8_lossy(term)),
+        Pattern::Fuzzy(term, _) => format!("FUZZY{{{}}}", utf8_lossy(term)),
     }
 }
 
 /// The line for a condition on `field`.
 fn condition_text(field: &str, condition: &Condition, distance_as: Option<&[u8]>) -> String {
     match condition {
-        Condition::Term(term) => shown(term).into_owned(),
+        Condition::Term(term) => utf8_lossy(term).into_owned(),
         Condition::Range(lower, upper) => {
             let end = |bound: &Bound<f64>, infinity| match *bound {
                 Bound::Included(number) => (number, "<="),
@@ -202,7 +202,9 @@ fn condition_text(field: &str, condition: &Condition, distance_as: Option<&[u8]>
                 number_text(*radius)
             );
             text.extend(epsilon.map(|epsilon| format!(", epsilon = {}", number_text(epsilon))));
-            text.extend(distance_as.map(|name| format!(", yields distance as `{}`", shown(name))));
+            text.extend(
+                distance_as.map(|name| format!(", yields distance as `{}`", utf8_lossy(name))),
+            );
             text + "}"
         }
     }

@@ -3,7 +3,7 @@
 use super::{Node, Query, Test};
 use crate::budget::RowBudget;
 use crate::schema::{FieldKind, Schema, TextOptions};
-use crate::text::{self, Language, PHONETIC_MARK, STEM_MARK, SYNONYM_MARK, phonetic, shown};
+use crate::text::{self, Language, PHONETIC_MARK, STEM_MARK, SYNONYM_MARK, phonetic, utf8_lossy};
 use dovetail_base::number::parse_u64;
 use dovetail_command::Options;
 use dovetail_seam::index::Pattern;
@@ -78,7 +78,7 @@ impl Highlighter {
     /// Refuses fields that the schema does not have.
     pub(crate) fn check(&self, schema: &Schema) -> Result<(), String> {
         match self.named().find(|name| schema.field(name).is_none()) {
-            Some(name) => Err(format!("No such property `{}`", shown(name))),
+            Some(name) => Err(format!("No such property `{}`", utf8_lossy(name))),
             None => Ok(()),
         }
     }
@@ -301,34 +301,26 @@ fn hits(
 
     // The query has synonym groups, stems and phonetic codes as terms with a marker byte in front.
     let has_marked = |mark: u8, rest: &[u8]| terms.contains(&[&[mark], rest].concat()[..]);
-    let is_wanted = |term: &[u8]| {
+    let is_wanted = |term: &[u8]| -> Result<bool, String> {
         let groups = schema.synonyms.groups_of(term);
         let group_steps = groups
             .iter()
             .map(|group| 8 + group.len() / 8)
             .sum::<usize>();
         budget.spend(selectors.len() * (2 + term.len()) + group_steps)?;
-        let stem = || {
-            if options.has_stems {
-                language.indexed_stem(term)
-            } else {
-                None
-            }
+        let has_stem = || {
+            let stem = language.indexed_stem(term);
+            stem.is_some_and(|stem| has_marked(STEM_MARK, stem.as_bytes()))
         };
-        let code = || {
-            if options.is_phonetic {
-                phonetic::indexed_code(term)
-            } else {
-                None
-            }
+        let has_code = || {
+            let code = phonetic::indexed_code(term);
+            code.is_some_and(|code| has_marked(PHONETIC_MARK, code.as_bytes()))
         };
-        Ok::<_, String>(
-            terms.contains(term)
-                || selectors.iter().any(|selects| selects(term))
-                || groups.iter().any(|group| has_marked(SYNONYM_MARK, group))
-                || stem().is_some_and(|stem| has_marked(STEM_MARK, stem.as_bytes()))
-                || code().is_some_and(|code| has_marked(PHONETIC_MARK, code.as_bytes())),
-        )
+        Ok(terms.contains(term)
+            || selectors.iter().any(|selects| selects(term))
+            || groups.iter().any(|group| has_marked(SYNONYM_MARK, group))
+            || (options.has_stems && has_stem())
+            || (options.is_phonetic && has_code()))
     };
 
     let mut term = Vec::new();
@@ -340,20 +332,33 @@ fn hits(
             continue;
         }
 
-        let mut found = is_wanted(&term)?.then(|| span.clone());
-        if found.is_none() {
-            // In Chinese, shorter words inside this one may match. The hit spans all of them.
-            for part in language.parts(&text[span.clone()]) {
-                let part = span.start + part.start..span.start + part.end;
-                if is_wanted(&text[part.clone()])? {
-                    let all = found.get_or_insert(part.clone());
-                    *all = all.start.min(part.start)..all.end.max(part.end);
-                }
-            }
-        }
-        hits.extend(found.map(|span| Hit { span, position }));
+        let matched = if is_wanted(&term)? {
+            Some(span)
+        } else {
+            matching_parts(text, span, language, is_wanted)?
+        };
+        hits.extend(matched.map(|span| Hit { span, position }));
     }
     Ok(hits)
+}
+
+/// In Chinese, shorter words inside the one at `span` of `text` may match. Returns the span that
+/// covers all of them for which `is_wanted` is true.
+fn matching_parts(
+    text: &[u8],
+    span: Range<usize>,
+    language: Language,
+    is_wanted: impl Fn(&[u8]) -> Result<bool, String>,
+) -> Result<Option<Range<usize>>, String> {
+    let mut covering = None;
+    for part in language.parts(&text[span.clone()]) {
+        let part = span.start + part.start..span.start + part.end;
+        if is_wanted(&text[part.clone()])? {
+            let all = covering.get_or_insert(part.clone());
+            *all = all.start.min(part.start)..all.end.max(part.end);
+        }
+    }
+    Ok(covering)
 }
 
 /// Collects the words and the other patterns that are not negated.

@@ -1,6 +1,6 @@
 //! The query lexer: splits the text of a query into tokens.
 
-use crate::text::{is_escapable, shown};
+use crate::text::{is_escapable, utf8_lossy};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -51,7 +51,11 @@ impl Token<'_> {
 
     /// An error about this token.
     pub(super) fn error(&self, what: &str) -> String {
-        format!("{what} at offset {} near {}", self.at, shown(self.text))
+        format!(
+            "{what} at offset {} near {}",
+            self.at,
+            utf8_lossy(self.text)
+        )
     }
 }
 

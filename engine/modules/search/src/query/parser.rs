@@ -13,7 +13,7 @@ use super::terms::{PATTERNS, is_expansion};
 use super::{Node, Query, Reading, Test};
 use crate::budget::refusal;
 use crate::schema::Field;
-use crate::text::{shown, unescape};
+use crate::text::{unescape, utf8_lossy};
 use dovetail_command::budget::Budget;
 use dovetail_seam::index::TextFields;
 use std::collections::BTreeSet;
@@ -139,7 +139,7 @@ impl<'q> Parser<'q> {
             let parameters = self.reading.parameters;
             let position = parameters.binary_search_by_key(&token.text, |(name, _)| *name);
             let position =
-                position.map_err(|_| format!("No such parameter `{}`", shown(token.text)))?;
+                position.map_err(|_| format!("No such parameter `{}`", utf8_lossy(token.text)))?;
             value = parameters[position].1;
         }
         self.use_room(value.len())?;
@@ -465,7 +465,7 @@ impl<'q> Parser<'q> {
             Some((field, found)) if found.indexes_missing => Ok(Test::Missing { field }),
             _ => Err(format!(
                 "'ismissing' requires field '{}' to be defined with 'INDEXMISSING'",
-                shown(name.text)
+                utf8_lossy(name.text)
             )),
         }
     }

@@ -4,7 +4,7 @@ use super::Test;
 use super::lexer::{Kind, Token};
 use super::parser::Parser;
 use super::terms::TERMS;
-use crate::text::shown;
+use crate::text::utf8_lossy;
 use dovetail_base::double::parse_bound;
 use dovetail_command::options::is;
 use dovetail_seam::index::{Condition, Point, Relation};
@@ -40,8 +40,8 @@ struct Operand<'q> {
 
 /// The error for a parameter that should be a number.
 pub(super) fn invalid_number(token: Token<'_>, value: &[u8]) -> String {
-    let value = shown(value);
-    let name = shown(token.text);
+    let value = utf8_lossy(value);
+    let name = utf8_lossy(token.text);
     format!("Invalid numeric value ({value}) for parameter `{name}`")
 }
 
@@ -138,7 +138,7 @@ impl<'q> Parser<'q> {
         let value = self.value(operand.token)?;
         let after_mark = value.strip_prefix(b"(");
         let number = parse_bound(after_mark.unwrap_or(value));
-        let number = number.ok_or_else(|| format!("Bad {end} range: {}", shown(value)))?;
+        let number = number.ok_or_else(|| format!("Bad {end} range: {}", utf8_lossy(value)))?;
         Ok(if operand.is_exclusive || after_mark.is_some() {
             Bound::Excluded(number * operand.sign)
         } else {

@@ -20,6 +20,20 @@ const SPLIT_STEPS: u64 = 4;
 const NEEDS_INDEXEMPTY: &str =
     "Use `INDEXEMPTY` in field creation in order to index and query for empty strings";
 
+/// Whether a term keeps its case. Only the tags of a CASESENSITIVE field do.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Case {
+    Keep,
+    Lower,
+}
+
+/// Whether terms stand between quotes. There they match exactly, without stems or synonyms.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Quoting {
+    Quoted,
+    Unquoted,
+}
+
 /// Whether these alternatives are a term followed by its stems, synonyms and phonetic code.
 pub(super) fn is_expansion(parts: &[Node]) -> bool {
     matches!(parts.get(1).map(|part| &part.test),
@@ -32,7 +46,8 @@ fn plain(raw: &[u8]) -> Vec<u8> {
 }
 
 impl<'q> Parser<'q> {
-    /// A term, a pattern or a phrase. In dialect 1 also a row of terms.
+    /// Parses a term, a pattern or a phrase; in dialect 1 also several terms side by side. The
+    /// result is `None` if there are only stop words.
     pub(super) fn terms(&mut self) -> Part {
         self.reading.schema.check_features()?;
         match self.kind() {
@@ -40,7 +55,7 @@ impl<'q> Parser<'q> {
             Kind::Mark(b'"') => self.terms_in_quotes().map(Some),
             Kind::Quoted => self.phrase().map(Some),
             kind if PATTERNS.contains(&kind) => {
-                let pattern = self.pattern(false)?;
+                let pattern = self.pattern(Case::Lower)?;
                 self.split_pattern(pattern).map(Some)
             }
             _ if self.is_at_stop_word() => {
@@ -48,12 +63,12 @@ impl<'q> Parser<'q> {
                 Ok(None)
             }
             _ if self.is_dialect_1() => {
-                let row = self.row(false)?;
-                Ok(self.all_of(row))
+                let terms = self.adjacent_terms(Quoting::Unquoted)?;
+                Ok(self.all_of(terms))
             }
             _ => {
                 let token = self.take(TERMS)?;
-                let words = self.words(token, false)?;
+                let words = self.words(token, Quoting::Unquoted)?;
                 Ok(self.all_of(words))
             }
         }
@@ -61,15 +76,18 @@ impl<'q> Parser<'q> {
 
     /// Parses what follows `@name:{`: tags with `|` between them, and the closing brace.
     pub(super) fn tags(&mut self, name: Token<'q>) -> Result<Test, String> {
-        let found = self.field(name, Some("TAG"))?;
-        let keeps_case = found.is_some_and(|(_, field)| field.is_case_sensitive());
+        let tag_field = self.field(name, Some("TAG"))?;
+        let case = match tag_field {
+            Some((_, field)) if field.is_case_sensitive() => Case::Keep,
+            _ => Case::Lower,
+        };
 
         let mut patterns = Vec::new();
-        let mut names_empty = false;
+        let mut has_empty_literal = false;
         loop {
             let is_parameter = self.lexer.token.is_parameter;
-            let pattern = self.tag(keeps_case)?;
-            names_empty |= !is_parameter && pattern == Pattern::Exact(Vec::new());
+            let pattern = self.tag(case)?;
+            has_empty_literal |= !is_parameter && pattern == Pattern::Exact(Vec::new());
             patterns.push(pattern);
             // Dialect 1 takes any number of closing braces, and goes on with the list after them.
             while self.is_dialect_1() && self.eat(b'}') {}
@@ -81,19 +99,19 @@ impl<'q> Parser<'q> {
             self.require(b'}')?;
         }
 
-        let Some((field, found)) = found else {
+        let Some((field, definition)) = tag_field else {
             return Ok(Test::Nothing);
         };
-        if !found.indexes_empty && names_empty {
+        if has_empty_literal && !definition.indexes_empty {
             return Err(NEEDS_INDEXEMPTY.to_owned());
         }
         Ok(Test::Tags { field, patterns })
     }
 
     /// One tag of a list. Its terms get single spaces between them.
-    fn tag(&mut self, keeps_case: bool) -> Result<Pattern, String> {
+    fn tag(&mut self, case: Case) -> Result<Pattern, String> {
         if PATTERNS.contains(&self.kind()) {
-            return self.pattern(keeps_case);
+            return self.pattern(case);
         }
         let mut tag = Vec::new();
         loop {
@@ -104,17 +122,17 @@ impl<'q> Parser<'q> {
             }
             tag.push(b' ');
         }
-        if !keeps_case {
+        if case == Case::Lower {
             tag = text::lower(&tag).into_owned();
         }
         Ok(Pattern::Exact(tag))
     }
 
     /// One of [`PATTERNS`].
-    fn pattern(&mut self, keeps_case: bool) -> Result<Pattern, String> {
+    fn pattern(&mut self, case: Case) -> Result<Pattern, String> {
         let token = self.take(PATTERNS)?;
         let mut value = self.value(token)?.to_vec();
-        if !keeps_case {
+        if case == Case::Lower {
             value = text::lower(&value).into_owned();
         }
         Ok(match token.kind {
@@ -173,18 +191,19 @@ impl<'q> Parser<'q> {
         if !self.is_dialect_1() || self.is_at_stop_word() {
             return Err(self.unexpected());
         }
-        let mut row = self.row(true)?;
+        let mut terms = self.adjacent_terms(Quoting::Quoted)?;
         self.require(b'"')?;
-        Ok(match row.len() {
-            1 => row.remove(0),
-            _ => phrase_of(row),
+        Ok(match terms.len() {
+            1 => terms.remove(0),
+            _ => phrase_of(terms),
         })
     }
 
     /// Terms side by side in dialect 1. Only in quotes may stop words and numbers follow the second term.
-    fn row(&mut self, is_quoted: bool) -> Result<Vec<Node>, String> {
+    fn adjacent_terms(&mut self, quoting: Quoting) -> Result<Vec<Node>, String> {
+        let is_quoted = quoting == Quoting::Quoted;
         let first = self.take(TERMS)?;
-        let mut row = self.words(first, is_quoted)?;
+        let mut terms = self.words(first, quoting)?;
         let mut is_second = true;
         loop {
             let is_stop_word = self.is_at_stop_word();
@@ -194,12 +213,12 @@ impl<'q> Parser<'q> {
                 _ => false,
             };
             if !belongs {
-                return Ok(row);
+                return Ok(terms);
             }
 
             let token = self.lexer.advance();
             if !is_stop_word {
-                row.extend(self.words(token, is_quoted)?);
+                terms.extend(self.words(token, quoting)?);
                 is_second = false;
             }
         }
@@ -226,7 +245,9 @@ impl<'q> Parser<'q> {
             self.use_room(span.len())?;
             let mut word = term[span].to_vec();
             chinese::narrow(&mut word, 0);
-            words.extend((!self.is_stop_word(&word)).then_some(word));
+            if !self.is_stop_word(&word) {
+                words.push(word);
+            }
         }
         Ok(words)
     }
@@ -234,13 +255,17 @@ impl<'q> Parser<'q> {
     /// The node for `pattern`. In Chinese, the text beside its stars can be a piece of one word or
     /// several words, so the node matches either.
     fn split_pattern(&self, pattern: Pattern) -> Result<Node, String> {
-        let (text, has_left_star, has_right_star) = match &pattern {
-            Pattern::Prefix(text) if self.needs_split(text) => (text, false, true),
-            Pattern::Suffix(text) if self.needs_split(text) => (text, true, false),
-            Pattern::Infix(text) if self.needs_split(text) => (text, true, true),
-            _ => return Ok(self.leaf(pattern)),
+        let (Pattern::Prefix(text) | Pattern::Suffix(text) | Pattern::Infix(text)) = &pattern
+        else {
+            return Ok(self.leaf(pattern));
         };
+        if !self.needs_split(text) {
+            return Ok(self.leaf(pattern));
+        }
 
+        // The left star goes to the first word, and the right star to the last.
+        let has_left_star = matches!(pattern, Pattern::Suffix(_) | Pattern::Infix(_));
+        let has_right_star = matches!(pattern, Pattern::Prefix(_) | Pattern::Infix(_));
         let words = self.split(text)?;
         let count = words.len();
         let parts = words.into_iter().zip(1..).map(|(word, number)| {
@@ -262,11 +287,11 @@ impl<'q> Parser<'q> {
     }
 
     /// The words of a token: one, except in Chinese.
-    fn words(&mut self, token: Token<'q>, is_quoted: bool) -> Result<Vec<Node>, String> {
+    fn words(&mut self, token: Token<'q>, quoting: Quoting) -> Result<Vec<Node>, String> {
         let term = self.term(token)?;
         let is_number = token.kind == Kind::Number && !self.is_dialect_1();
         let node = |word| {
-            if is_quoted || is_number || self.is_verbatim {
+            if quoting == Quoting::Quoted || is_number || self.is_verbatim {
                 Ok(self.leaf(Pattern::Exact(word)))
             } else {
                 self.expanded(word)

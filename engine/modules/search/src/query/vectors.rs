@@ -9,7 +9,7 @@ use super::{Knn, Node, Proximity, Query, Test};
 use crate::expression::number_text;
 use crate::schema::vector::{FLAT, HNSW, VAMANA};
 use crate::schema::{Field, FieldKind, Schema};
-use crate::text::shown;
+use crate::text::utf8_lossy;
 use dovetail_base::number::parse_double;
 use dovetail_command::options::is;
 use dovetail_seam::index::{Condition, Metric};
@@ -51,6 +51,14 @@ struct Options {
     is_ad_hoc: Option<bool>,
 }
 
+/// The options in the brackets of a KNN clause.
+#[derive(Default)]
+struct KnnOptions<'q> {
+    options: Vec<Attribute<'q>>,
+    /// The name after `AS`.
+    distance_as: Option<Vec<u8>>,
+}
+
 impl<'q> Parser<'q> {
     /// Parses what follows `filter=>`: `[KNN count @field $vector [option value ...] [AS name]]`,
     /// and attributes after it.
@@ -64,18 +72,10 @@ impl<'q> Parser<'q> {
             return Err(keyword.error("Syntax error: Expecting Vector Similarity command"));
         }
 
-        let mut options = Vec::new();
-        let mut distance_as = None;
-        while distance_as.is_none() && self.kind() == Kind::Word {
-            let option = self.lexer.advance();
-            let value = self.take(TERMS)?;
-            let value = self.value(value)?;
-            if option.is_word("AS") {
-                distance_as = Some(value.to_vec());
-            } else {
-                options.push((option.text, value));
-            }
-        }
+        let KnnOptions {
+            mut options,
+            mut distance_as,
+        } = self.knn_options()?;
         self.require(b']')?;
 
         if self.kind() == Kind::Arrow {
@@ -109,6 +109,22 @@ impl<'q> Parser<'q> {
             distance_as,
         });
         Ok(Query { root: filter, knn })
+    }
+
+    /// Parses the end of a KNN clause: `[option value ...] [AS name]`.
+    fn knn_options(&mut self) -> Result<KnnOptions<'q>, String> {
+        let mut parsed = KnnOptions::default();
+        while self.kind() == Kind::Word {
+            let option = self.lexer.advance();
+            let value = self.take(TERMS)?;
+            let value = self.value(value)?;
+            if option.is_word("AS") {
+                parsed.distance_as = Some(value.to_vec());
+                break;
+            }
+            parsed.options.push((option.text, value));
+        }
+        Ok(parsed)
     }
 
     /// Parses what follows `@name:[VECTOR_RANGE radius`.
@@ -188,7 +204,7 @@ impl<'q> Parser<'q> {
         } else {
             "specified more than once"
         };
-        Err(format!("Property `{}` {problem}", shown(name)))
+        Err(format!("Property `{}` {problem}", utf8_lossy(name)))
     }
 }
 
@@ -212,7 +228,7 @@ pub(crate) struct Similarity<'a> {
 
 impl Similarity<'_> {
     fn field<'s>(&self, schema: &'s Schema) -> Result<(usize, &'s Field, Metric), String> {
-        let name = shown(self.field);
+        let name = utf8_lossy(self.field);
         let found = schema
             .field(self.field)
             .filter(|(_, field)| field.is_indexed);
@@ -236,7 +252,7 @@ impl Similarity<'_> {
             // Without PARAMS, it can be a vector that begins with the byte of `$`.
             None => match checked(field, self.vector) {
                 Ok(vector) if parameters.is_empty() || !name.is_ascii() => Ok(vector),
-                _ => Err(format!("No such parameter `{}`", shown(name))),
+                _ => Err(format!("No such parameter `{}`", utf8_lossy(name))),
             },
         }
     }
@@ -416,8 +432,8 @@ fn take_distance_name(
 ) -> Result<(), String> {
     for (_, second) in take_named(attributes, &[YIELD]) {
         if let Some(first) = name.replace(second.to_vec()) {
-            let first = shown(&first);
-            let second = shown(second);
+            let first = utf8_lossy(&first);
+            let second = utf8_lossy(second);
             return Err(format!(
                 "Distance field was specified twice for vector query: {first} and {second}"
             ));

@@ -15,11 +15,13 @@ pub(crate) mod vector;
 pub(crate) use describe::surface_name;
 
 use crate::expression::Expression;
-use crate::text::{Language, StopWords, Synonyms, lacks_feature, shown};
+use crate::text::{Language, StopWords, Synonyms, lacks_feature, utf8_lossy};
 use dovetail_json::path::Path;
 use dovetail_seam::index::{FieldIndex, IndexType, Kind, Settings, TextFields, VectorSettings};
 use std::collections::BTreeMap;
 
+/// The start of the error for a field whose name is taken.
+pub(crate) const DUPLICATE_FIELD: &str = "Duplicate field";
 /// The most fields of a schema.
 const FIELDS_MAX: usize = 1024;
 /// The most text fields of a schema without MAXTEXTFIELDS.
@@ -218,16 +220,16 @@ impl Schema {
 
     /// Appends a field if it fits, and gives a text field its number.
     fn add(&mut self, mut field: Field) -> Result<(), String> {
-        let name = shown(&field.name);
+        let name = utf8_lossy(&field.name);
         if self.field(&field.name).is_some() {
-            return Err(format!("Duplicate field in schema - {name}"));
+            return Err(format!("{DUPLICATE_FIELD} in schema - {name}"));
         }
         if self.fields.len() == FIELDS_MAX {
             return Err(format!("Schema is limited to {FIELDS_MAX} fields"));
         }
         if self.key_type == KeyType::Json && json_path(&field.path).is_none() {
-            let path = shown(&field.path);
-            let index = shown(&self.name);
+            let path = utf8_lossy(&field.path);
+            let index = utf8_lossy(&self.name);
             return Err(format!(
                 "Invalid JSONPath '{path}' in attribute '{name}' in index '{index}'"
             ));

@@ -5,7 +5,7 @@ use super::{
 };
 use crate::arguments::{self, ABSENT, MALFORMED, counted, whole_number};
 use crate::expression::Expression;
-use crate::text::{Language, StopWords, shown};
+use crate::text::{Language, StopWords, utf8_lossy};
 use dovetail_base::number::parse_double;
 use dovetail_command::Options as ArgReader;
 
@@ -57,14 +57,14 @@ impl Schema {
 
     /// Reads the values of `option`, one of the options of FT.CREATE before `SCHEMA`.
     fn read_option(&mut self, option: &[u8], options: &mut ArgReader<'_>) -> Result<(), String> {
-        let name = shown(option).to_ascii_uppercase();
+        let name = utf8_lossy(option).to_ascii_uppercase();
         let bad = |problem: &str| arguments::bad(&name, problem);
         let mut value = || options.next().ok_or_else(|| bad(ABSENT));
 
         match name.as_str() {
             "ON" => {
                 let arg = value()?;
-                let invalid = || format!("Invalid rule type: {}", shown(arg));
+                let invalid = || format!("Invalid rule type: {}", utf8_lossy(arg));
                 self.key_type = KeyType::from_name(arg).ok_or_else(invalid)?;
             }
             "FILTER" => self.filter = Some(Expression::parse(value()?)?),
@@ -97,7 +97,7 @@ impl Schema {
             "SKIPINITIALSCAN" => self.options.skip_initial_scan = true,
             // Existing keys are always indexed in the background, so this option changes nothing.
             "ASYNC" => {}
-            _ => return Err(format!("Unknown argument `{}`", shown(option))),
+            _ => return Err(format!("Unknown argument `{}`", utf8_lossy(option))),
         }
         Ok(())
     }
@@ -140,7 +140,7 @@ impl Schema {
         options: &mut ArgReader<'_>,
         members: &Members,
     ) -> Result<FieldKind, String> {
-        let name = shown(name);
+        let name = utf8_lossy(name);
         let untyped = || format!("Field `{name}` does not have a type");
         let kind = options.next().ok_or_else(untyped)?.to_ascii_uppercase();
         Ok(match kind.as_slice() {
@@ -185,7 +185,7 @@ impl Field {
             FieldKind::Tag(tags) if options.take("SEPARATOR") => {
                 let arg = options.next().ok_or("SEPARATOR requires an argument")?;
                 let &[byte] = arg else {
-                    let arg = shown(arg);
+                    let arg = utf8_lossy(arg);
                     return Err(format!(
                         "Tag separator must be a single character. Got `{arg}`"
                     ));

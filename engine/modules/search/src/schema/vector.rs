@@ -2,7 +2,7 @@
 
 use super::{FieldKind, Members};
 use crate::arguments::{self, ABSENT, MALFORMED, OUT_OF_BOUNDS, whole_number};
-use crate::text::shown;
+use crate::text::utf8_lossy;
 use dovetail_base::number::parse_double;
 use dovetail_command::Options as ArgReader;
 use dovetail_command::options::is;
@@ -77,31 +77,21 @@ pub(super) fn attributes(
     ];
 
     if algorithm != FLAT {
-        let numbers = [
-            settings.links,
-            settings.ef_construction,
-            settings.ef_runtime,
-        ];
-        all.extend(
-            graph_attributes(algorithm)
-                .into_iter()
-                .zip(numbers.map(|number| number.to_string())),
-        );
+        let [links, ef_construction, ef_runtime] = graph_attributes(algorithm);
+        all.push((links, settings.links.to_string()));
+        all.push((ef_construction, settings.ef_construction.to_string()));
+        all.push((ef_runtime, settings.ef_runtime.to_string()));
         all.push(("EPSILON", settings.epsilon.to_string()));
     }
 
     if let Some(compression) = settings.compression {
         all.push(("COMPRESSION", compression.name.to_owned()));
-        all.extend(
-            compression
-                .reduce
-                .map(|reduce| ("REDUCE", reduce.to_string())),
-        );
-        all.extend(
-            compression
-                .training_threshold
-                .map(|threshold| ("TRAINING_THRESHOLD", threshold.to_string())),
-        );
+        if let Some(reduce) = compression.reduce {
+            all.push(("REDUCE", reduce.to_string()));
+        }
+        if let Some(threshold) = compression.training_threshold {
+            all.push(("TRAINING_THRESHOLD", threshold.to_string()));
+        }
     }
     all
 }
@@ -200,7 +190,7 @@ fn read_attribute(
     let has_graph = algorithm != FLAT;
     let [links, ef_construction, ef_runtime] = graph_attributes(algorithm);
     // Errors for HNSW spell these attributes differently than the command does.
-    let shown_as = |of_hnsw, attribute| {
+    let name_in_errors = |of_hnsw, attribute| {
         if algorithm == VAMANA {
             attribute
         } else {
@@ -223,13 +213,14 @@ fn read_attribute(
         b"INITIAL_CAP" => _ = number("initial cap", 0..=usize::MAX)?,
         b"BLOCK_SIZE" if !has_graph => _ = number("blocksize", 1..=usize::MAX)?,
         _ if has_graph && is(attribute, links) => {
-            settings.links = number(shown_as("m", links), LINKS)?
+            settings.links = number(name_in_errors("m", links), LINKS)?
         }
         _ if has_graph && is(attribute, ef_construction) => {
-            settings.ef_construction = number(shown_as("efConstruction", ef_construction), EFFORTS)?
+            settings.ef_construction =
+                number(name_in_errors("efConstruction", ef_construction), EFFORTS)?
         }
         _ if has_graph && is(attribute, ef_runtime) => {
-            settings.ef_runtime = number(shown_as("efRuntime", ef_runtime), EFFORTS)?
+            settings.ef_runtime = number(name_in_errors("efRuntime", ef_runtime), EFFORTS)?
         }
         b"COMPRESSION" => {
             let name = choice(arg, &COMPRESSIONS.map(|name| (name, name)));
@@ -245,7 +236,7 @@ fn read_attribute(
         }
         _ => {
             let context = format!("algorithm {title}");
-            return Err(arguments::bad(&context, &shown(attribute)));
+            return Err(arguments::bad(&context, &utf8_lossy(attribute)));
         }
     }
     Ok(())

@@ -36,6 +36,6 @@ pub(crate) fn lacks_feature(what: &str, feature: &str) -> String {
 }
 
 /// Bytes from a client as text for an error or an explanation.
-pub(crate) fn shown(text: &[u8]) -> std::borrow::Cow<'_, str> {
+pub(crate) fn utf8_lossy(text: &[u8]) -> std::borrow::Cow<'_, str> {
     String::from_utf8_lossy(text)
 }

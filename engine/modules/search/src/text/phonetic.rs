@@ -19,7 +19,7 @@ pub(crate) fn code(word: &[u8]) -> Option<String> {
         '\u{fd}' | '\u{ff}' => Some('y'),
         _ => letter.is_ascii().then_some(letter),
     };
-    let word: String = super::shown(word).chars().filter_map(plain).collect();
+    let word: String = super::utf8_lossy(word).chars().filter_map(plain).collect();
     Some(DoubleMetaphone::default().encode(&word)).filter(|code| !code.is_empty())
 }
 

@@ -58,7 +58,7 @@ type Batch = Vec<(Range<usize>, u64)>;
 /// Words whose hashes have the same [`set_of`], the newest first.
 #[derive(Clone, Copy, Debug, Default)]
 #[repr(align(128))]
-struct StemSet([KnownStem; STEM_WAYS]);
+struct StemSet([CachedStem; STEM_WAYS]);
 
 /// A [`Value::Term`].
 #[derive(Debug)]
@@ -73,7 +73,7 @@ struct Occurrence {
 
 /// A word with its stem. `bytes` has the word, and then the part of the stem after the first `shared` bytes.
 #[derive(Clone, Copy, Debug, Default)]
-struct KnownStem {
+struct CachedStem {
     language: Language,
     /// A byte of the word's hash, which saves most comparisons.
     tag: u8,
@@ -229,29 +229,10 @@ impl Terms {
             .iter()
             .map(|occurrence| (occurrence.hash, occurrence.weight));
         if weights.len() <= HASHED_MAX {
-            // Sum the weights by hash in a small table with linear probing. Many terms are sorted
-            // instead.
-            let mut sums = vec![(0, 0); (2 * weights.len()).next_power_of_two()];
-            let mask = sums.len() - 1;
-            let add = |(hash, weight): (u64, u32)| {
-                let mut slot = set_of(hash) & mask;
-                while sums[slot].1 != 0 && sums[slot].0 != hash {
-                    slot = (slot + 1) & mask;
-                }
-                sums[slot] = (hash, weight.saturating_add(sums[slot].1));
-                sums[slot]
-            };
-            return Peaks::of(weights.map(add));
+            peaks_by_hashing(weights)
+        } else {
+            peaks_by_sorting(weights.collect())
         }
-
-        let mut weights: Vec<_> = weights.collect();
-        weights.sort_unstable_by_key(|(hash, _)| *hash);
-        let terms = weights.chunk_by(|a, b| a.0 == b.0);
-        let sum = |same: &[(u64, u32)]| {
-            same.iter()
-                .fold(0, |sum, (_, weight)| weight.saturating_add(sum))
-        };
-        Peaks::of(terms.map(|same| (same[0].0, sum(same))))
     }
 
     /// Gives the next plain word its position, and its share of the length.
@@ -284,19 +265,19 @@ impl Terms {
         let term = &self.bytes[term];
         // The hash selects a set of the stem cache. One more byte of it rules out most other words.
         let tag = hash.to_le_bytes()[4];
-        let is_known = |known: &&KnownStem| {
-            known.tag == tag && known.language == language && known.term() == term
+        let is_hit = |cached: &&CachedStem| {
+            cached.tag == tag && cached.language == language && cached.term() == term
         };
 
         let found;
-        let stem = if let Some(known) = set.iter().find(is_known) {
-            known.stem()
+        let stem = if let Some(cached) = set.iter().find(is_hit) {
+            cached.stem()
         } else {
             found = language.indexed_stem(term).unwrap_or_default();
-            if let Some(known) = KnownStem::new(language, tag, term, found.as_bytes()) {
+            if let Some(cached) = CachedStem::new(language, tag, term, found.as_bytes()) {
                 // The set is a small cache: the new stem goes first, and the oldest drops out.
                 set.copy_within(..STEM_WAYS - 1, 1);
-                set[0] = known;
+                set[0] = cached;
             }
             [found.as_bytes(), b""]
         };
@@ -311,7 +292,7 @@ impl Terms {
     }
 }
 
-impl KnownStem {
+impl CachedStem {
     fn term(&self) -> &[u8] {
         &self.bytes[..self.word_end.into()]
     }
@@ -349,6 +330,34 @@ pub(super) fn hash_of(term: &[u8]) -> u64 {
     term.iter()
         .fold(0xcbf2_9ce4_8422_2325, mix)
         .wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
+/// Sums a few `weights` by the hashes of their terms, in a small table with linear probing.
+fn peaks_by_hashing(weights: impl ExactSizeIterator<Item = (u64, u32)>) -> Peaks {
+    // Each slot has a hash and its sum, which is 0 if the slot is empty.
+    let mut sums = vec![(0, 0); (2 * weights.len()).next_power_of_two()];
+    let mask = sums.len() - 1;
+    let add = |(hash, weight): (u64, u32)| {
+        let mut slot = set_of(hash) & mask;
+        while sums[slot].1 != 0 && sums[slot].0 != hash {
+            slot = (slot + 1) & mask;
+        }
+        sums[slot] = (hash, weight.saturating_add(sums[slot].1));
+        sums[slot]
+    };
+    // `Peaks` keeps only maximums, so the partial sums do no harm.
+    Peaks::of(weights.map(add))
+}
+
+/// Sums any number of `weights` by the hashes of their terms.
+fn peaks_by_sorting(mut weights: Vec<(u64, u32)>) -> Peaks {
+    weights.sort_unstable_by_key(|(hash, _)| *hash);
+    let terms = weights.chunk_by(|a, b| a.0 == b.0);
+    let sum = |same: &[(u64, u32)]| {
+        same.iter()
+            .fold(0, |sum, (_, weight)| weight.saturating_add(sum))
+    };
+    Peaks::of(terms.map(|same| (same[0].0, sum(same))))
 }
 
 #[inline]

@@ -74,7 +74,7 @@ fn chinese_has_more_separators_and_narrow_letters() {
     let words = spans(&text, chinese).map(|span| {
         let mut word = Vec::new();
         normalize(&text[span], chinese, &mut word);
-        shown(&word).into_owned()
+        utf8_lossy(&word).into_owned()
     });
     let expected = "re8 \u{6211} caf\u{e9} \u{4ed6} x-y \u{6211} \u{fffd}";
     assert_eq!(words.collect::<Vec<_>>().join(" "), expected);

@@ -16,6 +16,14 @@ pub(super) struct Items<'a> {
     pub(super) is_array: bool,
 }
 
+/// Whether the filter was there before the request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Origin {
+    Existing,
+    /// The request has created it.
+    Created,
+}
+
 /// The result of adding the items of a request.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Added {
@@ -61,7 +69,7 @@ impl<'a> Items<'a> {
 
     /// Checks that `budget` can pay `steps` for each item, and takes nothing. So a request stops halfway only if its items
     /// fill the filter, and thereby make the later ones more costly.
-    pub(super) fn afford(&self, budget: &Budget, steps: u64) -> Result<(), OverBudget> {
+    pub(super) fn check_budget(&self, budget: &Budget, steps: u64) -> Result<(), OverBudget> {
         let count = (self.args.len() - self.first) as u64;
         if steps.saturating_mul(count) > budget.steps_left() {
             return Err(OverBudget::Steps);
@@ -81,29 +89,34 @@ impl<'a> Items<'a> {
 
         let start = reply.position();
         let mut added = Added::default();
-        let mut errors = 0;
         for item in self.args.iter_from(self.first) {
             match add(item, reply) {
                 Ok(has_changed) => added.has_changed |= has_changed,
                 Err(error) => {
                     reply.error(&error.line());
-                    errors = 1;
-                    break;
+                    reply.array_since(start, added.count + 1);
+                    return Ok(added);
                 }
             }
             added.count += 1;
         }
 
-        reply.array_since(start, added.count + errors);
+        reply.array_since(start, added.count);
         Ok(added)
     }
 
     /// Propagates the arguments `head` and the items that were added, in place of the request. This is needed if the
-    /// request has created the filter (`is_new`), has options that a replica may refuse, or has stopped at a limit that
+    /// request has created the filter, has options that a replica may refuse, or has stopped at a limit that
     /// a replica does not have. Any other request is propagated as sent.
-    pub(super) fn propagate(&self, ctx: &mut Ctx<'_>, head: &[&[u8]], added: Added, is_new: bool) {
+    pub(super) fn propagate(
+        &self,
+        ctx: &mut Ctx<'_>,
+        head: &[&[u8]],
+        added: Added,
+        origin: Origin,
+    ) {
         let is_plain = self.first == AFTER_KEY && self.first + added.count == self.args.len();
-        if ctx.propagation.is_recording() && (is_new || !is_plain) {
+        if ctx.propagation.is_recording() && (origin == Origin::Created || !is_plain) {
             let mut argv = head.to_vec();
             argv.extend(self.args.iter_from(self.first).take(added.count));
             ctx.propagate_as(&argv);

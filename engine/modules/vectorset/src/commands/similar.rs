@@ -135,8 +135,8 @@ impl<'a> Query<'a> {
             let usual = count.saturating_mul(EFFORT_PER_RESULT);
             let effort = self.effort.unwrap_or(usual);
             let filter = self.filter.is_some().then_some(Filter { accepts, effort });
-            set.graph()
-                .search(vector, (count, self.ef.unwrap_or(EF_DEFAULT)), filter)
+            let ef = self.ef.unwrap_or(EF_DEFAULT);
+            set.graph().search(vector, count, ef, filter)
         };
 
         if matcher.is_some_and(|matcher| matcher.is_exhausted()) {

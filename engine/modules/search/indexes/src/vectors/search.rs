@@ -133,7 +133,6 @@ impl Search {
             .or(question.among)
             .unwrap_or(store.docs());
         let mut docs = docs.range(self.next..);
-        let space = store.space();
         let steps_per_vector = SCAN_STEPS + question.steps();
         let mut batch = Vec::with_capacity(BATCH);
 
@@ -147,19 +146,7 @@ impl Search {
                 looked_up += 1;
             }
 
-            let mut vectors = 0;
-            for (_, vector) in batch.iter().take(AHEAD) {
-                Space::prefetch(vector);
-            }
-            for (position, &(doc, vector)) in batch.iter().enumerate() {
-                if let Some((_, later)) = batch.get(position + AHEAD) {
-                    Space::prefetch(later);
-                }
-                let first = space.bounds(question.query, vector);
-                let (distance, count) = store.with_further(doc, question.query, first);
-                visit(doc, distance);
-                vectors += count;
-            }
+            let vectors = compare_batch(question, &batch, &mut visit);
 
             let Some(next) = last.and_then(|last| last.checked_add(1)) else {
                 return Progress::Done;
@@ -212,6 +199,33 @@ impl Search {
 /// The [`sortable`] bits of a distance, and its document. Nearer ones sort first; of equally near ones, the lower
 /// number.
 type Ranked = (i64, DocId);
+
+/// Calls `visit` with each document of `batch` and its distance from the query. The batch has the
+/// first vector of each document. Returns how many vectors were compared.
+#[inline]
+fn compare_batch(
+    question: Question<'_>,
+    batch: &[(DocId, &[u8])],
+    visit: &mut impl FnMut(DocId, Bounds),
+) -> u64 {
+    let store = question.store;
+    let space = store.space();
+    for (_, vector) in batch.iter().take(AHEAD) {
+        Space::prefetch(vector);
+    }
+
+    let mut vectors = 0;
+    for (position, &(doc, vector)) in batch.iter().enumerate() {
+        if let Some((_, later)) = batch.get(position + AHEAD) {
+            Space::prefetch(later);
+        }
+        let first = space.bounds(question.query, vector);
+        let (distance, count) = store.with_further(doc, question.query, first);
+        visit(doc, distance);
+        vectors += count;
+    }
+    vectors
+}
 
 /// Changes the bits of a double so that they sort as in [`f64::total_cmp`]. A second call changes them back.
 #[inline]
@@ -296,10 +310,11 @@ impl Ranking {
             }
         }
 
-        // The shortlist returns the farthest first, and each removal counts as 10 steps.
+        // The shortlist returns the farthest first.
+        const POP_STEPS: u64 = 10;
         while let Some(listed) = best.pop() {
             found.extend(listed);
-            if !steps.spend(10) {
+            if !steps.spend(POP_STEPS) {
                 return Progress::More;
             }
         }

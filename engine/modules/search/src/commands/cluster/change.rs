@@ -6,7 +6,7 @@
 
 use super::super::common::SINCE;
 use super::super::define;
-use super::lookup::Lookup;
+use super::lookup::{Lookup, Repair};
 use crate::catalog::{Catalog, SharedIndex};
 use crate::schema::Schema;
 use dovetail_base::{DbIndex, Micros};
@@ -130,11 +130,14 @@ impl Change {
             _ if command.contains("alias") => args.len() - 1,
             _ => 1,
         };
+        let repair = if removes {
+            Repair::Nothing
+        } else {
+            Repair::CopyDefinition
+        };
         let names = args.iter_from(1).take(name_count);
         Ok(Self {
-            lookups: names
-                .map(|name| Lookup::on_shards(name, !removes))
-                .collect(),
+            lookups: names.map(|name| Lookup::on_shards(name, repair)).collect(),
             index: None,
             own: None,
         })
@@ -213,7 +216,9 @@ fn conclude(ctx: &mut Ctx<'_>, mut best: Value) -> Outcome {
     for (id, answer) in shards::take_answers(ctx) {
         let why = match (answer, &best) {
             (Ok(answer), _) if answer == own => continue,
-            (Ok(Value::Error(line)), _) if define::says_unchanged(&line) => continue,
+            (Ok(Value::Error(line)), _) if define::AlreadyApplied::from_reply(&line).is_some() => {
+                continue;
+            }
             (Ok(Value::Error(line)), _) => String::from_utf8_lossy(&line).into_owned(),
             (Ok(Value::Integer(count)), Value::Integer(most)) if count < *most => continue,
             (Ok(answer), _) => {

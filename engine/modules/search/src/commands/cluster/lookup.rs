@@ -12,12 +12,19 @@ use dovetail_command::module::state;
 use dovetail_command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::{Args, Value};
 
+/// What a lookup does about shards that lack the index.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Repair {
+    CopyDefinition,
+    Nothing,
+}
+
 /// The search for an index by its name or an alias.
 pub(in super::super) struct Lookup {
     /// Asks for the definition, and later sends the copies.
     exchange: Exchange,
     trusts_own: bool,
-    copies: bool,
+    repair: Repair,
     found: Option<SharedIndex>,
 }
 
@@ -26,16 +33,16 @@ impl Lookup {
     pub(in super::super) fn new(name: &[u8]) -> Self {
         Self {
             trusts_own: true,
-            ..Self::on_shards(name, true)
+            ..Self::on_shards(name, Repair::CopyDefinition)
         }
     }
 
-    /// A lookup that asks all shards. With `copies`, it also sends the definition to the shards that lack it.
-    pub(super) fn on_shards(name: &[u8], copies: bool) -> Self {
+    /// A lookup that asks all shards.
+    pub(super) fn on_shards(name: &[u8], repair: Repair) -> Self {
         Self {
             exchange: part::exchange(vec![b"DEFINITION".to_vec(), name.to_vec()]),
             trusts_own: false,
-            copies,
+            repair,
             found: None,
         }
     }
@@ -93,7 +100,7 @@ impl Lookup {
         self.found = Some(definition.into_empty_index(members));
 
         let lacking: Vec<_> = lacking.into_iter().map(|(shard, _)| shard).collect();
-        let sends = self.copies && !lacking.is_empty();
+        let sends = self.repair == Repair::CopyDefinition && !lacking.is_empty();
         // The client needs only permission to query the index.
         self.exchange = part::exchange(request).only(Some(lacking)).in_own_name();
         Ok(sends)
@@ -152,7 +159,7 @@ fn shard_copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn check_creator(ctx: &mut Ctx<'_>, definition: &Definition) -> Outcome {
     let command = ctx.command;
     ctx.command = ctx.commands.find_full(b"ft.create").unwrap_or(command);
-    let rights = common::check_acl(ctx, &definition.schema, true);
+    let rights = common::check_acl(ctx, &definition.schema, KeyAccess::BOTH);
     ctx.command = command;
     rights
 }

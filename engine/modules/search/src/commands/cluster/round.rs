@@ -1,7 +1,7 @@
 //! An exchange about an index, for a client that may use it.
 
 use super::super::common::{check_use, no_such_index};
-use super::lookup::Lookup;
+use super::lookup::{Lookup, Repair};
 use super::part::{self, NO_INDEX, OTHER_INDEX, needs_index, set_subject};
 use crate::catalog::{Catalog, SharedIndex};
 use dovetail_base::Micros;
@@ -74,10 +74,11 @@ impl Round {
             }
 
             // A shard lacks the index. Copy the definition to it and ask again, but only once.
-            if std::mem::replace(&mut self.has_copied, true) {
+            if self.has_copied {
                 return Err(self.missing.clone().into());
             }
-            self.lookup = Some(Lookup::on_shards(&self.name, true));
+            self.has_copied = true;
+            self.lookup = Some(Lookup::on_shards(&self.name, Repair::CopyDefinition));
         }
     }
 

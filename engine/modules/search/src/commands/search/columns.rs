@@ -2,11 +2,11 @@
 
 use super::options::Options;
 use crate::budget::RowBudget;
-use crate::catalog::{Data, Index, Source};
+use crate::catalog::{Access, DIALECT_OF_FIRST_MATCH, Data, Index, Source};
 use crate::expression::Value;
 use crate::query::{Highlighter, Query};
 use crate::schema::{Field, FieldKind, KeyType, Schema};
-use crate::text::shown;
+use crate::text::utf8_lossy;
 use dovetail_command::CmdError;
 use dovetail_command::budget::Limits;
 use dovetail_json::reply_text_expanded;
@@ -80,7 +80,7 @@ impl Columns {
             };
             distance(name).map(Origin::Distance).or_else(field)
         };
-        let unknown = |name| format!("Property `{}` not loaded nor in schema", shown(name));
+        let unknown = |name| format!("Property `{}` not loaded nor in schema", utf8_lossy(name));
         let sort = options
             .sort
             .map(|name| resolve(name).ok_or_else(|| unknown(name)));
@@ -110,8 +110,12 @@ impl Columns {
             .map(|(path, name)| (name.to_vec(), origin(path)));
         let is_in_index =
             |field: &Field| field.is_sortable || matches!(field.kind, FieldKind::Numeric);
+        let sorts_by_key = match sort {
+            Some(Origin::Field(position)) => !is_in_index(&schema.fields[position]),
+            _ => false,
+        };
         Ok(Self {
-            sorts_by_key: matches!(sort, Some(Origin::Field(position)) if !is_in_index(&schema.fields[position])),
+            sorts_by_key,
             named: named.collect(),
             content,
             sort,
@@ -203,12 +207,10 @@ impl Columns {
             return Ok(value);
         }
 
-        // Use dialect 2, in which a JSONPath gives its first match instead of an array of all matches.
         let budget = self.budget();
-        let load = |source: Source<'_>| source.load(&field.path, 2, &budget);
+        let load = |source: Source<'_>| source.load(&field.path, DIALECT_OF_FIRST_MATCH, &budget);
         let paths = || Some(vec![field.path.clone()]);
-        // `false`: this read does not count as an access, for eviction or in the statistics.
-        let value = data.read(doc, false, &budget, steps, paths, load)?;
+        let value = data.read(doc, Access::NoTouch, &budget, steps, paths, load)?;
         *steps += budget.steps();
         value.unwrap_or(Ok(None)).map_err(CmdError::text)
     }
@@ -246,25 +248,7 @@ impl Columns {
         let mut lacking = Vec::new();
         for (name, origin) in &self.named {
             budget.reserve(name.len() + 32)?;
-            let value = match (origin, source) {
-                (Origin::Distance(position), _) => found.distances[*position].map(Value::Number),
-                (Origin::Key, _) => {
-                    let key = index
-                        .document(found.doc)
-                        .map_or(&[][..], |document| document.key);
-                    budget.reserve(key.len())?;
-                    Some(Value::text(key))
-                }
-                (Origin::Path(path), Some(source)) if !schema.hides(path) => {
-                    source.load(path, self.dialect, budget)?
-                }
-                (Origin::Field(position), Some(source)) => {
-                    self.field(index, &source, *position, found.doc, budget)?
-                }
-                _ => None,
-            };
-
-            let Some(value) = value else {
+            let Some(value) = self.value(origin, index, source, found, budget)? else {
                 if self.content == Content::Whole {
                     lacking.push(&name[..]);
                 }
@@ -286,15 +270,16 @@ impl Columns {
         if self.content == Content::Whole
             && let Some(source) = source
         {
+            let is_hidden = |name: &[u8]| {
+                schema.hides(name)
+                    || (self.named.iter().any(|(other, _)| other == name)
+                        && !lacking.contains(&name))
+            };
             source.each(self.dialect, &mut |name, value| {
                 if outcome.is_ok() && !self.named.is_empty() {
                     outcome = budget.spend(self.named.len());
                 }
-                if outcome.is_ok()
-                    && !schema.hides(name)
-                    && (self.named.iter().all(|(other, _)| other != name)
-                        || lacking.contains(&name))
-                {
+                if outcome.is_ok() && !is_hidden(name) {
                     reply.bulk(name);
                     outcome = write_text(name, value, reply);
                     pairs += 1;
@@ -304,6 +289,34 @@ impl Columns {
         outcome?;
         reply.map_since(start, pairs);
         Ok(())
+    }
+
+    /// The value that a hit has in a named column, if it has one.
+    #[inline]
+    fn value(
+        &self,
+        origin: &Origin,
+        index: &Index,
+        source: Option<Source<'_>>,
+        found: Found<'_>,
+        budget: &RowBudget,
+    ) -> Result<Option<Value>, String> {
+        match (origin, source) {
+            (Origin::Distance(position), _) => Ok(found.distances[*position].map(Value::Number)),
+            (Origin::Key, _) => {
+                let document = index.document(found.doc);
+                let key = document.map_or(&[][..], |document| document.key);
+                budget.reserve(key.len())?;
+                Ok(Some(Value::text(key)))
+            }
+            (Origin::Path(path), Some(source)) if !index.schema().hides(path) => {
+                source.load(path, self.dialect, budget)
+            }
+            (Origin::Field(position), Some(source)) => {
+                self.field(index, &source, *position, found.doc, budget)
+            }
+            _ => Ok(None),
+        }
     }
 
     /// The value of a field of the schema. A number in a hash is shown in its shortest form (`1.50` as `1.5`), except

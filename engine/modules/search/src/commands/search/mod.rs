@@ -20,7 +20,7 @@ use super::common::{self, SINCE};
 use super::stats::counted;
 use super::time_limit::TimeLimit;
 use crate::catalog::{Data, QueryAhead};
-use crate::matching::Search;
+use crate::matching::{Scores, Search};
 use crate::query;
 use columns::Columns;
 use dovetail_command::cold::await_values;
@@ -152,8 +152,13 @@ impl Job {
 
         let extras = options.extras;
         let needs_scores = options.count > 0 && (extras.has_scores || options.sort.is_none());
+        let scores = if needs_scores {
+            Scores::Needed
+        } else {
+            Scores::Unneeded
+        };
         let budget = common::query_budget(ctx, args);
-        let mut search = request.start(ctx, &index, args.get(query_at), needs_scores, budget)?;
+        let mut search = request.start(ctx, &index, args.get(query_at), scores, budget)?;
         let dialect = request.dialect(config);
         let time_limit = TimeLimit::start(ctx, request.timeout_ms);
 

@@ -5,7 +5,7 @@ use super::columns::{Columns, Found};
 use super::options::Extras;
 use super::ranking::Row;
 use crate::budget::RowBudget;
-use crate::catalog::{Claim, Data, Index, KEY_STEPS, Source};
+use crate::catalog::{Access, Claim, Data, Index, KEY_STEPS, Source};
 use crate::expression::Value;
 use crate::matching::{Rows, Search, named};
 use dovetail_base::double::DoubleText;
@@ -83,10 +83,9 @@ impl Page {
             self.write(row, index, search, source, sort_value, &budget)
         };
         let written = if reads_values {
-            // `true`: this read counts as an access, for eviction and in the statistics.
             data.read(
                 row.doc,
-                true,
+                Access::Touch,
                 &budget,
                 &mut steps,
                 || paths,

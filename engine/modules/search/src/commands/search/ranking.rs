@@ -30,12 +30,21 @@ enum Rank {
     Missing,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Direction {
+    Ascending,
+    Descending,
+}
+
 impl Rank {
     #[inline]
-    fn number(number: f64, is_descending: bool) -> Self {
+    fn number(number: f64, direction: Direction) -> Self {
+        let directed = match direction {
+            Direction::Ascending => number,
+            Direction::Descending => -number,
+        };
         // Adding 0 makes 0 of -0.
-        let directed = if is_descending { -number } else { number } + 0.0;
-        let bits = directed.to_bits().cast_signed();
+        let bits = (directed + 0.0).to_bits().cast_signed();
         if number.is_nan() {
             Self::Missing
         } else {
@@ -44,10 +53,12 @@ impl Rank {
     }
 
     #[inline]
-    fn of(value: Option<Value>, is_descending: bool) -> Self {
+    fn of(value: Option<Value>, direction: Direction) -> Self {
         match value {
-            Some(Value::Number(number)) => Self::number(number, is_descending),
-            Some(Value::Text(text)) if is_descending => Self::Descending(Reverse(text)),
+            Some(Value::Number(number)) => Self::number(number, direction),
+            Some(Value::Text(text)) if direction == Direction::Descending => {
+                Self::Descending(Reverse(text))
+            }
             Some(Value::Text(text)) => Self::Ascending(text),
             _ => Self::Missing,
         }
@@ -70,7 +81,7 @@ impl OrderKey {
             _ => Rank::Missing,
         };
         let tie = u64::from_le_bytes(*tie);
-        let near = Rank::number(f64::from_le_bytes(*distance), false);
+        let near = Rank::number(f64::from_le_bytes(*distance), Direction::Ascending);
         Some((Self(rank, tie), Self(near, tie)))
     }
 }
@@ -138,7 +149,7 @@ impl Eq for Row {}
 pub(super) struct Ranking {
     offset: usize,
     count: usize,
-    is_descending: bool,
+    direction: Direction,
     /// The worst is on top.
     best: BinaryHeap<Row>,
     /// The rows after the offset, the best last.
@@ -154,7 +165,11 @@ impl Ranking {
         Self {
             offset: options.offset,
             count: options.count,
-            is_descending: options.is_descending,
+            direction: if options.is_descending {
+                Direction::Descending
+            } else {
+                Direction::Ascending
+            },
             best: BinaryHeap::new(),
             sorted: Vec::new(),
             fetched: 0,
@@ -184,19 +199,18 @@ impl Ranking {
                 distances: hit.distances,
             };
             let value = columns.sort_value(data, found, &mut steps)?;
-            Rank::of(value, self.is_descending)
+            Rank::of(value, self.direction)
         } else if is_by_distance(hit.neighbours, self.offset, self.count) {
             let distance = hit.distances.first().copied().flatten();
-            Rank::of(distance.map(Value::Number), false)
+            Rank::of(distance.map(Value::Number), Direction::Ascending)
         } else {
-            Rank::number(hit.score, true)
+            Rank::number(hit.score, Direction::Descending)
         };
         // Ties go by document order, in the direction of the sort.
         let sequence = index.sequence_of(hit.doc);
-        let order = if self.is_descending {
-            (rank, !sequence)
-        } else {
-            (rank, sequence)
+        let order = match self.direction {
+            Direction::Ascending => (rank, sequence),
+            Direction::Descending => (rank, !sequence),
         };
 
         let wanted = self.offset.saturating_add(self.count);

@@ -190,20 +190,16 @@ fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     // Only checks the type of the destination, before the errors of the arguments.
     peek::<Digest>(ctx, &key)?;
 
-    let count = parse_i64(args.get(2)).ok_or_else(|| error("error parsing numkeys"))?;
-    if count <= 0 {
-        return Err(error("numkeys needs to be a positive integer"));
-    }
-    let arity = || ctx.arity_error();
-    let count = usize::try_from(count).unwrap_or(usize::MAX);
-    if count > args.len() - 3 {
-        return Err(arity());
-    }
+    let count = source_count(ctx, args)?;
 
     let find = |option| (3 + count..args.len()).find(|index| is(args.get(*index), option));
-    let compression = find("compression")
-        .map(|index| compression(args.try_get(index + 1).ok_or_else(arity)?, Limit::of(ctx)))
-        .transpose()?;
+    let compression = match find("compression") {
+        Some(index) => {
+            let arg = args.try_get(index + 1).ok_or_else(|| ctx.arity_error())?;
+            Some(compression(arg, Limit::of(ctx))?)
+        }
+        None => None,
+    };
     let overrides = find("override").is_some();
     if args.len() > 3 + count && compression.is_none() && !overrides {
         return Err(error(WRONG_KEYWORD));
@@ -215,7 +211,8 @@ fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         highest = highest.max(source::<Digest>(ctx, name)?.compression);
     }
 
-    let old = peek::<Digest>(ctx, &key)?.filter(|_| !overrides);
+    let destination = peek::<Digest>(ctx, &key)?;
+    let old = if overrides { None } else { destination };
     let compression = compression.or(old.map(|old| old.compression));
     let mut merged = Digest::new(compression.unwrap_or(highest));
     if let Some(old) = old {
@@ -232,6 +229,18 @@ fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     store(ctx, &key, Box::new(merged), "tdigest.merge");
     Ok(())
+}
+
+/// Reads the `numkeys` of TDIGEST.MERGE, and checks that so many arguments follow it.
+fn source_count(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<usize, CmdError> {
+    let count = parse_i64(args.get(2)).ok_or_else(|| error("error parsing numkeys"))?;
+    if count <= 0 {
+        return Err(error("numkeys needs to be a positive integer"));
+    }
+    match usize::try_from(count) {
+        Ok(count) if count <= args.len() - 3 => Ok(count),
+        _ => Err(ctx.arity_error()),
+    }
 }
 
 fn min(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

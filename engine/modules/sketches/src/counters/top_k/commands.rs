@@ -82,18 +82,26 @@ fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Counts the items from argument 2 on, each followed by its increment if `has_increments`.
+/// How many times a command counts each of its items.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Increments {
+    One,
+    /// An argument after each item has the number.
+    AfterEachItem,
+}
+
+/// Counts the items from argument 2 on.
 ///
 /// Replies: for each item the one that it expels from the top. The array ends with an error at the first wrong increment.
 /// The items before it are counted, as in Redis: a replica of Redis would differ otherwise.
 fn add_items(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
-    has_increments: bool,
+    increments: Increments,
     event: &'static str,
 ) -> Outcome {
     let increment_at = |item_index: usize| {
-        if !has_increments {
+        if increments == Increments::One {
             return Some(1);
         }
         let increment = u32::try_from(parse_i64(args.get(item_index + 1))?).ok()?;
@@ -103,7 +111,11 @@ fn add_items(
     let budget = ctx.budget(args);
     // An increment counts as an item too, because it repeats one.
     budget.add_items(args.len() - 2);
-    let positions = (2..args.len()).step_by(1 + usize::from(has_increments));
+    let args_per_item = match increments {
+        Increments::One => 1,
+        Increments::AfterEachItem => 2,
+    };
+    let positions = (2..args.len()).step_by(args_per_item);
 
     edit(ctx, args, event, |sketch: &mut TopK, reply| {
         for item_index in positions.clone() {
@@ -132,14 +144,14 @@ fn add_items(
 }
 
 fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    add_items(ctx, args, false, "topk.add")
+    add_items(ctx, args, Increments::One, "topk.add")
 }
 
 fn increment(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !args.len().is_multiple_of(2) {
         return Err(ctx.arity_error());
     }
-    add_items(ctx, args, true, "topk.incrby")
+    add_items(ctx, args, Increments::AfterEachItem, "topk.incrby")
 }
 
 fn query(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

@@ -4,7 +4,7 @@ use super::info::{card, debug, info};
 use super::redis::{self, RedisBloom, packed_contains};
 use super::request::{OVER_VALKEY_LIMIT, RESERVE_EVENT, Request, acts_as_valkey, bounds, refusal};
 use super::valkey::ValkeyBloom;
-use crate::filters::adding::Items;
+use crate::filters::adding::{Items, Origin};
 use crate::filters::chunks::{self, Loading, Misplaced};
 use crate::filters::stored::{Open, put, store, whole};
 use crate::filters::tables::TABLES_MAX;
@@ -106,20 +106,19 @@ fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Adds `items` to their filter. If it does not exist, creates it first, with the options in `request`.
 fn add_or_create(ctx: &mut Ctx<'_>, items: &Items<'_>, request: Option<&Request>) -> Outcome {
     let key = ctx.key(items.key());
-    if !add_to_existing(ctx, &key, items, false)? {
+    if !add_to_existing(ctx, &key, items, Origin::Existing)? {
         request.copied().unwrap_or_default().create(ctx, &key)?;
-        add_to_existing(ctx, &key, items, true)?;
+        add_to_existing(ctx, &key, items, Origin::Created)?;
     }
     Ok(())
 }
 
 /// Adds `items` to the filter at `key`, and replies. Returns false, without a reply, if the key does not exist.
-/// `is_new` says that this command has created the filter.
 fn add_to_existing(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
     items: &Items<'_>,
-    is_new: bool,
+    origin: Origin,
 ) -> Result<bool, CmdError> {
     let as_valkey = acts_as_valkey(ctx);
     let redis_bounds = bounds(ctx, BloomFormat::Redis).within_budget(ctx, key);
@@ -130,9 +129,12 @@ fn add_to_existing(
         return Ok(false);
     };
 
-    // `afford` checks in advance that the work budget covers all items. A new filter is exempt: it
-    // is stored already, and is propagated only with its first item.
-    let afford = |steps| items.afford(&budget, if is_new { 0 } else { steps });
+    // The work budget must cover all items in advance. A new filter is exempt: it is stored
+    // already, and is propagated only with its first item.
+    let check_budget = |item_steps| match origin {
+        Origin::Existing => items.check_budget(&budget, item_steps),
+        Origin::Created => Ok(()),
+    };
     let answer = |result: Result<bool, _>, format, reply: &mut Reply<'_>| {
         let is_added = result.map_err(|reason| refusal(reason, format))?;
         reply_flag(reply, is_added, as_valkey);
@@ -142,7 +144,7 @@ fn add_to_existing(
     // A filter has the format of Redis or of Valkey. `close` returns a replacement for the stored
     // value if a packed filter had to be unpacked for the change.
     let (added, replacement) = if let Ok(mut filter) = Open::<RedisBloom>::of(&mut entry) {
-        afford(filter.item_steps())?;
+        check_budget(filter.item_steps())?;
         let added = items.add(&mut ctx.reply, &mut |item, reply| {
             budget.spend(filter.item_steps())?;
             answer(filter.add(item, redis_bounds), BloomFormat::Redis, reply)
@@ -150,7 +152,7 @@ fn add_to_existing(
         (added?, filter.close())
     } else {
         let filter = boxed_mut::<ValkeyBloom>(&mut entry).ok_or(CmdError::WrongType)?;
-        afford(filter.item_steps())?;
+        check_budget(filter.item_steps())?;
         let added = items.add(&mut ctx.reply, &mut |item, reply| {
             budget.spend(filter.item_steps())?;
             answer(filter.add(item, valkey_bounds), BloomFormat::Valkey, reply)
@@ -160,7 +162,7 @@ fn add_to_existing(
 
     if added.has_changed {
         store(ctx, key, replacement, "bloom.add");
-        items.propagate(ctx, &[b"BF.MADD", key.bytes], added, is_new);
+        items.propagate(ctx, &[b"BF.MADD", key.bytes], added, origin);
     }
     Ok(true)
 }

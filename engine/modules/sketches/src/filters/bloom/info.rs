@@ -16,15 +16,22 @@ use dovetail_dataset::value::module::boxed;
 use dovetail_resp::{Args, Reply};
 
 /// The bytes that BF.INFO adds to the field Size: once for the filter, and once for each link. Redis adds the same.
-const OVERHEAD: (u64, u64) = (32, 64);
+const FILTER_OVERHEAD: u64 = 32;
+const LINK_OVERHEAD: u64 = 64;
+
+/// A link, with the size of the table that it describes.
+struct Table {
+    link: Link,
+    bytes: u64,
+    bits: u64,
+}
 
 struct Facts {
     items: u64,
     /// `None` for a filter that does not grow.
     expansion: Option<u32>,
     hash_width: u32,
-    /// Each link, with the number of bytes and of bits of its table.
-    links: Vec<(Link, u64, u64)>,
+    tables: Vec<Table>,
     /// `None` for a filter in the format of Redis.
     growth: Option<Growth>,
 }
@@ -39,30 +46,37 @@ impl Facts {
     /// Collects the facts about the filter in `entry`, which may have either format.
     fn of(entry: Entry<'_>) -> Result<Self, CmdError> {
         if let Some(filter) = boxed::<ValkeyBloom>(entry) {
-            let sizes = filter.tables.iter().map(|table| table.len() as u64);
-            let bits = |bytes| (bytes - HEADER_BYTES as u64) * 8;
-            let links = filter.links.iter().zip(sizes);
+            let tables = filter
+                .links
+                .iter()
+                .zip(filter.tables.iter())
+                .map(|(link, table)| Table {
+                    link: *link,
+                    bytes: table.len() as u64,
+                    bits: (table.len() - HEADER_BYTES) as u64 * 8,
+                });
             let counts = filter.links.iter().map(|link| link.items);
             return Ok(Self {
                 items: counts.fold(0, u64::saturating_add),
                 expansion: Some(filter.growth.expansion).filter(|factor| *factor > 0),
                 hash_width: 64,
-                links: links
-                    .map(|(link, bytes)| (*link, bytes, bits(bytes)))
-                    .collect(),
+                tables: tables.collect(),
                 growth: Some(filter.growth),
             });
         }
 
         let filter = whole::<RedisBloom>(entry)?;
         let links = filter.links.iter().zip(filter.tables().iter());
+        let tables = links.map(|(redis_link, table)| Table {
+            link: redis_link.link,
+            bytes: table.len() as u64,
+            bits: redis_link.bits,
+        });
         Ok(Self {
             items: filter.items,
             expansion: filter.expansion(),
             hash_width: filter.hash_width(),
-            links: links
-                .map(|(redis_link, table)| (redis_link.link, table.len() as u64, redis_link.bits))
-                .collect(),
+            tables: tables.collect(),
             growth: None,
         })
     }
@@ -71,16 +85,14 @@ impl Facts {
     fn fields(&self, bounds: Bounds) -> Vec<(&'static str, &'static str, Field)> {
         use Field::{Double, Integer, Null};
         let mut capacity = 0_u64;
-        // A link describes one table. As in Redis, the size includes a fixed overhead for the
-        // filter (`.0`) and for each link (`.1`).
-        let mut size = OVERHEAD.0;
-        for (link, bytes, _) in &self.links {
-            capacity = capacity.saturating_add(link.capacity);
-            size += OVERHEAD.1 + bytes;
+        let mut size = FILTER_OVERHEAD;
+        for table in &self.tables {
+            capacity = capacity.saturating_add(table.link.capacity);
+            size += LINK_OVERHEAD + table.bytes;
         }
 
         let expansion = self.expansion.map_or(Null, |factor| Integer(factor.into()));
-        let tables = self.links.len() as u64;
+        let tables = self.tables.len() as u64;
         let mut fields = vec![
             ("capacity", "Capacity", Integer(capacity)),
             ("size", "Size", Integer(size)),
@@ -92,7 +104,7 @@ impl Facts {
         if let Some(growth) = self.growth {
             fields.push(("error", "Error rate", Double(growth.error)));
             if self.expansion.is_some() {
-                let (capacity_max, _) = growth.capacity_max(self.links[0].0.capacity, bounds);
+                let (capacity_max, _) = growth.capacity_max(self.tables[0].link.capacity, bounds);
                 fields.push(("tightening", "Tightening ratio", Double(growth.tightening)));
                 fields.push((
                     "maxscaledcapacity",
@@ -153,12 +165,13 @@ pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
         let found = fields.iter().find(|(keyword, ..)| is(wanted, keyword));
         let (_, name, value) = found.ok_or(CmdError::fixed("Invalid information value"))?;
-        match (as_valkey, reply.is_resp3()) {
-            (true, _) => {}
-            (false, false) => reply.array(1),
-            (false, true) => {
+        // Valkey replies with the bare value.
+        if !as_valkey {
+            if reply.is_resp3() {
                 reply.map(1);
                 reply.simple(name);
+            } else {
+                reply.array(1);
             }
         }
         value.reply(reply);
@@ -170,10 +183,10 @@ pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 pub(super) fn debug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read_existing(ctx, args, &mut |entry, reply| {
         let facts = Facts::of(entry)?;
-        reply.array(1 + facts.links.len());
+        reply.array(1 + facts.tables.len());
         reply.bulk(format!("size:{}", facts.items).as_bytes());
 
-        for (link, bytes, bits) in facts.links {
+        for Table { link, bytes, bits } in facts.tables {
             let capacity = link.capacity;
             let items = link.items;
             let hashes = link.hashes;

@@ -1,8 +1,8 @@
 //! The commands `CF.*`.
 
 use super::buckets::Item;
-use super::filter::{Cuckoo, Shape, TYPE, packed_count};
-use crate::filters::adding::Items;
+use super::filter::{Compaction, Cuckoo, Shape, TYPE, packed_count};
+use crate::filters::adding::{Items, Origin};
 use crate::filters::chunks::{self, HEADER, Loading};
 use crate::filters::stored::{self, Filter, Open, store, whole};
 use crate::filters::tables::{Bounds, Refused, TABLES_MAX, TOO_MANY_TABLES};
@@ -16,12 +16,13 @@ use dovetail_command::rows::{DELETE, FAST_WRITE, UPDATE};
 use dovetail_command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, Key};
 use dovetail_dataset::value::module::{boxed, packed};
-use dovetail_resp::Args;
+use dovetail_resp::{Args, Reply};
 use std::ops::RangeInclusive;
 
 const INVALID_POSITION: CmdError = CmdError::fixed("Invalid position");
 /// The bytes that CF.INFO adds to the field Size: once for the filter, and once for each table. Redis adds the same.
-const OVERHEAD: (u64, u64) = (40, 16);
+const FILTER_OVERHEAD: u64 = 40;
+const TABLE_OVERHEAD: u64 = 16;
 
 const ONE_ITEM: &str = "O(N) where N is the number of tables of the filter";
 const EACH_ITEM: &str = "O(N) for each item, where N is the number of tables of the filter";
@@ -228,7 +229,7 @@ fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Replies: whether the item was added.
 fn add(ctx: &mut Ctx<'_>, args: &Args<'_>, copies: Copies) -> Outcome {
-    add_or_create(ctx, &Items::one(args), copies, None, true)
+    add_or_create(ctx, &Items::one(args), copies, None, IfMissing::Create)
 }
 
 /// `CF.INSERT` and `CF.INSERTNX`: `key [CAPACITY capacity] [NOCREATE] ITEMS item [item ...]`.
@@ -238,11 +239,11 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>, copies: Copies) -> Outcome {
 fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, copies: Copies) -> Outcome {
     let mut options = Options::from(args, 2);
     let mut shape = None;
-    let mut may_create = true;
+    let mut if_missing = IfMissing::Create;
     while let Some(arg) = options.next() {
         match arg.first().map(u8::to_ascii_lowercase) {
             Some(b'i') => break,
-            Some(b'n') => may_create = false,
+            Some(b'n') => if_missing = IfMissing::Fail,
             Some(b'c') => {
                 let capacity = options.next().ok_or_else(|| ctx.arity_error())?;
                 let capacity = parse_i64(capacity).ok_or(BAD_CAPACITY)?;
@@ -256,7 +257,15 @@ fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, copies: Copies) -> Outcome {
         return Err(ctx.arity_error());
     }
     let items = Items::from(args, options.position());
-    add_or_create(ctx, &items, copies, shape, may_create)
+    add_or_create(ctx, &items, copies, shape, if_missing)
+}
+
+/// What a command that adds items does if the key does not exist.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IfMissing {
+    Create,
+    /// `NOCREATE`.
+    Fail,
 }
 
 /// Adds `items` to their filter. If it does not exist, creates it first, with `shape` or else the default shape.
@@ -265,33 +274,34 @@ fn add_or_create(
     items: &Items<'_>,
     copies: Copies,
     shape: Option<Shape>,
-    may_create: bool,
+    if_missing: IfMissing,
 ) -> Outcome {
     let key = ctx.key(items.key());
-    if add_to_existing(ctx, &key, items, copies, false)? {
+    if add_to_existing(ctx, &key, items, copies, Origin::Existing)? {
         return Ok(());
     }
+    if if_missing == IfMissing::Fail {
+        return Err(NOT_FOUND);
+    }
     let shape = match shape {
-        _ if !may_create => return Err(NOT_FOUND),
         Some(shape) => shape,
         None => default_shape(ctx, ctx.config.sketches.cf_initial_size.cast_signed())?,
     };
     create(ctx, &key, shape)?;
-    add_to_existing(ctx, &key, items, copies, true).map(drop)
+    add_to_existing(ctx, &key, items, copies, Origin::Created).map(drop)
 }
 
 /// Adds `items` to the filter at `key`, and replies. Returns false, without a reply, if the key does not exist.
-/// `is_new` says that this command has created the filter.
 fn add_to_existing(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
     items: &Items<'_>,
     copies: Copies,
-    is_new: bool,
+    origin: Origin,
 ) -> Result<bool, CmdError> {
     // As in Redis, `cf-max-expansions` is checked once for each command, so many items can take a filter beyond it.
     let tables_max = usize::from(ctx.config.sketches.cf_max_expansions);
-    let is_limited = !is_new && !ctx.replays_records();
+    let is_limited = origin == Origin::Existing && !ctx.replays_records();
     let bounds = Bounds::of(ctx, ctx.config.limits.proto_max_bulk_len, tables_limit(ctx));
     let bounds = bounds.within_budget(ctx, key);
     let budget = items.budget(ctx);
@@ -304,41 +314,34 @@ fn add_to_existing(
         return Err(TOO_MANY_TABLES);
     }
     // Check in advance that the work budget covers the lookups of all items.
-    items.afford(&budget, filter.add_steps().0)?;
+    items.check_budget(&budget, filter.add_steps().lookup)?;
 
     // An item that finds no slot has relocated others in vain. That shows only in its result, so the
     // next item is charged for it.
     let mut owed = 0;
     let added = items.add(&mut ctx.reply, &mut |item, reply| {
-        let (lookup_steps, move_steps) = filter.add_steps();
-        budget.spend(lookup_steps + std::mem::take(&mut owed))?;
+        let steps = filter.add_steps();
+        budget.spend(steps.lookup + std::mem::take(&mut owed))?;
         let tables = filter.table_count();
         let item = Item::of(item);
-        let is_duplicate = copies == Copies::One && filter.contains(item);
-        let result = if is_duplicate {
-            Ok(())
-        } else {
-            filter.add(item, bounds)
-        };
-
-        if result.is_err() || filter.table_count() > tables {
-            owed = move_steps;
+        if copies == Copies::One && filter.contains(item) {
+            reply_insertion(reply, Insertion::Duplicate, items, copies);
+            return Ok(false);
         }
 
-        let code = match result {
-            Ok(()) => i64::from(!is_duplicate),
-            Err(Refused::Full) if items.is_array => -1,
+        let result = filter.add(item, bounds);
+        if result.is_err() || filter.table_count() > tables {
+            owed = steps.relocation;
+        }
+        let insertion = match result {
+            Ok(()) => Insertion::Added,
+            Err(Refused::Full) if items.is_array => Insertion::Full,
             Err(Refused::Full) => return Err(CmdError::fixed("Filter is full")),
             Err(Refused::TooLarge) => return Err(TooLarge.into()),
             Err(Refused::TooManyTables) => return Err(TOO_MANY_TABLES),
         };
-        // CF.INSERTNX has three answers, so it has no booleans in RESP3.
-        if reply.is_resp3() && !(items.is_array && copies == Copies::One) {
-            reply.boolean(code == 1)
-        } else {
-            reply.integer(code)
-        }
-        Ok(code == 1)
+        reply_insertion(reply, insertion, items, copies);
+        Ok(insertion == Insertion::Added)
     })?;
 
     if added.has_changed {
@@ -349,9 +352,29 @@ fn add_to_existing(
             Copies::One => b"CF.INSERTNX",
             Copies::Any => b"CF.INSERT",
         };
-        items.propagate(ctx, &[name, key.bytes, b"ITEMS"], added, is_new);
+        items.propagate(ctx, &[name, key.bytes, b"ITEMS"], added, origin);
     }
     Ok(true)
+}
+
+/// The result for one item, with the number that stands for it in a reply.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Insertion {
+    Added = 1,
+    Duplicate = 0,
+    Full = -1,
+}
+
+/// Replies for one of `items`.
+#[inline]
+fn reply_insertion(reply: &mut Reply<'_>, insertion: Insertion, items: &Items<'_>, copies: Copies) {
+    // CF.INSERTNX has three answers, so it has no booleans in RESP3.
+    let is_insertnx = items.is_array && copies == Copies::One;
+    if reply.is_resp3() && !is_insertnx {
+        reply.boolean(insertion == Insertion::Added);
+    } else {
+        reply.integer(insertion as i64);
+    }
 }
 
 /// Counts the slots that may hold `item`, table by table until the count reaches `enough`. As in Redis, a key of
@@ -440,7 +463,7 @@ fn compact(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
 
     let done = edit(ctx, args, "cuckoo.compact", &|filter| {
-        filter.whole().compact(true)
+        filter.whole().compact(Compaction::AllTables)
     });
     done.ok_or(CmdError::fixed("Cuckoo filter was not found"))?;
     ctx.reply.ok();
@@ -453,7 +476,7 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let filter = whole::<Cuckoo>(entry)?;
         let shape = filter.shape;
         let tables = filter.tables().len() as u64;
-        let size = OVERHEAD.0 + OVERHEAD.1 * tables + filter.tables().bytes();
+        let size = FILTER_OVERHEAD + TABLE_OVERHEAD * tables + filter.tables().bytes();
         let fields = [
             ("Size", size),
             ("Number of buckets", shape.buckets),

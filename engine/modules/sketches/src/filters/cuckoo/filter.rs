@@ -23,6 +23,23 @@ pub(crate) static TYPE: ModuleType = ModuleType::new(NAME, 0..=VERSION, |version
 /// The maximum number of tables that the format allows.
 const FORMAT_TABLES_MAX: usize = u16::MAX as usize;
 
+/// How far [`Cuckoo::compact`] goes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Compaction {
+    AllTables,
+    /// It stops after the first table that keeps an item.
+    NewestTables,
+}
+
+/// The cost of adding one item.
+#[derive(Clone, Copy)]
+pub(super) struct AddSteps {
+    /// The steps for an item that finds a free slot.
+    pub(super) lookup: u64,
+    /// The further steps for an item that finds none.
+    pub(super) relocation: u64,
+}
+
 /// The parameters of a filter, which never change.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Shape {
@@ -203,15 +220,14 @@ impl Cuckoo {
         self.items = self.items.wrapping_sub(1);
         self.deletes = self.deletes.wrapping_add(1);
         if self.tables.len() > 1 && self.deletes as f64 > self.items as f64 * 0.1 {
-            self.compact(false);
+            self.compact(Compaction::NewestTables);
         }
         true
     }
 
     /// Moves items from newer tables into free slots of older ones, and removes the newest tables if they become
-    /// empty. Unless `is_thorough`, it stops after the first table that keeps an item. Returns whether anything has
-    /// changed.
-    pub(super) fn compact(&mut self, is_thorough: bool) -> bool {
+    /// empty. Returns whether anything has changed.
+    pub(super) fn compact(&mut self, compaction: Compaction) -> bool {
         let mut has_changed = std::mem::take(&mut self.deletes) > 0;
         for index in (1..self.tables.len()).rev() {
             let (moved, kept) = self.move_to_older(index);
@@ -219,7 +235,7 @@ impl Cuckoo {
             if kept == 0 && index + 1 == self.tables.len() {
                 self.tables.pop();
                 has_changed = true;
-            } else if !is_thorough {
+            } else if compaction == Compaction::NewestTables {
                 break;
             }
         }
@@ -273,18 +289,16 @@ impl Open<'_, Cuckoo> {
         }
     }
 
-    /// The steps that an item takes which finds a free slot, and the further steps for one that finds none.
-    pub(super) fn add_steps(&mut self) -> (u64, u64) {
+    pub(super) fn add_steps(&mut self) -> AddSteps {
         let shape = match self {
             Self::Packed(bytes) => read_packed(&bytes[..Cuckoo::PACKED_HEADER_BYTES]).shape,
             _ => self.whole().shape,
         };
-        let lookup = self.table_count() as u64 * shape.bucket_steps();
-        // The moves that have found no place are taken back.
-        (
-            lookup,
-            2 * u64::from(shape.moves_max) * shape.bucket_steps(),
-        )
+        AddSteps {
+            lookup: self.table_count() as u64 * shape.bucket_steps(),
+            // The moves that have found no place are taken back.
+            relocation: 2 * u64::from(shape.moves_max) * shape.bucket_steps(),
+        }
     }
 
     pub(super) fn contains(&mut self, item: Item) -> bool {

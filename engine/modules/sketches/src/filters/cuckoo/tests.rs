@@ -2,7 +2,7 @@
 
 use super::TYPE;
 use super::buckets::Item;
-use super::filter::{Cuckoo, Shape, packed_count};
+use super::filter::{Compaction, Cuckoo, Shape, packed_count};
 use crate::filters::stored::{Filter, Open};
 use crate::filters::tables::{Bounds, Refused, TABLES_MAX};
 use crate::filters::testing::{damaged, damaged_bytes, hex, load, numbers, rebuild};
@@ -69,14 +69,17 @@ fn no_item_is_lost_when_tables_of_different_sizes_are_compacted() {
     let mut filter = filter(2, 300);
     let tables = filter.tables().len();
     assert!(items(290).all(|item| filter.remove(item)));
-    filter.compact(true);
+    filter.compact(Compaction::AllTables);
     assert!(filter.tables().len() < tables);
     assert!(
         items(300)
             .skip(290)
             .all(|item| filter.counts(item).any(|count| count > 0))
     );
-    assert!(!filter.compact(true), "nothing is left to do");
+    assert!(
+        !filter.compact(Compaction::AllTables),
+        "nothing is left to do"
+    );
 }
 
 #[test]
@@ -130,7 +133,7 @@ fn a_damaged_filter_is_refused_or_works() {
                 .filter(|item| filter.add(*item, SMALL).is_ok())
                 .collect();
             assert!(added.into_iter().all(|item| filter.remove(item)));
-            filter.compact(true);
+            filter.compact(Compaction::AllTables);
             filter.check();
         }
     }

@@ -109,7 +109,8 @@ impl<F: Measure> Hnsw<F> {
     pub fn search(
         &self,
         query: &[u8],
-        (count, ef): (usize, usize),
+        count: usize,
+        ef: usize,
         filter: Option<Filter<'_>>,
     ) -> Vec<Near> {
         let walk = self.walk(query);
@@ -217,8 +218,10 @@ impl<F: Measure> Hnsw<F> {
                 }
                 // Skip a candidate that is nearer to a linked node than to this one. A candidate
                 // refuses the link if it is full and cannot give up another one.
-                if !linked.contains(&candidate.node()) && !self.is_covered(candidate, linked) {
-                    refusals += usize::from(!self.offer(node, candidate, level));
+                let is_useful =
+                    !linked.contains(&candidate.node()) && !self.is_covered(candidate, linked);
+                if is_useful && !self.offer(node, candidate, level) {
+                    refusals += 1;
                 }
             }
 

@@ -38,7 +38,7 @@ fn found_of_1000(rng: &mut Rng, graph: &Hnsw) -> usize {
     let found = (0..100).map(|_| {
         let query = clustered(rng);
         let exact = graph.search_exactly(&query, 10, &mut |_| true);
-        let found = graph.search(&query, (10, 50), None);
+        let found = graph.search(&query, 10, 50, None);
         assert!(found.is_sorted());
         found.iter().filter(|near| exact.contains(near)).count()
     });
@@ -88,7 +88,7 @@ fn groups_of_equal_vectors_stay_linked_to_each_other() {
         let mut graph = Hnsw::new(FORM, m);
         let count = groups * copies;
         let vectors: Vec<_> = (0..groups).map(|_| clustered(rng)).collect();
-        let reached = |graph: &Hnsw| graph.search(&vectors[0], (count, count), None).len();
+        let reached = |graph: &Hnsw| graph.search(&vectors[0], count, count, None).len();
         for index in 0..count {
             graph.insert(&vectors[index / copies], rng.bits(), ef);
         }
@@ -108,7 +108,7 @@ fn a_filter_finds_only_accepted_nodes_within_its_effort() {
     let query = clustered(rng);
     let accepts = &mut |node: Node| node.is_multiple_of(100);
     let exact = graph.search_exactly(&query, 10, accepts);
-    let mut search = |effort| graph.search(&query, (10, 10), Some(Filter { accepts, effort }));
+    let mut search = |effort| graph.search(&query, 10, 10, Some(Filter { accepts, effort }));
     assert_eq!(search(usize::MAX), exact);
     assert!(search(1).len() < 10);
 }
@@ -144,5 +144,5 @@ fn loading_links_a_node_whose_only_neighbour_has_too_many_links() {
     }
     graph.finish_loading();
     graph.check();
-    assert_eq!(graph.search(&vector, (10, 10), None).len(), 7);
+    assert_eq!(graph.search(&vector, 10, 10, None).len(), 7);
 }
