@@ -123,12 +123,15 @@ impl Child {
                 let stopped = clock::monotonic().minus(begun);
                 drop(progress);
                 let output = output.map(|(from, _)| read_in_thread(from, self.wake.clone()));
-                let output = output.transpose().map_err(|why| {
-                    kill_and_reap(pid);
-                    let message =
-                        format!("cannot start the thread that reads the child's output: {why}");
-                    HostError::io(message, why)
-                })?;
+                let output = match output.transpose() {
+                    Ok(output) => output,
+                    Err(why) => {
+                        kill_and_reap(pid);
+                        let message =
+                            format!("cannot start the thread that reads the child's output: {why}");
+                        return Err(HostError::io(message, why));
+                    }
+                };
                 self.running = Some(RunningChild {
                     pid,
                     pipe,
@@ -238,28 +241,28 @@ impl RunningChild {
             self.received.extend_from_slice(&chunk[..len]);
         }
 
-        // A message has three 64-bit words: the key count, the copy-on-write bytes, and the time.
-        // In a failure report, the first is `FAILURE_MARK`, the third is the index of the error
-        // kind, and the text of the error follows.
         while let Some((message, rest)) = self.received.split_first_chunk::<MESSAGE_BYTES>() {
-            let field = |index: usize| {
+            let [keys, cow_bytes, time] = std::array::from_fn(|index| {
                 let bytes = message[index * 8..][..8].try_into();
                 u64::from_le_bytes(bytes.expect("a message has three words"))
-            };
-            if field(0) == FAILURE_MARK {
-                let kind = (0..)
-                    .zip(ErrorKind::ALL)
-                    .find(|&(code, _)| code == field(2));
-                let kind = kind.map_or(ErrorKind::Io, |(_, &kind)| kind);
+            });
+
+            // A failure report has the index of the error kind in place of the time, and the text of
+            // the error follows.
+            if keys == FAILURE_MARK {
+                let kind = usize::try_from(time)
+                    .ok()
+                    .and_then(|index| ErrorKind::ALL.get(index));
+                let kind = kind.copied().unwrap_or(ErrorKind::Io);
                 self.failure = Some(SeamError::new(kind, String::from_utf8_lossy(rest)));
                 return;
             }
-            // `cow_bytes` has the current value and the peak.
-            let peak = self.facts.cow_bytes[1].max(field(1));
+
+            let [_, peak_cow_bytes] = self.facts.cow_bytes;
             self.facts = ChildProgress {
-                keys: field(0),
-                cow_bytes: [field(1), peak],
-                reported_at: Micros(field(2)),
+                keys,
+                cow_bytes: [cow_bytes, peak_cow_bytes.max(cow_bytes)],
+                reported_at: Micros(time),
             };
             self.received.drain(..MESSAGE_BYTES);
         }

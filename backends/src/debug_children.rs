@@ -91,11 +91,13 @@ impl DebugChildren {
             Forked::Parent(pid) => {
                 let stopped_us = clock::monotonic().minus(begun).0;
                 drop((from_server, to_server));
-                let output = read_in_thread(from_child, Some(Arc::clone(&self.wake)));
-                let output = output.map_err(|error| {
-                    kill_and_reap(pid);
-                    HostError::io(error.to_string(), error)
-                })?;
+                let output = match read_in_thread(from_child, Some(Arc::clone(&self.wake))) {
+                    Ok(output) => output,
+                    Err(error) => {
+                        kill_and_reap(pid);
+                        return Err(HostError::io(error.to_string(), error));
+                    }
+                };
                 self.running.push(DebugChild {
                     client,
                     pid,

@@ -12,11 +12,11 @@ const STEP_BYTES: usize = 64 << 10;
 /// A running scan.
 #[derive(Debug, Default)]
 pub(crate) struct Scan {
-    /// The keys that are not shown yet. Values that come after the beginning of the scan have higher keys.
+    /// The keys that are not visited yet. Values that come after the beginning of the scan have higher keys.
     pub(crate) keys: Range<u64>,
-    /// The number of values that are not shown yet.
+    /// The number of values that are not visited yet.
     pub(crate) missing: u64,
-    /// The records from the library that are being shown.
+    /// The records from the library that are being visited.
     pub(crate) current: Chunk,
     /// The records after `current`, when a thread has read them.
     pub(crate) next: Option<ColdResult<Chunk>>,
@@ -44,17 +44,17 @@ impl Scan {
 /// Calls `visit` with the first few of `records`, which must be all records in the range `keys`. Skips the records of
 /// removed values. Returns the key at which the scan continues and the number of visited values. The error is the
 /// handle of a damaged value.
-pub(crate) fn show<'a>(
+pub(crate) fn visit_some<'a>(
     records: impl Iterator<Item = (u64, &'a [u8])>,
     keys: Range<u64>,
     table: &Table,
     visit: &mut dyn FnMut(Handle, &[u8]),
 ) -> Result<(u64, u64), Handle> {
     let mut bytes = 0;
-    let mut shown = 0;
+    let mut visited = 0;
     for (key, record) in records.take_while(|(key, _)| *key < keys.end) {
         if bytes >= STEP_BYTES {
-            return Ok((key, shown));
+            return Ok((key, visited));
         }
         bytes += record.len();
 
@@ -62,8 +62,8 @@ pub(crate) fn show<'a>(
             |handle: &Handle| table.get(*handle).is_some_and(|place| { place.key } == key);
         if let Some(handle) = records::handle_of(record).filter(has_key) {
             visit(handle, records::value_of(key, record).ok_or(handle)?);
-            shown += 1;
+            visited += 1;
         }
     }
-    Ok((keys.end, shown))
+    Ok((keys.end, visited))
 }

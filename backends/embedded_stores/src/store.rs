@@ -161,7 +161,9 @@ impl Store {
                 Done::Value(handle, read) => self.ready.push((handle, read)),
                 Done::Chunk(number, chunk) => {
                     // Drop a chunk that was read for an earlier scan.
-                    if let Some(scan) = self.scan.as_mut().filter(|_| number == self.scan_number) {
+                    if number == self.scan_number
+                        && let Some(scan) = &mut self.scan
+                    {
                         scan.next = Some(chunk);
                         scan.is_reading = false;
                     }
@@ -382,22 +384,21 @@ impl ColdStore for Store {
             return Ok(Scanned::End);
         };
         // The scan goes through the chunks from the library, and then through the unwritten values.
-        // `show` visits a few records, and returns the next key and how many it has visited.
         let from = scan.keys.start;
         let step = if from < scan.current.end {
             let records = scan.current.records.iter_from(from);
-            scan::show(records, from..scan.current.end, &self.table, visit)
+            scan::visit_some(records, from..scan.current.end, &self.table, visit)
         } else {
             let records = self.writes.iter_from(from);
-            scan::show(records, scan.keys.clone(), &self.table, visit)
+            scan::visit_some(records, scan.keys.clone(), &self.table, visit)
         };
-        let shown;
-        (scan.keys.start, shown) = match step {
+        let (next_key, visited) = match step {
             Ok(step) => step,
             Err(handle) => return Err(self.damaged(handle)),
         };
 
-        scan.missing = scan.missing.saturating_sub(shown);
+        scan.keys.start = next_key;
+        scan.missing = scan.missing.saturating_sub(visited);
         match (scan.keys.is_empty(), scan.missing) {
             (false, _) => Ok(Scanned::More),
             (true, 0) => Ok(Scanned::End),

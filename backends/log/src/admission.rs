@@ -103,38 +103,54 @@ pub(crate) async fn readmit<B: Broker>(
     writer: &mut B::Writer,
     is_own: impl Fn(Position) -> bool,
 ) -> Result<Attempt> {
-    // If this broker's writer survives an error, only the end of the log must be found again.
-    if !B::Writer::ENDS_WITH_AN_ERROR {
-        let look = async {
-            // The log may have been deleted, and only a primary creates it.
-            B::open(client).await?;
-            find_end(log).await
-        };
-        let end = timeout(END_TIMEOUT, look).await;
-        let end = end.unwrap_or_else(|_| Err(anyhow!("its servers do not answer")));
-        return Ok(end.into());
+    if B::Writer::ENDS_WITH_AN_ERROR {
+        return replace_writer(client, log, writer, is_own).await;
     }
 
+    // The writer has survived the error, so only the end of the log must be found again.
+    let reopen = async {
+        // The log may have been deleted, and only a primary creates it.
+        B::open(client).await?;
+        find_end(log).await
+    };
+    Ok(match timeout(END_TIMEOUT, reopen).await {
+        Ok(end) => end.into(),
+        Err(_) => Attempt::Retry(anyhow!("its servers do not answer")),
+    })
+}
+
+/// Replaces `writer` if the log is still that of this server, and finds the end of the log.
+///
+/// [`END_TIMEOUT`] does not apply here. Each request to Kafka has its own timeout, and a successful
+/// attempt may need longer in total: it waits for the answer of another primary, and for the
+/// brokers to fence the old writer.
+async fn replace_writer<B: Broker>(
+    client: &B::Client,
+    log: &B,
+    writer: &mut B::Writer,
+    is_own: impl Fn(Position) -> bool,
+) -> Result<Attempt> {
     // A new writer would fence another primary, so check first that the log is still ours.
-    let look = async {
+    let inspect = async {
         // The log may have been deleted.
         B::open(client).await?;
         anyhow::Ok((log.other_primary().await?, find_end(log).await?))
     };
-    match look.await {
+    let (other_primary, end) = match inspect.await {
+        Ok(found) => found,
         Err(error) => return Ok(Attempt::Retry(error)),
-        Ok((Some(other), _)) => {
-            bail!("another primary has taken it over, with the replication id {other}")
-        }
-        Ok((None, end)) => ensure!(
-            end.position.is_some_and(is_own),
-            "it no longer ends with a change of this server"
-        ),
-    }
-
-    let renew = async {
-        *writer = log.writer().await?;
-        find_end(log).await
     };
-    Ok(renew.await.into())
+    if let Some(other) = other_primary {
+        bail!("another primary has taken it over, with the replication id {other}");
+    }
+    ensure!(
+        end.position.is_some_and(is_own),
+        "it no longer ends with a change of this server"
+    );
+
+    *writer = match log.writer().await {
+        Ok(new_writer) => new_writer,
+        Err(error) => return Ok(Attempt::Retry(error)),
+    };
+    Ok(find_end(log).await.into())
 }

@@ -56,14 +56,10 @@ async fn follow<B: Broker>(
 ) -> Result<()> {
     let position = read_request(pipe).await?;
 
-    let refuse = async |why: &str| {
-        let line = format!("-NOMASTERLINK {why}\r\n");
-        pipe.send(line.into_bytes()).await
-    };
     let log = match B::open_existing(client).await {
         Ok(log) => log,
         Err(error) => {
-            refuse("The log cannot be reached").await?;
+            refuse(pipe, "The log cannot be reached").await?;
             return Err(error);
         }
     };
@@ -83,30 +79,7 @@ async fn follow<B: Broker>(
             pipe.send(line.into_bytes()).await?;
             (start, position.offset)
         }
-        None => {
-            let announcement = log.last_announcement().await?.map(|(_, last)| last);
-            let is_after_gap = |announcement: &Announcement| {
-                known_gap.is_none_or(|gap| announcement.next_sequence >= gap.sequence)
-            };
-            let Some(snapshot) = open_snapshot(&log, announcement.filter(is_after_gap)).await?
-            else {
-                let why = if log.ask_for_snapshot().await {
-                    "The log lacks changes, and a new snapshot is on its way"
-                } else {
-                    "The log lacks changes, and no primary writes a new snapshot"
-                };
-                refuse(why).await?;
-                bail!("{why}");
-            };
-
-            let position = snapshot.announcement.snapshot;
-            let start = Start {
-                sequence: snapshot.announcement.next_sequence,
-                id: position.id,
-            };
-            send_snapshot(pipe, snapshot).await?;
-            (start, position.offset)
-        }
+        None => full_resync(&log, pipe, known_gap).await?,
     };
 
     control.report_state("following");
@@ -115,6 +88,38 @@ async fn follow<B: Broker>(
         ended = skip_acknowledgements(pipe) => ended,
         () = log.until_cut_off() => bail!("its servers cannot be reached"),
     }
+}
+
+/// Answers the engine's PSYNC with an error, after which it tries again.
+async fn refuse(pipe: &TaskEnd, why: &str) -> Result<()> {
+    let line = format!("-NOMASTERLINK {why}\r\n");
+    Ok(pipe.send(line.into_bytes()).await?)
+}
+
+/// Sends the last snapshot to the engine. Returns where the log continues after it, and the offset
+/// of the snapshot. If there is none from after `gap`, asks the primary for one and fails.
+async fn full_resync(log: &impl Broker, pipe: &TaskEnd, gap: Option<Gap>) -> Result<(Start, u64)> {
+    let announcement = log.last_announcement().await?.map(|(_, last)| last);
+    let is_after_gap = |announcement: &Announcement| {
+        gap.is_none_or(|gap| announcement.next_sequence >= gap.sequence)
+    };
+    let Some(snapshot) = open_snapshot(log, announcement.filter(is_after_gap)).await? else {
+        let why = if log.ask_for_snapshot().await {
+            "The log lacks changes, and a new snapshot is on its way"
+        } else {
+            "The log lacks changes, and no primary writes a new snapshot"
+        };
+        refuse(pipe, why).await?;
+        bail!("{why}");
+    };
+
+    let position = snapshot.announcement.snapshot;
+    let start = Start {
+        sequence: snapshot.announcement.next_sequence,
+        id: position.id,
+    };
+    send_snapshot(pipe, snapshot).await?;
+    Ok((start, position.offset))
 }
 
 /// Answers the handshake of the engine, up to its PSYNC. Returns the position from which the engine wants to

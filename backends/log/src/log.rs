@@ -7,6 +7,7 @@ use crate::broker::{Broker, Extent};
 use crate::message::{Changes, Message, Part, Position};
 use anyhow::Result;
 use dovetail_core::psync::ReplicationId;
+use std::ops::Range;
 
 /// The commands that a primary sends only to hear from its replicas.
 const HEARTBEATS: [&[u8]; 2] = [
@@ -122,23 +123,8 @@ pub(crate) async fn find(log: &impl Broker, position: Position) -> Result<Option
     let first = announcement
         .map_or(1, |announcement| announcement.begin)
         .max(extent.first);
-    // Binary search for the last message that begins before `position`: it has the follower's last change.
-    let mut low = first;
-
-    let mut high = extent.last + 1;
-    let mut found = None;
-    while low < high {
-        let middle = low + (high - low) / 2;
-        match next_changes(log, middle, high).await? {
-            Some((sequence, changes)) if changes.start.offset < position.offset => {
-                found = Some((sequence, changes));
-                low = sequence + 1;
-            }
-            _ => high = middle,
-        }
-    }
-
-    let Some((sequence, changes)) = found else {
+    let Some((sequence, changes)) = last_before(log, first..extent.last + 1, position).await?
+    else {
         // The log may begin exactly at `position`.
         let next = next_changes(log, first, extent.last + 1).await?;
         let next = next.filter(|(_, next)| next.start == position);
@@ -160,6 +146,29 @@ pub(crate) async fn find(log: &impl Broker, position: Position) -> Result<Option
         position.id
     };
     Ok(Some(Start { sequence, id }))
+}
+
+/// Binary search among `sequences` for the last message that begins before `position`. That message
+/// has the last change of a follower at `position`.
+async fn last_before(
+    log: &impl Broker,
+    sequences: Range<u64>,
+    position: Position,
+) -> Result<Option<(u64, Changes)>> {
+    let mut low = sequences.start;
+    let mut high = sequences.end;
+    let mut found = None;
+    while low < high {
+        let middle = low + (high - low) / 2;
+        match next_changes(log, middle, high).await? {
+            Some((sequence, changes)) if changes.start.offset < position.offset => {
+                found = Some((sequence, changes));
+                low = sequence + 1;
+            }
+            _ => high = middle,
+        }
+    }
+    Ok(found)
 }
 
 /// The replication ID of the changes that follow `position`. It differs from the ID in `position` after a change

@@ -13,7 +13,7 @@ use crate::log::End;
 use crate::message::{Announcement, Changes, Message, Position};
 use crate::pipe::Received;
 use crate::requests::Responder;
-use crate::source::{Answer, Source, ask};
+use crate::source::{Answer, Source, Wanted, ask};
 use crate::standing::Claim;
 use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_base::DbIndex;
@@ -163,9 +163,8 @@ async fn publish<B: Broker>(control: &Arc<Control>, client: &B::Client) -> Resul
         return Ok(());
     };
 
-    // Ask the engine for the changes after the end of the log, as a replica would. `false`: if it
-    // answers with a snapshot, the later changes must follow too.
-    let mut source = ask(control, end.position, false).await?;
+    // Ask the engine for the changes after the end of the log, as a replica would.
+    let mut source = ask(control, Wanted::ChangesAfter(end.position)).await?;
     let last_snapshot = log.last_announcement().await?.map(|(_, last)| last);
     // Record which part of the log this server is about to write, also for its next start.
     control.claim(Claim {
@@ -413,9 +412,10 @@ impl<'a, B: Broker> Publisher<'a, B> {
 
             // Acknowledge even without progress: the engine keeps the changes only while this connection lives.
             self.source.acknowledge(self.confirmed.offset).await?;
-            if std::mem::replace(&mut must_pause, true) {
+            if must_pause {
                 sleep(RETRY).await;
             }
+            must_pause = true;
 
             let error = match self.find_end_again().await? {
                 Attempt::Found(end) => {
@@ -519,8 +519,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
         let control = Arc::clone(self.control);
         let log = self.log.clone();
         self.running_snapshot = Some(spawn_local(async move {
-            // `None, true`: ask for a full resync, with no changes after the snapshot.
-            let mut source = ask(&control, None, true).await?;
+            let mut source = ask(&control, Wanted::SnapshotOnly).await?;
             let Answer::Snapshot(position, end) = source.answer else {
                 bail!("the server has sent none");
             };

@@ -56,22 +56,32 @@ impl Answer {
     }
 }
 
-/// Sends PSYNC to the engine, for the changes after `position`. The engine may answer with a snapshot and the
-/// changes after it. With `wants_snapshot_only`, no changes follow the snapshot.
+/// The data that [`ask`] requests from the engine.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Wanted {
+    /// The changes after this position, or all data if there is none. The engine may answer with a
+    /// snapshot and the changes after it.
+    ChangesAfter(Option<Position>),
+    /// A snapshot, and no changes after it.
+    SnapshotOnly,
+}
+
+/// Connects to the engine as a replica, sends PSYNC, and reads the answer.
 ///
 /// # Errors
 /// When the engine cannot serve a replica now.
-pub(crate) async fn ask(
-    control: &Control,
-    position: Option<Position>,
-    wants_snapshot_only: bool,
-) -> Result<Source> {
+pub(crate) async fn ask(control: &Control, wanted: Wanted) -> Result<Source> {
+    let position = match wanted {
+        Wanted::ChangesAfter(position) => position,
+        Wanted::SnapshotOnly => None,
+    };
+
     let pipe = control.connect_to_engine();
     let mut handshake = Handshake::default();
     let mut request = Vec::new();
     let introduction = ReplicaInfo {
         version: READABLE_VERSION,
-        wants_snapshot_only,
+        wants_snapshot_only: matches!(wanted, Wanted::SnapshotOnly),
         ..ReplicaInfo::default()
     };
     handshake.start(&introduction, &mut request);

@@ -360,10 +360,14 @@ impl Folder {
         let to = self.at(&incr.name);
         self.files.rename(&from, &to)?;
         manifest.incrs.push(incr);
-        let committed = self.sync_names().and_then(|()| self.commit(manifest));
-        // On an error, undo the rename. If that fails too, the next attempt just starts a new incremental file.
-        let committed = committed.inspect_err(|_| drop(self.files.rename(&to, &from)))?;
-        Ok((committed, Some(to)))
+        match self.sync_names().and_then(|()| self.commit(manifest)) {
+            Ok(committed) => Ok((committed, Some(to))),
+            Err(error) => {
+                // Undo the rename. If that fails too, the next attempt just starts a new incremental file.
+                let _ignored = self.files.rename(&to, &from);
+                Err(error)
+            }
+        }
     }
 
     /// Raises the sequence number until the name is unused: an unlisted file may still await removal.

@@ -368,10 +368,10 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
             while let Some(done) = self.done.pop_front() {
                 self.on_completion(done);
             }
-            if self.ring.requests_in_flight() == 0
+            let is_drained = self.ring.requests_in_flight() == 0
                 && self.ring.is_submitted()
-                && self.done.is_empty()
-            {
+                && self.done.is_empty();
+            if is_drained {
                 break;
             }
             let timeout = Some(Micros::from_millis(10));
@@ -426,17 +426,23 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
         {
             self.receive(id);
         }
+
         if !self.closing.is_empty() {
             // First submit the replies of this iteration, then end their connections.
             self.submit_and_wait(WaitOptions::AT_ONCE)?;
             self.finish_closing();
         }
+
         self.ring.check()?;
+
         // Do not sleep while events or replies are pending.
-        if !self.done.is_empty() || !self.after_batch.is_empty() || !self.sockets.pending.is_empty()
-        {
+        let has_work = !self.done.is_empty()
+            || !self.after_batch.is_empty()
+            || !self.sockets.pending.is_empty();
+        if has_work {
             return self.submit_and_wait(WaitOptions::AT_ONCE);
         }
+
         let mut timeout = self.accept_pause.limit(options.timeout);
         if timeout.is_none() && self.ring.spare_buffers() > IDLE_BUFFERS_MAX {
             // An I/O thread sleeps without a timeout, and would keep the buffers of its last burst for ever.
@@ -452,8 +458,7 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
     }
 
     fn next(&mut self) -> Option<Event<'_>> {
-        // Return the receive buffer that the last `Received` event has borrowed. Such a loan of a
-        // buffer from the ring's pool is a lease.
+        // Return the receive buffer that the last `Received` event has borrowed (its lease).
         self.give_back();
         let (conn, lease) = loop {
             match self.sockets.next_pending() {

@@ -112,7 +112,7 @@ pub fn run_machine(
     host: &mut dyn LoopHost<ListenSocket>,
 ) -> Result<(), SystemError> {
     let mut entry = first;
-    let mut before = None;
+    let mut previous = None;
     let mut counters = LoopCounters::default();
     loop {
         let encrypts = host.needs_encryption() || sockets.are_encrypted();
@@ -126,8 +126,10 @@ pub fn run_machine(
                 sockets,
                 counters,
             } => {
-                sockets.failure.map_or(Ok(()), Err)?;
-                before = Some(entry);
+                if let Some(error) = sockets.failure {
+                    return Err(error);
+                }
+                previous = Some(entry);
                 entry = pollers.iter().find(|row| row.name == to).unwrap_or(entry);
                 (sockets, counters)
             }
@@ -136,7 +138,7 @@ pub fn run_machine(
                 counters,
                 error,
             } => {
-                entry = before.take().ok_or(error)?;
+                entry = previous.take().ok_or(error)?;
                 (sockets, counters)
             }
         };

@@ -296,6 +296,30 @@ impl<S: ReadySource> Readiness<S> {
         }
     }
 
+    /// Polls, sleeps briefly, and polls again, because these system calls cannot wait for several
+    /// events. Returns whether it has found any, so that the wait is over.
+    #[inline]
+    fn collect_batch(
+        &mut self,
+        options: WaitOptions,
+        timeout: Option<Micros>,
+    ) -> Result<bool, SystemError> {
+        self.wait_for_ready(Some(Micros(0)))?;
+        if self.ready.len() >= options.min_events as usize {
+            return Ok(true);
+        }
+
+        // The kernel reports a signal on the waker's eventfd only once, so the second poll would miss
+        // it. Remember that the first has found something: such a signal must end this wait.
+        let had_events = !self.ready.is_empty();
+        clock::sleep_for(
+            timeout.map_or(options.max_delay, |timeout| timeout.min(options.max_delay)),
+        );
+        self.ready.clear();
+        self.wait_for_ready(Some(Micros(0)))?;
+        Ok(had_events || !self.ready.is_empty())
+    }
+
     /// Acts on a ready socket: finishes its connect, or sends queued replies and receives once.
     fn process_ready(&mut self, ready: Ready) -> Processed {
         let id = ConnId::from_bits(ready.token);
@@ -530,24 +554,9 @@ impl<S: ReadySource> Poller for Readiness<S> {
         self.accepts_left = None;
 
         let timeout = self.timeout(options);
-        // The caller wants a batch of events. These system calls cannot wait for several, so look, sleep
-        // briefly, and look again.
-        if options.min_events > 1 && timeout != Some(Micros(0)) {
-            self.wait_for_ready(Some(Micros(0)))?;
-            if self.ready.len() >= options.min_events as usize {
-                return Ok(());
-            }
-            // The kernel reports a signal on the waker's eventfd only once, so a second look would miss it. Remember
-            // that the first look has found something: such a signal must end this wait.
-            let had_events = !self.ready.is_empty();
-            clock::sleep_for(
-                timeout.map_or(options.max_delay, |timeout| timeout.min(options.max_delay)),
-            );
-            self.ready.clear();
-            self.wait_for_ready(Some(Micros(0)))?;
-            if had_events || !self.ready.is_empty() {
-                return Ok(());
-            }
+        let wants_batch = options.min_events > 1 && timeout != Some(Micros(0));
+        if wants_batch && self.collect_batch(options, timeout)? {
+            return Ok(());
         }
 
         // Compute the timeout again: a wake may have come meanwhile, and the kernel reports it only once.

@@ -33,7 +33,7 @@ use dovetail_seam::poller::{
     WaitOptions, Wake,
 };
 use exchange::Sleeper;
-use io_thread::{DIRECT_BYTES, Delivery, IoThread, served};
+use io_thread::{DIRECT_BYTES, Delivery, IoThread, MailboxCheck, served};
 use meter::Meter;
 use pool::IoThreadPool;
 use std::sync::Arc;
@@ -155,7 +155,7 @@ impl<P: SystemPoller> Threads<P> {
 
     /// Starts the I/O threads and hands them the connections. Returns false, and changes nothing, if they cannot be
     /// started.
-    fn engage(&mut self) -> Result<bool, SystemError> {
+    fn try_start_threads(&mut self) -> Result<bool, SystemError> {
         let count = self.io_threads_max();
         let setup = Setup {
             poller: self.name,
@@ -176,7 +176,7 @@ impl<P: SystemPoller> Threads<P> {
     }
 
     /// Ends the I/O threads, and takes their connections back. Returns false if that is impossible now.
-    fn disengage(&mut self) -> Result<bool, SystemError> {
+    fn try_end_threads(&mut self) -> Result<bool, SystemError> {
         let Ok(own) = P::open_as(self.name, self.expected) else {
             return Ok(false);
         };
@@ -220,9 +220,9 @@ impl<P: SystemPoller> Threads<P> {
             self.options.io_threads_always || self.balance.server() == Server::Threads;
         let count = self.pool.io_threads.len();
         let must_end = count > 0 && (!wants_threads || count != self.io_threads_max());
-        // `disengage` ends the I/O threads and `engage` starts them; false means failure.
-        let end_failed = must_end && !self.disengage()?;
-        let start_failed = wants_threads && self.pool.io_threads.is_empty() && !self.engage()?;
+        let end_failed = must_end && !self.try_end_threads()?;
+        let start_failed =
+            wants_threads && self.pool.io_threads.is_empty() && !self.try_start_threads()?;
         if start_failed || end_failed {
             // Starting or ending the I/O threads has failed, for lack of threads or descriptors: try again later.
             self.balance.postpone(now);
@@ -368,18 +368,18 @@ impl<P: SystemPoller> Poller for Threads<P> {
         for io_thread in &mut self.pool.io_threads {
             io_thread.hand_over();
         }
-        // With `false`, the check may miss a batch that was sent a moment ago; with `true`, never.
-        if !self.pool.take_completions(false)? {
-            // Announce the sleep before the last look, so that a thread that delivers later wakes the loop.
+        if !self.pool.take_completions(MailboxCheck::Quick)? {
+            // Announce the sleep before the last check, so that a thread that delivers later wakes the loop.
             self.event_loop.0.begin_sleep();
-            let has_completions = self.pool.take_completions(true)?;
+            let has_completions = self.pool.take_completions(MailboxCheck::Locked)?;
             if !has_completions {
                 let timeout = Some(options.timeout.unwrap_or(LONGEST_WAIT).min(LONGEST_WAIT));
                 self.own.wait(WaitOptions::until_first_event(timeout))?;
             }
             self.event_loop.0.end_sleep();
             if !has_completions {
-                return self.pool.take_completions(false).map(drop);
+                self.pool.take_completions(MailboxCheck::Quick)?;
+                return Ok(());
             }
         }
 

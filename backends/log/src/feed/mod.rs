@@ -79,12 +79,14 @@ pub fn run<B: Broker>(
         loop {
             // An invalid message counts as missing. If it had changes, the next valid one shows the gap.
             if let Next::Message(sequence, Ok(message)) = tail.next().await? {
-                let lines = decoder.add(sequence, message);
-                if lines.is_err() {
-                    // The consumer needs a snapshot from after the gap.
-                    log.ask_for_snapshot().await;
-                }
-                let lines = lines?;
+                let lines = match decoder.add(sequence, message) {
+                    Ok(lines) => lines,
+                    Err(error) => {
+                        // The consumer needs a snapshot from after the gap.
+                        log.ask_for_snapshot().await;
+                        return Err(error);
+                    }
+                };
                 let written = out.write_all(&lines).and_then(|()| out.flush());
                 written.context("cannot write the feed")?;
             }

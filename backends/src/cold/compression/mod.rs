@@ -283,7 +283,7 @@ impl ColdStore for Compressed {
             ..
         } = &mut self.backlog;
         // Decompresses a value and passes it to `visit`. Returns its decompressed length.
-        let mut show = |handle, stored: &[u8]| match coder.decode(handle, stored) {
+        let mut deliver = |handle, stored: &[u8]| match coder.decode(handle, stored) {
             Ok(value) => {
                 visit(handle, value);
                 value.len()
@@ -296,12 +296,12 @@ impl ColdStore for Compressed {
 
         // Values grow when they are decompressed, so a step of the inner store may be too much for one
         // step here. The rest waits in the backlog.
-        let mut shown = 0;
+        let mut delivered_bytes = 0;
         let mut scanned = Ok(Scanned::More);
         if values.is_empty() {
             scanned = self.inner.scan(by, &mut |handle, stored| {
-                if shown < SCAN_STEP_BYTES {
-                    shown += show(handle, stored);
+                if delivered_bytes < SCAN_STEP_BYTES {
+                    delivered_bytes += deliver(handle, stored);
                 } else {
                     *bytes += stored.len();
                     values.push_back((handle, stored.into()));
@@ -309,11 +309,11 @@ impl ColdStore for Compressed {
             });
         }
 
-        while shown < SCAN_STEP_BYTES
+        while delivered_bytes < SCAN_STEP_BYTES
             && let Some((handle, stored)) = values.pop_front()
         {
             *bytes -= stored.len();
-            shown += show(handle, &stored);
+            delivered_bytes += deliver(handle, &stored);
         }
 
         coder.trim();

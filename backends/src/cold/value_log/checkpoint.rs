@@ -9,6 +9,7 @@ use super::index::{IndexWriter, NotedFile};
 use super::io::{FileId, Operation};
 use super::reads::Contents;
 use dovetail_seam::cold::ColdResult;
+use std::collections::VecDeque;
 
 /// A checkpoint that has begun and not ended.
 #[derive(Debug)]
@@ -52,11 +53,13 @@ impl Checkpoint {
         // Syncs are taken from the end of the list, so the files that are written already come first.
         unsynced.sort_by_key(|&(id, stored)| files[id].written() >= stored);
 
-        let carried = appender.sealed();
-        let carried = carried.filter(|(id, ..)| is_failing && files[*id].values > 0);
-        let carried = carried.map(|(id, _, buffer)| (id, buffer.clone()));
+        let mut carried = VecDeque::new();
+        if is_failing {
+            let needed = appender.sealed().filter(|(id, ..)| files[*id].values > 0);
+            carried.extend(needed.map(|(id, _, buffer)| (id, buffer.clone())));
+        }
         Self {
-            index: Some(IndexWriter::new(noted, carried.collect(), places.len())),
+            index: Some(IndexWriter::new(noted, carried, places.len())),
             unsynced,
             outcome: None,
         }

@@ -26,6 +26,17 @@ const DEBT_PER_BYTE: usize = 4;
 /// The pause after the first failure with a file, and how often it is doubled at most.
 const FIRST_PAUSE: Micros = Micros::from_secs(1);
 const DOUBLINGS_MAX: u32 = 10;
+/// A search looks at all files, so it is not repeated for each removed value, but only after this
+/// many bytes per file have changed.
+const SEARCH_BYTES_PER_FILE: u64 = 256;
+
+/// When to search again for a file to compact: as soon as one of the two is reached. The default is at once.
+#[derive(Clone, Copy, Debug, Default)]
+struct NextSearch {
+    /// A value of [`Files::changed_bytes`].
+    changed_bytes: u64,
+    time: Micros,
+}
 
 /// The state of compaction.
 #[derive(Debug, Default)]
@@ -38,9 +49,7 @@ pub(super) struct Compaction {
     debt: usize,
     /// When the rest after the last step ends.
     rests_until: Micros,
-    /// After a search has found no file to compact, the next search waits until [`Files::changed_bytes`] has reached
-    /// the first value, or until the time in the second one.
-    search_from: (u64, Micros),
+    next_search: NextSearch,
     copied_bytes: u64,
 }
 
@@ -91,7 +100,7 @@ impl Compaction {
 
     /// Lets the next search run at once.
     pub(super) fn search_again(&mut self) {
-        self.search_from = (0, Micros(0));
+        self.next_search = NextSearch::default();
     }
 
     /// Begins to compact a file whose sync has failed, or else the emptiest one.
@@ -100,9 +109,8 @@ impl Compaction {
     pub(super) fn begin(&mut self, token: u64, contents: &mut Contents, now: Micros) -> Micros {
         let files = &mut contents.files;
         // After a search without a result, wait until enough bytes have changed or a pause ends.
-        let (search_at_bytes, search_at_time) = self.search_from;
-        if files.changed_bytes() < search_at_bytes && now < search_at_time {
-            return search_at_time;
+        if files.changed_bytes() < self.next_search.changed_bytes && now < self.next_search.time {
+            return self.next_search.time;
         }
 
         let ready = candidates(files).filter(|(_, file)| file.compact_from <= now);
@@ -113,20 +121,20 @@ impl Compaction {
         });
         if let Some((id, file)) = emptiest {
             self.running = Some((id, Walk::new(token, [(id, file.end())], self.ahead_bytes)));
-            // The next search need not wait. The walk counts as a user, which keeps the file.
-            self.search_from = (0, Micros(0));
+            self.search_again();
+            // The walk counts as a user, which keeps the file.
             files[id].users += 1;
             return Micros::NEVER;
         }
 
-        // A search looks at all files, so it is not repeated for each removed value: the next one
-        // waits until 256 bytes per file have changed.
-        let changed_bytes = files.changed_bytes() + files.count() as u64 * 256;
         let due = candidates(files).map(|(_, file)| file.compact_from).min();
-        self.search_from = (changed_bytes, due.unwrap_or(Micros::NEVER));
+        self.next_search = NextSearch {
+            changed_bytes: files.changed_bytes() + files.count() as u64 * SEARCH_BYTES_PER_FILE,
+            time: due.unwrap_or(Micros::NEVER),
+        };
         // The debt is how far compaction is behind the puts. There is no space to reclaim now.
         self.forget_debt();
-        self.search_from.1
+        self.next_search.time
     }
 
     /// Copies the next records, as far as they are read and the write buffers have room. Returns false if it had to

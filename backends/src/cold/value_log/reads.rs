@@ -37,17 +37,18 @@ struct Window {
     /// The start of the record in the buffer.
     start: usize,
     buffer: Buffer,
+    /// Whether the record was still in a write buffer and has been copied, so that no read is needed.
+    is_from_memory: bool,
 }
 
 impl Window {
-    /// Prepares the window for a value: a buffer for the range of the file that has its record. The
-    /// flag is true if the buffer is filled already, because the record is still in memory.
+    /// Prepares the window for a value: a buffer for the range of the file that has its record.
     fn of(
         handle: Handle,
         place: Option<Place>,
         contents: &Contents,
         device: &mut Device,
-    ) -> ColdResult<(Self, bool)> {
+    ) -> ColdResult<Self> {
         let place =
             place.ok_or_else(|| ColdError::invalid(format!("there is no value {}", handle.0)))?;
         let file = place.file();
@@ -69,14 +70,14 @@ impl Window {
             (offset, device.pool.of_len(end - offset))
         };
 
-        let window = Self {
+        Ok(Self {
             file,
             identity: contents.files[file].identity,
             offset,
             start: record_offset - offset,
             buffer,
-        };
-        Ok((window, unwritten.is_some()))
+            is_from_memory: unwritten.is_some(),
+        })
     }
 
     /// The value, after its record was checked.
@@ -95,8 +96,8 @@ pub(super) fn read_now(
     device: &mut Device,
 ) -> ColdResult<()> {
     let place = contents.places.get(handle);
-    let (mut window, is_filled) = Window::of(handle, place, contents, device)?;
-    if !is_filled {
+    let mut window = Window::of(handle, place, contents, device)?;
+    if !window.is_from_memory {
         let read = device
             .io
             .read_now(window.file, window.offset as u64, &mut window.buffer);
@@ -153,19 +154,24 @@ impl Reads {
         }
 
         for place in places {
-            let has_room = self.has_room();
-            let Some(handle) = self.queued.pop_front_if(|_| has_room) else {
+            if !self.has_room() {
+                break;
+            }
+            let Some(handle) = self.queued.pop_front() else {
                 break;
             };
+
             let window = Window::of(handle, place, contents, device);
-            self.bytes += window
-                .as_ref()
-                .map_or(0, |(window, _)| window.buffer.capacity());
-            // A read needs no disk if it has failed, or if its record is still in memory.
-            let Ok((window, false)) = window else {
-                self.ended
-                    .push_back((handle, window.map(|(window, _)| window)));
-                continue;
+            if let Ok(window) = &window {
+                self.bytes += window.buffer.capacity();
+            }
+            let window = match window {
+                Ok(window) if !window.is_from_memory => window,
+                // A read needs no disk if it has failed, or if its record is still in memory.
+                ended => {
+                    self.ended.push_back((handle, ended));
+                    continue;
+                }
             };
 
             self.in_flight += 1;
@@ -189,6 +195,7 @@ impl Reads {
                 offset: read.offset,
                 start: ((read.token >> 32) & 0xFFFF) as usize,
                 buffer: read.buffer,
+                is_from_memory: false,
             }),
             Err(fault) => {
                 self.bytes -= read.buffer.capacity();

@@ -218,16 +218,19 @@ impl Walk {
             let is_live = place.is_some();
             let identity = contents.files[chunk.file].identity;
             if (is_live || !cursor.is_searching) && record.is_intact(identity) {
-                cursor.advance(record.size(), false);
-                cursor.found += u32::from(is_live);
-                return place.map_or(Step::Skipped, |place| Step::Live(record, place));
+                cursor.pass_record(record.size());
+                let Some(place) = place else {
+                    return Step::Skipped;
+                };
+                cursor.found += 1;
+                return Step::Live(record, place);
             }
             if is_live {
                 self.trouble = Some(Trouble::DamagedAt(offset));
             }
         }
 
-        cursor.advance(ALIGNMENT, true);
+        cursor.search_on();
         Step::Skipped
     }
 
@@ -269,9 +272,20 @@ impl Walk {
 }
 
 impl Cursor {
-    fn advance(&mut self, bytes: usize, is_searching: bool) {
+    /// Moves past an intact record of `bytes` bytes, which ends a search.
+    fn pass_record(&mut self, bytes: usize) {
+        self.advance(bytes);
+        self.is_searching = false;
+    }
+
+    /// Moves to the next position at which a record could begin.
+    fn search_on(&mut self) {
+        self.advance(ALIGNMENT);
+        self.is_searching = true;
+    }
+
+    fn advance(&mut self, bytes: usize) {
         self.at += bytes;
         self.walked += bytes;
-        self.is_searching = is_searching;
     }
 }

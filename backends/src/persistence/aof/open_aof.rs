@@ -176,7 +176,7 @@ impl OpenAof {
         let deadlines = progress.next_deadline.into_iter().chain(self.next_sync());
         // Set no deadline while writes wait for a job: the end of that job wakes the event loop.
         let waits_for_job = self.writer.has_job() || !self.rotations.is_empty();
-        progress.next_deadline = deadlines.min().filter(|_| !waits_for_job);
+        progress.next_deadline = if waits_for_job { None } else { deadlines.min() };
 
         progress.size = self.total_bytes();
         progress.base_size = match self.settings.base_format {
@@ -185,8 +185,11 @@ impl OpenAof {
             _ => self.size_after_rewrite,
         };
         progress.buffered += self.held_bytes();
-        let held = self.rotations.iter().map(|held| held.records.capacity());
-        progress.buffer_memory += held.sum::<usize>();
+        let waiting = self
+            .rotations
+            .iter()
+            .map(|rotation| rotation.records.capacity());
+        progress.buffer_memory += waiting.sum::<usize>();
         progress.pending_syncs = u32::from(self.syncs.is_running());
         progress.slowest_sync = if is_always { slowest_sync } else { Micros(0) };
         progress

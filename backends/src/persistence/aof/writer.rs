@@ -249,7 +249,9 @@ impl Writer {
         self.failure = None;
         let delay = batch.since.map_or(Micros(0), |since| now.minus(since));
         self.longest_delay = self.longest_delay.max(delay);
-        self.long_delays += u64::from(delay >= LONG_DELAY);
+        if delay >= LONG_DELAY {
+            self.long_delays += 1;
+        }
 
         if self.batch.bytes.is_empty() {
             // The next batch uses the same memory.

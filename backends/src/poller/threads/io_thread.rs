@@ -19,6 +19,15 @@ const LEFT_MAX: u32 = 3000;
 /// costs less than sending the buffer to the thread and back.
 pub(super) const DIRECT_BYTES: usize = 16 * 1024;
 
+/// How the event loop checks for a thread's next batch of completions.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum MailboxCheck {
+    /// Takes no lock if the mailbox seems empty, so it may miss a batch that was sent a moment ago.
+    Quick,
+    /// Always takes the lock, and misses nothing.
+    Locked,
+}
+
 /// The state of a connection is prefetched into the CPU cache this many events ahead.
 const AHEAD: usize = 6;
 
@@ -143,7 +152,7 @@ impl IoThread {
     }
 
     /// Takes the thread's next batch of completions, once the last one is processed. Returns whether any completions wait.
-    pub(super) fn take_completions(&mut self, surely: bool) -> bool {
+    pub(super) fn take_completions(&mut self, check: MailboxCheck) -> bool {
         if self.at < self.completions.list.len() {
             return true;
         }
@@ -152,10 +161,9 @@ impl IoThread {
         self.at = 0;
         self.ahead = 0;
         self.from = 0;
-        let has_some = if surely {
-            self.queues.completions.take_surely(&mut self.completions)
-        } else {
-            self.queues.completions.take(&mut self.completions)
+        let has_some = match check {
+            MailboxCheck::Quick => self.queues.completions.take(&mut self.completions),
+            MailboxCheck::Locked => self.queues.completions.take_surely(&mut self.completions),
         };
 
         if has_some && !self.completions.is_last {
@@ -225,12 +233,15 @@ impl IoThread {
                     self.on_held(conn, placements);
                     None
                 }
-                IoCompletion::Stalled(stalled) => served(placements, stalled.conn).map(|place| {
-                    place.unsent = place.unsent_after(stalled.unsent, stalled.taken);
+                IoCompletion::Stalled(stalled) => {
                     let conn = stalled.conn;
-                    let unsent = place.unsent;
-                    Delivery::Event(Event::Stalled { conn, unsent })
-                }),
+                    let Some(place) = served(placements, conn) else {
+                        continue;
+                    };
+                    let unsent = place.unsent_after(stalled.unsent, stalled.taken);
+                    place.unsent = unsent;
+                    Some(Delivery::Event(Event::Stalled { conn, unsent }))
+                }
                 IoCompletion::Event(event) => self.on_event(*event, placements),
             };
             if delivery.is_some() {

@@ -3,7 +3,7 @@
 
 use super::batches::IoRequest;
 use super::exchange::Sleeper;
-use super::io_thread::{Delivery, IoThread, Placement, served};
+use super::io_thread::{Delivery, IoThread, MailboxCheck, Placement, served};
 use super::worker::{self, FAILED, Queues, Setup};
 use crate::poller::sockets::{Conn, Pending, Phase, Sockets, conn_of};
 use crate::poller::tls::{Session, TlsState};
@@ -159,13 +159,12 @@ impl IoThreadPool {
         }
     }
 
-    /// Collects the next batch of completions from each I/O thread. Returns whether there are events to deliver. Without
-    /// `surely`, it may miss a batch that was sent a moment ago.
-    pub(super) fn take_completions(&mut self, surely: bool) -> Result<bool, SystemError> {
+    /// Collects the next batch of completions from each I/O thread. Returns whether there are events to deliver.
+    pub(super) fn take_completions(&mut self, check: MailboxCheck) -> Result<bool, SystemError> {
         self.at = 0;
         let mut has_some = !self.pending.is_empty();
         for io_thread in &mut self.io_threads {
-            has_some |= io_thread.take_completions(surely);
+            has_some |= io_thread.take_completions(check);
             if io_thread.completions.is_last {
                 return Err(io_thread.wait_for_end().err().unwrap_or(FAILED));
             }

@@ -20,6 +20,34 @@ const WAITING_BYTES_MAX: usize = 64 * 1024;
 /// The reply to a client that does not use TLS.
 const NOT_TLS_REPLY: &[u8] = b"-ERR This port accepts only encrypted connections (TLS)\r\n";
 
+/// The event that tells the engine of a connection whose handshake has just completed.
+fn handshake_event(
+    conn: ConnId,
+    session: &mut Session,
+    credentials: Option<&Credentials>,
+) -> Event<'static> {
+    match session.origin.take() {
+        Some(Origin::Accepted(listener, socket_info)) => Event::Accepted {
+            conn,
+            listener,
+            socket_info,
+            certificate_users: credentials
+                .and_then(|credentials| credentials.users_of(&session.codec)),
+        },
+        Some(Origin::Requested) | None => Event::Connected {
+            conn,
+            result: Ok(()),
+        },
+    }
+}
+
+/// Whether new input can go straight to the engine: it reads from the connection, does not wait for
+/// a large value, and has got all earlier input.
+#[inline]
+fn takes_input_at_once(session: &Session) -> bool {
+    session.reading == Reading::On && session.fill.is_none() && session.undelivered.is_empty()
+}
+
 /// The result of handling one event of the wrapped poller: an event or input for the engine, or nothing.
 pub(super) enum Step {
     /// Deliver this event to the engine.
@@ -288,34 +316,17 @@ impl TlsState {
         if session.phase == Phase::Handshake {
             session.phase = Phase::Open;
             self.to_flush.push(conn);
-            let event = match session.origin.take() {
-                Some(Origin::Accepted(listener, socket_info)) => Event::Accepted {
-                    conn,
-                    listener,
-                    socket_info,
-                    certificate_users: self
-                        .credentials
-                        .as_ref()
-                        .and_then(|credentials| credentials.users_of(&session.codec)),
-                },
-                _ => Event::Connected {
-                    conn,
-                    result: Ok(()),
-                },
-            };
+            let event = handshake_event(conn, session, self.credentials.as_deref());
             self.pending.push_back(Pending::Event(event));
-        } else if session.reading == Reading::On
-            && session.fill.is_none()
-            && session.undelivered.is_empty()
-            && !plain.is_empty()
-        {
+        } else if takes_input_at_once(session) && !plain.is_empty() {
             if session.is_at_end {
                 self.pending.push_back(Pending::Resume(conn));
             }
             return Step::Bytes(conn);
         }
 
-        // Buffer the plain text. `resume` delivers it after the events before it.
+        // Buffer the plain text. `resume` delivers it after the events before it. The engine's buffer
+        // for a large value (`fill`) takes its share now, unless older input waits.
         if let Some(fill) = &mut session.fill
             && session.undelivered.is_empty()
         {
@@ -484,7 +495,9 @@ impl TlsState {
         }
         self.last_wait = now;
 
-        if !(self.pending.is_empty() && self.waiting.is_empty() && self.tried.is_empty()) {
+        let has_work =
+            !self.pending.is_empty() || !self.waiting.is_empty() || !self.tried.is_empty();
+        if has_work {
             return Some(Micros(0));
         }
         let Some((deadline, _)) = self.deadlines.front() else {

@@ -190,7 +190,7 @@ impl InFlight {
             self.requests_in_flight -= 1;
         }
         if data & HELD != 0 {
-            return self.let_go(data & !HELD, result, sent);
+            return self.complete_owning_request(data & !HELD, result, sent);
         }
 
         let outcome = match cqueue::buffer_select(entry.flags()) {
@@ -236,26 +236,26 @@ impl InFlight {
 
     /// Processes the completion of a request that has held memory, and frees its `slot`. A send goes to
     /// `done`; a fill, which is a receive directly into the buffer of a large value, is returned.
-    fn let_go(
+    fn complete_owning_request(
         &mut self,
         slot: u64,
         result: i32,
         done: &mut Vec<FinishedSend>,
     ) -> Option<Completion> {
         let place = u32::try_from(slot).expect("places are counted with 32 bits");
-        let held = self.held[place as usize].take();
-        let held = held.expect("a request that holds memory completes once");
+        let memory = self.held[place as usize].take();
+        let memory = memory.expect("a request that holds memory completes once");
         self.free.push(place);
-        let (got, errno) = split_result(result);
+        let (transferred, errno) = split_result(result);
 
-        match held {
+        match memory {
             KernelMemory::Send {
                 token, reply, sent, ..
             } => {
                 done.push(FinishedSend {
                     token,
                     reply,
-                    sent: sent + got,
+                    sent: sent + transferred,
                     errno,
                     was_try_send: false,
                 });
@@ -263,12 +263,16 @@ impl InFlight {
             }
             KernelMemory::Fill { token, mut buffer } => {
                 assert!(
-                    got <= buffer.capacity() - buffer.len(),
+                    transferred <= buffer.capacity() - buffer.len(),
                     "the kernel stays within"
                 );
                 // SAFETY: the kernel has written `got` bytes after the old length.
-                unsafe { buffer.set_len(buffer.len() + got) };
-                let outcome = Outcome::Filled(Box::new(Filled { buffer, got, errno }));
+                unsafe { buffer.set_len(buffer.len() + transferred) };
+                let outcome = Outcome::Filled(Box::new(Filled {
+                    buffer,
+                    got: transferred,
+                    errno,
+                }));
                 Some(Completion {
                     token,
                     has_more: false,

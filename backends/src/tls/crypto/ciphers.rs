@@ -117,7 +117,7 @@ pub(super) fn suites(ciphers: &str, suites: &str) -> Result<Vec<SupportedCipherS
 fn choose(
     directive: &str,
     list: &str,
-    known: &[(&str, SupportedCipherSuite)],
+    supported: &[(&str, SupportedCipherSuite)],
 ) -> Result<Vec<SupportedCipherSuite>, String> {
     let mut chosen = Vec::new();
     let mut excluded = Vec::new();
@@ -138,15 +138,15 @@ fn choose(
             &mut chosen
         };
 
-        if let Some((_, suite)) = known.iter().find(|(known, _)| has_name(known)) {
+        if let Some((_, suite)) = supported.iter().find(|(other, _)| has_name(other)) {
             target.push(*suite);
         } else if ALL.iter().any(has_name) {
-            target.extend(known.iter().map(|(_, suite)| *suite));
+            target.extend(supported.iter().map(|(_, suite)| *suite));
         } else if name.starts_with('@') || is_excluded && ABSENT.iter().any(has_name) {
             // Ignore `@` keywords, which only sort the list, and exclusions of ciphers that are not supported
             // anyway.
         } else {
-            let names: Vec<_> = known.iter().map(|(known, _)| *known).collect();
+            let names: Vec<_> = supported.iter().map(|(other, _)| *other).collect();
             return Err(format!(
                 "{directive}: '{name}' is not supported. Leave it out, or use: {}",
                 names.join(":")

@@ -96,9 +96,10 @@ impl Credentials {
             tls_auth_clients: TlsAuthClients::Yes,
             ..tls.clone()
         };
-        let own_for_nodes = own.as_ref().filter(|_| tls.tls_cluster);
-        let for_nodes = own_for_nodes.map(|own| rules(&with_certificate, own));
-        let for_nodes = for_nodes.transpose()?;
+        let for_nodes = match &own {
+            Some(own) if tls.tls_cluster => Some(rules(&with_certificate, own)?),
+            _ => None,
+        };
 
         let outgoing = outgoing_identity(tls, &mut files)?;
         let certificates = TlsCertificates {
@@ -214,37 +215,66 @@ pub(super) fn client_of_itself(tls: &Tls) -> Result<Arc<ClientConfig>, String> {
 
 /// The certificate of this server.
 fn own_identity(tls: &Tls, files: &mut Files) -> Result<Option<Identity>, String> {
-    let certificate = &tls.tls_cert_file;
-    let key = &tls.tls_key_file;
-    let names = ["tls-cert-file", "tls-key-file"];
-    let password = tls.tls_key_file_pass.expose();
-    read_identity(names, [certificate, key], password, files)
+    let settings = IdentitySettings {
+        certificate_directive: "tls-cert-file",
+        certificate: &tls.tls_cert_file,
+        key_directive: "tls-key-file",
+        key: &tls.tls_key_file,
+        password: tls.tls_key_file_pass.expose(),
+    };
+    read_identity(settings, files)
 }
 
 /// The certificate that this server presents to other servers, if it is not its usual one.
 fn outgoing_identity(tls: &Tls, files: &mut Files) -> Result<Option<Identity>, String> {
-    let certificate = &tls.tls_client_cert_file;
-    let key = &tls.tls_client_key_file;
-    let names = ["tls-client-cert-file", "tls-client-key-file"];
-    let password = tls.tls_client_key_file_pass.expose();
-    read_identity(names, [certificate, key], password, files)
+    let settings = IdentitySettings {
+        certificate_directive: "tls-client-cert-file",
+        certificate: &tls.tls_client_cert_file,
+        key_directive: "tls-client-key-file",
+        key: &tls.tls_client_key_file,
+        password: tls.tls_client_key_file_pass.expose(),
+    };
+    read_identity(settings, files)
 }
 
-/// Reads a certificate and its key. `names`: the directives that name the two files.
+/// The files of a certificate and its key, with the directives that name them.
+#[derive(Clone, Copy)]
+struct IdentitySettings<'a> {
+    certificate_directive: &'static str,
+    certificate: &'a Text,
+    key_directive: &'static str,
+    key: &'a Text,
+    password: &'a [u8],
+}
+
+/// Reads a certificate and its key. `None` if neither file is set.
 fn read_identity(
-    names: [&str; 2],
-    [certificate, key]: [&Text; 2],
-    password: &[u8],
+    settings: IdentitySettings<'_>,
     files: &mut Files,
 ) -> Result<Option<Identity>, String> {
+    let IdentitySettings {
+        certificate_directive,
+        certificate,
+        key_directive,
+        key,
+        password,
+    } = settings;
     match (certificate.is_empty(), key.is_empty()) {
         (true, true) => return Ok(None),
         (false, false) => {}
-        (true, false) => return Err(format!("{} is set, but {} is not", names[1], names[0])),
-        (false, true) => return Err(format!("{} is set, but {} is not", names[0], names[1])),
+        (true, false) => {
+            return Err(format!(
+                "{key_directive} is set, but {certificate_directive} is not"
+            ));
+        }
+        (false, true) => {
+            return Err(format!(
+                "{certificate_directive} is set, but {key_directive} is not"
+            ));
+        }
     }
 
-    let bad_certificate = |why: &str| format!("{} {certificate}: {why}", names[0]);
+    let bad_certificate = |why: &str| format!("{certificate_directive} {certificate}: {why}");
     let pem = files
         .read(certificate)
         .map_err(|why| bad_certificate(&why))?;
@@ -252,7 +282,7 @@ fn read_identity(
     let fields = chain.first().and_then(|own| Fields::read(own));
     let fields = fields.ok_or_else(|| bad_certificate("the certificate is damaged"))?;
 
-    let bad_key = |why: &str| format!("{} {key}: {why}", names[1]);
+    let bad_key = |why: &str| format!("{key_directive} {key}: {why}");
     let pem = files.read(key).map_err(|why| bad_key(&why))?;
     let der = read_key(&pem, password).map_err(|why| bad_key(&why))?;
     let signer = ring::sign::any_supported_type(&der).map_err(|_| {

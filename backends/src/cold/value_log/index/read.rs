@@ -200,25 +200,26 @@ impl Index {
         device: &mut Device,
     ) -> Vec<(FileId, FileFault)> {
         let mut block = device.pool.of_len(BLOCK_BYTES);
-        let faults = self.stored().filter_map(|(id, file)| {
-            let mut identity = || {
-                device.io.read_now(id, 0, &mut block).ok()?;
-                Identity::in_first_record(&block)
+        let mut faults = Vec::new();
+        for (id, file) in self.stored() {
+            let Some(&len) = found.get(&id) else {
+                faults.push((id, FileFault::Missing));
+                continue;
             };
-            let fault = match found.get(&id) {
-                None => FileFault::Missing,
-                // A first record that cannot be read is only damage. The checksums of the others depend on the identity, too.
-                Some(_)
-                    if identity().is_some_and(|found_identity| found_identity != file.identity) =>
-                {
-                    FileFault::Foreign
-                }
-                Some(&len) if len < file.written() as u64 => FileFault::Short,
-                Some(_) => return None,
+
+            // A first record that cannot be read is only damage. The checksums of the others depend on
+            // the identity, too.
+            let identity = match device.io.read_now(id, 0, &mut block) {
+                Ok(()) => Identity::in_first_record(&block),
+                Err(_) => None,
             };
-            Some((id, fault))
-        });
-        faults.collect()
+            if identity.is_some_and(|identity| identity != file.identity) {
+                faults.push((id, FileFault::Foreign));
+            } else if len < file.written() as u64 {
+                faults.push((id, FileFault::Short));
+            }
+        }
+        faults
     }
 
     /// Fails if there are [`Self::faults`].

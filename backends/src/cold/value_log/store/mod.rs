@@ -299,10 +299,14 @@ impl ColdStore for LogStore {
         }
 
         let len: usize = parts.iter().map(|part| part.len()).sum();
-        let (Ok(value_len), 1..=VALUE_BYTES_MAX) = (u32::try_from(len), len) else {
-            let why = format!("a value of {len} bytes cannot be stored");
-            return Err(Refusal::Failed(ColdError::invalid(why)));
+        let value_len = match u32::try_from(len) {
+            Ok(value_len) if (1..=VALUE_BYTES_MAX).contains(&len) => value_len,
+            _ => {
+                let why = format!("a value of {len} bytes cannot be stored");
+                return Err(Refusal::Failed(ColdError::invalid(why)));
+            }
         };
+
         let files = &mut self.contents.files;
         let appender = &mut self.contents.appender;
         let size = record::size_for(len);

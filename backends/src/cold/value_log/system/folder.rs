@@ -85,7 +85,9 @@ impl Folder {
         for parent in path.ancestors().skip(1).take(missing.max(1)) {
             let synced =
                 file::open(parent, Purpose::Folder).and_then(|folder| file::sync_all(&folder));
-            if let Some(fault) = synced.err().filter(|fault| fault.errno == libc::EIO) {
+            if let Err(fault) = synced
+                && fault.errno == libc::EIO
+            {
                 return Err(error_at(parent, fault));
             }
         }
