@@ -86,8 +86,8 @@ fn parse_args(program: &OsStr, mut args: Vec<OsString>, is_container: bool) -> R
         }
     }
 
-    let is_flagged = args.extract_if(.., |arg| arg == "--sentinel").count() > 0;
-    let is_sentinel = is_flagged || program.as_bytes().ends_with(b"sentinel");
+    let has_sentinel_flag = args.extract_if(.., |arg| arg == "--sentinel").count() > 0;
+    let is_sentinel = has_sentinel_flag || program.as_bytes().ends_with(b"sentinel");
     let mut sources = Sources {
         is_container,
         ..Sources::default()

@@ -229,9 +229,13 @@ impl Listeners {
     /// When an address cannot be used. Nothing has changed then, and the log has the reason.
     pub(crate) fn update_tcp(&mut self, config: &Config, log: &Log) -> Result<Vec<ListenerId>> {
         self.set_sharing(Sharing::Shared);
-        let change = self.open_missing(config, log);
-        let ListenerChange { kept, opened } =
-            change.inspect_err(|_| self.set_sharing(Sharing::Exclusive))?;
+        let ListenerChange { kept, opened } = match self.open_missing(config, log) {
+            Ok(change) => change,
+            Err(error) => {
+                self.set_sharing(Sharing::Exclusive);
+                return Err(error);
+            }
+        };
 
         // These stay open until the end of the iteration. They go on sharing their addresses, so that a CONFIG SET that
         // is undone can listen there again.
@@ -272,15 +276,14 @@ impl Listeners {
             port_error(config.network.port)
         })?;
 
-        for (index, port) in ports
-            .iter()
-            .enumerate()
-            .filter(|(_, port)| port.number != 0)
-        {
-            if let Some(other) = ports[..index]
-                .iter()
-                .find(|other| other.number == port.number)
-            {
+        for (index, port) in ports.iter().enumerate() {
+            // Port 0 turns the listener off.
+            if port.number == 0 {
+                continue;
+            }
+
+            let mut earlier = ports[..index].iter();
+            if let Some(other) = earlier.find(|other| other.number == port.number) {
                 let line = format!(
                     "{} and {} are the same. Choose another port for one of them, or port 0",
                     other.directive, port.directive
@@ -314,10 +317,13 @@ impl Listeners {
                 log.line(log_event::LISTEN_FAILED.at(level), &line);
             };
 
-            let addr = bind.resolve(port).map_err(|why| {
-                refuse(LogLevel::Warning, &why);
-                port_error(port)
-            })?;
+            let addr = match bind.resolve(port) {
+                Ok(addr) => addr,
+                Err(why) => {
+                    refuse(LogLevel::Warning, &why);
+                    return Err(port_error(port));
+                }
+            };
 
             let is_open = |open: &Listener| open.addr == addr && open.id.purpose == purpose;
             if self.tcp.iter().any(is_open) {

@@ -214,7 +214,8 @@ fn run_sentinel(
         title.show(config, settings.config_file.as_deref(), "[sentinel]");
     }
 
-    if std::mem::take(&mut config.network.metrics_port) != 0 {
+    if config.network.metrics_port != 0 {
+        config.network.metrics_port = 0;
         let line = "metrics-port has no effect on a sentinel: only servers with data have metrics";
         log.line(log_event::SETTING_IGNORED.at(LogLevel::Warning), line);
     }

@@ -28,11 +28,18 @@ pub(crate) enum FileType {
     EmptySnapshot,
 }
 
+/// Where a file stands in its AOF. Only the last file may have an incomplete end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Place {
+    Last,
+    BeforeOthers,
+}
+
 /// Checks the file, manifest or directory at `path`.
 pub(crate) fn check(path: &Path, args: &Arguments) -> Checked {
     let file = match manifest_at(path) {
         Ok(Some(manifest)) => return check_manifest(path, manifest, args),
-        Ok(None) => check_file(path.to_owned(), Role::Alone, true, args),
+        Ok(None) => check_file(path.to_owned(), Role::Alone, Place::Last, args),
         Err(why) => FileReport::new(path.to_owned(), Role::Alone, Verdict::Unreadable(why)),
     };
     Checked {
@@ -112,8 +119,12 @@ fn check_manifest(path: &Path, manifest: PathBuf, args: &Arguments) -> Checked {
         } else {
             Role::Increment
         };
-        let is_last = index + 1 == count;
-        files.push(check_file(folder.join(&entry.name), role, is_last, args));
+        let place = if index + 1 == count {
+            Place::Last
+        } else {
+            Place::BeforeOthers
+        };
+        files.push(check_file(folder.join(&entry.name), role, place, args));
     }
 
     Checked {
@@ -123,10 +134,10 @@ fn check_manifest(path: &Path, manifest: PathBuf, args: &Arguments) -> Checked {
     }
 }
 
-/// `is_last` says that no other file of the same AOF follows. Only such a file may have an incomplete end.
-fn check_file(path: PathBuf, role: Role, is_last: bool, args: &Arguments) -> FileReport {
+/// Checks one file. A file that a manifest lists is damaged if it is missing.
+fn check_file(path: PathBuf, role: Role, place: Place, args: &Arguments) -> FileReport {
     let mut report = FileReport::new(path, role, Verdict::Whole);
-    let verdict = read_file(&mut report, is_last, args).unwrap_or_else(|why| match why {
+    let verdict = read_file(&mut report, place, args).unwrap_or_else(|why| match why {
         Unreadable::Io(_, error)
             if role != Role::Alone && error.kind() == io::ErrorKind::NotFound =>
         {
@@ -138,11 +149,10 @@ fn check_file(path: PathBuf, role: Role, is_last: bool, args: &Arguments) -> Fil
     report
 }
 
-/// Detects the type of the file at `report.path` and checks it. `is_last` says that no other file of
-/// the AOF follows, so that a torn tail is no damage.
+/// Detects the type of the file at `report.path` and checks it.
 fn read_file(
     report: &mut FileReport,
-    is_last: bool,
+    place: Place,
     args: &Arguments,
 ) -> Result<Verdict, Unreadable> {
     let mut source = SourceFile::open(&report.path)?;
@@ -167,9 +177,9 @@ fn read_file(
 
     match file_type {
         FileType::EmptySnapshot => Ok(Verdict::Damaged(Damage::Empty)),
-        FileType::Snapshot => check_snapshot(report, source, is_last, args),
+        FileType::Snapshot => check_snapshot(report, source, place, args),
         // The commands begin at offset 0.
-        FileType::Log => check_log(report, source, 0, is_last, args),
+        FileType::Log => check_log(report, source, 0, place, args),
         // The file was replaced by a manifest after its type was first checked.
         FileType::Manifest => Err(Unreadable::UNKNOWN_TYPE),
     }
@@ -180,7 +190,7 @@ fn read_file(
 fn check_snapshot(
     report: &mut FileReport,
     source: SourceFile,
-    is_last: bool,
+    place: Place,
     args: &Arguments,
 ) -> Result<Verdict, Unreadable> {
     let len = source.len();
@@ -224,7 +234,7 @@ fn check_snapshot(
         return Ok(Verdict::Whole);
     }
     report.unused = 0;
-    check_log(report, source, end, is_last, args)
+    check_log(report, source, end, place, args)
 }
 
 /// Decides whether a snapshot that could not be read to its end is damaged, or only unsupported by this version. If
@@ -263,7 +273,7 @@ fn check_log(
     report: &mut FileReport,
     source: SourceFile,
     from: u64,
-    is_last: bool,
+    place: Place,
     args: &Arguments,
 ) -> Result<Verdict, Unreadable> {
     let outcome = log::read(source, from, args).map_err(Unreadable::reading)?;
@@ -281,7 +291,7 @@ fn check_log(
     };
     Ok(match tail {
         Tail::Complete => of_module.unwrap_or(Verdict::Whole),
-        _ if !is_last => Verdict::Damaged(Damage::TornInMiddle(tail)),
+        _ if place == Place::BeforeOthers => Verdict::Damaged(Damage::TornInMiddle(tail)),
         Tail::Record { .. } => {
             // Complete commands inside the torn record suggest a damaged length, not a crash.
             let record = outcome.unfinished;

@@ -78,10 +78,12 @@ impl ColdValues {
                 let (name, handles) = pages_of_paged_key(packed)?;
                 self.paged_keys += 1;
                 self.pages += handles.len() as u64;
-                let damaged = handles
-                    .iter()
-                    .filter(|handle| self.note_damage(**handle, store));
-                let damaged = damaged.count();
+                let mut damaged = 0;
+                for &handle in &handles {
+                    if self.note_damage(handle, store) {
+                        damaged += 1;
+                    }
+                }
                 if damaged > 0 {
                     let (name, pages) = (name.into(), Some((damaged, handles.len())));
                     self.damaged_keys.push(DamagedKey { db, name, pages });

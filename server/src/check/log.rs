@@ -179,7 +179,9 @@ impl Counter {
         match (&*name, args.len()) {
             (b"MULTI", 1) => self.is_in_transaction = true,
             (b"EXEC", 1) => {
-                self.log.transactions += u64::from(self.is_in_transaction);
+                if self.is_in_transaction {
+                    self.log.transactions += 1;
+                }
                 self.is_in_transaction = false;
             }
             (b"SELECT", 2) => self.select(args.get(1)),
@@ -238,10 +240,13 @@ pub(crate) fn find_enclosed_commands(
             }
         }
         // Let the windows overlap, to find a pattern that crosses their border.
-        at += match got.checked_sub(BEGINNING_BYTES) {
-            Some(step @ 1..) if at + (got as u64) < len => step as u64,
-            _ => got as u64,
+        let has_more = at + (got as u64) < len;
+        let overlap = if has_more && got > BEGINNING_BYTES {
+            BEGINNING_BYTES
+        } else {
+            0
         };
+        at += (got - overlap) as u64;
     }
     Ok(None)
 }

@@ -141,39 +141,29 @@ fn tail_plan(checked: &Checked) -> Result<Option<Plan<'_>>> {
 fn time_plan(checked: &Checked, until: i64) -> Result<Option<Plan<'_>>> {
     let logs = || checked.files.iter().filter_map(|file| file.log.as_ref());
     // `later` is the first timestamp after `until`, with the offset at which to cut.
-    let found = checked.files.iter().position(|file| {
-        let later = file.log.as_ref().and_then(|log| log.later);
-        later.is_some()
-    });
-    let before = &checked.files[..found.unwrap_or(checked.files.len())];
+    let mut files = checked.files.iter().enumerate();
+    let found = files.find_map(|(index, file)| Some((index, file.log.as_ref()?.later?)));
 
-    refuse_damage(before)?;
-    let Some((index, later)) = found.zip(logs().find_map(|log| log.later)) else {
-        return match logs().map(|log| log.timestamps).sum::<u64>() {
-            _ if logs().next().is_none() => bail!("there are no commands to remove"),
-            0 => bail!(
+    let Some((index, later)) = found else {
+        refuse_damage(&checked.files)?;
+        if logs().next().is_none() {
+            bail!("there are no commands to remove");
+        }
+        if logs().all(|log| log.timestamps == 0) {
+            bail!(
                 "there are no timestamps in the log, because it was written with aof-timestamp-enabled no"
-            ),
-            _ => Ok(None),
-        };
+            );
+        }
+        return Ok(None);
     };
+    let before = &checked.files[..index];
+    refuse_damage(before)?;
 
     let file = &checked.files[index];
     if index + 1 < checked.files.len() {
         return Err(not_last(&file.path, &checked.files[0].path));
     }
-
-    for file in &checked.files[..=index] {
-        let written = file
-            .snapshot
-            .as_ref()
-            .and_then(|snapshot| seconds_of(snapshot.aux("ctime")?));
-        if let Some(written) = written.filter(|written| *written > until) {
-            let path = file.path.display();
-            let time = time_text(written);
-            bail!("the snapshot in {path} was written after the requested time: {time}");
-        }
-    }
+    refuse_later_snapshot(&checked.files[..=index], until)?;
 
     let time = time_text(later.time);
     let has_data = |file: &FileReport| file.bytes > 0 && file.role != Role::Manifest;
@@ -187,6 +177,21 @@ fn time_plan(checked: &Checked, until: i64) -> Result<Option<Plan<'_>>> {
         why,
         doubt: None,
     }))
+}
+
+/// Fails if one of `files` has a snapshot that was written after the time `until`.
+fn refuse_later_snapshot(files: &[FileReport], until: i64) -> Result<()> {
+    for file in files {
+        if let Some(snapshot) = &file.snapshot
+            && let Some(written) = snapshot.aux("ctime").and_then(seconds_of)
+            && written > until
+        {
+            let path = file.path.display();
+            let time = time_text(written);
+            bail!("the snapshot in {path} was written after the requested time: {time}");
+        }
+    }
+    Ok(())
 }
 
 /// Fails if a manifest in the same directory lists the file at `path` and further files after it.

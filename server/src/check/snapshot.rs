@@ -178,17 +178,15 @@ pub(crate) fn read(
         match reader.next() {
             Ok(event) => {
                 let refusal = &mut counter.snapshot.refusal;
-                if refusal.is_none() {
-                    *refusal = check
-                        .take(&event)
-                        .err()
-                        .map(|why| format!("at byte {at}: {why}"));
+                if refusal.is_none()
+                    && let Err(why) = check.take(&event)
+                {
+                    *refusal = Some(format!("at byte {at}: {why}"));
                 }
                 if counter.take(event) {
                     break Ok(());
                 }
-                // A large key is recorded only now that the offset of its end is known.
-                counter.position(reader.offset());
+                counter.record_large_key(reader.offset());
             }
             Err(ReadError::Source(error)) => return Err(error),
             Err(ReadError::Rdb(error)) => break Err(error),
@@ -299,7 +297,7 @@ impl Counter {
                     elements: key.elements(),
                     module_type: module_type.map(|module_type| module_type.name),
                 };
-                // `position` records the key once the offset of its end is known.
+                // `record_large_key` takes the key once the offset of its end is known.
                 self.unplaced = Some((bytes, candidate));
             }
         }
@@ -307,7 +305,7 @@ impl Counter {
 
     /// Records the pending large key, now that the offset `end` of its end is known.
     #[inline]
-    fn position(&mut self, end: u64) {
+    fn record_large_key(&mut self, end: u64) {
         if let Some((bytes, key)) = self.unplaced.take() {
             self.snapshot.biggest.add(bytes, end - bytes, key);
         }

@@ -144,11 +144,14 @@ fn describe_snapshot(out: &mut String, snapshot: &Snapshot, bytes: u64) {
     put!(out, "  {form}, {magic}, {len} bytes, {end}");
 
     let aux = snapshot.aux.iter().map(|(name, value)| {
-        let date = (*name.text == *b"ctime").then(|| seconds_of(&value.text));
-        let date = date.flatten().map(|at| format!(" ({})", date_text(at)));
-        let name = shown(name);
-        let value = shown(value);
-        format!("{name} {value}{}", date.unwrap_or_default())
+        let field = format!("{} {}", excerpt_text(name), excerpt_text(value));
+        if *name.text == *b"ctime"
+            && let Some(time) = seconds_of(&value.text)
+        {
+            format!("{field} ({})", date_text(time))
+        } else {
+            field
+        }
     });
     let aux: Vec<String> = aux.collect();
     if !aux.is_empty() {
@@ -156,7 +159,7 @@ fn describe_snapshot(out: &mut String, snapshot: &Snapshot, bytes: u64) {
     }
 
     if snapshot.functions.number > 0 {
-        let names = listed(snapshot.libraries.iter().map(shown));
+        let names = listed(snapshot.libraries.iter().map(excerpt_text));
         let Count { number, bytes } = snapshot.functions;
         let libraries = plural(number, "library");
         let bytes = grouped(bytes);
@@ -285,7 +288,7 @@ fn keys_table(snapshot: &Snapshot) -> Table {
         ">at byte",
     ]);
     for (bytes, at, key) in snapshot.biggest.iter() {
-        let name = shown(&key.name);
+        let name = excerpt_text(&key.name);
         let db = key.db.to_string();
         let elements = key
             .elements
@@ -377,7 +380,7 @@ pub(crate) fn word(text: &[u8], len: usize) -> String {
 }
 
 /// Shows the start of a text, quoted if it has special characters.
-pub(crate) fn shown(text: &Excerpt) -> String {
+pub(crate) fn excerpt_text(text: &Excerpt) -> String {
     word(&text.text, text.len)
 }
 

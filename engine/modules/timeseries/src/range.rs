@@ -272,13 +272,13 @@ impl Query {
         };
 
         let series = self.filtered(series);
-        let bucketing = self
-            .bucketing
-            .zip(aggregator)
-            .map(|(mut bucketing, aggregator)| {
+        let bucketing = match (self.bucketing, aggregator) {
+            (Some(mut bucketing), Some(aggregator)) => {
                 bucketing.aggregation.aggregator = aggregator;
-                bucketing
-            });
+                Some(bucketing)
+            }
+            _ => None,
+        };
 
         match bucketing {
             _ if self.from > self.to => {}

@@ -85,8 +85,8 @@ impl Rule {
     pub(crate) fn changed(&mut self, time: u64, source: Visible<'_>) -> Option<Update> {
         let aggregator = self.aggregation.aggregator;
         let bucket = self.aggregation.bucket_of(time);
-        let is_line = aggregator == Aggregator::Twa;
-        let earlier = if is_line {
+        let is_time_weighted = aggregator == Aggregator::Twa;
+        let earlier = if is_time_weighted {
             source.before(bucket.start)
         } else {
             None
@@ -106,17 +106,16 @@ impl Rule {
             return None;
         }
 
-        let later = if is_line {
+        let later = if is_time_weighted {
             source.after(bucket.last)
         } else {
             None
         };
-        Some(
-            match accumulator.result(later.map(|sample| (sample, bucket.end()))) {
-                Some(value) => Update::Corrected(Sample { time: from, value }),
-                None => Update::Emptied(from, from),
-            },
-        )
+        let value = accumulator.result(later.map(|sample| (sample, bucket.end())));
+        Some(match value {
+            Some(value) => Update::Corrected(Sample { time: from, value }),
+            None => Update::Emptied(from, from),
+        })
     }
 
     /// Handles the removal of the samples of `source` from `from` to `to`, and returns the changes that

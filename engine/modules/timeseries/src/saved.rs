@@ -258,17 +258,28 @@ pub(crate) fn load_series(version: u16, items: &mut ItemReader) -> Result<Series
     for _ in 0..items.unsigned()? {
         if version >= 2 {
             load_chunk(&mut series.samples, items)?;
-            continue;
+        } else {
+            load_sample(&mut series, items)?;
         }
-        // Versions before 2 store single samples instead of chunks.
-        let time = items.unsigned()?;
-        let value = items.double()?;
-        if !series.is_after_newest(time) {
-            return Err(Damaged("the samples are not in order"));
-        }
-        series.samples.push(Sample { time, value });
     }
 
+    restore_accumulators(&mut series);
+    Ok(series)
+}
+
+/// Reads and appends a single sample. Versions before 2 store these instead of chunks.
+fn load_sample(series: &mut Series, items: &mut ItemReader) -> Result<(), Damaged> {
+    let time = items.unsigned()?;
+    let value = items.double()?;
+    if !series.is_after_newest(time) {
+        return Err(Damaged("the samples are not in order"));
+    }
+    series.samples.push(Sample { time, value });
+    Ok(())
+}
+
+/// Completes the state of the rules of a loaded series, which a file stores only in part.
+fn restore_accumulators(series: &mut Series) {
     for rule in &mut series.rules {
         // If no sample lies in the open bucket, reset its state: the saved state of some aggregators has no count.
         if !reaches_open_bucket(&series.samples, rule) {
@@ -286,7 +297,6 @@ pub(crate) fn load_series(version: u16, items: &mut ItemReader) -> Result<Series
     for rule in variances.take(RECOMPUTED_MAX) {
         recompute(rule, &series.samples);
     }
-    Ok(series)
 }
 
 /// Files lack the precise state of a variance. Computes it from the samples of the open bucket, if they are all there.

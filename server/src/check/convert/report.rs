@@ -3,7 +3,7 @@
 use super::Request;
 use crate::modules::ModuleCounts;
 use crate::snapshot::Excerpt;
-use crate::text_report::{grouped, plural, put, shown};
+use crate::text_report::{excerpt_text, grouped, plural, put};
 use dovetail_dataset::rdb::{Format, Omission};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -96,11 +96,8 @@ impl Contents {
             );
         }
 
-        for name in request.dropped_types.iter().filter(|name| *name != "all") {
-            let mut dropped = self.dropped_modules.0.keys();
-            if !dropped.any(|data| data.of.name.as_str() == name)
-                && !self.dropped_keys.contains_key(&**name)
-            {
+        for name in request.dropped_types {
+            if name != "all" && !self.has_dropped(name) {
                 let why = "the input has no type with exactly this name";
                 put!(out, "  --drop-type {name} had no effect: {why}");
             }
@@ -121,6 +118,12 @@ impl Contents {
             out.push_str("  left out: the position in the replication stream: replicas copy the whole dataset again\n");
         }
         out
+    }
+
+    /// Whether `--drop-type` has left out any data of the type `name`.
+    fn has_dropped(&self, name: &str) -> bool {
+        let mut modules = self.dropped_modules.0.keys();
+        modules.any(|data| data.of.name.as_str() == name) || self.dropped_keys.contains_key(name)
     }
 }
 
@@ -178,7 +181,7 @@ fn line_for(what: Omission, row: &LeftOut) -> String {
         Omission::Arrays | Omission::Functions => String::new(),
         _ => format!("; in {}", plural(row.keys, "key")),
     };
-    let names: Vec<String> = row.names.iter().map(shown).collect();
+    let names: Vec<String> = row.names.iter().map(excerpt_text).collect();
     let names = names.join(" ");
     let more = match row.keys - row.names.len() as u64 {
         0 => String::new(),

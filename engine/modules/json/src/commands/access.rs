@@ -58,8 +58,17 @@ pub(super) fn depth_max(ctx: &Ctx<'_>) -> usize {
     }
 }
 
-/// Parses an argument as JSON. The reply for invalid JSON begins with `code`: some commands have none.
-pub(super) fn parse_json(ctx: &Ctx<'_>, arg: &[u8], code: &str) -> Result<Parsed, CmdError> {
+/// How the error for invalid JSON begins. As in Redis, this differs between commands.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum ErrorCode {
+    /// With `ERR`.
+    Generic,
+    /// With the message itself.
+    Omitted,
+}
+
+/// Parses an argument as JSON.
+pub(super) fn parse_json(ctx: &Ctx<'_>, arg: &[u8], code: ErrorCode) -> Result<Parsed, CmdError> {
     // Redis 8.2 accepts text after the value. Its replica must follow, and its AOF must load.
     let parse = if ctx.replays_records() {
         text::parse_first
@@ -67,7 +76,10 @@ pub(super) fn parse_json(ctx: &Ctx<'_>, arg: &[u8], code: &str) -> Result<Parsed
         text::parse
     };
     let parsed = parse(utf8(arg)?, depth_max(ctx));
-    parsed.map_err(|error| CmdError::text(format!("{code}{error}")))
+    parsed.map_err(|error| match code {
+        ErrorCode::Generic => CmdError::text(format!("ERR {error}")),
+        ErrorCode::Omitted => CmdError::text(error.to_string()),
+    })
 }
 
 /// Returns the budget for all paths of the running command.
@@ -91,7 +103,7 @@ pub(super) fn check_growth(
 }
 
 /// Takes from `budget` what it costs to write `values` of the document `root` to a reply.
-pub(super) fn afford_reply(
+pub(super) fn charge_reply(
     budget: &PathBudget,
     root: ValueRef<'_>,
     values: &[ValueRef<'_>],

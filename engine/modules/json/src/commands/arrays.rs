@@ -1,6 +1,6 @@
 //! The commands that change arrays: `JSON.ARRAPPEND`, `JSON.ARRINSERT`, `JSON.ARRPOP` and `JSON.ARRTRIM`.
 
-use super::access::{DEFAULT_PATH, is_legacy, parse_index, parse_json, position_of};
+use super::access::{DEFAULT_PATH, ErrorCode, is_legacy, parse_index, parse_json, position_of};
 use super::change::{Match, Targets, commit};
 use super::errors::{FORMAT_NEEDS_RESP3, NO_ARRAY, error};
 use super::replies::{WriteValue, expanded_format, reply_json};
@@ -35,7 +35,7 @@ pub(super) fn arrinsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Inserts the values of the request before `index`, or appends them if there is none.
 fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, index: Option<i64>) -> Outcome {
     // `first` is the index of the first value among the arguments. The values are packed one after
-    // the other; the error for invalid JSON has no code (`""`).
+    // the other.
     let (first, event) = match index {
         None => (3, "json.arrappend"),
         Some(_) => (4, "json.arrinsert"),
@@ -43,7 +43,7 @@ fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, index: Option<i64>) -> Outcome {
     let mut elements = Vec::new();
     let mut depth = 0;
     for arg in args.iter_from(first) {
-        let value = parse_json(ctx, arg, "")?;
+        let value = parse_json(ctx, arg, ErrorCode::Omitted)?;
         elements.extend_from_slice(&value.bytes);
         depth = depth.max(value.depth);
     }
@@ -52,7 +52,7 @@ fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, index: Option<i64>) -> Outcome {
     let targets = Targets::find(ctx, args, &key, args.get(2))?;
     // Before any change, charge the budget for the bytes added at each match, and for scanning it.
     targets.check_growth(ctx, elements.len())?;
-    targets.afford_lookups()?;
+    targets.charge_lookups()?;
 
     // A path can match the same array twice. `previous` is then its length after the earlier match.
     let plan = targets.plan(|mut found, previous, edits| {
@@ -60,9 +60,12 @@ fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, index: Option<i64>) -> Outcome {
             return Ok(None);
         };
         found.check_depth(ctx, 1 + depth)?;
-        let position = index.map_or(Some(len), |index| position_of(index, len));
-        let position = position.filter(|position| *position <= len);
-        let position = position.ok_or(error("ERR index out of bounds"))?;
+        let position = match index {
+            None => len,
+            Some(index) => position_of(index, len)
+                .filter(|position| *position <= len)
+                .ok_or(error("ERR index out of bounds"))?,
+        };
         found.location.push(position);
         edits.push(found.edit(Action::Insert(elements.as_slice().into())));
         Ok(Some(*previous.unwrap_or(&len) + args.len() - first))
@@ -82,7 +85,7 @@ pub(super) fn arrtrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let targets = Targets::find(ctx, args, &key, args.get(2))?;
     // Charge the budget for scanning each match. If the path matches an array twice, `previous` is
     // the range that the earlier match has kept, and this match trims within it.
-    targets.afford_lookups()?;
+    targets.charge_lookups()?;
     let plan = targets.plan(|found, previous: Option<&Range<usize>>, edits| {
         let Some(len) = array_len(&found) else {
             return Ok(None);
@@ -129,7 +132,7 @@ pub(super) fn arrpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let targets = Targets::find(ctx, args, &key, path)?;
     // Charge the budget for scanning each match. If the path matches an array twice, `gap` has the
     // positions that the earlier matches have popped.
-    targets.afford_lookups()?;
+    targets.charge_lookups()?;
     let mut plan = targets.plan(|found, previous: Option<&Popped<'_>>, edits| {
         let gap = previous.map_or(0..0, |popped| popped.gap.clone());
         Ok(array_len(&found).map(|len| pop(found, len, gap, index, edits)))
@@ -165,19 +168,19 @@ fn pack_without(value: ValueRef<'_>, mut removals: &[Edit<'_>], depth: usize, ou
     let is_object = value.view() == View::Object;
     let start = packed::open(out);
     for (position, (name, child)) in value.children().enumerate() {
-        let own;
-        (own, removals) =
+        let (inner, later) =
             removals.split_at(removals.partition_point(|edit| edit.location[depth] == position));
-        if own
+        removals = later;
+        let is_removed = inner
             .first()
-            .is_some_and(|edit| edit.location.len() == depth + 1)
-        {
+            .is_some_and(|edit| edit.location.len() == depth + 1);
+        if is_removed {
             continue;
         }
         if is_object {
             packed::push_string(out, name);
         }
-        pack_without(child, own, depth + 1, out);
+        pack_without(child, inner, depth + 1, out);
     }
     packed::close(out, start, Shape::container(is_object));
 }

@@ -36,8 +36,8 @@ impl<'a> Match<'a> {
         Self { value, location }
     }
 
-    /// Moves the match down to a child, given with its position.
-    pub(super) fn descend(&mut self, (position, child): (usize, ValueRef<'a>)) {
+    /// Moves the match down to `child`, which is at `position` in its value.
+    pub(super) fn descend(&mut self, position: usize, child: ValueRef<'a>) {
         self.location.push(position);
         self.value = child;
     }
@@ -117,7 +117,7 @@ impl<'a> Targets<'a> {
     }
 
     /// Charges the budget for scanning the children of each match.
-    pub(super) fn afford_lookups(&self) -> Outcome {
+    pub(super) fn charge_lookups(&self) -> Outcome {
         let steps = self.matches.iter().map(|found| scan_steps(found.value));
         Ok(self.budget.spend(self.root, steps.sum())?)
     }

@@ -1,7 +1,7 @@
 //! The commands that return values: `JSON.GET`, `JSON.MGET` and `JSON.RESP`.
 
 use super::access::{
-    DEFAULT_PATH, afford_reply, budget_of, follow, parse_path, path_arg, read, utf8, with_values,
+    DEFAULT_PATH, budget_of, charge_reply, follow, parse_path, path_arg, read, utf8, with_values,
 };
 use super::errors::{FORMAT_NEEDS_RESP3, NO_PATH, WRONG_KEY_TYPE};
 use super::replies::{
@@ -108,19 +108,8 @@ pub(super) fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             return get_expanded(reply, root, &request, &budget, write);
         }
 
-        // White space can multiply the size of the text, which is then copied to the reply.
-        let affordable = if request.style.is_compact() {
-            usize::MAX
-        } else {
-            // Raise the budget by the document's size only if usual white space could exceed it.
-            // The text may take half of what is left, because its copy takes the other half.
-            if root.memory() > budget.memory_left() / WHITE_SPACE_FACTOR {
-                budget.allow_for(root);
-            }
-            budget.memory_left() / 2
-        };
-
-        let mut printer = Printer::new(request.style, limit.min(affordable));
+        let budget_limit = text_bytes_in_budget(request.style, root, &budget);
+        let mut printer = Printer::new(request.style, limit.min(budget_limit));
         if request.more_paths.is_empty() {
             let path = path.as_ref().map_err(CmdError::clone)?;
             print_matches(&mut printer, path, root, &budget, path.is_legacy())?;
@@ -128,11 +117,26 @@ pub(super) fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             print_object(&mut printer, root, &request, &budget)?;
         }
 
-        if affordable < limit && printer.is_cut() {
+        if budget_limit < limit && printer.is_cut() {
             return Err(OverBudget::Memory.into());
         }
         reply_text(reply, printer)
     })
+}
+
+/// The longest text of `root` in `style` that `budget` allows. White space can multiply the size of
+/// the text; a compact text needs no such limit.
+fn text_bytes_in_budget(style: Style<'_>, root: ValueRef<'_>, budget: &PathBudget) -> usize {
+    if style.is_compact() {
+        return usize::MAX;
+    }
+
+    // Raise the budget by the document's size only if usual white space could exceed it.
+    if root.memory() > budget.memory_left() / WHITE_SPACE_FACTOR {
+        budget.allow_for(root);
+    }
+    // The text may take half of what is left, because its copy in the reply takes the other half.
+    budget.memory_left() / 2
 }
 
 /// Prints the first of `values` if `is_legacy`, otherwise an array of all.
@@ -146,7 +150,7 @@ fn print_values(printer: &mut Printer<'_>, values: &[ValueRef<'_>], is_legacy: b
 }
 
 /// Returns those of `values` that a reply shows: for a legacy path only the first.
-fn shown<'v, 'a>(values: &'v [ValueRef<'a>], is_legacy: bool) -> &'v [ValueRef<'a>] {
+fn values_to_reply<'v, 'a>(values: &'v [ValueRef<'a>], is_legacy: bool) -> &'v [ValueRef<'a>] {
     match values {
         [first, ..] if is_legacy => std::slice::from_ref(first),
         _ => values,
@@ -162,7 +166,7 @@ fn print_matches(
     is_legacy: bool,
 ) -> Outcome {
     with_values(path, root, budget, &mut |values| {
-        afford_reply(budget, root, shown(values, is_legacy))?;
+        charge_reply(budget, root, values_to_reply(values, is_legacy))?;
         print_values(printer, values, is_legacy)
     })
 }
@@ -204,7 +208,7 @@ fn get_expanded(
     reply.array(1 + request.more_paths.len());
     let outcome = request.paths().try_for_each(|arg| {
         with_values(&parse_path(arg)?, root, budget, &mut |values| {
-            afford_reply(budget, root, values)?;
+            charge_reply(budget, root, values)?;
             reply_each(reply, values, &write);
             Ok(())
         })
@@ -231,9 +235,13 @@ pub(super) fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         // The budget grows with each distinct document, which it identifies by the hash of its key.
         budget.set_document(key.hash);
         let outcome = read(ctx, key, &mut |root, reply| {
-            let (Some(root), Ok(path), false) = (root, &path, reply.buf.is_cut()) else {
+            let (Some(root), Ok(path)) = (root, &path) else {
                 return Err(NO_PATH);
             };
+            // The reply is over its limit already, so print no more documents.
+            if reply.buf.is_cut() {
+                return Err(NO_PATH);
+            }
             let mut printer = Printer::new(Style::default(), limit);
             print_matches(&mut printer, path, root, &budget, path.is_legacy())?;
             reply_text(reply, printer)
@@ -265,7 +273,7 @@ pub(super) fn resp(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
         let path = parse_path(path_arg(args))?;
         with_values(&path, root, &budget, &mut |values| {
-            afford_reply(&budget, root, shown(values, path.is_legacy()))?;
+            charge_reply(&budget, root, values_to_reply(values, path.is_legacy()))?;
             if path.is_legacy() {
                 reply_nested(reply, *values.first().ok_or(NO_PATH)?)
             } else {

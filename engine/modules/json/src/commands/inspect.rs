@@ -1,8 +1,8 @@
 //! The commands that describe values: their type, length, names and memory, and the index of an element.
 
 use super::access::{
-    DEFAULT_PATH, budget_of, is_legacy, parse_index, parse_json, parse_path, path_arg, position_of,
-    read, scan_steps, with_matches,
+    DEFAULT_PATH, ErrorCode, budget_of, is_legacy, parse_index, parse_json, parse_path, path_arg,
+    position_of, read, scan_steps, with_matches,
 };
 use super::errors::{EXPECTED_STRING, NO_ARRAY, NO_KEY, NO_OBJECT, NO_PATH, error};
 use super::replies::reply_each;
@@ -159,7 +159,7 @@ pub(super) fn arrindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
 
     // As a document, a large object has an index of its names, so comparing it does not take quadratic time.
-    let wanted = Document::new(&parse_json(ctx, args.get(3), "ERR ")?.bytes);
+    let wanted = Document::new(&parse_json(ctx, args.get(3), ErrorCode::Generic)?.bytes);
     let start = args.try_get(4).map_or(Ok(0), parse_index)?;
     let stop = args.try_get(5).map_or(Ok(0), parse_index)?;
     if args.len() > 6 {

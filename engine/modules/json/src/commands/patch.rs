@@ -84,10 +84,11 @@ fn find_again<'a>(
     let mut found = Match::root(new);
     for position in location {
         let (name, child) = old.children_from(*position).next()?;
-        found.descend(match old.view() {
+        let (new_position, new_child) = match old.view() {
             View::Object => found.value.member(name)?,
             _ => (*position, found.value.element(*position)?),
-        });
+        };
+        found.descend(new_position, new_child);
         old = child;
     }
     Some(found)

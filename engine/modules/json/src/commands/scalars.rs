@@ -1,6 +1,6 @@
 //! The commands that change numbers, booleans and strings.
 
-use super::access::{DEFAULT_PATH, parse_json};
+use super::access::{DEFAULT_PATH, ErrorCode, parse_json};
 use super::change::{Targets, commit};
 use super::errors::{EXPECTED_STRING, error};
 use super::replies::reply_number;
@@ -66,7 +66,7 @@ pub(super) fn calculate(ctx: &mut Ctx<'_>, args: &Args<'_>, operation: &Operatio
     let targets = Targets::find(ctx, args, &key, args.get(2))?;
 
     // As in Redis, an invalid operand is an error only if a number is matched.
-    let parsed = parse_json(ctx, args.get(3), "ERR ");
+    let parsed = parse_json(ctx, args.get(3), ErrorCode::Generic);
     let operand = parsed.and_then(|parsed| match packed::view(&parsed.bytes) {
         View::Number(number) => Ok(number),
         _ => Err(error("bad input number")),
@@ -155,7 +155,7 @@ pub(super) fn strappend(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let targets = Targets::find(ctx, args, &key, path)?;
 
     // As in Redis, an invalid argument is an error only if a string is matched.
-    let parsed = parse_json(ctx, json, "ERR ");
+    let parsed = parse_json(ctx, json, ErrorCode::Generic);
     let suffix = match parsed.as_ref().map(|parsed| packed::view(&parsed.bytes)) {
         Ok(View::String(suffix)) => Ok(suffix),
         Ok(_) => Err(EXPECTED_STRING),

@@ -1,6 +1,6 @@
 //! The commands that store values: `JSON.SET`, `JSON.MSET` and `JSON.MERGE`.
 
-use super::access::{budget_of, check_growth, parse_json, parse_path, peek};
+use super::access::{ErrorCode, budget_of, check_growth, parse_json, parse_path, peek};
 use super::change::{Match, commit, locate, store};
 use super::errors::{GROWS_TOO_MUCH, NOT_AT_ROOT, error};
 use super::patch::{self, Patch};
@@ -51,7 +51,7 @@ pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let root = peek(ctx, &key)?;
 
-    let mut value = parse_json(ctx, args.get(3), "")?;
+    let mut value = parse_json(ctx, args.get(3), ErrorCode::Omitted)?;
     if let Some(narrow) = narrow {
         let mut rounded = Vec::new();
         let fits = narrow.round_arrays(&value.bytes, &mut rounded);
@@ -183,10 +183,10 @@ fn add_member<'v>(
 
     let mut parent = Match::root(root);
     for step in steps.take(parent_count) {
-        let Some(child) = step.follow(parent.value) else {
+        let Some((position, child)) = step.follow(parent.value) else {
             return Ok(Write::Nothing);
         };
-        parent.descend(child);
+        parent.descend(position, child);
     }
     if parent.value.view() != View::Object {
         return Ok(Write::Nothing);
@@ -215,7 +215,7 @@ pub(super) fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let key = ctx.key(args.get(key_index));
         let arg = args.get(key_index + 1);
         let root = peek(ctx, &key)?;
-        let value = parse_json(ctx, args.get(key_index + 2), "")?;
+        let value = parse_json(ctx, args.get(key_index + 2), ErrorCode::Omitted)?;
         budget.set_document(key.hash);
         let write = plan_set(ctx, &budget, root, arg, &value, Condition::Always)?;
         if !matches!(write, Write::Nothing) {
@@ -226,7 +226,7 @@ pub(super) fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     // An earlier write may multiply the matches of a later path, so try the writes on copies, and
     // charge the budget for that. A replayed command was accepted once already.
     if !ctx.replays_records() {
-        rehearse(ctx, args, &budget, &writes)?;
+        dry_run(ctx, args, &budget, &writes)?;
     }
 
     // The writes are paid for. From here on, running out of budget would leave some of them undone.
@@ -255,21 +255,17 @@ pub(super) fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Tries the `writes` of `JSON.MSET` on copies of the documents, to charge costs that the first
 /// check could not see: an earlier write to the same key may multiply the matches of a later path.
 /// Each write comes with the index of its key in `args`.
-fn rehearse(
+fn dry_run(
     ctx: &Ctx<'_>,
     args: &Args<'_>,
     budget: &PathBudget,
     writes: &[(usize, Parsed)],
 ) -> Outcome {
     // A query is a path that is not static, so it can have many matches.
-    let is_query = |key_index: usize| {
+    let is_query = |(key_index, _): &(usize, Parsed)| {
         parse_path(args.get(key_index + 1)).is_ok_and(|path| path.steps().is_none())
     };
-    if !writes
-        .iter()
-        .skip(1)
-        .any(|(key_index, _)| is_query(*key_index))
-    {
+    if !writes.iter().skip(1).any(is_query) {
         return Ok(());
     }
 
@@ -277,10 +273,7 @@ fn rehearse(
     by_key.sort_by_key(|(key_index, _)| args.get(*key_index));
     for writes in by_key.chunk_by(|one, next| args.get(one.0) == args.get(next.0)) {
         let key = ctx.key(args.get(writes[0].0));
-        if !writes[1..]
-            .iter()
-            .any(|(key_index, _)| is_query(*key_index))
-        {
+        if !writes[1..].iter().copied().any(is_query) {
             continue;
         }
         // A new key accepts only the path of the root.
@@ -289,35 +282,47 @@ fn rehearse(
         };
 
         budget.set_document(key.hash);
-        // The original is measured now, so that the copy cannot raise the limits by growing.
-        budget.allow_for(root);
-        // The copy briefly exists twice: packed, and as a document.
-        budget.reserve(root, 2 * root.memory())?;
-
-        let mut copy = Document::new(&root.to_packed());
-        for (key_index, value) in writes {
-            let arg = args.get(key_index + 1);
-            match plan_set(
-                ctx,
-                budget,
-                Some(copy.root()),
-                arg,
-                value,
-                Condition::Always,
-            ) {
-                Ok(Write::Whole(value)) => copy = Document::new(value),
-                Ok(Write::Edits(mut edits)) => {
-                    edit::sort(&mut edits);
-                    copy.apply(&edits);
-                }
-                Err(error) if error.is_over_budget() || error == GROWS_TOO_MUCH => {
-                    return Err(error);
-                }
-                Ok(Write::Nothing) | Err(_) => {}
-            }
-        }
-        budget.release(2 * root.memory());
+        dry_run_on_copy(ctx, args, budget, root, writes)?;
     }
+    Ok(())
+}
+
+/// Performs `writes` on a copy of the document `root`. Fails only if they exceed a limit.
+fn dry_run_on_copy(
+    ctx: &Ctx<'_>,
+    args: &Args<'_>,
+    budget: &PathBudget,
+    root: ValueRef<'_>,
+    writes: &[&(usize, Parsed)],
+) -> Outcome {
+    // The original is measured now, so that the copy cannot raise the limits by growing.
+    budget.allow_for(root);
+    // The copy briefly exists twice: packed, and as a document.
+    budget.reserve(root, 2 * root.memory())?;
+
+    let mut copy = Document::new(&root.to_packed());
+    for (key_index, value) in writes {
+        let path = args.get(key_index + 1);
+        let write = plan_set(
+            ctx,
+            budget,
+            Some(copy.root()),
+            path,
+            value,
+            Condition::Always,
+        );
+        match write {
+            Ok(Write::Whole(value)) => copy = Document::new(value),
+            Ok(Write::Edits(mut edits)) => {
+                edit::sort(&mut edits);
+                copy.apply(&edits);
+            }
+            Err(error) if error.is_over_budget() || error == GROWS_TOO_MUCH => return Err(error),
+            Ok(Write::Nothing) | Err(_) => {}
+        }
+    }
+
+    budget.release(2 * root.memory());
     Ok(())
 }
 
@@ -331,7 +336,7 @@ pub(super) fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let arg = args.get(2);
     let root = peek(ctx, &key)?;
-    let value = parse_json(ctx, args.get(3), "")?;
+    let value = parse_json(ctx, args.get(3), ErrorCode::Omitted)?;
     let patch = Patch::new(&value.bytes);
 
     let write = match root {

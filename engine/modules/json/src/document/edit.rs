@@ -164,9 +164,9 @@ impl Level {
             let target = group[0].location[depth];
             self.copy_entries(&mut run, position, target, out);
             position = target;
+
             // `arrive` writes the insertions before this entry, notes removals in `removed_until`,
             // and returns the edits that change the entry itself.
-
             let inner = self.arrive(group, out);
             if !inner.is_empty()
                 && target >= self.removed_until

@@ -102,7 +102,10 @@ impl<'p> PlainSteps<'p> {
             return Some((Step::Name(&text[..end]), rest));
         }
 
-        let (sign, text) = text.strip_prefix(b"-").map_or((1, text), |text| (-1, text));
+        let (sign, text) = match text.strip_prefix(b"-") {
+            Some(digits) => (-1, digits),
+            None => (1, text),
+        };
         // Eighteen digits always fit into an `i64`.
         let digits = text
             .iter()

@@ -21,9 +21,12 @@ pub(super) fn save(
     out: &mut dyn ItemWriter,
 ) -> Option<Position> {
     let is_in_parts = from != Position::START || (out.is_sliced() && document.is_long());
-    let (true, Form::Large(root)) = (is_in_parts, document.root().0) else {
-        out.text(&text::text_of(document.root()));
-        return None;
+    let root = match document.root().0 {
+        Form::Large(root) if is_in_parts => root,
+        _ => {
+            out.text(&text::text_of(document.root()));
+            return None;
+        }
     };
 
     // The length of the text precedes it, so a first pass counts the bytes and a second writes them.

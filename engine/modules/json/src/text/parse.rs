@@ -39,16 +39,23 @@ impl fmt::Display for ParseError {
 
 /// Parses `text`, which may have up to `depth_max` levels of arrays and objects.
 pub(crate) fn parse(text: &str, depth_max: usize) -> Result<Parsed, ParseError> {
-    parse_value(text, depth_max, false)
+    parse_value(text, depth_max, TrailingText::Refused)
 }
 
 /// Like [`parse`], but ignores what follows the first value.
 pub(crate) fn parse_first(text: &str, depth_max: usize) -> Result<Parsed, ParseError> {
-    parse_value(text, depth_max, true)
+    parse_value(text, depth_max, TrailingText::Ignored)
 }
 
-/// Parses the value at the start of `text`. Unless `ignores_rest`, only white space may follow it.
-fn parse_value(text: &str, depth_max: usize, ignores_rest: bool) -> Result<Parsed, ParseError> {
+/// What the parser does with anything but white space after the value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum TrailingText {
+    Refused,
+    Ignored,
+}
+
+/// Parses the value at the start of `text`.
+fn parse_value(text: &str, depth_max: usize, trailing: TrailingText) -> Result<Parsed, ParseError> {
     let mut parser = Parser {
         text,
         at: 0,
@@ -60,7 +67,7 @@ fn parse_value(text: &str, depth_max: usize, ignores_rest: bool) -> Result<Parse
     };
 
     let result = parser.value(0).and_then(|()| match parser.token() {
-        Some(_) if !ignores_rest => Err("trailing characters"),
+        Some(_) if trailing == TrailingText::Refused => Err("trailing characters"),
         _ => Ok(()),
     });
     let Err(problem) = result else {

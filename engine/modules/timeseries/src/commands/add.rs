@@ -177,14 +177,17 @@ pub(super) fn madd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     // A series in a format that this server cannot read takes no samples. A replica, or a server that loads the AOF,
     // must not skip such a sample unnoticed. Errors inside the reply are not noticed, so the whole command fails.
-    let is_carried = |at| {
-        let entry = ctx.keyspace.peek_db(ctx.db).peek(&ctx.key(args.get(at)));
+    let is_opaque = |key_index| {
+        let entry = ctx
+            .keyspace
+            .peek_db(ctx.db)
+            .peek(&ctx.key(args.get(key_index)));
         entry.and_then(boxed::<Opaque>).is_some()
     };
-    if ctx.replays_records() && (1..args.len()).step_by(3).any(is_carried) {
+    if ctx.replays_records() && (1..args.len()).step_by(3).any(is_opaque) {
         return Err(NOT_A_SERIES);
     }
-    afford_samples(ctx, args)?;
+    charge_samples(ctx, args)?;
     // With tiering, fetch the cold chunks first: after a wait, the command runs again from its
     // start.
     if pages::are_possible(ctx) {
@@ -195,16 +198,16 @@ pub(super) fn madd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     // The samples that the AOF and the replicas get, each with the index of its key.
     let mut recorded = Vec::new();
     ctx.reply.array(args.len() / 3);
-    for at in (1..args.len()).step_by(3) {
-        let key = ctx.key(args.get(at));
-        let sample = parse_sample(ctx, args, at + 1);
+    for key_index in (1..args.len()).step_by(3) {
+        let key = ctx.key(args.get(key_index));
+        let sample = parse_sample(ctx, args, key_index + 1);
         match sample.and_then(|sample| {
-            // No limits here, because `afford_samples` has charged all samples.
+            // No limits here, because `charge_samples` has charged all samples.
             add_sample(ctx, &key, sample, None, Limits::NONE)?.ok_or(NOT_A_SERIES)
         }) {
             Ok(added) => {
                 if added.has_changed && ctx.propagation.is_recording() {
-                    recorded.push((at, added));
+                    recorded.push((key_index, added));
                 }
                 ctx.notify(EventClasses::MODULE, "ts.add", key.bytes);
                 ctx.reply.unsigned(added.time);
@@ -226,7 +229,7 @@ fn keys_and_times<'a>(ctx: &Ctx<'_>, args: &Args<'a>) -> Vec<(&'a [u8], u64)> {
 }
 
 /// Checks that TS.MADD can pay for all its samples. It is refused as a whole, because clients overlook an error inside its reply.
-fn afford_samples(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
+fn charge_samples(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
     /// The effect of the request's earlier samples on one series.
     struct Pending {
         newest: Option<u64>,
@@ -309,11 +312,13 @@ pub(super) fn increase(
         Err(why) if why == NO_KEY => None,
         Err(why) => return Err(why),
     };
+
     let step = parse_double(args.get(2)).ok_or_else(|| error("invalid increase/decrease value"))?;
     let time = match after(&options, "TIMESTAMP") {
         Some(rest) => parse_sample_time(ctx, rest.first().copied().unwrap_or_default())?,
         None => ctx.now.unix_ms(),
     };
+
     let before = newest.unwrap_or_default();
     if time < before.time {
         return Err(NOT_THE_NEWEST);
@@ -331,6 +336,7 @@ pub(super) fn increase(
     let sample = Sample { time, value };
     let limits = ctx.limits();
     let added = add_sample(ctx, &key, sample, Some(DuplicatePolicy::Last), limits)?;
+
     let digits = Digits::of_u64(time);
     let step = args.get(2);
     let time = digits.as_bytes();
@@ -361,7 +367,7 @@ pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let budget = ctx.budget(args);
     budget.add_input(series.input());
     budget.spend(series.change_steps(from, 0) + series.change_steps(to, 0))?;
-    await_for_deletion(ctx, key.bytes, (from, to))?;
+    await_for_deletion(ctx, key.bytes, from, to)?;
 
     let mut updates = Vec::new();
     let removed = edit_series(ctx.keyspace.db(ctx.db), &key, |series| {

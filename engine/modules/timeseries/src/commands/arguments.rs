@@ -110,18 +110,19 @@ pub(super) fn parse_query(
     }
 
     if let Some(rest) = after(argv, "ALIGN") {
-        // `open_end` names the end of the range if ALIGN refers to one that is only `-` or `+`.
-        let (align, open_end) = match rest {
-            [] => return Err(CmdError::Arity(command.into())),
-            [arg, ..] if is(arg, "-") || is(arg, "start") => {
-                (Some(from), (argv[0] == b"-").then_some("start"))
-            }
-            [arg, ..] if is(arg, "+") || is(arg, "end") => {
-                (Some(to), (argv[1] == b"+").then_some("end"))
-            }
-            [arg, ..] => (parse_time(arg), None),
+        let [arg, ..] = rest else {
+            return Err(CmdError::Arity(command.into()));
         };
-        let align = align.ok_or_else(|| error("unknown ALIGN parameter"))?;
+        // `open_end` names the end of the range if ALIGN refers to one that is only `-` or `+`.
+        let (align, open_end) = if is(arg, "-") || is(arg, "start") {
+            (from, (argv[0] == b"-").then_some("start"))
+        } else if is(arg, "+") || is(arg, "end") {
+            (to, (argv[1] == b"+").then_some("end"))
+        } else {
+            let time = parse_time(arg).ok_or_else(|| error("unknown ALIGN parameter"))?;
+            (time, None)
+        };
+
         let Some(bucketing) = &mut bucketing else {
             return Err(error("ALIGN parameter can only be used with AGGREGATION"));
         };

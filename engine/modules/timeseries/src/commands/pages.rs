@@ -105,8 +105,12 @@ impl Needed {
             let closed = rule.open.map(|open| open.start);
             // The buckets between the two ends of a deletion are removed.
             let edges = [bucket.start.saturating_sub(1), bucket.end()];
-            let edges = edges.into_iter().filter(|_| change == Change::Delete);
-            for time in edges.chain(closed).chain([bucket.start]) {
+            let edges = if change == Change::Delete {
+                &edges[..]
+            } else {
+                &[]
+            };
+            for time in edges.iter().copied().chain(closed).chain([bucket.start]) {
                 let indexes = chunk_for(&destination.samples, time);
                 self.add((&rule.destination, destination), indexes);
             }
@@ -181,11 +185,7 @@ pub(super) fn await_for_samples(ctx: &mut Ctx<'_>, samples: &[(&[u8], u64)]) -> 
 }
 
 /// Fetches the chunks for deleting the samples of the key `name` from `from` to `to`. Chunks in between are dropped without a read.
-pub(super) fn await_for_deletion(
-    ctx: &mut Ctx<'_>,
-    name: &[u8],
-    (from, to): (u64, u64),
-) -> Outcome {
+pub(super) fn await_for_deletion(ctx: &mut Ctx<'_>, name: &[u8], from: u64, to: u64) -> Outcome {
     if !are_possible(ctx) {
         return Ok(());
     }

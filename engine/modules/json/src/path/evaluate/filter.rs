@@ -17,8 +17,9 @@ impl<'a, N: Node<'a>> Evaluator<'_, N> {
             Test::All(tests) => Ok(!self.any_test_is(false, tests, current)?),
             Test::Any(tests) => self.any_test_is(true, tests, current),
             Test::Relation(operands) => {
+                let (left, relation, right) = &**operands;
                 let bytes_before = self.budget.bytes();
-                let holds = self.relation(operands, current);
+                let holds = self.relation(left, *relation, right, current);
                 self.budget.release(self.budget.bytes() - bytes_before);
                 holds
             }
@@ -38,7 +39,9 @@ impl<'a, N: Node<'a>> Evaluator<'_, N> {
     /// Evaluates both operands for the node `current`, and returns true if they are in the relation.
     fn relation(
         &mut self,
-        (left, relation, right): &(Expression, Relation, Expression),
+        left: &Expression,
+        relation: Relation,
+        right: &Expression,
         current: N,
     ) -> Result<bool, Stop> {
         let left = self.evaluate(left, current)?;
@@ -48,10 +51,10 @@ impl<'a, N: Node<'a>> Evaluator<'_, N> {
             Relation::In | Relation::NotIn => {
                 let list = right.into_elements(&mut self.budget)?.unwrap_or_default();
                 let found = self.any_pair(left.as_slice(), Relation::Equal, &list)?;
-                Ok(found == (*relation == Relation::In))
+                Ok(found == (relation == Relation::In))
             }
             Relation::SubsetOf | Relation::AnyOf | Relation::NoneOf => {
-                self.set_relation(left, *relation, right)
+                self.set_relation(left, relation, right)
             }
             Relation::Size => {
                 let sizes = left.length(&mut self.budget)?.zip(right.number());
@@ -70,8 +73,8 @@ impl<'a, N: Node<'a>> Evaluator<'_, N> {
                     relation,
                     Relation::Equal | Relation::LessOrEqual | Relation::GreaterOrEqual
                 )),
-                ([], _) | (_, []) => Ok(*relation == Relation::NotEqual),
-                (left, right) => self.any_pair(left, *relation, right),
+                ([], _) | (_, []) => Ok(relation == Relation::NotEqual),
+                (left, right) => self.any_pair(left, relation, right),
             },
         }
     }

@@ -125,19 +125,20 @@ impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
 
         // A descendant segment (`..`) applies to each child again.
         if segment.descends {
-            for child in node.children().map(|child| child.1).enumerate() {
-                self.enter(segments, child, sink)?;
+            for (position, (_, child)) in node.children().enumerate() {
+                self.enter(segments, position, child, sink)?;
             }
         }
         Ok(())
     }
 
-    /// Applies `segments` to a child of the current value, which comes with its position.
+    /// Applies `segments` to `child`, which is at `position` in the current value.
     #[inline]
     fn enter(
         &mut self,
         segments: &[Segment],
-        (position, child): (usize, N),
+        position: usize,
+        child: N,
         sink: &mut Sink<'_, '_, N>,
     ) -> Result<(), Stop> {
         self.budget.spend(1)?;
@@ -206,8 +207,12 @@ impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
         };
 
         for (position, (_, child)) in node.children().enumerate() {
-            if filter.map_or(Ok(true), |test| self.test(test, child))? {
-                self.enter(rest, (position, child), sink)?;
+            let is_selected = match filter {
+                Some(test) => self.test(test, child)?,
+                None => true,
+            };
+            if is_selected {
+                self.enter(rest, position, child, sink)?;
             }
         }
         Ok(())
@@ -221,7 +226,7 @@ impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
         sink: &mut Sink<'_, '_, N>,
     ) -> Result<(), Stop> {
         match self.follow(step, node)? {
-            Some(child) => self.enter(rest, child, sink),
+            Some((position, child)) => self.enter(rest, position, child, sink),
             None => Ok(()),
         }
     }
@@ -267,7 +272,7 @@ impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
 
         let walked = selected
             .into_iter()
-            .try_for_each(|child| self.enter(rest, child, sink));
+            .try_for_each(|(position, child)| self.enter(rest, position, child, sink));
         self.budget.release(count * VALUE_BYTES);
         walked
     }

@@ -77,7 +77,8 @@ pub(super) fn send_members(reply: &mut Reply<'_>, members: &[Member<'_>]) {
     }
 }
 
-fn read_member([key, value, rows]: &[Vec<u8>; 3]) -> Result<Member<'_>, CmdError> {
+fn read_member(record: &[Vec<u8>; 3]) -> Result<Member<'_>, CmdError> {
+    let [key, value, rows] = record;
     let (words, odd_bytes) = rows.as_chunks();
     let (rows, odd_word) = words.as_chunks();
     if !odd_bytes.is_empty() || !odd_word.is_empty() {
@@ -151,12 +152,12 @@ fn merge(reply: &mut Reply<'_>, wanted: &Wanted<'_>, answers: Answers) -> Outcom
         }
         Wanted::Samples(MultiRange {
             grouping: Some(grouping),
-            shown,
+            selection,
             ..
         }) => {
             let records = records(answers)?;
             let members: Result<_, _> = records.iter().map(read_member).collect();
-            grouping.reply(reply, members?, *shown);
+            grouping.reply(reply, members?, *selection);
         }
         Wanted::Newest { .. } | Wanted::Samples(_) => {
             let entries = records(answers)?;

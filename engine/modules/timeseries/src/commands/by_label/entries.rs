@@ -24,13 +24,13 @@ const SELECTED_LABELS_MAX: usize = 50;
 
 /// The labels that a reply shows for each series.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Shown<'w> {
+pub(super) enum LabelSelection<'w> {
     All,
     /// The labels with these names, whether the series has them or not.
     Selected(Argv<'w>),
 }
 
-impl<'w> Shown<'w> {
+impl<'w> LabelSelection<'w> {
     pub(super) fn parse(options: Argv<'w>) -> Result<Self, CmdError> {
         let shows_all = position(options, "WITHLABELS").is_some();
         let rest = match after(options, "SELECTED_LABELS") {
@@ -48,7 +48,7 @@ impl<'w> Shown<'w> {
     }
 
     /// Takes from `budget` what the selected labels cost: each name is looked for and written once for each series.
-    pub(super) fn afford(self, matches: &[Match<'_>], budget: &Budget) -> Outcome {
+    pub(super) fn charge(self, matches: &[Match<'_>], budget: &Budget) -> Outcome {
         let Self::Selected(names @ [_, ..]) = self else {
             return Ok(());
         };

@@ -2,7 +2,7 @@
 
 use super::super::arguments::{Argv, error};
 use super::super::read::reply_rows;
-use super::entries::{Shown, begin_entry, begin_pairs, reply_note};
+use super::entries::{LabelSelection, begin_entry, begin_pairs, reply_note};
 use crate::aggregate::{Accumulator, Aggregator};
 use crate::chunk::Sample;
 use crate::labels::{Label, Labels};
@@ -76,7 +76,12 @@ impl<'w> Grouping<'w> {
     }
 
     /// Writes an entry for each group. The `members` are in the order of their keys.
-    pub(super) fn reply(self, reply: &mut Reply<'_>, members: Vec<Member<'_>>, shown: Shown<'_>) {
+    pub(super) fn reply(
+        self,
+        reply: &mut Reply<'_>,
+        members: Vec<Member<'_>>,
+        selection: LabelSelection<'_>,
+    ) {
         let mut groups = BTreeMap::<_, Group<'_>>::new();
         for mut member in members {
             let group = groups.entry(member.value).or_default();
@@ -85,7 +90,7 @@ impl<'w> Grouping<'w> {
         }
         begin_pairs(reply, groups.len());
         for (value, group) in groups {
-            self.reply_group(reply, value, group, shown);
+            self.reply_group(reply, value, group, selection);
         }
     }
 
@@ -95,7 +100,7 @@ impl<'w> Grouping<'w> {
         reply: &mut Reply<'_>,
         value: &[u8],
         mut group: Group<'_>,
-        shown: Shown<'_>,
+        selection: LabelSelection<'_>,
     ) {
         let reducer = self.reducer.name().as_bytes();
         let sources = group.sources.join(&b',');
@@ -106,10 +111,11 @@ impl<'w> Grouping<'w> {
         ];
 
         // In RESP3 the reducer and the sources have notes of their own, and are not shown as labels.
-        let is_noted = reply.is_resp3() && matches!(shown, Shown::All);
+        let has_notes = reply.is_resp3() && matches!(selection, LabelSelection::All);
+        let labels = if has_notes { &labels[..1] } else { &labels[..] };
         // The entry is named `label=value`, and in RESP3 it has the two notes below.
         begin_entry(reply, &[self.label, value].join(&b'='), 2);
-        shown.reply(reply, &Labels::new(&labels[..if is_noted { 1 } else { 3 }]));
+        selection.reply(reply, &Labels::new(labels));
         reply_note(reply, "reducers", &[reducer]);
         reply_note(reply, "sources", &group.sources);
 

@@ -24,7 +24,7 @@ use dovetail_command::module::shards;
 use dovetail_command::options::is;
 use dovetail_command::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Reply};
-use entries::{Shown, begin_entry};
+use entries::{LabelSelection, begin_entry};
 use range::MultiRange;
 use std::collections::BTreeSet;
 
@@ -56,7 +56,7 @@ enum Wanted<'w> {
     Labels(Option<&'w [u8]>),
     /// TS.MGET: for each one its key, labels, and its newest sample.
     Newest {
-        shown: Shown<'w>,
+        selection: LabelSelection<'w>,
         has_latest: bool,
     },
     Samples(MultiRange<'w>),
@@ -101,7 +101,7 @@ impl<'w> LabelQuery<'w> {
     fn parse_mget(ctx: &Ctx<'_>, argv: Argv<'w>) -> Result<Self, CmdError> {
         let at = position(argv, "FILTER").ok_or_else(|| ctx.arity_error())?;
         let wanted = Wanted::Newest {
-            shown: Shown::parse(&argv[..at])?,
+            selection: LabelSelection::parse(&argv[..at])?,
             has_latest: position(&argv[..at], "LATEST").is_some(),
         };
         let filter = Filter::parse(&argv[at + 1..])?;
@@ -150,14 +150,17 @@ impl<'w> LabelQuery<'w> {
         match &self.wanted {
             Wanted::Keys => reply_strings(reply, matches.iter().map(|(name, _)| *name)),
             Wanted::Labels(label) => reply_strings(reply, texts_of(&matches, *label).into_iter()),
-            Wanted::Newest { shown, has_latest } => {
-                shown.afford(&matches, budget)?;
+            Wanted::Newest {
+                selection,
+                has_latest,
+            } => {
+                selection.charge(&matches, budget)?;
                 recipient.begin_entries(reply, matches.len());
                 for (name, series) in &matches {
                     recipient.write_entry(reply, name, &|reply| {
                         // In RESP3, 0 notes (extra maps) come between the labels and the sample.
                         begin_entry(reply, name, 0);
-                        shown.reply(reply, &series.labels);
+                        selection.reply(reply, &series.labels);
                         reply_newest(reply, links.visible(name, series, *has_latest));
                     });
                 }

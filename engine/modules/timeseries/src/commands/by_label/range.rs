@@ -5,7 +5,7 @@ use super::super::filter::{Filter, Match};
 use super::super::links::Links;
 use super::super::read::{reply_selected, reply_table, room_for};
 use super::cluster::{Recipient, send_members};
-use super::entries::{Shown, begin_entry, reply_note};
+use super::entries::{LabelSelection, begin_entry, reply_note};
 use super::grouping::{Grouping, Member};
 use crate::pages::ColdReads;
 use crate::range::{Query, Visible};
@@ -20,7 +20,7 @@ use std::ops::ControlFlow;
 #[derive(Debug)]
 pub(super) struct MultiRange<'w> {
     pub(super) query: Query,
-    pub(super) shown: Shown<'w>,
+    pub(super) selection: LabelSelection<'w>,
     pub(super) grouping: Option<Grouping<'w>>,
     has_latest: bool,
     excludes_empty: bool,
@@ -33,21 +33,25 @@ impl<'w> MultiRange<'w> {
         argv: Argv<'w>,
         order: Order,
     ) -> Result<(Filter<'w>, Self), CmdError> {
-        let at = position(&argv[2..], "FILTER").map(|at| at + 2);
-        let options = &argv[..at.unwrap_or(argv.len())];
+        // The options stand between the two timestamps and FILTER. Their errors come first.
+        let filter_index = position(&argv[2..], "FILTER").map(|index| index + 2);
+        let options = &argv[..filter_index.unwrap_or(argv.len())];
         let mut query = parse_query(options, 1, order, ctx.command_name())?;
-        let rest = &argv[at.ok_or_else(|| error("missing FILTER argument"))? + 1..];
-        let shown = Shown::parse(options)?;
+        let filter_index = filter_index.ok_or_else(|| error("missing FILTER argument"))?;
+        let selection = LabelSelection::parse(options)?;
         let has_latest = position(options, "LATEST").is_some();
         if position(options, "GROUPBY").is_some() {
             return Err(error("GROUPBY should always come after filter"));
         }
+
+        let rest = &argv[filter_index + 1..];
         let (filters, grouping) = rest.split_at(position(rest, "GROUPBY").unwrap_or(rest.len()));
         if filters.is_empty() {
             return Err(error("missing labels for filter argument"));
         }
         let filter = Filter::parse(filters)?;
         let grouping = Grouping::parse(ctx, grouping, &query)?;
+
         let excludes_empty = position(options, "EXCLUDEEMPTY").is_some();
         if grouping.is_some() && excludes_empty {
             return Err(error("EXCLUDEEMPTY is not allowed with GROUPBY"));
@@ -60,7 +64,7 @@ impl<'w> MultiRange<'w> {
 
         let range = Self {
             query,
-            shown,
+            selection,
             grouping,
             has_latest,
             excludes_empty,
@@ -78,7 +82,7 @@ impl<'w> MultiRange<'w> {
         cold: &ColdReads,
         budget: &Budget,
     ) -> Outcome {
-        self.shown.afford(matches, budget)?;
+        self.selection.charge(matches, budget)?;
         let Some(grouping) = self.grouping else {
             return self.reply_each(reply, recipient, matches, links, cold, budget);
         };
@@ -95,7 +99,7 @@ impl<'w> MultiRange<'w> {
         }
 
         match recipient {
-            Recipient::Client => grouping.reply(reply, members, self.shown),
+            Recipient::Client => grouping.reply(reply, members, self.selection),
             Recipient::Coordinator(_) => send_members(reply, &members),
         }
         Ok(())
@@ -141,7 +145,7 @@ impl<'w> MultiRange<'w> {
             recipient.write_entry(reply, name, &|reply| {
                 // In RESP3, one note (an extra map) comes between the labels and the samples.
                 begin_entry(reply, name, 1);
-                self.shown.reply(reply, labels);
+                self.selection.reply(reply, labels);
                 reply_note(reply, "aggregators", &aggregators);
                 match &table {
                     Some(table) => reply_table(reply, table),
