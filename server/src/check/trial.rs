@@ -33,13 +33,29 @@ pub(crate) fn load(checked: &mut Checked, args: &Arguments) {
     };
 
     // The verdict goes to the file that the error names, or else to the first one.
-    let why = verdict.to_string();
-    let is_named = |path: &Path| {
-        path.file_name()
-            .is_some_and(|name| why.contains(&*name.to_string_lossy()))
-    };
-    let named = checked.files.iter().position(|file| is_named(&file.path));
+    let paths: Vec<&Path> = checked.files.iter().map(|file| &*file.path).collect();
+    let named = first_named(&paths, &verdict.to_string());
     checked.files[named.unwrap_or(0)].verdict = verdict;
+}
+
+/// The index of the first of `paths` whose file name appears in `error`. The engine reports a failed
+/// start only as text. A name that is part of a longer one in the text does not count: a base file
+/// of Redis 6 is called `appendonly.aof`, and the names of all other files begin with that.
+fn first_named(paths: &[&Path], error: &str) -> Option<usize> {
+    let name_in_error = |path: &&Path| {
+        let name = path.file_name()?.to_string_lossy().into_owned();
+        error.contains(&name).then_some(name)
+    };
+    let names: Vec<Option<String>> = paths.iter().map(name_in_error).collect();
+
+    let is_part_of_another = |name: &str| {
+        let mut others = names.iter().flatten();
+        others.any(|other| other != name && other.contains(name))
+    };
+    names.iter().position(|name| {
+        name.as_deref()
+            .is_some_and(|name| !is_part_of_another(name))
+    })
 }
 
 /// Loads the AOF. Returns false if it takes more than `bytes_max` of memory.
@@ -56,4 +72,20 @@ fn replay(log: &Path, args: &Arguments, bytes_max: u64) -> Result<bool, String> 
         }
     }
     Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_inside_a_longer_name_is_not_blamed() {
+        let paths = ["d/a.aof.manifest", "d/a.aof", "d/a.aof.1.incr.aof"].map(Path::new);
+        assert_eq!(
+            first_named(&paths, "bad command in d/a.aof.1.incr.aof"),
+            Some(2)
+        );
+        assert_eq!(first_named(&paths, "bad command in d/a.aof"), Some(1));
+        assert_eq!(first_named(&paths, "out of memory"), None);
+    }
 }
