@@ -55,6 +55,15 @@ impl CommandSet {
     }
 }
 
+/// The first character of a rule for commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Sign {
+    /// `+`
+    Allow,
+    /// `-`
+    Forbid,
+}
+
 /// The command that a `+` or `-` rule names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target<'n> {
@@ -136,7 +145,7 @@ impl Catalog {
     /// The commands in the ACL category `name`, which is in lower case and without the `@`.
     pub(super) fn category(&self, name: &[u8]) -> Option<&CommandSet> {
         let mut categories = self.categories.iter();
-        let found = categories.find(|(known, _)| known.as_bytes() == name);
+        let found = categories.find(|(category, _)| category.as_bytes() == name);
         found.map(|(_, members)| members)
     }
 
@@ -145,10 +154,9 @@ impl Catalog {
         &self.subcommands[usize::from(command)]
     }
 
-    /// Resolves the lower-case `name` of a `+` or `-` rule to a command. A rule with a first argument,
-    /// such as `+select|0`, is valid only for commands without subcommands.
-    /// `allows` is true for a `+` rule.
-    pub(super) fn find<'n>(&self, name: &'n [u8], allows: bool) -> Result<Target<'n>, RuleError> {
+    /// Resolves the lower-case `name` of a `+` or `-` rule: a command such as `get`, a subcommand
+    /// such as `config|get`, or a command with a first argument such as `select|0`.
+    pub(super) fn find<'n>(&self, name: &'n [u8], sign: Sign) -> Result<Target<'n>, RuleError> {
         if let Some(command) = self.command(name) {
             return Ok(Target::Command(command));
         }
@@ -156,31 +164,46 @@ impl Catalog {
             return Ok(Target::Missing);
         }
 
-        // The name is no command, so it can only have the form `command|argument`.
-        let mut parts = name.splitn(2, |byte| *byte == b'|');
-        let name = parts.next().unwrap_or(name);
-        let argument = parts.next();
-        let Some((command, argument)) = self.command(name).zip(argument) else {
-            let is_subcommand =
-                !name.starts_with(b"@") && argument.is_some_and(|argument| !argument.is_empty());
-            return if is_subcommand && (self.is_missing)(name) {
-                Ok(Target::Missing)
-            } else {
-                Err(rules::UNKNOWN_COMMAND)
-            };
+        // The name is neither a command nor a subcommand, so it must have the form `command|argument`.
+        let Some(bar) = name.iter().position(|byte| *byte == b'|') else {
+            return Err(rules::UNKNOWN_COMMAND);
+        };
+        let command_name = &name[..bar];
+        let argument = &name[bar + 1..];
+
+        let Some(command) = self.command(command_name) else {
+            // A rule may name any subcommand of a command that this server lacks.
+            let names_subcommand = !command_name.starts_with(b"@") && !argument.is_empty();
+            if names_subcommand && (self.is_missing)(command_name) {
+                return Ok(Target::Missing);
+            }
+            return Err(rules::UNKNOWN_COMMAND);
         };
 
-        let is_container = !self.subcommands(command).is_empty();
-        match argument {
-            _ if !allows => Err(rules::UNKNOWN_COMMAND),
-            b"" => Err(rules::SYNTAX),
-            _ if is_container => Err(if argument.contains(&b'|') {
-                rules::ARGUMENT_OF_SUBCOMMAND
-            } else {
-                rules::UNKNOWN_COMMAND
-            }),
-            _ if argument.contains(&b'|') => Err(rules::UNKNOWN_COMMAND),
-            _ => Ok(Target::FirstArgument(command, argument)),
+        // A rule can allow a first argument, but cannot forbid one.
+        if sign == Sign::Forbid {
+            return Err(rules::UNKNOWN_COMMAND);
         }
+        self.check_first_argument(command, argument)?;
+        Ok(Target::FirstArgument(command, argument))
+    }
+
+    /// Checks the `argument` of a rule such as `+select|0`. It must be a single argument of a command
+    /// that has no subcommands.
+    fn check_first_argument(&self, command: u16, argument: &[u8]) -> Result<(), RuleError> {
+        if argument.is_empty() {
+            return Err(rules::SYNTAX);
+        }
+
+        let has_subcommands = !self.subcommands(command).is_empty();
+        let has_second_argument = argument.contains(&b'|');
+        if has_subcommands && has_second_argument {
+            // Such as `+config|get|maxmemory`.
+            return Err(rules::ARGUMENT_OF_SUBCOMMAND);
+        }
+        if has_subcommands || has_second_argument {
+            return Err(rules::UNKNOWN_COMMAND);
+        }
+        Ok(())
     }
 }

@@ -1,6 +1,6 @@
 //! The rules for commands, such as `+@read -get`, and the set of commands that they allow.
 
-use super::catalog::{Catalog, CommandSet, Target};
+use super::catalog::{Catalog, CommandSet, Sign, Target};
 use super::rules::RuleError;
 
 /// A rule as the operator has written it, in lower case.
@@ -44,14 +44,15 @@ impl CommandRules {
         }
     }
 
-    /// Applies a rule: `allows` is true for `+` and false for `-`, and `name` is the part after it.
+    /// Applies a `+` or `-` rule. `name` is the part after the sign.
     pub(super) fn apply(
         &mut self,
-        allows: bool,
+        sign: Sign,
         name: &[u8],
         catalog: &Catalog,
     ) -> Result<(), RuleError> {
         let name = name.to_ascii_lowercase();
+        let allows = sign == Sign::Allow;
 
         if name == b"@all" {
             *self = if allows {
@@ -71,7 +72,7 @@ impl CommandRules {
             let arguments = &mut self.first_arguments;
             arguments.retain(|(command, _)| !members.contains(*command));
         } else {
-            match catalog.find(&name, allows)? {
+            match catalog.find(&name, sign)? {
                 Target::Command(command) => self.put_command(command, allows, catalog),
                 Target::FirstArgument(command, argument) => {
                     if !self.allow_argument(command, Some(argument)) {

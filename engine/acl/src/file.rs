@@ -23,24 +23,10 @@ pub(super) fn read(
     for (number, line) in (1..).zip(text.split(|byte| *byte == b'\n')) {
         let argv = line.split(|byte| is_space_or_nul(*byte));
         let argv: Vec<&[u8]> = argv.filter(|arg| !arg.is_empty()).collect();
-        let user = match &argv[..] {
-            [] | [[b'#', ..], ..] => continue,
-            [b"user", argv @ ..] if !argv.is_empty() => parse_user(argv, catalog, channels)
-                .map_err(|why| {
-                    let name = String::from_utf8_lossy(argv[0]);
-                    LineError::Rules(name.into_owned(), why)
-                }),
-            _ => Err(LineError::NoUser),
-        };
-
-        let added = user.and_then(|user| {
-            let name = String::from_utf8_lossy(user.name()).into_owned();
-            match users.insert(user.name().into(), Rc::new(user)) {
-                Some(_) => Err(LineError::Duplicate(name)),
-                None => Ok(()),
-            }
-        });
-        if let Err(why) = added {
+        if matches!(&argv[..], [] | [[b'#', ..], ..]) {
+            continue;
+        }
+        if let Err(why) = add_user(&mut users, &argv, catalog, channels) {
             wrong_lines.push((number, why));
         }
     }
@@ -53,6 +39,26 @@ pub(super) fn read(
             path,
             lines: wrong_lines,
         })
+    }
+}
+
+/// Adds the user of one line, which is split into `argv`, and is neither empty nor a comment.
+fn add_user(
+    users: &mut Users,
+    argv: &[&[u8]],
+    catalog: &Catalog,
+    channels: PubsubDefault,
+) -> Result<(), LineError> {
+    let [b"user", name, ..] = argv else {
+        return Err(LineError::NoUser);
+    };
+    let user = parse_user(&argv[1..], catalog, channels)
+        .map_err(|why| LineError::Rules(String::from_utf8_lossy(name).into_owned(), why))?;
+
+    let name = String::from_utf8_lossy(user.name()).into_owned();
+    match users.insert(user.name().into(), Rc::new(user)) {
+        Some(_) => Err(LineError::Duplicate(name)),
+        None => Ok(()),
     }
 }
 

@@ -152,7 +152,9 @@ impl AclLog {
     /// Writes the reply of ACL LOG: an array of maps, the newest entry first, and at most `count` of them. Without a
     /// count there are ten.
     pub fn write(&self, reply: &mut Reply<'_>, now: Now, count: Option<i64>) {
-        let count = usize::try_from(count.unwrap_or(10)).unwrap_or(0);
+        const DEFAULT_COUNT: i64 = 10;
+        // A negative count gives no entries.
+        let count = usize::try_from(count.unwrap_or(DEFAULT_COUNT)).unwrap_or(0);
         let entries = self.iter().take(count);
         reply.array(entries.len());
 

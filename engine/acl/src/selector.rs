@@ -2,7 +2,7 @@
 //!
 //! A request is allowed if one selector of the user allows all of it.
 
-use super::catalog::Catalog;
+use super::catalog::{Catalog, Sign};
 use super::commands::CommandRules;
 use super::pattern::{Beginning, Pattern};
 use super::rules::{self, RuleError};
@@ -113,8 +113,8 @@ impl Selector {
             _ if rule.iter().any(|byte| is_space_or_nul(*byte)) => return Err(rules::SYNTAX),
             b"~*" => self.keys = Names::All,
             b"&*" => self.channels = Names::All,
-            [b'+', name @ ..] => self.commands.apply(true, name, catalog)?,
-            [b'-', name @ ..] => self.commands.apply(false, name, catalog)?,
+            [b'+', name @ ..] => self.commands.apply(Sign::Allow, name, catalog)?,
+            [b'-', name @ ..] => self.commands.apply(Sign::Forbid, name, catalog)?,
             [b'~', pattern @ ..] => self.add_key(KeyAccess::BOTH, pattern)?,
             [b'&', pattern @ ..] => self.add_channel(pattern)?,
             [b'%', ..] if matches!(self.keys, Names::All) => return Err(rules::AFTER_ALL_KEYS),

@@ -251,12 +251,14 @@ impl ChecksumVerifier {
             self.since
         );
 
+        // A real checksum line is shorter than this.
+        const LINE_BYTES_MAX: usize = 128;
+
         // The checksum of the previous candidate line, and the position after that line.
         let mut previous_line: Option<(u64, usize)> = None;
         for start in memchr::memmem::find_iter(bytes, CHECKSUM_PREFIX) {
             let line = &bytes[start..];
-            // A real checksum line is short, so search only 128 bytes for its end.
-            let Some(end) = memchr::memchr(b'\n', &line[..line.len().min(128)]) else {
+            let Some(end) = memchr::memchr(b'\n', &line[..line.len().min(LINE_BYTES_MAX)]) else {
                 continue;
             };
             let line = line[..end].strip_suffix(b"\r").unwrap_or(&line[..end]);

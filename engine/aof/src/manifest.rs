@@ -266,10 +266,10 @@ fn parse_line(line: &[u8]) -> Result<(ManifestEntry, Kind), ManifestErrorKind> {
     let (pairs, rest) = argv.as_chunks::<2>();
 
     // A repeated key means that the newline between two lines was lost.
-    let is_repeated = |known: &[u8]| {
+    let is_repeated = |required_key: &[u8]| {
         let mut found = pairs
             .iter()
-            .filter(|[key, _]| key.eq_ignore_ascii_case(known));
+            .filter(|[key, _]| key.eq_ignore_ascii_case(required_key));
         found.nth(1).is_some()
     };
     if argv.len() < ARGS_MIN || !rest.is_empty() || REQUIRED_KEYS.into_iter().any(is_repeated) {

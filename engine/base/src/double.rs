@@ -124,7 +124,9 @@ impl DoubleText {
             _ => {
                 text.push_mantissa(digits);
                 text.push(if exponent < 0 { b"e-" } else { b"e+" });
-                text.push_zeros(i32::from(exponent.abs() < 10));
+                if exponent.abs() < 10 {
+                    text.push(b"0");
+                }
                 text.push(Digits::of(exponent.abs().into()).as_bytes());
             }
         }
@@ -418,15 +420,25 @@ fn hexadecimal(text: &[u8]) -> Option<f64> {
     }
 
     #[expect(clippy::cast_precision_loss, reason = "rounded to what a double holds")]
-    let mut value = bits as f64;
-    // Scale in steps, because the power of two alone may overflow although the product does not.
-    let mut exponent = exponent.saturating_add(power).clamp(-4000, 4000);
+    let value = bits as f64;
+    Some(times_power_of_two(value, exponent.saturating_add(power)))
+}
+
+/// Multiplies `value` by 2 to the power of `exponent`. It does so in steps, because that power alone
+/// may overflow although the product does not.
+fn times_power_of_two(mut value: f64, exponent: i64) -> f64 {
+    /// Beyond this exponent, every product is zero or infinite.
+    const EXPONENT_MAX: i64 = 4000;
+    /// A power of two up to this exponent is a normal double.
+    const STEP_MAX: i64 = 1000;
+
+    let mut exponent = exponent.clamp(-EXPONENT_MAX, EXPONENT_MAX);
     while exponent != 0 && value != 0.0 && value.is_finite() {
-        let step = i32::try_from(exponent.clamp(-1000, 1000)).unwrap_or(0);
+        let step = i32::try_from(exponent.clamp(-STEP_MAX, STEP_MAX)).unwrap_or(0);
         value *= 2_f64.powi(step);
         exponent -= i64::from(step);
     }
-    Some(value)
+    value
 }
 
 #[cfg(test)]

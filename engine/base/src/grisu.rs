@@ -51,25 +51,31 @@ pub(crate) fn digits(value: f64) -> (u64, i32) {
     };
 
     // Any number from `low` to `high` is read as `value`, whatever the scaling has lost.
-    let (low, high) = (
-        scaled(4 * mantissa - below) + 1,
-        scaled(4 * mantissa + 2) - 1,
-    );
-    let (mut high, mut width, mut to_value) = (high, high - low, high - scaled(4 * mantissa));
+    let low = scaled(4 * mantissa - below) + 1;
+    let mut high = scaled(4 * mantissa + 2) - 1;
+    let mut width = high - low;
+    let mut to_value = high - scaled(4 * mantissa);
+    // The scaled numbers are in fixed point, and this is their 1.
     let one = 1_u128 << (exponent + scale.exponent + 64).unsigned_abs();
 
     // Cuts `high` behind more and more digits, until what is cut off lies within the interval.
-    let (mut place, mut unit) = (9, one * 1_000_000_000);
+    // `unit` is the value of the last digit that is kept: `one` times ten to the power of `place`.
+    let mut place = 9;
+    let mut unit = one * 1_000_000_000;
     while high % unit > width || (place < 0 && high % unit == width) {
         if place > 0 {
             unit /= 10;
         } else {
-            (high, width, to_value) = (high * 10, width * 10, to_value * 10);
+            // Dividing `unit` further would not be exact, so scale the other numbers up instead.
+            high *= 10;
+            width *= 10;
+            to_value *= 10;
         }
         place -= 1;
     }
 
-    let (mut digits, mut rest) = (high / unit, high % unit);
+    let mut digits = high / unit;
+    let mut rest = high % unit;
     // Lowers the last digit while that comes nearer to the value.
     while rest < to_value && width - rest >= unit && 2 * rest + unit < 2 * to_value {
         digits -= 1;

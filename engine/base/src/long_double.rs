@@ -126,14 +126,14 @@ impl LongDouble {
 
         // Shift both mantissas up as far as possible, leaving room for a carry. The smaller number may then lose low
         // bits; it matters only whether any of them is set.
-        let room = 62;
-        let mut a = u128::from(high.mantissa) << room;
-        let mut b = u128::from(low.mantissa) << room;
+        let headroom = 62;
+        let mut a = u128::from(high.mantissa) << headroom;
+        let mut b = u128::from(low.mantissa) << headroom;
         let distance = high.exponent.abs_diff(low.exponent);
         let kept = b.checked_shr(distance).unwrap_or(0);
         let has_rest = kept.checked_shl(distance).unwrap_or(0) != b;
         b = kept;
-        let exponent = high.exponent - room;
+        let exponent = high.exponent - headroom;
 
         if self.is_negative == other.is_negative {
             return Self::rounded(self.is_negative, Exact::new(a + b, exponent, has_rest));

@@ -49,8 +49,8 @@ impl Compressor {
     }
 
     /// Compresses `input` and appends the result to `out`. Returns false and leaves `out` unchanged if the
-    /// result would have `room` bytes or more.
-    pub fn append(&mut self, input: &[u8], room: usize, out: &mut Vec<u8>) -> bool {
+    /// result would have `limit` bytes or more.
+    pub fn append(&mut self, input: &[u8], limit: usize, out: &mut Vec<u8>) -> bool {
         let Ok(len) = u32::try_from(input.len()) else {
             return false;
         };
@@ -69,7 +69,7 @@ impl Compressor {
         self.base = base + len;
 
         let start = out.len();
-        let fits = self.run(input, base, start + room, out);
+        let fits = self.run(input, base, start + limit, out);
         if !fits {
             out.truncate(start);
         }
@@ -77,8 +77,8 @@ impl Compressor {
     }
 
     /// Compresses greedily: each match that the hash table finds becomes a copy. Returns false as soon as
-    /// `out` would reach the length `room`. Table entries up to `base` are from earlier inputs.
-    fn run(&mut self, input: &[u8], base: u32, room: usize, out: &mut Vec<u8>) -> bool {
+    /// `out` would reach the length `limit`. Table entries up to `base` are from earlier inputs.
+    fn run(&mut self, input: &[u8], base: u32, limit: usize, out: &mut Vec<u8>) -> bool {
         // The start of the literals that are not written yet, and the present position.
         let mut literals = 0;
         let mut at = 0;
@@ -105,13 +105,13 @@ impl Compressor {
                 // compressible.
                 at += 1 + (at - literals) / LITERALS_MAX;
             }
-            if out.len() + at - literals >= room {
+            if out.len() + at - literals >= limit {
                 return false;
             }
         }
 
         push_literals(out, &input[literals..]);
-        out.len() < room
+        out.len() < limit
     }
 }
 
@@ -132,9 +132,9 @@ fn match_length(input: &[u8], from: usize, at: usize) -> usize {
         "the first three bytes are equal"
     );
 
-    let most = MATCH_MAX.min(input.len() - at);
-    let here = &input[at..at + most];
-    let there = &input[from..from + most];
+    let len_max = MATCH_MAX.min(input.len() - at);
+    let here = &input[at..at + len_max];
+    let there = &input[from..from + len_max];
     // Compare eight bytes at a time. The lowest differing bit shows the first differing byte.
     let mut len = 3;
     while let (Some(left), Some(right)) = (
@@ -216,34 +216,13 @@ fn decompress_runs(input: &[u8], start: usize, end: usize, out: &mut Vec<u8>) ->
     while let Some((control, after)) = rest.split_first() {
         rest = after;
 
-        // The top three bits of the control byte are 0 for literals, and else the length of a copy minus 2.
-        // The length 7 is extended by the next byte.
+        // The top three bits of the control byte are 0 for a run of literals.
         if usize::from(*control) < LITERALS_MAX {
             let (literals, after) = rest.split_at_checked(usize::from(*control) + 1)?;
             out.extend_from_slice(literals);
             rest = after;
         } else {
-            let mut run = usize::from(control >> 5);
-            if run == 7 {
-                let (more, after) = rest.split_first()?;
-                run += usize::from(*more);
-                rest = after;
-            }
-            let (low, after) = rest.split_first()?;
-            rest = after;
-            let distance = (usize::from(control & 0x1f) << 8 | usize::from(*low)) + 1;
-            let from = out
-                .len()
-                .checked_sub(distance)
-                .filter(|from| *from >= start)?;
-            if distance >= run + 2 {
-                out.extend_from_within(from..from + run + 2);
-            } else {
-                // The copy overlaps its own output, so copy byte by byte.
-                for at in from..from + run + 2 {
-                    out.push(out[at]);
-                }
-            }
+            rest = decompress_copy(*control, rest, start, out)?;
         }
 
         if out.len() > end {
@@ -252,6 +231,46 @@ fn decompress_runs(input: &[u8], start: usize, end: usize, out: &mut Vec<u8>) ->
     }
 
     Some(())
+}
+
+/// Appends the copy of earlier output that the byte `control` begins, and returns the input after
+/// it. `None` if `input` ends too early, or the copy refers to output before `start`.
+#[inline]
+fn decompress_copy<'a>(
+    control: u8,
+    mut input: &'a [u8],
+    start: usize,
+    out: &mut Vec<u8>,
+) -> Option<&'a [u8]> {
+    /// The value of the length bits that says that the next byte adds to the length.
+    const EXTENDED: usize = 7;
+
+    // The top three bits are the length minus 2.
+    let mut len = usize::from(control >> 5);
+    if len == EXTENDED {
+        let (more, after) = input.split_first()?;
+        len += usize::from(*more);
+        input = after;
+    }
+    len += 2;
+
+    // The other five bits and the next byte are the distance minus 1.
+    let (low, after) = input.split_first()?;
+    let distance = (usize::from(control & 0x1f) << 8 | usize::from(*low)) + 1;
+    let from = out
+        .len()
+        .checked_sub(distance)
+        .filter(|from| *from >= start)?;
+
+    if distance >= len {
+        out.extend_from_within(from..from + len);
+    } else {
+        // The copy overlaps its own output, so copy byte by byte.
+        for at in from..from + len {
+            out.push(out[at]);
+        }
+    }
+    Some(after)
 }
 
 #[cfg(test)]

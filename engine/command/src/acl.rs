@@ -2,7 +2,7 @@
 //!
 //! The command's row says which keys, channels and databases a request uses, and how. The rules are in `dovetail_acl`.
 
-use crate::keys::{KeyArg, find_key, find_option, resolved_flags};
+use crate::keys::{KeyArg, Occurrence, find_key, find_option, resolved_flags};
 use crate::options::parse_as;
 use crate::spec::{Channels, Databases, Flags, KeyFlags, Keys, Traits};
 use crate::table::Row;
@@ -124,9 +124,7 @@ impl Request<'_> {
             Databases::Selected | Databases::SelectedAlways => None,
             Databases::SelectedAnd(index) => Some(usize::from(index)).filter(is_forbidden),
             Databases::SelectedAndAfter(keyword) => {
-                // `false`: the option does not take all remaining arguments, so its last occurrence
-                // counts.
-                let option_index = find_option(self.row.spec, keyword, false, self.args);
+                let option_index = find_option(self.row.spec, keyword, Occurrence::Last, self.args);
                 option_index
                     .map(|option_index| option_index + 1)
                     .filter(is_forbidden)

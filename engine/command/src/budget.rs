@@ -125,6 +125,22 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
         Ok(take(&budget)?)
     }
 
+    /// Like [`Self::afford`], for a command that needs only time.
+    ///
+    /// # Errors
+    /// When the command is over its budget.
+    pub fn check_work_budget(&self, args: &Args<'_>, steps: u64) -> Outcome {
+        self.afford(args, steps, 0)
+    }
+
+    /// Like [`Self::afford`], for a command that needs only memory.
+    ///
+    /// # Errors
+    /// When the command is over its budget.
+    pub fn check_memory_budget(&self, args: &Args<'_>, bytes: u64) -> Outcome {
+        self.afford(args, 0, bytes)
+    }
+
     /// Checks that the command may read the whole value of each of `keys`. Only repeated keys can make this fail.
     ///
     /// # Errors
@@ -138,7 +154,7 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
             return Ok(());
         }
         let passes: u64 = keys.map(|key| self.input_of_key(key)).sum();
-        self.afford(args, passes / REPEATS, 0)
+        self.check_work_budget(args, passes / REPEATS)
     }
 
     /// Checks that the command may add `bytes` to the dataset: what is free below `maxmemory`, and its share beyond that.

@@ -67,31 +67,36 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
             return Ok(steps);
         }
 
-        // Writes to the keys of long strings must wait until the computation has ended.
-        let mut hashes = Vec::new();
-        let db = self.keyspace.peek_db(self.db);
-        for (index, string) in keys.zip(&strings) {
-            let key = self.keyspace.key(args.get(index));
-            // Undo the counted hit or miss: the command looks the key up again when it reruns.
-            db.uncount_lookup(db.peek(&key).is_some());
-            if string.len() > INLINE_BYTES_MAX {
-                hashes.push(key.hash);
-            }
-        }
-        hashes.sort_unstable();
-
+        let locked_keys = self.prepare_rerun(args, keys, &strings);
         let computation = Box::new(Computation {
             client: self.conn,
             request: OwnedArgs::copy_of(args),
             db: self.db,
             strings,
-            keys: hashes,
+            keys: locked_keys,
             steps: Box::new(steps),
             attempt,
             nanos: 0,
             is_complete: false,
         });
         Err(self.server.wait(Wait::Computation(computation)))
+    }
+
+    /// Takes back the hits and misses of the keys at the indexes `keys`, because the command looks
+    /// them up again when it reruns. Returns the sorted hashes of those whose `strings` are long:
+    /// writes to them must wait until the computation has ended.
+    fn prepare_rerun(&self, args: &Args<'_>, keys: Range<usize>, strings: &[Bytes]) -> Vec<u64> {
+        let mut hashes = Vec::new();
+        let db = self.keyspace.peek_db(self.db);
+        for (index, string) in keys.zip(strings) {
+            let key = self.keyspace.key(args.get(index));
+            db.uncount_lookup(db.peek(&key).is_some());
+            if string.len() > INLINE_BYTES_MAX {
+                hashes.push(key.hash);
+            }
+        }
+        hashes.sort_unstable();
+        hashes
     }
 }
 

@@ -262,22 +262,31 @@ fn begin_of(spec: &CommandInfo, keys: &Keys, args: &Args<'_>) -> Option<usize> {
     let begin = match keys.begin {
         Begin::Index(index) => Some(usize::from(index)),
         Begin::Keyword(keyword, _) | Begin::HiddenKeyword(keyword, _) => {
-            let takes_rest = matches!(keys.find, Find::Range { last: -1, .. });
-            find_option(spec, keyword, takes_rest, args).map(|index| index + 1)
+            // If all remaining arguments are keys, a later one that equals the keyword is a key too.
+            let occurrence = match keys.find {
+                Find::Range { last: -1, .. } => Occurrence::First,
+                _ => Occurrence::Last,
+            };
+            find_option(spec, keyword, occurrence, args).map(|index| index + 1)
         }
         Begin::Unknown => None,
     };
     begin.filter(|begin| *begin < args.len())
 }
 
+/// Which occurrence of a repeated option counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Occurrence {
+    First,
+    Last,
+}
+
 /// The position of the option `keyword` in a request. Skips the values of other options, because a value may equal
 /// the keyword: in `SORT key BY store STORE target`, the first `store` is a pattern.
-///
-/// The last occurrence of the option counts, unless it `takes_rest`: all arguments after the first one are then its values.
 pub(super) fn find_option(
     spec: &CommandInfo,
     keyword: &str,
-    takes_rest: bool,
+    occurrence: Occurrence,
     args: &Args<'_>,
 ) -> Option<usize> {
     let begins_with_option = !spec
@@ -294,7 +303,7 @@ pub(super) fn find_option(
     while let Some(arg) = args.try_get(index) {
         if is(arg, keyword) {
             found = Some(index);
-            if takes_rest {
+            if occurrence == Occurrence::First {
                 break;
             }
         }

@@ -118,7 +118,8 @@ pub fn await_pages_of(
     };
 
     // A replayed change was accepted once already, so it cannot be refused here.
-    let bytes = run_plan(ctx, ReadMode::Measure).0.missing_bytes;
+    let (measured, _) = run_plan(ctx, ReadMode::Measure);
+    let bytes = measured.missing_bytes;
     if tier.ensure_fits(bytes).is_err() && !ctx.replays_records() {
         return Err(too_many_pages(bytes));
     }
@@ -176,7 +177,9 @@ fn page_out_slice(
     args: &Args<'_>,
     is_wanted: fn(&Value) -> bool,
 ) -> Result<(), Waiting> {
-    let (key, db, now) = (ctx.key(args.get(1)), ctx.db, ctx.now.monotonic);
+    let key = ctx.key(args.get(1));
+    let db = ctx.db;
+    let now = ctx.now.monotonic;
     let resumed = resume::<PagingOut>(ctx);
 
     // Progress of another type means that the handler is past this step.
@@ -240,8 +243,10 @@ impl PartialReply {
         select: &dyn Fn(&Value) -> Option<FrozenElements>,
         write_header: &dyn Fn(&mut Reply<'_>, usize),
     ) -> Option<Self> {
-        let (key, tier) = (ctx.key(args.get(1)), ctx.keyspace.tier()?);
-        let (db, value) = (ctx.keyspace.peek_db(ctx.db), value_of(ctx, &key)?);
+        let key = ctx.key(args.get(1));
+        let tier = ctx.keyspace.tier()?;
+        let db = ctx.keyspace.peek_db(ctx.db);
+        let value = value_of(ctx, &key)?;
         let mut elements = select(value)?;
         if let Value::Hash(table) | Value::Set(table) = value {
             elements.hide(table.due_elements(db.now_ms()));
@@ -348,6 +353,15 @@ fn reply_in_slices(
     Ok(Replied::Yes)
 }
 
+/// Whether [`draw`] may choose an element more than once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Repetition {
+    /// Each element is drawn on its own, as in SRANDMEMBER with a negative count.
+    Allowed,
+    /// The elements are distinct, as in SPOP.
+    Forbidden,
+}
+
 /// Draws `count` random elements of `key` and pages them in. `None` if the key is of another
 /// `kind`, or has no cold pages (any longer). The row of the command asks for all pages unless the
 /// count [suits](Draw::suits) the value.
@@ -360,12 +374,12 @@ pub fn draw(
     key: &Key<'_>,
     kind: Kind,
     count: usize,
-    is_distinct: bool,
+    repetition: Repetition,
 ) -> Result<Option<Draw>, CmdError> {
     if ctx.keyspace.tier().is_none() {
         return Ok(None);
     }
-    draw_from_pages(ctx, key, kind, count, is_distinct)
+    draw_from_pages(ctx, key, kind, count, repetition)
 }
 
 /// The work of [`draw`] on a server with tiering. It draws again until it has `count` elements that
@@ -376,9 +390,10 @@ fn draw_from_pages(
     key: &Key<'_>,
     kind: Kind,
     count: usize,
-    is_distinct: bool,
+    repetition: Repetition,
 ) -> Result<Option<Draw>, CmdError> {
     let has_kind = |entry: &Entry<'_>| kind_of(*entry) == kind;
+    let is_distinct = repetition == Repetition::Forbidden;
 
     // Drawing again after a wait would favour the elements that are in memory.
     let mut resumed = resume::<Draw>(ctx);

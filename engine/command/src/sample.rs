@@ -92,8 +92,7 @@ impl SampleRequest {
             // With repetitions, the count alone decides the size of the reply.
             self.check_size(&ctx.reply)?;
             let draws = count.unsigned_abs();
-            // Check that the draws fit the command's work budget. They keep no memory.
-            ctx.afford(args, draws.saturating_mul(DRAW_STEPS), 0)?;
+            ctx.check_work_budget(args, draws.saturating_mul(DRAW_STEPS))?;
         }
 
         let sampler = Sampler {
@@ -135,8 +134,11 @@ impl SampleRequest {
         let Ok(count) = usize::try_from(self.count.map_or(1, i64::unsigned_abs)) else {
             return Ok(Replied::No);
         };
-        let is_distinct = self.count.is_some_and(|count| count >= 0);
-        let Some(draw) = paged::draw(ctx, &key, kind, count, is_distinct)? else {
+        let repetition = match self.count {
+            Some(0..) => paged::Repetition::Forbidden,
+            _ => paged::Repetition::Allowed,
+        };
+        let Some(draw) = paged::draw(ctx, &key, kind, count, repetition)? else {
             return Ok(Replied::No);
         };
         let entry = ctx.keyspace.peek_db(ctx.db).read(&key);

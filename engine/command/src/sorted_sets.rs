@@ -187,7 +187,8 @@ fn create<'m>(
         });
     }
 
-    let mut entry = zset::create(vacant, member(0), expected, rules);
+    let (first_name, first_score) = member(0);
+    let mut entry = zset::create(vacant, first_name, first_score, expected, rules);
     for index in 1..count {
         let (name, score) = member(index);
         add_one(&mut entry, name, score, add_options, rules, &mut tally)?;

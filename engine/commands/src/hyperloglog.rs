@@ -174,8 +174,11 @@ fn pfdebug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
         b"decode" => return refuse("ERR HLL encoding is not sparse"),
         b"getreg" | b"todense" => {
-            let dense = is_sparse.then(|| value.to_dense()).transpose();
-            let dense = dense.map_err(corrupted)?;
+            let dense = if is_sparse {
+                Some(value.to_dense().map_err(corrupted)?)
+            } else {
+                None
+            };
             if subcommand == b"getreg" {
                 let mut union = Union::default();
                 union.add(value).map_err(corrupted)?;

@@ -78,22 +78,25 @@ pub fn render_default_conf(default: &Config) -> String {
         }
     }
 
-    for (head, is_later) in [(LATER_HEAD, true), (MISSING_HEAD, false)] {
-        out += head;
-        let is_listed = |row: &Directive| match row.effect {
-            Effect::Live => false,
-            Effect::Later(_) => is_later,
-            Effect::Missing(_) => !is_later,
-        };
-        for (title, rows) in sections(|row| row.visibility == Visibility::Shown && is_listed(row)) {
-            out += &format!("\n# {title}\n");
-            for row in rows {
-                default_lines(&mut out, row, default, "# ");
-            }
+    out += LATER_HEAD;
+    list_commented_out(&mut out, default, |row| {
+        matches!(row.effect, Effect::Later(_))
+    });
+    out += MISSING_HEAD;
+    list_commented_out(&mut out, default, |row| {
+        matches!(row.effect, Effect::Missing(_))
+    });
+    out
+}
+
+/// Appends the visible directives that `is_listed` selects, with their defaults, as comments.
+fn list_commented_out(out: &mut String, default: &Config, is_listed: fn(&Directive) -> bool) {
+    for (title, rows) in sections(|row| row.visibility == Visibility::Shown && is_listed(row)) {
+        *out += &format!("\n# {title}\n");
+        for row in rows {
+            default_lines(out, row, default, "# ");
         }
     }
-
-    out
 }
 
 /// The text of `docs/config.md`: one table per group. `default` is as for [`render_default_conf`].

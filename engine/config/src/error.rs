@@ -144,7 +144,7 @@ impl fmt::Display for SetError {
                     String::from_utf8_lossy(name)
                 )?;
                 match nearest(name, super::settable_names()) {
-                    Some(known) => write!(f, ". Did you mean '{known}'?"),
+                    Some(suggestion) => write!(f, ". Did you mean '{suggestion}'?"),
                     None => f.write_str(" (CONFIG INFO * describes all directives)"),
                 }
             }

@@ -7,6 +7,7 @@ use super::error::{ConfigError, SetError, UnknownBackend};
 use super::setting::{Kind, Source};
 use super::{Config, all, find};
 use dovetail_base::glob::{self, CaseFold};
+use std::collections::BTreeMap;
 
 /// The directives that a CONFIG SET changed, and the configuration before it, to undo the change.
 #[derive(Clone, Debug)]
@@ -138,7 +139,7 @@ impl Config {
     pub fn get(&self, patterns: &[&[u8]]) -> Vec<(Vec<u8>, Vec<u8>)> {
         matching(patterns)
             .into_iter()
-            .map(|(shown, row)| (shown, row.value(self)))
+            .map(|(name, row)| (name, row.value(self)))
             .collect()
     }
 
@@ -202,33 +203,31 @@ pub(super) fn settable_names() -> impl Iterator<Item = &'static str> {
 /// only such a name. Each matching alias of a directive has its own entry.
 #[must_use]
 pub fn matching(patterns: &[&[u8]]) -> Vec<(Vec<u8>, &'static Directive)> {
-    let mut found: Vec<(&'static str, Vec<u8>, &'static Directive)> = Vec::new();
-    let mut add = |known: &'static str, shown: &[u8], row: &'static Directive| {
-        if !found.iter().any(|(other, ..)| *other == known) {
-            found.push((known, shown.to_vec(), row));
-        }
+    // Sorted by the name in the table. The first match of a name decides its spelling.
+    let mut found = BTreeMap::new();
+    let mut add = |name: &'static str, spelling: &[u8], row: &'static Directive| {
+        found
+            .entry(name)
+            .or_insert_with(|| (spelling.to_vec(), row));
     };
 
     for pattern in patterns {
-        if glob::is_pattern(pattern) {
-            for row in all().filter(|row| row.visibility == Visibility::Shown) {
-                let matching = row
-                    .names()
-                    .filter(|name| glob::matches(pattern, name.as_bytes(), CaseFold::Insensitive));
-                for name in matching {
+        if !glob::is_pattern(pattern) {
+            if let Some((name, row)) = settable(pattern) {
+                add(name, pattern, row);
+            }
+            continue;
+        }
+        for row in all().filter(|row| row.visibility == Visibility::Shown) {
+            for name in row.names() {
+                if glob::matches(pattern, name.as_bytes(), CaseFold::Insensitive) {
                     add(name, name.as_bytes(), row);
                 }
             }
-        } else if let Some((known, row)) = settable(pattern) {
-            add(known, pattern, row);
         }
     }
 
-    found.sort_by_key(|(known, ..)| *known);
-    found
-        .into_iter()
-        .map(|(_, shown, row)| (shown, row))
-        .collect()
+    found.into_values().collect()
 }
 
 /// Finds the directive `name`, unless it exists only in configuration files.

@@ -116,7 +116,7 @@ impl fmt::Display for LoadError {
             } => {
                 writeln!(f, "{}", fatal_headline())?;
                 writeln!(f, "Reading the configuration file, at line {number}")?;
-                writeln!(f, ">>> '{}'", shown(line, reason))?;
+                writeln!(f, ">>> '{}'", redacted(line, reason))?;
                 writeln!(f, "{reason}")?;
                 match advice(line, reason) {
                     Some(advice) => writeln!(f, "{advice}"),
@@ -143,7 +143,7 @@ impl std::error::Error for LoadError {}
 
 /// The text of `line` for an error message. A `user` line, or one that needs a missing feature, may contain
 /// passwords, so it is cut after the directive and its first value.
-fn shown(line: &[u8], reason: &ConfigError) -> String {
+fn redacted(line: &[u8], reason: &ConfigError) -> String {
     let text = String::from_utf8_lossy(line);
     let mut argv = text.split_ascii_whitespace();
     match (argv.next(), argv.next(), argv.next()) {
@@ -163,7 +163,7 @@ fn advice(line: &[u8], reason: &ConfigError) -> Option<String> {
     let Some((name, row)) = find(arg) else {
         let unknown = format!("There is no directive '{}'.", String::from_utf8_lossy(arg));
         return Some(match nearest(arg, super::settable_names()) {
-            Some(known) => format!("{unknown} Did you mean '{known}'?"),
+            Some(suggestion) => format!("{unknown} Did you mean '{suggestion}'?"),
             None => format!("{unknown} Remove the line, or correct the name."),
         });
     };

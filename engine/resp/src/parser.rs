@@ -288,8 +288,8 @@ impl Parser {
                 // An inline request changes the buffer in place, so the requests before it run first.
                 Some(_) if self.first > 0 => return Stop::Inline,
                 Some(_) => match self.inline_line(bytes) {
-                    Ok(Some(())) if self.spans.len() == self.first => {}
-                    Ok(Some(())) => return Stop::Request,
+                    Ok(Some(InlineLine::Blank)) => {}
+                    Ok(Some(InlineLine::Request)) => return Stop::Request,
                     Ok(None) => return Stop::NeedMore,
                     Err(error) => return Stop::Bad(error),
                 },
@@ -414,8 +414,9 @@ impl Parser {
             .map_err(|_| ProtocolError::InvalidLength)
     }
 
-    /// Parses an inline request, and removes its quotes in place. An empty line gives no arguments.
-    fn inline_line(&mut self, bytes: &mut [u8]) -> Result<Option<()>, ProtocolError> {
+    /// Parses the line of an inline request, and removes its quotes in place. `None` if the line is
+    /// incomplete.
+    fn inline_line(&mut self, bytes: &mut [u8]) -> Result<Option<InlineLine>, ProtocolError> {
         let rest = &mut bytes[self.pos..];
         if rest.starts_with(TLS_HANDSHAKE) {
             // Fail now: otherwise the server would wait for a line end, and the TLS client for a handshake.
@@ -429,15 +430,33 @@ impl Parser {
             return Err(ProtocolError::InlineTooBig);
         }
 
-        let line_len = end - usize::from(rest[..end].ends_with(b"\r"));
+        let line_len = if rest[..end].ends_with(b"\r") {
+            end - 1
+        } else {
+            end
+        };
         let pos = self.pos;
         super::split_args::split_in_place(&mut rest[..line_len], &mut |start, len| {
             self.spans.push(Span::inline(pos + start, len));
         })
         .map_err(|_| ProtocolError::UnbalancedQuotes)?;
         self.pos = pos + end + 1;
-        Ok(Some(()))
+
+        let has_args = self.spans.len() > self.first;
+        Ok(Some(if has_args {
+            InlineLine::Request
+        } else {
+            InlineLine::Blank
+        }))
     }
+}
+
+/// The content of a complete line that does not begin with `*`.
+enum InlineLine {
+    /// No arguments. The server ignores such a line.
+    Blank,
+    /// A request. The parser has added its arguments to `spans`.
+    Request,
 }
 
 /// The result for a `line` whose end has not arrived: wait for more input, or fail with `error` if it is too long.

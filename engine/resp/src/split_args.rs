@@ -61,7 +61,7 @@ fn one_arg(line: &mut [u8], start: usize) -> Result<(usize, usize), UnbalancedQu
     let mut quote = None;
     loop {
         let rest = &line[read..];
-        let (byte, used) = match (quote, rest) {
+        let (byte, consumed) = match (quote, rest) {
             (None, []) => return Ok((read, write - start)),
             (Some(_), []) => return Err(UnbalancedQuotes),
             (None, [byte, ..]) if is_space(*byte) => return Ok((read, write - start)),
@@ -81,7 +81,7 @@ fn one_arg(line: &mut [u8], start: usize) -> Result<(usize, usize), UnbalancedQu
             (_, [byte, ..]) => (*byte, 1),
         };
 
-        read += used;
+        read += consumed;
         debug_assert!(write < read, "no byte is overwritten before it was read");
         line[write] = byte;
         write += 1;

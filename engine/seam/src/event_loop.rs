@@ -5,6 +5,7 @@
 use super::host::LoopHost;
 use super::machine::{Action, LoopCounters, Machine, Outbox};
 use super::poller::{Event, Poller, SystemError};
+use dovetail_base::Now;
 
 /// Why an event loop has ended.
 #[derive(Debug)]
@@ -160,23 +161,7 @@ impl EventLoop {
             out.thread_loads.extend_from_slice(poller.thread_loads());
         }
 
-        while let Some(event) = poller.next() {
-            debug_assert!(
-                !matches!(&event, Event::Received { bytes, .. } if bytes.is_empty()),
-                "an event without input: the end of the input has an event of its own"
-            );
-            counters.events += 1;
-            machine.on_event(now, event, out);
-            // Tell the machine whose input comes next, so that it can prefetch that client's state.
-            while let Some(conn) = poller.coming() {
-                machine.expect(conn);
-            }
-            if !out.actions.is_empty() {
-                // Apply the actions before taking the next event, because `fill` and `pause` change what that event
-                // is.
-                apply_actions(poller, machine, out);
-            }
-        }
+        dispatch_events(poller, machine, out, counters, now);
         out.counters.events = counters.events;
 
         machine.end_iteration(now, out);
@@ -224,6 +209,35 @@ fn take_listeners<P: Poller>(poller: &mut P, host: &mut dyn LoopHost<P::ListenSo
         );
         if let Err(error) = poller.listen(listener, socket) {
             host.on_listen_failed(listener, error);
+        }
+    }
+}
+
+/// Gives the machine each event that the poller has, and counts them in `counters`.
+#[inline(always)]
+fn dispatch_events<P: Poller>(
+    poller: &mut P,
+    machine: &mut dyn Machine,
+    out: &mut Outbox,
+    counters: &mut LoopCounters,
+    now: Now,
+) {
+    while let Some(event) = poller.next() {
+        debug_assert!(
+            !matches!(&event, Event::Received { bytes, .. } if bytes.is_empty()),
+            "an event without input: the end of the input has an event of its own"
+        );
+        counters.events += 1;
+        machine.on_event(now, event, out);
+
+        // Tell the machine whose input comes next, so that it can prefetch that client's state.
+        while let Some(conn) = poller.coming() {
+            machine.expect(conn);
+        }
+        if !out.actions.is_empty() {
+            // Apply the actions before taking the next event, because `fill` and `pause` change what
+            // that event is.
+            apply_actions(poller, machine, out);
         }
     }
 }

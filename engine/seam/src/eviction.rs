@@ -367,16 +367,12 @@ pub fn maxmemory_policies(policies: &[PolicyEntry]) -> Vec<String> {
         .iter()
         .filter_map(|name| policies.iter().find(|row| row.name == *name))
         .collect();
-    rows.extend(
-        policies
-            .iter()
-            .filter(|row| !row.volatile_only && !redis_names.contains(&row.name)),
-    );
-    rows.extend(
-        policies
-            .iter()
-            .filter(|row| row.volatile_only && !redis_names.contains(&row.name)),
-    );
+    // The other policies follow: first those that also work on all keys, then the volatile-only ones.
+    let others = policies
+        .iter()
+        .filter(|row| !redis_names.contains(&row.name));
+    rows.extend(others.clone().filter(|row| !row.volatile_only));
+    rows.extend(others.filter(|row| row.volatile_only));
 
     let name = |scope: Scope, row: &PolicyEntry| format!("{}{}", scope.prefix(), row.name);
     let mut names: Vec<_> = rows.iter().map(|row| name(Scope::Volatile, row)).collect();

@@ -87,43 +87,25 @@ pub fn write_all(reply: &mut Reply<'_>, commands: &CommandTable, ids: &[CommandI
 fn write_one(reply: &mut Reply<'_>, commands: &CommandTable, id: CommandId) {
     let row = commands.row(id);
     let spec = row.spec;
+    let flags = doc_flags(spec);
     let arguments = arguments_of(spec).unwrap_or_default();
-    let mut doc_flags = Vec::new();
-    doc_flags.extend(spec.deprecated.map(|_| "deprecated"));
-    doc_flags.extend(spec.internal.then_some("syscmd"));
-
-    // The map has four fixed fields, and one more for each `true` here. `deprecated` appears twice,
-    // because it adds `deprecated_since` and `replaced_by`.
-    let has_optional_field = [
-        row.module.is_some(),
-        !doc_flags.is_empty(),
-        spec.deprecated.is_some(),
-        spec.deprecated.is_some(),
-        !spec.history.is_empty(),
-        !arguments.is_empty(),
-        !row.subcommands.is_empty(),
-    ];
     reply.bulk(row.full_name.as_bytes());
-    reply.map(
-        4 + has_optional_field
-            .iter()
-            .filter(|is_present| **is_present)
-            .count(),
-    );
-    field(reply, "summary", spec.summary);
-    field(reply, "since", spec.since);
-    field(reply, "group", spec.group.name());
-    field(reply, "complexity", spec.cost);
+
+    reply.map(command_field_count(row, &flags, &arguments));
+    write_text(reply, "summary", spec.summary);
+    write_text(reply, "since", spec.since);
+    write_text(reply, "group", spec.group.name());
+    write_text(reply, "complexity", spec.cost);
 
     if let Some(module) = row.module {
-        field(reply, "module", module.name);
+        write_text(reply, "module", module.name);
     }
-    if !doc_flags.is_empty() {
-        write_set(reply.field("doc_flags"), &doc_flags);
+    if !flags.is_empty() {
+        write_set(reply.field("doc_flags"), &flags);
     }
     if let Some((since, instead)) = spec.deprecated {
-        field(reply, "deprecated_since", since);
-        field(reply, "replaced_by", instead);
+        write_text(reply, "deprecated_since", since);
+        write_text(reply, "replaced_by", instead);
     }
     if !spec.history.is_empty() {
         reply.field("history").set(spec.history.len());
@@ -139,7 +121,45 @@ fn write_one(reply: &mut Reply<'_>, commands: &CommandTable, id: CommandId) {
     }
 }
 
-fn field(reply: &mut Reply<'_>, name: &str, value: &str) {
+/// The number of fields in the map that [`write_one`] writes.
+fn command_field_count(row: &Row, flags: &[&str], arguments: &[Argument]) -> usize {
+    // Each command has `summary`, `since`, `group` and `complexity`.
+    let mut count = 4;
+    if row.module.is_some() {
+        count += 1;
+    }
+    if !flags.is_empty() {
+        count += 1;
+    }
+    if row.spec.deprecated.is_some() {
+        // `deprecated_since` and `replaced_by`.
+        count += 2;
+    }
+    if !row.spec.history.is_empty() {
+        count += 1;
+    }
+    if !arguments.is_empty() {
+        count += 1;
+    }
+    if !row.subcommands.is_empty() {
+        count += 1;
+    }
+    count
+}
+
+/// The `doc_flags` of a command in COMMAND DOCS.
+fn doc_flags(spec: &CommandInfo) -> Vec<&'static str> {
+    let mut flags = Vec::new();
+    if spec.deprecated.is_some() {
+        flags.push("deprecated");
+    }
+    if spec.internal {
+        flags.push("syscmd");
+    }
+    flags
+}
+
+fn write_text(reply: &mut Reply<'_>, name: &str, value: &str) {
     reply.field(name).bulk(value.as_bytes());
 }
 
@@ -162,35 +182,35 @@ fn write_argument(reply: &mut Reply<'_>, argument: &Argument) {
     let flags = argument.flags();
     let is_leaf = argument.arguments.is_empty();
 
-    let has_optional_field = [
-        is_leaf,
-        argument.key_spec.is_some(),
-        argument.token.is_some(),
-        !flags.is_empty(),
-        !argument.arguments.is_empty(),
-    ];
-    reply.map(
-        2 + has_optional_field
-            .iter()
-            .filter(|is_present| **is_present)
-            .count(),
-    );
-    field(reply, "name", &argument.name);
-    field(reply, "type", argument.kind.name());
+    // Besides `name` and `type`, each argument has either `display_text` or `arguments`.
+    let mut field_count = 3;
+    if argument.key_spec.is_some() {
+        field_count += 1;
+    }
+    if argument.token.is_some() {
+        field_count += 1;
+    }
+    if !flags.is_empty() {
+        field_count += 1;
+    }
+
+    reply.map(field_count);
+    write_text(reply, "name", &argument.name);
+    write_text(reply, "type", argument.kind.name());
 
     if is_leaf {
-        field(reply, "display_text", &argument.name);
+        write_text(reply, "display_text", &argument.name);
     }
     if let Some(index) = argument.key_spec {
         reply.field("key_spec_index").count(index);
     }
     if let Some(token) = &argument.token {
-        field(reply, "token", token);
+        write_text(reply, "token", token);
     }
     if !flags.is_empty() {
         write_set(reply.field("flags"), &flags);
     }
-    if !argument.arguments.is_empty() {
+    if !is_leaf {
         write_arguments(reply.field("arguments"), &argument.arguments);
     }
 }

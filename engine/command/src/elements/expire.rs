@@ -15,6 +15,12 @@ use std::ops::Range;
 const NO_ELEMENT: i64 = -2;
 /// The reply for an element that has no expire time.
 const NO_EXPIRE_TIME: i64 = -1;
+/// The reply for an element for which NX, XX, GT or LT does not hold.
+const CONDITION_NOT_MET: i64 = 0;
+/// The reply for an element whose expire time was set or removed.
+const CHANGED: i64 = 1;
+/// The reply for an element that was removed, because its new expire time is in the past.
+const REMOVED: i64 = 2;
 
 /// HEXPIRE key time [NX | XX | GT | LT] FIELDS numfields field [field ...]
 ///
@@ -25,7 +31,7 @@ const NO_EXPIRE_TIME: i64 = -1;
 /// When the key holds another type, or an argument is wrong.
 pub fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family, unit: Unit) -> Outcome {
     let key = ctx.key(args.get(1));
-    let is_there = has_collection(ctx, &key, family)?;
+    let key_exists = has_collection(ctx, &key, family)?;
     let expire_time = element_expire_time(ctx, args.get(2), unit)?;
     let (conditions, range) = read_conditions(ctx, args, family)?;
     let elements = args.iter_from(range.start).take(range.len());
@@ -38,15 +44,21 @@ pub fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family, unit: Unit) -
                 .all(|condition| condition.allows(old, expire_time.into()))
         })
     };
-    let unchanged = |old: Option<Option<u64>>| if old.is_some() { 0 } else { NO_ELEMENT };
+    let unchanged = |old: Option<Option<u64>>| {
+        if old.is_some() {
+            CONDITION_NOT_MET
+        } else {
+            NO_ELEMENT
+        }
+    };
 
     let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
-    debug_assert!(is_there || entry.is_none(), "the key was just looked up");
-    let olds = || elements.clone().map(expire_times_of(entry));
+    debug_assert!(key_exists || entry.is_none(), "the key was just looked up");
+    let old_times = || elements.clone().map(expire_times_of(entry));
     ctx.reply.array(elements.len());
     // A command without an effect must not change the encoding, so it does not edit the collection.
-    if !olds().any(is_affected) {
-        olds().for_each(|old| ctx.reply.integer(unchanged(old)));
+    if !old_times().any(is_affected) {
+        old_times().for_each(|old| ctx.reply.integer(unchanged(old)));
         return Ok(());
     }
 
@@ -55,15 +67,24 @@ pub fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family, unit: Unit) -
     if ctx.keyspace.is_past(expire_time) {
         changed.removed = remove_where(ctx, &key, elements, |entry, element| {
             let old = expire_time_of(entry, element);
-            answers.push(if is_affected(old) { 2 } else { unchanged(old) });
+            answers.push(if is_affected(old) {
+                REMOVED
+            } else {
+                unchanged(old)
+            });
             is_affected(old)
         });
         ctx.keyspace.stats.expired_elements += changed.removed.len() as u64;
     } else {
+        changed.expire_time = Some(expire_time);
         edit_elements(ctx, &key, family, |editor, limits| {
             for element in elements {
                 let old = editor.expire_time(element);
-                answers.push(if is_affected(old) { 1 } else { unchanged(old) });
+                answers.push(if is_affected(old) {
+                    CHANGED
+                } else {
+                    unchanged(old)
+                });
                 if is_affected(old) {
                     editor.set_expire_time(element, Some(expire_time), limits);
                     changed.expiring.push(element);
@@ -71,7 +92,9 @@ pub fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family, unit: Unit) -
             }
         });
     }
-    finish(ctx, &key, family, &changed, expire_time);
+
+    // Propagate and notify the changes, and remove the key if no element is left.
+    finish(ctx, &key, family, &changed);
     answers.iter().for_each(|answer| ctx.reply.integer(*answer));
     Ok(())
 }
@@ -112,12 +135,12 @@ fn read_conditions(
 /// When the key holds another type, or an argument is wrong.
 pub fn persist(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) -> Outcome {
     let key = ctx.key(args.get(1));
-    let is_there = has_collection(ctx, &key, family)?;
+    let key_exists = has_collection(ctx, &key, family)?;
     let elements = elements_at(family, args, 2)?;
     ctx.reply.array(elements.len());
 
     let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
-    let entry = if is_there { entry } else { None };
+    let entry = if key_exists { entry } else { None };
     // If no element has an expire time, the command must not change the encoding.
     if !entry.is_some_and(|entry| is_expiring_tag(entry.tag())) {
         for found in elements.map(expire_times_of(entry)) {
@@ -138,15 +161,15 @@ pub fn persist(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) -> Outcome {
             Some(Some(_)) => {
                 editor.set_expire_time(element, None, limits);
                 changed.persistent.push(element);
-                1
+                CHANGED
             }
         };
         elements.map(answer).collect()
     });
 
     answers.iter().for_each(|answer| ctx.reply.integer(*answer));
-    // Propagate and notify. No element got an expire time, so the 0 is not used.
-    finish(ctx, &key, family, &changed, 0);
+    // Propagate and notify the changes.
+    finish(ctx, &key, family, &changed);
     Ok(())
 }
 
@@ -167,11 +190,11 @@ pub fn reply_expire_times(
     if ctx.keyspace.peek_db(ctx.db).inspect(&key).is_none() {
         notify_key_miss(ctx, &key);
     }
-    let is_there = has_collection(ctx, &key, family)?;
+    let key_exists = has_collection(ctx, &key, family)?;
     let elements = elements_at(family, args, 2)?;
 
     let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
-    debug_assert_eq!(entry.is_some(), is_there, "the key was just looked up");
+    debug_assert_eq!(entry.is_some(), key_exists, "the key was just looked up");
     let origin = unit.origin_ms(ctx);
     let in_unit = |unix_ms: u64| unix_ms.saturating_sub(origin).div_ceil(unit.millis);
     ctx.reply.array(elements.len());

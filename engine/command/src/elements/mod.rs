@@ -37,14 +37,27 @@ pub struct Family {
     pub width: usize,
     /// The class of the notifications.
     pub class: EventClasses,
-    /// The names of four keyspace notifications: element written, expire time set, expire time removed, element removed.
-    pub events: [&'static str; 4],
-    /// The names of four commands to propagate: set an expire time, remove an expire time, remove elements, add elements.
-    records: [&'static str; 4],
+    /// The names of the keyspace notifications.
+    events: Names,
+    /// The names of the commands to propagate.
+    commands: Names,
     /// The error for a missing keyword.
     no_keyword: &'static str,
     /// The error when the request has more or fewer elements than it announces.
     mismatch: &'static str,
+}
+
+/// One name for each kind of change to elements.
+#[derive(Debug, PartialEq, Eq)]
+struct Names {
+    /// Elements are added or overwritten.
+    write: &'static str,
+    /// Elements get an expire time.
+    expire: &'static str,
+    /// Elements lose their expire time.
+    persist: &'static str,
+    /// Elements are removed.
+    remove: &'static str,
 }
 
 /// The fields of a hash.
@@ -53,8 +66,18 @@ pub const FIELDS: &Family = &Family {
     keyword: "fields",
     width: 2,
     class: EventClasses::HASH,
-    events: ["hset", "hexpire", "hpersist", "hdel"],
-    records: ["HPEXPIREAT", "HPERSIST", "HDEL", "HSET"],
+    events: Names {
+        write: "hset",
+        expire: "hexpire",
+        persist: "hpersist",
+        remove: "hdel",
+    },
+    commands: Names {
+        write: "HSET",
+        expire: "HPEXPIREAT",
+        persist: "HPERSIST",
+        remove: "HDEL",
+    },
     no_keyword: "ERR Mandatory argument FIELDS is missing or not at the right position",
     mismatch: "ERR The `numfields` parameter must match the number of arguments",
 };
@@ -65,8 +88,18 @@ pub const MEMBERS: &Family = &Family {
     keyword: "members",
     width: 1,
     class: EventClasses::SET,
-    events: ["sadd", "sexpire", "spersist", "srem"],
-    records: ["SPEXPIREAT", "SPERSIST", "SREM", "SADD"],
+    events: Names {
+        write: "sadd",
+        expire: "sexpire",
+        persist: "spersist",
+        remove: "srem",
+    },
+    commands: Names {
+        write: "SADD",
+        expire: "SPEXPIREAT",
+        persist: "SPERSIST",
+        remove: "SREM",
+    },
     no_keyword: "ERR Mandatory argument MEMBERS is missing or not at the right position",
     mismatch: "ERR The `nummembers` parameter must match the number of arguments",
 };
@@ -209,7 +242,7 @@ pub fn remove<'a>(
     if has_collection(ctx, key, family)? {
         changed.removed = remove_where(ctx, key, elements, |_, _| true);
     }
-    finish(ctx, key, family, &changed, 0);
+    finish(ctx, key, family, &changed);
     Ok(changed.removed.len())
 }
 
@@ -218,6 +251,8 @@ pub fn remove<'a>(
 pub struct ChangedElements<'a> {
     /// Elements that have a new expire time.
     pub expiring: Vec<&'a [u8]>,
+    /// Their expire time, in unix milliseconds. It must be set if there are such elements.
+    pub expire_time: Option<u64>,
     /// Elements that have lost their expire time.
     pub persistent: Vec<&'a [u8]>,
     /// Elements that were removed.
@@ -225,16 +260,10 @@ pub struct ChangedElements<'a> {
 }
 
 /// Counts and propagates the changes of a command, adds their notifications, and removes the key if it is empty.
-/// `expire_time` is the new expire time of the elements that got one.
-pub fn finish(
-    ctx: &mut Ctx<'_>,
-    key: &Key<'_>,
-    family: &Family,
-    changed: &ChangedElements<'_>,
-    expire_time: u64,
-) {
+pub fn finish(ctx: &mut Ctx<'_>, key: &Key<'_>, family: &Family, changed: &ChangedElements<'_>) {
     let ChangedElements {
         expiring,
+        expire_time,
         persistent,
         removed,
     } = changed;
@@ -243,28 +272,25 @@ pub fn finish(
     }
 
     ctx.keyspace.db(ctx.db).changed(key.bytes);
-    let [_, expired_event, persisted_event, removed_event] = family.events;
+    let events = &family.events;
     if !expiring.is_empty() {
-        record_expire_time(ctx, key, family, expiring, Some(expire_time));
-        notify(ctx, key, family, expired_event, expiring.iter().copied());
+        debug_assert!(
+            expire_time.is_some(),
+            "replicas would remove the expire times"
+        );
+        record_expire_time(ctx, key, family, expiring, *expire_time);
+        notify(ctx, key, family, events.expire, expiring.iter().copied());
     }
 
     if !persistent.is_empty() {
         record_expire_time(ctx, key, family, persistent, None);
-        notify(
-            ctx,
-            key,
-            family,
-            persisted_event,
-            persistent.iter().copied(),
-        );
+        notify(ctx, key, family, events.persist, persistent.iter().copied());
     }
 
     if !removed.is_empty() {
-        let [_, _, remove, _] = family.records;
-        let head = [remove.as_bytes(), key.bytes];
+        let head = [family.commands.remove.as_bytes(), key.bytes];
         propagate_list(ctx, &head, removed.iter().copied());
-        notify(ctx, key, family, removed_event, removed.iter().copied());
+        notify(ctx, key, family, events.remove, removed.iter().copied());
         // Remove the key if no element is left in the stored collection.
         let store = ctx.keyspace.peek_db(ctx.db).store();
         if store.find(key.hash, key.bytes).and_then(elements_of) == Some(0) {
@@ -286,7 +312,9 @@ fn record_expire_time(
         return;
     }
 
-    let [expire, persist, ..] = family.records;
+    let Names {
+        expire, persist, ..
+    } = family.commands;
     let keyword = family.keyword.to_uppercase();
     let digits = expire_time.map(Digits::of_u64);
     for part in elements.chunks(OPTIONAL_ELEMENTS_MAX) {

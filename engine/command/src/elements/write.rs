@@ -124,7 +124,7 @@ pub fn add_with_ttl(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) -> Outc
     let (options, position) = WriteOptions::read(ctx, args, family)?;
     let argv = args.iter_from(position.start).take(position.len());
     let key = ctx.key(args.get(1));
-    let is_there = has_collection(ctx, &key, family)?;
+    let key_exists = has_collection(ctx, &key, family)?;
     let elements = argv.clone().step_by(family.width);
 
     let all_are = |wanted| {
@@ -134,8 +134,8 @@ pub fn add_with_ttl(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) -> Outc
             .clone()
             .all(|element| old(element).is_some() == wanted)
     };
-    let conditions_hold =
-        options.key.is_none_or(|wanted| wanted == is_there) && options.elements.is_none_or(all_are);
+    let conditions_hold = options.key.is_none_or(|wanted| wanted == key_exists)
+        && options.elements.is_none_or(all_are);
     if !conditions_hold {
         ctx.reply.integer(0);
         return Ok(());
@@ -145,9 +145,9 @@ pub fn add_with_ttl(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) -> Outc
     let is_changed = match expire_time {
         NewExpireTime::At(at) if ctx.keyspace.is_past(at) => {
             ctx.keyspace.stats.expired_elements += (position.len() / family.width) as u64;
-            remove_written(ctx, &key, family, is_there, elements.collect())
+            remove_written(ctx, &key, family, key_exists, elements.collect())
         }
-        _ => write(ctx, &key, family, is_there, expire_time, argv),
+        _ => write(ctx, &key, family, key_exists, expire_time, argv),
     };
 
     // For a hash the reply is always 1: writing a field counts as a change even if its value stays the same.
@@ -161,19 +161,24 @@ fn remove_written(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
     family: &Family,
-    is_there: bool,
+    key_exists: bool,
     elements: Vec<&[u8]>,
 ) -> bool {
     if family.kind == Kind::Hash {
-        if !is_there {
+        if !key_exists {
             ctx.notify(EventClasses::NEW, "new", key.bytes);
         }
-        let [written_event, ..] = family.events;
-        notify(ctx, key, family, written_event, elements.iter().copied());
+        notify(
+            ctx,
+            key,
+            family,
+            family.events.write,
+            elements.iter().copied(),
+        );
     }
 
     let mut changed = ChangedElements::default();
-    if is_there {
+    if key_exists {
         changed.removed = remove_where(ctx, key, elements.iter().copied(), |_, _| true);
     }
     if !changed.removed.is_empty() {
@@ -181,16 +186,15 @@ fn remove_written(
         if ctx.keyspace.notifies().names_fields(family.class) {
             changed.removed = elements;
         }
-        // Propagate and notify. No element got an expire time, so the 0 is not used.
-        finish(ctx, key, family, &changed, 0);
+        // Propagate and notify the changes, and remove the key if no element is left.
+        finish(ctx, key, family, &changed);
         return true;
     }
 
     // Like Redis, send the notification even if the fields never existed.
     if family.kind == Kind::Hash {
-        let [.., removed_event] = family.events;
-        notify(ctx, key, family, removed_event, elements.into_iter());
-        if !is_there {
+        notify(ctx, key, family, family.events.remove, elements.into_iter());
+        if !key_exists {
             ctx.notify(EventClasses::GENERIC, "del", key.bytes);
         }
     }
@@ -203,11 +207,11 @@ fn write<'a>(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
     family: &Family,
-    is_there: bool,
+    key_exists: bool,
     expire_time: NewExpireTime,
     argv: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
 ) -> bool {
-    let is_new = !is_there && create(ctx, key, family, argv.clone());
+    let is_new = !key_exists && create(ctx, key, family, argv.clone());
     let mut is_changed = is_new || family.kind == Kind::Hash;
     let mut made_persistent = Vec::new();
     let has_new_expire_time = matches!(expire_time, NewExpireTime::At(_));
@@ -224,31 +228,9 @@ fn write<'a>(
         }
     } else if !is_new || has_new_expire_time {
         // For a new collection, `create` has already stored the elements: only their expire times remain to be set.
-        edit_elements(ctx, key, family, |editor, limits| {
-            let kept = match expire_time {
-                NewExpireTime::None => KeptExpireTime::No,
-                _ => KeptExpireTime::Yes,
-            };
-            let mut argv = argv.clone();
-            while let Some(element) = argv.next() {
-                // `width` is the number of arguments for each element: a set member has no value.
-                let value = match family.width {
-                    1 => &[][..],
-                    _ => argv.next().unwrap_or_default(),
-                };
-
-                let old = editor.expire_time(element);
-                editor.set(element, value, kept, limits);
-                if let NewExpireTime::At(at) = expire_time {
-                    editor.set_expire_time(element, Some(at), limits);
-                }
-                is_changed = is_changed || old != editor.expire_time(element);
-                if family.kind == Kind::Set && old.flatten().is_some() && kept == KeptExpireTime::No
-                {
-                    made_persistent.push(element);
-                }
-            }
-        });
+        let changes = set_elements(ctx, key, family, expire_time, argv.clone());
+        is_changed |= changes.has_changed;
+        made_persistent = changes.made_persistent;
     }
     if !is_changed {
         return false;
@@ -263,17 +245,64 @@ fn write<'a>(
         argv.clone(),
         &made_persistent,
     );
-    if !is_there {
+    if !key_exists {
         ctx.notify(EventClasses::NEW, "new", key.bytes);
     }
 
-    let [written_event, expire_event, ..] = family.events;
     let elements = argv.step_by(family.width);
-    notify(ctx, key, family, written_event, elements.clone());
+    notify(ctx, key, family, family.events.write, elements.clone());
     if has_new_expire_time {
-        notify(ctx, key, family, expire_event, elements);
+        notify(ctx, key, family, family.events.expire, elements);
     }
     true
+}
+
+/// The result of [`set_elements`].
+#[derive(Debug, Default)]
+struct ElementChanges<'a> {
+    /// An element is new, or has another expire time than before.
+    has_changed: bool,
+    /// The set members that have lost their expire time.
+    made_persistent: Vec<&'a [u8]>,
+}
+
+/// Writes the elements in `argv` to an existing collection, and applies `expire_time` to each.
+fn set_elements<'a>(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    family: &Family,
+    expire_time: NewExpireTime,
+    mut argv: impl Iterator<Item = &'a [u8]>,
+) -> ElementChanges<'a> {
+    let kept = match expire_time {
+        NewExpireTime::None => KeptExpireTime::No,
+        NewExpireTime::Kept | NewExpireTime::At(_) => KeptExpireTime::Yes,
+    };
+    let persists_members = family.kind == Kind::Set && kept == KeptExpireTime::No;
+
+    let mut changes = ElementChanges::default();
+    edit_elements(ctx, key, family, |editor, limits| {
+        while let Some(element) = argv.next() {
+            // A field is followed by its value. A set member has none.
+            let value = match family.kind {
+                Kind::Hash => argv.next().unwrap_or_default(),
+                _ => &[][..],
+            };
+
+            // `None` for a missing element, and `Some(None)` for one without an expire time.
+            let old = editor.expire_time(element);
+            editor.set(element, value, kept, limits);
+            if let NewExpireTime::At(at) = expire_time {
+                editor.set_expire_time(element, Some(at), limits);
+            }
+
+            changes.has_changed = changes.has_changed || old != editor.expire_time(element);
+            if persists_members && old.flatten().is_some() {
+                changes.made_persistent.push(element);
+            }
+        }
+    });
+    changes
 }
 
 /// Stores a new collection without expire times. Returns false if the key exists.
@@ -306,8 +335,11 @@ fn record<'a>(
         return;
     }
 
-    let [.., add] = family.records;
-    propagate_list(ctx, &[add.as_bytes(), key.bytes], argv.clone());
+    propagate_list(
+        ctx,
+        &[family.commands.write.as_bytes(), key.bytes],
+        argv.clone(),
+    );
 
     let elements = argv.step_by(family.width);
     match expire_time {

@@ -1,6 +1,6 @@
 //! BITFIELD and BITFIELD_RO: integers of any width at any position of a string.
 
-use super::{bit_offset, check_growth, row};
+use super::{bit_offset, check_growth, row, scaled_bit_offset};
 use dovetail_command::collections::read;
 use dovetail_command::options::{choice, is, parse_as};
 use dovetail_command::rows::{CHANGE, FAST_READ, GROW, READ};
@@ -89,23 +89,25 @@ fn write_fields(
 
     let db = ctx.keyspace.db(ctx.db);
     let is_written = if let Some(mut entry) = db.edit(&key) {
-        let is_longer = extent.written_bytes > text_of(entry.as_ref())?.as_bytes().len();
-        if is_longer {
+        let grows = extent.written_bytes > text_of(entry.as_ref())?.as_bytes().len();
+        if grows {
             check_growth(operations.limit, extent.written_bytes)?;
         }
-        let is_written = run(&mut entry, operations, extent, is_longer, &mut ctx.reply)?;
-        if is_written || is_longer {
+        let writes = run(&mut entry, operations, extent, &mut ctx.reply)?;
+        // If the string has grown, a field is new, even if it was set to 0.
+        let is_written = writes.has_changed || (grows && writes.has_stored);
+        if is_written || grows {
             db.changed(key.bytes);
         }
         is_written
     } else {
         check_growth(operations.limit, extent.written_bytes)?;
-        // Create a string of `written_bytes` zeros. It counts as grown (`true` below).
+        // Create a string of `written_bytes` zeros.
         create_padded(ctx, &key, extent.written_bytes - 1, &[0]);
         ctx.notify(EventClasses::NEW, "new", key.bytes);
         let mut entry = ctx.keyspace.db(ctx.db).edit(&key);
         let entry = entry.as_mut().expect("the key was just created");
-        run(entry, operations, extent, true, &mut ctx.reply)?
+        run(entry, operations, extent, &mut ctx.reply)?.has_stored
     };
 
     if is_written {
@@ -114,15 +116,23 @@ fn write_fields(
     Ok(())
 }
 
-/// Grows the string in `entry`, and runs the operations on it. Returns whether a field has changed or is new.
+/// The effect of the operations of one BITFIELD.
+#[derive(Clone, Copy, Debug, Default)]
+struct Writes {
+    /// A SET or INCRBY has stored a value. With OVERFLOW FAIL, all of them may have failed.
+    has_stored: bool,
+    /// A stored value differs from the old one.
+    has_changed: bool,
+}
+
+/// Grows the string in `entry`, runs the operations on it, and writes their results to the reply.
 fn run(
     entry: &mut EntryMut<'_, Value>,
     operations: Operations<'_>,
     extent: Extent,
-    has_grown: bool,
     reply: &mut Reply<'_>,
-) -> Result<bool, CmdError> {
-    let mut is_written = false;
+) -> Result<Writes, CmdError> {
+    let mut writes = Writes::default();
     reply.array(extent.count);
     edit(entry, extent.written_bytes, |bytes| {
         operations.visit(|operation| {
@@ -134,14 +144,15 @@ fn run(
 
             if operation.action != Action::Get {
                 operation.field.store(bytes, new);
-                is_written |= has_grown || new != old;
+                writes.has_stored = true;
+                writes.has_changed |= new != old;
             }
             // SET replies with the old value, and INCRBY with the new one.
             let is_set = matches!(operation.action, Action::Set(_));
             reply.integer(if is_set { old } else { new });
         })
     })?;
-    Ok(is_written)
+    Ok(writes)
 }
 
 /// The GET, SET and INCRBY operations of a BITFIELD request. They are parsed twice: to validate them, then to run
@@ -305,8 +316,8 @@ impl Field {
         )?;
 
         let offset = match options.value()? {
-            [b'#', index @ ..] => bit_offset(limit, index, bits)?,
-            arg => bit_offset(limit, arg, 1)?,
+            [b'#', index @ ..] => scaled_bit_offset(limit, index, bits)?,
+            arg => bit_offset(limit, arg)?,
         };
 
         Ok(Self {

@@ -46,54 +46,62 @@ pub(crate) const SPECS: &[Spec] = &[
 /// Replies: the old bit. Effects: the string grows up to this bit; notifies `setbit` if it has changed.
 fn setbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let limit = LengthLimit::of(ctx);
-    let offset = bit_offset(limit, args.get(2), 1)?;
-    let bit = match args.get(3) {
+    let offset = bit_offset(limit, args.get(2))?;
+    let new_bit = match args.get(3) {
         b"0" => false,
         b"1" => true,
         _ => return refuse("ERR bit is not an integer or out of range"),
     };
 
     let byte_index = offset / 8;
-    let mask = 0x80_u8 >> (offset % 8);
-    let new = if bit { mask } else { 0 };
+    let needed_len = byte_index + 1;
     let key = ctx.key(args.get(1));
     // Refuse before any change if padding the string would take too much memory.
-    afford_length(ctx, &key, byte_index + 1)?;
+    afford_length(ctx, &key, needed_len)?;
 
     let db = ctx.keyspace.db(ctx.db);
-    let (old, stored) = match db.edit(&key) {
-        Some(mut entry) => {
-            let is_longer = byte_index >= text_of(entry.as_ref())?.as_bytes().len();
-            if is_longer {
-                check_growth(limit, byte_index + 1)?;
-            }
-            let old = edit(&mut entry, byte_index + 1, |bytes| {
-                let old = bytes[byte_index] & mask != 0;
-                bytes[byte_index] = (bytes[byte_index] & !mask) | new;
-                old
-            });
-
-            if old == bit && !is_longer {
-                ctx.reply.integer(i64::from(old));
-                return Ok(());
-            }
-            db.changed(key.bytes);
-            (old, Stored::Replaced)
-        }
-        None => {
-            check_growth(limit, byte_index + 1)?;
-            (false, create_padded(ctx, &key, byte_index, &[new]))
-        }
+    let Some(mut entry) = db.edit(&key) else {
+        // The new string consists of zeros, except for the byte that has the bit.
+        check_growth(limit, needed_len)?;
+        let mut last_byte = 0;
+        replace_bit(&mut last_byte, offset, new_bit);
+        let stored = create_padded(ctx, &key, byte_index, &[last_byte]);
+        notify_write(ctx, &key, stored, EventClasses::STRING, "setbit");
+        ctx.reply.integer(0);
+        return Ok(());
     };
 
-    notify_write(ctx, &key, stored, EventClasses::STRING, "setbit");
-    ctx.reply.integer(i64::from(old));
+    let grows = needed_len > text_of(entry.as_ref())?.as_bytes().len();
+    if grows {
+        check_growth(limit, needed_len)?;
+    }
+    // `edit` first pads the string with zeros to `needed_len` bytes.
+    let old_bit = edit(&mut entry, needed_len, |bytes| {
+        replace_bit(&mut bytes[byte_index], offset, new_bit)
+    });
+
+    if grows || old_bit != new_bit {
+        db.changed(key.bytes);
+        notify_write(ctx, &key, Stored::Replaced, EventClasses::STRING, "setbit");
+    }
+    ctx.reply.integer(i64::from(old_bit));
     Ok(())
+}
+
+/// Sets the bit at `offset` of a string to `new_bit`, and returns its old value. `byte` is the byte
+/// of the string that has this bit.
+#[inline]
+fn replace_bit(byte: &mut u8, offset: usize, new_bit: bool) -> bool {
+    const HIGHEST_BIT: u8 = 0b1000_0000;
+    let mask = HIGHEST_BIT >> (offset % 8);
+    let old_bit = *byte & mask != 0;
+    *byte = if new_bit { *byte | mask } else { *byte & !mask };
+    old_bit
 }
 
 /// Replies: the bit; 0 after the end of the string.
 fn getbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let offset = bit_offset(LengthLimit::of(ctx), args.get(2), 1)?;
+    let offset = bit_offset(LengthLimit::of(ctx), args.get(2))?;
     read_number(ctx, args, |entry| {
         let text = text_of(entry)?;
         let byte = text.as_bytes().get(offset / 8).copied().unwrap_or(0);
@@ -101,8 +109,13 @@ fn getbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// Parses `arg` and multiplies it by `unit` to get a bit offset. Fails if the offset is negative or beyond `limit`.
-fn bit_offset(limit: LengthLimit, arg: &[u8], unit: u32) -> Result<usize, CmdError> {
+/// Parses the offset of a bit. Fails if it is negative or beyond `limit`.
+fn bit_offset(limit: LengthLimit, arg: &[u8]) -> Result<usize, CmdError> {
+    scaled_bit_offset(limit, arg, 1)
+}
+
+/// Like [`bit_offset`], for an `arg` that counts in units of `unit` bits.
+fn scaled_bit_offset(limit: LengthLimit, arg: &[u8], unit: u32) -> Result<usize, CmdError> {
     let offset = parse_i64(arg).and_then(|offset| offset.checked_mul(unit.into()));
     let offset = offset.and_then(|offset| usize::try_from(offset).ok());
     let is_allowed = |offset: &usize| match limit {

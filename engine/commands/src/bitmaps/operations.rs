@@ -122,43 +122,48 @@ fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     notify_key_misses(ctx, args);
 
-    // Exactly one of the two has the result, unless that is empty.
-    let (result, long) = match combined? {
-        Combined::Long(bytes) => (&[][..], bytes),
-        Combined::Short(len) => (&short[..len], Vec::new()),
+    let combined = combined?;
+    let result = match &combined {
+        Combined::Short(len) => &short[..*len],
+        Combined::Long(bytes) => bytes.as_slice(),
     };
-    let len = result.len().max(long.len());
+    let len = result.len();
 
     let target = ctx.key(args.get(2));
     if len == 0 {
         remove_if_exists(ctx, &target);
-        // A "new" operator is unknown to Valkey and to Redis before 8.2, so it is never propagated
-        // itself. Here DEL takes its place (`false`: not the lazy UNLINK).
+        // Valkey, and Redis before 8.2, do not know the new operators.
         if operator.is_new() {
-            ctx.propagate_removal(target.bytes, false);
+            ctx.propagate_as(&[b"DEL", target.bytes]);
         }
         ctx.reply.integer(0);
         return Ok(());
     }
 
-    // If expired keys are not being deleted, propagate the result: the replicas would still use those keys as
-    // sources.
-    let sends_result = long.is_empty() || ctx.keyspace.keeps_expired;
-    if operator.is_new() && (sends_result || !propagate_with_old_operators(ctx, operator, args)) {
-        let result = if long.is_empty() { result } else { &long };
-        ctx.propagate_as(&[b"SET", target.bytes, result]);
+    if operator.is_new() {
+        propagate_new_operator(ctx, operator, args, result);
     }
 
-    let body = if long.is_empty() {
-        NewBody::Bytes(result)
-    } else {
-        body_of_shared(Bytes::from(long))
+    let body = match combined {
+        Combined::Short(_) => NewBody::Bytes(&short[..len]),
+        Combined::Long(bytes) => body_of_shared(Bytes::from(bytes)),
     };
     let db = ctx.keyspace.db(ctx.db);
     let stored = db.put(&target, TAG_STRING_EDITED, body, ExpireTime::Clear);
     notify_write(ctx, &target, stored, EventClasses::STRING, "set");
     ctx.reply.count(len);
     Ok(())
+}
+
+/// Propagates a BITOP whose operator is new in Redis 8.2: with old operators if its `result` is
+/// long, or else as a SET of the result.
+fn propagate_new_operator(ctx: &mut Ctx<'_>, operator: Operator, args: &Args<'_>, result: &[u8]) {
+    // If expired keys are not being deleted, the replicas would still use them as sources.
+    let may_recompute = result.len() > INLINE_BYTES_MAX && !ctx.keyspace.keeps_expired;
+    if may_recompute && propagate_with_old_operators(ctx, operator, args) {
+        return;
+    }
+    ctx.propagate_as(&[b"SET", args.get(2), result]);
 }
 
 /// Propagates a BITOP whose operator is new in Redis 8.2 as commands that older servers know. That avoids sending a

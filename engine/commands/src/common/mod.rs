@@ -51,6 +51,15 @@ pub(crate) fn pop_count(arg: &[u8]) -> Result<usize, CmdError> {
     Ok(parse_positive(arg).ok_or("ERR count should be greater than 0")?)
 }
 
+/// How a reply lists the members of a sorted set with their scores. Lists ignore it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PairLayout {
+    /// Member, score, member, score and so on.
+    Flat,
+    /// Each member and its score form an array of two.
+    Nested,
+}
+
 /// An end of a list (LEFT or RIGHT) or of a sorted set (MIN or MAX), from which commands pop elements.
 pub(crate) trait PopEnd: Copy {
     /// The type of the collection.
@@ -67,9 +76,8 @@ pub(crate) trait PopEnd: Copy {
     /// The number of elements in `entry`, or WRONGTYPE for another type.
     fn len_of(entry: Entry<'_>) -> Result<usize, CmdError>;
 
-    /// Pops `count` elements, which must exist, and writes them to the reply. With `nests`, a member and its score
-    /// form an array of two.
-    fn pop(self, ctx: &mut Ctx<'_>, key: &Key<'_>, count: usize, nests: bool);
+    /// Pops `count` elements, which must exist, and writes them to the reply.
+    fn pop(self, ctx: &mut Ctx<'_>, key: &Key<'_>, count: usize, layout: PairLayout);
 }
 
 /// The first key that exists among the arguments at the indexes `keys`, and the number of its elements.
@@ -99,49 +107,76 @@ pub(crate) fn pop_or_wait<E: PopEnd>(ctx: &mut Ctx<'_>, args: &Args<'_>, end: E)
     };
     ctx.reply.array(1 + E::WIDTH);
     ctx.reply.bulk(key.bytes);
-    end.pop(ctx, &key, 1, false);
+    end.pop(ctx, &key, 1, PairLayout::Flat);
     ctx.propagate_as(&[end.pop_event().as_bytes(), key.bytes]);
     Ok(())
 }
 
-/// Runs LMPOP or ZMPOP; with `blocks`, BLMPOP or BZMPOP. Replies: the first key that exists, and an array of the
-/// elements that were popped from it; null if there is no such key.
-pub(crate) fn multi_pop<E: PopEnd>(ctx: &mut Ctx<'_>, args: &Args<'_>, blocks: bool) -> Outcome {
-    // The keys follow `numkeys`, which in a blocking command follows the timeout.
-    let first = 2 + usize::from(blocks);
-    let keys = first..first.saturating_add(key_count(args, first - 1)?);
-    let mut options = Options::from(args, keys.end);
-    let end = E::named(options.value()?)?;
-    let count_max = if options.take("count") {
-        pop_count(options.value()?)?
-    } else {
-        1
-    };
-    options.end()?;
-
-    let deadline = blocks
-        .then(|| wait_deadline(ctx, args.get(1)))
-        .transpose()?;
-
-    let Some((key, len)) = first_existing::<E>(ctx, args, keys.clone())? else {
-        let wake = WakeOn::Value(E::KIND);
-        match deadline {
-            Some(deadline) => ctx.block_on_keys(keys, wake, NullReply::NullArray, deadline)?,
-            None => ctx.reply.null_array(),
-        }
-        return Ok(());
-    };
-
-    let count = len.min(count_max);
-    debug_assert!(count > 0, "a collection that exists has an element to pop");
-    ctx.reply.array(2);
-    ctx.reply.bulk(key.bytes);
-    ctx.reply.array(count);
-    // `true`: in the reply of a sorted set, each member and its score form an array of two.
-    end.pop(ctx, &key, count, true);
-
-    // Propagate a plain pop with a count, such as `LPOP key 2`: the event has the command's name.
-    let count = Digits::of_u64(count as u64);
-    ctx.propagate_as(&[end.pop_event().as_bytes(), key.bytes, count.as_bytes()]);
+/// Runs LMPOP or ZMPOP. Replies: the first key that exists, and an array of the elements that were
+/// popped from it; null if there is no such key.
+pub(crate) fn multi_pop<E: PopEnd>(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let request = MultiPop::<E>::read(args, 1)?;
+    if !request.try_pop(ctx, args)? {
+        ctx.reply.null_array();
+    }
     Ok(())
+}
+
+/// Runs BLMPOP or BZMPOP: like [`multi_pop`], but waits for a key. The timeout is the first argument.
+pub(crate) fn multi_pop_or_wait<E: PopEnd>(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let request = MultiPop::<E>::read(args, 2)?;
+    let deadline = wait_deadline(ctx, args.get(1))?;
+    if request.try_pop(ctx, args)? {
+        return Ok(());
+    }
+    let wake = WakeOn::Value(E::KIND);
+    ctx.block_on_keys(request.keys, wake, NullReply::NullArray, deadline)
+}
+
+/// The arguments `numkeys key [key ...] end [COUNT count]` of LMPOP and similar commands.
+struct MultiPop<E> {
+    /// The indexes of the keys in the request.
+    keys: Range<usize>,
+    end: E,
+    count_max: usize,
+}
+
+impl<E: PopEnd> MultiPop<E> {
+    fn read(args: &Args<'_>, numkeys_index: usize) -> Result<Self, CmdError> {
+        let first_key = numkeys_index + 1;
+        let keys = first_key..first_key.saturating_add(key_count(args, numkeys_index)?);
+
+        let mut options = Options::from(args, keys.end);
+        let end = E::named(options.value()?)?;
+        let count_max = if options.take("count") {
+            pop_count(options.value()?)?
+        } else {
+            1
+        };
+        options.end()?;
+        Ok(Self {
+            keys,
+            end,
+            count_max,
+        })
+    }
+
+    /// Pops from the first key that exists, and replies. Returns false, without a reply, if none does.
+    fn try_pop(&self, ctx: &mut Ctx<'_>, args: &Args<'_>) -> Result<bool, CmdError> {
+        let Some((key, len)) = first_existing::<E>(ctx, args, self.keys.clone())? else {
+            return Ok(false);
+        };
+
+        let count = len.min(self.count_max);
+        debug_assert!(count > 0, "a collection that exists has an element to pop");
+        ctx.reply.array(2);
+        ctx.reply.bulk(key.bytes);
+        ctx.reply.array(count);
+        self.end.pop(ctx, &key, count, PairLayout::Nested);
+
+        // Propagate a plain pop with a count, such as `LPOP key 2`: the event has the command's name.
+        let count = Digits::of_u64(count as u64);
+        ctx.propagate_as(&[self.end.pop_event().as_bytes(), key.bytes, count.as_bytes()]);
+        Ok(true)
+    }
 }

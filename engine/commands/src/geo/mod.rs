@@ -102,8 +102,13 @@ fn geoadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let tally = add_members(ctx, &key, points.len(), |index| points[index], add_options)?;
     if tally.added + tally.changed > 0 {
-        let only_existing = add_options.only_existing.then_some("XX");
-        let condition = add_options.only_new.then_some("NX").or(only_existing);
+        let condition = if add_options.only_new {
+            Some("NX")
+        } else if add_options.only_existing {
+            Some("XX")
+        } else {
+            None
+        };
         propagate_zadd(ctx, key.bytes, condition, &points);
     }
 

@@ -105,8 +105,11 @@ impl<'a> AreaQuery<'a> {
             },
         };
         if form == Form::SearchStore {
-            // The destination gets the positions as scores (`false`), unless STOREDIST follows.
-            reader.store_at(args.get(1), false);
+            // The destination gets the positions as scores, unless STOREDIST follows.
+            reader.query.target = Some(Target {
+                key: args.get(1),
+                has_distances: false,
+            });
         }
 
         // The GEORADIUS commands have their center and radius at fixed positions.
@@ -172,16 +175,16 @@ impl<'a> Reader<'a, '_> {
             _ if is(arg, "asc") => query.order = Some(Order::NearestFirst),
             _ if is(arg, "desc") => query.order = Some(Order::FarthestFirst),
             _ if is(arg, "count") => {
-                let count = usize::try_from(self.options.integer()?).ok();
-                query.count = Some(
-                    count
-                        .filter(|count| *count > 0)
-                        .ok_or("ERR COUNT must be > 0")?,
-                );
+                let Ok(count @ 1..) = usize::try_from(self.options.integer()?) else {
+                    return refuse("ERR COUNT must be > 0");
+                };
+                query.count = Some(count);
             }
             _ if (is(arg, "store") || is(arg, "storedist")) && self.form.has_store() => {
-                let key = self.options.value()?;
-                self.store_at(key, is(arg, "storedist"));
+                query.target = Some(Target {
+                    key: self.options.value()?,
+                    has_distances: is(arg, "storedist"),
+                });
             }
             _ if is(arg, "storedist") && self.form == Form::SearchStore => {
                 if let Some(target) = &mut query.target {
@@ -191,10 +194,6 @@ impl<'a> Reader<'a, '_> {
             _ => return Ok(false),
         }
         Ok(true)
-    }
-
-    fn store_at(&mut self, key: &'a [u8], has_distances: bool) {
-        self.query.target = Some(Target { key, has_distances });
     }
 
     /// Reads an option about the area. Returns false if `arg` is not such an option, or contradicts an earlier one.

@@ -134,35 +134,30 @@ fn search(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
         _ => Vec::new(),
     };
 
-    // The hits borrow the keyspace, so the result is built first, and stored afterwards.
-    let result = match request.target {
-        None => {
-            reply_hits(&mut ctx.reply, &hits, &request);
-            None
-        }
-        Some(target) => {
-            if ctx.propagation.is_recording() {
-                // Propagate the result: other servers may round differently, and older ones find fewer geo points at the
-                // date line.
-                propagate(ctx.propagation, target, &hits, request.unit);
-            }
-
-            let mut result = Zset::new(ctx.keyspace.hasher().clone());
-            for hit in &hits {
-                let score = hit.score_in(target, request.unit);
-                with_text(hit.member, |member| result.insert(member, score));
-            }
-            Some((ctx.key(target.key), result))
-        }
+    let Some(target) = request.target else {
+        reply_hits(&mut ctx.reply, &hits, &request);
+        return Ok(());
     };
 
-    if let Some((target, result)) = result {
-        let event = match form {
-            Form::SearchStore => "geosearchstore",
-            _ => "georadiusstore",
-        };
-        store_result(ctx, &target, result, event);
+    if ctx.propagation.is_recording() {
+        // Propagate the result: other servers may round differently, and older ones find fewer geo
+        // points at the date line.
+        propagate(ctx.propagation, target, &hits, request.unit);
     }
+
+    // The hits borrow the keyspace, so the result is built first, and stored afterwards.
+    let mut result = Zset::new(ctx.keyspace.hasher().clone());
+    for hit in &hits {
+        let score = hit.score_in(target, request.unit);
+        with_text(hit.member, |member| result.insert(member, score));
+    }
+
+    let event = match form {
+        Form::SearchStore => "geosearchstore",
+        _ => "georadiusstore",
+    };
+    let target_key = ctx.key(target.key);
+    store_result(ctx, &target_key, result, event);
     Ok(())
 }
 
@@ -196,10 +191,35 @@ fn find<'z>(
     budget: &Budget,
 ) -> Result<Vec<Hit<'z>>, OverBudget> {
     // With ANY, the search ends as soon as it has COUNT hits.
-    let wanted = match request.count {
-        Some(count) if request.is_any => count,
-        _ => usize::MAX,
+    let hits_max = if request.is_any { request.count } else { None };
+    let mut hits = collect_hits(zset, shape, hits_max, budget)?;
+
+    let order = match request.order {
+        // COUNT without ANY means the nearest hits, even if no order is given.
+        None if request.count.is_some() && !request.is_any => Some(Order::NearestFirst),
+        order => order,
     };
+    let stores_distances = request.target.is_some_and(|target| target.has_distances);
+    if order.is_some() || request.details.distance || stores_distances {
+        for hit in &mut hits {
+            hit.meters = shape.distance(Point::of_score(hit.score));
+        }
+    }
+
+    if let Some(order) = order {
+        sort(&mut hits, order, request.count);
+    }
+    Ok(hits)
+}
+
+/// Up to `hits_max` geo points of `zset` that lie in `shape`. Their distances are not computed yet.
+fn collect_hits<'z>(
+    zset: ZsetRef<'z>,
+    shape: &Shape,
+    hits_max: Option<usize>,
+    budget: &Budget,
+) -> Result<Vec<Hit<'z>>, OverBudget> {
+    let wanted = hits_max.unwrap_or(usize::MAX);
     let mut hits = Vec::new();
     let steps = shape.test_steps();
     budget.add_input(zset.len() as u64 * ELEMENT_BYTES);
@@ -234,23 +254,8 @@ fn find<'z>(
             area.score_ranges().for_each(visit_scores);
         }
     }
+
     within_budget?;
-
-    // COUNT without ANY means the nearest hits, even if no order is given.
-    let wants_nearest = request.count.is_some() && !request.is_any;
-    let order = request
-        .order
-        .or(wants_nearest.then_some(Order::NearestFirst));
-    let stores_distances = request.target.is_some_and(|target| target.has_distances);
-    if order.is_some() || request.details.distance || stores_distances {
-        for hit in &mut hits {
-            hit.meters = shape.distance(Point::of_score(hit.score));
-        }
-    }
-
-    if let Some(order) = order {
-        sort(&mut hits, order, request.count);
-    }
     Ok(hits)
 }
 
@@ -282,7 +287,10 @@ fn reply_hits(reply: &mut Reply<'_>, hits: &[Hit<'_>], request: &AreaQuery<'_>) 
         hash,
         position,
     } = request.details;
-    let details = usize::from(distance) + usize::from(hash) + usize::from(position);
+    let details = [distance, hash, position]
+        .into_iter()
+        .filter(|is_requested| *is_requested)
+        .count();
 
     reply.array(hits.len());
     for hit in hits {

@@ -51,9 +51,9 @@ fn store_number(
 ) -> Result<(), CmdError> {
     let entry = ctx.keyspace.peek_db(ctx.db).peek(key);
     let entry = entry.filter(|entry| is_expiring_tag(entry.tag()));
-    let expire_time = entry.and_then(|entry| expire_time_of(entry, field));
+    let has_ttl = entry.is_some_and(|entry| matches!(expire_time_of(entry, field), Some(Some(_))));
 
-    if expire_time.flatten().is_none() {
+    if !has_ttl {
         set_fields(ctx, key, [field, text].into_iter(), event)?;
     } else {
         let limits = limits(ctx);

@@ -15,6 +15,7 @@ use dovetail_command::rows::{
 };
 use dovetail_command::spec::{Handler, Traits};
 use dovetail_command::{Ctx, Keys, Options, Outcome, Spec, refuse};
+use dovetail_dataset::keyspace::Key;
 use dovetail_dataset::value::expiring::edit;
 use dovetail_dataset::value::with_text;
 use dovetail_resp::Args;
@@ -200,8 +201,8 @@ fn reply_values<'a>(
         let hash = super::hash_of(entry)?;
         let values = fields.clone().filter_map(hash.getter());
         let bytes = values.map(|value| with_text(value, <[u8]>::len) as u64);
-        // So check first that the values fit the command's memory budget (at 0 steps of work).
-        ctx.afford(args, 0, bytes.sum())?;
+        // So check first that the values fit the command's memory budget.
+        ctx.check_memory_budget(args, bytes.sum())?;
     }
 
     // As in Redis, these writes count as neither a hit nor a miss.
@@ -217,23 +218,31 @@ fn reply_values<'a>(
         return Ok(());
     }
 
-    let sets_ttl = matches!(after, AfterRead::Expire(_));
-    // An expire time in the past removes the fields. `at` is 0, and unused, if none gets a time.
-    let (after, at) = match after {
-        AfterRead::Expire(at) if ctx.keyspace.is_past(at) => (AfterRead::Remove, 0),
-        AfterRead::Expire(at) => (after, at),
-        _ => (after, 0),
-    };
+    reply_and_change(ctx, &key, fields, after);
+    Ok(())
+}
+
+/// Replies with the value of each of `fields`, and then applies `after` to it. The hash must exist.
+fn reply_and_change<'a>(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    fields: impl ExactSizeIterator<Item = &'a [u8]>,
+    after: AfterRead,
+) {
+    // An expire time in the past removes the fields.
+    let is_expired = matches!(after, AfterRead::Expire(at) if ctx.keyspace.is_past(at));
+    let after = if is_expired { AfterRead::Remove } else { after };
+
     let limits = super::limits(ctx);
     let mut changed = ChangedElements::default();
     let reply = &mut ctx.reply;
     let db = ctx.keyspace.db(ctx.db);
     reply.array(fields.len());
-    let mut entry = db.edit(&key).expect("the key was just looked up");
+    let mut entry = db.edit(key).expect("the key was just looked up");
     edit(&mut entry, |hash| {
         for field in fields {
-            let shown = hash.value(field, |value| reply_item(reply, value));
-            if shown.is_none() {
+            let written = hash.value(field, |value| reply_item(reply, value));
+            if written.is_none() {
                 reply.null();
                 continue;
             }
@@ -248,6 +257,7 @@ fn reply_values<'a>(
                 AfterRead::Expire(at) => {
                     hash.set_expire_time(field, Some(at), &limits);
                     changed.expiring.push(field);
+                    changed.expire_time = Some(at);
                 }
                 AfterRead::Remove => {
                     hash.remove(field);
@@ -256,10 +266,10 @@ fn reply_values<'a>(
             }
         }
     });
-    if sets_ttl {
+
+    if is_expired {
         ctx.keyspace.stats.expired_elements += changed.removed.len() as u64;
     }
     // Propagate and notify the changes, and remove the key if no field is left.
-    finish(ctx, &key, FIELDS, &changed, at);
-    Ok(())
+    finish(ctx, key, FIELDS, &changed);
 }

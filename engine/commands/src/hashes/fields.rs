@@ -208,7 +208,7 @@ enum Halves {
 
 impl Halves {
     #[inline(always)]
-    fn show(self, reply: &mut Reply<'_>, field: Item<'_>, value: Item<'_>) {
+    fn write(self, reply: &mut Reply<'_>, field: Item<'_>, value: Item<'_>) {
         if self != Self::Values {
             reply_item(reply, field);
         }
@@ -218,6 +218,7 @@ impl Halves {
     }
 }
 
+/// Runs HKEYS, HVALS or HGETALL. Replies: all fields or all values as an array, or both as a map.
 fn reply_all(ctx: &mut Ctx<'_>, args: &Args<'_>, halves: Halves) -> Outcome {
     let head = |reply: &mut Reply<'_>, len| match halves {
         Halves::Both => reply.map(len),
@@ -228,7 +229,7 @@ fn reply_all(ctx: &mut Ctx<'_>, args: &Args<'_>, halves: Halves) -> Outcome {
         _ => None,
     };
     let write_element = |reply: &mut Reply<'_>, element: Element<'_>| {
-        halves.show(reply, element.name, Item::Bytes(element.value));
+        halves.write(reply, element.name, Item::Bytes(element.value));
     };
 
     // With tiering, a hash with cold pages (on disk) is written in slices from a frozen copy. Its
@@ -241,13 +242,13 @@ fn reply_all(ctx: &mut Ctx<'_>, args: &Args<'_>, halves: Halves) -> Outcome {
     let missing = |reply: &mut Reply<'_>| head(reply, 0);
     read(ctx, args, missing, |entry, reply| {
         let hash = hash_of(entry)?;
-        let mut shown = 0;
+        let mut written = 0;
         head(reply, hash.len());
         hash.for_each(|field, value| {
-            shown += 1;
-            halves.show(reply, field, value);
+            written += 1;
+            halves.write(reply, field, value);
         });
-        debug_assert_eq!(shown, hash.len(), "the fields in the reply");
+        debug_assert_eq!(written, hash.len(), "the fields in the reply");
         Ok(())
     })
 }

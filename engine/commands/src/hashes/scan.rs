@@ -50,7 +50,7 @@ fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
         let start = reply.position();
         let mut written = 0;
-        let mut show = |field: Item<'_>, value: Item<'_>| {
+        let mut write_if_matching = |field: Item<'_>, value: Item<'_>| {
             if with_text(field, |field| filter.accepts(field)) {
                 reply_item(reply, field);
                 written += 1;
@@ -65,18 +65,18 @@ fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         // `Live` hash is a view that hides the expired fields.
         let next = match hash {
             HashRef::Small(_) => {
-                hash.for_each(show);
+                hash.for_each(write_if_matching);
                 0
             }
             HashRef::Large(table) => options.walk(cursor, 1, |cursor, seen| {
                 table.scan(cursor, &mut |field, value| {
                     *seen += 1;
-                    show(Item::Bytes(field), Item::Bytes(value));
+                    write_if_matching(Item::Bytes(field), Item::Bytes(value));
                 })
             }),
-            HashRef::Live(view) => {
-                options.walk(cursor, 1, |cursor, seen| view.scan(cursor, seen, &mut show))
-            }
+            HashRef::Live(view) => options.walk(cursor, 1, |cursor, seen| {
+                view.scan(cursor, seen, &mut write_if_matching)
+            }),
         };
         debug_assert!(
             options.names_only || written % 2 == 0,
@@ -93,7 +93,7 @@ fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: a field or null; with a count an array, where a negative count allows repetitions.
 fn hrandfield(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = SampleRequest::read_with_pairs(args, "withvalues")?;
-    let show = |reply: &mut Reply<'_>, field: Item<'_>, value: Item<'_>| {
+    let write_field = |reply: &mut Reply<'_>, field: Item<'_>, value: Item<'_>| {
         if request.is_paired && reply.is_resp3() {
             reply.array(2);
         }
@@ -104,7 +104,7 @@ fn hrandfield(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
 
     let write_element = |reply: &mut Reply<'_>, element: Element<'_>| {
-        show(reply, element.name, Item::Bytes(element.value));
+        write_field(reply, element.name, Item::Bytes(element.value));
     };
     // With tiering, a hash that has cold pages (on disk) is sampled separately.
     if request.sample_paged(ctx, args, Kind::Hash, &write_element)? == Replied::Yes {
@@ -124,16 +124,16 @@ fn hrandfield(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             };
             debug_assert!(drawn.is_some(), "the reply lacks a field");
             if let Some((field, value)) = drawn {
-                show(reply, field, value);
+                write_field(reply, field, value);
             }
         };
         let several = |count, reply: &mut Reply<'_>, rng: &mut Rng| {
-            let mut shown = 0;
+            let mut written = 0;
             hash.sample_distinct(count, &mut || rng.bits(), |field, value| {
-                show(reply, field, value);
-                shown += 1;
+                write_field(reply, field, value);
+                written += 1;
             });
-            debug_assert_eq!(shown, count, "the fields in the reply");
+            debug_assert_eq!(written, count, "the fields in the reply");
         };
         sampler.answer(|| hash.len(), one, several);
         Ok(())

@@ -164,6 +164,27 @@ struct RestoreOptions {
 }
 
 impl RestoreOptions {
+    /// The expire time for the argument `ttl`, which is not negative. A TTL of 0 means none.
+    fn expire_time(self, ctx: &Ctx<'_>, ttl: i64) -> ExpireTime {
+        if ttl == 0 {
+            return ExpireTime::Clear;
+        }
+        let unit = if self.is_absolute {
+            Unit::PXAT
+        } else {
+            Unit::PX
+        };
+        // If the time overflows an `i64`, use the largest one, so that the key never expires.
+        let unix_ms = to_unix_ms(ctx, ttl, unit).unwrap_or(i64::MAX);
+        ExpireTime::At(u64::try_from(unix_ms).unwrap_or(0))
+    }
+
+    /// The value of IDLETIME or FREQ, for the eviction policy.
+    fn usage(self) -> Option<Usage> {
+        let idle = self.idle_secs.map(Usage::Idle);
+        idle.or(self.frequency.map(Usage::Frequency))
+    }
+
     /// Reads the options of RESTORE. IDLETIME and FREQ exclude each other.
     fn read(args: &Args<'_>) -> Result<Self, CmdError> {
         let mut found = Self::default();
@@ -244,17 +265,7 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let limits = ctx.keyspace.limits(&ctx.config.encodings);
     let value = decode(ctx, args, limits)?;
 
-    let unit = if options.is_absolute {
-        Unit::PXAT
-    } else {
-        Unit::PX
-    };
-    let expire_time = match (ttl > 0).then(|| to_unix_ms(ctx, ttl, unit)) {
-        None => ExpireTime::Clear,
-        // If the expire time overflows an `i64`, use the largest time, so that the key never expires.
-        Some(unix_ms) => ExpireTime::At(u64::try_from(unix_ms.unwrap_or(i64::MAX)).unwrap_or(0)),
-    };
-
+    let expire_time = options.expire_time(ctx, ttl);
     if matches!(expire_time, ExpireTime::At(unix_ms) if ctx.keyspace.is_past(unix_ms)) {
         ctx.keyspace.stats.expired += 1;
         if exists {
@@ -277,8 +288,7 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         exists,
         "whether RESTORE has replaced a key"
     );
-    let idle = options.idle_secs.map(Usage::Idle);
-    if let Some(usage) = idle.or(options.frequency.map(Usage::Frequency)) {
+    if let Some(usage) = options.usage() {
         ctx.keyspace.peek_db(ctx.db).set_usage(&key, usage);
     }
 

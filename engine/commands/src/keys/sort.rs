@@ -15,7 +15,7 @@ use dovetail_command::rows::{GROW, OVERWRITE, READ};
 use dovetail_command::sorted_sets::zset_of;
 use dovetail_command::spec::Traits;
 use dovetail_command::{Categories, CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, Waiting};
-use dovetail_dataset::keyspace::{Entry, EventClasses, Stored};
+use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Stored};
 use dovetail_dataset::value::hash::HashRef;
 use dovetail_dataset::value::list::{self, End, ListRef};
 use dovetail_dataset::value::set::SetRef;
@@ -51,7 +51,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Sorts the elements of a list, a set or a sorted set, and returns or stores them.",
         ),
     row("sort_ro", -2, "7.0.0", Flags::READONLY, |ctx, args| {
-        run(ctx, args, &SortOptions::read(args, false)?)
+        run(ctx, args, &SortOptions::read(args, SortCommand::SortRo)?)
     })
     .cost(COST)
     .categories(CATEGORIES)
@@ -69,6 +69,13 @@ pub(crate) const SPECS: &[Spec] = &[
 /// An element, or the value that it is sorted by.
 type Element = Box<[u8]>;
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SortCommand {
+    Sort,
+    /// SORT_RO, which has no option STORE.
+    SortRo,
+}
+
 #[derive(Default)]
 struct SortOptions<'a> {
     by: Option<&'a [u8]>,
@@ -80,8 +87,8 @@ struct SortOptions<'a> {
 }
 
 impl<'a> SortOptions<'a> {
-    /// Reads the options of SORT. Without `may_store`, as for SORT_RO, STORE is a syntax error.
-    fn read(args: &Args<'a>, may_store: bool) -> Result<Self, CmdError> {
+    /// Reads the options of SORT or SORT_RO.
+    fn read(args: &Args<'a>, command: SortCommand) -> Result<Self, CmdError> {
         let mut request = Self::default();
         let mut options = Options::from(args, 2);
         while let Some(arg) = options.next() {
@@ -91,7 +98,7 @@ impl<'a> SortOptions<'a> {
                 request.alpha = true;
             } else if is(arg, "limit") && options.left() >= 2 {
                 request.limit = Some((options.integer()?, options.integer()?));
-            } else if is(arg, "store") && may_store {
+            } else if is(arg, "store") && command == SortCommand::Sort {
                 request.store = Some(options.value()?);
             } else if is(arg, "by") {
                 let pattern = options.value()?;
@@ -168,7 +175,7 @@ impl<'a> SortOptions<'a> {
 
 /// Replies: the elements, or the values of the GET patterns; with STORE how many there are.
 fn sort(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    run(ctx, args, &SortOptions::read(args, true)?)
+    run(ctx, args, &SortOptions::read(args, SortCommand::Sort)?)
 }
 
 /// The slot of all keys that a pattern of SORT can name; `None` if the slot depends on the elements.
@@ -194,31 +201,12 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
     }
 
     let key = ctx.key(args.get(1));
-    let entry = ctx.keyspace.peek_db(ctx.db).read(&key);
-    let sorted = match entry {
-        Some(entry) => {
-            // A set has no order, but the result must be the same on every server if it is stored or if a script
-            // reads it.
-            let orders_sets = request.store.is_some() || ctx.server.is_in_script();
-            let elements = elements_of(entry, request, orders_sets)?;
-            // Charge the lookups of BY to the budget, and wait for those values that are on disk.
-            afford_lookups(&budget, &elements, request.by.as_slice())?;
-            await_lookups(ctx, &elements, request.by.as_slice())?;
-            let count = elements.len();
-            let sorted = order(ctx, &budget, elements, request)?;
-            debug_assert_eq!(sorted.len(), count, "sorting loses no element");
-            sorted
-        }
-        None => {
-            notify_key_miss(ctx, &key);
-            Vec::new()
-        }
-    };
+    let sorted = sorted_elements(ctx, &budget, &key, request)?;
 
     let range = request.range(sorted.len());
     let wanted = &sorted[range];
-    // The same for GET, but only for the elements within LIMIT. After a wait the command runs again
-    // from its start, so the hits and misses of BY must not stay counted.
+    // Charge the lookups of GET, and wait for those values that are on disk. After a wait the
+    // command runs again from its start, so the hits and misses of BY must not stay counted.
     afford_lookups(&budget, wanted, &request.gets)?;
     if let Err(waiting) = await_lookups(ctx, wanted, &request.gets) {
         uncount_weight_lookups(ctx, &sorted, request);
@@ -234,10 +222,10 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
         Some(target) => {
             // Propagate the result if SORT may have skipped expired elements: the AOF and the replicas still have
             // them.
-            let is_result_recorded = ctx.keyspace.has_expired_elements()
+            let may_skip_expired = ctx.keyspace.has_expired_elements()
                 && (request.reads_fields() || ctx.keyspace.hides_elements(ctx.db, &key));
             let found = list_to_store(ctx, &budget, wanted, request)?;
-            if is_result_recorded {
+            if may_skip_expired {
                 let key = ctx.key(target);
                 propagate_stored(ctx, "RPUSH", &key, found.iter());
             }
@@ -245,6 +233,33 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
         }
     }
     Ok(())
+}
+
+/// Copies the elements of the collection at `key`, and sorts them. A missing key has none.
+fn sorted_elements(
+    ctx: &mut Ctx<'_>,
+    budget: &Budget,
+    key: &Key<'_>,
+    request: &SortOptions<'_>,
+) -> Result<Vec<Element>, CmdError> {
+    let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(key) else {
+        notify_key_miss(ctx, key);
+        return Ok(Vec::new());
+    };
+
+    // A set has no order, but the result must be the same on every server if it is stored or if a
+    // script reads it.
+    let orders_sets = request.store.is_some() || ctx.server.is_in_script();
+    let elements = elements_of(entry, request, orders_sets)?;
+
+    // Charge the lookups of BY to the budget, and wait for those values that are on disk.
+    afford_lookups(budget, &elements, request.by.as_slice())?;
+    await_lookups(ctx, &elements, request.by.as_slice())?;
+
+    let count = elements.len();
+    let sorted = order(ctx, budget, elements, request)?;
+    debug_assert_eq!(sorted.len(), count, "sorting loses no element");
+    Ok(sorted)
 }
 
 /// Takes from `budget` the steps for making the name of a key from each of `patterns` and `elements`, and for looking it up.
@@ -368,7 +383,7 @@ fn order(
         for element in elements {
             weighed.push((weight(&element)?, element));
         }
-        weighed.sort_by(|one, other| directed(one.0.cmp(&other.0)));
+        weighed.sort_by(|(weight, _), (other_weight, _)| directed(weight.cmp(other_weight)));
         return Ok(weighed.into_iter().map(|(_, element)| element).collect());
     }
 
@@ -381,9 +396,9 @@ fn order(
         };
         weighed.push((number, element));
     }
-    weighed.sort_unstable_by(|one, other| {
-        let by_weight = one.0.partial_cmp(&other.0).unwrap_or(Ordering::Equal);
-        directed(by_weight.then_with(|| one.1.cmp(&other.1)))
+    weighed.sort_unstable_by(|(weight, element), (other_weight, other_element)| {
+        let by_weight = weight.partial_cmp(other_weight).unwrap_or(Ordering::Equal);
+        directed(by_weight.then_with(|| element.cmp(other_element)))
     });
     Ok(weighed.into_iter().map(|(_, element)| element).collect())
 }

@@ -92,12 +92,12 @@ fn lindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let list = list_of(entry)?;
         match resolve_index(integer(args.get(2))?, list.len()) {
             Some(index) => {
-                let mut shown = 0;
+                let mut written = 0;
                 list.range(index..index + 1, |item| {
                     reply_item(reply, item);
-                    shown += 1;
+                    written += 1;
                 });
-                debug_assert_eq!(shown, 1, "the elements in the reply");
+                debug_assert_eq!(written, 1, "the elements in the reply");
             }
             None => reply.null(),
         }
@@ -117,13 +117,13 @@ fn lrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let list = list_of(entry)?;
         let range = range_of(start, stop, list.len());
         let len = range.len();
-        let mut shown = 0;
+        let mut written = 0;
         reply.array(len);
         list.range(range, |item| {
             reply_item(reply, item);
-            shown += 1;
+            written += 1;
         });
-        debug_assert_eq!(shown, len, "the elements in the reply");
+        debug_assert_eq!(written, len, "the elements in the reply");
         Ok(())
     })
 }
@@ -228,6 +228,7 @@ fn lrem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// `LINSERT key <BEFORE | AFTER> pivot element`.
 /// Replies: the length of the list; 0 if the key does not exist, -1 if the pivot is not found.
 fn linsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    // The distance from the pivot's index to that of the new element.
     let offset = choice(args.get(2), &[("before", 0), ("after", 1)]).ok_or(CmdError::Syntax)?;
     let limits = limits(ctx);
     let key = ctx.key(args.get(1));
@@ -284,8 +285,8 @@ struct Search {
     end: End,
     /// COUNT: how many indexes to return, 0 for all. `None`: return one index, not an array.
     count: Option<usize>,
-    /// MAXLEN: how many elements to compare at most, 0 for all.
-    most: usize,
+    /// MAXLEN: how many elements to compare at most.
+    max_len: Option<usize>,
 }
 
 impl Search {
@@ -295,7 +296,7 @@ impl Search {
             skip: 0,
             end: End::Head,
             count: None,
-            most: 0,
+            max_len: None,
         };
 
         let mut options = Options::from(args, 3);
@@ -314,7 +315,9 @@ impl Search {
                 let count = parse_as(options.value()?).ok_or("ERR COUNT can't be negative")?;
                 search.count = Some(count);
             } else if is(arg, "maxlen") {
-                search.most = parse_as(options.value()?).ok_or("ERR MAXLEN can't be negative")?;
+                let max_len = parse_as(options.value()?).ok_or("ERR MAXLEN can't be negative")?;
+                // MAXLEN 0 means no limit.
+                search.max_len = if max_len == 0 { None } else { Some(max_len) };
             } else {
                 return Err(CmdError::Syntax);
             }
@@ -338,6 +341,7 @@ impl Search {
         let mut matches = 0;
         let mut compared = 0;
         let positions = self.positions();
+        let compared_max = self.max_len.unwrap_or(usize::MAX);
 
         list.visit_from(self.end, &mut |item| {
             if item == wanted {
@@ -350,9 +354,8 @@ impl Search {
                 matches += 1;
             }
             compared += 1;
-            // Continue until there are enough matches, or MAXLEN (`most`; 0 means no limit) is
-            // reached.
-            found.len() < positions && compared != self.most
+            // Returning false ends the visit.
+            found.len() < positions && compared < compared_max
         });
 
         debug_assert!(
@@ -373,11 +376,7 @@ fn lpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         element: args.get(2),
         end: search.end,
         matches_max: search.positions().saturating_add(skip),
-        elements_max: if search.most == 0 {
-            usize::MAX
-        } else {
-            search.most
-        },
+        elements_max: search.max_len.unwrap_or(usize::MAX),
     };
 
     // With tiering, this searches a list that has cold pages. For any other it returns `None`.

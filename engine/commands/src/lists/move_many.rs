@@ -10,6 +10,7 @@ use dovetail_command::ctx::{NullReply, WakeOn};
 use dovetail_command::options::{choice, is};
 use dovetail_command::rows::{BLOCKING_GROW, GROW, MOVED};
 use dovetail_command::{CmdError, Ctx, Options, Outcome, Spec};
+use dovetail_dataset::keyspace::Key;
 use dovetail_dataset::value::list::{self, End, ListRef};
 use dovetail_dataset::value::{Kind, with_text};
 use dovetail_resp::Args;
@@ -172,29 +173,7 @@ fn move_elements(ctx: &mut Ctx<'_>, args: &Args<'_>, request: BatchMove) -> Resu
         count < len
     };
     if !is_same_list || reorders {
-        // When elements move to the end that they came from, leave the first one in the list and push the others past
-        // it. So the list is never empty in between, and its key keeps its expire time.
-        let kept = usize::from(is_same_list && request.from == request.to);
-        let range = match request.from {
-            End::Head => range.start + kept..range.end,
-            End::Tail => range.start..range.end - kept,
-        };
-        let limits = limits(ctx);
-        let is_emptied = range.len() == len;
-        if let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&from) {
-            list::remove(&mut entry, range, limits);
-        }
-
-        let elements = pushed(&batch, request).skip(kept);
-        finish_move(
-            ctx,
-            &from,
-            request.from,
-            &to,
-            request.to,
-            elements,
-            is_emptied,
-        )?;
+        transfer(ctx, &from, &to, request, &batch, range, len)?;
         // The whole list was reversed. A replica must not pop all elements first: that would
         // remove its key.
         if is_same_list && count == len {
@@ -212,6 +191,44 @@ fn move_elements(ctx: &mut Ctx<'_>, args: &Args<'_>, request: BatchMove) -> Resu
 
     ctx.reply.bulks(batch.elements(request.reverses()));
     Ok(true)
+}
+
+/// Removes the elements in `range`, of which `batch` is a copy, from the list at `from`, and pushes
+/// them to the list at `to`. `source_len` is the length of the source before that.
+fn transfer(
+    ctx: &mut Ctx<'_>,
+    from: &Key<'_>,
+    to: &Key<'_>,
+    request: BatchMove,
+    batch: &Batch,
+    range: Range<usize>,
+    source_len: usize,
+) -> Outcome {
+    // When elements move to the end that they came from, leave the first one in the list and push
+    // the others past it. So the list is never empty in between, and its key keeps its expire time.
+    let is_same_end = from.bytes == to.bytes && request.from == request.to;
+    let kept = usize::from(is_same_end);
+    let removed = match request.from {
+        End::Head => range.start + kept..range.end,
+        End::Tail => range.start..range.end - kept,
+    };
+
+    let limits = limits(ctx);
+    let is_emptied = removed.len() == source_len;
+    if let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(from) {
+        list::remove(&mut entry, removed, limits);
+    }
+
+    let elements = pushed(batch, request).skip(kept);
+    finish_move(
+        ctx,
+        from,
+        request.from,
+        to,
+        request.to,
+        elements,
+        is_emptied,
+    )
 }
 
 /// The elements of `batch` in the order in which they must be pushed to the destination.

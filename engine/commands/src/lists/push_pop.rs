@@ -2,7 +2,7 @@
 
 use super::pages;
 use super::{has_len, limits, list_of, row};
-use crate::common::{PopEnd, multi_pop, pop_or_wait};
+use crate::common::{PairLayout, PopEnd, multi_pop, multi_pop_or_wait, pop_or_wait};
 use dovetail_base::Micros;
 use dovetail_command::collections::{
     finish_removal, has_elements, non_negative, notify_write, remove_emptied, reply_item,
@@ -97,7 +97,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Moves an element from one list to another.",
         ),
     mover("rpoplpush", 3, "1.2.0", |ctx, args| {
-        move_element(ctx, args, End::Tail, End::Head, None)
+        move_or_reply_null(ctx, args, End::Tail, End::Head)
     })
     .pages(pages::ends)
     .flags(GROW)
@@ -123,7 +123,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .history(&[("6.0.0", "The timeout may be a fraction.")])
         .deprecated("6.2.0", "`BLMOVE` with `RIGHT` and `LEFT`"),
     row("lmpop", -4, "7.0.0", Flags::WRITE, |ctx, args| {
-        multi_pop::<End>(ctx, args, false)
+        multi_pop::<End>(ctx, args)
     })
     .pages(pages::counted)
     .cost(MPOP_COST)
@@ -133,7 +133,7 @@ pub(crate) const SPECS: &[Spec] = &[
         "Pops elements from the first list that is not empty.",
     ),
     row("blmpop", -5, "7.0.0", BLOCKING_WRITE, |ctx, args| {
-        multi_pop::<End>(ctx, args, true)
+        multi_pop_or_wait::<End>(ctx, args)
     })
     .pages(pages::counted)
     .cost(MPOP_COST)
@@ -249,8 +249,8 @@ fn pop(ctx: &mut Ctx<'_>, args: &Args<'_>, end: End) -> Outcome {
         ctx.reply.array(taken);
     }
     if taken > 0 {
-        // Writes the elements to the reply. The flag for nested pairs matters only for sorted sets.
-        end.pop(ctx, &key, taken, false);
+        // This also writes the elements to the reply.
+        end.pop(ctx, &key, taken, PairLayout::Flat);
     }
     Ok(())
 }
@@ -274,19 +274,19 @@ impl PopEnd for End {
         Ok(list_of(entry)?.len())
     }
 
-    fn pop(self, ctx: &mut Ctx<'_>, key: &Key<'_>, count: usize, _nests: bool) {
+    fn pop(self, ctx: &mut Ctx<'_>, key: &Key<'_>, count: usize, _: PairLayout) {
         let limits = limits(ctx);
         let edited = ctx.keyspace.db(ctx.db).edit(key);
         debug_assert!(edited.is_some(), "the reply announces elements of no list");
         let Some(mut entry) = edited else { return };
         let len = ListRef::of(entry.as_ref()).map_or(0, ListRef::len);
         let reply = &mut ctx.reply;
-        let mut shown = 0;
+        let mut written = 0;
         list::pop(&mut entry, self, count, limits, |item| {
             reply_item(reply, item);
-            shown += 1;
+            written += 1;
         });
-        debug_assert_eq!(shown, count, "the elements in the reply");
+        debug_assert_eq!(written, count, "the elements in the reply");
         finish_removal(ctx, key, EventClasses::LIST, self.pop_event(), count, len);
     }
 }
@@ -294,7 +294,7 @@ impl PopEnd for End {
 fn lmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let from = End::named(args.get(3))?;
     let to = End::named(args.get(4))?;
-    move_element(ctx, args, from, to, None)
+    move_or_reply_null(ctx, args, from, to)
 }
 
 fn blmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -303,17 +303,39 @@ fn blmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let deadline = wait_deadline(ctx, args.get(5))?;
     let [a, b, c, d] = [1, 2, 3, 4].map(|index| args.get(index));
     ctx.propagate_as(&[b"LMOVE", a, b, c, d]);
-    move_element(ctx, args, from, to, Some(deadline))
+    move_or_wait(ctx, args, from, to, deadline)
 }
 
 fn brpoplpush(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let deadline = wait_deadline(ctx, args.get(3))?;
     ctx.propagate_as(&[b"RPOPLPUSH", args.get(1), args.get(2)]);
-    move_element(ctx, args, End::Tail, End::Head, Some(deadline))
+    move_or_wait(ctx, args, End::Tail, End::Head, deadline)
 }
 
-/// Moves an element from the list at argument 1 to the list at argument 2. If the source does not exist, a
-/// blocking command waits until the deadline in `block`.
+/// Moves an element, or replies null if the source does not exist.
+fn move_or_reply_null(ctx: &mut Ctx<'_>, args: &Args<'_>, from: End, to: End) -> Outcome {
+    if !move_element(ctx, args, from, to)? {
+        ctx.reply.null();
+    }
+    Ok(())
+}
+
+/// Moves an element, or blocks the client if the source does not exist: forever without a `deadline`.
+fn move_or_wait(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    from: End,
+    to: End,
+    deadline: Option<Micros>,
+) -> Outcome {
+    if move_element(ctx, args, from, to)? {
+        return Ok(());
+    }
+    ctx.block_on_keys(1..2, WakeOn::Value(Kind::List), NullReply::Null, deadline)
+}
+
+/// Moves an element from the list at argument 1 to the list at argument 2. Returns false, without a
+/// reply, if the source does not exist.
 ///
 /// Replies: the element. Errors: the types of both keys are checked before anything changes.
 fn move_element(
@@ -321,23 +343,18 @@ fn move_element(
     args: &Args<'_>,
     from_end: End,
     to_end: End,
-    block: Option<Option<Micros>>,
-) -> Outcome {
+) -> Result<bool, CmdError> {
     let from = ctx.key(args.get(1));
     let to = ctx.key(args.get(2));
     let db = ctx.keyspace.peek_db(ctx.db);
     let Some(source) = db.find(&from) else {
-        let wake = WakeOn::Value(Kind::List);
-        match block {
-            Some(deadline) => ctx.block_on_keys(1..2, wake, NullReply::Null, deadline)?,
-            None => ctx.reply.null(),
-        }
-        return Ok(());
+        return Ok(false);
     };
 
     let source = list_of(source)?;
+    let is_same_list = from.bytes == to.bytes;
     let mut target_len = 0;
-    if from.bytes != to.bytes {
+    if !is_same_list {
         let target = db.find(&to).map(list_of).transpose()?;
         target_len = target.map_or(0, ListRef::len);
     }
@@ -350,9 +367,9 @@ fn move_element(
         false
     });
 
-    if from.bytes == to.bytes && len == 1 {
-        // Source and destination are the same one-element list. Only notify, and do not pop: that would remove the
-        // key.
+    let is_last_element = len == 1;
+    if is_same_list && is_last_element {
+        // Only notify, and do not pop: that would remove the key.
         ctx.keyspace.db(ctx.db).changed(from.bytes);
         ctx.notify(EventClasses::LIST, push_event(to_end), to.bytes);
         ctx.notify(EventClasses::LIST, from_end.pop_event(), from.bytes);
@@ -362,19 +379,19 @@ fn move_element(
             list::pop(&mut entry, from_end, 1, limits, |_| {});
         }
         let moved = std::iter::once(&element[..]);
-        finish_move(ctx, &from, from_end, &to, to_end, moved, len == 1)?;
+        finish_move(ctx, &from, from_end, &to, to_end, moved, is_last_element)?;
     }
 
     debug_assert!(
-        has_elements(ctx, &from, len - usize::from(from.bytes != to.bytes)),
+        has_elements(ctx, &from, if is_same_list { len } else { len - 1 }),
         "the source has not lost exactly the element that has moved"
     );
     debug_assert!(
-        from.bytes == to.bytes || has_elements(ctx, &to, target_len + 1),
+        is_same_list || has_elements(ctx, &to, target_len + 1),
         "the element has not arrived"
     );
     ctx.reply.bulk(&element);
-    Ok(())
+    Ok(true)
 }
 
 fn push_event(end: End) -> &'static str {

@@ -58,12 +58,12 @@ fn limits(ctx: &Ctx<'_>) -> Limits {
 
 /// Writes all members of `set` to the reply.
 fn reply_members(reply: &mut Reply<'_>, set: SetRef<'_>) {
-    let mut shown = 0;
+    let mut written = 0;
     reply.set(set.len());
     set.visit(|member| {
         reply_item(reply, member);
-        shown += 1;
+        written += 1;
         true
     });
-    debug_assert_eq!(shown, set.len(), "the members in the reply");
+    debug_assert_eq!(written, set.len(), "the members in the reply");
 }

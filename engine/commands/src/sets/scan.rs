@@ -6,7 +6,7 @@ use dovetail_base::rng::Rng;
 use dovetail_command::collections::{
     finish_removal, non_negative, propagate_list, read, reply_item,
 };
-use dovetail_command::paged::{self, Replied};
+use dovetail_command::paged::{self, Repetition, Replied};
 use dovetail_command::rows::{FAST_WRITE, READ, TAKE, VARIES};
 use dovetail_command::sample::SampleRequest;
 use dovetail_command::scan::{
@@ -62,7 +62,7 @@ fn sscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
         let start = reply.position();
         let mut written = 0;
-        let mut show = |member: Item<'_>| {
+        let mut write_if_matching = |member: Item<'_>| {
             if with_text(member, |member| filter.accepts(member)) {
                 reply_item(reply, member);
                 written += 1;
@@ -75,15 +75,15 @@ fn sscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             SetRef::Large(table) => options.walk(cursor, 1, |cursor, seen| {
                 table.scan(cursor, &mut |member, _| {
                     *seen += 1;
-                    show(Item::Bytes(member));
+                    write_if_matching(Item::Bytes(member));
                 })
             }),
             SetRef::Live(view) => options.walk(cursor, 1, |cursor, seen| {
-                view.scan(cursor, seen, &mut |member, _| show(member))
+                view.scan(cursor, seen, &mut |member, _| write_if_matching(member))
             }),
             _ => {
                 set.visit(|member| {
-                    show(member);
+                    write_if_matching(member);
                     true
                 });
                 0
@@ -156,9 +156,15 @@ fn spop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let len = set_of(entry)?.len();
     let taken = len.min(count.unwrap_or(1));
-    // If the set has cold pages, draw distinct members (`true`) now and page them in. The request
-    // may wait for that, so it comes before any reply or change.
-    let draw = paged::draw(ctx, &key, Kind::Set, count.unwrap_or(1), true)?;
+    // If the set has cold pages, draw the members now and page them in. The request may wait for
+    // that, so it comes before any reply or change.
+    let draw = paged::draw(
+        ctx,
+        &key,
+        Kind::Set,
+        count.unwrap_or(1),
+        Repetition::Forbidden,
+    )?;
 
     if count.is_some() {
         ctx.reply.set(taken);
@@ -181,7 +187,8 @@ fn pop_members(ctx: &mut Ctx<'_>, key: &Key<'_>, count: usize, len: usize, draw:
 
     let reply = &mut ctx.reply;
     let rng = &mut *ctx.rng;
-    let (mut taken, mut written): (Vec<Box<[u8]>>, _) = (Vec::new(), 0);
+    let mut taken: Vec<Box<[u8]>> = Vec::new();
+    let mut written = 0;
     let mut take = |member: Item<'_>| {
         reply_item(reply, member);
         written += 1;
@@ -190,9 +197,12 @@ fn pop_members(ctx: &mut Ctx<'_>, key: &Key<'_>, count: usize, len: usize, draw:
             taken.push(with_text(member, |text| text.into()));
         }
     };
-    match draw.and_then(|draw| Some((draw, object_in_memory(entry.as_ref())?))) {
-        Some((draw, value)) => draw.visit(value, &mut |element| take(element.name)),
-        None => set.sample_distinct(count, &mut || rng.bits(), take),
+    if let Some(draw) = draw
+        && let Some(value) = object_in_memory(entry.as_ref())
+    {
+        draw.visit(value, &mut |element| take(element.name));
+    } else {
+        set.sample_distinct(count, &mut || rng.bits(), take);
     }
     debug_assert_eq!(written, count, "the members in the reply");
 

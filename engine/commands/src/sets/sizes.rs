@@ -66,11 +66,18 @@ impl Counter {
     }
 }
 
+/// Whether a command takes the option APPROX.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Approx {
+    Accepted,
+    Refused,
+}
+
 /// Reads the request and looks up its sets. Replies with the number of members that `count` has counted.
 fn reply_count(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
-    accepts_approx: bool,
+    approx: Approx,
     count: fn(&Ctx<'_>, &[Option<SetRef<'_>>], &mut Counter),
 ) -> Outcome {
     let keys = key_count(args, 1)?;
@@ -83,7 +90,7 @@ fn reply_count(
     while let Some(arg) = options.next() {
         if is(arg, "limit") {
             counter.limit = count_limit(&mut options)?;
-        } else if accepts_approx && is(arg, "approx") {
+        } else if approx == Approx::Accepted && is(arg, "approx") {
             counter.approximates = true;
         } else {
             return Err(CmdError::Syntax);
@@ -101,7 +108,7 @@ fn reply_count(
 
 /// Replies: how many members are in all sets, at most the limit.
 fn sintercard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_count(ctx, args, false, |_, sets, counter| {
+    reply_count(ctx, args, Approx::Refused, |_, sets, counter| {
         intersect(sets, |_| counter.add(1));
     })
 }
@@ -109,8 +116,7 @@ fn sintercard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: how many members are in any of the sets, at most the limit. With APPROX it is the estimate of a
 /// HyperLogLog, which needs the same memory for any number of members.
 fn sunioncard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    // `true` allows the option APPROX. `counter.add` returns false once LIMIT is reached.
-    reply_count(ctx, args, true, |ctx, sets, counter| {
+    reply_count(ctx, args, Approx::Accepted, |ctx, sets, counter| {
         if counter.approximates {
             counter.add(estimate_union(sets));
             return;
@@ -124,23 +130,29 @@ fn sunioncard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
         // Put the largest set first: the members of the first set are counted without any lookup.
         present.sort_by_key(|set| Reverse(set.len()));
-        for (index, set) in present.iter().enumerate() {
-            let before = &present[..index];
-            let mut is_below_limit = true;
-            if before.is_empty() {
-                is_below_limit = counter.add(set.len());
-            } else {
-                set.visit(|member| {
-                    let is_new = !before.iter().any(|other| other.contains_item(member));
-                    is_below_limit = !is_new || counter.add(1);
-                    is_below_limit
-                });
-            }
-            if !is_below_limit {
-                return;
-            }
-        }
+        count_union(&present, counter);
     })
+}
+
+/// Counts each member in the first of `sets` that has it, until `counter` reaches its limit.
+fn count_union(sets: &[SetRef<'_>], counter: &mut Counter) {
+    let Some(first) = sets.first() else {
+        return;
+    };
+
+    let mut is_below_limit = counter.add(first.len());
+    for (index, set) in sets.iter().enumerate().skip(1) {
+        if !is_below_limit {
+            return;
+        }
+        let earlier_sets = &sets[..index];
+        set.visit(|member| {
+            if !earlier_sets.iter().any(|other| other.contains_item(member)) {
+                is_below_limit = counter.add(1);
+            }
+            is_below_limit
+        });
+    }
 }
 
 /// Estimates how many members are in any of the sets.
@@ -157,16 +169,16 @@ fn estimate_union(sets: &[Option<SetRef<'_>>]) -> usize {
 
 /// Replies: how many members of the first set are in no other set, at most the limit.
 fn sdiffcard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    // `false` refuses the option APPROX. `counter.add` returns false once LIMIT is reached.
-    reply_count(ctx, args, false, |ctx, sets, counter| {
+    reply_count(ctx, args, Approx::Refused, |ctx, sets, counter| {
         let Some((Some(first), others)) = sets.split_first() else {
             return;
         };
 
         let mut others: Vec<SetRef<'_>> = others.iter().flatten().copied().collect();
         let others_len: usize = others.iter().map(|set| set.len()).sum();
+        let lookups = first.len().saturating_mul(others.len());
         // If looking up each member in all other sets is more work, build the difference.
-        if others.len() > 1 && first.len().saturating_mul(others.len()) > first.len() + others_len {
+        if others.len() > 1 && lookups > first.len() + others_len {
             counter.add(subtract(sets, &limits(ctx)).len());
             return;
         }
@@ -187,7 +199,11 @@ fn sdiffcard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         // Probe the largest set first: it most likely has the member.
         others.sort_by_key(|set| Reverse(set.len()));
         first.visit(|member| {
-            others.iter().any(|other| other.contains_item(member)) || counter.add(1)
+            if others.iter().any(|other| other.contains_item(member)) {
+                return true;
+            }
+            // Returns false, which ends the visit, once LIMIT is reached.
+            counter.add(1)
         });
     })
 }

@@ -131,7 +131,9 @@ fn xnack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     let mut found = 0;
     for id in ids {
-        found += usize::from(claimer.claim(ctx, id) != Claim::Skipped);
+        if claimer.claim(ctx, id) != Claim::Skipped {
+            found += 1;
+        }
     }
     // Clients that are blocked in XREADGROUP with CLAIM can take the released entries.
     claimer.wake_claimers(ctx, found);

@@ -161,13 +161,7 @@ fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
 
     let trim = options.trim(ctx)?;
-    let fields = args.len() - first_field;
-    if fields == 0 || !fields.is_multiple_of(2) {
-        return Err(no_fields());
-    }
-    if matches!(new_id, NewId::Given(StreamId::MIN)) {
-        return refuse("ERR The ID specified in XADD must be greater than 0-0");
-    }
+    check_entry(new_id, args.len() - first_field)?;
 
     let origin = options.origin.map(|argv| argv.read(ctx, args, first_field));
     let key = ctx.key(args.get(1));
@@ -207,8 +201,9 @@ fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     db.changed(key.bytes);
 
     // Without options and with an explicit id, the request is propagated as it is.
-    let has_options = id_index > 2 || !matches!(new_id, NewId::Given(_));
-    if has_options && ctx.propagation.is_recording() {
+    let has_options = id_index > 2;
+    let needs_rewrite = has_options || !matches!(new_id, NewId::Given(_));
+    if needs_rewrite && ctx.propagation.is_recording() {
         record(
             ctx,
             args,
@@ -225,6 +220,18 @@ fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         if trimmed.is_some_and(|trimmed| trimmed.count > 0) {
             ctx.notify(EventClasses::STREAM, "xtrim", key.bytes);
         }
+    }
+    Ok(())
+}
+
+/// Checks the id of a new entry, and that its `arg_count` other arguments are pairs of field and value.
+#[inline]
+fn check_entry(new_id: NewId, arg_count: usize) -> Outcome {
+    if arg_count == 0 || !arg_count.is_multiple_of(2) {
+        return Err(CmdError::Arity("xadd".into()));
+    }
+    if matches!(new_id, NewId::Given(StreamId::MIN)) {
+        return refuse("ERR The ID specified in XADD must be greater than 0-0");
     }
     Ok(())
 }
@@ -355,30 +362,47 @@ fn xdelex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// The options of XSETID.
+#[derive(Clone, Copy, Debug, Default)]
+struct SetIdOptions {
+    entries_added: Option<u64>,
+    max_deleted_id: Option<StreamId>,
+}
+
+impl SetIdOptions {
+    /// Reads the options that follow the argument `last_id`.
+    fn read(args: &Args<'_>, last_id: StreamId) -> Result<Self, CmdError> {
+        let mut parsed = Self::default();
+        let mut options = Options::from(args, 3);
+        while let Some(arg) = options.next() {
+            if is(arg, "entriesadded") {
+                let count = u64::try_from(options.integer()?).ok();
+                parsed.entries_added = Some(count.ok_or("ERR entries_added must be positive")?);
+            } else if is(arg, "maxdeletedid") {
+                let max_deleted = id(options.value()?)?;
+                if last_id < max_deleted {
+                    return refuse(
+                        "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id",
+                    );
+                }
+                // As in Redis, 0-0 leaves the highest deleted id as it is.
+                parsed.max_deleted_id = Some(max_deleted).filter(|id| *id != StreamId::MIN);
+            } else {
+                return Err(CmdError::Syntax);
+            }
+        }
+        Ok(parsed)
+    }
+}
+
 /// `XSETID key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]`: sets the
 /// counters of a stream, unless they would contradict its entries.
 fn xsetid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let last_id = id(args.get(2))?;
-    let mut options = Options::from(args, 3);
-    let mut added = None;
-    let mut deleted = None;
-    while let Some(arg) = options.next() {
-        if is(arg, "entriesadded") {
-            let count = u64::try_from(options.integer()?).ok();
-            added = Some(count.ok_or("ERR entries_added must be positive")?);
-        } else if is(arg, "maxdeletedid") {
-            let max_deleted = id(options.value()?)?;
-            if last_id < max_deleted {
-                return refuse(
-                    "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id",
-                );
-            }
-            // As in Redis, 0-0 leaves the highest deleted id as it is.
-            deleted = Some(max_deleted).filter(|id| *id != StreamId::MIN);
-        } else {
-            return Err(CmdError::Syntax);
-        }
-    }
+    let SetIdOptions {
+        entries_added,
+        mut max_deleted_id,
+    } = SetIdOptions::read(args, last_id)?;
 
     let key = ctx.key(args.get(1));
     let is_replayed = ctx.replays_records();
@@ -393,18 +417,18 @@ fn xsetid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             );
         }
         // Redis 7.0 accepts this. Lower the highest deleted id too, as the loader of snapshots does.
-        deleted = deleted.or(Some(last_id));
+        max_deleted_id = max_deleted_id.or(Some(last_id));
     }
     if stream.last().is_some_and(|last| last_id < last.id) {
         return refuse("ERR The ID specified in XSETID is smaller than the target stream top item");
     }
-    if added.is_some_and(|added| added < stream.len()) {
+    if entries_added.is_some_and(|added| added < stream.len()) {
         return refuse(
             "ERR The entries_added specified in XSETID is smaller than the target stream length",
         );
     }
 
-    stream_mut(&mut entry)?.set_counters(last_id, added, deleted);
+    stream_mut(&mut entry)?.set_counters(last_id, entries_added, max_deleted_id);
     db.count_change(key.bytes);
     ctx.reply.ok();
     ctx.notify(EventClasses::STREAM, "xsetid", key.bytes);

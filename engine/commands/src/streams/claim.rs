@@ -153,7 +153,7 @@ impl<'a> Claimer<'a> {
             return Ok(());
         }
         let names = [self.key.bytes, self.group, self.consumer];
-        ctx.afford(args, 0, excess_record_bytes(names, || entries))
+        ctx.check_memory_budget(args, excess_record_bytes(names, || entries))
     }
 
     /// Claims the entry `id` for the consumer, and propagates the claim.
@@ -169,9 +169,17 @@ impl<'a> Claimer<'a> {
             }
             Claim::Taken { count, .. } if self.is_release() => self.record_release(ctx, id, count),
             Claim::Taken { count, last } => {
-                let names = [self.key.bytes, self.group, self.consumer];
                 let last = self.is_activity.then_some(last);
-                record_delivery(ctx, names, id, self.time_ms, count, last);
+                record_delivery(
+                    ctx,
+                    self.key.bytes,
+                    self.group,
+                    self.consumer,
+                    id,
+                    self.time_ms,
+                    count,
+                    last,
+                );
             }
         }
 
@@ -284,7 +292,7 @@ fn xclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     let ids = args.iter_from(5).map_while(|arg| StreamId::parse(arg, 0));
     let mut ids: Vec<StreamId> = ids.collect();
-    let last = claimer.options(args, 5 + ids.len(), ctx.replays_records())?;
+    let last = claimer.read_options(ctx, args, 5 + ids.len())?;
     // A replayed XCLAIM without FORCE stands for a consumer that has read its own pending entry
     // again, which leaves its `active-time` as it is.
     claimer.is_activity = claimer.is_forced || !ctx.replays_records();
@@ -304,6 +312,12 @@ fn xclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     claimer.wake_claimers(ctx, ids.len());
     claimer.reply(ctx, &ids);
     Ok(())
+}
+
+/// Reads the integer that follows the option `name` of XCLAIM.
+fn xclaim_integer(options: &mut Options<'_>, name: &str) -> Result<i64, CmdError> {
+    let invalid = || CmdError::text(format!("ERR Invalid {name} option argument for XCLAIM"));
+    options.next().and_then(parse_i64).ok_or_else(invalid)
 }
 
 impl Claimer<'_> {
@@ -328,47 +342,41 @@ impl Claimer<'_> {
                 .sum();
             bytes += (equal.len() as u64 - 1) * entry_bytes;
         }
-        ctx.afford(args, 0, bytes)
+        ctx.check_memory_budget(args, bytes)
     }
 
-    /// Reads the options of XCLAIM from argument `from` on. Returns the id of LASTID. With `keeps_time`, a delivery time
-    /// in the future is kept.
-    fn options(
+    /// Reads the options of XCLAIM from argument `from` on. Returns the id of LASTID.
+    fn read_options(
         &mut self,
+        ctx: &Ctx<'_>,
         args: &Args<'_>,
         from: usize,
-        keeps_time: bool,
     ) -> Result<Option<StreamId>, CmdError> {
         let mut options = Options::from(args, from);
         let mut last = None;
         let mut count = None;
         while let Some(arg) = options.next() {
-            let number = |options: &mut Options<'_>, name: &str| {
-                let invalid =
-                    || CmdError::text(format!("ERR Invalid {name} option argument for XCLAIM"));
-                options.next().and_then(parse_i64).ok_or_else(invalid)
-            };
             let has_value = options.left() > 0;
             if is(arg, "force") {
                 self.is_forced = true;
             } else if is(arg, "justid") {
                 self.only_ids = true;
             } else if is(arg, "idle") && has_value {
-                let idle_ms = u64::try_from(number(&mut options, "IDLE")?).unwrap_or(0);
+                let idle_ms = u64::try_from(xclaim_integer(&mut options, "IDLE")?).unwrap_or(0);
                 self.time_ms = self.now_ms.saturating_sub(idle_ms);
             } else if is(arg, "time") && has_value {
-                let time_ms = number(&mut options, "TIME")?;
+                let time_ms = xclaim_integer(&mut options, "TIME")?;
                 let time_ms = u64::try_from(time_ms).unwrap_or(self.now_ms);
                 // Keep a future time in a propagated XCLAIM: the clock of the server that wrote it may be ahead of
                 // this server's.
-                self.time_ms = if keeps_time {
+                self.time_ms = if ctx.replays_records() {
                     time_ms
                 } else {
                     time_ms.min(self.now_ms)
                 };
             } else if is(arg, "retrycount") && has_value {
                 // A negative RETRYCOUNT is ignored.
-                count = u64::try_from(number(&mut options, "RETRYCOUNT")?).ok();
+                count = u64::try_from(xclaim_integer(&mut options, "RETRYCOUNT")?).ok();
             } else if is(arg, "lastid") && has_value {
                 last = Some(id(options.value()?)?);
             } else {
@@ -413,6 +421,29 @@ pub(super) const ATTEMPTS: usize = 10;
 /// How many entries XAUTOCLAIM takes without COUNT.
 pub(super) const DEFAULT_COUNT: usize = 100;
 
+impl Claimer<'_> {
+    /// Reads the options of XAUTOCLAIM. Returns how many entries it may claim.
+    fn read_autoclaim_options(&mut self, args: &Args<'_>) -> Result<usize, CmdError> {
+        // The command examines `ATTEMPTS` times as many entries, and that must not overflow.
+        const COUNT_MAX: usize = isize::MAX.unsigned_abs() / ATTEMPTS;
+
+        let mut count = DEFAULT_COUNT;
+        let mut options = Options::from(args, 6);
+        while let Some(arg) = options.next() {
+            if is(arg, "justid") {
+                self.only_ids = true;
+                self.deliveries = Deliveries::Same;
+            } else if is(arg, "count") {
+                let given = parse_positive(options.value()?).filter(|count| *count <= COUNT_MAX);
+                count = given.ok_or("ERR COUNT must be > 0")?;
+            } else {
+                return Err(CmdError::Syntax);
+            }
+        }
+        Ok(count)
+    }
+}
+
 /// `XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID]`.
 /// Replies: the cursor for the next call, the entries that were taken over, and the ids of deleted ones.
 fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -422,20 +453,7 @@ fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     claimer.set_min_idle(args.get(4), "XAUTOCLAIM")?;
     let start = range_start(args.get(5))?;
 
-    let mut count = DEFAULT_COUNT;
-    let mut options = Options::from(args, 6);
-    while let Some(arg) = options.next() {
-        if is(arg, "justid") {
-            claimer.only_ids = true;
-            claimer.deliveries = Deliveries::Same;
-        } else if is(arg, "count") {
-            let given = parse_positive(options.value()?);
-            let given = given.filter(|count| *count <= isize::MAX.unsigned_abs() / ATTEMPTS);
-            count = given.ok_or("ERR COUNT must be > 0")?;
-        } else {
-            return Err(CmdError::Syntax);
-        }
-    }
+    let count = claimer.read_autoclaim_options(args)?;
 
     claimer.check(ctx)?;
     // Before any change: refuse a new consumer if memory is far over `maxmemory`, and check that

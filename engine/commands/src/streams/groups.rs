@@ -79,12 +79,19 @@ struct GroupOptions {
     entries_read: Option<u64>,
 }
 
+/// The subcommands of XGROUP that take [`GroupOptions`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Subcommand {
+    Create,
+    SetId,
+}
+
 impl GroupOptions {
-    fn parse(ctx: &Ctx<'_>, args: &Args<'_>, creates: bool) -> Result<Self, CmdError> {
+    fn parse(ctx: &Ctx<'_>, args: &Args<'_>, subcommand: Subcommand) -> Result<Self, CmdError> {
         let mut parsed = Self::default();
         let mut options = Options::from(args, 5);
         while let Some(arg) = options.next() {
-            if creates && is(arg, "mkstream") {
+            if subcommand == Subcommand::Create && is(arg, "mkstream") {
                 parsed.makes_stream = true;
             } else if is(arg, "entriesread") && options.left() > 0 {
                 parsed.entries_read = match options.integer()? {
@@ -135,7 +142,7 @@ fn group_id(arg: &[u8], stream: Option<&Stream>) -> Result<StreamId, CmdError> {
 
 /// `XGROUP CREATE key group <id | $> [MKSTREAM] [ENTRIESREAD entries-read]`.
 fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let options = GroupOptions::parse(ctx, args, true)?;
+    let options = GroupOptions::parse(ctx, args, Subcommand::Create)?;
     let key = ctx.key(args.get(2));
     let name = args.get(3);
     let stream = find(ctx, &key)?;
@@ -150,9 +157,10 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return refuse("BUSYGROUP Consumer Group name already exists");
     }
 
-    let added = stream.map(Stream::entries_added);
-    let group = stream::Group::new(last, options.read_of(ctx, args, added.unwrap_or(0)));
-    if added.is_none() {
+    let needs_stream = stream.is_none();
+    let entries_added = stream.map_or(0, Stream::entries_added);
+    let group = stream::Group::new(last, options.read_of(ctx, args, entries_added));
+    if needs_stream {
         let stream = Box::new(Value::Stream(Box::default()));
         let db = ctx.keyspace.db(ctx.db);
         let stored = db.put(&key, TAG_STREAM, NewBody::Object(stream), ExpireTime::Clear);
@@ -167,7 +175,7 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// `XGROUP SETID key group <id | $> [ENTRIESREAD entries-read]`.
 fn set_id(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let options = GroupOptions::parse(ctx, args, false)?;
+    let options = GroupOptions::parse(ctx, args, Subcommand::SetId)?;
     let key = ctx.key(args.get(2));
     let name = args.get(3);
     let stream = check_group(ctx, &key, name)?;

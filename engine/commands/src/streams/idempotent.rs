@@ -84,7 +84,7 @@ impl OriginArgs {
         let (id, former_id) = match self.id {
             Some(at) => (Cow::Borrowed(args.get(at)), None),
             None => {
-                let (id, former_id) = derived_ids(args.iter_from(fields));
+                let DerivedIds { id, former_id } = derived_ids(args.iter_from(fields));
                 (Cow::Owned(id.to_vec()), Some(former_id))
             }
         };
@@ -109,11 +109,19 @@ pub(super) fn is_addition(ctx: &Ctx<'_>, is_auto: bool) -> Result<bool, CmdError
     }
 }
 
-/// Computes the idempotent id for IDMPAUTO as Redis 8.8 does: a hash of the fields and their values that ignores the
-/// order of the fields. Also returns the id that earlier versions of Dovetail derived.
-fn derived_ids<'a>(mut argv: impl Iterator<Item = &'a [u8]>) -> ([u8; 16], [u8; 16]) {
+/// The idempotent id of an entry that was added with IDMPAUTO.
+struct DerivedIds {
+    /// The id as Redis 8.8 computes it.
+    id: [u8; 16],
+    /// The id that earlier versions of Dovetail computed.
+    former_id: [u8; 16],
+}
+
+/// Hashes the fields of an entry and their values. The order of the fields does not matter.
+fn derived_ids<'a>(mut argv: impl Iterator<Item = &'a [u8]>) -> DerivedIds {
     // The low and the high half are added separately, without a carry.
-    let (mut sums, mut xors) = ([0_u64; 2], [0_u64; 2]);
+    let mut sums = [0_u64; 2];
+    let mut xors = [0_u64; 2];
     let mut former = 0_u128;
     let mut pair = Vec::new();
     while let (Some(name), Some(value)) = (argv.next(), argv.next()) {
@@ -135,7 +143,10 @@ fn derived_ids<'a>(mut argv: impl Iterator<Item = &'a [u8]>) -> ([u8; 16], [u8; 
     let low = sums[0] ^ xors[1].rotate_left(1);
     let high = sums[1] ^ xors[0].rotate_left(1);
     let id = u128::from(high) << 64 | u128::from(low);
-    (id.to_le_bytes(), former.to_be_bytes())
+    DerivedIds {
+        id: id.to_le_bytes(),
+        former_id: former.to_be_bytes(),
+    }
 }
 
 /// For how long a stream remembers idempotent ids, unless XCFGSET has set another time.
@@ -309,7 +320,7 @@ mod tests {
     use super::*;
 
     fn id_of(argv: &[&str]) -> [u8; 16] {
-        derived_ids(argv.iter().map(|arg| arg.as_bytes())).0
+        derived_ids(argv.iter().map(|arg| arg.as_bytes())).id
     }
 
     /// The ids are from payloads of Redis 8.8.0.

@@ -18,6 +18,13 @@ use dovetail_resp::{Args, Reply};
 
 const KEY: &[Keys] = &[Keys::at(2, READ)];
 
+/// The number of fields that [`reply_counters`] writes.
+const COUNTER_FIELDS: usize = 7;
+/// The last fields of XINFO STREAM: `groups`, `first-entry` and `last-entry`.
+const SUMMARY_FIELDS: usize = 3;
+/// The last fields of XINFO STREAM FULL: `entries` and `groups`.
+const FULL_FIELDS: usize = 2;
+
 const fn sub(name: &'static str, arity: i16, run: Handler) -> Spec {
     row(name, arity, "5.0.0", Flags::READONLY, run).keys(KEY)
 }
@@ -73,41 +80,26 @@ fn existing<'k>(db: &'k Db, key: &Key<'_>) -> Result<&'k Stream, CmdError> {
     stream_of(db.read(key).ok_or(CmdError::NoSuchKey)?)
 }
 
-/// `XINFO STREAM key [FULL [COUNT count]]`. Replies: a map with the counters of the stream, and its
-/// first and last entry; with FULL up to `count` entries, and all groups.
-fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let key = ctx.key(args.get(2));
-    let retention = retention(ctx);
-    notify_if_missing(ctx, &key);
-    let stream = existing(ctx.keyspace.peek_db(ctx.db), &key)?;
-
-    // With FULL, the maximum length of the lists in the reply.
-    let full = match args.len() {
-        3 => None,
-        4 | 6 if is(args.get(3), "full") => Some(match args.try_get(5) {
-            None => DEFAULT_COUNT,
-            Some(_) if !is(args.get(4), "count") => return Err(ctx.usage_error(args)),
-            Some(count) => match usize::try_from(integer(count)?) {
+/// Reads `[FULL [COUNT count]]` of XINFO STREAM. Returns the maximum length of the lists in the
+/// reply, or `None` without FULL.
+fn read_full_option(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<Option<usize>, CmdError> {
+    match args.len() {
+        3 => Ok(None),
+        4 if is(args.get(3), "full") => Ok(Some(DEFAULT_COUNT)),
+        6 if is(args.get(3), "full") && is(args.get(4), "count") => {
+            // COUNT 0 means no limit, and a negative count is ignored.
+            Ok(Some(match usize::try_from(integer(args.get(5))?) {
                 Ok(0) => usize::MAX,
                 Ok(count) => count,
                 Err(_) => DEFAULT_COUNT,
-            },
-        }),
-        _ => return Err(ctx.usage_error(args)),
-    };
-    if let Some(count) = full {
-        // The reply repeats a consumer's name for each pending entry: charge long names to the
-        // budget.
-        let bytes = repeated_name_bytes(stream, count);
-        ctx.afford(args, bytes / BYTES_PER_STEP, bytes)?;
+            }))
+        }
+        _ => Err(ctx.usage_error(args)),
     }
+}
 
-    // The fields depend on the Redis version that the server claims: 8.6 adds those of IDMP.
-    let version = ctx.config.process.redis_version;
-    let has_producers = version.has(8, 6);
-    let reply = &mut ctx.reply;
-    let fields = if full.is_some() { 9 } else { 10 };
-    reply.map(fields + if has_producers { PRODUCER_FIELDS } else { 0 });
+/// Writes the [`COUNTER_FIELDS`] fields with which each reply of XINFO STREAM begins.
+fn reply_counters(reply: &mut Reply<'_>, stream: &Stream) {
     reply.field("length").unsigned(stream.len());
     reply.field("radix-tree-keys").count(stream.nodes());
     reply
@@ -119,6 +111,36 @@ fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         .field("entries-added")
         .unsigned(stream.entries_added());
     reply_id(reply.field("recorded-first-entry-id"), stream.first_id());
+}
+
+/// `XINFO STREAM key [FULL [COUNT count]]`. Replies: a map with the counters of the stream, and its
+/// first and last entry; with FULL up to `count` entries, and all groups.
+fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let key = ctx.key(args.get(2));
+    let retention = retention(ctx);
+    notify_if_missing(ctx, &key);
+    let stream = existing(ctx.keyspace.peek_db(ctx.db), &key)?;
+
+    let full = read_full_option(ctx, args)?;
+    if let Some(count) = full {
+        // The reply repeats a consumer's name for each pending entry: charge long names to the
+        // budget.
+        let bytes = repeated_name_bytes(stream, count);
+        ctx.afford(args, bytes / BYTES_PER_STEP, bytes)?;
+    }
+
+    // The fields depend on the Redis version that the server claims: 8.6 adds those of IDMP.
+    let version = ctx.config.process.redis_version;
+    let has_producers = version.has(8, 6);
+    let producer_fields = if has_producers { PRODUCER_FIELDS } else { 0 };
+    let last_fields = if full.is_some() {
+        FULL_FIELDS
+    } else {
+        SUMMARY_FIELDS
+    };
+    let reply = &mut ctx.reply;
+    reply.map(COUNTER_FIELDS + producer_fields + last_fields);
+    reply_counters(reply, stream);
     if has_producers {
         reply_producers(reply, stream, retention);
     }
@@ -199,7 +221,7 @@ fn reply_full_group(
     let pending = group.pending();
     let all = StreamId::MIN..=StreamId::MAX;
     let has_released = version.has(8, 8);
-    reply.map(7 + usize::from(has_released));
+    reply.map(if has_released { 8 } else { 7 });
     reply.field("name").bulk(group_name);
     reply_id(reply.field("last-delivered-id"), group.last_delivered);
     optional(reply.field("entries-read"), group.entries_read);

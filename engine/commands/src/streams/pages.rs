@@ -1,7 +1,7 @@
 //! Which pages of a stream each command needs. A command with wrong arguments needs none: it fails before it looks at entries.
 
 use super::claim::{ATTEMPTS, DEFAULT_COUNT};
-use super::request::ReadRequest;
+use super::request::{ReadCommand, ReadRequest};
 use super::trim::TrimOptions;
 use super::{range_end, range_start};
 use dovetail_base::number::parse_i64;
@@ -75,12 +75,12 @@ pub(super) fn last(_: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn Pag
 /// XINFO STREAM.
 pub(super) fn info(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
     if let Value::Stream(stream) = value {
-        let shown = match args.try_get(5).map(parse_i64) {
+        let entry_count = match args.try_get(5).map(parse_i64) {
             Some(Some(0)) => usize::MAX,
             Some(Some(count @ 1..)) => usize::try_from(count).unwrap_or(usize::MAX),
             _ => super::info::DEFAULT_COUNT,
         };
-        stream.page_in_range(ALL, shown, from);
+        stream.page_in_range(ALL, entry_count, from);
         stream.page_in_reverse_range(ALL, 0, from);
     }
 }
@@ -103,7 +103,7 @@ pub(super) fn claimed(args: &Args<'_>, _: usize, value: &mut Value, from: &mut d
 
 /// XREAD.
 pub(super) fn xread(args: &Args<'_>, key: usize, value: &mut Value, from: &mut dyn PageReader) {
-    read(args, key, false, value, from);
+    read(args, key, ReadCommand::Xread, value, from);
 }
 
 /// XREADGROUP.
@@ -113,18 +113,18 @@ pub(super) fn xreadgroup(
     value: &mut Value,
     from: &mut dyn PageReader,
 ) {
-    read(args, key, true, value, from);
+    read(args, key, ReadCommand::Xreadgroup, value, from);
 }
 
 /// Pages in the entries that XREAD or XREADGROUP will read from the stream at argument `key_index`.
 fn read(
     args: &Args<'_>,
     key_index: usize,
-    is_group: bool,
+    command: ReadCommand,
     value: &mut Value,
     from: &mut dyn PageReader,
 ) {
-    let request = ReadRequest::parse_options(args, is_group, &|_| Ok(None));
+    let request = ReadRequest::parse_options(args, command, &|_| Ok(None));
     let (Value::Stream(stream), Ok(request)) = (value, request) else {
         return;
     };

@@ -1,7 +1,7 @@
 //! Streams: reading entries by their ids, and waiting for new ones.
 
 use super::pages;
-use super::request::{ReadRequest, add_stream, begin_streams, stream_keys};
+use super::request::{ReadCommand, ReadRequest, add_stream, begin_streams, stream_keys};
 use super::{find, id, peek, range_end, range_start, reply_entries, reply_entry, row, stream_of};
 use dovetail_command::collections::{notify_if_missing, read, read_number};
 use dovetail_command::ctx::WakeOn;
@@ -139,7 +139,7 @@ impl Start {
 /// `XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]`.
 /// Replies: the entries of each stream that has some; null if there are none.
 fn xread(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let request = ReadRequest::parse(ctx, args, false)?;
+    let request = ReadRequest::parse(ctx, args, ReadCommand::Xread)?;
 
     // Find the first id to read in each stream, before anything is written.
     let mut starts = Vec::with_capacity(request.keys.len());
@@ -151,16 +151,17 @@ fn xread(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let stream = entry.map(stream_of).transpose()?;
         let start = Start::parse(id)?;
         starts.push(start);
-        let first = stream.and_then(|stream| start.first_in(stream));
-        found.extend(first.map(|first| (arg, first)));
+        if let Some(first) = stream.and_then(|stream| start.first_in(stream)) {
+            found.push((arg, first));
+        }
     }
     if found.is_empty() {
         return wait(ctx, args, request, &starts);
     }
 
     let start = ctx.reply.position();
-    // `room` tracks how many entries (MAXCOUNT) and bytes (MAXSIZE) the whole reply may still take.
-    let mut room = request.room(start);
+    // MAXCOUNT and MAXSIZE limit all streams together.
+    let mut quota = request.quota(start);
     let mut count = 0;
     for (arg, first) in found {
         let key = ctx.key(arg);
@@ -170,7 +171,7 @@ fn xread(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let is_added = add_stream(&mut ctx.reply, arg, |reply| {
             let mut written = 0;
             for entry in entries {
-                if !room.take(reply) {
+                if !quota.take(reply) {
                     break;
                 }
                 reply_entry(reply, &entry);
@@ -178,7 +179,9 @@ fn xread(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             }
             (written > 0).then_some(written)
         });
-        count += usize::from(is_added);
+        if is_added {
+            count += 1;
+        }
     }
 
     // The number of streams is known only now, so the header is inserted in front of them.

@@ -1,7 +1,9 @@
 //! Streams: XREADGROUP, which reads through a consumer group.
 
 use super::pages;
-use super::request::{ReadRequest, Room, add_stream, begin_streams, stream_keys};
+use super::request::{
+    ReadCommand, ReadRequest, ReplyQuota, add_stream, begin_streams, stream_keys,
+};
 use super::{
     afford_consumer, has_group, id, no_group, peek, record_progress, reply_entry, reply_id,
     reply_id_and_fields, report_new_consumer, row, stream_mut,
@@ -82,7 +84,8 @@ struct Reader<'a> {
 /// The result of a consumer's read from one stream.
 #[derive(Debug, Default)]
 struct Reading {
-    shown: usize,
+    /// How many entries were written to the reply.
+    written: usize,
     /// Whether the consumer has read its own pending entries again. That does not count as activity.
     is_history: bool,
     /// The entries that are pending for the consumer now, and how often each was delivered.
@@ -97,7 +100,7 @@ struct Reading {
 /// Replies: the entries of each stream that has some; null if there are none. A stream whose pending entries were
 /// requested is always in the reply, even without entries.
 fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let request = ReadRequest::parse(ctx, args, true)?;
+    let request = ReadRequest::parse(ctx, args, ReadCommand::Xreadgroup)?;
     let (group, consumer) = request.group.unwrap_or_default();
     let mut reader = Reader {
         group,
@@ -114,33 +117,20 @@ fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let key = ctx.key(arg);
         reader.check(ctx, &key, id)?;
     }
-
-    // Each propagated delivery repeats the three names, so long ones count against the memory
-    // budget.
-    if ctx.propagation.is_recording() {
-        let bytes = request.streams(args).map(|(key, _)| {
-            excess_record_bytes([key, group, consumer], || {
-                let stream = peek(ctx.keyspace, ctx.db, &ctx.key(key));
-                stream.map_or(0, Stream::len).min(request.count as u64)
-            })
-        });
-        ctx.afford(args, 0, bytes.fold(0, u64::saturating_add))?;
-    }
-    // Refuse to create a new consumer if memory is far over `maxmemory`.
-    for (key, _) in request.streams(args) {
-        afford_consumer(ctx, key, group, consumer)?;
-    }
+    check_memory(ctx, args, &request, &reader)?;
 
     let start = ctx.reply.position();
-    // `room` tracks how many entries (MAXCOUNT) and bytes (MAXSIZE) the whole reply may still take.
-    let mut room = request.room(start);
+    // MAXCOUNT and MAXSIZE limit all streams together.
+    let mut quota = request.quota(start);
     let mut count = 0;
     for (arg, id) in request.streams(args) {
-        if room.is_full(&mut ctx.reply) {
+        if quota.is_full(&mut ctx.reply) {
             break;
         }
         let key = ctx.key(arg);
-        count += usize::from(reader.read(ctx, &key, id, &mut room)?);
+        if reader.read(ctx, &key, id, &mut quota)? {
+            count += 1;
+        }
     }
     if count > 0 {
         begin_streams(&mut ctx.reply, start, count);
@@ -155,6 +145,35 @@ fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         retry_at: reader.retry_at(ctx),
     };
     request.wait(ctx, wake)
+}
+
+/// Refuses an XREADGROUP whose propagated commands, or whose new consumers, need too much memory.
+fn check_memory<'a>(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'a>,
+    request: &ReadRequest<'a>,
+    reader: &Reader<'a>,
+) -> Outcome {
+    let Reader {
+        group, consumer, ..
+    } = *reader;
+
+    // Each propagated delivery repeats the three names, so long ones count against the budget.
+    if ctx.propagation.is_recording() {
+        let bytes = request.streams(args).map(|(key, _)| {
+            excess_record_bytes([key, group, consumer], || {
+                let stream = peek(ctx.keyspace, ctx.db, &ctx.key(key));
+                stream.map_or(0, Stream::len).min(request.count as u64)
+            })
+        });
+        ctx.check_memory_budget(args, bytes.fold(0, u64::saturating_add))?;
+    }
+
+    // Refuse to create a new consumer if memory is far over `maxmemory`.
+    for (key, _) in request.streams(args) {
+        afford_consumer(ctx, key, group, consumer)?;
+    }
+    Ok(())
 }
 
 impl Reader<'_> {
@@ -178,7 +197,7 @@ impl Reader<'_> {
         ctx: &mut Ctx<'_>,
         key: &Key<'_>,
         arg: &[u8],
-        room: &mut Room,
+        quota: &mut ReplyQuota,
     ) -> Result<bool, CmdError> {
         let entry = ctx.keyspace.db(ctx.db).edit(key);
         let mut entry = entry.ok_or_else(|| self.no_group(key))?;
@@ -197,17 +216,17 @@ impl Reader<'_> {
         let is_in_reply = add_stream(&mut ctx.reply, key.bytes, |reply| {
             match wanted {
                 Wanted::New => {
-                    self.read_idle(stream, reply, room, &mut reading);
-                    self.read_new(stream, reply, room, &mut reading);
+                    self.read_idle(stream, reply, quota, &mut reading);
+                    self.read_new(stream, reply, quota, &mut reading);
                 }
                 Wanted::Pending(after) => {
-                    self.read_pending(stream, consumer, after, reply, room, &mut reading);
+                    self.read_pending(stream, consumer, after, reply, quota, &mut reading);
                 }
             }
             // An empty array means "nothing is pending". So if the reply is full (MAXCOUNT, MAXSIZE), omit the
             // stream instead.
-            let has_no_history = wanted != Wanted::New && !room.is_full(reply);
-            (reading.shown > 0 || has_no_history).then_some(reading.shown)
+            let has_no_history = wanted != Wanted::New && !quota.is_full(reply);
+            (reading.written > 0 || has_no_history).then_some(reading.written)
         });
 
         let mut last = StreamId::MIN;
@@ -235,7 +254,7 @@ impl Reader<'_> {
         &self,
         stream: &mut Stream,
         reply: &mut Reply<'_>,
-        room: &mut Room,
+        quota: &mut ReplyQuota,
         reading: &mut Reading,
     ) {
         let Some(min_idle_ms) = self.min_idle_ms else {
@@ -253,12 +272,12 @@ impl Reader<'_> {
                     reading.deleted.push(pending.id);
                     continue;
                 };
-                if reading.shown == self.count || !room.take(reply) {
+                if reading.written == self.count || !quota.take(reply) {
                     break;
                 }
                 let Delivery { time_ms, count, .. } = pending.delivery;
                 reply_claimable(reply, &entry, self.now_ms.saturating_sub(time_ms), count);
-                reading.shown += 1;
+                reading.written += 1;
                 let count = (count + 1).min(DELIVERIES_MAX);
                 reading.delivered.push((pending.id, count));
             }
@@ -271,7 +290,7 @@ impl Reader<'_> {
                     group.acknowledge(*id);
                 }
             }
-            if reading.shown > 0 || deleted.is_empty() {
+            if reading.written > 0 || deleted.is_empty() {
                 return;
             }
             searched = searched.max(SEARCHED);
@@ -283,7 +302,7 @@ impl Reader<'_> {
         &self,
         stream: &Stream,
         reply: &mut Reply<'_>,
-        room: &mut Room,
+        quota: &mut ReplyQuota,
         reading: &mut Reading,
     ) {
         let Some(group) = stream.groups().get(self.group) else {
@@ -299,7 +318,7 @@ impl Reader<'_> {
         };
 
         for entry in stream.range(next, StreamId::MAX) {
-            if reading.shown == self.count || !room.take(reply) {
+            if reading.written == self.count || !quota.take(reply) {
                 break;
             }
             match self.min_idle_ms {
@@ -308,7 +327,7 @@ impl Reader<'_> {
                 Some(_) => reply_claimable(reply, &entry, 0, 0),
                 None => reply_entry(reply, &entry),
             }
-            reading.shown += 1;
+            reading.written += 1;
             if !self.without_ack {
                 reading.delivered.push((entry.id, 1));
             }
@@ -326,7 +345,7 @@ impl Reader<'_> {
         consumer: u32,
         after: StreamId,
         reply: &mut Reply<'_>,
-        room: &mut Room,
+        quota: &mut ReplyQuota,
         reading: &mut Reading,
     ) {
         let (Some(group), Some(from)) = (stream.groups().get(self.group), after.next()) else {
@@ -335,10 +354,10 @@ impl Reader<'_> {
 
         let pending = group.pending_of(consumer, from..=StreamId::MAX);
         for pending in pending.take(self.count) {
-            if !room.take(reply) {
+            if !quota.take(reply) {
                 break;
             }
-            reading.shown += 1;
+            reading.written += 1;
             let Some(entry) = stream.get(pending.id) else {
                 // The entry was deleted from the stream, so the reply has only its id.
                 reply.array(2);
@@ -405,10 +424,18 @@ impl Reader<'_> {
             propagate_list(ctx, &[b"XACK", key.bytes, self.group], ids);
         }
 
+        let last = if reading.is_history { None } else { Some(last) };
         for (id, count) in &reading.delivered {
-            let names = [key.bytes, self.group, self.consumer];
-            let last = (!reading.is_history).then_some(last);
-            record_delivery(ctx, names, *id, self.now_ms, *count, last);
+            record_delivery(
+                ctx,
+                key.bytes,
+                self.group,
+                self.consumer,
+                *id,
+                self.now_ms,
+                *count,
+                last,
+            );
         }
         if let Some((last_delivered, entries_read)) = reading.progress {
             record_progress(ctx, key.bytes, self.group, last_delivered, entries_read);
@@ -440,7 +467,9 @@ pub(super) fn excess_record_bytes(names: [&[u8]; 3], entries: impl FnOnce() -> u
 /// entry again: that record has no FORCE, which tells a replica to leave the consumer's `active-time` as it is.
 pub(super) fn record_delivery(
     ctx: &mut Ctx<'_>,
-    [key, group, consumer]: [&[u8]; 3],
+    key: &[u8],
+    group: &[u8],
+    consumer: &[u8],
     id: StreamId,
     time_ms: u64,
     count: u64,

@@ -14,6 +14,13 @@ pub(super) const fn stream_keys(from: i16) -> Keys {
     Keys::all_after("STREAMS", from, 2, READ)
 }
 
+/// The two commands that take a [`ReadRequest`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ReadCommand {
+    Xread,
+    Xreadgroup,
+}
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct ReadRequest<'a> {
     /// The maximum number of entries of each stream.
@@ -37,9 +44,13 @@ pub(super) struct ReadRequest<'a> {
 type ReadDeadline<'f> = &'f dyn Fn(&[u8]) -> Result<Option<Micros>, CmdError>;
 
 impl<'a> ReadRequest<'a> {
-    /// Parses the arguments of XREAD, or of XREADGROUP if `is_group`.
-    pub(super) fn parse(ctx: &Ctx<'_>, args: &Args<'a>, is_group: bool) -> Result<Self, CmdError> {
-        let request = Self::parse_options(args, is_group, &|arg| timeout_deadline(ctx, arg))?;
+    /// Parses the arguments of XREAD or XREADGROUP.
+    pub(super) fn parse(
+        ctx: &Ctx<'_>,
+        args: &Args<'a>,
+        command: ReadCommand,
+    ) -> Result<Self, CmdError> {
+        let request = Self::parse_options(args, command, &|arg| timeout_deadline(ctx, arg))?;
         ctx.afford_each_key(args, request.keys.clone().map(|index| args.get(index)))?;
         Ok(request)
     }
@@ -55,7 +66,7 @@ impl<'a> ReadRequest<'a> {
     /// Like [`Self::parse`], outside of the handler. `deadline` reads the value of `BLOCK`.
     pub(super) fn parse_options(
         args: &Args<'a>,
-        is_group: bool,
+        command: ReadCommand,
         deadline: ReadDeadline<'_>,
     ) -> Result<Self, CmdError> {
         let mut request = Self {
@@ -71,24 +82,24 @@ impl<'a> ReadRequest<'a> {
             if is(arg, "streams") && options.left() > 0 {
                 break;
             }
-            request.read_option(deadline, arg, &mut options, is_group)?;
+            request.read_option(deadline, arg, &mut options, command)?;
         }
 
         let streams = options.left();
         if !streams.is_multiple_of(2) {
-            return refuse(if is_group {
-                UNBALANCED_GROUP
-            } else {
-                UNBALANCED
+            return refuse(match command {
+                ReadCommand::Xread => UNBALANCED,
+                ReadCommand::Xreadgroup => UNBALANCED_GROUP,
             });
         }
         let first = options.position();
         request.keys = first..first + streams / 2;
 
-        if is_group && request.group.is_none() {
+        if command == ReadCommand::Xreadgroup && request.group.is_none() {
             return refuse("ERR Missing GROUP option for XREADGROUP");
         }
-        if request.count != usize::MAX && request.max_count < request.count {
+        let has_count = request.count != usize::MAX;
+        if has_count && request.max_count < request.count {
             return refuse("ERR MAXCOUNT must be greater than or equal to COUNT");
         }
         Ok(request)
@@ -100,10 +111,10 @@ impl<'a> ReadRequest<'a> {
         deadline: ReadDeadline<'_>,
         arg: &[u8],
         options: &mut Options<'a>,
-        is_group: bool,
+        command: ReadCommand,
     ) -> Outcome {
         let check_command = |option: &str| {
-            if is_group {
+            if command == ReadCommand::Xreadgroup {
                 Ok(())
             } else {
                 Err(CmdError::text(format!(
@@ -149,8 +160,8 @@ impl<'a> ReadRequest<'a> {
     }
 
     /// The budget that MAXCOUNT and MAXSIZE allow for a reply that begins at offset `start` of the output buffer.
-    pub(super) const fn room(&self, start: usize) -> Room {
-        Room {
+    pub(super) const fn quota(&self, start: usize) -> ReplyQuota {
+        ReplyQuota {
             entries: self.max_count,
             end: start.saturating_add(self.max_size),
             is_unused: true,
@@ -187,7 +198,7 @@ fn min_idle(arg: &[u8]) -> Result<u64, CmdError> {
 
 /// The remaining budget of entries (MAXCOUNT) and bytes (MAXSIZE) of a reply, for all its streams together.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Room {
+pub(super) struct ReplyQuota {
     /// How many more entries the reply may have.
     entries: usize,
     /// The offset in the output buffer at which MAXSIZE is reached: no entry may begin after it.
@@ -196,7 +207,7 @@ pub(super) struct Room {
     is_unused: bool,
 }
 
-impl Room {
+impl ReplyQuota {
     /// Whether the reply has reached MAXCOUNT or MAXSIZE.
     pub(super) fn is_full(&self, reply: &mut Reply<'_>) -> bool {
         self.entries == 0 || !self.is_unused && reply.position() >= self.end

@@ -10,6 +10,11 @@ use dovetail_dataset::value::stream::{Accuracy, Stream, StreamId, Threshold};
 use dovetail_resp::Args;
 use dovetail_seam::value_type::PageReader;
 
+/// Without LIMIT, approximate trimming removes at most the entries of this many full nodes.
+const DEFAULT_LIMIT_NODES: u64 = 100;
+/// The same limit in entries, if the number of entries in a node is not limited.
+const DEFAULT_LIMIT_ENTRIES: u64 = 10_000;
+
 /// The treatment of a removed entry in the pending lists of consumer groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum References {
@@ -93,7 +98,7 @@ impl TrimOptions {
         }
 
         // All other options have a value.
-        let Some(mut value) = args.try_get(index + 1) else {
+        let Some(value) = args.try_get(index + 1) else {
             return Ok(None);
         };
         if let Some(origin) = OriginArgs::parse(args, index)? {
@@ -108,6 +113,17 @@ impl TrimOptions {
             return Ok(Some(index + 2));
         }
 
+        self.threshold_option(args, index)
+    }
+
+    /// Reads `<MAXLEN | MINID> [= | ~] threshold` at argument `index`, which is not the last one.
+    /// Returns where the next option begins, or `None` if the argument is neither keyword.
+    fn threshold_option(
+        &mut self,
+        args: &Args<'_>,
+        index: usize,
+    ) -> Result<Option<usize>, CmdError> {
+        let arg = args.get(index);
         let is_length = is(arg, "maxlen");
         if !is_length && !is(arg, "minid") {
             return Ok(None);
@@ -116,19 +132,21 @@ impl TrimOptions {
             return Err(INCOMPATIBLE);
         }
 
-        let mut index = index + 1;
-        if let (b"=" | b"~", Some(next)) = (value, args.try_get(index + 1)) {
-            self.is_approximate = value == b"~";
-            value = next;
-            index += 1;
+        let mut value_index = index + 1;
+        let operator = args.get(value_index);
+        if matches!(operator, b"=" | b"~") && value_index + 1 < args.len() {
+            self.is_approximate = operator == b"~";
+            value_index += 1;
         }
+
+        let value = args.get(value_index);
         self.threshold = Some(if is_length {
             let max_len = u64::try_from(integer(value)?).ok();
             Threshold::MaxLen(max_len.ok_or("ERR The MAXLEN argument must be >= 0.")?)
         } else {
             Threshold::MinId(id(value)?)
         });
-        Ok(Some(index + 1))
+        Ok(Some(value_index + 1))
     }
 
     /// Validates the trimming options. Returns `None` if there is neither MAXLEN nor MINID.
@@ -147,11 +165,9 @@ impl TrimOptions {
             return refuse("ERR syntax error, LIMIT cannot be used without the special ~ option");
         }
 
-        // Without LIMIT, approximate trimming removes at most the entries of 100 full nodes; 10,000
-        // if the entries of a node are not limited.
         let default = match node_limits(ctx).entries {
-            0 => 10_000,
-            entries => entries.saturating_mul(100),
+            0 => DEFAULT_LIMIT_ENTRIES,
+            entries => entries.saturating_mul(DEFAULT_LIMIT_NODES),
         };
         let accuracy = if self.is_approximate {
             Accuracy::Nodes {
@@ -183,9 +199,12 @@ impl TrimOptions {
             ),
             Threshold::MinId(lowest) => (lowest, u64::MAX),
         };
-        let limit = self.limit.filter(|limit| self.is_approximate && *limit > 0);
-        let limited =
-            |count: u64| usize::try_from(count.min(limit.unwrap_or(count))).unwrap_or(usize::MAX);
+        // Only approximate trimming has a LIMIT, and LIMIT 0 means none.
+        let limit = match self.limit {
+            Some(limit) if self.is_approximate && limit > 0 => limit,
+            _ => u64::MAX,
+        };
+        let limited = |count: u64| usize::try_from(count.min(limit)).unwrap_or(usize::MAX);
 
         // With these policies, trimming lists the entries before it removes them.
         if stream.groups().is_empty() || surplus == 0 {

@@ -52,14 +52,15 @@ fn increx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Some(must_exist) if must_exist != exists => None,
         _ => counter.step(old, request.saturates)?,
     };
-    let (sum, added) = step.unwrap_or((old, counter.zero()));
 
     ctx.reply.array(2);
+    let Some(Step { sum, added }) = step else {
+        old.reply(&mut ctx.reply);
+        counter.zero().reply(&mut ctx.reply);
+        return Ok(());
+    };
     sum.reply(&mut ctx.reply);
     added.reply(&mut ctx.reply);
-    if step.is_none() {
-        return Ok(());
-    }
 
     let expire_time = match (unix_ms, request.timing) {
         (Some(_), _) if request.only_first_expire_time && had_ttl => ExpireTime::Keep,
@@ -73,6 +74,15 @@ fn increx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         store(ctx, &key, sum, expire_time, had_ttl);
     }
     Ok(())
+}
+
+/// The result of adding the increment to a counter.
+#[derive(Clone, Copy)]
+struct Step {
+    /// The new value of the counter.
+    sum: Number,
+    /// The amount that was added. With SATURATE, it may differ from the increment.
+    added: Number,
 }
 
 /// Stores the new number, adds the notifications, and propagates the result.
@@ -282,9 +292,9 @@ impl Counter {
         })
     }
 
-    /// Adds the increment to `old`, and returns the sum and the amount that was added. `None` if the sum is out of
-    /// bounds. With `saturates`, such a sum becomes the nearest bound.
-    fn step(self, old: Number, saturates: bool) -> Result<Option<(Number, Number)>, CmdError> {
+    /// Adds the increment to `old`. `None` if the sum is out of bounds. With `saturates`, such a sum
+    /// becomes the nearest bound.
+    fn step(self, old: Number, saturates: bool) -> Result<Option<Step>, CmdError> {
         match (self, old) {
             (Self::Int { by, low, high }, Number::Int(old)) => {
                 let exact = i128::from(old) + i128::from(by);
@@ -296,8 +306,10 @@ impl Counter {
                 let narrow = |number| {
                     i64::try_from(number).map_err(|_| "ERR applied increment would overflow")
                 };
-                let (sum, added) = (narrow(sum)?, narrow(sum - i128::from(old))?);
-                Ok(Some((Number::Int(sum), Number::Int(added))))
+                Ok(Some(Step {
+                    sum: Number::Int(narrow(sum)?),
+                    added: Number::Int(narrow(sum - i128::from(old))?),
+                }))
             }
             (Self::Float { by, low, high }, Number::Float(old)) => {
                 let exact = old.plus(by).ok_or(CmdError::NanOrInfinity)?;
@@ -313,7 +325,10 @@ impl Counter {
                 }
 
                 let added = sum.plus(old.negated()).ok_or(CmdError::NanOrInfinity)?;
-                Ok(Some((Number::Float(sum), Number::Float(added))))
+                Ok(Some(Step {
+                    sum: Number::Float(sum),
+                    added: Number::Float(added),
+                }))
             }
             _ => unreachable!("the old number has the kind of the increment"),
         }

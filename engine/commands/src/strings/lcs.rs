@@ -24,12 +24,22 @@ pub(crate) const SPECS: &[Spec] = &[row("lcs", -3, "7.0.0", Flags::READONLY, lcs
 /// The bytes per cell of the LCS table in Redis. The memory limit is checked with this size, so that this server
 /// refuses the same requests as Redis.
 const PAIR_BYTES: u64 = 4;
+/// A row of the table has one bit for each cell, packed into `u64` words.
+const WORD_BITS: usize = u64::BITS as usize;
+/// How many words of the table can be computed for one step of the work budget.
+const WORDS_PER_STEP: u64 = 4;
+/// The number of different bytes.
+const BYTE_VALUES: usize = 256;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct LcsRequest {
+    /// LEN: reply with the length only.
     length: bool,
+    /// IDX: reply with the positions of the runs.
     positions: bool,
+    /// WITHMATCHLEN: add the length of each run.
     with_lengths: bool,
+    /// MINMATCHLEN: leave out shorter runs.
     length_min: i64,
 }
 
@@ -57,13 +67,13 @@ fn lcs(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
     }
 
-    let (request, common) = answer?;
+    let (request, subsequence) = answer?;
     if request.length {
-        ctx.reply.count(common.len);
+        ctx.reply.count(subsequence.len);
     } else if request.positions {
-        reply_runs(ctx, request, &common);
+        reply_runs(ctx, request, &subsequence);
     } else {
-        ctx.reply.bulk(&common.bytes);
+        ctx.reply.bulk(&subsequence.bytes);
     }
     Ok(())
 }
@@ -73,7 +83,7 @@ fn compute(
     ctx: &Ctx<'_>,
     args: &Args<'_>,
     entries: [Option<Entry<'_>>; 2],
-) -> Result<(LcsRequest, Common), CmdError> {
+) -> Result<(LcsRequest, Subsequence), CmdError> {
     let text = |entry: Option<Entry<'_>>| match entry {
         None => Some(Bytes::new()),
         Some(entry) => StringRef::of(entry).map(|text| text.to_bytes()),
@@ -83,29 +93,40 @@ fn compute(
     };
 
     let request = read_options(args)?;
-    let pairs = (a.len() as u64 + 1).saturating_mul(b.len() as u64 + 1);
-    if pairs.saturating_mul(PAIR_BYTES) > ctx.config.limits.proto_max_bulk_len {
-        return refuse(
-            "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
-        );
-    }
 
     let detail = if request.length {
         Detail::Length
     } else {
         Detail::Runs
     };
-    // A word has 64 cells of the table. Each different byte of `a` has a row of masks.
-    let words = a.len() as u64 * b.len().div_ceil(64) as u64;
-    let rows = a.len().min(256) + if detail == Detail::Runs { a.len() } else { 0 };
-    // Check the command's budget: one step for every four words computed, and 8 bytes of memory for
-    // each word of the rows that are kept.
-    ctx.afford(
-        args,
-        words / 4,
-        8 * rows as u64 * b.len().div_ceil(64) as u64,
-    )?;
-    Ok((request, common(&a, &b, detail)))
+    check_cost(ctx, args, a.len(), b.len(), detail)?;
+    Ok((request, longest_subsequence(&a, &b, detail)))
+}
+
+/// Refuses strings of these lengths if their table would take too much memory or time.
+fn check_cost(
+    ctx: &Ctx<'_>,
+    args: &Args<'_>,
+    a_len: usize,
+    b_len: usize,
+    detail: Detail,
+) -> Outcome {
+    let pairs = (a_len as u64 + 1).saturating_mul(b_len as u64 + 1);
+    if pairs.saturating_mul(PAIR_BYTES) > ctx.config.limits.proto_max_bulk_len {
+        return refuse(
+            "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
+        );
+    }
+
+    // The table has one row for each byte of `a`, and one column for each byte of `b`.
+    let row_words = b_len.div_ceil(WORD_BITS) as u64;
+    let steps = a_len as u64 * row_words / WORDS_PER_STEP;
+
+    // Each distinct byte of `a` has a mask that is as long as a row.
+    let mask_rows = a_len.min(BYTE_VALUES);
+    let rows_in_memory = (mask_rows + detail.kept_rows(a_len)) as u64;
+    let memory = rows_in_memory * row_words * size_of::<u64>() as u64;
+    ctx.afford(args, steps, memory)
 }
 
 /// Reads the options of LCS, which follow the two keys.
@@ -134,15 +155,15 @@ fn read_options(args: &Args<'_>) -> Result<LcsRequest, CmdError> {
 
 /// Writes the reply for IDX: the positions of each long enough run in both strings, and the total
 /// length.
-fn reply_runs(ctx: &mut Ctx<'_>, request: LcsRequest, common: &Common) {
+fn reply_runs(ctx: &mut Ctx<'_>, request: LcsRequest, subsequence: &Subsequence) {
     let is_long = |run: &&Run| i64::try_from(run.len).is_ok_and(|len| len >= request.length_min);
     let reply = &mut ctx.reply;
 
     reply.map(2);
     reply
         .field("matches")
-        .array(common.runs.iter().filter(is_long).count());
-    for run in common.runs.iter().filter(is_long) {
+        .array(subsequence.runs.iter().filter(is_long).count());
+    for run in subsequence.runs.iter().filter(is_long) {
         reply.array(if request.with_lengths { 3 } else { 2 });
         for end in [run.a_end, run.b_end] {
             reply.array(2);
@@ -153,7 +174,7 @@ fn reply_runs(ctx: &mut Ctx<'_>, request: LcsRequest, common: &Common) {
             reply.count(run.len);
         }
     }
-    reply.field("len").count(common.len);
+    reply.field("len").count(subsequence.len);
 }
 
 /// Selects how much LCS computes: only the length, or also the subsequence.
@@ -165,32 +186,39 @@ enum Detail {
     Runs,
 }
 
+impl Detail {
+    /// How many of the table's `rows` stay in memory, for the walk back through it.
+    const fn kept_rows(self, rows: usize) -> usize {
+        match self {
+            Self::Length => 0,
+            Self::Runs => rows,
+        }
+    }
+}
+
+/// A longest common subsequence. With [`Detail::Length`], only `len` is set.
 #[derive(Debug, Default)]
-struct Common {
+struct Subsequence {
     len: usize,
     bytes: Vec<u8>,
     /// The runs of equal bytes, last run first.
     runs: Vec<Run>,
 }
 
-/// Computes 64 cells of the table at a time, as in Crochemore and others, "A fast and practical bit-vector algorithm for the
-/// longest common subsequence problem" (2001).
-fn common(a: &[u8], b: &[u8], detail: Detail) -> Common {
-    let row_words = b.len().div_ceil(64);
-    let kept_rows = if detail == Detail::Runs { a.len() } else { 0 };
-    // One bit for each cell of the table. Where the bytes differ, a set bit means: walk back in `a`, not in `b`.
-    let mut directions = Vec::with_capacity(row_words * kept_rows);
+/// Finds a longest common subsequence of `a` and `b`.
+///
+/// The table has a row for each byte of `a` and a column for each byte of `b`. A row is a bit
+/// vector: a bit is clear in each column where the LCS of the two prefixes gets one byte longer.
+/// So the number of clear bits in the last row is the length of the result.
+fn longest_subsequence(a: &[u8], b: &[u8], detail: Detail) -> Subsequence {
+    let row_words = b.len().div_ceil(WORD_BITS);
     let masks = masks_of(a, b);
 
-    // A bit is clear where the LCS length of the bytes of `a` so far grows with that byte of `b`.
+    // The inverted rows, one after the other: a set bit tells `walk_back` to go back in `a`.
+    let mut directions = Vec::with_capacity(row_words * detail.kept_rows(a.len()));
     let mut row = vec![u64::MAX; row_words];
     for byte in a {
-        let mut carry = false;
-        for (word, mask) in row.iter_mut().zip(&masks[usize::from(*byte)]) {
-            let sum;
-            (sum, carry) = word.carrying_add(*word & mask, carry);
-            *word = sum | (*word & !mask);
-        }
+        advance_row(&mut row, &masks[usize::from(*byte)]);
         if detail == Detail::Runs {
             directions.extend(row.iter().map(|word| !word));
         }
@@ -201,9 +229,9 @@ fn common(a: &[u8], b: &[u8], detail: Detail) -> Common {
         len <= a.len().min(b.len()),
         "a common subsequence is longer than a string"
     );
-    let mut found = Common {
+    let mut found = Subsequence {
         len,
-        ..Common::default()
+        ..Subsequence::default()
     };
     if detail == Detail::Runs {
         walk_back(a, b, &directions, &mut found);
@@ -211,48 +239,72 @@ fn common(a: &[u8], b: &[u8], detail: Detail) -> Common {
     found
 }
 
+/// Turns `row` into the next row of the table. `matches` has a bit for each column whose byte of
+/// `b` equals the next byte of `a`.
+///
+/// In each run of set bits, the addition clears the first bit that has a match, and its carry sets
+/// the clear bit that ends the run: the LCS now reaches that length in an earlier column. Source:
+/// Crochemore and others, "A fast and practical bit-vector algorithm for the longest common
+/// subsequence problem" (2001).
+#[inline]
+fn advance_row(row: &mut [u64], matches: &[u64]) {
+    let mut carry = false;
+    for (word, mask) in row.iter_mut().zip(matches) {
+        let (sum, next_carry) = word.carrying_add(*word & mask, carry);
+        *word = sum | (*word & !mask);
+        carry = next_carry;
+    }
+}
+
 /// For each byte that `a` has, a bit for each position at which `b` has it. Empty for other bytes.
 fn masks_of(a: &[u8], b: &[u8]) -> Vec<Vec<u64>> {
-    let mut masks = vec![Vec::new(); 256];
+    let mut masks = vec![Vec::new(); BYTE_VALUES];
     for byte in a {
-        masks[usize::from(*byte)].resize(b.len().div_ceil(64), 0);
+        masks[usize::from(*byte)].resize(b.len().div_ceil(WORD_BITS), 0);
     }
     for (column, byte) in b.iter().enumerate() {
-        if let Some(word) = masks[usize::from(*byte)].get_mut(column / 64) {
-            *word |= 1 << (column % 64);
+        if let Some(word) = masks[usize::from(*byte)].get_mut(column / WORD_BITS) {
+            *word |= 1 << (column % WORD_BITS);
         }
     }
     masks
 }
 
-/// Collects the `found.len` bytes of the subsequence and their runs, starting at the end.
-fn walk_back(a: &[u8], b: &[u8], directions: &[u64], found: &mut Common) {
-    let len = found.len;
-    let row_words = b.len().div_ceil(64);
-    found.bytes.reserve_exact(len);
-    let mut i = a.len();
-    let mut j = b.len();
-    let mut run: Option<Run> = None;
+/// Collects the `found.len` bytes of the subsequence and their runs, starting at the end of both
+/// strings. Where their bytes differ, the bit in `directions` says which string to shorten.
+fn walk_back(a: &[u8], b: &[u8], directions: &[u64], found: &mut Subsequence) {
+    let row_words = b.len().div_ceil(WORD_BITS);
+    let goes_back_in_a = |row: usize, column: usize| {
+        let word = directions[row * row_words + column / WORD_BITS];
+        word & (1 << (column % WORD_BITS)) != 0
+    };
 
+    let len = found.len;
+    found.bytes.reserve_exact(len);
+    let mut a_end = a.len();
+    let mut b_end = b.len();
+    let mut run: Option<Run> = None;
     while found.bytes.len() < len {
-        if a[i - 1] == b[j - 1] {
-            found.bytes.push(a[i - 1]);
-            let open = run.get_or_insert(Run {
-                a_end: i,
-                b_end: j,
+        if a[a_end - 1] == b[b_end - 1] {
+            found.bytes.push(a[a_end - 1]);
+            let open_run = run.get_or_insert(Run {
+                a_end,
+                b_end,
                 len: 0,
             });
-            open.len += 1;
-            i -= 1;
-            j -= 1;
+            open_run.len += 1;
+            a_end -= 1;
+            b_end -= 1;
             continue;
         }
 
-        found.runs.extend(run.take());
-        if directions[(i - 1) * row_words + (j - 1) / 64] >> ((j - 1) % 64) & 1 == 1 {
-            i -= 1;
+        if let Some(ended_run) = run.take() {
+            found.runs.push(ended_run);
+        }
+        if goes_back_in_a(a_end - 1, b_end - 1) {
+            a_end -= 1;
         } else {
-            j -= 1;
+            b_end -= 1;
         }
     }
 
@@ -292,7 +344,7 @@ mod tests {
 
     #[test]
     fn runs_are_returned_last_first() {
-        let found = common(b"ohmytext", b"mynewtext", Detail::Runs);
+        let found = longest_subsequence(b"ohmytext", b"mynewtext", Detail::Runs);
         assert_eq!(found.bytes, b"mytext");
         let runs = [
             Run {
@@ -312,7 +364,7 @@ mod tests {
     #[test]
     fn empty_strings_have_nothing_in_common() {
         for (a, b) in [("", ""), ("a", ""), ("", "a")] {
-            let found = common(a.as_bytes(), b.as_bytes(), Detail::Runs);
+            let found = longest_subsequence(a.as_bytes(), b.as_bytes(), Detail::Runs);
             assert_eq!((found.len, found.runs.len()), (0, 0));
         }
     }
@@ -323,9 +375,9 @@ mod tests {
             a in prop::collection::vec(b'a'..b'e', 0..150),
             b in prop::collection::vec(b'a'..b'e', 0..150),
         ) {
-            let found = common(&a, &b, Detail::Runs);
+            let found = longest_subsequence(&a, &b, Detail::Runs);
             prop_assert_eq!(found.len, naive(&a, &b));
-            prop_assert_eq!(found.len, common(&a, &b, Detail::Length).len);
+            prop_assert_eq!(found.len, longest_subsequence(&a, &b, Detail::Length).len);
             prop_assert_eq!(found.len, found.bytes.len());
             prop_assert!(is_subsequence(&found.bytes, &a) && is_subsequence(&found.bytes, &b));
             let mut together = Vec::new();

@@ -55,10 +55,10 @@ pub(crate) const SPECS: &[Spec] = &[
 
 /// Replies: an array of strings, with null for keys that do not exist or hold another type.
 fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let mut shown = 0;
+    let mut written = 0;
     ctx.reply.array(args.len() - 1);
     each_key(ctx, args, 1..args.len(), 1, |ctx, key, _| {
-        shown += 1;
+        written += 1;
         match ctx.keyspace.peek_db(ctx.db).read(key) {
             None => reply_missing(ctx, key),
             Some(entry) => match StringRef::of(entry) {
@@ -67,7 +67,7 @@ fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             },
         }
     });
-    debug_assert_eq!(shown, args.len() - 1, "the strings in the reply");
+    debug_assert_eq!(written, args.len() - 1, "the strings in the reply");
     Ok(())
 }
 
@@ -109,25 +109,31 @@ fn msetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     if may_write {
         store_all_until(ctx, args, 2..end, expire_time);
-        // Older servers do not know MSETEX, so propagate one SET for each key.
-        let has_expired = is_expired_on_arrival(ctx, expire_time);
-        for key_index in (2..end).step_by(2) {
-            if has_expired {
-                // If the old value had expired too, its removal takes the new one along, but is propagated first.
-                ctx.propagate_removal(args.get(key_index), false);
-            } else {
-                propagate_set(
-                    ctx,
-                    args.get(key_index),
-                    args.get(key_index + 1),
-                    expire_time,
-                );
-            }
-        }
+        propagate_pairs(ctx, args, 2..end, expire_time);
     }
 
     ctx.reply.integer(i64::from(may_write));
     Ok(())
+}
+
+/// Propagates MSETEX as one command for each key, because older servers do not know it. `pairs` are
+/// the indexes of the keys and values.
+fn propagate_pairs(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    pairs: Range<usize>,
+    expire_time: ExpireTime,
+) {
+    let has_expired = is_expired_on_arrival(ctx, expire_time);
+    for key_index in pairs.step_by(2) {
+        let key = args.get(key_index);
+        if has_expired {
+            // If the old value had expired too, its removal takes the new one along, but is propagated first.
+            ctx.propagate_as(&[b"DEL", key]);
+        } else {
+            propagate_set(ctx, key, args.get(key_index + 1), expire_time);
+        }
+    }
 }
 
 /// The indexes of the key-value pairs in an MSET or MSETNX request.

@@ -251,7 +251,7 @@ impl Combination {
     fn read(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op, form: Form) -> Result<Self, CmdError> {
         let numkeys_index = if form == Form::Store { 2 } else { 1 };
         let count = integer(args.get(numkeys_index))?;
-        let Some(count) = usize::try_from(count).ok().filter(|count| *count > 0) else {
+        let Ok(count @ 1..) = usize::try_from(count) else {
             let name = ctx.command_name();
             return Err(CmdError::text(format!(
                 "ERR at least 1 input key is needed for '{name}' command"
@@ -273,7 +273,10 @@ impl Combination {
         for index in request.keys.clone() {
             let key = ctx.key(args.get(index));
             match ctx.keyspace.peek_db(ctx.db).read(&key) {
-                Some(entry) => drop(ScoredMembers::of(entry).ok_or(CmdError::WrongType)?),
+                Some(entry) if ScoredMembers::of(entry).is_none() => {
+                    return Err(CmdError::WrongType);
+                }
+                Some(_) => {}
                 None => notify_key_miss(ctx, &key),
             }
         }

@@ -11,19 +11,28 @@ trait Cut: Fn(f64, &[u8]) -> bool {}
 
 impl<F: Fn(f64, &[u8]) -> bool> Cut for F {}
 
-fn page_in_cuts(
-    zset: &mut Zset,
-    (start, end): (impl Cut, impl Cut),
-    from: &mut dyn PageReader,
-) -> bool {
-    let has_start = zset.page_in_partition(&start, from);
-    zset.page_in_partition(&end, from) && has_start
+/// The two ends of a range.
+struct Cuts<S, E> {
+    /// True for the members before the range.
+    start: S,
+    /// True for the members before the range and in it.
+    end: E,
 }
 
-/// The ranks from `start` to `end` in `zset`; empty if the bounds are reversed.
-fn between(zset: ZsetRef<'_>, (start, end): (impl Cut, impl Cut)) -> Range<usize> {
-    let start = zset.partition_point(&start);
-    let end = zset.partition_point(&end).max(start);
+/// Pages in what [`between`] needs. Returns whether that is in memory.
+fn page_in_cuts(
+    zset: &mut Zset,
+    cuts: &Cuts<impl Cut, impl Cut>,
+    from: &mut dyn PageReader,
+) -> bool {
+    let has_start = zset.page_in_partition(&cuts.start, from);
+    zset.page_in_partition(&cuts.end, from) && has_start
+}
+
+/// The ranks between the two `cuts` in `zset`; empty if the bounds are reversed.
+fn between(zset: ZsetRef<'_>, cuts: &Cuts<impl Cut, impl Cut>) -> Range<usize> {
+    let start = zset.partition_point(&cuts.start);
+    let end = zset.partition_point(&cuts.end).max(start);
     debug_assert!(end <= zset.len(), "the range ends after the last member");
     start..end
 }
@@ -63,22 +72,26 @@ impl ScoreRange {
         Ok(Self { min, max })
     }
 
-    fn cuts(&self) -> (impl Cut, impl Cut) {
+    fn cuts(&self) -> Cuts<impl Cut, impl Cut> {
         let Self { min, max } = *self;
-        (
-            move |score, _: &[u8]| score < min.score || min.is_exclusive && score == min.score,
-            move |score, _: &[u8]| score < max.score || !max.is_exclusive && score == max.score,
-        )
+        Cuts {
+            start: move |score, _: &[u8]| {
+                score < min.score || min.is_exclusive && score == min.score
+            },
+            end: move |score, _: &[u8]| {
+                score < max.score || !max.is_exclusive && score == max.score
+            },
+        }
     }
 
     /// The ranks of the members in the range.
     pub(super) fn ranks(&self, zset: ZsetRef<'_>) -> Range<usize> {
-        between(zset, self.cuts())
+        between(zset, &self.cuts())
     }
 
     /// Pages in what [`Self::ranks`] needs. Returns whether that is there.
     pub(super) fn page_in_bounds(&self, zset: &mut Zset, from: &mut dyn PageReader) -> bool {
-        page_in_cuts(zset, self.cuts(), from)
+        page_in_cuts(zset, &self.cuts(), from)
     }
 }
 
@@ -132,21 +145,21 @@ impl<'a> LexRange<'a> {
         Ok(Self { min, max })
     }
 
-    fn cuts(&self) -> (impl Cut, impl Cut) {
+    fn cuts(&self) -> Cuts<impl Cut, impl Cut> {
         let Self { min, max } = *self;
-        (
-            move |_, name: &[u8]| min.cuts_after(name, false),
-            move |_, name: &[u8]| max.cuts_after(name, true),
-        )
+        Cuts {
+            start: move |_, name: &[u8]| min.cuts_after(name, false),
+            end: move |_, name: &[u8]| max.cuts_after(name, true),
+        }
     }
 
     /// The ranks of the members in the range.
     pub(super) fn ranks(&self, zset: ZsetRef<'_>) -> Range<usize> {
-        between(zset, self.cuts())
+        between(zset, &self.cuts())
     }
 
     /// Pages in what [`Self::ranks`] needs. Returns whether that is there.
     pub(super) fn page_in_bounds(&self, zset: &mut Zset, from: &mut dyn PageReader) -> bool {
-        page_in_cuts(zset, self.cuts(), from)
+        page_in_cuts(zset, &self.cuts(), from)
     }
 }

@@ -158,14 +158,18 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>, request: AddRequest) -> Outcome {
     );
 
     // Parse all scores before anything changes. A request with one pair allocates nothing.
-    let leading = score_at(args.get(first))?;
-    let mut others = Vec::with_capacity(pairs - 1);
-    for pair in 1..pairs {
-        others.push(score_at(args.get(first + 2 * pair))?);
+    let first_score = score_at(args.get(first))?;
+    let mut other_scores = Vec::with_capacity(pairs - 1);
+    for index in 1..pairs {
+        other_scores.push(score_at(args.get(first + 2 * index))?);
     }
-    let pair = |pair: usize| {
-        let score = pair.checked_sub(1).map_or(leading, |other| others[other]);
-        (args.get(first + 2 * pair + 1), score)
+    let pair = |index: usize| {
+        let score = if index == 0 {
+            first_score
+        } else {
+            other_scores[index - 1]
+        };
+        (args.get(first + 2 * index + 1), score)
     };
 
     let key = ctx.key(args.get(1));

@@ -59,14 +59,14 @@ fn reply_ranks(
     with_scores: bool,
 ) {
     let count = ranks.len();
-    let mut shown = 0;
+    let mut written = 0;
     let is_flat = with_scores && !reply.is_resp3();
     reply.array(if is_flat { 2 * count } else { count });
     zset.range(ranks, direction, |member, score| {
         reply_member(reply, member, score, with_scores);
-        shown += 1;
+        written += 1;
     });
-    debug_assert_eq!(shown, count, "the members in the reply");
+    debug_assert_eq!(written, count, "the members in the reply");
 }
 
 /// Writes a member to the reply. In RESP3 a member with its score is an array of two.

@@ -2,7 +2,7 @@
 
 use super::bounds::{LexRange, ScoreRange};
 use super::change::AddRequest;
-use super::ranges::{By, RangeRequest};
+use super::ranges::{By, Form, RangeRequest};
 use super::score_at;
 use dovetail_base::number::parse_i64;
 use dovetail_command::collections::range_of;
@@ -45,14 +45,9 @@ pub(super) fn incremented(args: &Args<'_>, _: usize, value: &mut Value, from: &m
     add(args, AddRequest::increment(), value, from);
 }
 
-/// The commands that return a range, which reply in slices. `fixed` is that of [`RangeRequest::read`].
-pub(super) fn listed(
-    args: &Args<'_>,
-    fixed: Option<(By, Direction)>,
-    value: &mut Value,
-    from: &mut dyn PageReader,
-) {
-    if let (Value::Zset(zset), Ok(request)) = (value, RangeRequest::read(args, 1, fixed))
+/// The commands that return a range, which reply in slices.
+pub(super) fn listed(args: &Args<'_>, form: Form, value: &mut Value, from: &mut dyn PageReader) {
+    if let (Value::Zset(zset), Ok(request)) = (value, RangeRequest::read(args, form))
         && request.page_in_bounds(zset, from)
     {
         let ranks = request.ranks(ZsetRef::Large(zset));
@@ -60,15 +55,9 @@ pub(super) fn listed(
     }
 }
 
-/// The commands that store or remove a range. `fixed` and `key` are those of [`RangeRequest::read`].
-pub(super) fn range(
-    args: &Args<'_>,
-    key: usize,
-    fixed: Option<(By, Direction)>,
-    value: &mut Value,
-    from: &mut dyn PageReader,
-) {
-    if let (Value::Zset(zset), Ok(request)) = (value, RangeRequest::read(args, key, fixed))
+/// The commands that store or remove a range.
+pub(super) fn range(args: &Args<'_>, form: Form, value: &mut Value, from: &mut dyn PageReader) {
+    if let (Value::Zset(zset), Ok(request)) = (value, RangeRequest::read(args, form))
         && request.page_in_bounds(zset, from)
     {
         zset.page_in_ranks(request.ranks(ZsetRef::Large(zset)), from);
@@ -76,22 +65,20 @@ pub(super) fn range(
 }
 
 /// ZREMRANGEBYSCORE.
-pub(super) fn scores(args: &Args<'_>, key: usize, value: &mut Value, from: &mut dyn PageReader) {
+pub(super) fn scores(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
     range(
         args,
-        key,
-        Some((By::Score, Direction::Ascending)),
+        Form::Fixed(By::Score, Direction::Ascending),
         value,
         from,
     );
 }
 
 /// ZREMRANGEBYLEX.
-pub(super) fn names(args: &Args<'_>, key: usize, value: &mut Value, from: &mut dyn PageReader) {
+pub(super) fn names(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
     range(
         args,
-        key,
-        Some((By::Lex, Direction::Ascending)),
+        Form::Fixed(By::Lex, Direction::Ascending),
         value,
         from,
     );

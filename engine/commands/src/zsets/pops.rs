@@ -1,7 +1,7 @@
 //! Sorted sets: popping members with the lowest or highest scores, including the blocking commands.
 
 use super::{pages, row};
-use crate::common::{PopEnd, multi_pop, pop_or_wait};
+use crate::common::{PairLayout, PopEnd, multi_pop, multi_pop_or_wait, pop_or_wait};
 use dovetail_command::collections::{finish_removal, non_negative, reply_item};
 use dovetail_command::options::choice;
 use dovetail_command::rows::{BLOCKING_WRITE, FAST_WRITE, TAKE};
@@ -68,7 +68,7 @@ pub(crate) const SPECS: &[Spec] = &[
          blocks until there is one.",
     ),
     row("zmpop", -4, "7.0.0", Flags::WRITE, |ctx, args| {
-        multi_pop::<Direction>(ctx, args, false)
+        multi_pop::<Direction>(ctx, args)
     })
     .pages(pages::multi_popped)
     .cost(MPOP_COST)
@@ -78,7 +78,7 @@ pub(crate) const SPECS: &[Spec] = &[
         "Pops members from the first sorted set that is not empty.",
     ),
     row("bzmpop", -5, "7.0.0", BLOCKING_WRITE, |ctx, args| {
-        multi_pop::<Direction>(ctx, args, true)
+        multi_pop_or_wait::<Direction>(ctx, args)
     })
     .pages(pages::multi_popped)
     .cost(MPOP_COST)
@@ -110,10 +110,17 @@ fn pop(ctx: &mut Ctx<'_>, args: &Args<'_>, end: Direction) -> Outcome {
         "the reply announces a member, but there is none"
     );
 
-    let nests = count.is_some() && ctx.reply.is_resp3();
-    ctx.reply.array(if nests { taken } else { 2 * taken });
+    let layout = if count.is_some() && ctx.reply.is_resp3() {
+        PairLayout::Nested
+    } else {
+        PairLayout::Flat
+    };
+    ctx.reply.array(match layout {
+        PairLayout::Nested => taken,
+        PairLayout::Flat => 2 * taken,
+    });
     if taken > 0 {
-        end.pop(ctx, &key, taken, nests);
+        end.pop(ctx, &key, taken, layout);
     }
     Ok(())
 }
@@ -138,7 +145,7 @@ impl PopEnd for Direction {
         Ok(zset_of(entry)?.len())
     }
 
-    fn pop(self, ctx: &mut Ctx<'_>, key: &Key<'_>, count: usize, nests: bool) {
+    fn pop(self, ctx: &mut Ctx<'_>, key: &Key<'_>, count: usize, layout: PairLayout) {
         let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(key) else {
             return;
         };
@@ -156,7 +163,7 @@ impl PopEnd for Direction {
         let mut written = 0;
         zset.range(ranks.clone(), self, |member, score| {
             written += 1;
-            if nests {
+            if layout == PairLayout::Nested {
                 reply.array(2);
             }
             reply_item(reply, member);

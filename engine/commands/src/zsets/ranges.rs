@@ -28,18 +28,20 @@ const fn reader(name: &'static str, since: &'static str, run: Handler) -> Spec {
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    reader("zrange", "1.2.0", |ctx, args| reply_range(ctx, args, None))
-        .pages(|args, _, value, from| pages::listed(args, None, value, from))
-        .doc(
-            "key start stop [BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES] [XX]",
-            "Returns the members within a range of ranks, scores or names.",
-        )
-        .history(&[
-            ("6.2.0", "`REV`, `BYSCORE`, `BYLEX` and `LIMIT`."),
-            ("9.2.0", "`XX`."),
-        ]),
+    reader("zrange", "1.2.0", |ctx, args| {
+        reply_range(ctx, args, Form::Range)
+    })
+    .pages(|args, _, value, from| pages::listed(args, Form::Range, value, from))
+    .doc(
+        "key start stop [BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES] [XX]",
+        "Returns the members within a range of ranks, scores or names.",
+    )
+    .history(&[
+        ("6.2.0", "`REV`, `BYSCORE`, `BYLEX` and `LIMIT`."),
+        ("9.2.0", "`XX`."),
+    ]),
     row("zrangestore", -5, "6.2.0", GROW, zrangestore)
-        .pages(|args, _, value, from| pages::range(args, 2, None, value, from))
+        .pages(|args, _, value, from| pages::range(args, Form::Store, value, from))
         .cost(
             "O(log(N)+M) where N is the size of the sorted set and M the number of members stored",
         )
@@ -49,18 +51,22 @@ pub(crate) const SPECS: &[Spec] = &[
             "Stores the members within a range of ranks, scores or names.",
         ),
     reader("zrevrange", "1.2.0", |ctx, args| {
-        reply_range(ctx, args, Some((By::Rank, Descending)))
+        reply_range(ctx, args, Form::Fixed(By::Rank, Descending))
     })
-    .pages(|args, _, value, from| pages::listed(args, Some((By::Rank, Descending)), value, from))
+    .pages(|args, _, value, from| {
+        pages::listed(args, Form::Fixed(By::Rank, Descending), value, from)
+    })
     .doc(
         "key start stop [WITHSCORES] [XX]",
         "Returns the members within a range of ranks, highest score first.",
     )
     .deprecated("6.2.0", "`ZRANGE` with `REV`"),
     reader("zrangebyscore", "1.0.5", |ctx, args| {
-        reply_range(ctx, args, Some((By::Score, Ascending)))
+        reply_range(ctx, args, Form::Fixed(By::Score, Ascending))
     })
-    .pages(|args, _, value, from| pages::listed(args, Some((By::Score, Ascending)), value, from))
+    .pages(|args, _, value, from| {
+        pages::listed(args, Form::Fixed(By::Score, Ascending), value, from)
+    })
     .doc(
         "key min max [WITHSCORES] [LIMIT offset count] [XX]",
         "Returns the members whose scores are within a range.",
@@ -68,9 +74,11 @@ pub(crate) const SPECS: &[Spec] = &[
     .history(&[("2.0.0", "`WITHSCORES`.")])
     .deprecated("6.2.0", "`ZRANGE` with `BYSCORE`"),
     reader("zrevrangebyscore", "2.2.0", |ctx, args| {
-        reply_range(ctx, args, Some((By::Score, Descending)))
+        reply_range(ctx, args, Form::Fixed(By::Score, Descending))
     })
-    .pages(|args, _, value, from| pages::listed(args, Some((By::Score, Descending)), value, from))
+    .pages(|args, _, value, from| {
+        pages::listed(args, Form::Fixed(By::Score, Descending), value, from)
+    })
     .doc(
         "key max min [WITHSCORES] [LIMIT offset count] [XX]",
         "Returns the members whose scores are within a range, highest first.",
@@ -78,18 +86,20 @@ pub(crate) const SPECS: &[Spec] = &[
     .history(&[("2.1.6", "`min` and `max` may be exclusive.")])
     .deprecated("6.2.0", "`ZRANGE` with `REV` and `BYSCORE`"),
     reader("zrangebylex", "2.8.9", |ctx, args| {
-        reply_range(ctx, args, Some((By::Lex, Ascending)))
+        reply_range(ctx, args, Form::Fixed(By::Lex, Ascending))
     })
-    .pages(|args, _, value, from| pages::listed(args, Some((By::Lex, Ascending)), value, from))
+    .pages(|args, _, value, from| pages::listed(args, Form::Fixed(By::Lex, Ascending), value, from))
     .doc(
         "key min max [LIMIT offset count] [XX]",
         "Returns the members within a range of names.",
     )
     .deprecated("6.2.0", "`ZRANGE` with `BYLEX`"),
     reader("zrevrangebylex", "2.8.9", |ctx, args| {
-        reply_range(ctx, args, Some((By::Lex, Descending)))
+        reply_range(ctx, args, Form::Fixed(By::Lex, Descending))
     })
-    .pages(|args, _, value, from| pages::listed(args, Some((By::Lex, Descending)), value, from))
+    .pages(|args, _, value, from| {
+        pages::listed(args, Form::Fixed(By::Lex, Descending), value, from)
+    })
     .doc(
         "key max min [LIMIT offset count] [XX]",
         "Returns the members within a range of names, last first.",
@@ -99,7 +109,7 @@ pub(crate) const SPECS: &[Spec] = &[
 
 /// `ZRANGESTORE dst src min max [option ...]`. Replies: how many members were stored.
 fn zrangestore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let request = RangeRequest::read(args, 2, None)?;
+    let request = RangeRequest::read(args, Form::Store)?;
     let target = ctx.key(args.get(1));
     let source = ctx.key(args.get(2));
 
@@ -136,40 +146,66 @@ enum Bounds<'a> {
     Names(LexRange<'a>),
 }
 
+/// The command that a range belongs to. It decides which options are allowed.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct RangeRequest<'a> {
-    bounds: Bounds<'a>,
+pub(super) enum Form {
+    /// ZRANGE.
+    Range,
+    /// ZRANGESTORE, which takes neither WITHSCORES nor XX.
+    Store,
+    /// An older command such as ZREVRANGEBYSCORE. Its name takes the place of the options BYSCORE,
+    /// BYLEX and REV.
+    Fixed(By, Direction),
+}
+
+impl Form {
+    /// The index of the argument that names the sorted set. The two bounds follow it.
+    const fn key_index(self) -> usize {
+        match self {
+            Self::Store => 2,
+            Self::Range | Self::Fixed(..) => 1,
+        }
+    }
+}
+
+/// The count of a request without LIMIT. Like Redis, the server also accepts an explicit LIMIT with
+/// this count for a range of ranks.
+const UNLIMITED_COUNT: i64 = -1;
+
+/// The options that follow the bounds of a range.
+#[derive(Clone, Copy, Debug)]
+struct RangeOptions {
+    by: By,
     direction: Direction,
+    /// LIMIT: how many members to skip.
     offset: i64,
-    /// How many members at most; negative for all.
+    /// LIMIT: how many members to take at most; negative for all.
     count: i64,
     with_scores: bool,
     /// XX: the reply is null if the key does not exist.
-    tells_missing: bool,
+    null_if_missing: bool,
 }
 
-impl<'a> RangeRequest<'a> {
-    /// Reads the arguments after the key at `key_index`, which is 2 only for ZRANGESTORE. `fixed`
-    /// is the order that the name of a command such as ZREVRANGEBYSCORE implies. If it is `None`,
-    /// the options BYSCORE, BYLEX and REV decide.
-    pub(super) fn read(
-        args: &Args<'a>,
-        key_index: usize,
-        fixed: Option<(By, Direction)>,
-    ) -> Result<Self, CmdError> {
-        let (mut by, mut direction) = fixed.unzip();
-        let stores = key_index == 2;
+impl RangeOptions {
+    /// Reads the options that `form` allows. BYSCORE, BYLEX and REV may not be repeated.
+    fn read(args: &Args<'_>, form: Form) -> Result<Self, CmdError> {
+        let (mut by, mut direction) = match form {
+            Form::Fixed(by, direction) => (Some(by), Some(direction)),
+            Form::Range | Form::Store => (None, None),
+        };
+        let returns_members = !matches!(form, Form::Store);
         let mut offset = 0;
-        let mut count = -1;
+        let mut count = UNLIMITED_COUNT;
         let mut with_scores = false;
-        let mut tells_missing = false;
+        let mut null_if_missing = false;
 
-        let mut options = Options::from(args, key_index + 3);
+        // The options follow the key and the two bounds.
+        let mut options = Options::from(args, form.key_index() + 3);
         while let Some(arg) = options.next() {
-            if !stores && is(arg, "withscores") {
+            if returns_members && is(arg, "withscores") {
                 with_scores = true;
-            } else if !stores && is(arg, "xx") {
-                tells_missing = true;
+            } else if returns_members && is(arg, "xx") {
+                null_if_missing = true;
             } else if is(arg, "limit") && options.left() >= 2 {
                 offset = options.integer()?;
                 count = options.integer()?;
@@ -184,38 +220,51 @@ impl<'a> RangeRequest<'a> {
             }
         }
 
-        let by = by.unwrap_or(By::Rank);
-        let direction = direction.unwrap_or(Ascending);
-        if by == By::Rank && count != -1 {
+        Ok(Self {
+            by: by.unwrap_or(By::Rank),
+            direction: direction.unwrap_or(Ascending),
+            offset,
+            count,
+            with_scores,
+            null_if_missing,
+        })
+    }
+}
+
+/// The arguments of ZRANGE, or of one of its variants.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RangeRequest<'a> {
+    bounds: Bounds<'a>,
+    options: RangeOptions,
+}
+
+impl<'a> RangeRequest<'a> {
+    /// Reads the arguments after the key. The options come first, because they say how to parse
+    /// the bounds.
+    pub(super) fn read(args: &Args<'a>, form: Form) -> Result<Self, CmdError> {
+        let options = RangeOptions::read(args, form)?;
+        if options.by == By::Rank && options.count != UNLIMITED_COUNT {
             return refuse(
                 "ERR syntax error, LIMIT is only supported in combination with either BYSCORE \
                  or BYLEX",
             );
         }
-        if by == By::Lex && with_scores {
+        if options.by == By::Lex && options.with_scores {
             return refuse("ERR syntax error, WITHSCORES not supported in combination with BYLEX");
         }
 
-        let first = args.get(key_index + 1);
-        let second = args.get(key_index + 2);
-        let (min, max) = match direction {
+        let first = args.get(form.key_index() + 1);
+        let second = args.get(form.key_index() + 2);
+        let (min, max) = match options.direction {
             Ascending => (first, second),
             Descending => (second, first),
         };
-        let bounds = match by {
+        let bounds = match options.by {
             By::Rank => Bounds::Ranks(integer(first)?, integer(second)?),
             By::Score => Bounds::Scores(ScoreRange::read(min, max)?),
             By::Lex => Bounds::Names(LexRange::read(min, max)?),
         };
-
-        Ok(Self {
-            bounds,
-            direction,
-            offset,
-            count,
-            with_scores,
-            tells_missing,
-        })
+        Ok(Self { bounds, options })
     }
 
     /// Pages in what [`Self::ranks`] needs. Returns whether that is there.
@@ -233,7 +282,7 @@ impl<'a> RangeRequest<'a> {
             Bounds::Ranks(start, stop) => {
                 let len = zset.len();
                 let ranks = range_of(start, stop, len);
-                return match self.direction {
+                return match self.options.direction {
                     Ascending => ranks,
                     Descending => len - ranks.end..len - ranks.start,
                 };
@@ -243,11 +292,11 @@ impl<'a> RangeRequest<'a> {
         };
 
         // A negative offset skips all members, and a negative count takes all of them.
-        let skipped = usize::try_from(self.offset).unwrap_or(usize::MAX);
+        let skipped = usize::try_from(self.options.offset).unwrap_or(usize::MAX);
         let skipped = skipped.min(ranks.len());
-        let taken = usize::try_from(self.count).unwrap_or(usize::MAX);
+        let taken = usize::try_from(self.options.count).unwrap_or(usize::MAX);
         let taken = taken.min(ranks.len() - skipped);
-        let limited = match self.direction {
+        let limited = match self.options.direction {
             Ascending => ranks.start + skipped..ranks.start + skipped + taken,
             Descending => ranks.end - skipped - taken..ranks.end - skipped,
         };
@@ -266,33 +315,39 @@ fn reply_paged(
     args: &Args<'_>,
     request: &RangeRequest<'_>,
 ) -> Result<Replied, CmdError> {
+    let RangeOptions {
+        direction,
+        with_scores,
+        ..
+    } = request.options;
     let select = |value: &Value| {
         let Value::Zset(zset) = value else {
             return None;
         };
         let ranks = request.ranks(ZsetRef::Large(zset));
         let is_cold = zset.has_cold_ranks(ranks.clone());
-        is_cold.then(|| FrozenElements::new(zset.pieces(ranks, request.direction)))
+        is_cold.then(|| FrozenElements::new(zset.pieces(ranks, direction)))
     };
     let head = |reply: &mut Reply<'_>, len: usize| {
-        let is_flat = request.with_scores && !reply.is_resp3();
+        let is_flat = with_scores && !reply.is_resp3();
         reply.array(if is_flat { 2 * len } else { len });
     };
 
     paged::reply_elements(ctx, args, &select, &head, &|reply, element| {
-        reply_member(reply, element.name, element.score, request.with_scores);
+        reply_member(reply, element.name, element.score, with_scores);
     })
 }
 
 /// Replies: an array of members, with their scores if WITHSCORES is given. With XX, null when the key does not exist.
-fn reply_range(ctx: &mut Ctx<'_>, args: &Args<'_>, fixed: Option<(By, Direction)>) -> Outcome {
-    let request = RangeRequest::read(args, 1, fixed)?;
+fn reply_range(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
+    let request = RangeRequest::read(args, form)?;
     if reply_paged(ctx, args, &request)? == Replied::Yes {
         return Ok(());
     }
 
+    let options = &request.options;
     let missing = |reply: &mut Reply<'_>| {
-        if request.tells_missing {
+        if options.null_if_missing {
             reply.null_array()
         } else {
             reply.array(0)
@@ -301,7 +356,7 @@ fn reply_range(ctx: &mut Ctx<'_>, args: &Args<'_>, fixed: Option<(By, Direction)
     read(ctx, args, missing, |entry, reply| {
         let zset = zset_of(entry)?;
         let ranks = request.ranks(zset);
-        reply_ranks(reply, zset, ranks, request.direction, request.with_scores);
+        reply_ranks(reply, zset, ranks, options.direction, options.with_scores);
         Ok(())
     })
 }

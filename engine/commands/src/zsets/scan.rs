@@ -68,21 +68,21 @@ fn zrandmember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             }
         };
         let several = |count, reply: &mut Reply<'_>, rng: &mut Rng| {
-            let mut shown = 0;
+            let mut written = 0;
             choose(zset, count, rng, |member, score| {
                 reply_member(reply, member, score, request.is_paired);
-                shown += 1;
+                written += 1;
             });
-            debug_assert_eq!(shown, count, "the members in the reply");
+            debug_assert_eq!(written, count, "the members in the reply");
         };
         sampler.answer(|| zset.len(), one, several);
         Ok(())
     })
 }
 
-/// Calls `show` for `wanted` distinct random members. It visits all members if `wanted` is a large
+/// Calls `visit` for `wanted` distinct random members. It reads all members if `wanted` is a large
 /// part of them; otherwise it draws ranks until it has enough distinct ones.
-fn choose(zset: ZsetRef<'_>, wanted: usize, rng: &mut Rng, mut show: impl FnMut(Item<'_>, f64)) {
+fn choose(zset: ZsetRef<'_>, wanted: usize, rng: &mut Rng, mut visit: impl FnMut(Item<'_>, f64)) {
     let len = zset.len();
     debug_assert!(
         wanted <= len,
@@ -93,7 +93,7 @@ fn choose(zset: ZsetRef<'_>, wanted: usize, rng: &mut Rng, mut show: impl FnMut(
         let mut sampler = SelectionSampler::new(wanted, len);
         zset.range(0..len, Direction::Ascending, |member, score| {
             if sampler.selects(&mut || rng.bits()) {
-                show(member, score);
+                visit(member, score);
             }
         });
         return;
@@ -108,7 +108,7 @@ fn choose(zset: ZsetRef<'_>, wanted: usize, rng: &mut Rng, mut show: impl FnMut(
         if drawn.insert(rank)
             && let Some((member, score)) = zset.at(rank)
         {
-            show(member, score);
+            visit(member, score);
         }
     }
 }

@@ -96,14 +96,14 @@ fn read_count(options: &mut Options<'_>) -> Result<Option<usize>, CmdError> {
     Ok(count)
 }
 
-/// Moves up to `most` members. Returns false, and writes no reply, if the source key does not exist.
+/// Moves up to `count_max` members. Returns false, and writes no reply, if the source key does not exist.
 ///
 /// Replies: an array of member-score pairs; null when nothing has moved.
 fn move_selected(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
     selection: Selection,
-    most: usize,
+    count_max: usize,
 ) -> Result<bool, CmdError> {
     let from = ctx.key(args.get(1));
     let to = ctx.key(args.get(2));
@@ -113,11 +113,13 @@ fn move_selected(
 
     let len = source.len();
     let (ranks, direction) = match selection {
-        Selection::End(Direction::Ascending) => (0..most.min(len), Direction::Ascending),
-        Selection::End(Direction::Descending) => (len - most.min(len)..len, Direction::Descending),
+        Selection::End(Direction::Ascending) => (0..count_max.min(len), Direction::Ascending),
+        Selection::End(Direction::Descending) => {
+            (len - count_max.min(len)..len, Direction::Descending)
+        }
         Selection::Scores(range) => {
             let found = range.ranks(source);
-            let end = found.start + most.min(found.len());
+            let end = found.start + count_max.min(found.len());
             (found.start..end, Direction::Ascending)
         }
     };
@@ -202,7 +204,9 @@ fn zmovemember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&from) {
         for name in wanted {
             // A member that the request names twice moves only once: the second removal finds nothing.
-            moved.extend(zset::remove(&mut entry, name).map(|score| (name, score)));
+            if let Some(score) = zset::remove(&mut entry, name) {
+                moved.push((name, score));
+            }
             if moved.len() == len {
                 break;
             }

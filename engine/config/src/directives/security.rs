@@ -55,13 +55,14 @@ fn is_unrestricted_default_user(argv: &[&[u8]]) -> bool {
         return false;
     };
 
-    let is_one_of = |rule: &[u8], known: &[&str]| {
-        let mut known = known.iter();
-        known.any(|arg| rule.eq_ignore_ascii_case(arg.as_bytes()))
+    let is_one_of = |rule: &[u8], spellings: &[&str]| {
+        spellings
+            .iter()
+            .any(|spelling| rule.eq_ignore_ascii_case(spelling.as_bytes()))
     };
-    let is_granted = |known: &&[&str]| rules.iter().any(|rule| is_one_of(rule, known));
+    let is_granted = |right: &&[&str]| rules.iter().any(|rule| is_one_of(rule, right));
     let restricts_nothing = |rule: &&[u8]| {
-        is_one_of(rule, HARMLESS) || NEEDED.iter().any(|known| is_one_of(rule, known))
+        is_one_of(rule, HARMLESS) || NEEDED.iter().any(|right| is_one_of(rule, right))
     };
 
     NEEDED.iter().all(is_granted) && rules.iter().all(restricts_nothing)

@@ -20,6 +20,13 @@ const CACHE_BYTES: usize = 128 << 10;
 const DEPTH_MAX: u32 = 100;
 /// Searching this many bytes takes one step.
 const BYTES_PER_STEP: u64 = 4;
+/// The steps for compiling any pattern, and the further steps for each of its bytes.
+const COMPILE_STEPS: u64 = 2000;
+const COMPILE_STEPS_PER_BYTE: u64 = 50;
+/// The memory that a pattern is charged for, as a multiple of the size of its NFA.
+const NFA_MEMORY_FACTOR: u64 = 4;
+/// The steps for computing a DFA transition, besides one for each NFA state and each byte class.
+const TRANSITION_BASE_STEPS: usize = 20;
 const NEVER_FAILS: &str = "this DFA has no quit bytes, and may clear its cache any number of times";
 
 pub(super) struct Regex {
@@ -37,14 +44,13 @@ fn invalid(reason: &str) -> CmdError {
 impl Regex {
     /// Compiles `pattern` to a lazy DFA, and takes the time and the memory for that from `budget`.
     pub(super) fn new(pattern: &[u8], fold: CaseFold, budget: &Budget) -> Result<Self, CmdError> {
-        // Charge for compiling before it starts: a fixed number of steps, and more for each byte.
-        budget.spend(2000 + 50 * pattern.len() as u64)?;
+        // Charge for compiling before it starts.
+        budget.spend(COMPILE_STEPS + COMPILE_STEPS_PER_BYTE * pattern.len() as u64)?;
 
         let syntax = syntax::Config::new()
             .unicode(false)
             .utf8(false)
-            .dot_matches_new_line(true);
-        let syntax = syntax
+            .dot_matches_new_line(true)
             .case_insensitive(fold == CaseFold::Insensitive)
             .nest_limit(DEPTH_MAX);
         let nfa = thompson::Config::new()
@@ -61,10 +67,9 @@ impl Regex {
             .map_err(|_| invalid("it is too large, or nested too deeply"))?;
 
         let nfa = dfa.get_nfa();
-        // Charge a multiple of the NFA's size as memory. Each DFA transition that `is_match` has to
-        // compute costs more steps the more states and byte classes the NFA has.
-        budget.reserve(4 * nfa.memory_usage() as u64)?;
-        let transition_steps = (20 + nfa.states().len() + dfa.byte_classes().alphabet_len()) as u64;
+        budget.reserve(NFA_MEMORY_FACTOR * nfa.memory_usage() as u64)?;
+        let byte_classes = dfa.byte_classes().alphabet_len();
+        let transition_steps = (TRANSITION_BASE_STEPS + nfa.states().len() + byte_classes) as u64;
         Ok(Self {
             cache: dfa.create_cache(),
             dfa,

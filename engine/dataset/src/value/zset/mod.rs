@@ -213,7 +213,8 @@ pub struct NewMembers {
 /// Creates a sorted set with one member, in the encoding that fits `expected`.
 pub fn create<'a>(
     vacant: VacantEntry<'a, Value>,
-    (member, score): (&[u8], f64),
+    member: &[u8],
+    score: f64,
     expected: NewMembers,
     limits: &Limits,
 ) -> EntryMut<'a, Value> {
