@@ -2,11 +2,11 @@
 //!
 //! | the handler | calls |
 //! | --- | --- |
-//! | knows its cost before it begins | [`Ctx::afford`] |
-//! | reads the whole value of each key, and a request can repeat a key | [`Ctx::afford_each_key`] |
+//! | knows its cost before it begins | [`Ctx::check_budget`] |
+//! | reads the whole value of each key, and a request can repeat a key | [`Ctx::check_repeated_keys`] |
 //! | learns its cost as it goes | [`Ctx::budget`] |
 //! | keeps memory between slices | [`Ctx::pooled_budget`] |
-//! | stores much more than its request holds | [`Ctx::afford_growth`] |
+//! | stores much more than its request holds | [`Ctx::check_growth_budget`] |
 //!
 //! The dispatcher limits the reply of a read without any call. Replayed changes have no limits: their primary has accepted them.
 
@@ -27,7 +27,7 @@ const SHARE_MIN: u64 = 8 << 20;
 /// A request may name each of its keys this often, however large the values are.
 const REPEATS: u64 = 4;
 
-/// The error of [`Ctx::afford_growth`].
+/// The error of [`Ctx::check_growth_budget`].
 pub const GROWS_TOO_MUCH: CmdError = CmdError::fixed(
     "OOM the command would add more than maxmemory has free, and than command-max-memory allows beyond it",
 );
@@ -115,7 +115,7 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
     ///
     /// # Errors
     /// When the command is over its budget.
-    pub fn afford(&self, args: &Args<'_>, steps: u64, memory: u64) -> Outcome {
+    pub fn check_budget(&self, args: &Args<'_>, steps: u64, memory: u64) -> Outcome {
         let take = |budget: &Budget| budget.reserve(memory).and_then(|()| budget.spend(steps));
         if take(&Budget::new(self.limits())).is_ok() {
             return Ok(());
@@ -125,27 +125,27 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
         Ok(take(&budget)?)
     }
 
-    /// Like [`Self::afford`], for a command that needs only time.
+    /// Like [`Self::check_budget`], for a command that needs only time.
     ///
     /// # Errors
     /// When the command is over its budget.
     pub fn check_work_budget(&self, args: &Args<'_>, steps: u64) -> Outcome {
-        self.afford(args, steps, 0)
+        self.check_budget(args, steps, 0)
     }
 
-    /// Like [`Self::afford`], for a command that needs only memory.
+    /// Like [`Self::check_budget`], for a command that needs only memory.
     ///
     /// # Errors
     /// When the command is over its budget.
     pub fn check_memory_budget(&self, args: &Args<'_>, bytes: u64) -> Outcome {
-        self.afford(args, 0, bytes)
+        self.check_budget(args, 0, bytes)
     }
 
     /// Checks that the command may read the whole value of each of `keys`. Only repeated keys can make this fail.
     ///
     /// # Errors
     /// When the command is over its budget.
-    pub fn afford_each_key<'k>(
+    pub fn check_repeated_keys<'k>(
         &self,
         args: &Args<'_>,
         keys: impl ExactSizeIterator<Item = &'k [u8]>,
@@ -161,7 +161,7 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
     ///
     /// # Errors
     /// An `OOM` error.
-    pub fn afford_growth(&mut self, bytes: u64) -> Outcome {
+    pub fn check_growth_budget(&mut self, bytes: u64) -> Outcome {
         if bytes <= self.growth_limit(bytes) {
             return Ok(());
         }

@@ -64,16 +64,16 @@ impl LengthLimit {
 /// Checks that the command may pad the string at `key` to `len` bytes.
 ///
 /// # Errors
-/// See [`Ctx::afford_growth`].
+/// See [`Ctx::check_growth_budget`].
 #[inline]
-pub fn afford_length(ctx: &mut Ctx<'_>, key: &Key<'_>, len: usize) -> Outcome {
+pub fn check_padding_budget(ctx: &mut Ctx<'_>, key: &Key<'_>, len: usize) -> Outcome {
     if len <= INLINE_BYTES_MAX || len as u64 <= ctx.limits().memory {
         return Ok(());
     }
     let entry = ctx.keyspace.peek_db(ctx.db).peek(key);
     let old = entry.map(text_of).transpose()?;
     let old_len = old.map_or(0, |text| text.as_bytes().len());
-    ctx.afford_growth(len.saturating_sub(old_len) as u64)
+    ctx.check_growth_budget(len.saturating_sub(old_len) as u64)
 }
 
 /// Stores `offset` zero bytes followed by `value` at a key that does not exist.

@@ -255,7 +255,7 @@ fn add(
 
 /// The union of all HyperLogLogs in the request. Keys that do not exist count as empty.
 fn union_of(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Result<Union, CmdError> {
-    ctx.afford_each_key(args, args.iter_from(1))?;
+    ctx.check_repeated_keys(args, args.iter_from(1))?;
     let mut union = Union::default();
     let mut outcome = Ok(());
     each_key(ctx, args, 1..args.len(), 1, |ctx, key, _| {

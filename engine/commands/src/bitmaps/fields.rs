@@ -5,7 +5,7 @@ use dovetail_command::collections::read;
 use dovetail_command::options::{choice, is, parse_as};
 use dovetail_command::rows::{CHANGE, FAST_READ, GROW, READ};
 use dovetail_command::spec::Traits;
-use dovetail_command::string_edits::{LengthLimit, afford_length, create_padded, text_of};
+use dovetail_command::string_edits::{LengthLimit, check_padding_budget, create_padded, text_of};
 use dovetail_command::{CmdError, Ctx, KeyFlags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_dataset::value::Value;
@@ -85,7 +85,7 @@ fn write_fields(
 ) -> Outcome {
     let key = ctx.key(args.get(1));
     // Refuse before any change if padding the string would take too much memory.
-    afford_length(ctx, &key, extent.written_bytes)?;
+    check_padding_budget(ctx, &key, extent.written_bytes)?;
 
     let db = ctx.keyspace.db(ctx.db);
     let is_written = if let Some(mut entry) = db.edit(&key) {

@@ -12,7 +12,7 @@ use dovetail_base::number::parse_i64;
 use dovetail_command::collections::{notify_write, read_number};
 use dovetail_command::rows::{CHANGE, FAST_READ, GROW, READ};
 use dovetail_command::spec::Handler;
-use dovetail_command::string_edits::{LengthLimit, afford_length, create_padded, text_of};
+use dovetail_command::string_edits::{LengthLimit, check_padding_budget, create_padded, text_of};
 use dovetail_command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{EventClasses, Stored};
 use dovetail_dataset::value::string::edit;
@@ -57,7 +57,7 @@ fn setbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let needed_len = byte_index + 1;
     let key = ctx.key(args.get(1));
     // Refuse before any change if padding the string would take too much memory.
-    afford_length(ctx, &key, needed_len)?;
+    check_padding_budget(ctx, &key, needed_len)?;
 
     let db = ctx.keyspace.db(ctx.db);
     let Some(mut entry) = db.edit(&key) else {

@@ -112,7 +112,7 @@ enum Combined {
 fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let operator = Operator::read(args)?;
     // Refuse a request that repeats source keys so often that it exceeds its work budget.
-    ctx.afford_each_key(args, args.iter_from(3))?;
+    ctx.check_repeated_keys(args, args.iter_from(3))?;
 
     let mut short = [0; INLINE_BYTES_MAX];
     let combined = combine_all(ctx, args, operator, &mut short);

@@ -207,7 +207,7 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
     let wanted = &sorted[range];
     // Charge the lookups of GET, and wait for those values that are on disk. After a wait the
     // command runs again from its start, so the hits and misses of BY must not stay counted.
-    afford_lookups(&budget, wanted, &request.gets)?;
+    charge_lookups(&budget, wanted, &request.gets)?;
     if let Err(waiting) = await_lookups(ctx, wanted, &request.gets) {
         uncount_weight_lookups(ctx, &sorted, request);
         return Err(waiting.into());
@@ -253,7 +253,7 @@ fn sorted_elements(
     let elements = elements_of(entry, request, orders_sets)?;
 
     // Charge the lookups of BY to the budget, and wait for those values that are on disk.
-    afford_lookups(budget, &elements, request.by.as_slice())?;
+    charge_lookups(budget, &elements, request.by.as_slice())?;
     await_lookups(ctx, &elements, request.by.as_slice())?;
 
     let count = elements.len();
@@ -263,7 +263,7 @@ fn sorted_elements(
 }
 
 /// Takes from `budget` the steps for making the name of a key from each of `patterns` and `elements`, and for looking it up.
-fn afford_lookups(budget: &Budget, elements: &[Element], patterns: &[&[u8]]) -> Outcome {
+fn charge_lookups(budget: &Budget, elements: &[Element], patterns: &[&[u8]]) -> Outcome {
     const LOOKUP_STEPS: usize = 8;
     if patterns.is_empty() {
         return Ok(());

@@ -77,7 +77,7 @@ pub(crate) const SPECS: &[Spec] = &[
 ];
 
 fn sinter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    ctx.afford_each_key(args, args.iter_from(1))?;
+    ctx.check_repeated_keys(args, args.iter_from(1))?;
     notify_key_misses(ctx, args, 1..args.len());
     let sets = sets_at(ctx.keyspace, ctx.db, args, 1..args.len())?;
     let reply = &mut ctx.reply;
@@ -101,7 +101,7 @@ type Combine = for<'l> fn(&[Option<SetRef<'_>>], &'l Limits) -> SetBuilder<'l>;
 
 fn reply_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, combine: Combine) -> Outcome {
     let limits = limits(ctx);
-    ctx.afford_each_key(args, args.iter_from(1))?;
+    ctx.check_repeated_keys(args, args.iter_from(1))?;
     notify_key_misses(ctx, args, 1..args.len());
     let sets = sets_at(ctx.keyspace, ctx.db, args, 1..args.len())?;
     reply_members(&mut ctx.reply, combine(&sets, &limits).as_ref());
@@ -113,7 +113,7 @@ fn reply_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, combine: Combine) -> Outco
 fn store(ctx: &mut Ctx<'_>, args: &Args<'_>, combine: Combine, event: &'static str) -> Outcome {
     let limits = limits(ctx);
     // Refuse a request that repeats source keys so often that it exceeds its work budget.
-    ctx.afford_each_key(args, args.iter_from(2))?;
+    ctx.check_repeated_keys(args, args.iter_from(2))?;
     notify_key_misses(ctx, args, 2..args.len());
     let sets = sets_at(ctx.keyspace, ctx.db, args, 2..args.len())?;
     let result = combine(&sets, &limits);

@@ -99,7 +99,7 @@ fn reply_count(
 
     notify_key_misses(ctx, args, 2..2 + keys);
     // Refuse a request that repeats keys so often that it exceeds its work budget.
-    ctx.afford_each_key(args, args.iter_from(2).take(keys))?;
+    ctx.check_repeated_keys(args, args.iter_from(2).take(keys))?;
     let sets = sets_at(ctx.keyspace, ctx.db, args, 2..2 + keys)?;
     count(ctx, &sets, &mut counter);
     ctx.reply.unsigned(counter.count);

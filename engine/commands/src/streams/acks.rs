@@ -127,7 +127,7 @@ fn xnack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let id_indexes = id_indexes.ok_or("ERR syntax error, expected IDS keyword")?;
     let ids = ids_at(args, id_indexes)?;
     // Each propagated claim repeats the key and group names, so long ones count against the budget.
-    claimer.afford_records(ctx, args, ids.len() as u64)?;
+    claimer.check_propagation_budget(ctx, args, ids.len() as u64)?;
 
     let mut found = 0;
     for id in ids {

@@ -3,8 +3,8 @@
 use super::pages;
 use super::read_group::{excess_record_bytes, record_delivery};
 use super::{
-    afford_consumer, edit, edit_group, find_group, id, no_group, note_seen, peek, range_start,
-    record_progress, reply_entry, reply_id, row,
+    check_consumer_memory, edit, edit_group, find_group, id, no_group, note_seen, peek,
+    range_start, record_progress, reply_entry, reply_id, row,
 };
 use crate::common::count_read;
 use dovetail_base::number::{Digits, parse_i64};
@@ -148,7 +148,12 @@ impl<'a> Claimer<'a> {
     }
 
     /// Checks that the command may propagate `entries` claims.
-    pub(super) fn afford_records(&self, ctx: &Ctx<'_>, args: &Args<'_>, entries: u64) -> Outcome {
+    pub(super) fn check_propagation_budget(
+        &self,
+        ctx: &Ctx<'_>,
+        args: &Args<'_>,
+        entries: u64,
+    ) -> Outcome {
         if !ctx.propagation.is_recording() {
             return Ok(());
         }
@@ -287,7 +292,7 @@ fn xclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut claimer = Claimer::new(ctx, args);
     claimer.check(ctx)?;
     // Refuses to create a new consumer if memory is far over `maxmemory`.
-    afford_consumer(ctx, claimer.key.bytes, claimer.group, claimer.consumer)?;
+    check_consumer_memory(ctx, claimer.key.bytes, claimer.group, claimer.consumer)?;
     claimer.set_min_idle(args.get(4), "XCLAIM")?;
 
     let ids = args.iter_from(5).map_while(|arg| StreamId::parse(arg, 0));
@@ -297,8 +302,8 @@ fn xclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     // again, which leaves its `active-time` as it is.
     claimer.is_activity = claimer.is_forced || !ctx.replays_records();
     // Before any change, check that the reply and the propagated claims fit the command's budget.
-    claimer.afford_reply(ctx, args, &ids)?;
-    claimer.afford_records(ctx, args, ids.len() as u64)?;
+    claimer.check_reply_budget(ctx, args, &ids)?;
+    claimer.check_propagation_budget(ctx, args, ids.len() as u64)?;
 
     if !claimer.is_release() {
         note_seen(ctx, &claimer.key, claimer.group, claimer.consumer);
@@ -322,7 +327,7 @@ fn xclaim_integer(options: &mut Options<'_>, name: &str) -> Result<i64, CmdError
 
 impl Claimer<'_> {
     /// Checks that the reply may show the entries of `ids`. Only repeated ids count: the others are one pass over the stream.
-    fn afford_reply(&self, ctx: &Ctx<'_>, args: &Args<'_>, ids: &[StreamId]) -> Outcome {
+    fn check_reply_budget(&self, ctx: &Ctx<'_>, args: &Args<'_>, ids: &[StreamId]) -> Outcome {
         if self.only_ids || ids.is_sorted_by(|one, next| one < next) {
             return Ok(());
         }
@@ -458,10 +463,10 @@ fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     claimer.check(ctx)?;
     // Before any change: refuse a new consumer if memory is far over `maxmemory`, and check that
     // the propagated claims fit the command's budget.
-    afford_consumer(ctx, claimer.key.bytes, claimer.group, claimer.consumer)?;
+    check_consumer_memory(ctx, claimer.key.bytes, claimer.group, claimer.consumer)?;
     let group = find_group(ctx, &claimer.key, claimer.group)?;
     let claims_max = group.map_or(0, |group| group.pending().len()).min(count);
-    claimer.afford_records(ctx, args, claims_max as u64)?;
+    claimer.check_propagation_budget(ctx, args, claims_max as u64)?;
 
     // This sets `seen-time` and may create the consumer, so the group is borrowed anew after it.
     note_seen(ctx, &claimer.key, claimer.group, claimer.consumer);

@@ -126,7 +126,7 @@ fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         // The reply repeats a consumer's name for each pending entry: charge long names to the
         // budget.
         let bytes = repeated_name_bytes(stream, count);
-        ctx.afford(args, bytes / BYTES_PER_STEP, bytes)?;
+        ctx.check_budget(args, bytes / BYTES_PER_STEP, bytes)?;
     }
 
     // The fields depend on the Redis version that the server claims: 8.6 adds those of IDMP.

@@ -115,7 +115,7 @@ fn edit_group<T>(
 
 /// Refuses to create a consumer if memory is far over `maxmemory`. A little over it is allowed, because it may take new
 /// consumers to drain the streams of a full server.
-fn afford_consumer(ctx: &mut Ctx<'_>, key: &[u8], group: &[u8], consumer: &[u8]) -> Outcome {
+fn check_consumer_memory(ctx: &mut Ctx<'_>, key: &[u8], group: &[u8], consumer: &[u8]) -> Outcome {
     if !ctx.is_far_over_maxmemory() {
         return Ok(());
     }

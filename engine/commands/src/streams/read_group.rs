@@ -5,7 +5,7 @@ use super::request::{
     ReadCommand, ReadRequest, ReplyQuota, add_stream, begin_streams, stream_keys,
 };
 use super::{
-    afford_consumer, has_group, id, no_group, peek, record_progress, reply_entry, reply_id,
+    check_consumer_memory, has_group, id, no_group, peek, record_progress, reply_entry, reply_id,
     reply_id_and_fields, report_new_consumer, row, stream_mut,
 };
 use dovetail_base::Micros;
@@ -171,7 +171,7 @@ fn check_memory<'a>(
 
     // Refuse to create a new consumer if memory is far over `maxmemory`.
     for (key, _) in request.streams(args) {
-        afford_consumer(ctx, key, group, consumer)?;
+        check_consumer_memory(ctx, key, group, consumer)?;
     }
     Ok(())
 }

@@ -51,7 +51,7 @@ impl<'a> ReadRequest<'a> {
         command: ReadCommand,
     ) -> Result<Self, CmdError> {
         let request = Self::parse_options(args, command, &|arg| timeout_deadline(ctx, arg))?;
-        ctx.afford_each_key(args, request.keys.clone().map(|index| args.get(index)))?;
+        ctx.check_repeated_keys(args, request.keys.clone().map(|index| args.get(index)))?;
         Ok(request)
     }
 

@@ -6,7 +6,7 @@ use dovetail_command::options::integer;
 use dovetail_command::rows::{FAST_GROW, FAST_READ, GROW, INSERT, READ, UPDATE};
 use dovetail_command::spec::{Handler, Traits};
 use dovetail_command::string_edits::{
-    LengthLimit, afford_length, clip, create_padded, is_reversed, text_of,
+    LengthLimit, check_padding_budget, clip, create_padded, is_reversed, text_of,
 };
 use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Stored};
@@ -92,7 +92,7 @@ fn setrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !value.is_empty()
         && let Ok(end) = limit.check_sum(offset, value.len())
     {
-        afford_length(ctx, &key, end)?;
+        check_padding_budget(ctx, &key, end)?;
     }
 
     let db = ctx.keyspace.db(ctx.db);

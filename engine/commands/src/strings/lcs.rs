@@ -126,7 +126,7 @@ fn check_cost(
     let mask_rows = a_len.min(BYTE_VALUES);
     let rows_in_memory = (mask_rows + detail.kept_rows(a_len)) as u64;
     let memory = rows_in_memory * row_words * size_of::<u64>() as u64;
-    ctx.afford(args, steps, memory)
+    ctx.check_budget(args, steps, memory)
 }
 
 /// Reads the options of LCS, which follow the two keys.

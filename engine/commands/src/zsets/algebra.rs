@@ -283,7 +283,7 @@ impl Combination {
 
         request.read_options(args, form)?;
         // Refuse a request that repeats keys so often that it exceeds its work budget.
-        ctx.afford_each_key(args, request.keys.clone().map(|index| args.get(index)))?;
+        ctx.check_repeated_keys(args, request.keys.clone().map(|index| args.get(index)))?;
         Ok(request)
     }
 

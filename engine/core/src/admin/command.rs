@@ -85,7 +85,7 @@ fn afford_descriptions(ctx: &ServerCtx<'_>, args: &Args<'_>, rows: &[CommandId])
     let with_subcommands = |id: &CommandId| 1 + ctx.commands.row(*id).subcommands.len();
     let described: usize = rows.iter().map(with_subcommands).sum();
     let repeated = described.saturating_sub(ctx.commands.rows().count());
-    ctx.afford(args, (repeated * ROW_STEPS) as u64, 0)
+    ctx.check_budget(args, (repeated * ROW_STEPS) as u64, 0)
 }
 
 fn getkeys(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
@@ -153,7 +153,7 @@ fn list(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 
     // The names of commands are short, so a pattern is read a few times for each.
     let row_count = ctx.commands.rows().count();
-    ctx.afford(args, (row_count * filter_value.len()) as u64 * 4, 0)?;
+    ctx.check_budget(args, (row_count * filter_value.len()) as u64 * 4, 0)?;
 
     let rows = ctx.commands.rows().map(|(_, row)| row);
     let rows = rows.filter(|row| !row.current_name.is_empty() && is_wanted(row, filter_value));

@@ -367,7 +367,7 @@ fn update_synonyms(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let comparisons = args.iter_from(3).map(groups).sum::<u64>();
     // Refuse the command before any change if these steps and bytes exceed its budget.
-    ctx.afford(
+    ctx.check_budget(
         args,
         comparisons.saturating_mul(1 + args.get(2).len() as u64 / 64),
         bytes,

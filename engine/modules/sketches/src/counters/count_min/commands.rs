@@ -151,7 +151,7 @@ fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let sources = source_count(args)?;
     let cells = width * depth;
     // Check the command's budget: one step for four cells of a source, and an `i64` for each sum.
-    ctx.afford(args, sources as u64 * cells / 4, 8 * cells)?;
+    ctx.check_budget(args, sources as u64 * cells / 4, 8 * cells)?;
 
     let mut sum = Sum::new(cells)?;
     for index in 3..3 + sources {

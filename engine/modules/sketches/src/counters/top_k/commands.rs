@@ -76,7 +76,7 @@ fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let limit = Limit::of_new_table(ctx);
     // Unlike the table, the heap is written at once.
     let heap_bytes = limit.check(k.saturating_mul(size_of::<Slot>() as u64))?;
-    ctx.afford(args, heap_bytes as u64 / BYTES_PER_STEP, 0)?;
+    ctx.check_budget(args, heap_bytes as u64 / BYTES_PER_STEP, 0)?;
     let sketch = TopK::new(k, width, depth, decay, limit)?;
     store(ctx, &key, Box::new(sketch), "topk.reserve");
     Ok(())
