@@ -187,7 +187,8 @@ fn create<'m>(
         });
     }
 
-    let mut entry = zset::create(vacant, member(0), expected, rules);
+    let (name, score) = member(0);
+    let mut entry = zset::create(vacant, name, score, expected, rules);
     for index in 1..count {
         let (name, score) = member(index);
         add_one(&mut entry, name, score, add_options, rules, &mut tally)?;

@@ -4,7 +4,7 @@ use super::call::{Call, as_bytes, define, to_decimal};
 use super::convert::{self, FieldNames, truncated};
 use super::exchange::{Resume, Yield};
 use super::libraries::JsonSettings;
-use super::lua_vm::{EngineLink, Environment};
+use super::lua_vm::{EngineLink, Environment, NO_MEMORY_LIMIT};
 use super::pace;
 use super::raise::{self, ScriptError};
 use super::random::Random;
@@ -103,15 +103,7 @@ impl<'a> Api<'a> {
                     }
                 }
                 Value::Integer(value) => argv.push_with(|out| write_i64(out, *value)),
-                Value::Number(value) => argv.push_with(|out| {
-                    if value.is_nan() {
-                        out.extend_from_slice(format_general(*value, 17).as_bytes());
-                    } else if *value == 0.0 {
-                        out.push(b'0');
-                    } else {
-                        out.extend_from_slice(DoubleText::of(*value).as_bytes());
-                    }
-                }),
+                Value::Number(value) => argv.push_with(|out| write_number(out, *value)),
                 _ => {
                     let line = "ERR Lua redis lib command arguments must be strings or integers";
                     return Err(raise::reply(line));
@@ -136,7 +128,7 @@ impl<'a> Api<'a> {
             let nested = self.nest.get::<bool>(SPARE_LEVELS);
             nested.map_err(|_| raise::text(lua, "C stack overflow"))?;
         }
-        lua.set_memory_limit(0).map(drop)
+        lua.set_memory_limit(NO_MEMORY_LIMIT).map(drop)
     }
 
     pub(super) fn call(
@@ -148,13 +140,13 @@ impl<'a> Api<'a> {
         self.remove_memory_limit(lua)?;
         let answer = self
             .store_args(lua, args)
-            .and_then(|()| self.ask(lua, on_error));
+            .and_then(|()| self.execute(lua, on_error));
         lua.set_memory_limit(self.link.memory_limit())?;
         settle(lua, answer, on_error)
     }
 
     /// Lets the executor run the command in the shared buffer `argv`, and returns its reply.
-    pub(super) fn ask(&self, lua: &Lua, on_error: OnError) -> mlua::Result<Value> {
+    pub(super) fn execute(&self, lua: &Lua, on_error: OnError) -> mlua::Result<Value> {
         let answer = self.link.suspend(lua, Yield::Call)?;
         debug_assert_eq!(
             answer,
@@ -331,11 +323,33 @@ fn first_integer(args: &MultiValue) -> Option<i64> {
     }
 }
 
+/// Appends a Lua number as the argument of a command.
+#[inline]
+fn write_number(out: &mut Vec<u8>, value: f64) {
+    /// Redis formats numbers with `%.17g`.
+    const PRECISION: u8 = 17;
+    if value.is_nan() {
+        out.extend_from_slice(format_general(value, PRECISION).as_bytes());
+    } else if value == 0.0 {
+        // Also for -0.
+        out.push(b'0');
+    } else {
+        out.extend_from_slice(DoubleText::of(value).as_bytes());
+    }
+}
+
+/// The reply that a table of [`reply_table`] stands for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReplyKind {
+    Status,
+    Error,
+}
+
 /// `redis.error_reply` and `redis.status_reply`: a table with the one argument in `err` or in `ok`.
-fn reply_table(call: &Call<'_>, is_error: bool) -> mlua::Result<Value> {
+fn reply_table(call: &Call<'_>, kind: ReplyKind) -> mlua::Result<Value> {
     let table = call.lua.create_table_with_capacity(0, 1)?;
     match call.args.front().filter(|_| call.args.len() == 1) {
-        Some(Value::String(text)) if is_error => {
+        Some(Value::String(text)) if kind == ReplyKind::Error => {
             let text = text.as_bytes();
             // Remove a leading dash, which is the RESP type byte. A text of one word gets the error code ERR.
             let line = text.strip_prefix(b"-").unwrap_or(&text);
@@ -399,8 +413,12 @@ pub(super) fn redis<'s, 'e>(
 
     api.define(scope, &table, "setresp", Api::set_protocol)?;
     api.define(scope, &table, "acl_check_cmd", Api::check_permission)?;
-    define(lua, &table, "error_reply", |call| reply_table(call, true))?;
-    define(lua, &table, "status_reply", |call| reply_table(call, false))?;
+    define(lua, &table, "error_reply", |call| {
+        reply_table(call, ReplyKind::Error)
+    })?;
+    define(lua, &table, "status_reply", |call| {
+        reply_table(call, ReplyKind::Status)
+    })?;
     define(lua, &table, "sha1hex", sha1hex)?;
     api.define(scope, &table, "set_repl", Api::set_change_targets)?;
 

@@ -318,7 +318,7 @@ impl Scripts {
 
         vm.set_source(source);
         match vm.resume(Resume::Compile { id }) {
-            Some(Yield::Compiled(true)) => Ok(()),
+            Some(Yield::Compiled) => Ok(()),
             Some(_) => {
                 let reason = vm.buffers().text.borrow();
                 let before = b"ERR Error compiling script (new function): ".as_slice();
@@ -398,7 +398,7 @@ impl Scripts {
         };
         let mut vm = Box::new(LuaVm::start(Environment::Scripts, Some(debugged)).ok_or(NO_VM)?);
         vm.set_source(&source[code_start..]);
-        if vm.resume(Resume::Compile { id }) != Some(Yield::Compiled(true)) {
+        if vm.resume(Resume::Compile { id }) != Some(Yield::Compiled) {
             return Err(NO_VM);
         }
 

@@ -151,6 +151,7 @@ fn read(lua: &Lua, fields: &FieldNames, wire: &mut Wire<'_>) -> mlua::Result<Val
         Ok(Value::Table(table))
     };
     let string = |bytes: &[u8]| Ok::<_, mlua::Error>(Value::String(lua.create_string(bytes)?));
+    let len = || usize::try_from(integer(text)).unwrap_or(0);
 
     match kind {
         b':' => Ok(Value::Number(integer(text) as f64)),
@@ -176,41 +177,64 @@ fn read(lua: &Lua, fields: &FieldNames, wire: &mut Wire<'_>) -> mlua::Result<Val
             table_with(&fields.double, Value::Number(text.parse().unwrap_or(0.0)))
         }
         b'(' => table_with(&fields.big_number, string(text)?),
-        b'=' => {
-            let whole = wire.take(usize::try_from(integer(text)).unwrap_or(0));
-            debug_assert_eq!(
-                whole.get(3),
-                Some(&b':'),
-                "a verbatim string begins with its format"
-            );
-            let inner = lua.create_table_with_capacity(0, 2)?;
-            inner.raw_set(&fields.format, string(whole.get(..3).unwrap_or_default())?)?;
-            inner.raw_set(&fields.string, string(whole.get(4..).unwrap_or_default())?)?;
-            table_with(&fields.verbatim, Value::Table(inner))
+        b'=' => table_with(&fields.verbatim, read_verbatim(lua, fields, wire, len())?),
+        b'%' => table_with(&fields.map, read_pairs(lua, fields, wire, len(), read)?),
+        b'~' => {
+            let is_member = |_: &Lua, _: &FieldNames, _: &mut Wire<'_>| Ok(Value::Boolean(true));
+            table_with(
+                &fields.set,
+                read_pairs(lua, fields, wire, len(), is_member)?,
+            )
         }
-        b'%' | b'~' | b'|' => {
-            let len = usize::try_from(integer(text)).unwrap_or(0);
-            let inner = lua.create_table_with_capacity(0, len)?;
-            for _ in 0..len {
-                let key = read(lua, fields, wire)?;
-                let value = match kind {
-                    b'~' => Value::Boolean(true),
-                    _ => read(lua, fields, wire)?,
-                };
-                if !key.is_nil() {
-                    inner.raw_set(key, value)?;
-                }
-            }
-
-            match kind {
-                b'%' => table_with(&fields.map, Value::Table(inner)),
-                b'~' => table_with(&fields.set, Value::Table(inner)),
-                // Skip the attribute, and read the reply after it.
-                _ => read(lua, fields, wire),
-            }
+        b'|' => {
+            // Skip the attribute, and read the reply after it.
+            let _attribute = read_pairs(lua, fields, wire, len(), read)?;
+            read(lua, fields, wire)
         }
         _ => Ok(Value::Nil),
     }
+}
+
+/// Reads a verbatim string of `len` bytes, as a table with its format and its text.
+fn read_verbatim(
+    lua: &Lua,
+    fields: &FieldNames,
+    wire: &mut Wire<'_>,
+    len: usize,
+) -> mlua::Result<Value> {
+    const FORMAT_BYTES: usize = 3;
+    let whole = wire.take(len);
+    debug_assert_eq!(
+        whole.get(FORMAT_BYTES),
+        Some(&b':'),
+        "a verbatim string begins with its format"
+    );
+    let format = whole.get(..FORMAT_BYTES).unwrap_or_default();
+    let text = whole.get(FORMAT_BYTES + 1..).unwrap_or_default();
+
+    let table = lua.create_table_with_capacity(0, 2)?;
+    table.raw_set(&fields.format, lua.create_string(format)?)?;
+    table.raw_set(&fields.string, lua.create_string(text)?)?;
+    Ok(Value::Table(table))
+}
+
+/// Reads `len` keys into a table. After each key, `read_value` provides its value.
+fn read_pairs(
+    lua: &Lua,
+    fields: &FieldNames,
+    wire: &mut Wire<'_>,
+    len: usize,
+    read_value: impl Fn(&Lua, &FieldNames, &mut Wire<'_>) -> mlua::Result<Value>,
+) -> mlua::Result<Value> {
+    let table = lua.create_table_with_capacity(0, len)?;
+    for _ in 0..len {
+        let key = read(lua, fields, wire)?;
+        let value = read_value(lua, fields, wire)?;
+        if !key.is_nil() {
+            table.raw_set(key, value)?;
+        }
+    }
+    Ok(Value::Table(table))
 }
 
 /// Truncates a double to an integer as x86 does: a value out of range becomes the lowest integer.
@@ -230,14 +254,14 @@ pub(super) fn truncated(value: f64) -> i64 {
 /// error if it takes `steps` steps or more. Also returns the errors inside the reply.
 pub(super) fn to_reply(
     value: &Value,
-    seen: Protocol,
+    script_protocol: Protocol,
     fields: &FieldNames,
     steps: usize,
     reply: &mut Reply<'_>,
 ) -> (ScriptOutcome, NestedErrors) {
     reply.buf.limit(REPLY_BYTES_MAX.min(reply.buf.most()));
     let mut writer = Writer {
-        seen,
+        script_protocol,
         fields,
         reply,
         left: steps.min(REPLY_STEPS_MAX),
@@ -245,8 +269,7 @@ pub(super) fn to_reply(
     };
     writer.write(value, 0);
 
-    // Only for an error reply: whether the error statistics already include that error.
-    let counted = if writer.left == 0 || writer.reply.buf.is_cut() {
+    if writer.left == 0 || writer.reply.buf.is_cut() {
         let line: &[u8] = if writer.left == 0 && steps < REPLY_STEPS_MAX {
             b"ERR the reply of the script is too large for command-max-steps"
         } else {
@@ -254,23 +277,26 @@ pub(super) fn to_reply(
         };
         writer.reply.buf.clear(0);
         writer.reply.error(line);
-        false
-    } else if let Value::Table(table) = value
+        let outcome = ScriptOutcome::RepliedError { counted: false };
+        return (outcome, NestedErrors::default());
+    }
+
+    if let Value::Table(table) = value
         && fields.err_of(table).is_some()
     {
-        fields.is_counted(table)
-    } else {
-        return (ScriptOutcome::Replied, writer.nested);
-    };
-    (
-        ScriptOutcome::RepliedError { counted },
-        NestedErrors::default(),
-    )
+        // `counted` says whether the error statistics already include this error.
+        let counted = fields.is_counted(table);
+        return (
+            ScriptOutcome::RepliedError { counted },
+            NestedErrors::default(),
+        );
+    }
+    (ScriptOutcome::Replied, writer.nested)
 }
 
 /// Writes a Lua value to a reply.
 struct Writer<'a, 'r> {
-    seen: Protocol,
+    script_protocol: Protocol,
     fields: &'a FieldNames,
     reply: &'a mut Reply<'r>,
     /// The steps that are left. A few tables that refer to each other can stand for billions of values.
@@ -291,11 +317,11 @@ impl Writer<'_, '_> {
     }
 
     /// Writes a Lua value. `held` is the number of references to Lua values that the enclosing tables already hold.
-    fn write(&mut self, value: &Value, held: usize) {
+    fn write(&mut self, value: &Value, outer_refs: usize) {
         if self.left == 0 || self.reply.buf.is_cut() {
             return;
         }
-        if held >= VALUES_HELD_MAX {
+        if outer_refs >= VALUES_HELD_MAX {
             self.write_too_deep();
             return;
         }
@@ -304,12 +330,14 @@ impl Writer<'_, '_> {
             Value::String(text) => self.reply.bulk(&text.as_bytes()),
             Value::Integer(value) => self.reply.integer(*value),
             Value::Number(value) => self.reply.integer(truncated(*value)),
-            Value::Boolean(value) if self.seen == Protocol::Resp3 => self.reply.boolean(*value),
+            Value::Boolean(value) if self.script_protocol == Protocol::Resp3 => {
+                self.reply.boolean(*value)
+            }
             Value::Boolean(true) => self.reply.integer(1),
             Value::Table(table) => {
                 self.spend(TABLE_STEPS);
                 if !self.write_special(table) {
-                    self.write_aggregate(table, held);
+                    self.write_aggregate(table, outer_refs);
                 }
             }
             _ => self.reply.null(),
@@ -362,9 +390,9 @@ impl Writer<'_, '_> {
 
     /// Writes a table as a map, a set or a verbatim string if it has the field for that, and
     /// otherwise as an array.
-    fn write_aggregate(&mut self, table: &Table, held: usize) {
+    fn write_aggregate(&mut self, table: &Table, outer_refs: usize) {
         let fields = self.fields;
-        let inside = held + PAIR_VALUES;
+        let inside = outer_refs + PAIR_VALUES;
         if let Some(map) = table_field(table, &fields.map) {
             let len = self.count_pairs(&map);
             self.reply.map(len);
@@ -389,11 +417,11 @@ impl Writer<'_, '_> {
             format.truncate(fourth.map_or(format.len(), |(index, _)| index));
             self.reply.verbatim(&format, &text.as_bytes());
         } else {
-            self.write_array(table, held);
+            self.write_array(table, outer_refs);
         }
     }
 
-    fn write_array(&mut self, table: &Table, held: usize) {
+    fn write_array(&mut self, table: &Table, outer_refs: usize) {
         let at = |index: usize| table.raw_get::<Value>(index).unwrap_or(Value::Nil);
         let mut len = 0;
         while !at(len + 1).is_nil() {
@@ -402,7 +430,7 @@ impl Writer<'_, '_> {
         self.spend(len * VALUE_STEPS);
         self.reply.array(len);
         for index in 1..=len {
-            self.write(&at(index), held + 1);
+            self.write(&at(index), outer_refs + 1);
         }
     }
 }

@@ -34,8 +34,10 @@ pub enum Yield {
     AclCheck,
     /// Asks the executor for the time used, for `os.clock`.
     Clock,
-    /// The result of compiling a script: true on success. Otherwise the error is in the shared buffer `text`.
-    Compiled(bool),
+    /// The script is compiled.
+    Compiled,
+    /// The script or library cannot be compiled. The error is in the shared buffer `text`.
+    CompileFailed,
     /// The script has ended, or the library is loaded.
     Finished(ScriptOutcome),
 }

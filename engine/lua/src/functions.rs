@@ -251,8 +251,9 @@ impl Functions {
         let mut owners: BTreeMap<Vec<u8>, &Bytes> = BTreeMap::new();
         for function in libraries.values().flat_map(|library| &library.functions) {
             let is_taken = self.find(&function.name).is_some_and(stays);
-            let owner = owners.entry(function.name.to_ascii_lowercase());
-            if is_taken || *owner.or_insert(&function.library) != &function.library {
+            let key = function.name.to_ascii_lowercase();
+            let first_owner = *owners.entry(key).or_insert(&function.library);
+            if is_taken || first_owner != &function.library {
                 return Err(already_exists("Function ", &function.name, ""));
             }
         }
@@ -432,8 +433,7 @@ fn run_library(
                 (loader.log)(level, &line);
                 Resume::Continue
             }
-            // The VM reports the compilation of a library only if it has failed.
-            Yield::Compiled(_) => break "ERR Error compiling function: ",
+            Yield::CompileFailed => break "ERR Error compiling function: ",
             Yield::Finished(ScriptOutcome::Replied) => {
                 vm.buffers().clear_and_shrink();
                 return Ok(());

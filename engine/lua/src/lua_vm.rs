@@ -28,6 +28,10 @@ use std::rc::Rc;
 const STACK_BYTES: usize = 16 << 20;
 /// The memory limit for all scripts together, in bytes.
 pub(super) const MEMORY_BYTES_MAX: usize = 1 << 30;
+/// The value that turns Lua's memory limit off.
+pub(super) const NO_MEMORY_LIMIT: usize = 0;
+/// The first byte of a chunk of Lua byte code.
+const BYTE_CODE_MARK: u8 = 0x1b;
 /// A script may take this many times its budget. Lua collects garbage only when its memory has doubled, and not when an
 /// allocation fails; and its values take more bytes than their text.
 const HEAP_FACTOR: usize = 4;
@@ -287,7 +291,7 @@ fn install_hook(lua: &Lua, killed: &Rc<Cell<bool>>, every: u32) -> mlua::Result<
             }
             return Err(ScriptError::Killed.into());
         }
-        call_from_hook(lua, TICK, false)?;
+        pace::tick(lua)?;
         Ok(VmState::Continue)
     })
 }
@@ -295,9 +299,13 @@ fn install_hook(lua: &Lua, killed: &Rc<Cell<bool>>, every: u32) -> mlua::Result<
 /// The bytes that the running script may still allocate.
 pub(super) fn memory_left(lua: &Lua) -> mlua::Result<usize> {
     // The limit can only be read by replacing it.
-    let limit = lua.set_memory_limit(0)?;
+    let limit = lua.set_memory_limit(NO_MEMORY_LIMIT)?;
     lua.set_memory_limit(limit)?;
-    let limit = if limit == 0 { MEMORY_BYTES_MAX } else { limit };
+    let limit = if limit == NO_MEMORY_LIMIT {
+        MEMORY_BYTES_MAX
+    } else {
+        limit
+    };
     Ok(limit.saturating_sub(lua.used_memory()))
 }
 
@@ -307,7 +315,11 @@ pub(super) fn call_from_hook(lua: &Lua, name: &str, args: impl IntoLuaMulti) -> 
     let limit = lua.set_memory_limit(lua.used_memory() + SPARE_BYTES)?;
     let function = lua.named_registry_value::<Function>(name);
     let done = function.and_then(|function| function.call(args));
-    lua.set_memory_limit(if limit == 0 { MEMORY_BYTES_MAX } else { limit })?;
+    lua.set_memory_limit(if limit == NO_MEMORY_LIMIT {
+        MEMORY_BYTES_MAX
+    } else {
+        limit
+    })?;
     done
 }
 
@@ -346,7 +358,7 @@ fn native<'s, 'e>(lua: &Lua, scope: &'s Scope<'s, 'e>, api: &'s Api<'s>) -> mlua
         api.hides_calls.set(true);
         calls.set((calls.get() + 1) % pace::COROUTINES);
         match calls.get() {
-            0 => call_from_hook(lua, TICK, false),
+            0 => pace::tick(lua),
             _ => Ok(()),
         }
     })?;
@@ -389,10 +401,10 @@ fn run_vm(
     };
     let api = Api::new(&lua, &link)?;
     let compiled = CompiledScripts::new(&lua, &api)?;
-    let debugger = debugged.zip(getlocal);
-    let debugger =
-        debugger.map(|(debugged, getlocal)| Debugger::new(&lua, &api, getlocal, &debugged.source));
-    let debugger = debugger.transpose()?;
+    let debugger = match debugged.zip(getlocal) {
+        Some((debugged, getlocal)) => Some(Debugger::new(&lua, &api, getlocal, &debugged.source)?),
+        None => None,
+    };
 
     lua.scope(|scope| {
         let link = &link;
@@ -402,9 +414,12 @@ fn run_vm(
         if let Some(debugger) = &debugger {
             debugger.install(&lua, scope, &globals.raw_get("redis")?)?;
         }
-        let while_loading = (environment == Environment::Functions)
-            .then(|| register::redis_while_loading(&lua, scope, api, compiled));
-        let while_loading = while_loading.transpose()?;
+        let while_loading = match environment {
+            Environment::Functions => {
+                Some(register::redis_while_loading(&lua, scope, api, compiled)?)
+            }
+            Environment::Scripts => None,
+        };
 
         let native = native(&lua, scope, api)?;
         let next_script =
@@ -414,7 +429,7 @@ fn run_vm(
                 // Compiled scripts or a lower budget may have brought the limit near.
                 link.collect_if_near_limit(lua)?;
                 lua.set_memory_limit(link.memory_limit())?;
-                next
+                next.map(NextScript::into_lua_values)
             })?;
         native.raw_set("next_script", next_script)?;
         let tick = scope.create_function(move |lua, is_slow| link.tick(lua, is_slow))?;
@@ -431,10 +446,47 @@ fn run_vm(
     })
 }
 
-/// The next job for the loop in prelude.lua: the function, its tables of keys and arguments, and whether it is a
-/// library to load. No function means that the VM ends. No tables means that the previous tables were refilled and
-/// are reused.
-type NextScript = (Option<Function>, Option<Table>, Option<Table>, bool);
+/// The next job for the loop in prelude.lua.
+enum NextScript {
+    /// Run a script or a function with new tables of keys and arguments.
+    Run {
+        function: Function,
+        keys: Table,
+        args: Table,
+    },
+    /// Run it with the tables of the last run, which have been refilled.
+    RunWithSameTables(Function),
+    /// Run the code of a library, which registers its functions.
+    LoadLibrary(Function),
+    /// End the VM.
+    Quit,
+}
+
+impl NextScript {
+    /// The values that prelude.lua gets: the function, the keys, the arguments, and whether the
+    /// function is a library.
+    #[inline]
+    fn into_lua_values(self) -> (Option<Function>, Option<Table>, Option<Table>, bool) {
+        match self {
+            Self::Run {
+                function,
+                keys,
+                args,
+            } => (Some(function), Some(keys), Some(args), false),
+            Self::RunWithSameTables(function) => (Some(function), None, None, false),
+            Self::LoadLibrary(library) => (Some(library), None, None, true),
+            Self::Quit => (None, None, None, false),
+        }
+    }
+}
+
+/// The tables KEYS and ARGV of a script, with their lengths.
+struct ArgumentTables {
+    keys: Table,
+    key_count: usize,
+    args: Table,
+    arg_count: usize,
+}
 
 /// Bytes in a form that mlua can push to Lua's stack; UTF-8 text is pushed without an extra copy.
 fn pushable(bytes: &[u8]) -> Either<&str, BString> {
@@ -452,8 +504,8 @@ pub(super) struct CompiledScripts<'a> {
     functions: Table,
     /// While a library is being loaded: the id that its first function gets.
     loading: Cell<Option<usize>>,
-    /// The tables KEYS and ARGV of the last script, with their lengths.
-    tables: RefCell<Option<[(Table, usize); 2]>>,
+    /// The tables of the last script.
+    tables: RefCell<Option<ArgumentTables>>,
     /// Whether the tables KEYS and ARGV can be reused for the next script, because the last script did not change
     /// them.
     reusable: Cell<bool>,
@@ -516,8 +568,8 @@ impl<'a> CompiledScripts<'a> {
     /// Stores the result of the last script and waits for the next one. `value` is the script's
     /// return value if `ok` is true, and its error otherwise.
     fn finish_and_wait(&self, lua: &Lua, ok: bool, value: Value) -> mlua::Result<NextScript> {
-        // 0 turns the limit off: a Lua memory error would jump out of this Rust code.
-        lua.set_memory_limit(0)?;
+        // A Lua memory error would jump out of this Rust code.
+        lua.set_memory_limit(NO_MEMORY_LIMIT)?;
         let link = self.api.link;
         let was_library = self.loading.take().is_some();
         let was_running = self.running.take();
@@ -530,10 +582,14 @@ impl<'a> CompiledScripts<'a> {
             return self.wait_for_run(lua, Yield::Finished(outcome));
         }
 
-        let step = match was_running {
-            true if ok && was_library => Yield::Finished(ScriptOutcome::Replied),
-            true => Yield::Finished(self.store_result(lua, ok, &value)),
-            false => Yield::Ready,
+        let step = if !was_running {
+            Yield::Ready
+        } else if !ok {
+            Yield::Finished(self.store_error(&value))
+        } else if was_library {
+            Yield::Finished(ScriptOutcome::Replied)
+        } else {
+            Yield::Finished(self.store_reply(lua, &value))
         };
         drop(value);
 
@@ -545,28 +601,32 @@ impl<'a> CompiledScripts<'a> {
         self.wait_for_run(lua, step)
     }
 
-    /// Writes the result of a script to the shared buffers.
-    fn store_result(&self, lua: &Lua, ok: bool, value: &Value) -> ScriptOutcome {
+    /// Converts the return `value` of a script to its reply, in the shared buffers.
+    fn store_reply(&self, lua: &Lua, value: &Value) -> ScriptOutcome {
+        let link = self.api.link;
+        let mut result = link.buffers.result.borrow_mut();
+        // A table can hold one string many times.
+        let bytes_max = result.most().min(link.copy_limit(lua));
+        result.limit(bytes_max);
+        let mut reply = Reply {
+            buf: &mut result,
+            protocol: self.protocol.get(),
+        };
+
+        let script_protocol = link.buffers.protocol.get();
+        // The heap is the input of the conversion: it pays for writing each value once.
+        let steps = link.buffers.budget_steps.get().unwrap_or(usize::MAX);
+        let steps = steps.saturating_add(lua.used_memory());
+        let (outcome, nested) =
+            convert::to_reply(value, script_protocol, &self.api.fields, steps, &mut reply);
+        link.buffers.nested.replace(nested);
+        outcome
+    }
+
+    /// Completes the text in the shared buffers for the error `value` with which a script has ended.
+    fn store_error(&self, value: &Value) -> ScriptOutcome {
         let api = self.api;
         let link = self.api.link;
-        if ok {
-            let mut result = link.buffers.result.borrow_mut();
-            // A table can hold one string many times.
-            let bytes_max = result.most().min(link.copy_limit(lua));
-            result.limit(bytes_max);
-            let mut reply = Reply {
-                buf: &mut result,
-                protocol: self.protocol.get(),
-            };
-
-            let seen = link.buffers.protocol.get();
-            // The heap is the input of the conversion: it pays for writing each value once.
-            let steps = link.buffers.budget_steps.get().unwrap_or(usize::MAX);
-            let steps = steps.saturating_add(lua.used_memory());
-            let (end, nested) = convert::to_reply(value, seen, &api.fields, steps, &mut reply);
-            link.buffers.nested.replace(nested);
-            return end;
-        }
 
         // `counted` says whether the error statistics already include this error.
         let counted = api.failure.take().unwrap_or_else(|| {
@@ -588,8 +648,7 @@ impl<'a> CompiledScripts<'a> {
     }
 
     /// Yields `step`, then does the work that the executor asks for, until it asks to run a script
-    /// or to end. The result is the next job for prelude.lua: the function (`None` ends the VM),
-    /// its tables of keys and of arguments, and whether it is a library to load.
+    /// or to end. The result is the next job for prelude.lua.
     fn wait_for_run(&self, lua: &Lua, mut step: Yield) -> mlua::Result<NextScript> {
         let api = self.api;
         let link = self.api.link;
@@ -615,24 +674,29 @@ impl<'a> CompiledScripts<'a> {
                 }
                 Resume::Compile { id } => {
                     let script = self.compile(lua, debugger::SCRIPT);
-                    step = Yield::Compiled(script.is_some());
+                    step = if script.is_some() {
+                        Yield::Compiled
+                    } else {
+                        Yield::CompileFailed
+                    };
                     self.functions.raw_set(id + 1, script)?;
                 }
                 Resume::Load { first_id } => {
                     if let Some(library) = self.compile(lua, "@user_function") {
                         self.running.set(true);
                         self.loading.set(Some(first_id));
-                        api.begin(false);
-                        return Ok((Some(library), None, None, true));
+                        let restarts_random = false;
+                        api.begin(restarts_random);
+                        return Ok(NextScript::LoadLibrary(library));
                     }
-                    step = Yield::Compiled(false);
+                    step = Yield::CompileFailed;
                 }
                 Resume::Forget { id } => {
                     self.functions.raw_set(id + 1, Value::Nil)?;
                     step = Yield::Ready;
                 }
                 Resume::Collect => return self.empty_script(lua),
-                Resume::Quit => return Ok((None, None, None, false)),
+                Resume::Quit => return Ok(NextScript::Quit),
                 _ => step = Yield::Ready,
             }
         }
@@ -644,20 +708,23 @@ impl<'a> CompiledScripts<'a> {
         self.tables.take();
         self.collecting.set(true);
 
-        let nothing = lua.create_function(|_, ()| Ok(()))?;
+        let function = lua.create_function(|_, ()| Ok(()))?;
         let keys = lua.create_table()?;
         let args = lua.create_table()?;
-        Ok((Some(nothing), Some(keys), Some(args), false))
+        Ok(NextScript::Run {
+            function,
+            keys,
+            args,
+        })
     }
 
-    /// Returns script or function `id` with its tables of keys and arguments. The first `keys`
-    /// words of the shared buffer `argv` are the keys. No tables are returned if those of the last
-    /// run were refilled. The last value, false, says that this is no library to load.
+    /// Returns script or function `id` with its tables of keys and arguments. The first `key_count`
+    /// arguments in the shared buffer `argv` are the keys.
     fn next_script(
         &self,
         lua: &Lua,
         id: usize,
-        keys: usize,
+        key_count: usize,
         may_keep_arguments: bool,
     ) -> mlua::Result<NextScript> {
         let Some(function) = self.functions.raw_get::<Option<Function>>(id + 1)? else {
@@ -672,33 +739,46 @@ impl<'a> CompiledScripts<'a> {
         let args = argv.args();
         let arg = |index| pushable(args.get(index));
         debug_assert!(
-            keys <= args.len(),
-            "{keys} of {} words are keys of the script",
+            key_count <= args.len(),
+            "{key_count} of {} arguments are keys of the script",
             args.len()
         );
 
         // Refilling the tables of the last run saves two allocations, if no script can have kept them.
-        let lens = [keys, args.len() - keys];
-        let mut kept = self.tables.borrow_mut();
+        let arg_count = args.len() - key_count;
+        let mut last_tables = self.tables.borrow_mut();
         if self.reusable.get()
             && !may_keep_arguments
-            && let Some([first, second]) = &*kept
-            && [first.1, second.1] == lens
+            && let Some(tables) = &*last_tables
+            && tables.key_count == key_count
+            && tables.arg_count == arg_count
         {
-            for index in 0..keys {
-                first.0.raw_seti(index + 1, arg(index))?;
+            for index in 0..key_count {
+                tables.keys.raw_seti(index + 1, arg(index))?;
             }
-            for index in keys..args.len() {
-                second.0.raw_seti(index + 1 - keys, arg(index))?;
+            for index in key_count..args.len() {
+                tables.args.raw_seti(index + 1 - key_count, arg(index))?;
             }
-            return Ok((Some(function), None, None, false));
+            return Ok(NextScript::RunWithSameTables(function));
         }
 
-        let first = lua.create_sequence_from((0..keys).map(arg))?;
-        let second = lua.create_sequence_from((keys..args.len()).map(arg))?;
-        *kept =
-            (!may_keep_arguments).then(|| [(first.clone(), lens[0]), (second.clone(), lens[1])]);
-        Ok((Some(function), Some(first), Some(second), false))
+        let keys = lua.create_sequence_from((0..key_count).map(arg))?;
+        let args = lua.create_sequence_from((key_count..args.len()).map(arg))?;
+        *last_tables = if may_keep_arguments {
+            None
+        } else {
+            Some(ArgumentTables {
+                keys: keys.clone(),
+                key_count,
+                args: args.clone(),
+                arg_count,
+            })
+        };
+        Ok(NextScript::Run {
+            function,
+            keys,
+            args,
+        })
     }
 
     /// Compiles the source in the buffer `text`, or writes the error there.
@@ -708,16 +788,16 @@ impl<'a> CompiledScripts<'a> {
             "the script that runs could be replaced"
         );
         let mut source = self.api.link.buffers.text.borrow_mut();
-        if source.first() == Some(&0x1b) {
+        if source.first() == Some(&BYTE_CODE_MARK) {
             // A space in front makes Lua parse byte code as text, and so refuse it.
             source.insert(0, b' ');
         }
 
         let chunk = lua.load(&source[..]).set_name(chunk_name);
-        // Limit the memory only while Lua compiles. The limit 0 means none.
+        // Limit the memory only while Lua compiles.
         lua.set_memory_limit(MEMORY_BYTES_MAX).ok();
         let compiled = chunk.set_mode(mlua::chunk::ChunkMode::Text).into_function();
-        lua.set_memory_limit(0).ok();
+        lua.set_memory_limit(NO_MEMORY_LIMIT).ok();
 
         *source = match compiled {
             Ok(function) => {

@@ -46,16 +46,22 @@ impl<'a> Steps<'a> {
             return Ok(());
         }
         self.next_tick = done + STEPS;
-        call_from_hook(self.lua, TICK, false)
+        tick(self.lua)
     }
+}
+
+/// Yields a tick to the executor. An error if the script is killed.
+pub(super) fn tick(lua: &Lua) -> mlua::Result<()> {
+    let is_slow = false;
+    call_from_hook(lua, TICK, is_slow)
 }
 
 /// Notes that a function gives the script a string of `len` bytes; a long one makes ticks more frequent. An error if
 /// the script is killed.
 pub(super) fn note_string(lua: &Lua, len: usize) -> mlua::Result<()> {
-    if len < LONG_BYTES {
-        Ok(())
-    } else {
-        call_from_hook(lua, TICK, true)
+    let is_slow = len >= LONG_BYTES;
+    if is_slow {
+        call_from_hook(lua, TICK, is_slow)?;
     }
+    Ok(())
 }

@@ -84,12 +84,12 @@ pub(super) fn bad_argument(
 
     // In a method call such as `text:rep(3)`, Lua does not count `text` when it numbers the arguments.
     let is_method = lua.inspect_stack(called, |debug| debug.names().name_what == Some("method"));
-    let message = match (is_method == Some(true), position) {
-        (true, ..=1) => format!("calling '{function}' on bad self ({complaint})"),
-        (is_method, _) => {
-            let position = position - usize::from(is_method);
-            format!("bad argument #{position} to '{function}' ({complaint})")
-        }
+    let is_method = is_method == Some(true);
+    let message = if is_method && position <= 1 {
+        format!("calling '{function}' on bad self ({complaint})")
+    } else {
+        let position = if is_method { position - 1 } else { position };
+        format!("bad argument #{position} to '{function}' ({complaint})")
     };
     text(lua, &message)
 }

@@ -125,7 +125,10 @@ impl Description {
             ..Declared::default()
         };
         for flag in self.flags.iter().flat_map(Table::sequence_values::<Value>) {
-            let is_known = matches!(flag?, Value::String(flag) if flags.declare(&flag.as_bytes()));
+            let is_known = match flag? {
+                Value::String(flag) => flags.declare(&flag.as_bytes()),
+                _ => false,
+            };
             if !is_known {
                 return Err(raise::reply("ERR unknown flag given"));
             }

@@ -12,7 +12,7 @@ const TRIMMED: usize = 4;
 
 #[derive(Clone, Debug)]
 enum Cell<T> {
-    Held(T),
+    Occupied(T),
     /// A free cell, with the next and the previous one in the list of free cells.
     Free {
         next: u32,
@@ -25,7 +25,7 @@ enum Cell<T> {
 pub(crate) struct Arena<T> {
     cells: ChunkedVec<Cell<T>>,
     free: u32,
-    held: usize,
+    len: usize,
 }
 
 impl<T> Arena<T> {
@@ -33,7 +33,7 @@ impl<T> Arena<T> {
         Self {
             cells: ChunkedVec::new(),
             free: NONE,
-            held: 0,
+            len: 0,
         }
     }
 
@@ -44,13 +44,13 @@ impl<T> Arena<T> {
 
     /// Number of items.
     pub(crate) const fn len(&self) -> usize {
-        self.held
+        self.len
     }
 
     #[inline]
     pub(crate) fn get(&self, index: u32) -> &T {
         match self.cells.at(index as usize) {
-            Cell::Held(item) => item,
+            Cell::Occupied(item) => item,
             Cell::Free { .. } => unreachable!("an index in use has an item"),
         }
     }
@@ -58,15 +58,15 @@ impl<T> Arena<T> {
     #[inline]
     pub(crate) fn get_mut(&mut self, index: u32) -> &mut T {
         match self.cells.at_mut(index as usize) {
-            Cell::Held(item) => item,
+            Cell::Occupied(item) => item,
             Cell::Free { .. } => unreachable!("an index in use has an item"),
         }
     }
 
     /// Adds `item` and returns its index.
     pub(crate) fn add(&mut self, item: T) -> u32 {
-        self.held += 1;
-        let cell = Cell::Held(item);
+        self.len += 1;
+        let cell = Cell::Occupied(item);
         if self.free == NONE {
             self.cells.push(cell);
             return u32::try_from(self.cells.len() - 1).expect("the index fits into 32 bits");
@@ -82,7 +82,7 @@ impl<T> Arena<T> {
         let next = self.free;
         let prev = NONE;
         let cell = self.cells.at_mut(index as usize);
-        let Cell::Held(item) = std::mem::replace(cell, Cell::Free { next, prev }) else {
+        let Cell::Occupied(item) = std::mem::replace(cell, Cell::Free { next, prev }) else {
             unreachable!("an index in use has an item");
         };
 
@@ -90,15 +90,15 @@ impl<T> Arena<T> {
             *prev = index;
         }
         self.free = index;
-        self.held -= 1;
-        debug_assert!(self.held < self.cells.len(), "the freed cell exists");
+        self.len -= 1;
+        debug_assert!(self.len < self.cells.len(), "the freed cell exists");
 
         // Give back a few free cells at the end, so that the arena shrinks without a pause.
         for _ in 0..TRIMMED {
             let Some(last) = self.cells.len().checked_sub(1) else {
                 break;
             };
-            if matches!(self.cells.at(last), Cell::Held(_)) {
+            if matches!(self.cells.at(last), Cell::Occupied(_)) {
                 break;
             }
             self.unchain(u32::try_from(last).expect("the index fits into 32 bits"));
@@ -115,8 +115,8 @@ impl<T> Arena<T> {
             self.unchain(u32::try_from(last).expect("the index fits into 32 bits"));
         }
         Some(match self.cells.pop()? {
-            Cell::Held(item) => {
-                self.held -= 1;
+            Cell::Occupied(item) => {
+                self.len -= 1;
                 Some(item)
             }
             Cell::Free { .. } => None,
@@ -151,7 +151,7 @@ impl<T> Arena<T> {
         (0..)
             .zip(self.cells.iter())
             .filter_map(|(index, cell)| match cell {
-                Cell::Held(item) => Some((index, item)),
+                Cell::Occupied(item) => Some((index, item)),
                 Cell::Free { .. } => None,
             })
     }
@@ -171,7 +171,11 @@ impl<T> Arena<T> {
             next = after;
             free += 1;
         }
-        assert_eq!(self.iter().count(), self.held, "number of items");
-        assert_eq!(free + self.held, self.cells.len(), "cells are held or free");
+        assert_eq!(self.iter().count(), self.len, "number of items");
+        assert_eq!(
+            free + self.len,
+            self.cells.len(),
+            "cells are occupied or free"
+        );
     }
 }

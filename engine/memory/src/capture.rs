@@ -2,13 +2,13 @@
 //!
 //! Shape: to *show* a record is to pass it to the receiver of the capture. The owner of the store calls
 //! [`Store::capture_some`](crate::Store::capture_some) to show the records in small steps. Before anything changes
-//! in a home bucket whose records were not shown yet, the store shows them first. Each segment has a bit for each of
-//! its home buckets that was shown. Splitting a segment copies the bits, because a record never changes its home
-//! bucket. Long records are shown in parts, after the other records of their home bucket. A locator finds such a
-//! record again, even if it has moved. Before a long record changes, the rest of it is shown.
-//! Invariants: 1. each record that existed at the start is shown exactly once, unchanged; 2. no later record is
-//! shown; 3. all segments before the position of the capture are shown, except for long records that are still
-//! waiting; 4. at most one record is shown in part.
+//! in a home bucket whose records were not captured yet, the store captures them first. Each segment has a bit for each of
+//! its home buckets that was captured. Splitting a segment copies the bits, because a record never changes its home
+//! bucket. Long records are captured in parts, after the other records of their home bucket. A locator finds such a
+//! record again, even if it has moved. Before a long record changes, the rest of it is captured.
+//! Invariants: 1. each record that existed at the start is captured exactly once, unchanged; 2. no later record is
+//! captured; 3. all segments before the position of the capture are captured, except for long records that are still
+//! waiting; 4. at most one record is captured in part.
 //! Cost: without a capture, one test for each change. A change shows at most the short records of one home bucket,
 //! or of two small segments that it merges, and the record that changes.
 
@@ -94,7 +94,7 @@ struct Capturing<T> {
 }
 
 impl<T> Capturing<T> {
-    fn has_shown(&self, segment: &Segment, home: usize) -> bool {
+    fn has_captured(&self, segment: &Segment, home: usize) -> bool {
         segment.captured(self.number) >> home & 1 == 1
     }
 
@@ -109,7 +109,7 @@ impl<T> Capturing<T> {
     }
 
     /// Passes the next part of a long record to the receiver.
-    fn show_part(&self, locator: Locator, entry: EntryRef<'_, T>) {
+    fn capture_part(&self, locator: Locator, entry: EntryRef<'_, T>) {
         let is_complete = self.to.take_part(entry);
         let long = &mut *self.long.borrow_mut();
         long.begun = (!is_complete).then_some(locator);
@@ -119,19 +119,19 @@ impl<T> Capturing<T> {
     }
 
     /// Passes all remaining parts of a long record to the receiver.
-    fn show_rest(&self, locator: Locator, entry: EntryRef<'_, T>) {
+    fn capture_rest(&self, locator: Locator, entry: EntryRef<'_, T>) {
         if self.long.borrow().begun != Some(locator) {
             self.to.take(entry);
             self.long.borrow_mut().waiting.remove(&locator);
         }
         while self.is_waiting(locator) {
-            self.show_part(locator, entry);
+            self.capture_part(locator, entry);
         }
     }
 
     /// Passes the records of a home bucket to the receiver. Long records are queued for later, except for the record
     /// at `changing`.
-    fn show_home(
+    fn capture_home(
         &self,
         table: &Table<T>,
         segment: &Segment,
@@ -149,22 +149,22 @@ impl<T> Capturing<T> {
             }
         });
 
-        let shown = segment.captured(self.number) | 1 << home;
-        segment.set_captured(self.number, shown);
+        let captured = segment.captured(self.number) | 1 << home;
+        segment.set_captured(self.number, captured);
     }
 
     #[cold]
-    fn show_before_change(&self, table: &Table<T>, probe: Probe) {
+    fn capture_before_change(&self, table: &Table<T>, probe: Probe) {
         let Some(segment) = table.directory().segment(probe) else {
             return;
         };
         let home = probe.home();
         let locator = probe.locator();
-        if !self.has_shown(segment, home) {
+        if !self.has_captured(segment, home) {
             prefetch_home(table, segment, home);
-            self.show_home(table, segment, home, Some(locator));
+            self.capture_home(table, segment, home, Some(locator));
         } else if self.is_waiting(locator) {
-            self.show_rest(locator, long_record(table, locator));
+            self.capture_rest(locator, long_record(table, locator));
         }
     }
 }
@@ -243,14 +243,14 @@ impl<T> Captures<T> {
     }
 
     /// Passes the next records to the receiver, as long as `goes_on` returns true.
-    pub(crate) fn show_some(&mut self, table: &Table<T>, goes_on: &mut dyn FnMut() -> bool) {
+    pub(crate) fn capture_some(&mut self, table: &Table<T>, goes_on: &mut dyn FnMut() -> bool) {
         while let Some(capturing) = &self.running {
             // Long records were queued earlier, and are passed on in parts before the scan goes on.
             if let Some(locator) = capturing.next_long() {
                 if !goes_on() {
                     return;
                 }
-                capturing.show_part(locator, long_record(table, locator));
+                capturing.capture_part(locator, long_record(table, locator));
                 continue;
             }
 
@@ -268,14 +268,14 @@ impl<T> Captures<T> {
             };
 
             for home in 0..HOME_BUCKETS {
-                if capturing.has_shown(segment, home) {
+                if capturing.has_captured(segment, home) {
                     continue;
                 }
                 if !goes_on() {
                     return;
                 }
                 prefetch_home(table, segment, home + HOMES_AHEAD);
-                capturing.show_home(table, segment, home, None);
+                capturing.capture_home(table, segment, home, None);
             }
 
             if let Some(capturing) = &mut self.running {
@@ -289,7 +289,7 @@ impl<T> Captures<T> {
     #[inline]
     pub(crate) fn before_change(&self, table: &Table<T>, probe: Probe) {
         if let Some(capturing) = &self.running {
-            capturing.show_before_change(table, probe);
+            capturing.capture_before_change(table, probe);
         }
     }
 
@@ -301,7 +301,7 @@ impl<T> Captures<T> {
             .as_ref()
             .filter(|capturing| capturing.is_waiting(locator))
         {
-            capturing.show_rest(locator, long_record(table, locator));
+            capturing.capture_rest(locator, long_record(table, locator));
         }
     }
 
@@ -310,8 +310,8 @@ impl<T> Captures<T> {
     pub(crate) fn before_merge(&self, table: &Table<T>, segment: &Segment) {
         if let Some(capturing) = &self.running {
             for home in 0..HOME_BUCKETS {
-                if !capturing.has_shown(segment, home) {
-                    capturing.show_home(table, segment, home, None);
+                if !capturing.has_captured(segment, home) {
+                    capturing.capture_home(table, segment, home, None);
                 }
             }
         }
@@ -328,7 +328,7 @@ fn prefetch_home<T>(table: &Table<T>, segment: &Segment, home: usize) {
 /// The long record with this locator.
 fn long_record<T>(table: &Table<T>, locator: Locator) -> EntryRef<'_, T> {
     let entry = table.find_at(locator, Among::All);
-    entry.expect("a long record is shown completely before it is removed")
+    entry.expect("a long record is captured completely before it is removed")
 }
 
 /// Whether `locator` (a few bits of a key's hash) identifies a single record in the bucket `home`.

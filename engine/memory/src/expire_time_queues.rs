@@ -6,7 +6,7 @@ use crate::radix_queue::{Locator, RadixQueue};
 use crate::table::Position;
 
 /// How many steps of the work budget it costs to read one record. Moving an item within a queue costs one step.
-pub(crate) const STEPS_PER_LOOK: u32 = 16;
+pub(crate) const STEPS_PER_LOOKUP: u32 = 16;
 /// While the queue is being rebuilt, each change of an expire time moves this many items from the old queue to the new
 /// one.
 pub(crate) const REBUILT_PER_CHANGE: u32 = 4;

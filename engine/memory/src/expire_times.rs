@@ -16,7 +16,7 @@ use std::cell::Cell;
 use std::ptr::NonNull;
 
 use crate::entry_ref::EntryRef;
-use crate::expire_time_queues::{ExpireTimeQueues, REBUILT_PER_CHANGE, STEPS_PER_LOOK, Search};
+use crate::expire_time_queues::{ExpireTimeQueues, REBUILT_PER_CHANGE, STEPS_PER_LOOKUP, Search};
 use crate::hash::{mix, scaled};
 use crate::prefetch;
 use crate::radix_queue::{ItemPosition, Locator};
@@ -190,7 +190,7 @@ impl ExpireTimes {
                 return Search::Nothing;
             };
 
-            *steps = steps.saturating_sub(STEPS_PER_LOOK);
+            *steps = steps.saturating_sub(STEPS_PER_LOOKUP);
             if let Some(position) = self.due_at(table, locator, now_ms) {
                 return Search::Found(position);
             }

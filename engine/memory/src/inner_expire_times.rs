@@ -10,7 +10,7 @@
 use std::ptr::NonNull;
 
 use crate::entry_ref::EntryRef;
-use crate::expire_time_queues::{ExpireTimeQueues, REBUILT_PER_CHANGE, STEPS_PER_LOOK, Search};
+use crate::expire_time_queues::{ExpireTimeQueues, REBUILT_PER_CHANGE, STEPS_PER_LOOKUP, Search};
 use crate::radix_queue::Locator;
 use crate::segment::{Segment, SlotPos};
 use crate::table::{Position, Table};
@@ -137,7 +137,7 @@ impl InnerExpireTimes {
         earliest: Earliest<T>,
     ) -> Search {
         while let Some(locator) = self.queues.take_due(now_ms, steps) {
-            *steps = steps.saturating_sub(STEPS_PER_LOOK);
+            *steps = steps.saturating_sub(STEPS_PER_LOOKUP);
             if let Some(position) = self.due_at(table, locator, now_ms, earliest) {
                 return Search::Found(position);
             }

@@ -256,11 +256,11 @@ impl<B: Default> LinearHash<B> {
     }
 
     /// A uniformly random element; `None` only if there are no elements. `pick` returns the element with a
-    /// given index in a bucket, if it exists. `ask` prefetches the memory that `pick` reads.
+    /// given index in a bucket, if it exists. `prefetch` prefetches the memory that `pick` reads.
     pub(crate) fn sample<'a, T>(
         &'a self,
         random: &mut dyn FnMut() -> u64,
-        ask: impl Fn(&B),
+        prefetch: impl Fn(&B),
         pick: impl Fn(&'a B, usize) -> Option<T>,
     ) -> Option<T> {
         if self.elements == 0 {
@@ -278,7 +278,7 @@ impl<B: Default> LinearHash<B> {
                 (self.at(pos / self.bound), pos % self.bound)
             });
             for (bucket, _) in &drawn {
-                ask(bucket);
+                prefetch(bucket);
             }
 
             let found = drawn

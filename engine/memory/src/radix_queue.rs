@@ -474,9 +474,9 @@ impl RadixQueue {
     /// Calls `visit` with a lower bound of the number and the locator of each item.
     pub(crate) fn each(&self, visit: &mut dyn FnMut(u64, Locator)) {
         for (depth, level) in self.levels.iter().enumerate() {
-            for (bucket, held) in level.buckets.iter().enumerate() {
-                let start = self.start(depth, bucket);
-                held.locators().for_each(|locator| visit(start, locator));
+            for (digit, bucket) in level.buckets.iter().enumerate() {
+                let start = self.start(depth, digit);
+                bucket.locators().for_each(|locator| visit(start, locator));
             }
         }
     }
@@ -491,36 +491,37 @@ impl RadixQueue {
 
         for (depth, level) in self.levels.iter().enumerate() {
             let shift = low_u32(depth as u64) * DIGIT_BITS;
-            let own = self.base >> shift & DIGIT_MASK;
-            for (bucket, held) in level.buckets.iter().enumerate() {
+            let base_digit = self.base >> shift & DIGIT_MASK;
+            for (digit, bucket) in level.buckets.iter().enumerate() {
                 let redistributed = self.redistributing.map(|at| (at.level, at.bucket));
-                let is_redistributed = redistributed == Some((depth, bucket));
-                let is_above = bucket as u64 > own || depth == 0 && bucket as u64 == own;
+                let is_redistributed = redistributed == Some((depth, digit));
+                let is_above =
+                    digit as u64 > base_digit || (depth == 0 && digit as u64 == base_digit);
                 assert!(
-                    held.len == 0 || is_above || is_redistributed,
+                    bucket.len == 0 || is_above || is_redistributed,
                     "only buckets above the base have items"
                 );
                 assert_eq!(
-                    held.len > 0,
-                    level.occupied >> bucket & 1 == 1,
+                    bucket.len > 0,
+                    level.occupied >> digit & 1 == 1,
                     "the bit of a bucket with items"
                 );
-                let items: usize = held.blocks.iter().map(|block| block.len).sum();
-                assert_eq!(items, held.len, "the items of a bucket");
+                let items: usize = bucket.blocks.iter().map(|block| block.len).sum();
+                assert_eq!(items, bucket.len, "the items of a bucket");
                 assert!(
-                    held.blocks.iter().all(|block| block.len > 0),
+                    bucket.blocks.iter().all(|block| block.len > 0),
                     "no block is empty"
                 );
                 assert_eq!(
-                    held.blocks.len(),
-                    held.len.div_ceil(BLOCK_ITEMS),
+                    bucket.blocks.len(),
+                    bucket.len.div_ceil(BLOCK_ITEMS),
                     "all blocks of a bucket are full, except for the last"
                 );
-                blocks += held.blocks.len();
+                blocks += bucket.blocks.len();
             }
-            let held: usize = level.buckets.iter().map(|bucket| bucket.len).sum();
-            assert_eq!(held, level.len, "the items of a level");
-            len += held;
+            let items: usize = level.buckets.iter().map(|bucket| bucket.len).sum();
+            assert_eq!(items, level.len, "the items of a level");
+            len += items;
         }
 
         assert_eq!(

@@ -230,10 +230,18 @@ impl Plan {
         }
     }
 
-    /// This layout, with or without the handle of a copy.
-    pub(crate) fn with_copy(self, has_copy: bool) -> Self {
+    /// This layout, with the handle of a copy.
+    pub(crate) fn with_copy(self) -> Self {
         Self {
-            forms: self.forms & !HAS_COPY | (u8::from(has_copy) * HAS_COPY),
+            forms: self.forms | HAS_COPY,
+            ..self
+        }
+    }
+
+    /// This layout, without the handle of a copy.
+    pub(crate) fn without_copy(self) -> Self {
+        Self {
+            forms: self.forms & !HAS_COPY,
             ..self
         }
     }

@@ -192,7 +192,7 @@ pub fn notify<'a>(
     elements: impl Iterator<Item = &'a [u8]>,
 ) {
     ctx.keyspace
-        .notify_elements((family.class, event), (ctx.db, key.bytes), elements);
+        .notify_elements(family.class, event, ctx.db, key.bytes, elements);
 }
 
 /// Removes `elements` from the collection at `key`, and notifies which of them existed. Returns their number.

@@ -18,7 +18,7 @@ pub(super) fn added(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn
     let count = (args.len() - first) / 3;
     for at in (first..).step_by(3).take(count) {
         if let Ok(point) = point_at(args.get(at), args.get(at + 1)) {
-            zset.page_in_insertion((args.get(at + 2), point.score()), count, from);
+            zset.page_in_insertion(args.get(at + 2), point.score(), count, from);
         }
     }
 }

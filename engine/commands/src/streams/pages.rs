@@ -10,8 +10,9 @@ use dovetail_dataset::value::Value;
 use dovetail_dataset::value::stream::{Stream, StreamId};
 use dovetail_resp::Args;
 use dovetail_seam::value_type::PageReader;
+use std::ops::RangeInclusive;
 
-const ALL: (StreamId, StreamId) = (StreamId::MIN, StreamId::MAX);
+const ALL: RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
 
 /// The number after the last `COUNT` from argument `first` on.
 fn count(args: &Args<'_>, first: usize) -> Option<usize> {
@@ -25,7 +26,7 @@ pub(super) fn range(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn
     if let (Value::Stream(stream), Ok(first), Ok(last)) =
         (value, range_start(args.get(2)), range_end(args.get(3)))
     {
-        stream.page_in_range((first, last), count(args, 4).unwrap_or(usize::MAX), from);
+        stream.page_in_range(first..=last, count(args, 4).unwrap_or(usize::MAX), from);
     }
 }
 
@@ -39,7 +40,7 @@ pub(super) fn reverse_range(
     if let (Value::Stream(stream), Ok(first), Ok(last)) =
         (value, range_start(args.get(3)), range_end(args.get(2)))
     {
-        stream.page_in_reverse_range((first, last), count(args, 4).unwrap_or(usize::MAX), from);
+        stream.page_in_reverse_range(first..=last, count(args, 4).unwrap_or(usize::MAX), from);
     }
 }
 
@@ -153,7 +154,7 @@ fn page_in_after(
     from: &mut dyn PageReader,
 ) {
     if let Some(first) = id.and_then(StreamId::next) {
-        stream.page_in_range((first, StreamId::MAX), count, from);
+        stream.page_in_range(first..=StreamId::MAX, count, from);
     }
 }
 
@@ -183,7 +184,7 @@ fn read_group(
         // runs.
         _ if claims && id == b">" => group
             .pending()
-            .range(ALL.0..=ALL.1)
+            .range(ALL)
             .map(|pending| pending.id)
             .collect(),
         _ => Vec::new(),

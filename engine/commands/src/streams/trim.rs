@@ -193,7 +193,7 @@ impl TrimOptions {
         }
         match self.references {
             Some(References::Delete) => {
-                stream.page_in_range((StreamId::MIN, last), limited(surplus), from);
+                stream.page_in_range(StreamId::MIN..=last, limited(surplus), from);
             }
             Some(References::Acknowledged) => {
                 let read = stream.groups().read_by_all().min(last);
@@ -203,8 +203,8 @@ impl TrimOptions {
                     .iter()
                     .map(|(_, group)| group.pending().len() as u64);
                 let count = limited(surplus.saturating_add(pending.sum()));
-                stream.page_in_range((StreamId::MIN, read), count, from);
-                stream.page_in_range((read, last), 1, from);
+                stream.page_in_range(StreamId::MIN..=read, count, from);
+                stream.page_in_range(read..=last, 1, from);
             }
             Some(References::Keep) | None => {}
         }

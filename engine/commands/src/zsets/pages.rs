@@ -28,7 +28,7 @@ fn add(args: &Args<'_>, request: AddRequest, value: &mut Value, from: &mut dyn P
             score += zset.score(member).unwrap_or(0.0);
         }
         if !score.is_nan() {
-            zset.page_in_insertion((member, score), count, from);
+            zset.page_in_insertion(member, score, count, from);
         }
     }
 }

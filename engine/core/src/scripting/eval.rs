@@ -408,7 +408,7 @@ impl Dispatcher<'_> {
                 Yield::Clock => Resume::Clock((self.ctx.clock_ns)()),
                 Yield::Finished(end) => return VmEnd::Finished(end),
                 Yield::Stopped => return VmEnd::Stopped,
-                Yield::Ready | Yield::Compiled(_) => Resume::Continue,
+                Yield::Ready | Yield::Compiled | Yield::CompileFailed => Resume::Continue,
             };
         }
     }

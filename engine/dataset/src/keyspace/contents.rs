@@ -41,7 +41,7 @@ impl Contents {
     }
 
     /// Calls `with` with a record that has this value. The record is in `scratch`, an empty store, for that time.
-    pub(super) fn show<R>(
+    pub(super) fn with_record<R>(
         &mut self,
         scratch: &mut Store<Value>,
         with: impl FnOnce(Entry<'_>) -> R,

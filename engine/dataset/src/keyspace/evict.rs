@@ -332,6 +332,18 @@ impl Eviction {
         }
     }
 
+    /// The number of keys that [`Self::evict_idle`] compares in each database.
+    fn idle_samples(&self, ranking: Ranking) -> u32 {
+        match (ranking, self.policy) {
+            (Ranking::Random | Ranking::Ttl, _) => 1,
+            (_, Some(policy)) => policy
+                .settings
+                .samples
+                .clamp(IDLE_SAMPLES_MIN, IDLE_SAMPLES_MAX),
+            (_, None) => IDLE_SAMPLES_MIN,
+        }
+    }
+
     /// Like [`Self::evict`], while the policy chooses values to spill and so knows only the hot ones. Evicts the key that
     /// `maxmemory-policy` values least among some random ones, hot or cold; under `volatile-ttl`, the next to expire.
     pub(super) fn evict_idle(
@@ -345,13 +357,7 @@ impl Eviction {
         };
 
         let ranking = Ranking::of(policy);
-        let samples = match ranking {
-            Ranking::Random | Ranking::Ttl => 1,
-            _ => self
-                .policy
-                .map_or(0, |policy| policy.settings.samples)
-                .clamp(IDLE_SAMPLES_MIN, IDLE_SAMPLES_MAX),
-        };
+        let samples = self.idle_samples(ranking);
 
         let access = &self.common.access;
         let mut best = None;
@@ -415,7 +421,8 @@ impl Eviction {
         steps: &mut u32,
     ) -> Result<(DbIndex, Victim), Evicted> {
         let policy = self.policy.ok_or(Evicted::Nothing)?;
-        let (mut best, mut is_short): (Option<(usize, Victim)>, bool) = (None, false);
+        let mut best: Option<(usize, Victim)> = None;
+        let mut is_out_of_steps = false;
         let mut first = None;
         for index in databases_from(self.next_evict_db, dbs.len()) {
             let db = &mut dbs[index];
@@ -427,7 +434,7 @@ impl Eviction {
                 Pick::Victim(victim) if best.is_none_or(|(_, best)| victim.rank > best.rank) => {
                     best = Some((index, victim));
                 }
-                Pick::OutOfSteps => is_short = true,
+                Pick::OutOfSteps => is_out_of_steps = true,
                 _ => {}
             }
         }
@@ -436,7 +443,7 @@ impl Eviction {
 
         match best {
             Some((index, victim)) => Ok((DbIndex(u32::try_from(index).unwrap_or(0)), victim)),
-            None if is_short => Err(Evicted::OutOfSteps),
+            None if is_out_of_steps => Err(Evicted::OutOfSteps),
             None => Err(Evicted::Nothing),
         }
     }

@@ -58,7 +58,7 @@ impl Evictor {
         if std::mem::take(&mut self.offers_refused) {
             self.refused.pop_front()
         } else {
-            self.candidate.take().map(|(_, named)| named)
+            self.candidate.take().map(|(_, when_chosen)| when_chosen)
         }
     }
 
@@ -67,6 +67,30 @@ impl Evictor {
         let mut memory = self.policy.borrow().memory();
         memory.residents += self.refused.capacity() * size_of::<Candidate>();
         memory
+    }
+
+    /// After a change of policy, resets the marks of existing keys and tells the policy about them,
+    /// until `steps` are used up.
+    fn register_existing_keys(
+        &mut self,
+        store: &mut Store<Value>,
+        access: &AccessTracker,
+        among: Among,
+        steps: &mut u32,
+    ) {
+        let in_scope = |entry: &EntryRef<'_, Value>| match among {
+            Among::All => true,
+            Among::WithTtl => entry.expire_time().is_some(),
+            Among::Movable => !entry.is_cold(),
+        };
+        let is_done = store.update_marks(steps, &mut |key, entry| {
+            entry.set_mark(access.initial_bits().mark);
+            if self.enters && in_scope(&entry) {
+                let new = candidate(access, entry, key, self.weighs);
+                entry.set_mark(self.policy.get_mut().enter(new));
+            }
+        });
+        self.has_unregistered_keys = !is_done;
     }
 
     /// Asks the policy to admit a new key. The key then enters, or waits for its eviction.
@@ -250,6 +274,43 @@ impl Candidates for EvictableKeys<'_> {
     }
 }
 
+/// The victim of the `previous` search, if it has not been used since. Otherwise clears `previous`,
+/// and gives a used key back to a policy that tracks its keys (`enters`).
+#[inline]
+fn unused_victim(
+    previous: &mut Option<(Victim, Candidate)>,
+    policy: &mut dyn EvictionPolicy,
+    keys: &mut EvictableKeys<'_>,
+    enters: bool,
+) -> Option<Victim> {
+    let (victim, when_chosen) = (*previous)?;
+    if let Some(present) = keys.find(victim.key) {
+        // An access changes the clock or the mark.
+        let was_used = present != when_chosen;
+        if !was_used {
+            return Some(victim);
+        }
+        if enters {
+            keys.set_mark(victim.key, policy.restore(present, was_used));
+        }
+    }
+    *previous = None;
+    None
+}
+
+/// Picks a random one of `keys`, without asking the policy.
+fn pick_at_random(keys: &mut EvictableKeys<'_>) -> Pick {
+    match keys.sample() {
+        Some(candidate) => Pick::Victim(Victim {
+            key: candidate.key,
+            // The highest rank is evicted, so the oldest access time must rank highest.
+            rank: !candidate.clock,
+        }),
+        None if keys.count() > 0 => Pick::OutOfSteps,
+        None => Pick::Nothing,
+    }
+}
+
 /// The oldest of the `refused` keys that is still unused. It stays in the queue. Those that were used enter the
 /// policy. `None` if no refused key is left.
 #[inline]
@@ -356,56 +417,45 @@ impl Db {
         };
 
         let among = policy.map_or(Among::All, |policy| policy.among());
-        let in_scope = |entry: &EntryRef<'_, Value>| match among {
-            Among::All => true,
-            Among::WithTtl => entry.expire_time().is_some(),
-            Among::Movable => !entry.is_cold(),
-        };
-
         if evictor.has_unregistered_keys {
-            let Evictor { policy, enters, .. } = evictor;
-            let weighs = evictor.weighs;
-            let is_done = store.update_marks(steps, &mut |key, entry| {
-                entry.set_mark(common.access.initial_bits().mark);
-                if *enters && in_scope(&entry) {
-                    let new = candidate(&common.access, entry, key, weighs);
-                    entry.set_mark(policy.get_mut().enter(new));
-                }
-            });
-            evictor.has_unregistered_keys = !is_done;
+            evictor.register_existing_keys(store, &common.access, among, steps);
         }
 
         if store.new_keys() > 0 {
-            let mut steps = 0;
+            let mut tidy_steps = 0;
             let reports_hits = policy.is_some_and(|policy| policy.entry.touch == Touch::Call);
             for _ in 0..new_keys {
                 let Some(key) = store.take_new_key() else {
                     break;
                 };
-                if let Some(entry) = store.find_at(key, among) {
-                    let new = candidate(&common.access, entry, key, evictor.weighs);
-                    // Keep the hits that the key got since it was created. The hit that has fetched a value is its first
-                    // use in memory, and does not count: otherwise one pass over all keys would look like reuse.
-                    let hits = match entry.copy() {
-                        Some(_) => 0,
-                        None => common.access.policy_hits(new.mark),
-                    };
-                    // While memory is full, a policy with admission control may refuse a key
-                    // without hits.
-                    if evictor.admits && evictor.is_full && hits == 0 {
-                        evictor.admit(new, store, &common.access, self.hasher.state(), among);
-                    } else {
-                        let policy = evictor.policy.get_mut();
-                        entry.set_mark(policy.enter(new) | hits);
-                        if reports_hits && hits > 0 {
-                            policy.hit(key);
-                        }
-                    }
-                }
                 // Each new key pays for some cleanup of the policy's entries for deleted keys.
-                steps += TIDY_STEPS;
+                tidy_steps += TIDY_STEPS;
+                let Some(entry) = store.find_at(key, among) else {
+                    continue;
+                };
+
+                let new = candidate(&common.access, entry, key, evictor.weighs);
+                // Keep the hits that the key got since it was created. The hit that has fetched a
+                // value is its first use in memory, and does not count: otherwise one pass over all
+                // keys would look like reuse.
+                let hits = match entry.copy() {
+                    Some(_) => 0,
+                    None => common.access.policy_hits(new.mark),
+                };
+                // While memory is full, a policy with admission control may refuse a key without
+                // hits.
+                if evictor.admits && evictor.is_full && hits == 0 {
+                    evictor.admit(new, store, &common.access, self.hasher.state(), among);
+                    continue;
+                }
+
+                let policy = evictor.policy.get_mut();
+                entry.set_mark(policy.enter(new) | hits);
+                if reports_hits && hits > 0 {
+                    policy.hit(key);
+                }
             }
-            self.tidy(among, &mut steps);
+            self.tidy(among, &mut tidy_steps);
         }
 
         self.has_unregistered_keys() || self.store.new_keys() > 0
@@ -449,34 +499,18 @@ impl Db {
         };
 
         // Keys that the policy has refused go first, then the candidate of the previous call.
-        let chooser = evictor.policy.get_mut();
-        let refused = next_refused(&mut evictor.refused, &mut **chooser, &mut keys, steps);
+        let chooser = &mut **evictor.policy.get_mut();
+        let refused = next_refused(&mut evictor.refused, chooser, &mut keys, steps);
         evictor.offers_refused = matches!(refused, Some(Pick::Victim(_)));
-        if refused.is_none()
-            && let Some((victim, named)) = evictor.candidate
-        {
-            match keys.find(victim.key) {
-                Some(candidate) if candidate == named => return Pick::Victim(victim),
-                // The key was used since it was chosen: give it back instead of evicting it.
-                Some(candidate) if evictor.enters => {
-                    keys.set_mark(victim.key, chooser.restore(candidate, true));
-                }
-                _ => {}
+        if refused.is_none() {
+            let previous = &mut evictor.candidate;
+            if let Some(victim) = unused_victim(previous, chooser, &mut keys, evictor.enters) {
+                return Pick::Victim(victim);
             }
-            evictor.candidate = None;
-        }
-
-        if refused.is_none() && evictor.has_unregistered_keys {
-            // The new policy does not know all keys yet. Until it does, evict random keys.
-            return match keys.sample() {
-                Some(candidate) => Pick::Victim(Victim {
-                    key: candidate.key,
-                    // The highest rank is evicted, so the oldest access time must rank highest.
-                    rank: !candidate.clock,
-                }),
-                None if keys.count() > 0 => Pick::OutOfSteps,
-                None => Pick::Nothing,
-            };
+            // A new policy can choose only when it knows all keys.
+            if evictor.has_unregistered_keys {
+                return pick_at_random(&mut keys);
+            }
         }
 
         let pick = refused.unwrap_or_else(|| chooser.pick(&mut keys, steps));
@@ -491,8 +525,8 @@ impl Db {
         {
             entry.prefetch();
             if !evictor.offers_refused {
-                let named = candidate(keys.access, entry, victim.key, keys.weighs);
-                evictor.candidate = Some((victim, named));
+                let when_chosen = candidate(keys.access, entry, victim.key, keys.weighs);
+                evictor.candidate = Some((victim, when_chosen));
             }
             if policy.spills && !may_spill(entry) {
                 // This value must stay in memory. If it stayed the candidate, it could win against the candidates of
@@ -523,18 +557,22 @@ impl Db {
             return;
         };
         let was_refused = evictor.offers_refused;
-        if let Some(named) = evictor.take_offered()
-            && let Some(entry) = self.store.find_at(named.key, Among::Movable)
+        if let Some(when_chosen) = evictor.take_offered()
+            && let Some(entry) = self.store.find_at(when_chosen.key, Among::Movable)
             && evictor.enters
         {
             // With its old time, `exact-lru` would offer the same key again and again.
             let clock = self.common.access.now();
-            let kept = Candidate { clock, ..named };
+            let kept = Candidate {
+                clock,
+                ..when_chosen
+            };
             let policy = evictor.policy.get_mut();
             entry.set_mark(if was_refused {
                 policy.enter(kept)
             } else {
-                policy.restore(kept, false)
+                let was_used = false;
+                policy.restore(kept, was_used)
             });
         }
     }

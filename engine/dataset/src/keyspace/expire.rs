@@ -186,11 +186,11 @@ impl Keyspace {
         };
         #[expect(clippy::cast_precision_loss, reason = "an estimate")]
         let ttl = expire_time.saturating_sub(self.wall_ms) as f64;
-        let known = db.ttl_mean_ms;
-        db.ttl_mean_ms = if known == 0.0 {
+        let mean_ms = db.ttl_mean_ms;
+        db.ttl_mean_ms = if mean_ms == 0.0 {
             ttl
         } else {
-            known * 0.98 + ttl * 0.02
+            mean_ms * 0.98 + ttl * 0.02
         };
     }
 }

@@ -255,33 +255,35 @@ impl Keyspace {
         let mut removed = 0;
         let hidden = hidden_len(entry.as_ref());
         let latest = latest_due(entry.as_ref()).unwrap_or(0);
-        let is_announced = names_fields && kind == Kind::Hash;
+        let notifies_fields = names_fields && kind == Kind::Hash;
         // Delete the key as a whole if all its elements have expired (it is hollow), and it is
         // either on disk, which saves a read, or large with no subscriber that needs the field
         // names.
-        let is_whole = is_hollow(entry.as_ref())
-            && (is_on_disk(entry.as_ref()) || (hidden > NAMED_MAX && !is_announced));
-        if is_whole
-            && is_announced
-            && let Some(Value::Hash(table)) = paged_value(entry.as_ref())
-        {
-            elements.extend(table.due_elements(u64::MAX).map(Box::from));
-        }
+        let deletes_key = is_hollow(entry.as_ref())
+            && (is_on_disk(entry.as_ref()) || (hidden > NAMED_MAX && !notifies_fields));
 
-        let mut seen = |element: &[u8]| {
-            removed += 1;
-            if is_recorded || is_announced {
-                elements.push(Box::from(element));
+        let is_emptied = if deletes_key {
+            if notifies_fields && let Some(Value::Hash(table)) = paged_value(entry.as_ref()) {
+                elements.extend(table.due_elements(u64::MAX).map(Box::from));
             }
+            self.stats.expired_elements += hidden as u64;
+            // Removing the whole key at once is as much work as removing one element.
+            removed = 1;
+            true
+        } else {
+            let mut on_removed = |element: &[u8]| {
+                removed += 1;
+                if is_recorded || notifies_fields {
+                    elements.push(Box::from(element));
+                }
+            };
+            let has_elements = match wanted {
+                Wanted::Earliest(limit) => expiring::take_due(&mut entry, limit, &mut on_removed),
+                Wanted::Named(argv) => expiring::take_due_among(&mut entry, argv, &mut on_removed),
+            };
+            self.stats.expired_elements += removed as u64;
+            !has_elements
         };
-        let is_emptied = match wanted {
-            _ if is_whole => true,
-            Wanted::Earliest(limit) => !expiring::take_due(&mut entry, limit, &mut seen),
-            Wanted::Named(argv) => !expiring::take_due_among(&mut entry, argv, &mut seen),
-        };
-        self.stats.expired_elements += if is_whole { hidden } else { removed } as u64;
-        // Removing the whole key at once is as much work as removing one element.
-        removed += usize::from(is_whole);
         if is_emptied {
             let object = entry.remove();
             self.common.discard_expired(object);
@@ -297,7 +299,7 @@ impl Keyspace {
             kind,
             elements,
         };
-        self.report_expired_elements(expired, is_announced);
+        self.report_expired_elements(expired, notifies_fields);
         if is_emptied {
             self.notify(EventClasses::GENERIC, "del", index, key);
         }
@@ -316,14 +318,14 @@ impl Keyspace {
         }
     }
 
-    /// Records a removal for the AOF and the replicas, and notifies subscribers: with the names if it `is_announced`.
-    fn report_expired_elements(&mut self, expired: ExpiredElements, is_announced: bool) {
-        let event = match expired.kind {
+    /// Records a removal for the AOF and the replicas, and notifies subscribers: with the names if it `notifies_fields`.
+    fn report_expired_elements(&mut self, expired: ExpiredElements, notifies_fields: bool) {
+        let (class, event) = match expired.kind {
             Kind::Hash => (EventClasses::HASH, "hexpired"),
             _ => (EventClasses::SET, "sexpired"),
         };
         let (index, key) = (expired.db, expired.key.clone());
-        let announced = if is_announced {
+        let fields = if notifies_fields {
             expired.elements.clone()
         } else {
             Vec::new()
@@ -332,6 +334,6 @@ impl Keyspace {
         if self.records_removed {
             self.common.changes.add(Change::ElementsExpired(expired));
         }
-        self.notify_elements(event, (index, &key), announced.iter().map(AsRef::as_ref));
+        self.notify_elements(class, event, index, &key, fields.iter().map(AsRef::as_ref));
     }
 }

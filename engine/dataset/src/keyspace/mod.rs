@@ -146,13 +146,15 @@ impl Keyspace {
     /// Creates `count` empty databases. `seed` seeds the hash function for keys.
     #[must_use]
     pub fn new(count: u32, seed: u64, pages: Rc<dyn PageSource>) -> Self {
-        Self::build(count, seed, false, pages)
+        let knows_slots = false;
+        Self::build(count, seed, knows_slots, pages)
     }
 
     /// Like [`Self::new`], for a cluster node: the databases also index their keys by hash slot.
     #[must_use]
     pub fn with_slots(count: u32, seed: u64, pages: Rc<dyn PageSource>) -> Self {
-        Self::build(count, seed, true, pages)
+        let knows_slots = true;
+        Self::build(count, seed, knows_slots, pages)
     }
 
     /// Creates `count` empty databases. With `knows_slots`, they also index their keys by hash
@@ -351,8 +353,10 @@ impl Keyspace {
     #[inline]
     pub fn notify_elements<'e>(
         &mut self,
-        (class, event): (EventClasses, &'static str),
-        (db, key): (DbIndex, &[u8]),
+        class: EventClasses,
+        event: &'static str,
+        db: DbIndex,
+        key: &[u8],
         elements: impl Iterator<Item = &'e [u8]>,
     ) {
         if !self.notify.names_fields(class) {

@@ -52,6 +52,6 @@ impl ReadTime {
         let scratch = scratch.get_or_insert_with(|| Box::new(Store::new(Rc::new(HeapPages))));
         scratch.set_clock(Rc::clone(&self.common.clock));
         scratch.set_context(self.common.modules.borrow().types.as_context());
-        self.read(|| copy.show(scratch, with))
+        self.read(|| copy.with_record(scratch, with))
     }
 }

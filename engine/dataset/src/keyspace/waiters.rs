@@ -98,7 +98,9 @@ impl Waiters {
                 if *consumers == 0 {
                     queue.groups.remove(&group);
                 }
-                self.watching_removal -= usize::from(queue.groups.is_empty());
+                if queue.groups.is_empty() {
+                    self.watching_removal -= 1;
+                }
             }
             None => queue.others -= 1,
         }

@@ -69,10 +69,9 @@ impl ElementReader {
         input: &mut Input<'_>,
         out: &mut Vec<u8>,
     ) -> StepResult<()> {
+        let is_valkey = kind == value_types::HASH_EXPIRE_TIMES_VALKEY;
         let mut expire_time = None;
-        if kind != value_types::HASH_EXPIRE_TIMES_VALKEY
-            && let Some(distance) = input.length()?.checked_sub(1)
-        {
+        if !is_valkey && let Some(distance) = input.length()?.checked_sub(1) {
             let time = self.earliest.checked_add(distance);
             expire_time = Some(time.ok_or(InvalidValue::ExpireTime)?);
         }
@@ -84,16 +83,12 @@ impl ElementReader {
 
         with_copied_string(input, out, |input, field| {
             let value = input.string()?;
-            if kind != value_types::HASH_EXPIRE_TIMES_VALKEY {
+            if !is_valkey {
                 return Ok(loader.add(field, value, expire_time, limits)?);
             }
             // Copy the value: reading the expire time that follows overwrites the input buffer.
             let value = value.to_vec();
-            let time = i64::from_le_bytes(input.array()?);
-            let expire_time = match time {
-                -1 => None,
-                _ => Some(u64::try_from(time).map_err(|_| InvalidValue::ExpireTime)?),
-            };
+            let expire_time = read_valkey_expire_time(input)?;
             Ok(loader.add(field, &value, expire_time, limits)?)
         })
     }
@@ -107,6 +102,17 @@ impl ElementReader {
     /// `out`.
     pub(super) fn finish(self, out: &mut Vec<u8>) -> Result<BuiltValue, InvalidValue> {
         self.loader.finish(out)
+    }
+}
+
+/// Reads the expire time of a field as Valkey stores it: unix milliseconds, or -1 for no TTL.
+fn read_valkey_expire_time(input: &mut Input<'_>) -> StepResult<Option<u64>> {
+    const NO_TTL: i64 = -1;
+    match i64::from_le_bytes(input.array()?) {
+        NO_TTL => Ok(None),
+        time => Ok(Some(
+            u64::try_from(time).map_err(|_| InvalidValue::ExpireTime)?,
+        )),
     }
 }
 

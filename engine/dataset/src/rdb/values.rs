@@ -300,27 +300,7 @@ impl PartialValue {
         let until = input.offset() + STEP_BYTES;
         let mut done = 0;
         while done < count && input.offset() < until {
-            match &mut self.parts {
-                Parts::List(list) => add_to_list(list, self.kind, input, &context.limits)?,
-                Parts::Set(set) => set.add(input.string()?, &context.limits.set)?,
-                Parts::Hash(hash) => with_copied_string(input, out, |input, field| {
-                    Ok(hash.add(field, input.string()?, &context.limits.hash)?)
-                })?,
-                Parts::Zset(zset) => with_copied_string(input, out, |input, member| {
-                    let score = match self.kind {
-                        value_types::ZSET => f64::from_le_bytes(input.array()?),
-                        _ => legacy::text_score(input)?,
-                    };
-                    if let Some(tier) = &context.tier {
-                        pages::page_in_place(zset, member, score, tier)?;
-                    }
-                    Ok(zset.add(member, score, &context.limits.zset)?)
-                })?,
-                Parts::Array(array) => array::add_element(array, input, context.limits.array)?,
-                Parts::Stream(stream) => stream::add_node(stream, input)?,
-                Parts::Groups(_) | Parts::Module(..) => unreachable!("`read_more` reads them"),
-                Parts::Expiring(elements) => elements.add(self.kind, input, out)?,
-            }
+            self.read_element(input, context, out)?;
             done += 1;
         }
 
@@ -346,7 +326,49 @@ impl PartialValue {
             }
             return Ok(Progress::Parts(self));
         }
+        self.finish(input, context, out)
+    }
 
+    /// Reads one element, or one node of a list or a stream.
+    #[inline]
+    fn read_element(
+        &mut self,
+        input: &mut Input<'_>,
+        context: &DecodeContext,
+        out: &mut Vec<u8>,
+    ) -> StepResult<()> {
+        match &mut self.parts {
+            Parts::List(list) => add_to_list(list, self.kind, input, &context.limits)?,
+            Parts::Set(set) => set.add(input.string()?, &context.limits.set)?,
+            Parts::Hash(hash) => with_copied_string(input, out, |input, field| {
+                Ok(hash.add(field, input.string()?, &context.limits.hash)?)
+            })?,
+            Parts::Zset(zset) => with_copied_string(input, out, |input, member| {
+                let score = match self.kind {
+                    value_types::ZSET => f64::from_le_bytes(input.array()?),
+                    _ => legacy::text_score(input)?,
+                };
+                if let Some(tier) = &context.tier {
+                    pages::page_in_place(zset, member, score, tier)?;
+                }
+                Ok(zset.add(member, score, &context.limits.zset)?)
+            })?,
+            Parts::Array(array) => array::add_element(array, input, context.limits.array)?,
+            Parts::Stream(stream) => stream::add_node(stream, input)?,
+            Parts::Groups(_) | Parts::Module(..) => unreachable!("`read_more` reads them"),
+            Parts::Expiring(elements) => elements.add(self.kind, input, out)?,
+        }
+        Ok(())
+    }
+
+    /// Builds the value after its last element. A stream goes on with its consumer groups instead.
+    #[inline]
+    fn finish(
+        mut self,
+        input: &mut Input<'_>,
+        context: &mut DecodeContext,
+        out: &mut Vec<u8>,
+    ) -> StepResult<Progress> {
         let DecodeContext { limits, seen, .. } = context;
         let built = match self.parts {
             Parts::List(list) => list.finish(limits.list, out),

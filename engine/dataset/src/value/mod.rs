@@ -36,7 +36,7 @@ pub use dovetail_memory::listpack::Item;
 use dovetail_memory::listpack::{Listpack, foreign};
 use dovetail_memory::{Body, COUNTED_TAG, EntryRef, INNER_TAGS, NewBody, RankTree, heap_bytes};
 use dovetail_seam::value_type::{ModuleValue, PageReader, Pageable, TypeName, ValueType};
-use expiring::{is_expiring_tag, packed, tag_for};
+use expiring::{is_expiring_tag, packed, tag_without_ttls};
 pub use hasher::ElementHasher;
 use list::List;
 pub use rebuild::commands_of;
@@ -407,7 +407,7 @@ pub(crate) fn tag_fits(tag: u8, body: &NewBody<'_, Value>) -> bool {
 #[must_use]
 pub(crate) fn elements_in_record(tag: u8, bytes: &[u8]) -> Option<usize> {
     if is_expiring_tag(tag) {
-        return elements_in_record(tag_for(kind_of_tag(tag), false), packed(bytes));
+        return elements_in_record(tag_without_ttls(kind_of_tag(tag)), packed(bytes));
     }
     match kind_of_tag(tag) {
         Kind::String | Kind::Stream | Kind::Array | Kind::Module => None,
@@ -502,7 +502,7 @@ fn check_in_record(tag: u8, bytes: &[u8]) {
     }
 
     if is_expiring_tag(tag) {
-        check_in_record(tag_for(kind_of_tag(tag), false), packed(bytes));
+        check_in_record(tag_without_ttls(kind_of_tag(tag)), packed(bytes));
         return;
     }
     if tag == TAG_SET_INTSET {

@@ -277,16 +277,16 @@ fn add_piece(
     from: u64,
     out: &mut dyn CommandSink,
 ) -> Option<u64> {
-    let at = usize::try_from(from).ok()?;
-    let until = |end: usize, step: usize| (at + step < end).then_some(from + step as u64);
+    let index = usize::try_from(from).ok()?;
+    let next_start = |step: usize, end: usize| (index + step < end).then_some(from + step as u64);
     let (piece, next): (Piece, _) = match value {
         Value::Hash(table) | Value::Set(table) => table.pieces(from).next()?,
-        Value::List(list) => (list.piece(at), until(list.nodes(), 1)),
+        Value::List(list) => (list.piece(index), next_start(1, list.nodes())),
         Value::Zset(zset) => {
             let piece = zset
-                .pieces(0..zset.len() - at, Direction::Descending)
+                .pieces(0..zset.len() - index, Direction::Descending)
                 .next()?;
-            let next = until(zset.len(), piece.len());
+            let next = next_start(piece.len(), zset.len());
             (piece, next)
         }
         _ => unreachable!("the other types write their parts themselves"),
@@ -342,11 +342,14 @@ fn add_elements<'a>(
     }
 
     let kind = kind_of(entry);
-    let count = if kind == Kind::Hash { 2 } else { 1 };
     begin(entry, elements.len(), out);
     for (element, value, _) in &elements {
-        let both = [element, value].map(|arg| Arg::Item(Item::Bytes(arg)));
-        out.element(&both[..count]);
+        let element = Arg::Item(Item::Bytes(element));
+        if kind == Kind::Hash {
+            out.element(&[element, Arg::Item(Item::Bytes(value))]);
+        } else {
+            out.element(&[element]);
+        }
     }
 
     for (element, _, expire_time) in elements {

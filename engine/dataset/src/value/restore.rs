@@ -216,7 +216,8 @@ pub(crate) fn array_value(array: array::Array) -> Result<BuiltValue, InvalidValu
     Ok(BuiltValue::object(TAG_ARRAY, Value::Array(Box::new(array))))
 }
 
-pub(super) fn once(is_new: bool) -> Result<(), InvalidValue> {
+/// Fails with [`InvalidValue::Duplicate`] unless `is_new`.
+pub(super) fn ensure_unique(is_new: bool) -> Result<(), InvalidValue> {
     if is_new {
         Ok(())
     } else {
@@ -227,8 +228,23 @@ pub(super) fn once(is_new: bool) -> Result<(), InvalidValue> {
 /// Finds duplicate elements in a listpack. Reuse it to avoid allocations.
 #[derive(Debug, Default)]
 pub struct DuplicateFinder {
-    /// A hash table. Each slot holds the upper half of an element's hash and its offset; offset 0 means empty.
-    slots: Vec<(u32, u32)>,
+    /// A hash table with open addressing.
+    slots: Vec<Slot>,
+}
+
+/// An element in the table of a [`DuplicateFinder`].
+#[derive(Clone, Copy, Debug, Default)]
+struct Slot {
+    /// The upper half of the element's hash.
+    fingerprint: u32,
+    /// The element's offset in the listpack. It is 0 in a free slot, because the header is there.
+    offset: u32,
+}
+
+impl Slot {
+    const fn is_free(self) -> bool {
+        self.offset == 0
+    }
 }
 
 impl DuplicateFinder {
@@ -242,7 +258,7 @@ impl DuplicateFinder {
         out: &mut Vec<u8>,
     ) -> Result<BuiltValue, InvalidValue> {
         let step = if tag == TAG_SET { 1 } else { 2 };
-        once(self.has_no_duplicates(pack, step, hasher))?;
+        ensure_unique(self.has_no_duplicates(pack, step, hasher))?;
         Ok(BuiltValue::in_buffer(tag, pack.as_bytes(), out))
     }
 
@@ -264,11 +280,9 @@ impl DuplicateFinder {
             return false;
         }
 
-        // An open-addressing table. A slot has the upper half of a hash and an offset; offset 0 is
-        // free.
         let mask = (2 * count).next_power_of_two() - 1;
         self.slots.clear();
-        self.slots.resize(mask + 1, (0, 0));
+        self.slots.resize(mask + 1, Slot::default());
         debug_assert!(
             self.slots.len() > count,
             "without a free slot, a search would never end"
@@ -281,15 +295,21 @@ impl DuplicateFinder {
             let hash = hasher.hash_one(element);
             let [fingerprint, low_bits] =
                 [hash >> 32, hash].map(|bits| (bits & 0xffff_ffff) as u32);
-            let mut slot = low_bits as usize & mask;
-            while self.slots[slot].1 != 0 {
-                let (held, position) = self.slots[slot];
-                if held == fingerprint && bytes[position as usize..].starts_with(element) {
+            let mut index = low_bits as usize & mask;
+            while !self.slots[index].is_free() {
+                let slot = self.slots[index];
+                if slot.fingerprint == fingerprint
+                    && bytes[slot.offset as usize..].starts_with(element)
+                {
                     return false;
                 }
-                slot = (slot + 1) & mask;
+                index = (index + 1) & mask;
             }
-            self.slots[slot] = (fingerprint, u32::try_from(at).unwrap_or(u32::MAX));
+            let offset = u32::try_from(at).unwrap_or(u32::MAX);
+            self.slots[index] = Slot {
+                fingerprint,
+                offset,
+            };
             at = next;
             for _ in 1..step {
                 at = pack.next(at);
@@ -329,11 +349,11 @@ impl<'a> CanonicalListpack<'a> {
         let pack = if readable.is_canonical {
             Cow::Borrowed(pack)
         } else {
-            let mut ours = EMPTY.to_vec();
+            let mut reencoded = EMPTY.to_vec();
             for item in Listpack::new(pack).iter() {
-                listpack::push(&mut ours, &Encoded::new(canonical(item)));
+                listpack::push(&mut reencoded, &Encoded::new(canonical(item)));
             }
-            Cow::Owned(ours)
+            Cow::Owned(reencoded)
         };
 
         debug_assert_eq!(Listpack::new(&pack).len(), count, "the number of elements");
@@ -382,7 +402,7 @@ fn table_from_listpack(
     hasher: &ElementHasher,
 ) -> Result<Box<Table>, InvalidValue> {
     let table = Table::from_listpack(Kind::Hash, pack, hasher);
-    once(2 * table.len() == pack.len())?;
+    ensure_unique(2 * table.len() == pack.len())?;
     Ok(table)
 }
 
@@ -500,7 +520,7 @@ impl HashLoader {
         limits: &hash::Limits,
     ) -> Result<(), InvalidValue> {
         let (pack, fields) = match self {
-            Self::Large(table) => return once(table.insert(field, value)),
+            Self::Large(table) => return ensure_unique(table.insert(field, value)),
             Self::Small(pack, fields) => (pack, fields),
         };
 
@@ -537,11 +557,19 @@ impl HashLoader {
     }
 }
 
+/// A member of a small sorted set that is being loaded.
+#[derive(Debug)]
+pub(crate) struct LoadedPair {
+    /// Where the member is in the buffer of all members.
+    member: std::ops::Range<usize>,
+    score: f64,
+}
+
 /// Builds a sorted set member by member, in any order.
 #[derive(Debug)]
 pub(crate) enum ZsetLoader {
-    /// The bytes of all members in one buffer, and each member's start, end and score. There may be duplicates.
-    Small(Vec<u8>, Vec<(usize, usize, f64)>),
+    /// The bytes of all members in one buffer, and the pairs. There may be duplicates.
+    Small(Vec<u8>, Vec<LoadedPair>),
     Large(Box<Zset>),
 }
 
@@ -565,9 +593,8 @@ impl ZsetLoader {
         if score.is_nan() {
             return Err(InvalidValue::Score);
         }
-        // `once` turns a member that was not new into the error for a duplicate.
         let (texts, pairs) = match self {
-            Self::Large(zset) => return once(zset.insert(member, score).is_none()),
+            Self::Large(zset) => return ensure_unique(zset.insert(member, score).is_none()),
             Self::Small(texts, pairs) => (texts, pairs),
         };
 
@@ -575,14 +602,20 @@ impl ZsetLoader {
         let end = texts.len() + member.len();
         if limits.allows(pairs.len() + 1, member.len()) && end <= PACK_BYTES_MAX {
             texts.extend_from_slice(member);
-            pairs.push((start, end, score));
+            pairs.push(LoadedPair {
+                member: start..end,
+                score,
+            });
             return Ok(());
         }
 
         // The set has outgrown the listpack.
         let mut zset = Box::new(Zset::new(limits.hasher.clone()));
-        for &(start, end, score) in pairs.iter() {
-            once(zset.insert(&texts[start..end], score).is_none())?;
+        for pair in pairs.iter() {
+            ensure_unique(
+                zset.insert(&texts[pair.member.clone()], pair.score)
+                    .is_none(),
+            )?;
         }
         *self = Self::Large(zset);
         self.add(member, score, limits)
@@ -602,15 +635,18 @@ impl ZsetLoader {
             Self::Small(texts, pairs) => (texts, pairs),
         };
 
-        // Each pair is (start, end, score), with the member at `start..end` of `texts`.
+        let member_of = |pair: &LoadedPair| &texts[pair.member.clone()];
         pairs.sort_by(|left, right| {
-            let by_score = left.2.partial_cmp(&right.2).unwrap_or(Ordering::Equal);
-            by_score.then_with(|| texts[left.0..left.1].cmp(&texts[right.0..right.1]))
+            let by_score = left
+                .score
+                .partial_cmp(&right.score)
+                .unwrap_or(Ordering::Equal);
+            by_score.then_with(|| member_of(left).cmp(member_of(right)))
         });
 
         let mut pack = EMPTY.to_vec();
-        for (from, to, score) in pairs {
-            zset::push_pair(&mut pack, &texts[from..to], score);
+        for pair in &pairs {
+            zset::push_pair(&mut pack, member_of(pair), pair.score);
         }
         debug_assert!(pack.len() > HEAD_BYTES, "there are members");
         seen.accept(TAG_ZSET, Listpack::new(&pack), &limits.hasher, out)

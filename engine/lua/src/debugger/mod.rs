@@ -15,7 +15,7 @@ pub use transcript::Transcript;
 
 use super::api::{Api, OnError, settle};
 use super::exchange::{KillReason, Resume, Yield};
-use super::lua_vm::{EngineLink, MEMORY_BYTES_MAX, call_from_hook};
+use super::lua_vm::{EngineLink, MEMORY_BYTES_MAX, NO_MEMORY_LIMIT, call_from_hook};
 use super::pace;
 use super::raise::ScriptError;
 use bytes::Bytes;
@@ -186,7 +186,7 @@ impl<'a> Debugger<'a> {
             Ok(()) => {
                 self.push_args();
                 self.link.buffers.is_refused.set(false);
-                let answer = self.api.ask(lua, on_error);
+                let answer = self.api.execute(lua, on_error);
                 self.push_reply();
                 answer
             }
@@ -407,7 +407,7 @@ impl<'a> Debugger<'a> {
         self.is_stepping.set(true);
         let answer = self.call(lua, &argv, OnError::Return);
         self.is_stepping.set(false);
-        lua.set_memory_limit(0)?;
+        lua.set_memory_limit(NO_MEMORY_LIMIT)?;
         answer.map(|_| Next::Stay)
     }
 
@@ -432,10 +432,10 @@ impl<'a> Debugger<'a> {
         let [create, resume] = &self.coroutines;
         let coroutine: Value = create.call(function)?;
         self.evaluation.set(Evaluation::Running);
-        // Limit the memory only while the client's code runs. The limit 0 means none.
+        // Limit the memory only while the client's code runs.
         lua.set_memory_limit(MEMORY_BYTES_MAX)?;
         let result = resume.call::<(bool, Value)>(coroutine);
-        lua.set_memory_limit(0)?;
+        lua.set_memory_limit(NO_MEMORY_LIMIT)?;
 
         if self.evaluation.replace(Evaluation::None) == Evaluation::TimedOut {
             // The timeout ends only the evaluated code. The debugged script goes on.

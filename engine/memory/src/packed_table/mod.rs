@@ -96,7 +96,7 @@ impl PackedTable {
 
     /// A histogram: how many buckets have 0, 1, 2, ... fields. Cost: a pass over the table.
     pub fn bucket_fill(&self) -> Vec<usize> {
-        self.table.bucket_fill(fill(self.shape))
+        self.table.bucket_fill(bucket_len(self.shape))
     }
 
     /// How many times to call [`Self::prefetch`] for one lookup, with `step` counting from 0.
@@ -155,15 +155,14 @@ impl PackedTable {
         debug_assert_eq!(rehash(field), hash, "the hash is that of the field");
 
         let address = self.table.address(hash);
-        // `fill` is the number of elements that the bucket has so far.
-        let fill = match self.find(self.table.at(address), hash, field) {
+        let bucket_len = match self.find(self.table.at(address), hash, field) {
             Ok(element) => {
                 if self.shape == Shape::Pairs {
                     self.replace(address, element, value);
                 }
                 return Inserted::Replaced;
             }
-            Err(fill) => fill,
+            Err(bucket_len) => bucket_len,
         };
 
         let field = PackedString::new(field, &mut self.longs);
@@ -184,7 +183,7 @@ impl PackedTable {
         }
 
         self.block_bytes += heap_bytes(old + size) - heap_bytes(old);
-        self.table.added(fill + 1);
+        self.table.added(bucket_len + 1);
         if self.table.is_full() {
             self.grow(rehash);
         }
@@ -253,7 +252,7 @@ impl PackedTable {
         self.block_bytes -= heap_bytes(block.bytes().len());
         block.splice(element.start, element.end(), 0);
         self.block_bytes += heap_bytes(block.bytes().len());
-        self.table.removed(fill(self.shape));
+        self.table.removed(bucket_len(self.shape));
         true
     }
 
@@ -269,7 +268,7 @@ impl PackedTable {
             *bytes += heap_bytes(siblings.low.bytes().len());
             *bytes += heap_bytes(siblings.high.bytes().len());
         };
-        self.table.grow(split, fill(shape));
+        self.table.grow(split, bucket_len(shape));
     }
 
     fn shrink(&mut self) {
@@ -284,10 +283,10 @@ impl PackedTable {
                 .copy_from_slice(high);
             *bytes += heap_bytes(siblings.low.bytes().len());
         };
-        self.table.shrink(join, fill(self.shape));
+        self.table.shrink(join, bucket_len(self.shape));
     }
 
-    fn lend<'a>(&'a self, block: &'a Block, element: Element) -> (&'a [u8], &'a [u8]) {
+    fn field_and_value<'a>(&'a self, block: &'a Block, element: Element) -> (&'a [u8], &'a [u8]) {
         let field = element.field.bytes(block.bytes(), &self.longs);
         (field, element.value.bytes(block.bytes(), &self.longs))
     }
@@ -299,7 +298,7 @@ impl PackedTable {
     pub fn scan(&self, cursor: u64, visit: &mut dyn FnMut(&[u8], &[u8])) -> u64 {
         let (block, next) = self.table.scan(cursor);
         for element in block.elements(self.shape) {
-            let (field, value) = self.lend(block, element);
+            let (field, value) = self.field_and_value(block, element);
             visit(field, value);
         }
         next
@@ -311,7 +310,7 @@ impl PackedTable {
     pub fn sample(&self, random: &mut dyn FnMut() -> u64) -> Option<(&[u8], &[u8])> {
         self.table.sample(random, prefetch_block, |block, number| {
             let element = block.elements(self.shape).nth(number)?;
-            Some(self.lend(block, element))
+            Some(self.field_and_value(block, element))
         })
     }
 
@@ -333,7 +332,7 @@ impl PackedTable {
             }
             let block = self.table.at(bucket);
             let elements = block.elements(self.shape);
-            elements.map(move |element| self.lend(block, element))
+            elements.map(move |element| self.field_and_value(block, element))
         })
     }
 
@@ -343,7 +342,7 @@ impl PackedTable {
     pub fn drain(&mut self, budget: &mut u32) {
         while *budget > 0 && !self.is_empty() {
             let before = self.len();
-            let block = self.table.take_last(fill(self.shape));
+            let block = self.table.take_last(bucket_len(self.shape));
             self.block_bytes -= heap_bytes(block.bytes().len());
             for element in block.elements(self.shape) {
                 free_longs(&block, element, &mut self.longs);
@@ -362,7 +361,7 @@ impl PackedTable {
     /// # Panics
     /// If one does not hold.
     pub fn check(&self, rehash: Rehash<'_>) {
-        self.table.check(fill(self.shape));
+        self.table.check(bucket_len(self.shape));
         self.longs.check();
 
         let mut bytes = 0;
@@ -370,7 +369,7 @@ impl PackedTable {
         for (address, block) in self.table.iter().enumerate() {
             bytes += heap_bytes(block.bytes().len());
             for element in block.elements(self.shape) {
-                let hash = rehash(self.lend(block, element).0);
+                let hash = rehash(self.field_and_value(block, element).0);
                 assert_eq!(self.table.address(hash), address, "the bucket of the hash");
                 assert_eq!(
                     block.bytes()[element.start],
@@ -389,7 +388,7 @@ impl PackedTable {
 }
 
 /// Returns a function that counts the elements of a block.
-fn fill(shape: Shape) -> impl Fn(&Block) -> usize {
+fn bucket_len(shape: Shape) -> impl Fn(&Block) -> usize {
     move |block| block.elements(shape).count()
 }
 

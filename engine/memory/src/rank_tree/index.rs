@@ -137,7 +137,7 @@ impl Index {
         let slots = self.table.at_mut(address);
         self.slot_bytes -= slots.bytes();
         let mut list = std::mem::take(&mut slots.0).into_vec();
-        let found = list.iter().position(|&held| held == slot(hash, leaf));
+        let found = list.iter().position(|&other| other == slot(hash, leaf));
         list.swap_remove(found.expect("each member has a slot"));
         slots.0 = list.into_boxed_slice();
         self.slot_bytes += slots.bytes();
@@ -151,7 +151,7 @@ impl Index {
     pub(super) fn rename(&mut self, hash: u64, from: u32, to: u32) {
         let address = self.table.address(hash);
         let slots = &mut self.table.at_mut(address).0;
-        let found = slots.iter_mut().find(|held| **held == slot(hash, from));
+        let found = slots.iter_mut().find(|other| **other == slot(hash, from));
         *found.expect("each member has a slot") = slot(hash, to);
     }
 

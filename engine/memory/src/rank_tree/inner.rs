@@ -116,18 +116,18 @@ impl InnerNode {
         if self.children.get(hint) == Some(&child) {
             return hint;
         }
-        let found = self.children.iter().position(|&held| held == child);
+        let found = self.children.iter().position(|&other| other == child);
         found.expect("a node is a child of its parent")
     }
 
     /// The position of the child that contains `(score, member)`, or into which it would be inserted.
     pub(super) fn child_for(&self, score: f64, member: &[u8]) -> usize {
         let scores = &self.scores[1..];
-        let low = scores.partition_point(|&held| held < score);
-        if scores.get(low).is_none_or(|&held| held != score) {
+        let low = scores.partition_point(|&other| other < score);
+        if scores.get(low).is_none_or(|&other| other != score) {
             return low;
         }
-        let ties = scores[low..].partition_point(|&held| held == score);
+        let ties = scores[low..].partition_point(|&other| other == score);
         low + first_false(ties, |at| *self.members[1 + low + at] <= *member)
     }
 

@@ -51,7 +51,7 @@ impl<'a> Iterator for Forward<'a> {
         }
         let member = self.leaf.member_at(self.at, self.offset, &self.tree.longs);
         let score = self.leaf.score(self.at);
-        self.offset += self.leaf.held(self.at);
+        self.offset += self.leaf.stored_len(self.at);
         self.at += 1;
         Some((member, score))
     }
@@ -96,7 +96,7 @@ impl<'a> Iterator for Backward<'a> {
             *self = Self::new(self.tree, Spot { leaf, at });
         }
         self.left -= 1;
-        self.offset -= self.leaf.held(self.left);
+        self.offset -= self.leaf.stored_len(self.left);
         let member = self
             .leaf
             .member_at(self.left, self.offset, &self.tree.longs);

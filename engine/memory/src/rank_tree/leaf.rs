@@ -53,7 +53,7 @@ pub(super) struct Leaf {
 
 /// How many bytes a member takes in the block, given its size byte. A long member takes only its index.
 #[inline]
-fn held(size: u8) -> u8 {
+fn stored_len(size: u8) -> u8 {
     if size == LONG { INDEX_BYTES } else { size }
 }
 
@@ -179,14 +179,14 @@ impl Leaf {
         let bodies = sizes
             .iter()
             .zip(masks)
-            .map(|(size, mask)| held(size & mask));
+            .map(|(size, mask)| stored_len(size & mask));
         HEAD * self.room() + usize::from(bodies.map(u16::from).sum::<u16>())
     }
 
     /// How many bytes member `at` takes in the block, not counting its tag, size and score.
     #[inline]
-    pub(super) fn held(&self, at: usize) -> usize {
-        usize::from(held(self.sizes()[at]))
+    pub(super) fn stored_len(&self, at: usize) -> usize {
+        usize::from(stored_len(self.sizes()[at]))
     }
 
     /// The index in `LongStrings`, if member `at` is stored outside the block.
@@ -229,7 +229,7 @@ impl Leaf {
         let mut offset = self.offset(range.start);
         let sizes = self.sizes()[range.clone()].iter();
         for (&size, &score) in sizes.zip(&self.scores()[range]) {
-            let end = offset + usize::from(held(size));
+            let end = offset + usize::from(stored_len(size));
             let member = match size {
                 LONG => longs.get(self.long_string_at(offset)),
                 _ => &self.block[offset..end],
@@ -285,14 +285,14 @@ impl Leaf {
     /// The number of members before `(score, member)`.
     pub(super) fn before(&self, score: f64, member: &[u8], longs: &LongStrings) -> usize {
         let scores = self.scores();
-        let low = scores.partition_point(|&held| f64::from_le_bytes(held) < score);
+        let low = scores.partition_point(|&other| f64::from_le_bytes(other) < score);
         if scores
             .get(low)
-            .is_none_or(|&held| f64::from_le_bytes(held) != score)
+            .is_none_or(|&other| f64::from_le_bytes(other) != score)
         {
             return low;
         }
-        let ties = scores[low..].partition_point(|&held| f64::from_le_bytes(held) == score);
+        let ties = scores[low..].partition_point(|&other| f64::from_le_bytes(other) == score);
         low + first_false(ties, |at| self.member(low + at, longs) < member)
     }
 
@@ -319,7 +319,7 @@ impl Leaf {
         longs: &mut LongStrings,
     ) {
         let index;
-        let (size, held): (u8, &[u8]) = if member.len() <= INLINE_MAX {
+        let (size, stored): (u8, &[u8]) = if member.len() <= INLINE_MAX {
             (member.len() as u8, member)
         } else {
             index = longs.add(member).to_le_bytes();
@@ -328,25 +328,25 @@ impl Leaf {
 
         let len = self.len();
         let mut room = self.room();
-        let mut old = self.used().len();
+        let mut used = self.used().len();
         let mut offset = self.offset(at);
         // The sections for tags, sizes and scores grow by `STEP` members at a time.
         let step = if len == room { STEP } else { 0 };
-        self.fit(old + HEAD * step + held.len());
+        self.fit(used + HEAD * step + stored.len());
 
         let block = &mut self.block;
         if step > 0 {
             // Move the last section first, so that nothing is overwritten before it has moved.
-            block.copy_within(HEAD * room..old, HEAD * (room + step));
+            block.copy_within(HEAD * room..used, HEAD * (room + step));
             block.copy_within(2 * room..HEAD * room, 2 * (room + step));
             block.copy_within(room..2 * room, room + step);
             room += step;
-            old += HEAD * step;
+            used += HEAD * step;
             offset += HEAD * step;
         }
 
         // Open a gap in each section: members, scores, sizes and tags.
-        block.copy_within(offset..old, offset + held.len());
+        block.copy_within(offset..used, offset + stored.len());
         let scores = 2 * room + SCORE * at;
         block.copy_within(scores..2 * room + SCORE * len, scores + SCORE);
         block.copy_within(room + at..room + len, room + at + 1);
@@ -355,7 +355,7 @@ impl Leaf {
         block[at] = tag;
         block[room + at] = size;
         block[scores..scores + SCORE].copy_from_slice(&score.to_le_bytes());
-        block[offset..][..held.len()].copy_from_slice(held);
+        block[offset..][..stored.len()].copy_from_slice(stored);
         self.len += 1;
     }
 
@@ -387,7 +387,7 @@ impl Leaf {
         self.len = members.len() as u8;
         let room = self.room();
         let mut offset = HEAD * room;
-        self.fit(offset + sizes.map(held).map(usize::from).sum::<usize>());
+        self.fit(offset + sizes.map(stored_len).map(usize::from).sum::<usize>());
 
         // The block has four sections: `room` tags (a byte of each hash), `room` sizes, `room`
         // scores, and the members.
@@ -397,7 +397,7 @@ impl Leaf {
             self.block[at] = tag;
             self.block[room + at] = size;
             self.block[2 * room + SCORE * at..][..SCORE].copy_from_slice(&score.to_le_bytes());
-            let body = &mut self.block[offset..][..usize::from(held(size))];
+            let body = &mut self.block[offset..][..usize::from(stored_len(size))];
             match size {
                 LONG => body.copy_from_slice(&longs.add(member).to_le_bytes()),
                 _ => body.copy_from_slice(member),
@@ -412,7 +412,7 @@ impl Leaf {
         let room = self.room();
         let mut used = self.used().len();
         let offset = self.offset(at);
-        let held = self.held(at);
+        let stored_len = self.stored_len(at);
 
         // Close the gap in each section: tags, sizes, scores and members.
         let block = &mut self.block;
@@ -420,8 +420,8 @@ impl Leaf {
         block.copy_within(at + 1..len, at);
         block.copy_within(room + at + 1..room + len, room + at);
         block.copy_within(scores + SCORE..2 * room + SCORE * len, scores);
-        block.copy_within(offset + held..used, offset);
-        used -= held;
+        block.copy_within(offset + stored_len..used, offset);
+        used -= stored_len;
 
         // A whole `STEP` is unused now, so the sections move closer together.
         if len + STEP == room + 1 {
@@ -441,7 +441,7 @@ impl Leaf {
         let room = self.room();
         let low = from.min(to);
         let high = from.max(to);
-        let held = self.held(from);
+        let stored_len = self.stored_len(from);
         let start = self.offset(low);
         let end = self.offset(high + 1);
 
@@ -460,7 +460,7 @@ impl Leaf {
             &mut self.block[2 * room + SCORE * low..2 * room + SCORE * (high + 1)],
             SCORE,
         );
-        rotate(&mut self.block[start..end], held);
+        rotate(&mut self.block[start..end], stored_len);
         self.block[2 * room + SCORE * to..][..SCORE].copy_from_slice(&score.to_le_bytes());
     }
 

@@ -183,7 +183,7 @@ impl RankTree {
         self.tree.leaf(leaf).prefetch();
 
         let Some(old) = self.find(hash, member) else {
-            let leaf = self.insert_into_leaf(leaf, (hash, member, score), rehash);
+            let leaf = self.insert_into_leaf(leaf, hash, member, score, rehash);
             self.index.add(hash, leaf);
             self.check_lens();
             return None;
@@ -196,16 +196,23 @@ impl RankTree {
         if old.leaf == leaf {
             self.tree.shift(old, member, score);
         } else {
-            self.relocate(old, leaf, (hash, member, score), rehash);
+            self.relocate(old, leaf, hash, member, score, rehash);
         }
         Some(before)
     }
 
     /// Moves a member to another leaf, where its new score belongs.
-    fn relocate(&mut self, old: Spot, to: u32, new: (u64, &[u8], f64), rehash: Rehash<'_>) {
-        let (hash, member, score) = new;
+    fn relocate(
+        &mut self,
+        old: Spot,
+        to: u32,
+        hash: u64,
+        member: &[u8],
+        score: f64,
+        rehash: Rehash<'_>,
+    ) {
         if self.tree.can_lose_member(old.leaf) && self.tree.leaf(to).len() < LEAF_MAX {
-            self.tree.relocate(old, to, (tag(hash), score, member));
+            self.tree.relocate(old, to, tag(hash), score, member);
             self.index.rename(hash, old.leaf, to);
             return;
         }
@@ -213,14 +220,19 @@ impl RankTree {
         self.rebalance(old.leaf, rehash);
         // The rebalancing may have removed the leaf `to`, so search again.
         let leaf = self.tree.leaf_of(score, member);
-        let leaf = self.insert_into_leaf(leaf, new, rehash);
+        let leaf = self.insert_into_leaf(leaf, hash, member, score, rehash);
         self.index.rename(hash, old.leaf, leaf);
     }
 
-    /// Inserts a new member (hash, member, score) into `leaf`, or into a new leaf if `leaf` is full. Returns
-    /// its leaf.
-    fn insert_into_leaf(&mut self, leaf: u32, new: (u64, &[u8], f64), rehash: Rehash<'_>) -> u32 {
-        let (hash, member, score) = new;
+    /// Inserts a new member into `leaf`, or into a new leaf if `leaf` is full. Returns its leaf.
+    fn insert_into_leaf(
+        &mut self,
+        leaf: u32,
+        hash: u64,
+        member: &[u8],
+        score: f64,
+        rehash: Rehash<'_>,
+    ) -> u32 {
         let mut spot = self.tree.spot(leaf, score, member);
         if self.tree.leaf(leaf).len() == LEAF_MAX {
             let moved;
@@ -250,7 +262,7 @@ impl RankTree {
         let mut offset = leaf.offset(range.start);
         for (hash, at) in hashes.iter_mut().zip(range) {
             *hash = rehash(leaf.member_at(at, offset, &self.tree.longs));
-            offset += leaf.held(at);
+            offset += leaf.stored_len(at);
             self.index.prefetch_bucket(*hash);
         }
 
@@ -452,7 +464,7 @@ impl RankTree {
                 let hash = rehash(leaf.member(at, &self.tree.longs));
                 assert_eq!(leaf.tag(at), tag(hash), "the byte of the hash");
                 assert!(
-                    self.index.leaves(hash).any(|held| held == id),
+                    self.index.leaves(hash).any(|other| other == id),
                     "a slot names the leaf"
                 );
                 slots += 1;

@@ -71,9 +71,9 @@ impl Tree {
         // Pair the leaf with its right neighbour, or with the left one if it is the last child.
         let parent = leaf.parent;
         let inner = self.inners.get(parent);
-        let at = inner
-            .position(id, leaf.position_hint)
-            .min(inner.len().checked_sub(2)?);
+        // An only child has no neighbour.
+        let last_pair = inner.len().checked_sub(2)?;
+        let at = inner.position(id, leaf.position_hint).min(last_pair);
         let ids = [inner.children()[at], inner.children()[at + 1]];
         debug_assert_eq!(
             self.leaf(ids[0]).next,

@@ -270,7 +270,7 @@ impl Tree {
             let old = self.last;
             let sides = [old, self.leaves.add(Leaf::new(self.leaf(old).parent))];
             self.replace_in_list(old, sides);
-            self.enter(old, sides, separator, Edge::Last);
+            self.insert_leaves(old, sides, separator, Edge::Last);
         }
         self.leaves.get_mut(self.last).set_cold_len(len);
         self.cold_leaves += 1;
@@ -290,8 +290,8 @@ impl Tree {
         );
     }
 
-    /// Moves a member (tag, new score, member) to another leaf, which must have room for it.
-    pub(super) fn relocate(&mut self, old: Spot, to: u32, (tag, score, member): (u8, f64, &[u8])) {
+    /// Moves a member with its new `score` to another leaf, which must have room for it.
+    pub(super) fn relocate(&mut self, old: Spot, to: u32, tag: u8, score: f64, member: &[u8]) {
         debug_assert_ne!(old.leaf, to, "the member moves to another leaf");
         self.leave_leaf(old);
         let spot = self.spot(to, score, member);
@@ -343,7 +343,7 @@ impl Tree {
             Edge::Inside | Edge::Last => [spot.leaf, id],
         };
         self.replace_in_list(spot.leaf, sides);
-        self.enter(spot.leaf, sides, separator, edge);
+        self.insert_leaves(spot.leaf, sides, separator, edge);
 
         if edge != Edge::Inside {
             return (Spot { leaf: id, at: 0 }, None);
@@ -381,10 +381,10 @@ impl Tree {
 
     /// Replaces leaf `old` in its parent by the two leaves in `sides`, one of which is `old` itself. Then splits
     /// inner nodes that have too many children.
-    fn enter(&mut self, old: u32, sides: [u32; 2], separator: Separator, edge: Edge) {
+    fn insert_leaves(&mut self, old: u32, sides: [u32; 2], separator: Separator, edge: Edge) {
         let counts = sides.map(|side| self.leaf(side).len() as u64);
         let mut node = self.leaf(old).parent;
-        self.insert_child(node, old, (sides, counts), separator);
+        self.insert_child(node, old, sides, counts, separator);
 
         while self.inners.get(node).len() > INNER_MAX {
             // At an edge of the tree, split off only one child, so that ordered insertions fill the
@@ -407,19 +407,22 @@ impl Tree {
             let right = self.inners.add(right);
             self.adopt(right);
             let left = self.inners.get(node).total();
-            self.insert_child(parent, node, ([node, right], [left, total]), separator);
+            self.insert_child(parent, node, [node, right], [left, total], separator);
             node = parent;
         }
     }
 
+    /// Replaces the child `old` of `node` by two `children`, which have `counts` members.
     fn insert_child(
         &mut self,
         node: u32,
         old: u32,
-        new: ([u32; 2], [u64; 2]),
+        children: [u32; 2],
+        counts: [u64; 2],
         separator: Separator,
     ) {
-        let ([left, right], [left_count, right_count]) = new;
+        let [left, right] = children;
+        let [left_count, right_count] = counts;
         self.edit(node, |inner| {
             let at = inner.position(old, 0);
             inner.rename(at, left);

@@ -77,20 +77,30 @@ impl Slab {
             let all = cells_of(page);
             let used = usize::from(page.live);
             let class = &mut census.0[usize::from(page.class)];
-            // A page is sparse if it is both mostly empty and no fuller than the average of its class.
-            let is_sparse =
-                used * 8 <= all * USED_EIGHTHS_MAX && used * class.all <= all * class.used;
-            if is_sparse && class.all.saturating_sub(class.used) >= all {
+            let is_mostly_empty = used * 8 <= all * USED_EIGHTHS_MAX;
+            let is_at_most_average = used * class.all <= all * class.used;
+            let has_room_elsewhere = class.all.saturating_sub(class.used) >= all;
+            if is_mostly_empty && is_at_most_average && has_room_elsewhere {
                 class.all -= all;
-                self.set_leaving(low_u32(number as u64), true);
+                self.begin_leaving(low_u32(number as u64));
             }
         }
 
         (end < self.pages.len()).then_some(end)
     }
 
+    /// Chooses a page with free cells to be emptied.
+    fn begin_leaving(&mut self, number: u32) {
+        self.set_leaving(number, true);
+    }
+
+    /// Offers a page that was being emptied for allocations again.
+    pub(super) fn cancel_leaving(&mut self, number: u32) {
+        self.set_leaving(number, false);
+    }
+
     /// Sets whether a page with free cells is being emptied, and moves it to the matching list of its class.
-    pub(super) fn set_leaving(&mut self, number: u32, is_leaving: bool) {
+    fn set_leaving(&mut self, number: u32, is_leaving: bool) {
         debug_assert_ne!(
             self.pages[number as usize].is_leaving, is_leaving,
             "the page is in the other list"

@@ -137,7 +137,7 @@ struct Class {
     /// The head of the list of pages that a compaction is emptying.
     leaving: u32,
     /// The total size of the pages of this class, in units of 4 KiB.
-    held: u32,
+    size_in_small_pages: u32,
 }
 
 /// Says how to allocate a large record: with its exact size, or with spare capacity because it is likely to grow.
@@ -395,17 +395,17 @@ impl Slab {
     #[cold]
     fn open_page(&mut self, class: usize) {
         if self.classes[class].leaving != NO_PAGE {
-            self.set_leaving(self.classes[class].leaving, false);
+            self.cancel_leaving(self.classes[class].leaving);
             return;
         }
 
         // A class with many pages, or with large cells, gets larger pages. `TIERS` has the three
         // page sizes, and a page should hold at least four cells.
         let cell = cell_bytes(class);
-        let held = self.classes[class].held as usize * TIERS[0];
-        let by_held = TIER_ENDS.iter().filter(|&&end| held >= end).count();
+        let class_bytes = self.classes[class].size_in_small_pages as usize * TIERS[0];
+        let by_class = TIER_ENDS.iter().filter(|&&end| class_bytes >= end).count();
         let by_cell = TIERS.iter().filter(|&&bytes| bytes < 4 * cell).count();
-        let tier = by_held.max(by_cell).min(2);
+        let tier = by_class.max(by_cell).min(TIERS.len() - 1);
 
         let units = TIERS[tier] / cell * cell / UNIT;
         let page = Page {
@@ -415,7 +415,7 @@ impl Slab {
             end: low_u16(units),
             ..Page::default()
         };
-        self.classes[class].held += low_u32((TIERS[tier] / TIERS[0]) as u64);
+        self.classes[class].size_in_small_pages += low_u32((TIERS[tier] / TIERS[0]) as u64);
 
         let address = self.pools[tier].take();
         let number = self.number(address, page);
@@ -426,7 +426,8 @@ impl Slab {
         let page = self.pages[number as usize];
         debug_assert_eq!(page.live, 0, "a freed page has no records");
         let tier = usize::from(page.tier);
-        self.classes[usize::from(page.class)].held -= low_u32((TIERS[tier] / TIERS[0]) as u64);
+        self.classes[usize::from(page.class)].size_in_small_pages -=
+            low_u32((TIERS[tier] / TIERS[0]) as u64);
         // SAFETY: the page came from this pool and has no live cell.
         unsafe { self.pools[tier].give(self.addresses[number as usize]) }
         self.addresses[number as usize] = NonNull::dangling();

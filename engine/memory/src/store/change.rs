@@ -204,7 +204,7 @@ impl<'a, T> EntryMut<'a, T> {
     pub(super) fn add_copy(&mut self, handle: u32) {
         let old = self.record().plan();
         assert!(!old.has_copy(), "the handle of the copy would be lost");
-        let (new, id) = (old.with_copy(true), self.id);
+        let (new, id) = (old.with_copy(), self.id);
         self.reshape(&old, &new, self.record().expire_time_word(), Room::Exact);
         debug_assert_eq!(self.id, id, "the cell has room for the handle");
         self.record_mut().write_copy(&new, handle);
@@ -216,7 +216,7 @@ impl<'a, T> EntryMut<'a, T> {
         self.store.table.drop_handle(self.record());
         let old = self.record().plan();
         let expire_time = self.record().expire_time_word();
-        self.reshape(&old, &old.with_copy(false), expire_time, Room::Exact);
+        self.reshape(&old, &old.without_copy(), expire_time, Room::Exact);
     }
 
     /// Updates the counters and the queue of new entries after the record has changed its layout.

@@ -130,7 +130,7 @@ impl<T> Store<T> {
         }
 
         let old = entry.record().plan();
-        let new = Plan::new(old.key_len, old.has_ttl(), &body).with_copy(true);
+        let new = Plan::new(old.key_len, old.has_ttl(), &body).with_copy();
         entry.rewrite(&old, &new, tag, |record| {
             record.write_body(&new, body);
             record.write_copy(&new, handle);

@@ -63,7 +63,7 @@ impl<T> Store<T> {
         seen: &mut dyn FnMut(EntryRef<'_, T>),
     ) -> Due<T> {
         match self.expire_times.next_due(&mut self.table, now_ms, steps) {
-            Search::Found(position) => Due::Removed(self.show_and_remove(position, seen)),
+            Search::Found(position) => Due::Removed(self.visit_and_remove(position, seen)),
             Search::Nothing => Due::Nothing,
             Search::OutOfSteps => Due::OutOfSteps,
         }
@@ -78,7 +78,7 @@ impl<T> Store<T> {
         seen: &mut dyn FnMut(EntryRef<'_, T>),
     ) -> Draw<T> {
         match self.expire_times.draw(&mut self.table, random, now_ms) {
-            Drawn::Expired(position) => Draw::Removed(self.show_and_remove(position, seen)),
+            Drawn::Expired(position) => Draw::Removed(self.visit_and_remove(position, seen)),
             Drawn::Alive => Draw::Alive,
             Drawn::Nothing => Draw::Nothing,
         }

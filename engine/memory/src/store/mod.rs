@@ -203,7 +203,7 @@ impl<T> Store<T> {
     }
 
     /// Removes the entry at a position that was just found, after calling `seen` with it.
-    fn show_and_remove(
+    fn visit_and_remove(
         &mut self,
         (segment, pos): Position,
         seen: &mut dyn FnMut(EntryRef<'_, T>),
@@ -230,7 +230,7 @@ impl<T> Store<T> {
         seen: &mut dyn FnMut(EntryRef<'_, T>),
     ) -> Option<Option<Box<T>>> {
         let (segment, pos) = self.table.find_pos(locator, among)?;
-        let object = self.show_and_remove((NonNull::from(segment), pos), seen);
+        let object = self.visit_and_remove((NonNull::from(segment), pos), seen);
         self.expire_times.drop_sample_if_outdated(&self.table);
         Some(object)
     }
@@ -294,7 +294,7 @@ impl<T> Store<T> {
     /// Passes the next records to the receiver of the capture, as long as `goes_on` returns true. Each step is one
     /// home bucket or one part of a long record. The capture ends after the last record.
     pub fn capture_some(&mut self, goes_on: &mut dyn FnMut() -> bool) {
-        self.captures.show_some(&self.table, goes_on);
+        self.captures.capture_some(&self.table, goes_on);
     }
 
     /// Continues or begins a compaction pass, does about `steps` steps of work, and subtracts them from `steps`.
@@ -340,14 +340,14 @@ impl<T> Store<T> {
         debug_assert!(!self.is_capturing(), "a capture would miss these records");
 
         // Free the indexes first. Each `drain` returns false if the budget ends before it is done.
-        if !self.expire_times.queues.drain(budget) || !self.inner_expire_times.queues.drain(budget)
-        {
+        if !self.expire_times.queues.drain(budget) {
             return;
         }
-        if self
-            .groups
-            .as_mut()
-            .is_some_and(|groups| !groups.drain(budget))
+        if !self.inner_expire_times.queues.drain(budget) {
+            return;
+        }
+        if let Some(groups) = &mut self.groups
+            && !groups.drain(budget)
         {
             return;
         }

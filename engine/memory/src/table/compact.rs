@@ -95,9 +95,7 @@ fn compact_slice(
             }
         }
         Stage::MovingPages(first) => {
-            let pages = PAGES_PER_SLICE;
-            let most = MOVED_BYTES_PER_SLICE;
-            let (bytes, next) = slab.move_pages(first, pages, most);
+            let (bytes, next) = slab.move_pages(first, PAGES_PER_SLICE, MOVED_BYTES_PER_SLICE);
             spend(PAGES_STEPS + copy_steps(bytes));
             match next {
                 Some(next) => Some(Stage::MovingPages(next)),

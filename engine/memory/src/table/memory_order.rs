@@ -48,13 +48,13 @@ impl<T> Table<T> {
         // The access clocks were in the segments, so all entries share a dummy.
         let access_clock = Cell::new(0);
         let slab = &self.slab;
-        let mut show = |id, at| {
+        let mut visit_record = |id, at| {
             // SAFETY: the slab visits only live records, which nothing else refers to.
             let record = unsafe { Record::new(at) };
             visit(EntryRef::new(record, id, (&access_clock, None), slab))
         };
         // SAFETY: `visit` cannot keep a record after it returns, and only the segments had the ids of records.
-        let result = unsafe { slab.each_then_discard(&*source, &mut show) };
+        let result = unsafe { slab.each_then_discard(&*source, &mut visit_record) };
 
         // SAFETY: as before.
         unsafe { self.slab.leak() }

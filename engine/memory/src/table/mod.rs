@@ -191,9 +191,9 @@ impl<T> Table<T> {
         if self.directory.segments() == 0 {
             return 0;
         }
-        let held = self.chunk_bytes();
+        let reserved = self.chunk_bytes();
         let cells = self.slab.live_bytes() - self.slab.large().1;
-        held - cells - self.table_memory()
+        reserved - cells - self.table_memory()
     }
 
     /// Bytes acquired from the page source.
@@ -301,7 +301,7 @@ impl<T> Table<T> {
     #[inline]
     pub(crate) fn cell_bytes(&self, plan: &Plan) -> usize {
         match &self.cold {
-            Some(cold) if cold.is_movable(plan) => plan.with_copy(true).bytes(),
+            Some(cold) if cold.is_movable(plan) => plan.with_copy().bytes(),
             _ => plan.bytes(),
         }
     }
@@ -645,7 +645,9 @@ impl<T> Table<T> {
             objects += usize::from(plan.kind() == Kind::Object);
             requested += plan.bytes();
             counts.cold += usize::from(plan.kind() == Kind::Cold);
-            counts.cold_bytes += usize::from(plan.kind() == Kind::Cold) * plan.bytes();
+            if plan.kind() == Kind::Cold {
+                counts.cold_bytes += plan.bytes();
+            }
             counts.copied += usize::from(plan.has_copy());
             counts.movable += usize::from(self.is_movable(id));
         });

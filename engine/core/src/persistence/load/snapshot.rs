@@ -200,13 +200,15 @@ fn load_cold_keys(
     let expired = rule_for_expired_keys(server, loading);
     if let Some(checkpoint) = &mut loading.checkpoint {
         let loaded = checkpoint.load(&mut server.keyspace, field, value, expired);
-        let (db, counts) = loaded.map_err(|error| error.to_string())?;
+        let loaded = loaded.map_err(|error| error.to_string())?;
         for loss in checkpoint.take_losses() {
             server
                 .host
                 .log(log_event::LOAD_PART_SKIPPED, &loss.to_string());
         }
-        count_keys(server, loading, db, counts);
+        if let Some(keys) = loaded {
+            count_keys(server, loading, keys.db, keys.counts);
+        }
     }
     Ok(())
 }

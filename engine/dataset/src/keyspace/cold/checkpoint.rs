@@ -9,7 +9,7 @@
 
 use super::claims::{Claims, Loss};
 use super::directory::pack_paged_key;
-use super::loading::{ColdKeyError, HandleSet, pack_cold_key};
+use super::loading::{ColdKeyError, HandleSet, SavedType, pack_cold_key};
 use super::{ColdSnapshot, Tier, TieredKeyspace, paged_value};
 use crate::keyspace::{Entry, Expired, Keyspace, LoadCounts};
 use crate::rdb::{Event, Reader, Sink, Source, Writer};
@@ -320,13 +320,22 @@ impl<S: Source<Error: fmt::Display>> io::Read for IndexReader<S> {
     }
 }
 
+/// The keys that one field of a checkpoint has added to a database.
+#[derive(Debug)]
+pub struct LoadedKeys {
+    /// The database of the keys.
+    pub db: DbIndex,
+    /// How many keys were loaded, and how many were skipped.
+    pub counts: LoadCounts,
+}
+
 /// Loads the cold keys of the checkpoint from which the store has started.
 #[derive(Debug)]
 pub struct CheckpointLoad {
     tier: Rc<Tier>,
     claims: Claims,
-    /// For each number of a module type in the file: its name, and its number in this program if it has that type.
-    types: Vec<(String, Option<u8>)>,
+    /// The module types, by their numbers in the file.
+    types: Vec<SavedType>,
 }
 
 impl CheckpointLoad {
@@ -343,9 +352,8 @@ impl CheckpointLoad {
         })
     }
 
-    /// Loads one auxiliary `field` of a checkpoint, whose data is `value`. Returns the database and
-    /// the counts of the keys that it has loaded; for a field without keys, database 0 and zero
-    /// counts.
+    /// Loads one auxiliary `field` of a checkpoint, whose data is `value`. Returns `None` for a
+    /// field that has no keys.
     ///
     /// # Errors
     /// When the field is damaged, or does not fit the store or this program.
@@ -355,51 +363,51 @@ impl CheckpointLoad {
         field: CheckpointField,
         value: &[u8],
         expired: Expired,
-    ) -> Result<(DbIndex, LoadCounts), ColdKeyError> {
+    ) -> Result<Option<LoadedKeys>, ColdKeyError> {
         match field {
             // `IndexReader` reads these two.
             CheckpointField::Index | CheckpointField::Seed => {}
             CheckpointField::Lost => self.claims.declare_lost(value)?,
-            CheckpointField::Types => {
-                // Map each module type, by its number in the file, to its number in this program.
-                let ours = type_names(keyspace);
-                let number = |name: &str| {
-                    (0..=u8::MAX)
-                        .zip(&ours)
-                        .find(|(_, own)| *own == name)
-                        .map(|(number, _)| number)
-                };
-                let names = String::from_utf8_lossy(value);
-                let names = names.split_whitespace();
-                let types = names.map(|name| (name.to_owned(), number(name)));
-                self.types = types.collect();
+            CheckpointField::Types => self.types = saved_types(keyspace, value),
+            CheckpointField::Keys => {
+                return self.load_cold_keys(keyspace, value, expired).map(Some);
             }
-            CheckpointField::Keys | CheckpointField::PagedKey => {
-                let (db, packed) = value.split_first_chunk().ok_or(ColdKeyError::Damaged)?;
-                let db = DbIndex(u32::from_le_bytes(*db));
-                if db.index() >= keyspace.count() {
-                    return Err(ColdKeyError::NoDatabase(db));
-                }
-
-                let usage = keyspace.usage_of_cold();
-                let tier = Rc::clone(&self.tier);
-                let mut tiering = TieredKeyspace { keyspace, tier };
-                let counts = if field == CheckpointField::Keys {
-                    tiering.load_cold_keys(
-                        db,
-                        packed,
-                        &mut self.claims,
-                        &self.types,
-                        expired,
-                        usage,
-                    )?
-                } else {
-                    tiering.load_paged_key(db, packed, &mut self.claims, expired, usage)?
-                };
-                return Ok((db, counts));
+            CheckpointField::PagedKey => {
+                return self.load_paged_key(keyspace, value, expired).map(Some);
             }
         }
-        Ok((DbIndex(0), LoadCounts::default()))
+        Ok(None)
+    }
+
+    /// Loads the `value` of a [`CheckpointField::Keys`].
+    fn load_cold_keys(
+        &mut self,
+        keyspace: &mut Keyspace,
+        value: &[u8],
+        expired: Expired,
+    ) -> Result<LoadedKeys, ColdKeyError> {
+        let (db, packed) = split_db(keyspace, value)?;
+        let usage = keyspace.usage_of_cold();
+        let tier = Rc::clone(&self.tier);
+        let mut tiering = TieredKeyspace { keyspace, tier };
+        let counts =
+            tiering.load_cold_keys(db, packed, &mut self.claims, &self.types, expired, usage)?;
+        Ok(LoadedKeys { db, counts })
+    }
+
+    /// Loads the `value` of a [`CheckpointField::PagedKey`].
+    fn load_paged_key(
+        &mut self,
+        keyspace: &mut Keyspace,
+        value: &[u8],
+        expired: Expired,
+    ) -> Result<LoadedKeys, ColdKeyError> {
+        let (db, packed) = split_db(keyspace, value)?;
+        let usage = keyspace.usage_of_cold();
+        let tier = Rc::clone(&self.tier);
+        let mut tiering = TieredKeyspace { keyspace, tier };
+        let counts = tiering.load_paged_key(db, packed, &mut self.claims, expired, usage)?;
+        Ok(LoadedKeys { db, counts })
     }
 
     /// Takes the keys that [`Self::load`] has skipped, or loaded without some pages, because of [`CheckpointField::Lost`].
@@ -411,4 +419,32 @@ impl CheckpointLoad {
     pub fn end(self) {
         self.tier.release(&self.claims.unclaimed);
     }
+}
+
+/// Parses the `value` of a [`CheckpointField::Types`], and finds each type in this program.
+fn saved_types(keyspace: &Keyspace, value: &[u8]) -> Vec<SavedType> {
+    let present_names = type_names(keyspace);
+    let number_of = |name: &str| {
+        (0..=u8::MAX)
+            .zip(&present_names)
+            .find(|(_, present)| *present == name)
+            .map(|(number, _)| number)
+    };
+    String::from_utf8_lossy(value)
+        .split_whitespace()
+        .map(|name| SavedType {
+            name: name.to_owned(),
+            number: number_of(name),
+        })
+        .collect()
+}
+
+/// Splits the `value` of a field with keys into their database and the packed keys.
+fn split_db<'v>(keyspace: &Keyspace, value: &'v [u8]) -> Result<(DbIndex, &'v [u8]), ColdKeyError> {
+    let (db, packed) = value.split_first_chunk().ok_or(ColdKeyError::Damaged)?;
+    let db = DbIndex(u32::from_le_bytes(*db));
+    if db.index() >= keyspace.count() {
+        return Err(ColdKeyError::NoDatabase(db));
+    }
+    Ok((db, packed))
 }

@@ -74,9 +74,22 @@ impl Claims {
         self.lost.contains(&handle)
     }
 
-    pub(super) fn note_loss(&mut self, db: DbIndex, key: &[u8], pages: Option<usize>) {
-        let key = key.into();
-        self.losses.push(Loss { db, key, pages });
+    /// Notes that `key` is skipped, because its whole value is lost.
+    pub(super) fn note_lost_key(&mut self, db: DbIndex, key: &[u8]) {
+        self.losses.push(Loss {
+            db,
+            key: key.into(),
+            pages: None,
+        });
+    }
+
+    /// Notes that `key` is loaded without this many `pages`.
+    pub(super) fn note_lost_pages(&mut self, db: DbIndex, key: &[u8], pages: usize) {
+        self.losses.push(Loss {
+            db,
+            key: key.into(),
+            pages: Some(pages),
+        });
     }
 
     /// The page for `info`; `None` if it is lost. `is_shared` says whether it had another owner when this key was saved.

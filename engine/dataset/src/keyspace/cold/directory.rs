@@ -268,9 +268,10 @@ impl Tier {
                 Zset::load_directory(from, rehashing).map(|zset| Value::Zset(Box::new(zset)))
             }
             TAG_STREAM => {
-                // A stream's counters and groups are a DUMP payload. The 0 allows no growth by
-                // decompression.
-                let restored = restore_within(from.text()?, limits.clone(), NO_CHECKSUM, 0);
+                // A stream's counters and groups are a DUMP payload, which is not compressed.
+                let expansion_max = 0;
+                let restored =
+                    restore_within(from.text()?, limits.clone(), NO_CHECKSUM, expansion_max);
                 let mut restored = restored.map_err(|_| ColdKeyError::Damaged)?;
                 let mut stream =
                     std::mem::take(restored.stream_mut().ok_or(ColdKeyError::Damaged)?);
@@ -286,8 +287,10 @@ impl Tier {
             _ => return Err(ColdKeyError::Damaged),
         };
 
+        if fetch.failure.is_some() {
+            return Err(ColdKeyError::Unreadable);
+        }
         match value {
-            _ if fetch.failure.is_some() => Err(ColdKeyError::Unreadable),
             Ok(value) if from.is_finished() => Ok(value),
             _ => Err(ColdKeyError::Damaged),
         }
@@ -327,20 +330,20 @@ impl TieredKeyspace<'_> {
             Listed::Inline { bytes, kept_bytes } => tier.put_inline(bytes, kept_bytes).map(Some),
         });
         let pages: Vec<_> = pages.collect::<Result<_, _>>()?;
-        let lost = pages.iter().filter(|page| page.is_none()).count();
+        let lost_pages = pages.iter().filter(|page| page.is_none()).count();
         let value = tier.load_directory(saved.tag, &mut DirectoryReader::new(pages, saved.own))?;
 
-        // Only lost pages can explain an empty collection.
         let is_empty = saved.tag != TAG_STREAM && value.elements() == Some(0);
-        if lost > 0 {
-            claims.note_loss(db, saved.name, (!is_empty).then_some(lost));
-        }
         if is_empty {
-            return if lost > 0 {
-                Ok(counts)
-            } else {
-                Err(ColdKeyError::Damaged)
-            };
+            // Only lost pages can explain an empty collection.
+            if lost_pages == 0 {
+                return Err(ColdKeyError::Damaged);
+            }
+            claims.note_lost_key(db, saved.name);
+            return Ok(counts);
+        }
+        if lost_pages > 0 {
+            claims.note_lost_pages(db, saved.name, lost_pages);
         }
 
         let tag = match &value {

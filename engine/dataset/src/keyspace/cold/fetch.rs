@@ -203,25 +203,9 @@ impl TieredKeyspace<'_> {
                 return;
             }
 
-            let taken = stored.and_then(|stored| {
-                match read.destination {
-                    // After SWAPDB the key is in another database. Its clients then ask for it again.
-                    Destination::Record(db) => {
-                        install(keyspace, tier, db, handle, tier.decode(stored)?);
-                    }
-                    Destination::PageCache => {
-                        let paging = &mut *tier.paging.borrow_mut();
-                        paging.on_read(handle, stored, tier.share_bytes());
-                    }
-                    Destination::BatchCache => {
-                        if let Some(cache) = tier.batch_cache() {
-                            cache.borrow_mut().insert(handle, stored);
-                        }
-                    }
-                }
-                Ok(())
-            });
-            if let Err(error) = taken {
+            let delivered =
+                stored.and_then(|stored| deliver(keyspace, tier, read.destination, handle, stored));
+            if let Err(error) = delivered {
                 tier.stats.borrow_mut().read_errors += 1;
                 failures.push((handle, error));
             }
@@ -257,6 +241,32 @@ impl TieredKeyspace<'_> {
     }
 }
 
+/// Gives the bytes that the store has read for `handle` to their `destination`.
+fn deliver(
+    keyspace: &mut Keyspace,
+    tier: &Tier,
+    destination: Destination,
+    handle: Handle,
+    stored: &[u8],
+) -> ColdResult<()> {
+    match destination {
+        // After SWAPDB the key is in another database. Its clients then ask for it again.
+        Destination::Record(db) => {
+            install(keyspace, tier, db, handle, tier.decode(stored)?);
+        }
+        Destination::PageCache => {
+            let paging = &mut *tier.paging.borrow_mut();
+            paging.on_read(handle, stored, tier.share_bytes());
+        }
+        Destination::BatchCache => {
+            if let Some(cache) = tier.batch_cache() {
+                cache.borrow_mut().insert(handle, stored);
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Puts `value` into the record of its key, if that is still cold and has `handle`. Returns whether it did.
 fn install(
     keyspace: &mut Keyspace,
@@ -278,21 +288,23 @@ fn install(
         }
         store.make_hot(key.hash, key.bytes, handle.0, tag, body)
     });
+    if !is_hot {
+        return false;
+    }
 
     // Active expiry has postponed this value if an earlier read has failed.
-    if is_hot
-        && indexed_at.is_some()
-        && store.find(key.hash, key.bytes).and_then(earliest) < indexed_at
-    {
+    if indexed_at.is_some() && store.find(key.hash, key.bytes).and_then(earliest) < indexed_at {
         keyspace.db(db).note_elements(&key);
     }
 
-    tier.stats.borrow_mut().fetched += u64::from(is_hot);
+    tier.stats.borrow_mut().fetched += 1;
     // Nothing else can be spilled at present (`is_stuck`). Remember this value: the store still has
     // its copy, so it can be spilled again without a write.
-    if is_hot && tier.is_stuck.get() {
+    if tier.is_stuck.get() {
         let locator = Store::<Value>::locator(key.hash);
-        tier.borrowed.borrow_mut().push_back((db, locator));
+        tier.fetched_while_stuck
+            .borrow_mut()
+            .push_back((db, locator));
     }
-    is_hot
+    true
 }

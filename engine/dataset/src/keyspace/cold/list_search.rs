@@ -45,7 +45,7 @@ struct Passed {
 pub struct ListSearch {
     slices: Slices,
     /// The pages that were read, with the positions of their matches. Each is kept, so that no other page gets its handle.
-    known: Map<Handle, (Page, Vec<usize>)>,
+    searched_pages: Map<Handle, (Page, Vec<usize>)>,
     /// `None` after the first walk.
     passed: Option<Passed>,
 }
@@ -56,7 +56,7 @@ impl ListSearch {
     pub fn new(slices: Slices) -> Self {
         Self {
             slices,
-            known: map(0),
+            searched_pages: map(0),
             passed: Some(Passed::default()),
         }
     }
@@ -71,28 +71,32 @@ impl ListSearch {
         query: &ListQuery<'_>,
         may_pause: bool,
     ) -> ColdResult<Option<Pause>> {
-        let (Some(mut passed), true) = (self.passed.take(), may_pause) else {
+        let Some(mut passed) = self.passed.take() else {
             return Ok(None);
         };
-        self.slices.begin(true);
+        if !may_pause {
+            return Ok(None);
+        }
+        self.slices.begin(may_pause);
         if self.walk(list, query, &mut passed, &mut |_| {})? {
             return Ok(None);
         }
 
         self.passed = Some(passed);
         // Most searches end early, so the reads ahead grow with the pages that were of no use.
-        let next = (passed.nodes..list.nodes()).take(1 + self.known.len());
+        let next = (passed.nodes..list.nodes()).take(1 + self.searched_pages.len());
         let next = next.filter_map(|passed| list.node(list.node_from(query.end, passed)).1);
         Ok(Some(self.slices.pause(next)))
     }
 
-    /// The matches in the order of the search. All clients wait for the pages that are not known.
+    /// The matches in the order of the search. All clients wait for the pages that are not searched yet.
     ///
     /// # Errors
     /// When a page cannot be read.
     pub fn matches(&mut self, list: &List, query: &ListQuery<'_>) -> ColdResult<Vec<ListMatch>> {
         let mut found = Vec::new();
-        self.slices.begin(false);
+        let may_pause = false;
+        self.slices.begin(may_pause);
         self.walk(list, query, &mut Passed::default(), &mut |list_match| {
             found.push(list_match)
         })?;
@@ -170,15 +174,15 @@ impl ListSearch {
             return Ok(Some(positions));
         };
 
-        if let Some((_, known)) = self.known.get(&page.handle()) {
-            return Ok(Some(known.clone()));
+        if let Some((_, cached)) = self.searched_pages.get(&page.handle()) {
+            return Ok(Some(cached.clone()));
         }
         let Some(bytes) = self.slices.read(page)? else {
             return Ok(None);
         };
         list.piece(node)
             .visit(&bytes, &mut |element| compare(element.name));
-        self.known
+        self.searched_pages
             .insert(page.handle(), (page.clone(), positions.clone()));
         Ok(Some(positions))
     }

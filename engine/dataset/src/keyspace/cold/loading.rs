@@ -7,7 +7,7 @@
 use super::claims::Claims;
 use super::spill::{may_spill, spill_wholly, stub_of};
 use super::{Spilled, Tier, TieredKeyspace};
-use crate::keyspace::{Entry, Expired, Key, LoadCounts};
+use crate::keyspace::{Entry, Expired, Key, Keyspace, LoadCounts};
 use crate::rdb::Usage;
 use crate::value::expiring::is_expiring_tag;
 use crate::value::{TAG_MODULE, Value};
@@ -125,6 +125,14 @@ pub(super) fn pack_cold_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
     true
 }
 
+/// A module type that a checkpoint lists.
+#[derive(Debug)]
+pub(super) struct SavedType {
+    pub(super) name: String,
+    /// Its number in this program; `None` if this program lacks the type.
+    pub(super) number: Option<u8>,
+}
+
 /// The record of a cold key, as [`pack_cold_key`] has written it.
 struct ColdKey<'b> {
     name: &'b [u8],
@@ -134,6 +142,21 @@ struct ColdKey<'b> {
 }
 
 impl<'b> ColdKey<'b> {
+    /// Gives a module value the number that its type has in this program, which may differ from
+    /// the number in the file. Also notes in `keyspace` that the type is in use.
+    fn renumber_type(
+        &mut self,
+        types: &[SavedType],
+        keyspace: &Keyspace,
+    ) -> Result<(), ColdKeyError> {
+        let SavedType { name, number } = &types[usize::from(self.stub.note)];
+        self.stub.note = number.ok_or_else(|| ColdKeyError::NoType(name.clone()))?;
+        let body = NewBody::Bytes(&[self.stub.note]);
+        let mut modules = keyspace.common.modules.borrow_mut();
+        modules.note_value(self.tag, &body);
+        Ok(())
+    }
+
     /// Takes the first key from `bytes`, as `pack_cold_key` has written it. `None` if it is
     /// incomplete or impossible. `module_types` is the number of module types that the checkpoint
     /// lists.
@@ -214,7 +237,7 @@ impl TieredKeyspace<'_> {
     }
 
     /// Stores the cold keys in `packed` in the database `db`, with `usage`, and claims their handles. A key whose value
-    /// is lost is skipped. `types` has the name and the present number of each module type, by its number in `packed`.
+    /// is lost is skipped. `types` has the module types, by their numbers in `packed`.
     ///
     /// # Errors
     /// When a key is damaged or exists already, or its handle cannot be claimed. The keys before it stay loaded.
@@ -223,7 +246,7 @@ impl TieredKeyspace<'_> {
         db: DbIndex,
         mut packed: &[u8],
         claims: &mut Claims,
-        types: &[(String, Option<u8>)],
+        types: &[SavedType],
         expired: Expired,
         usage: Option<Usage>,
     ) -> Result<LoadCounts, ColdKeyError> {
@@ -244,18 +267,12 @@ impl TieredKeyspace<'_> {
                     continue;
                 }
                 if claims.is_lost(Handle(key.stub.handle)) {
-                    claims.note_loss(db, key.name, None);
+                    claims.note_lost_key(db, key.name);
                     continue;
                 }
 
-                // This program may number the module types differently than the one that wrote the
-                // file.
                 if key.tag == TAG_MODULE {
-                    let (name, number) = &types[usize::from(key.stub.note)];
-                    key.stub.note = number.ok_or_else(|| ColdKeyError::NoType(name.clone()))?;
-                    let number = NewBody::Bytes(&[key.stub.note]);
-                    let mut modules = keyspace.common.modules.borrow_mut();
-                    modules.note_value(key.tag, &number);
+                    key.renumber_type(types, keyspace)?;
                 }
 
                 let access_bits = keyspace.common.access.initial_bits_for(usage);

@@ -30,7 +30,7 @@ mod spill;
 mod write_back;
 
 pub use batch::ReadBatch;
-pub use checkpoint::{CheckpointField, CheckpointLoad, CheckpointWriter, IndexReader};
+pub use checkpoint::{CheckpointField, CheckpointLoad, CheckpointWriter, IndexReader, LoadedKeys};
 pub use claims::Loss;
 pub use directory::pages_of_paged_key;
 pub use fetch::Share;
@@ -114,11 +114,11 @@ pub struct Tier {
     is_checkpointing: Cell<bool>,
     /// Set in a process that was forked for SCRIPT DEBUG; see [`Self::become_debug_child`].
     is_debug_child: Cell<bool>,
-    /// Set if the last attempt to spill has failed, so that fetched values are noted in `borrowed`.
+    /// Set if the last attempt to spill has failed, so that fetched values are noted in `fetched_while_stuck`.
     is_stuck: Cell<bool>,
     /// The values that were fetched while no other value could be spilled. They still have their copy in the store, so
     /// they can be spilled again even if the store refuses writes.
-    borrowed: RefCell<VecDeque<(DbIndex, Locator)>>,
+    fetched_while_stuck: RefCell<VecDeque<(DbIndex, Locator)>>,
     /// How many steps the policy has searched without finding a value that can be spilled. Each value that it finds
     /// lowers the number by the steps of one search.
     wasted_steps: Cell<usize>,
@@ -172,7 +172,7 @@ impl Tier {
             is_checkpointing: Cell::default(),
             is_debug_child: Cell::default(),
             is_stuck: Cell::default(),
-            borrowed: RefCell::default(),
+            fetched_while_stuck: RefCell::default(),
             wasted_steps: Cell::default(),
             has_given_up: Cell::default(),
             pins: RefCell::default(),
@@ -362,14 +362,14 @@ impl Tier {
                 entry.tag(),
                 self.whole_copy(value)?.into_body(),
             );
-            return Ok(self.show(whole, entry.expire_time(), entry.now_ms(), with));
+            return Ok(self.with_record(whole, entry.expire_time(), entry.now_ms(), with));
         }
 
         let Some(stub) = entry.stub() else {
             return Ok(with(entry));
         };
         self.read_now(Handle(stub.handle), |value| {
-            self.show(value, entry.expire_time(), entry.now_ms(), with)
+            self.with_record(value, entry.expire_time(), entry.now_ms(), with)
         })
     }
 
@@ -397,7 +397,7 @@ impl Tier {
                 .unwrap_or_else(|| unreachable!("a blocking read fails with a reason")));
         };
         let excerpt = Decoded::plain(entry.key(), entry.tag(), Value::Hash(excerpt).into_body());
-        Ok(self.show(excerpt, entry.expire_time(), entry.now_ms(), with))
+        Ok(self.with_record(excerpt, entry.expire_time(), entry.now_ms(), with))
     }
 
     /// Reads and decodes a value while all clients wait, unless a batch has read it, and calls `with` with it.
@@ -437,7 +437,7 @@ impl Tier {
 
     /// Puts `value` into a record that belongs to no database, and calls `with` with that record. It hides the elements that
     /// have expired at `now_ms`.
-    fn show<R>(
+    fn with_record<R>(
         &self,
         value: Decoded<'_>,
         expire_time: Option<u64>,

@@ -194,7 +194,7 @@ impl ColdSnapshot {
                     // At time 0 no element has expired. Their removals follow the snapshot.
                     Ok(value) => self
                         .tier
-                        .show(value, expire_time, 0, |entry| write(db, entry)),
+                        .with_record(value, expire_time, 0, |entry| write(db, entry)),
                     Err(error) => failure = Some(error),
                 }
             }
@@ -209,7 +209,10 @@ impl ColdSnapshot {
             let text = format!("{} values are missing in the store", noted.count);
             return Err(ColdError::damaged(text));
         }
-        failure.map_or(Ok(scanned), Err)
+        match failure {
+            Some(error) => Err(error),
+            None => Ok(scanned),
+        }
     }
 }
 

@@ -6,7 +6,7 @@
 
 use super::pages::{PageSpill, page_out};
 use super::{Tier, TieredKeyspace, bytes};
-use crate::keyspace::evict::Evicted;
+use crate::keyspace::evict::{Evicted, Policy};
 use crate::keyspace::{Db, Entry, Key};
 use crate::value::expiring;
 use crate::value::{TAG_MODULE, Value, module, object_in_memory};
@@ -61,6 +61,46 @@ pub(super) fn stub_of(entry: Entry<'_>, handle: u32) -> Stub {
     }
 }
 
+/// The number of values in `dbs` that are worth spilling.
+fn movable_values(dbs: &[Db]) -> usize {
+    dbs.iter().map(|db| db.store.cold_counts().movable).sum()
+}
+
+/// Estimates the steps in which `policy` sees every value of `dbs` once.
+fn steps_per_pass(policy: Option<Policy>, dbs: &[Db]) -> usize {
+    match policy {
+        // Such a policy is not told of new keys, and samples the table instead.
+        Some(policy) if !policy.entry.enters => {
+            let segments: usize = dbs.iter().map(|db| db.store().segments()).sum();
+            segments * policy.settings.samples as usize
+        }
+        _ => dbs.iter().map(|db| db.store().new_keys()).sum::<usize>() + movable_values(dbs),
+    }
+}
+
+impl Tier {
+    /// Notes that the policy has found a value to spill.
+    fn note_successful_search(&self) {
+        // Lower the count only a little. If one success reset it, another long and fruitless
+        // search could follow.
+        let fewer = self
+            .wasted_steps
+            .get()
+            .saturating_sub(STEPS_PER_SEARCH as usize);
+        self.wasted_steps.set(fewer);
+        self.has_given_up.set(false);
+    }
+
+    /// Notes that the policy has used `steps` without finding a value to spill. It gives up after
+    /// [`PASSES_MAX`] passes of `pass_steps` each.
+    fn note_failed_search(&self, steps: u32, pass_steps: usize) {
+        let wasted_max = PASSES_MAX * (pass_steps + STEPS_PER_SEARCH as usize);
+        let wasted_steps = wasted_max.min(self.wasted_steps.get() + steps as usize);
+        self.wasted_steps.set(wasted_steps);
+        self.has_given_up.set(wasted_steps == wasted_max);
+    }
+}
+
 impl TieredKeyspace<'_> {
     /// Spills the value that the policy chooses, within about `steps` steps. The values of keys for which `is_used`
     /// returns true stay hot. A dataset that is being loaded beside the served one gives up its values first.
@@ -89,13 +129,14 @@ impl TieredKeyspace<'_> {
             Spilled::Value if tier.is_stuck.get() && tier.refusal().is_some() => {}
             Spilled::Value => {
                 if tier.is_stuck.replace(false) {
-                    tier.borrowed.take();
+                    tier.fetched_while_stuck.take();
                 }
             }
             Spilled::Nothing | Spilled::Refused(_) => {
                 // Values that were fetched while stuck still have their copy, and need no write.
                 tier.is_stuck.set(true);
-                while let Some((index, locator)) = tier.borrowed.borrow_mut().pop_front() {
+                while let Some((index, locator)) = tier.fetched_while_stuck.borrow_mut().pop_front()
+                {
                     let db = self.keyspace.db(index);
                     if spill_at(tier, db, locator, &|hash| is_used(index, hash)) == Spilled::Value {
                         return Spilled::Value;
@@ -110,10 +151,8 @@ impl TieredKeyspace<'_> {
     fn spill_chosen(&mut self, steps: &mut u32, is_used: &dyn Fn(DbIndex, u64) -> bool) -> Spilled {
         let keyspace = &mut *self.keyspace;
         let tier = &*self.tier;
-        let movable =
-            |dbs: &[Db]| -> usize { dbs.iter().map(|db| db.store.cold_counts().movable).sum() };
         // `async_load` is a dataset that is being loaded beside the served one.
-        let dbs = if movable(&keyspace.async_load) > movable(&keyspace.dbs) {
+        let dbs = if movable_values(&keyspace.async_load) > movable_values(&keyspace.dbs) {
             &mut keyspace.async_load
         } else {
             &mut keyspace.dbs
@@ -152,29 +191,11 @@ impl TieredKeyspace<'_> {
             Err(_) => return Spilled::Nothing,
         };
 
-        let wasted_steps = tier.wasted_steps.get();
         if spilled == Spilled::Value {
-            // Lower the count only a little. If one success reset it, another long and fruitless search could follow.
-            let fewer = wasted_steps.saturating_sub(STEPS_PER_SEARCH as usize);
-            tier.wasted_steps.set(fewer);
-            tier.has_given_up.set(false);
+            tier.note_successful_search();
             return spilled;
         }
-
-        // Estimate the steps in which the policy sees every value once, and give up after several
-        // passes.
-        let steps_per_pass = match keyspace.eviction.policy {
-            // Such a policy is not told of new keys, and samples the table instead.
-            Some(policy) if !policy.entry.enters => {
-                let segments: usize = dbs.iter().map(|db| db.store().segments()).sum();
-                segments * policy.settings.samples as usize
-            }
-            _ => dbs.iter().map(|db| db.store().new_keys()).sum::<usize>() + movable(dbs),
-        };
-        let wasted_max = PASSES_MAX * (steps_per_pass + STEPS_PER_SEARCH as usize);
-        tier.wasted_steps
-            .set(wasted_max.min(wasted_steps + used as usize));
-        tier.has_given_up.set(tier.wasted_steps.get() == wasted_max);
+        tier.note_failed_search(used, steps_per_pass(keyspace.eviction.policy, dbs));
         if tier.has_given_up.get() {
             Spilled::Nothing
         } else {

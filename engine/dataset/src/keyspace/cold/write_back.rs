@@ -17,6 +17,8 @@ use dovetail_seam::cold::{Refusal, Scanned};
 const BUCKETS_PER_STEP: usize = 16;
 /// A larger value would take too long for one step. The checkpoint writes it in parts, as it does a collection without a cold page.
 const VALUE_BYTES_MAX: usize = 1 << 20;
+/// The pass ends when the store has used this many eighths of its limit.
+const USED_EIGHTHS_MAX: u64 = 5;
 
 /// The progress of a write-back pass.
 #[derive(Debug)]
@@ -29,7 +31,7 @@ pub struct WriteBack {
     /// The paged collections that the pass has met, with their databases.
     collections: Vec<(usize, Locator)>,
     /// The value of `written` at which the pass leaves the last of them, because it has had all its memory written.
-    enough: u64,
+    leave_at: u64,
     written: u64,
 }
 
@@ -40,7 +42,7 @@ impl Default for WriteBack {
             cursor: Some(0),
             found: Vec::new(),
             collections: Vec::new(),
-            enough: 0,
+            leave_at: 0,
             written: 0,
         }
     }
@@ -77,6 +79,16 @@ impl WriteBack {
         }
     }
 
+    /// Writes the dirty elements that are left in the paged collections that the pass has met.
+    fn finish_collections(&mut self, tier: &Tier, dbs: &mut [Db]) {
+        for (index, locator) in self.collections.drain(..) {
+            let db = &mut dbs[index];
+            if dirty_at(tier, db, locator).and_then(paged_value).is_some() {
+                page_out(db, locator, PageSpill::waiting(tier).for_write_back());
+            }
+        }
+    }
+
     /// Writes the value at `locator`, or some of its pages. Returns [`Spilled::NotYet`] if it has more.
     fn write(&mut self, tier: &Tier, db: &mut Db, locator: Locator) -> Spilled {
         let Some(entry) = dirty_at(tier, db, locator) else {
@@ -88,11 +100,11 @@ impl WriteBack {
             // `write_back_step` writes the rest at the end of the pass.
             if self.collections.last() != Some(&(self.db, locator)) {
                 self.collections.push((self.db, locator));
-                self.enough = self.written + value.memory() as u64;
+                self.leave_at = self.written + value.memory() as u64;
             }
             let out = PageSpill::new(tier, PAGES_PER_ATTEMPT).for_write_back();
             return match page_out(db, locator, out) {
-                Spilled::Value if self.written < self.enough => Spilled::NotYet,
+                Spilled::Value if self.written < self.leave_at => Spilled::NotYet,
                 other => other,
             };
         }
@@ -128,19 +140,17 @@ impl TieredKeyspace<'_> {
     /// collections, and ends.
     fn write_back_step(&mut self, pass: &mut WriteBack) -> Scanned {
         let tier = &*self.tier;
-        // The store is full at two thirds of its limit. The pass must not get there: keys would be evicted for it.
+        // The store is full at two thirds of its limit, and keys are evicted then. So the pass ends
+        // a little earlier.
         let max_disk = tier.max_disk.get();
-        if max_disk > 0 && tier.sizes().live_bytes >= max_disk / 8 * 5 {
+        let is_nearly_full =
+            max_disk > 0 && tier.sizes().live_bytes >= max_disk / 8 * USED_EIGHTHS_MAX;
+        if is_nearly_full {
             return Scanned::End;
         }
 
         let Some(db) = self.keyspace.dbs.get_mut(pass.db) else {
-            for (index, locator) in pass.collections.drain(..) {
-                let db = &mut self.keyspace.dbs[index];
-                if dirty_at(tier, db, locator).and_then(paged_value).is_some() {
-                    page_out(db, locator, PageSpill::waiting(tier).for_write_back());
-                }
-            }
+            pass.finish_collections(tier, &mut self.keyspace.dbs);
             return Scanned::End;
         };
 

@@ -160,11 +160,13 @@ impl Decoder {
         let magic: [u8; 9] = input.array().map_err(|_| RdbErrorKind::NotRdb)?;
         if magic[..8] == CHECKPOINT_MAGIC[..8] {
             self.version = CHECKPOINT_FORMAT.version();
-            return match (self.accepts_checkpoint, magic == *CHECKPOINT_MAGIC) {
-                (true, true) => Ok(()),
-                (true, false) => Err(RdbErrorKind::Unsupported("a checkpoint of a later version")),
-                (false, _) => Err(RdbErrorKind::Checkpoint),
-            };
+            if !self.accepts_checkpoint {
+                return Err(RdbErrorKind::Checkpoint);
+            }
+            if magic != *CHECKPOINT_MAGIC {
+                return Err(RdbErrorKind::Unsupported("a checkpoint of a later version"));
+            }
+            return Ok(());
         }
 
         let number = |digits: &[u8]| -> Option<u16> {

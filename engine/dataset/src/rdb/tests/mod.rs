@@ -166,13 +166,13 @@ pub(super) fn put(store: &mut Store<Value>, key: &[u8], content: &Content, limit
             set::create(vacant, members.iter().copied(), &limits.set);
         }
         Content::Zset(pairs) => {
-            let first = (pairs[0].1.as_slice(), f64::from_bits(pairs[0].0));
+            let (member, score) = (pairs[0].1.as_slice(), f64::from_bits(pairs[0].0));
             let longest = pairs.iter().map(|(_, member)| member.len()).max();
             let expected = zset::NewMembers {
                 count: pairs.len(),
                 longest_bytes: longest.unwrap(),
             };
-            let mut entry = zset::create(vacant, first, expected, &limits.zset);
+            let mut entry = zset::create(vacant, member, score, expected, &limits.zset);
             for (score, member) in &pairs[1..] {
                 zset::insert(&mut entry, member, f64::from_bits(*score), &limits.zset);
             }

@@ -54,7 +54,7 @@ pub(super) fn page_in_place(
         && zset.has_cold_pages()
         && !score.is_nan()
     {
-        zset.page_in_insertion((member, score), 1, &mut from);
+        zset.page_in_insertion(member, score, 1, &mut from);
     }
     from.failure.map_or(Ok(()), |_| Err(InvalidValue::Page))
 }
@@ -77,20 +77,23 @@ impl PartialValue {
         }
         paging.next_measurement = offset + run_bytes as u64 / MEASUREMENTS_PER_RUN;
 
-        let is_large =
-            |value: &&mut dyn ValueType| value.memory() > paging.directory_bytes + run_bytes;
-        if let Some(value) = self.parts.value_mut().filter(is_large) {
-            let mut out = PageSpill::waiting(tier);
-            // The last node of a list still grows, and goes only in a second call.
-            if let Some(pageable) = value.pageable_mut() {
-                pageable.page_out(&mut out);
-            }
-            paging.directory_bytes = value.memory();
-            // The pages of a hash or set become one run of an external merge sort.
-            if let Some(table) = self.parts.table_mut() {
-                paging.runs.add(table);
-                paging.directory_bytes = table.memory();
-            }
+        let Some(value) = self.parts.value_mut() else {
+            return Ok(true);
+        };
+        if value.memory() <= paging.directory_bytes + run_bytes {
+            return Ok(true);
+        }
+
+        let mut out = PageSpill::waiting(tier);
+        // The last node of a list still grows, and goes only in a second call.
+        if let Some(pageable) = value.pageable_mut() {
+            pageable.page_out(&mut out);
+        }
+        paging.directory_bytes = value.memory();
+        // The pages of a hash or set become one run of an external merge sort.
+        if let Some(table) = self.parts.table_mut() {
+            paging.runs.add(table);
+            paging.directory_bytes = table.memory();
         }
         Ok(true)
     }

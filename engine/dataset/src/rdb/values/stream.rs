@@ -116,8 +116,8 @@ pub(in crate::rdb) fn producers(input: &mut Input<'_>) -> StepResult<Option<Prod
             let text = input.string()?.to_vec();
             let entry = id(input)?;
             // At time 0 no id has expired, so this finds every duplicate.
-            let is_known = producers.find(&name, &text, 0).is_some();
-            if is_known || name.is_empty() || text.is_empty() {
+            let is_duplicate = producers.find(&name, &text, 0).is_some();
+            if is_duplicate || name.is_empty() || text.is_empty() {
                 return Err(InvalidValue::StreamProducer.into());
             }
             producers.restore(&name, &text, entry);
@@ -218,8 +218,9 @@ impl GroupReader {
             } else if consumers_left > 0 {
                 self.consumers_left = Some(consumers_left - 1);
                 self.read_consumer(kind, input)?;
-            // The newest format ends with the ids that XNACK has released, which have no consumer.
             } else if kind == value_types::STREAM_5 && !self.has_begun_released {
+                // The newest format ends with the ids that XNACK has released, which have no
+                // consumer.
                 self.has_begun_released = true;
                 self.consumer = None;
                 self.ids_left = input.length()?;

@@ -141,11 +141,11 @@ impl Encoder<'_> {
             && !is_valkey
         {
             // Store the distance from the earliest expire time plus 1, because 0 means no TTL.
-            self.length(if expire_time == 0 {
-                0
-            } else {
-                expire_time - earliest + 1
-            });
+            let distance = match expire_time {
+                0 => 0,
+                _ => expire_time - earliest + 1,
+            };
+            self.length(distance);
         }
 
         self.write_item(element);

@@ -133,22 +133,22 @@ impl Encoder<'_> {
                 }
                 _ => {}
             }
-        // Redis 6 lacks listpacks: `plain` writes a list, hash or sorted set element by element.
         } else if self.format == Format::Redis6 && self.plain(entry) {
+            // Redis 6 lacks listpacks, so `plain` has written the value element by element.
             return None;
         }
 
-        if let Value::Stream(stream) = value {
-            let next = self.stream_part(stream, from.in_stream(), entry.now_ms());
-            return next.map(PartStart::Stream);
-        }
-        if let Value::Array(array) = value {
-            return self
+        match value {
+            Value::Stream(stream) => self
+                .stream_part(stream, from.in_stream(), entry.now_ms())
+                .map(PartStart::Stream),
+            Value::Array(array) => self
                 .array_part(array, from.in_array())
-                .map(PartStart::Index);
+                .map(PartStart::Index),
+            _ => self
+                .object_part(value, from.element())
+                .map(PartStart::Element),
         }
-        self.object_part(value, from.element())
-            .map(PartStart::Element)
     }
 
     /// Writes about [`PART_BYTES`] of a value, starting at index `from`, which counts bytes, nodes, buckets or

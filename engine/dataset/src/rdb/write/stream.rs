@@ -201,15 +201,17 @@ impl Encoder<'_> {
             .map(|pending| pending.id)
             .collect();
         // If the format has no list of released entries, a consumer with an empty name holds them.
-        let is_listed = self.format.has_released_entries();
-        let unnamed = if is_listed { &[] } else { &released[..] };
+        let lists_released = self.format.has_released_entries();
+        let unowned_ids = if lists_released { &[] } else { &released[..] };
 
         if first == 0 {
-            let lacks_owner = !unnamed.is_empty() && group.find_consumer(b"").is_none();
-            let consumers = group.consumers().len() + usize::from(lacks_owner);
-            self.length(consumers as u64);
-            if lacks_owner {
-                self.consumer(None, [unnamed, &[]]);
+            let adds_consumer = !unowned_ids.is_empty() && group.find_consumer(b"").is_none();
+            let consumers = group.consumers().len() as u64;
+            if adds_consumer {
+                self.length(consumers + 1);
+                self.consumer(None, [unowned_ids, &[]]);
+            } else {
+                self.length(consumers);
             }
         }
 
@@ -217,17 +219,19 @@ impl Encoder<'_> {
             if self.written() >= until && position > first {
                 return Some(position);
             }
-            let ids = self.pending_ids.get_mut(number as usize);
-            let ids = ids.map_or_else(Vec::new, std::mem::take);
-            let more = if consumer.name.is_empty() {
-                unnamed
+            let own_ids = match self.pending_ids.get_mut(number as usize) {
+                Some(ids) => std::mem::take(ids),
+                None => Vec::new(),
+            };
+            let extra_ids = if consumer.name.is_empty() {
+                unowned_ids
             } else {
                 &[]
             };
-            self.consumer(Some(consumer), [&ids, more]);
+            self.consumer(Some(consumer), [&own_ids, extra_ids]);
         }
 
-        if is_listed {
+        if lists_released {
             self.raw_ids([&released, &[]]);
         }
         None

@@ -3,7 +3,7 @@
 //! A listpack is copied out of its record, changed, and written back once. A hash table is changed in place.
 
 use super::packed::{ELEMENTS_MAX, TABLE_BYTES_MAX, push_expire_times};
-use super::{Packed, earliest, is_expiring_tag, tag_for, width_of};
+use super::{Packed, earliest, is_expiring_tag, tag_for, tag_without_ttls, width_of};
 use crate::value::hash::Limits;
 use crate::value::table::Table;
 use crate::value::{ElementHasher, Item, Kind, PACK_BYTES_MAX, Value, item_of, kind_of, with_text};
@@ -36,7 +36,7 @@ pub(super) struct Small {
 impl Small {
     /// An empty hash or set.
     pub(super) fn new(kind: Kind) -> Self {
-        Self::read(tag_for(kind, false), &EMPTY)
+        Self::read(tag_without_ttls(kind), &EMPTY)
     }
 
     fn read(tag: u8, bytes: &[u8]) -> Self {
@@ -324,7 +324,7 @@ impl<'e, 's> Editor<'e, 's> {
     ) -> bool {
         // `stored` also finds an expired element. The inner option is its expire time.
         let stored = self.stored(element);
-        let was_there = self.is_live(stored);
+        let existed = self.is_live(stored);
 
         if let Some(small) = &mut self.small
             && !small.set(element, value, limits)
@@ -337,10 +337,10 @@ impl<'e, 's> Editor<'e, 's> {
         self.is_changed = true;
 
         // An expired element counts as new, so it never keeps its old TTL.
-        if stored.flatten().is_some() && (kept == KeptExpireTime::No || !was_there) {
+        if stored.flatten().is_some() && (kept == KeptExpireTime::No || !existed) {
             self.write_expire_time(element, None);
         }
-        !was_there
+        !existed
     }
 
     /// Sets or removes the TTL of `element`, which must exist.

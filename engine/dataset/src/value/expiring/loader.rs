@@ -1,7 +1,7 @@
 //! Builds a collection with TTLs from untrusted data, such as a snapshot.
 
 use super::editor::Small;
-use super::{EXPIRE_TIME_MAX, tag_for};
+use super::{EXPIRE_TIME_MAX, tag_for, tag_without_ttls};
 use crate::value::hash::Limits;
 use crate::value::restore::{BuiltValue, InvalidValue};
 use crate::value::table::Table;
@@ -93,7 +93,7 @@ impl ElementLoader {
             Form::Large(table) if table.is_empty() => Err(InvalidValue::Empty),
             Form::Small(small) => {
                 if let Some(table) = small.unpacked(self.kind) {
-                    let tag = tag_for(self.kind, false);
+                    let tag = tag_without_ttls(self.kind);
                     return Ok(BuiltValue::object(tag, Value::of_table(self.kind, table)));
                 }
                 let tag = tag_for(self.kind, !small.expire_times.is_empty());

@@ -133,13 +133,20 @@ fn width_of(tag: u8) -> u8 {
     }
 }
 
+/// The tag for a hash or a set in which no element has a TTL.
+pub(crate) fn tag_without_ttls(kind: Kind) -> u8 {
+    match kind {
+        Kind::Hash => super::TAG_HASH,
+        _ => super::TAG_SET,
+    }
+}
+
 /// The tag for a collection of this kind, depending on whether an element has a TTL.
 pub(crate) fn tag_for(kind: Kind, has_ttls: bool) -> u8 {
-    match (kind, has_ttls) {
-        (Kind::Hash, true) => TAG_HASH_EXPIRING,
-        (Kind::Hash, false) => super::TAG_HASH,
-        (_, true) => TAG_SET_EXPIRING,
-        (_, false) => super::TAG_SET,
+    match kind {
+        _ if !has_ttls => tag_without_ttls(kind),
+        Kind::Hash => TAG_HASH_EXPIRING,
+        _ => TAG_SET_EXPIRING,
     }
 }
 

@@ -4,6 +4,8 @@ use super::{Corrupted, EMPTY, Element, Form, HyperLogLog, REGISTERS, Union, add_
 
 /// How many elements are added.
 const ELEMENTS: u32 = 100_000;
+/// The default of `hll-sparse-max-bytes`. Beyond it, the form becomes dense.
+const SPARSE_BYTES_MAX: usize = 3000;
 /// The largest relative error that the test accepts: four times the standard error, 1.04 / sqrt(REGISTERS).
 const ERROR_MAX: f64 = 4.0 * 1.04 / 128.0;
 
@@ -14,7 +16,6 @@ const ERROR_MAX: f64 = 4.0 * 1.04 / 128.0;
 pub fn self_test() -> Result<(), String> {
     check_registers()?;
 
-    let damaged = |Corrupted| "the sparse form is damaged".to_owned();
     let mut sparse = EMPTY.to_vec();
     let mut dense = hyperloglog(EMPTY)?.to_dense().map_err(damaged)?;
     let mut next_check = 1;
@@ -23,8 +24,9 @@ pub fn self_test() -> Result<(), String> {
         add_to_dense(&mut dense, std::iter::once(element));
         if hyperloglog(&sparse)?.form() == Form::Sparse {
             let old = hyperloglog(&sparse)?;
-            // 3000 is the default of `hll-sparse-max-bytes`. Beyond it, the form becomes dense.
-            let new = old.add(std::iter::once(element), 3000).map_err(damaged)?;
+            let new = old
+                .add(std::iter::once(element), SPARSE_BYTES_MAX)
+                .map_err(damaged)?;
             sparse = new.unwrap_or(sparse);
         } else {
             add_to_dense(&mut sparse, std::iter::once(element));
@@ -32,18 +34,28 @@ pub fn self_test() -> Result<(), String> {
 
         if number == next_check {
             next_check *= 10;
-            let estimate = hyperloglog(&dense)?.estimate().map_err(damaged)?;
-            if hyperloglog(&sparse)?.estimate() != Ok(estimate) {
-                return Err(format!("the two forms differ after {number} elements"));
-            }
-            let allowed = (f64::from(number) * ERROR_MAX).ceil();
-            let difference = u32::try_from(estimate).map(|estimate| estimate.abs_diff(number));
-            if !difference.is_ok_and(|difference| f64::from(difference) <= allowed) {
-                return Err(format!("{number} elements are estimated as {estimate}"));
-            }
+            check_estimates(&dense, &sparse, number)?;
         }
     }
     Ok(())
+}
+
+/// Checks that both forms, which have the same `count` elements, give the same and a good estimate.
+fn check_estimates(dense: &[u8], sparse: &[u8], count: u32) -> Result<(), String> {
+    let estimate = hyperloglog(dense)?.estimate().map_err(damaged)?;
+    if hyperloglog(sparse)?.estimate() != Ok(estimate) {
+        return Err(format!("the two forms differ after {count} elements"));
+    }
+    let allowed = (f64::from(count) * ERROR_MAX).ceil();
+    let difference = u32::try_from(estimate).map(|estimate| estimate.abs_diff(count));
+    if !difference.is_ok_and(|difference| f64::from(difference) <= allowed) {
+        return Err(format!("{count} elements are estimated as {estimate}"));
+    }
+    Ok(())
+}
+
+fn damaged(_: Corrupted) -> String {
+    "the sparse form is damaged".to_owned()
 }
 
 fn hyperloglog(bytes: &[u8]) -> Result<HyperLogLog<'_>, String> {

@@ -251,27 +251,31 @@ impl List {
 
         let mut at = first;
         // The nodes that lose all their elements. They are removed together after the loop.
-        let mut whole = 0..0;
+        let mut emptied = 0..0;
         while left > 0 {
             let len = self.nodes[at].len();
-            let here = left.min(len - skip);
-            if here == len {
+            let count = left.min(len - skip);
+            if count == len {
                 debug_assert!(
-                    whole.is_empty() || whole.end == at,
+                    emptied.is_empty() || emptied.end == at,
                     "a node between two empty ones would be removed with its elements"
                 );
-                let begin = if whole.is_empty() { at } else { whole.start };
-                whole = begin..at + 1;
+                let begin = if emptied.is_empty() {
+                    at
+                } else {
+                    emptied.start
+                };
+                emptied = begin..at + 1;
             } else {
-                self.nodes[at].edit(|buffer| remove_elements(buffer, skip..skip + here));
+                self.nodes[at].edit(|buffer| remove_elements(buffer, skip..skip + count));
                 self.update_compression(Some(at), limits);
             }
-            left -= here;
+            left -= count;
             skip = 0;
             at += 1;
         }
 
-        for node in self.nodes.drain(whole) {
+        for node in self.nodes.drain(emptied) {
             self.cold_nodes -= u32::from(node.is_cold());
         }
         // Merge nodes only after a removal in the middle: in a list used as a queue, merging would copy elements

@@ -132,18 +132,19 @@ impl ModuleTypes {
         let name = id.name();
         let version = id.version();
         let mut types = self.0.iter();
-        let value =
-            match types.find(|known| known.name == name && known.versions.contains(&version)) {
-                None => Box::new(Opaque::new(id, items)),
-                Some(known) => {
-                    let mut items = ItemReader::new(items);
-                    let value = (known.load)(version, &mut items)?;
-                    if items.left() > 0 {
-                        return Err(Damaged("there are items after its end"));
-                    }
-                    value
+        let module_type =
+            types.find(|candidate| candidate.name == name && candidate.versions.contains(&version));
+        let value = match module_type {
+            None => Box::new(Opaque::new(id, items)),
+            Some(module_type) => {
+                let mut items = ItemReader::new(items);
+                let value = (module_type.load)(version, &mut items)?;
+                if items.left() > 0 {
+                    return Err(Damaged("there are items after its end"));
                 }
-            };
+                value
+            }
+        };
 
         let Some(bytes) = value.packed() else {
             return Ok(BuiltValue::object(TAG_MODULE, Value::Module(value)));
@@ -186,8 +187,9 @@ impl ModuleTypes {
 
 fn directory_loader_in(types: &TypeList, id: ModuleId) -> Option<LoadDirectory> {
     let mut types = types.iter();
-    let found =
-        types.find(|known| known.name == id.name() && known.versions.contains(&id.version()));
+    let found = types.find(|candidate| {
+        candidate.name == id.name() && candidate.versions.contains(&id.version())
+    });
     found?.load_directory
 }
 

@@ -1,7 +1,7 @@
 //! Builds sets from untrusted data, such as a snapshot.
 
 use super::{Form, Limits, SetRef};
-use crate::value::restore::{BuiltValue, InvalidValue, once};
+use crate::value::restore::{BuiltValue, InvalidValue, ensure_unique};
 use crate::value::table::Table;
 use crate::value::{Item, TAG_SET, TAG_SET_INTSET, Value};
 use dovetail_memory::intset::{self, Intset};
@@ -23,7 +23,7 @@ impl SetLoader {
     /// When the set already has it.
     #[inline]
     pub fn add(&mut self, member: &[u8], limits: &Limits) -> Result<(), InvalidValue> {
-        once(self.0.add(Item::Bytes(member), limits))
+        ensure_unique(self.0.add(Item::Bytes(member), limits))
     }
 
     /// The set so far, if it is a hash table.

@@ -246,9 +246,7 @@ impl Stream {
                     self.full.remove(&last);
                 }
                 if is_removed {
-                    // The node's copy in the cold store is outdated now. `false`: the node was not
-                    // cold.
-                    self.forget_page(last, false);
+                    self.drop_outdated_page(last);
                 }
                 is_removed
             }
@@ -286,10 +284,11 @@ impl Stream {
             };
             // Approximate trimming removes only whole nodes, and at most `most` entries (0: no
             // limit).
-            if let Accuracy::Nodes { most } = accuracy
-                && (!removes_node || (most > 0 && before - self.len + live > most))
-            {
-                break;
+            if let Accuracy::Nodes { most } = accuracy {
+                let exceeds_limit = most > 0 && before - self.len + live > most;
+                if !removes_node || exceeds_limit {
+                    break;
+                }
             }
 
             if removes_node {
@@ -353,7 +352,7 @@ impl Stream {
             Some(mut first) => {
                 first.get_mut().remove_front(removed);
                 let key = *first.key();
-                self.forget_page(key, false);
+                self.drop_outdated_page(key);
             }
             None => self.tail.remove_front(removed),
         }

@@ -11,6 +11,7 @@ use dovetail_seam::value_type::{
     ValueType as _,
 };
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 /// A stream with more nodes is worth paging whatever their size is.
 const NODES_MANY: usize = 64;
@@ -81,7 +82,14 @@ impl Stream {
         &self.pages().expect("a node is cold").by_node[&key]
     }
 
-    /// Drops the page of the node with this key, which has changed or is gone.
+    /// Drops the page of the hot node with this key, which has changed.
+    pub(super) fn drop_outdated_page(&mut self, key: StreamId) {
+        if let Some((_, pages)) = self.nodes_and_pages() {
+            pages.by_node.remove(&key);
+        }
+    }
+
+    /// Drops the page of the node with this key, which has left the stream's full nodes.
     pub(super) fn forget_page(&mut self, key: StreamId, was_cold: bool) {
         if let Some((_, pages)) = self.nodes_and_pages() {
             pages.by_node.remove(&key);
@@ -89,13 +97,14 @@ impl Stream {
         }
     }
 
-    /// Pages in the first `count` entries with ids from `first` to `last`, and the one after them.
+    /// Pages in the first `count` entries with these `ids`, and the one after them.
     pub fn page_in_range(
         &mut self,
-        (first, last): (StreamId, StreamId),
+        ids: RangeInclusive<StreamId>,
         count: usize,
         from: &mut dyn PageReader,
     ) {
+        let (first, last) = ids.into_inner();
         let Some((nodes, pages)) = self.nodes_and_pages() else {
             return;
         };
@@ -105,17 +114,20 @@ impl Stream {
                 break;
             }
             // Of a node that begins earlier, no entry may count.
-            entries += if node.first >= first { node.len() } else { 0 };
+            if node.first >= first {
+                entries += node.len();
+            }
         }
     }
 
-    /// Pages in the last `count` entries with ids from `first` to `last`, and the one before them.
+    /// Pages in the last `count` entries with these `ids`, and the one before them.
     pub fn page_in_reverse_range(
         &mut self,
-        (first, last): (StreamId, StreamId),
+        ids: RangeInclusive<StreamId>,
         count: usize,
         from: &mut dyn PageReader,
     ) {
+        let (first, last) = ids.into_inner();
         let mut entries = if self.last_added() <= last {
             self.tail.len()
         } else {
@@ -132,17 +144,25 @@ impl Stream {
         // the entries of nodes that end within the range.
         let end = nodes.range(last..).next().map_or(last, |(key, _)| *key);
         for (key, node) in nodes.range_mut(first..=end).rev() {
-            if entries > count as u64 || (node.first <= last && !pages.page_in(*key, node, from)) {
+            if entries > count as u64 {
                 break;
             }
-            entries += if *key <= last { node.len() } else { 0 };
+            if node.first <= last {
+                let wants_more = pages.page_in(*key, node, from);
+                if !wants_more {
+                    break;
+                }
+            }
+            if *key <= last {
+                entries += node.len();
+            }
         }
     }
 
     /// Pages in the entry with this id, if there is one.
     pub fn page_in_entry(&mut self, id: StreamId, from: &mut dyn PageReader) {
         if !from.is_full() {
-            self.page_in_range((id, id), 1, from);
+            self.page_in_range(id..=id, 1, from);
         }
     }
 
@@ -252,7 +272,7 @@ impl Pageable for Stream {
     }
 
     fn page_in(&mut self, from: &mut dyn PageReader) {
-        self.page_in_range((StreamId::MIN, StreamId::MAX), usize::MAX, from);
+        self.page_in_range(StreamId::MIN..=StreamId::MAX, usize::MAX, from);
     }
 
     /// The caller saves the counters and the groups.

@@ -191,8 +191,8 @@ impl Producers {
 
     /// Calls `change` on the producer `name`, which is created if needed, and removed if it has no ids afterwards.
     fn edit(&mut self, name: &[u8], change: impl FnOnce(&mut Producer)) {
-        let known = self.by_name.get_key_value(name);
-        let name: Arc<[u8]> = known.map_or_else(|| name.into(), |(name, _)| Arc::clone(name));
+        let existing = self.by_name.get_key_value(name);
+        let name: Arc<[u8]> = existing.map_or_else(|| name.into(), |(name, _)| Arc::clone(name));
         let producer = self.by_name.entry(Arc::clone(&name)).or_default();
         self.ids -= producer.entries.len();
         if let Some(newest) = producer.newest() {

@@ -70,8 +70,9 @@ fn write_listpack(node: &Node, out: &mut Vec<u8>) {
 
     // The master entry: the counts of live and deleted entries, the shared names, and a closing 0.
     let names = node.shared_names();
-    for head in [node.len(), 0, names.len() as u64] {
-        push(int(head));
+    let deleted = 0;
+    for number in [node.len(), deleted, names.len() as u64] {
+        push(int(number));
     }
     names.iter().for_each(|name| push(item_of(name)));
     push(Item::Int(0));
@@ -80,19 +81,20 @@ fn write_listpack(node: &Node, out: &mut Vec<u8>) {
         let fields = entry.len() as u64;
         // An entry ends with the number of its other elements: the flags, the two parts of the id,
         // and the values. With its own names, it also has the field count and these names.
-        let (flags, elements) = if entry.has_shared_names() {
-            (SHARED_NAMES, fields + 3)
-        } else {
+        let has_own_names = !entry.has_shared_names();
+        let (flags, elements) = if has_own_names {
             (0, 2 * fields + 4)
+        } else {
+            (SHARED_NAMES, fields + 3)
         };
         push(Item::Int(flags));
         push(int(entry.id.ms.wrapping_sub(node.first.ms)));
         push(int(entry.id.seq.wrapping_sub(node.first.seq)));
-        if flags == 0 {
+        if has_own_names {
             push(int(fields));
         }
         for (name, value) in entry.fields() {
-            if flags == 0 {
+            if has_own_names {
                 push(item_of(name));
             }
             push(item_of(value));

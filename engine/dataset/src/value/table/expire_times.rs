@@ -131,16 +131,16 @@ impl Table {
         expire_times.map_or(0, |tree| tree.partition_point(&|score, _| score <= due))
     }
 
-    /// Removes up to `most` elements whose expire time is `now_ms` or earlier, the earliest first, after calling `seen`
+    /// Removes up to `most` elements whose expire time is `now_ms` or earlier, the earliest first, after calling `visit`
     /// with each. Stops at an element whose page is cold.
     pub(in crate::value) fn take_due(
         &mut self,
         now_ms: u64,
         most: usize,
-        seen: &mut dyn FnMut(&[u8]),
+        visit: &mut dyn FnMut(&[u8]),
     ) {
         if self.pages.is_some() {
-            return self.take_due_paged(now_ms, most, seen);
+            return self.take_due_paged(now_ms, most, visit);
         }
 
         let due = self.due_len(now_ms).min(most);
@@ -151,7 +151,7 @@ impl Table {
         let fields = &mut self.fields;
         let rehash = |element: &[u8]| hasher.hash_one(element);
         expire_times.remove_range(0..due, &rehash, &mut |element, _| {
-            seen(element);
+            visit(element);
             let was_there = fields.remove(rehash(element), element);
             debug_assert!(was_there, "a deadline is left without its element");
         });

@@ -12,7 +12,7 @@ mod reading;
 pub(in crate::value) use reading::Place;
 
 use super::Table;
-use crate::value::restore::{InvalidValue, once};
+use crate::value::restore::{InvalidValue, ensure_unique};
 use dovetail_base::varint::{push_text, take_text};
 use dovetail_memory::Inserted;
 use dovetail_seam::value_type::{DirectoryWriter, Page, PageReader, PageWriter, Pageable};
@@ -294,11 +294,12 @@ impl Table {
         limit: u64,
         out: &mut dyn PageWriter,
     ) -> Option<u64> {
-        if let Some((start, _)) = pages.containing(first) {
+        let containing = pages.containing(first).map(|(start, _)| start);
+        let has_page = containing.is_some();
+        if let Some(start) = containing {
             let range = pages.ranges.get_mut(&start)?;
-            // A hot range still has its page, so its elements are freed without a write. The
-            // argument of `wants_kind` says whether the elements have a page.
-            if !range.is_cold && out.wants_kind(true) {
+            // A hot range still has its page, so its elements are freed without a write.
+            if !range.is_cold && out.wants_kind(has_page) {
                 if !out.wants_page() {
                     return None;
                 }
@@ -312,31 +313,29 @@ impl Table {
         // `first` is in a gap between ranges: its elements have no page yet.
         let next = pages.ranges.range(first..).next();
         let limit = next.map_or(limit, |(start, _)| limit.min(start - 1));
-        if !out.wants_kind(false) {
+        if !out.wants_kind(has_page) {
             return Some(limit);
         }
 
         let (bytes, last) = self.encode(first, limit, out.page_bytes());
-        if !bytes.is_empty() {
-            if !out.wants_page() {
-                return None;
-            }
-            let kept_bytes = kept_bytes(elements_of_page(&bytes).count());
-            if let Some(page) = out.write(&bytes, kept_bytes) {
-                let elements = self.free_elements_of(&bytes);
-                pages.cold_elements += elements;
-                let elements = u32::try_from(elements).expect("a page has at most 128 MB");
-                let is_cold = true;
-                pages.ranges.insert(
-                    first,
-                    HashRange {
-                        last,
-                        elements,
-                        is_cold,
-                        page,
-                    },
-                );
-            }
+        if bytes.is_empty() {
+            return Some(last);
+        }
+        if !out.wants_page() {
+            return None;
+        }
+        let kept_bytes = kept_bytes(elements_of_page(&bytes).count());
+        if let Some(page) = out.write(&bytes, kept_bytes) {
+            let elements = self.free_elements_of(&bytes);
+            pages.cold_elements += elements;
+            let elements = u32::try_from(elements).expect("a page has at most 128 MB");
+            let range = HashRange {
+                last,
+                elements,
+                is_cold: true,
+                page,
+            };
+            pages.ranges.insert(first, range);
         }
         Some(last)
     }
@@ -463,6 +462,7 @@ impl SortedRuns {
         from: &mut dyn PageReader,
         out: &mut dyn PageWriter,
     ) -> Result<(), InvalidValue> {
+        const PAGES_AT_ONCE: u64 = 16;
         let start = |run: &BTreeMap<u64, HashRange>| run.keys().next().copied();
         let run = self.runs.iter_mut().min_by_key(|run| start(run));
         let Some((_, range)) = run.and_then(BTreeMap::pop_first) else {
@@ -475,12 +475,12 @@ impl SortedRuns {
         self.elements -= range.elements as usize;
         let page = from.read(&range.page).ok_or(InvalidValue::Page)?;
         for (field, value) in elements_of_page(&page) {
-            once(table.take_in(field, value))?;
+            ensure_unique(table.take_in(field, value))?;
         }
 
-        // The span of 16 pages: each call of `page_out_until` ends with a short page.
-        let span = (u64::MAX / (table.len() + self.elements) as u64)
-            .saturating_mul(16 * u64::from(range.elements));
+        // Each call of `page_out_until` ends with a short page, so wait until several are complete.
+        let positions_per_element = u64::MAX / (table.len() + self.elements) as u64;
+        let span = positions_per_element.saturating_mul(PAGES_AT_ONCE * u64::from(range.elements));
         let hand = table.pages.as_ref().map_or(0, |pages| pages.hand);
         if let Some(next) = self.runs.iter().filter_map(start).min()
             && next.saturating_sub(hand) > span

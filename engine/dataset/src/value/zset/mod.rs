@@ -139,22 +139,26 @@ impl<'a> ZsetRef<'a> {
             return;
         }
 
-        let mut visit = |(member, score): (Item<'a>, f64)| visit(member, score);
-        let item = |(member, score)| (Item::Bytes(member), score);
         match (self, direction) {
             (Self::Small(pairs), Direction::Ascending) => {
-                pairs.iter_from(ranks.start).take(count).for_each(visit);
+                pairs
+                    .iter_from(ranks.start)
+                    .take(count)
+                    .for_each(|(member, score)| visit(member, score));
             }
             (Self::Small(pairs), Direction::Descending) => {
-                pairs.rev_iter_before(ranks.end).take(count).for_each(visit);
+                pairs
+                    .rev_iter_before(ranks.end)
+                    .take(count)
+                    .for_each(|(member, score)| visit(member, score));
             }
             (Self::Large(zset), Direction::Ascending) => {
                 zset.ranked
-                    .visit(ranks, |member, score| visit(item((member, score))));
+                    .visit(ranks, |member, score| visit(Item::Bytes(member), score));
             }
             (Self::Large(zset), Direction::Descending) => {
                 let pairs = zset.rev_iter_from(ranks.end - 1).take(count);
-                pairs.for_each(|pair| visit(item(pair)));
+                pairs.for_each(|(member, score)| visit(Item::Bytes(member), score));
             }
         }
     }
@@ -213,7 +217,8 @@ pub struct NewMembers {
 /// Creates a sorted set with one member, in the encoding that fits `expected`.
 pub fn create<'a>(
     vacant: VacantEntry<'a, Value>,
-    (member, score): (&[u8], f64),
+    member: &[u8],
+    score: f64,
     expected: NewMembers,
     limits: &Limits,
 ) -> EntryMut<'a, Value> {

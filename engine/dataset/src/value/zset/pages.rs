@@ -213,7 +213,8 @@ impl Zset {
     /// Pages in what it takes to give `member` a score, as one of `count` members that a command sets.
     pub fn page_in_insertion(
         &mut self,
-        (member, score): (&[u8], f64),
+        member: &[u8],
+        score: f64,
         count: usize,
         from: &mut dyn PageReader,
     ) {

@@ -96,12 +96,7 @@ fn run(held: &mut Store<Value>, model: &mut Model, step: Step, limits: &Limits) 
         Lookup::Occupied(entry) => entry,
         Lookup::Vacant(vacant) => {
             if let Step::Insert(member, score) = step {
-                create(
-                    vacant,
-                    (&member, score),
-                    new_members(1, member.len()),
-                    limits,
-                );
+                create(vacant, &member, score, new_members(1, member.len()), limits);
                 insert_into(model, &member, score);
             }
             return;
@@ -232,7 +227,7 @@ fn a_sorted_set_becomes_a_listpack_again_only_when_stored_as_a_whole() {
     let Lookup::Vacant(vacant) = held.entry(1, b"key") else {
         panic!("the store is empty")
     };
-    let mut entry = create(vacant, (b"a", 1.0), new_members(1, 1), &limits);
+    let mut entry = create(vacant, b"a", 1.0, new_members(1, 1), &limits);
     for member in [b"b", b"c"] {
         insert(&mut entry, member, 2.0, &limits);
     }

@@ -55,7 +55,7 @@ struct Reader<'a> {
 
 /// `cjson.decode`: parses `text`, which must be exactly one JSON value.
 pub(super) fn decode(lua: &Lua, settings: &Settings, text: &[u8]) -> mlua::Result<Value> {
-    // In those encodings, the first character has a zero in one of its first two bytes.
+    // In UTF-16 and UTF-32, the first character has a zero in one of its first two bytes.
     if text.len() >= 2 && (text[0] == 0 || text[1] == 0) {
         let complaint = "JSON parser does not support UTF-16 or UTF-32";
         return Err(raise::text(lua, complaint));
@@ -341,14 +341,14 @@ fn leading_number(text: &[u8]) -> Option<(f64, usize)> {
             .is_some_and(|head| head.eq_ignore_ascii_case(word.as_bytes()))
     };
 
-    if begins("infinity") {
-        return Some((sign * f64::INFINITY, sign_len + 8));
-    }
-    if begins("inf") {
-        return Some((sign * f64::INFINITY, sign_len + 3));
-    }
-    if begins("nan") {
-        return Some((f64::NAN, sign_len + 3));
+    for (word, value) in [
+        ("infinity", sign * f64::INFINITY),
+        ("inf", sign * f64::INFINITY),
+        ("nan", f64::NAN),
+    ] {
+        if begins(word) {
+            return Some((value, sign_len + word.len()));
+        }
     }
     if begins("0x")
         && let Some((value, len)) = hexadecimal(&rest[2..])
@@ -393,7 +393,9 @@ fn hexadecimal(text: &[u8]) -> Option<(f64, usize)> {
         if let Some(digit) = char::from(*byte).to_digit(16) {
             value = value * 16.0 + f64::from(digit);
             // `scale` is a binary exponent, and each digit after the point stands for 4 bits.
-            scale -= if seen_point { 4 } else { 0 };
+            if seen_point {
+                scale -= 4;
+            }
             has_digit = true;
         } else if *byte == b'.' && !seen_point {
             seen_point = true;

@@ -126,7 +126,8 @@ impl Writer<'_> {
         let mut max = 0_i64;
         let mut items = 0_i64;
         for pair in table.pairs::<Value, Value>() {
-            let is_index = |key: &f64| (1.0..=2_147_483_647.0).contains(key) && key.fract() == 0.0;
+            let is_index =
+                |key: &f64| (1.0..=f64::from(i32::MAX)).contains(key) && key.fract() == 0.0;
             let Some(key) = double(&pair?.0).filter(is_index) else {
                 return Ok(None);
             };
@@ -137,7 +138,8 @@ impl Writer<'_> {
         // its number of items. A ratio of 0 turns the check off.
         let ratio = self.settings.sparse_ratio;
         let safe = self.settings.sparse_safe;
-        if ratio > 0 && max > items.saturating_mul(ratio) && max > safe {
+        let is_too_sparse = ratio > 0 && max > items.saturating_mul(ratio) && max > safe;
+        if is_too_sparse {
             if !self.settings.convert_sparse {
                 return Err(self.encode_error("table", "excessively sparse array"));
             }

@@ -12,7 +12,7 @@ use crate::convert::truncated;
 use crate::lua_vm::memory_left;
 use crate::{pace, raise};
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
-use pattern::{Capture, Matcher};
+use pattern::{Capture, Caret, Matcher};
 use std::ops::Range;
 
 /// Lua's own pattern functions cannot be interrupted, so they are used only up to this many steps: about half a
@@ -101,16 +101,25 @@ const fn number(position: usize) -> Value {
     Value::Number(position as f64)
 }
 
-/// The return values for a match: the values in `first`, then the captures. With `least` = 1, a pattern without
-/// captures yields the whole match.
+/// What a match returns if its pattern has no captures.
+#[derive(Clone, Copy)]
+enum DefaultCapture {
+    Nothing,
+    WholeMatch,
+}
+
+/// The return values for a match: the values in `first`, then the captures.
 fn with_captures(
     lua: &Lua,
     first: &[Value],
     matcher: &Matcher<'_>,
     found: &Range<usize>,
-    least: usize,
+    default: DefaultCapture,
 ) -> mlua::Result<MultiValue> {
-    let captures = matcher.captures().max(least);
+    let captures = match default {
+        DefaultCapture::Nothing => matcher.captures(),
+        DefaultCapture::WholeMatch => matcher.captures().max(1),
+    };
     let mut values = MultiValue::with_capacity(first.len() + captures);
     values.extend(first.iter().cloned());
     for index in 0..captures {
@@ -136,9 +145,8 @@ fn find(call: &Call<'_>) -> mlua::Result<MultiValue> {
 
     // A pattern without special characters needs only a search for a substring.
     let mut pattern_bytes = pattern.iter().take_while(|byte| **byte != 0);
-    let is_plain = !matches!(call.given(3), None | Some(Value::Boolean(false)))
-        || !pattern_bytes.any(|byte| b"^$*+?.([%-".contains(byte));
-    if is_plain {
+    let wants_plain = !matches!(call.given(3), None | Some(Value::Boolean(false)));
+    if wants_plain || !pattern_bytes.any(|byte| b"^$*+?.([%-".contains(byte)) {
         let found = memchr::memmem::find(&text[from..], &pattern).map(|start| from + start);
         let ends =
             |start| MultiValue::from_vec(vec![number(start + 1), number(start + pattern.len())]);
@@ -148,14 +156,12 @@ fn find(call: &Call<'_>) -> mlua::Result<MultiValue> {
         });
     }
 
-    // `true`: a leading `^` is an anchor.
-    let mut matcher = Matcher::new(lua, &text, &pattern, true);
+    let mut matcher = Matcher::new(lua, &text, &pattern, Caret::Anchor);
     let Some(found) = matcher.search(from)? else {
         return Ok(nothing());
     };
     let ends = [number(found.start + 1), number(found.end)];
-    // 0: a pattern without captures adds nothing to the two positions.
-    with_captures(lua, &ends, &matcher, &found, 0)
+    with_captures(lua, &ends, &matcher, &found, DefaultCapture::Nothing)
 }
 
 /// `string.match`.
@@ -164,9 +170,9 @@ fn first_match(call: &Call<'_>) -> mlua::Result<MultiValue> {
     let text = call.string(0)?;
     let pattern = call.string(1)?;
     let from = beginning(call, text.len())?;
-    let mut matcher = Matcher::new(lua, &text, &pattern, true);
+    let mut matcher = Matcher::new(lua, &text, &pattern, Caret::Anchor);
     match matcher.search(from)? {
-        Some(found) => with_captures(lua, &[], &matcher, &found, 1),
+        Some(found) => with_captures(lua, &[], &matcher, &found, DefaultCapture::WholeMatch),
         None => Ok(nothing()),
     }
 }
@@ -179,7 +185,12 @@ fn next_match(
 ) -> mlua::Result<MultiValue> {
     let text = text.as_bytes();
     let pattern = pattern.as_bytes();
-    let mut matcher = Matcher::new(lua, &text, &pattern, may_anchor);
+    let caret = if may_anchor {
+        Caret::Anchor
+    } else {
+        Caret::Literal
+    };
+    let mut matcher = Matcher::new(lua, &text, &pattern, caret);
     if matcher.is_anchored() && from > 0 {
         return Ok(MultiValue::new());
     }
@@ -187,7 +198,40 @@ fn next_match(
         return Ok(MultiValue::new());
     };
     let ends = [number(found.start), number(found.end)];
-    with_captures(lua, &ends, &matcher, &found, 1)
+    with_captures(lua, &ends, &matcher, &found, DefaultCapture::WholeMatch)
+}
+
+/// Appends `replacement` to `out` for the match `found` in `text`. `%0` stands for the whole match,
+/// `%1` to `%9` for its captures, and `%` before another byte for that byte.
+fn expand(
+    lua: &Lua,
+    replacement: &[u8],
+    text: &[u8],
+    matcher: &mut Matcher<'_>,
+    found: &Range<usize>,
+    out: &mut Vec<u8>,
+) -> mlua::Result<()> {
+    let mut bytes = replacement.iter().copied();
+    while let Some(byte) = bytes.next() {
+        let before = out.len();
+        if byte == b'%' {
+            // After a final `%`, Lua reads the NUL that ends the C string.
+            match bytes.next().unwrap_or(b'\0') {
+                b'0' => out.extend_from_slice(&text[found.clone()]),
+                digit @ b'1'..=b'9' => match matcher.capture(usize::from(digit - b'1'), found)? {
+                    Capture::Text(text) => out.extend_from_slice(text),
+                    Capture::Position(position) => out.extend(position.to_string().bytes()),
+                },
+                escaped => out.push(escaped),
+            }
+        } else {
+            out.push(byte);
+        }
+        check_output(lua, out)?;
+        // Count the work, so that a long substitution yields to the executor now and then.
+        matcher.count(1 + out.len() - before)?;
+    }
+    Ok(())
 }
 
 /// `string.gsub`, if the replacement is a string. Returns the new text and the number of matches.
@@ -200,8 +244,7 @@ fn substitute(call: &Call<'_>) -> mlua::Result<(LuaString, usize)> {
         return Err(call.bad(3, "string/function/table expected"));
     };
 
-    // `true`: a leading `^` is an anchor.
-    let mut matcher = Matcher::new(lua, &text, &pattern, true);
+    let mut matcher = Matcher::new(lua, &text, &pattern, Caret::Anchor);
     let mut out = Vec::with_capacity(text.len());
     let mut copied = 0;
     let mut from = 0;
@@ -210,34 +253,16 @@ fn substitute(call: &Call<'_>) -> mlua::Result<(LuaString, usize)> {
         && let Some(found) = matcher.search(from)?
     {
         out.extend_from_slice(&text[copied..found.start]);
-        let mut bytes = replacement.iter().copied();
-        while let Some(byte) = bytes.next() {
-            let before = out.len();
-            let escaped = if byte == b'%' {
-                Some(bytes.next().unwrap_or(0))
-            } else {
-                None
-            };
-            match escaped {
-                None => out.push(byte),
-                Some(b'0') => out.extend_from_slice(&text[found.clone()]),
-                Some(digit @ b'1'..=b'9') => {
-                    match matcher.capture(usize::from(digit - b'1'), &found)? {
-                        Capture::Text(text) => out.extend_from_slice(text),
-                        Capture::Position(position) => out.extend(position.to_string().bytes()),
-                    }
-                }
-                Some(escaped) => out.push(escaped),
-            }
-            check_output(lua, &out)?;
-            // Count the work, so that a long substitution yields to the executor now and then.
-            matcher.count(1 + out.len() - before)?;
-        }
+        expand(lua, &replacement, &text, &mut matcher, &found, &mut out)?;
 
         matcher.count(1)?;
         copied = found.end;
         // After an empty match, the search must move on, or it would find the same one forever.
-        from = found.end + usize::from(found.is_empty());
+        from = if found.is_empty() {
+            found.end + 1
+        } else {
+            found.end
+        };
         count += 1;
         if matcher.is_anchored() {
             break;

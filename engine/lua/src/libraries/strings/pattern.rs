@@ -63,11 +63,28 @@ pub(super) struct Matcher<'a> {
     done: usize,
 }
 
+/// The meaning of a `^` at the beginning of a pattern.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Caret {
+    Anchor,
+    /// An ordinary byte, as in `gmatch`.
+    Literal,
+}
+
+/// What a pair of parentheses captures.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CaptureKind {
+    /// `()`: a position. This capture is complete at once.
+    Position,
+    /// The text up to the closing parenthesis.
+    Text,
+}
+
 impl<'a> Matcher<'a> {
-    /// `may_anchor` says whether a `^` at the beginning is an anchor; for `gmatch` it is an ordinary byte.
-    pub(super) fn new(lua: &'a Lua, text: &'a [u8], pattern: &'a [u8], may_anchor: bool) -> Self {
+    /// A matcher for `pattern` in `text`. The pattern ends at its first NUL, as in Lua 5.1.
+    pub(super) fn new(lua: &'a Lua, text: &'a [u8], pattern: &'a [u8], caret: Caret) -> Self {
         let pattern = &pattern[..memchr::memchr(0, pattern).unwrap_or(pattern.len())];
-        let is_anchored = may_anchor && pattern.starts_with(b"^");
+        let is_anchored = caret == Caret::Anchor && pattern.starts_with(b"^");
         Self {
             lua,
             text,
@@ -172,8 +189,8 @@ impl<'a> Matcher<'a> {
     fn advance(&mut self, state: &mut MatchState) -> mlua::Result<bool> {
         // `len` is the length of the item in the pattern, and `end` the end of its match in the text.
         let (len, end) = match self.pattern[state.item..] {
-            [b'(', b')', ..] => (2, self.begin_capture(state, false)?),
-            [b'(', ..] => (1, self.begin_capture(state, true)?),
+            [b'(', b')', ..] => (2, self.begin_capture(state, CaptureKind::Position)?),
+            [b'(', ..] => (1, self.begin_capture(state, CaptureKind::Text)?),
             [b')', ..] => (1, self.end_capture(state)?),
             [b'$'] => (1, (state.at == self.text.len()).then_some(state.at)),
             [b'%', b'b', first, last, ..] => (4, self.balanced(state.at, first, last)?),
@@ -254,13 +271,15 @@ impl<'a> Matcher<'a> {
     fn begin_capture(
         &mut self,
         state: &mut MatchState,
-        is_open: bool,
+        kind: CaptureKind,
     ) -> mlua::Result<Option<usize>> {
         if state.captures == CAPTURES_MAX {
             return Err(self.error("too many captures"));
         }
         self.spans[state.captures] = (state.at, None);
-        state.open |= u32::from(is_open) << state.captures;
+        if kind == CaptureKind::Text {
+            state.open |= 1 << state.captures;
+        }
         state.captures += 1;
         Ok(Some(state.at))
     }

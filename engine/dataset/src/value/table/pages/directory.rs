@@ -86,28 +86,25 @@ impl Table {
         // `None` if this program computes other hashes. The pages must then be rehashed.
         let hasher = ElementHasher::from_bytes(from.array()?);
         let mut pages = Box::<Pages>::default();
-        let mut before = None;
+        let mut previous_last = None;
         while let Some(page) = from.next_page() {
             let first = u64::from_le_bytes(from.array()?);
             let last = u64::from_le_bytes(from.array()?);
             let elements: u32 = from.number()?;
-            ensure(before < Some(first) && first <= last && elements > 0)?;
-            before = Some(last);
+            ensure(previous_last < Some(first) && first <= last && elements > 0)?;
+            previous_last = Some(last);
             // Skip a page that `dovetail-check` has declared lost.
             let Some(page) = page else { continue };
             // Each element takes at least two bytes: the lengths of its field and its value.
             ensure(elements as usize <= page.bytes() / 2)?;
             pages.cold_elements += elements as usize;
-            let is_cold = true;
-            pages.ranges.insert(
-                first,
-                HashRange {
-                    last,
-                    elements,
-                    is_cold,
-                    page,
-                },
-            );
+            let range = HashRange {
+                last,
+                elements,
+                is_cold: true,
+                page,
+            };
+            pages.ranges.insert(first, range);
         }
         let expire_times = load_expire_times(from)?;
 
@@ -136,32 +133,34 @@ impl Table {
         kind: Kind,
         old: Pages,
         expire_times: &ExpireTimes<'_>,
-        with: &mut Rehashing<'_>,
+        rehashing: &mut Rehashing<'_>,
     ) -> Result<Box<Self>, Damaged> {
-        let mut table = Self::new(kind, with.hasher);
+        let mut table = Self::new(kind, rehashing.hasher);
         let mut runs = SortedRuns::default();
         let mut directory_bytes = 0;
 
         for range in old.ranges.into_values() {
-            let page = with.read(&range.page, |rest| varint::try_take_text(rest).is_some())?;
+            let page = rehashing.read(&range.page, |rest| varint::try_take_text(rest).is_some())?;
             for (field, value) in elements_of_page(&page) {
-                ensure((kind == Kind::Hash || value.is_empty()) && table.insert(field, value))?;
+                ensure(kind == Kind::Hash || value.is_empty())?;
+                let is_new = table.insert(field, value);
+                ensure(is_new)?;
                 if let Some(at) = expire_times.get(field) {
                     table.set_expire_time(field, Some(*at));
                 }
             }
-            if table.memory().saturating_sub(directory_bytes) > with.run_bytes {
-                table.page_out(with.out);
+            if table.memory().saturating_sub(directory_bytes) > rehashing.run_bytes {
+                table.page_out(rehashing.out);
                 runs.add(&mut table);
                 directory_bytes = table.memory();
             }
         }
 
         while !runs.is_empty() {
-            let merged = runs.merge_page(&mut table, with.from, with.out);
+            let merged = runs.merge_page(&mut table, rehashing.from, rehashing.out);
             merged.map_err(|_| IMPOSSIBLE)?;
         }
-        while table.page_out(with.out) {}
+        while table.page_out(rehashing.out) {}
         Ok(table)
     }
 }

@@ -61,14 +61,13 @@ impl Zset {
             let [len] = from.array()?;
             let separator = (f64::from_le_bytes(from.array()?), from.text()?);
             members += usize::from(len);
-            leaves.push(match page {
-                Some(page) => {
-                    let leaf = tree.push(len, separator).ok_or(IMPOSSIBLE)?;
-                    pages.insert(leaf, page);
-                    Some(leaf)
-                }
-                None => None,
-            });
+            let Some(page) = page else {
+                leaves.push(None);
+                continue;
+            };
+            let leaf = tree.push(len, separator).ok_or(IMPOSSIBLE)?;
+            pages.insert(leaf, page);
+            leaves.push(Some(leaf));
         }
 
         // The index by member: a slot has the leaf's position in its upper half, and 32 bits of the
