@@ -95,8 +95,7 @@ pub(crate) async fn ask(
             Some(Step::Wait) => continue,
             Some(Step::HandshakeDone) => {
                 let position = position.map(|position| (position.id, position.offset));
-                // `false`: a plain PSYNC, without the option FAILOVER.
-                handshake.send_psync(position, false, &mut request);
+                handshake.send_psync(position, &mut request);
                 continue;
             }
             Some(Step::FullResync(id, offset)) => {

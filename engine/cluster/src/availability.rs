@@ -16,7 +16,8 @@ use dovetail_seam::log_event;
 /// How long a primary refuses clients after it starts, because a replica may have replaced it.
 const START_PAUSE: Micros = Micros::from_secs(2);
 /// The minimum and maximum time for which a primary refuses clients after it was cut off from the majority.
-const REJOIN_PAUSE: [Micros; 2] = [Micros::from_millis(500), Micros::from_secs(5)];
+const REJOIN_PAUSE_MIN: Micros = Micros::from_millis(500);
+const REJOIN_PAUSE_MAX: Micros = Micros::from_secs(5);
 /// The largest tolerated clock difference between two nodes. Gossip times further in the future are ignored.
 const CLOCK_TOLERANCE_MS: u64 = 500;
 
@@ -42,8 +43,12 @@ impl Availability {
         let mut is_covered = !needs_all || state.table.assigned() == SLOTS;
         let mut reachable = 0;
         for (_, node) in state.table.iter().filter(|(_, node)| node.has_slots()) {
-            reachable += usize::from(!node.is_down());
-            is_covered &= !(needs_all && node.has_failed());
+            if !node.is_down() {
+                reachable += 1;
+            }
+            if needs_all && node.has_failed() {
+                is_covered = false;
+            }
         }
 
         let is_cut_off = reachable < state.table.majority();
@@ -52,7 +57,7 @@ impl Availability {
             let pause = state
                 .settings
                 .node_timeout
-                .clamp(REJOIN_PAUSE[0], REJOIN_PAUSE[1]);
+                .clamp(REJOIN_PAUSE_MIN, REJOIN_PAUSE_MAX);
             self.pause_until = self.pause_until.max(now.plus(pause));
         }
 
@@ -63,15 +68,14 @@ impl Availability {
         if is_ok != state.is_ok {
             state.is_ok = is_ok;
             state.is_changed = true;
-            let line = match (is_ok, is_cut_off, is_covered) {
-                (true, ..) => "Cluster state changed: ok",
-                (_, true, _) => {
-                    "Cluster state changed: fail. This node cannot reach a majority of the primaries"
-                }
-                (_, _, false) => {
-                    "Cluster state changed: fail. Some slots have no working primary; CLUSTER NODES shows which"
-                }
-                _ => "Cluster state changed: fail",
+            let line = if is_ok {
+                "Cluster state changed: ok"
+            } else if is_cut_off {
+                "Cluster state changed: fail. This node cannot reach a majority of the primaries"
+            } else if !is_covered {
+                "Cluster state changed: fail. Some slots have no working primary; CLUSTER NODES shows which"
+            } else {
+                "Cluster state changed: fail"
             };
             state.host.log(log_event::CLUSTER_STATE, line);
         }
@@ -205,7 +209,8 @@ pub(crate) fn on_report(
     // node's next PING.
     let answered_ms = u64::from(entry.pong_received_secs) * 1_000;
     let is_plausible = answered_ms <= unix_ms + CLOCK_TOLERANCE_MS;
-    if is_plausible && node.ping_sent_at.is_none() && node.reports.is_empty() && !node.is_down() {
+    let is_healthy = node.ping_sent_at.is_none() && node.reports.is_empty() && !node.is_down();
+    if is_plausible && is_healthy {
         let age = Micros::from_millis(unix_ms.saturating_sub(answered_ms));
         let answered_at = now.minus(age);
         if node.pong_received_at.is_some_and(|at| at < answered_at) {

@@ -255,12 +255,15 @@ fn enter_manual(state: &mut NodeState, stage: ManualFailover) {
     state.is_changed = true;
 }
 
-/// Begins a manual failover of this replica. If `waits` is true, it first gets all writes of its primary.
-pub(crate) fn begin_manual_failover(state: &mut NodeState, waits: bool) {
+/// Begins a forced failover of this replica, which does not wait for the writes of its primary.
+pub(crate) fn begin_forced_failover(state: &mut NodeState) {
     state.failover.election = None;
-    if !waits {
-        return enter_manual(state, ManualFailover::Ready);
-    }
+    enter_manual(state, ManualFailover::Ready);
+}
+
+/// Begins a manual failover of this replica, which first gets all writes of its primary.
+pub(crate) fn begin_manual_failover(state: &mut NodeState) {
+    state.failover.election = None;
     enter_manual(state, ManualFailover::Waiting(None));
     if let Some(primary) = state.table.primary_of(ME) {
         state.send_to(primary, &Body::StartManualFailover);
@@ -281,10 +284,10 @@ pub(crate) fn ask_best_replica(state: &mut NodeState) -> bool {
     // be flagged as failed, and may only have connected to this node.
     let replicas = replicas.filter_map(|(key, node)| {
         let link = node.links().find(|link| state.links.is_open(*link))?;
-        Some((!node.is_down(), node.offset, key, link))
+        Some((key, node, link))
     });
-    let best = replicas.max_by_key(|(is_up, offset, ..)| (*is_up, *offset));
-    let Some((_, _, replica, link)) = best else {
+    let best = replicas.max_by_key(|(_, node, _)| (!node.is_down(), node.offset));
+    let Some((replica, _, link)) = best else {
         return false;
     };
 
@@ -301,7 +304,7 @@ pub(crate) fn on_manual_failover_request(state: &mut NodeState, sender: NodeKey)
     if state.table.primary_of(ME) == Some(sender) && !state.settings.never_fails_over {
         let line = "asks this replica to take over";
         state.log_node(log_event::CLUSTER_FAILOVER, sender, line);
-        begin_manual_failover(state, true);
+        begin_manual_failover(state);
     } else if state.table.primary_of(sender) == Some(ME) && state.table.me().is_primary() {
         state.failover.offered_until = None;
         enter_manual(state, ManualFailover::Serving(sender));
@@ -341,13 +344,15 @@ pub(crate) fn shares_shard_id(state: &NodeState) -> bool {
 /// Whether this replica may be a candidate: its primary has slots, and either an operator has asked for the
 /// failover, or the primary has failed and this replica's data are recent enough.
 fn may_stand(state: &NodeState, is_manual: bool) -> bool {
-    let primary = state.table.my_primary();
-    // A linearizable shard may have taken slots that its primary has not claimed yet.
-    let is_linearizable = state.replication.is_linearizable;
-    let is_needed = |node: &&Node| node.has_slots() || is_linearizable && node.is_primary();
-    let Some(primary) = primary.filter(is_needed).filter(|_| shares_shard_id(state)) else {
+    let Some(primary) = state.table.my_primary() else {
         return false;
     };
+    // A linearizable shard may have taken slots that its primary has not claimed yet.
+    let is_linearizable = state.replication.is_linearizable;
+    let may_have_slots = primary.has_slots() || (is_linearizable && primary.is_primary());
+    if !may_have_slots || !shares_shard_id(state) {
+        return false;
+    }
 
     if is_manual {
         return true;
@@ -366,7 +371,8 @@ fn may_stand(state: &NodeState, is_manual: bool) -> bool {
         None => factor == 0 && state.replication.has_keys,
     };
 
-    (primary.has_failed() || has_lost_shard(state)) && !state.settings.never_fails_over && is_fresh
+    let needs_successor = primary.has_failed() || has_lost_shard(state);
+    needs_successor && !state.settings.never_fails_over && is_fresh
 }
 
 /// Notes whether `sender` can reach the node `key`, if that is the primary of both `sender` and this node.

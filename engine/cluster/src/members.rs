@@ -119,11 +119,11 @@ impl Members {
         }
 
         // A known node has answered at a new address.
-        if let Some(known) = state.table.find_member(header.sender) {
+        if let Some(member) = state.table.find_member(header.sender) {
             let address = state.table.get(key).map(|node| node.address);
             state.remove_node(key);
             if let Some(address) = address {
-                move_node(state, known, address);
+                move_node(state, member, address);
             }
             return;
         }

@@ -11,6 +11,18 @@ use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
 use std::net::IpAddr;
 
+/// The bus port of a node is its client port plus this, unless it is given.
+const BUS_PORT_DISTANCE: u16 = 10_000;
+
+/// Where the line of a node appears.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LineFormat {
+    /// In `nodes.conf`, which also has `tls-port` and `shard-id`.
+    NodesConf,
+    /// In the reply to CLUSTER NODES.
+    ClusterNodes,
+}
+
 /// The IP address and the ports of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeAddress {
@@ -142,9 +154,9 @@ impl fmt::Display for DamagedFile {
 impl std::error::Error for DamagedFile {}
 
 impl NodeRecord {
-    /// Appends this node's line to `out`. With `is_for_file`, adds `tls-port` and `shard-id`, which `nodes.conf` has
-    /// but CLUSTER NODES does not show.
-    pub fn write(&self, out: &mut String, is_for_file: bool) {
+    /// Appends this node's line to `out`.
+    pub(crate) fn write(&self, out: &mut String, format: LineFormat) {
+        let is_for_file = format == LineFormat::NodesConf;
         let host = self.address.host().unwrap_or_default();
         let port = self.address.port;
         let bus_port = self.address.bus_port;
@@ -240,9 +252,9 @@ impl NodeRecord {
             .strip_prefix('[')
             .and_then(|rest| rest.strip_suffix(']'))
         {
-            let importing = open.split_once("-<-").map(|parts| (parts, true));
-            let leaving = || open.split_once("->-").map(|parts| (parts, false));
-            let ((number, other), is_importing) = importing.or_else(leaving).ok_or_else(wrong)?;
+            let is_importing = open.contains("-<-");
+            let arrow = if is_importing { "-<-" } else { "->-" };
+            let (number, other) = open.split_once(arrow).ok_or_else(wrong)?;
             self.open_slots.push(OpenSlot {
                 slot: slot(number)?,
                 other: read_id(other)?,
@@ -252,9 +264,14 @@ impl NodeRecord {
         }
 
         let (first, last) = field.split_once('-').unwrap_or((field, field));
-        let mut range = slot(first)?..=slot(last)?;
-        if range.is_empty() || !range.all(|slot| self.slots.insert(slot)) {
+        let range = slot(first)?..=slot(last)?;
+        if range.is_empty() {
             return Err(wrong());
+        }
+        for slot in range {
+            if !self.slots.insert(slot) {
+                return Err(wrong());
+            }
         }
         Ok(())
     }
@@ -320,7 +337,7 @@ fn read_address(text: &str) -> Result<(NodeAddress, String, Option<NodeId>), Str
     let (port, bus_port) = ports.split_once('@').unwrap_or((ports, ""));
     let port: u16 = port.parse().map_err(|_| wrong())?;
     let bus_port = match bus_port {
-        "" => port.checked_add(10_000).ok_or_else(wrong)?,
+        "" => port.checked_add(BUS_PORT_DISTANCE).ok_or_else(wrong)?,
         bus_port => bus_port.parse().map_err(|_| wrong())?,
     };
 
@@ -350,7 +367,7 @@ impl ClusterRecord {
     pub fn write(&self) -> String {
         let mut text = String::with_capacity(256 * (self.nodes.len() + 1));
         for node in &self.nodes {
-            node.write(&mut text, true);
+            node.write(&mut text, LineFormat::NodesConf);
         }
         let current = self.current_epoch;
         let voted = self.last_vote_epoch;
@@ -408,8 +425,10 @@ impl ClusterRecord {
             if !names.insert(node.id) {
                 return Err(refuse(format!("a line before it has the name {}", node.id)));
             }
-            if let Some(slot) = node.slots.iter().find(|slot| !assigned.insert(*slot)) {
-                return Err(refuse(format!("slot {slot} belongs to another node, too")));
+            for slot in node.slots.iter() {
+                if !assigned.insert(slot) {
+                    return Err(refuse(format!("slot {slot} belongs to another node, too")));
+                }
             }
             // Skip a node in a handshake: its ID is only a random placeholder.
             if !node.flags.intersects(NodeFlags::HANDSHAKE) {
@@ -417,10 +436,11 @@ impl ClusterRecord {
             }
         }
 
-        let own = |node: &&NodeRecord| node.flags.intersects(NodeFlags::MYSELF);
-        let own = record.nodes.iter().filter(own).count();
-        if own != 1 && last_line > 0 {
-            let why = format!("{own} lines have the flag 'myself' instead of one");
+        let is_myself = |node: &&NodeRecord| node.flags.intersects(NodeFlags::MYSELF);
+        let own_lines = record.nodes.iter().filter(is_myself).count();
+        let is_empty = last_line == 0;
+        if own_lines != 1 && !is_empty {
+            let why = format!("{own_lines} lines have the flag 'myself' instead of one");
             return Err(DamagedFile {
                 line: last_line,
                 why,

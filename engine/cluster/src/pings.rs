@@ -147,19 +147,19 @@ fn connect(state: &mut NodeState, key: NodeKey) {
     let is_too_early = node.link_since != Micros(0) && now.minus(node.link_since) < pause;
     let is_silent = node.silence(now) > state.settings.node_timeout;
 
-    let known = node.address;
+    let address = node.address;
     if !is_too_early
         && !node.has(NodeFlags::NO_ADDRESS)
-        && let Some(ip) = present_ip(&mut *state.host, &known)
+        && let Some(ip) = present_ip(&mut *state.host, &address)
     {
         node.address.ip = Some(ip);
         node.link_since = now;
         node.link = Some(
             state
                 .links
-                .connect(key, SocketAddr::new(ip, known.bus_port)),
+                .connect(key, SocketAddr::new(ip, address.bus_port)),
         );
-        if known.ip != Some(ip) {
+        if address.ip != Some(ip) {
             state.note_change();
         }
     }

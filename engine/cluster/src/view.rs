@@ -63,7 +63,7 @@ pub struct ClusterView {
     /// For each node, the checksum of its slots: the sum of [`checksum_of`] their ranges.
     checksums: Vec<u64>,
     /// The slots of this node.
-    mine: SlotSet,
+    own_slots: SlotSet,
     /// The slots of this node's primary.
     copied: SlotSet,
     /// The migrating slots, each with its target node.
@@ -87,7 +87,7 @@ impl ClusterView {
         for (node, slots) in nodes {
             // The first node is this one.
             match view.nodes.first() {
-                None => view.mine.clone_from(slots),
+                None => view.own_slots.clone_from(slots),
                 Some(me) if me.primary == Some(node.id) => view.copied.clone_from(slots),
                 Some(_) => {}
             }
@@ -107,7 +107,7 @@ impl ClusterView {
     /// Computes `served`, the slots whose commands need no redirect check. Call it when the rest of the view is set.
     pub(crate) fn note_served_slots(&mut self) {
         if self.is_ok {
-            self.served.clone_from(&self.mine);
+            self.served.clone_from(&self.own_slots);
             for slot in self.migrating.keys() {
                 self.served.remove(*slot);
             }
@@ -185,7 +185,7 @@ impl ClusterView {
         let still_migrating = still_migrating.filter(|(slot, _)| self.is_mine(**slot));
         me.id == before.id
             && (me.primary == before.primary || before.primary.is_none())
-            && self.mine.without(&other.mine).is_empty()
+            && self.own_slots.without(&other.own_slots).is_empty()
             && self.migrating.iter().eq(still_migrating)
             && self
                 .importing
@@ -195,13 +195,13 @@ impl ClusterView {
 
     /// A copy of this view without the slots that this node has lost in `newer`. `None` if it has lost none.
     pub(crate) fn without_lost_slots(&self, newer: &Self) -> Option<Self> {
-        let lost = self.mine.without(&newer.mine);
+        let lost = self.own_slots.without(&newer.own_slots);
         if lost.is_empty() {
             return None;
         }
 
         let mut view = self.clone();
-        view.mine = self.mine.without(&lost);
+        view.own_slots = self.own_slots.without(&lost);
         for slot in lost.iter() {
             let owner = newer.owner(slot).map(|owner| owner.id);
             let index = self.nodes.iter().position(|node| Some(node.id) == owner);
@@ -225,14 +225,14 @@ impl ClusterView {
     /// The slots of this node.
     #[must_use]
     pub const fn slots_of_me(&self) -> &SlotSet {
-        &self.mine
+        &self.own_slots
     }
 
     /// The slots whose keys this node has: its own, or those of its primary.
     #[must_use]
     pub fn slots_of_shard(&self) -> &SlotSet {
         match self.me().primary {
-            None => &self.mine,
+            None => &self.own_slots,
             Some(_) => &self.copied,
         }
     }

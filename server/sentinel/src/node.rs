@@ -15,6 +15,11 @@ use dovetail_seam::log_event::{self, LogEvent};
 use dovetail_seam::machine::ConnectTicket;
 use std::rc::Rc;
 
+/// A pub/sub connection counts as broken after this many periods without a hello.
+const SILENT_HELLOS: u64 = 3;
+/// How many characters of this sentinel's id go into the names of its connections.
+const ID_CHARS_IN_NAME: usize = 8;
+
 /// The timing for monitoring a node: how often it is polled, and when it counts as down.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Periods {
@@ -180,7 +185,7 @@ impl Node {
         let is_reply_late = self.unanswered_for(state).0 > down_after.0 / 2;
         let is_command_silent = is_reply_late && old_enough(self.command_connection).is_some();
         // A silent pub/sub connection is broken: at least this sentinel's own hellos must arrive on it.
-        let silence_max = state.timers.publish_period.times(3);
+        let silence_max = state.timers.publish_period.times(SILENT_HELLOS);
         let is_pubsub_silent = old_enough(self.pubsub_connection)
             .is_some_and(|connection| state.since(connection.received_at) > silence_max);
 
@@ -262,13 +267,16 @@ impl Node {
             let name = self.name_of(command);
             state.connections.send(ticket, request, name, rest)
         };
-        match (user, password) {
-            (_, []) => false,
-            ([], _) => send(PendingRequest::Auth, "AUTH", &[password]),
-            _ => send(PendingRequest::Auth, "AUTH", &[user, password]),
-        };
+        if !password.is_empty() {
+            let args: &[&[u8]] = if user.is_empty() {
+                &[password]
+            } else {
+                &[user, password]
+            };
+            send(PendingRequest::Auth, "AUTH", args);
+        }
 
-        let id = state.id.get(..8).unwrap_or(&state.id);
+        let id = state.id.get(..ID_CHARS_IN_NAME).unwrap_or(&state.id);
         let name = format!("sentinel-{id}-{kind_name}");
         let ignored = PendingRequest::ReplyIgnored;
         send(ignored, "CLIENT", &[b"SETNAME", name.as_bytes()]);

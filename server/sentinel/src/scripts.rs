@@ -14,6 +14,8 @@ const RUNNING_MAX: usize = 16;
 const QUEUED_MAX: usize = 256;
 /// How many times a failing script runs at most.
 const RUNS_MAX: u32 = 10;
+/// The signal number that an event reports for a script that could not be started.
+const START_FAILED_SIGNAL: u32 = 99;
 
 /// A script that runs or waits.
 #[derive(Debug)]
@@ -96,8 +98,8 @@ impl Scripts {
                     events.push((log_event::PLUS_SCRIPT_CHILD, pid.to_string()));
                 }
                 Err(why) => {
-                    // The text has the path, a signal and an exit code; 99 means a failed start.
-                    let text = format!("{} 99 0 ({why})", job.path);
+                    // The text has the path, a signal and an exit code.
+                    let text = format!("{} {START_FAILED_SIGNAL} 0 ({why})", job.path);
                     events.push((log_event::MINUS_SCRIPT_ERROR, text));
                     self.retry_or_drop(index, timers, now);
                 }

@@ -5,6 +5,10 @@ use dovetail_base::Micros;
 
 /// The largest number of replicas that is read from one INFO.
 const REPLICAS_MAX: usize = 1024;
+/// Longer run ids and replication ids are cut off.
+const ID_CHARS_MAX: usize = 64;
+/// The default of `replica-priority`.
+const DEFAULT_PRIORITY: u32 = 100;
 
 /// The role that a server reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +67,7 @@ impl Default for ServerInfo {
             is_primary_link_up: false,
             primary_link_down_for: None,
             has_data: false,
-            priority: 100,
+            priority: DEFAULT_PRIORITY,
             replication_ids: Default::default(),
             offset: 0,
             is_announced: true,
@@ -81,7 +85,7 @@ impl ServerInfo {
         let mut is_linearizable = false;
 
         for (field, value) in text.lines().filter_map(|line| line.split_once(':')) {
-            let id = || value.chars().take(64).collect();
+            let id = || value.chars().take(ID_CHARS_MAX).collect();
             match field {
                 "run_id" => info.run_id = id(),
                 "master_replid" => info.replication_ids[0] = id(),
@@ -98,7 +102,7 @@ impl ServerInfo {
                     info.has_data |= secs >= 0;
                     info.primary_link_down_for = Some(Micros::from_secs(secs.unsigned_abs()));
                 }
-                "slave_priority" => info.priority = value.parse().unwrap_or(100),
+                "slave_priority" => info.priority = value.parse().unwrap_or(DEFAULT_PRIORITY),
                 "slave_repl_offset" => info.offset = value.parse().unwrap_or(0),
                 "replica_announced" => info.is_announced = value != "0",
                 "replication_copies" => info.copies = value.parse().ok(),

@@ -3,7 +3,7 @@
 //! Errors are the texts that clients get, without `ERR`.
 
 use super::ClusterBus;
-use crate::failover::begin_manual_failover;
+use crate::failover::{begin_forced_failover, begin_manual_failover};
 use crate::members::Members;
 use crate::node::{ME, Node, NodeKey};
 use crate::nodes_conf::{NodeAddress, OpenSlot};
@@ -66,7 +66,7 @@ impl ClusterBus {
         let is_member = self.state.table.find_member(id).is_some();
         if !self.members.has_heard_of(&self.state, id) {
             // This returns the error for an unknown node.
-            self.known(id)?;
+            self.require_member(id)?;
         }
         if is_member && self.state.table.me().primary == Some(id) {
             return refuse("Can't forget my master!");
@@ -101,7 +101,8 @@ impl ClusterBus {
         self.state.failover.cancel();
 
         if is_hard {
-            let [id, shard] = [(); 2].map(|()| NodeId::random(&mut self.state.rng));
+            let id = NodeId::random(&mut self.state.rng);
+            let shard = NodeId::random(&mut self.state.rng);
             self.state.table.rename(ME, id);
             let me = self.state.table.me_mut();
             me.config_epoch = 0;
@@ -113,12 +114,14 @@ impl ClusterBus {
         Ok(was_replica)
     }
 
-    pub(super) fn known(&self, id: NodeId) -> Result<NodeKey, Refused> {
+    /// Finds the member `id`, or returns the error for an unknown node.
+    pub(super) fn require_member(&self, id: NodeId) -> Result<NodeKey, Refused> {
         let key = self.state.table.find_member(id);
         key.ok_or_else(|| Refused(format!("Unknown node {id}")))
     }
 
-    fn known_primary(&self, id: NodeId) -> Result<NodeKey, Refused> {
+    /// Finds the primary `id`, or returns the error of CLUSTER SETSLOT for another node.
+    fn require_primary(&self, id: NodeId) -> Result<NodeKey, Refused> {
         let key = self.state.table.find_member(id);
         let key = key.ok_or_else(|| Refused(format!("I don't know about node {id}")))?;
         if self.state.table.is(key, Node::is_primary) {
@@ -133,7 +136,7 @@ impl ClusterBus {
     /// # Errors
     /// When `id` is unknown or names this node or a replica, or when this node is a primary that is not empty.
     pub fn replicate(&mut self, id: NodeId, has_keys: bool) -> Result<(), Refused> {
-        let key = self.known(id)?;
+        let key = self.require_member(id)?;
         let me = self.state.table.me();
         if key == ME {
             return refuse("Can't replicate myself");
@@ -207,9 +210,8 @@ impl ClusterBus {
                     "This replica has no copy of its master's data yet. Wait until master_link_status is up",
                 );
             }
-            // The flag says whether this replica first waits for all writes of its primary.
-            FailoverMode::Complete => begin_manual_failover(&mut self.state, true),
-            FailoverMode::Force => begin_manual_failover(&mut self.state, false),
+            FailoverMode::Complete => begin_manual_failover(&mut self.state),
+            FailoverMode::Force => begin_forced_failover(&mut self.state),
             FailoverMode::Takeover => {
                 self.state.take_new_epoch();
                 self.ownership.take_over(&mut self.state);
@@ -296,7 +298,7 @@ impl ClusterBus {
             return match change {
                 // Accept SETSLOT NODE on a replica, without effect. Cluster tools send it to each node that was a
                 // primary when they began, and stop at an error. This replica learns the change from the new owner.
-                SlotChange::Owner(id) if self.known_primary(id).is_ok() => Ok(()),
+                SlotChange::Owner(id) if self.require_primary(id).is_ok() => Ok(()),
                 _ => refuse("Please use SETSLOT only with masters."),
             };
         }
@@ -305,31 +307,31 @@ impl ClusterBus {
             return refuse("Invalid or out of range slot");
         }
 
-        let is_mine = self.owns(slot);
+        let owns_slot = self.owns(slot);
         match change {
-            SlotChange::Migrating(_) if !is_mine => {
+            SlotChange::Migrating(_) if !owns_slot => {
                 return refuse(format!("I'm not the owner of hash slot {slot}"));
             }
             SlotChange::Migrating(to) => {
-                if self.known_primary(to)? == ME {
+                if self.require_primary(to)? == ME {
                     return refuse("Target node is myself");
                 }
                 self.ownership.begin_migrating(slot, to);
             }
-            SlotChange::Importing(_) if is_mine => {
+            SlotChange::Importing(_) if owns_slot => {
                 return refuse(format!("I'm already the owner of hash slot {slot}"));
             }
             SlotChange::Importing(from) => {
-                self.known_primary(from)?;
+                self.require_primary(from)?;
                 self.ownership.begin_importing(slot, from);
             }
             SlotChange::Stable => self.ownership.close_slot(slot),
             SlotChange::Owner(id) => {
-                let owner = self.known(id)?;
+                let owner = self.require_member(id)?;
                 if !self.state.table.is(owner, Node::is_primary) {
                     return refuse("Target node is not a master");
                 }
-                if is_mine && owner != ME && has_keys {
+                if owns_slot && owner != ME && has_keys {
                     return refuse(format!(
                         "Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
                     ));

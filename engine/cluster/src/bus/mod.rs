@@ -326,7 +326,6 @@ impl ClusterBus {
 
 /// Builds the table of nodes from `nodes.conf`, including this node.
 fn build_table(parts: &BusOptions, rng: &mut Rng, now: Micros) -> NodeTable {
-    let lasting_flags = NodeFlags::FAILED | NodeFlags::NO_ADDRESS | NodeFlags::NO_FAILOVER;
     let own = |record: &&NodeRecord| record.flags.intersects(NodeFlags::MYSELF);
     let own = parts.record.nodes.iter().find(own);
     let id = own.map_or_else(|| NodeId::random(rng), |own| own.id);
@@ -345,21 +344,7 @@ fn build_table(parts: &BusOptions, rng: &mut Rng, now: Micros) -> NodeTable {
         let key = if record.flags.intersects(NodeFlags::MYSELF) {
             ME
         } else {
-            let mut node = Node::new(
-                record.id,
-                record.address,
-                record.flags.common(lasting_flags),
-                now,
-            );
-            node.set_role(record.primary);
-            // Allow replica migration to every primary: its former replicas may have gone while this node was
-            // down.
-            node.set(NodeFlags::TAKES_REPLICAS, record.primary.is_none());
-            node.config_epoch = record.config_epoch;
-            node.shard = record.shard;
-            node.announced.hostname.clone_from(&record.hostname);
-            node.failed_at = now;
-            table.insert(node)
+            table.insert(restore_node(record, now))
         };
         if record.primary.is_none() {
             for slot in record.slots.iter() {
@@ -368,6 +353,22 @@ fn build_table(parts: &BusOptions, rng: &mut Rng, now: Micros) -> NodeTable {
         }
     }
     table
+}
+
+/// Creates another node from its line in `nodes.conf`, without its slots.
+fn restore_node(record: &NodeRecord, now: Micros) -> Node {
+    let lasting_flags = NodeFlags::FAILED | NodeFlags::NO_ADDRESS | NodeFlags::NO_FAILOVER;
+    let flags = record.flags.common(lasting_flags);
+    let mut node = Node::new(record.id, record.address, flags, now);
+    node.set_role(record.primary);
+    // Allow replica migration to every primary: its former replicas may have gone while this node
+    // was down.
+    node.set(NodeFlags::TAKES_REPLICAS, record.primary.is_none());
+    node.config_epoch = record.config_epoch;
+    node.shard = record.shard;
+    node.announced.hostname.clone_from(&record.hostname);
+    node.failed_at = now;
+    node
 }
 
 impl Machine for ClusterBus {

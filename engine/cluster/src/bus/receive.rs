@@ -197,7 +197,8 @@ impl ClusterBus {
         let announced =
             NodeFlags::NO_FAILOVER | NodeFlags::LIGHT_PUBLISH | NodeFlags::PRIMARY_FAILED;
         let flags = node.flags.without(announced) | header.flags.common(announced);
-        let has_new_flags = std::mem::replace(&mut node.flags, flags) != flags;
+        let has_new_flags = node.flags != flags;
+        node.flags = flags;
 
         if !is_late {
             node.offset = header.offset;
@@ -298,9 +299,10 @@ impl ClusterBus {
         // Record the config epoch in which the node has named its shard itself.
         node.shard_confirmed_in = header.config_epoch;
         // This node's primary has moved to another shard. Its replicas do not follow it there by themselves.
-        let has_left = decides_my_shard && node.shard.is_some_and(|known| known != shard);
+        let has_left = decides_my_shard && node.shard.is_some_and(|former| former != shard);
         node.moved_to = has_left.then_some(shard);
-        if !has_left && node.shard.replace(shard) != Some(shard) {
+        if !has_left && node.shard != Some(shard) {
+            node.shard = Some(shard);
             self.saves.save_soon(state);
             if decides_my_shard {
                 state.note_change();

@@ -8,7 +8,7 @@ use crate::describe;
 use crate::endpoint::ClientSide;
 use crate::flags::NodeFlags;
 use crate::node::{ME, Node, NodeKey};
-use crate::nodes_conf::{NodeAddress, OpenSlot};
+use crate::nodes_conf::{LineFormat, NodeAddress, OpenSlot};
 use crate::traffic::TYPE_NAMES;
 use crate::view::{ClusterView, NodeView};
 use dovetail_base::node_id::NodeId;
@@ -109,7 +109,7 @@ impl ClusterBus {
         primary: NodeId,
         client: ClientSide,
     ) -> Result<Vec<String>, Refused> {
-        let key = self.known(primary)?;
+        let key = self.require_member(primary)?;
         if !self.state.table.is(key, Node::is_primary) {
             return Err(Refused("The specified node is not a master".to_owned()));
         }
@@ -136,7 +136,7 @@ impl ClusterBus {
             bus_port: node.address.bus_port,
             ..NodeAddress::of_host(&view.client_ip(client))
         };
-        record.write(out, false);
+        record.write(out, LineFormat::ClusterNodes);
     }
 
     /// The numbers that CLUSTER INFO shows.

@@ -40,6 +40,41 @@ pub(crate) const IP_BYTES: usize = 46;
 /// no epochs for later elections.
 const EPOCH_MAX: u64 = 1 << 62;
 
+/// The values of the type field of the header (`CLUSTERMSG_TYPE_*` in Redis).
+mod message_type {
+    pub(super) const PING: u16 = 0;
+    pub(super) const PONG: u16 = 1;
+    pub(super) const MEET: u16 = 2;
+    pub(super) const FAIL: u16 = 3;
+    pub(super) const PUBLISH: u16 = 4;
+    pub(super) const VOTE_REQUEST: u16 = 5;
+    pub(super) const VOTE: u16 = 6;
+    pub(super) const UPDATE: u16 = 7;
+    pub(super) const START_MANUAL_FAILOVER: u16 = 8;
+    pub(super) const MODULE: u16 = 9;
+    pub(super) const PUBLISH_SHARD: u16 = 10;
+}
+
+/// The fields of the header that describe the body.
+#[derive(Clone, Copy, Debug)]
+struct BodyLayout {
+    /// One of the constants in `message_type`.
+    kind: u16,
+    gossip_count: u16,
+    extension_count: u16,
+}
+
+impl BodyLayout {
+    /// The layout of a body without gossip and extensions.
+    const fn plain(kind: u16) -> Self {
+        Self {
+            kind,
+            gossip_count: 0,
+            extension_count: 0,
+        }
+    }
+}
+
 /// The position of each field of the header.
 pub(crate) mod at {
     pub(crate) const LENGTH: usize = 4;
@@ -193,10 +228,9 @@ pub fn decode(frame: &[u8]) -> Result<Message<'_>, Malformed> {
     let kind = number_u16(frame, at::KIND);
     if kind & LIGHT != 0 {
         return match kind & !LIGHT {
-            // Only PUBLISH, MODULE and PUBLISHSHARD have a form with the short header.
-            kind @ (4 | 9 | 10) => {
-                // `[0, 0]`: it has no gossip entries and no extensions.
-                decode_body(kind, [0, 0], &frame[LIGHT_HEADER_BYTES..]).map(Message::Light)
+            kind @ (message_type::PUBLISH | message_type::MODULE | message_type::PUBLISH_SHARD) => {
+                let body = &frame[LIGHT_HEADER_BYTES..];
+                decode_body(BodyLayout::plain(kind), body).map(Message::Light)
             }
             _ => Err(Malformed("there is no light message of its type")),
         };
@@ -205,12 +239,16 @@ pub fn decode(frame: &[u8]) -> Result<Message<'_>, Malformed> {
     let (header, body) = frame
         .split_first_chunk::<HEADER_BYTES>()
         .ok_or(Malformed("it is shorter than a header"))?;
-    let counts = [at::GOSSIP_COUNT, at::EXTENSION_COUNT].map(|at| number_u16(header, at));
+    let layout = BodyLayout {
+        kind,
+        gossip_count: number_u16(header, at::GOSSIP_COUNT),
+        extension_count: number_u16(header, at::EXTENSION_COUNT),
+    };
     let header = decode_header(header)?;
-    if counts[1] > 0 && !header.message_flags.intersects(MessageFlags::EXTENSIONS) {
+    if layout.extension_count > 0 && !header.message_flags.intersects(MessageFlags::EXTENSIONS) {
         return Err(Malformed("it has extensions, but not the flag for them"));
     }
-    Ok(Message::Full(header, decode_body(kind, counts, body)?))
+    Ok(Message::Full(header, decode_body(layout, body)?))
 }
 
 /// Reads the fields of a full header from their offsets, which are in the module `at`.
@@ -223,8 +261,9 @@ fn decode_header(bytes: &[u8; HEADER_BYTES]) -> Result<Header<'_>, Malformed> {
         some => Some(NodeId::parse(some).ok_or(Malformed("the name of the primary is invalid"))?),
     };
 
-    let epochs = [at::CURRENT_EPOCH, at::CONFIG_EPOCH].map(u64_at);
-    if epochs.iter().any(|epoch| *epoch > EPOCH_MAX) {
+    let current_epoch = u64_at(at::CURRENT_EPOCH);
+    let config_epoch = u64_at(at::CONFIG_EPOCH);
+    if current_epoch > EPOCH_MAX || config_epoch > EPOCH_MAX {
         return Err(Malformed("its epoch is impossible"));
     }
 
@@ -235,8 +274,8 @@ fn decode_header(bytes: &[u8; HEADER_BYTES]) -> Result<Header<'_>, Malformed> {
             bus_port: number_u16(bytes, at::BUS_PORT),
             ..read_host(&bytes[at::IP..at::IP + IP_BYTES])
         },
-        current_epoch: epochs[0],
-        config_epoch: epochs[1],
+        current_epoch,
+        config_epoch,
         offset: u64_at(at::OFFSET),
         sender: NodeId::parse(id(at::SENDER))
             .ok_or(Malformed("the name of the sender is invalid"))?,
@@ -248,27 +287,31 @@ fn decode_header(bytes: &[u8; HEADER_BYTES]) -> Result<Header<'_>, Malformed> {
     })
 }
 
-/// Reads what follows the header. `counts` are the numbers of gossip entries and of extensions.
-fn decode_body(kind: u16, counts: [u16; 2], body: &[u8]) -> Result<Body<'_>, Malformed> {
+/// Reads what follows the header.
+fn decode_body(layout: BodyLayout, body: &[u8]) -> Result<Body<'_>, Malformed> {
     const CONTENTS: Malformed = Malformed("its contents do not fit its type");
     let heartbeat = |kind| {
-        let split = Gossip::split(counts[0], body);
+        let split = Gossip::split(layout.gossip_count, body);
         let (gossip, rest) = split.ok_or(Malformed("it has fewer gossip entries than it says"))?;
-        Extensions::check(counts[1], rest).map(|all| Body::Heartbeat(kind, gossip, all))
+        Extensions::check(layout.extension_count, rest)
+            .map(|all| Body::Heartbeat(kind, gossip, all))
     };
     let without_body = |empty: Body<'static>| body.is_empty().then_some(empty).ok_or(CONTENTS);
 
-    match kind {
-        0 => heartbeat(Heartbeat::Ping),
-        1 => heartbeat(Heartbeat::Pong),
-        2 => heartbeat(Heartbeat::Meet),
-        3 => NodeId::parse(body).map(Body::Fail).ok_or(CONTENTS),
-        4 | 10 => decode_published(body, kind == 10).ok_or(CONTENTS),
-        5 => without_body(Body::VoteRequest),
-        6 => without_body(Body::Vote),
-        7 => decode_update(body).ok_or(CONTENTS),
-        8 => without_body(Body::StartManualFailover),
-        9 => Ok(Body::Module(body)),
+    match layout.kind {
+        message_type::PING => heartbeat(Heartbeat::Ping),
+        message_type::PONG => heartbeat(Heartbeat::Pong),
+        message_type::MEET => heartbeat(Heartbeat::Meet),
+        message_type::FAIL => NodeId::parse(body).map(Body::Fail).ok_or(CONTENTS),
+        message_type::PUBLISH | message_type::PUBLISH_SHARD => {
+            let is_sharded = layout.kind == message_type::PUBLISH_SHARD;
+            decode_published(body, is_sharded).ok_or(CONTENTS)
+        }
+        message_type::VOTE_REQUEST => without_body(Body::VoteRequest),
+        message_type::VOTE => without_body(Body::Vote),
+        message_type::UPDATE => decode_update(body).ok_or(CONTENTS),
+        message_type::START_MANUAL_FAILOVER => without_body(Body::StartManualFailover),
+        message_type::MODULE => Ok(Body::Module(body)),
         _ => Err(Malformed("its type is unknown")),
     }
 }

@@ -46,17 +46,17 @@ impl FrameReader {
         }
 
         // Collect the bytes up to the version, which include the length, and then the rest.
-        self.fill(input, at::VERSION);
+        self.buffer_up_to(input, at::VERSION);
         let Some(length) = length_of(&self.partial, bytes_max)? else {
             return Ok(None);
         };
-        self.fill(input, length);
+        self.buffer_up_to(input, length);
         self.is_used = self.partial.len() == length;
         Ok(self.is_used.then_some(&self.partial))
     }
 
     /// Moves bytes from `input` into the buffer until the buffer has `length` bytes.
-    fn fill(&mut self, input: &mut &[u8], length: usize) {
+    fn buffer_up_to(&mut self, input: &mut &[u8], length: usize) {
         let missing = length.saturating_sub(self.partial.len());
         let (part, rest) = input.split_at(missing.min(input.len()));
         self.partial.extend_from_slice(part);

@@ -2,8 +2,8 @@
 
 use super::gossip::write_host;
 use super::{
-    Body, HEADER_BYTES, Header, Heartbeat, IP_BYTES, LIGHT, LIGHT_HEADER_BYTES, Published,
-    SIGNATURE, VERSION, at,
+    Body, BodyLayout, HEADER_BYTES, Header, Heartbeat, IP_BYTES, LIGHT, LIGHT_HEADER_BYTES,
+    Published, SIGNATURE, VERSION, at, message_type,
 };
 use dovetail_base::node_id::ID_DIGITS;
 
@@ -12,7 +12,7 @@ pub fn write(out: &mut Vec<u8>, header: &Header<'_>, body: &Body<'_>) {
     // The header is filled in after the body, whose type and length it contains.
     let start = out.len();
     out.resize(start + HEADER_BYTES, 0);
-    let (kind, gossip, extensions) = write_body(out, body);
+    let layout = write_body(out, body);
     let length = length_field(out.len() - start);
 
     let bytes = &mut out[start..start + HEADER_BYTES];
@@ -22,9 +22,9 @@ pub fn write(out: &mut Vec<u8>, header: &Header<'_>, body: &Body<'_>) {
     for (at, number) in [
         (at::VERSION, VERSION),
         (at::PORT, header.address.port),
-        (at::KIND, kind),
-        (at::GOSSIP_COUNT, gossip),
-        (at::EXTENSION_COUNT, extensions),
+        (at::KIND, layout.kind),
+        (at::GOSSIP_COUNT, layout.gossip_count),
+        (at::EXTENSION_COUNT, layout.extension_count),
         (at::SECONDARY_PORT, header.address.secondary_port),
         (at::BUS_PORT, header.address.bus_port),
         (at::FLAGS, header.flags.0),
@@ -58,7 +58,7 @@ pub fn write(out: &mut Vec<u8>, header: &Header<'_>, body: &Body<'_>) {
 pub(crate) fn write_light_publish(out: &mut Vec<u8>, published: &Published<'_>) {
     let start = out.len();
     out.resize(start + LIGHT_HEADER_BYTES, 0);
-    let (kind, _, _) = write_body(out, &Body::Publish(*published));
+    let kind = write_body(out, &Body::Publish(*published)).kind;
     let length = length_field(out.len() - start);
     out[start..start + 4].copy_from_slice(SIGNATURE);
     out[start + at::LENGTH..start + at::VERSION].copy_from_slice(&length);
@@ -72,34 +72,40 @@ fn length_field(bytes: usize) -> [u8; 4] {
     u32::try_from(bytes).unwrap_or(u32::MAX).to_be_bytes()
 }
 
-/// Appends what follows the header. Returns the type, and the numbers of gossip entries and extensions.
-fn write_body(out: &mut Vec<u8>, body: &Body<'_>) -> (u16, u16, u16) {
-    // The numbers are the message types of the Redis cluster bus (`CLUSTERMSG_TYPE_*`).
+/// Appends what follows the header, and returns the header's fields that describe it.
+fn write_body(out: &mut Vec<u8>, body: &Body<'_>) -> BodyLayout {
     let kind = match body {
         Body::Heartbeat(heartbeat, gossip, extensions) => {
             out.extend_from_slice(gossip.bytes());
             out.extend_from_slice(extensions.bytes());
             let kind = match heartbeat {
-                Heartbeat::Ping => 0,
-                Heartbeat::Pong => 1,
-                Heartbeat::Meet => 2,
+                Heartbeat::Ping => message_type::PING,
+                Heartbeat::Pong => message_type::PONG,
+                Heartbeat::Meet => message_type::MEET,
             };
-            let entries = u16::try_from(gossip.len()).unwrap_or(u16::MAX);
-            return (kind, entries, extensions.len());
+            return BodyLayout {
+                kind,
+                gossip_count: u16::try_from(gossip.len()).unwrap_or(u16::MAX),
+                extension_count: extensions.len(),
+            };
         }
         Body::Fail(node) => {
             out.extend_from_slice(&node.digits());
-            3
+            message_type::FAIL
         }
         Body::Publish(published) => {
             out.extend_from_slice(&length_field(published.channel.len()));
             out.extend_from_slice(&length_field(published.message.len()));
             out.extend_from_slice(published.channel);
             out.extend_from_slice(published.message);
-            if published.is_sharded { 10 } else { 4 }
+            if published.is_sharded {
+                message_type::PUBLISH_SHARD
+            } else {
+                message_type::PUBLISH
+            }
         }
-        Body::VoteRequest => 5,
-        Body::Vote => 6,
+        Body::VoteRequest => message_type::VOTE_REQUEST,
+        Body::Vote => message_type::VOTE,
         Body::Update {
             config_epoch,
             owner,
@@ -108,13 +114,13 @@ fn write_body(out: &mut Vec<u8>, body: &Body<'_>) -> (u16, u16, u16) {
             out.extend_from_slice(&config_epoch.to_be_bytes());
             out.extend_from_slice(&owner.digits());
             out.extend_from_slice(*slots);
-            7
+            message_type::UPDATE
         }
-        Body::StartManualFailover => 8,
+        Body::StartManualFailover => message_type::START_MANUAL_FAILOVER,
         Body::Module(bytes) => {
             out.extend_from_slice(bytes);
-            9
+            message_type::MODULE
         }
     };
-    (kind, 0, 0)
+    BodyLayout::plain(kind)
 }

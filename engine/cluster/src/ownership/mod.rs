@@ -71,36 +71,10 @@ impl Ownership {
         if let Some(primary) = header.primary {
             // First give the sender's new primary its slots, so that no slot is without an owner meanwhile.
             if let Some(key) = state.table.find_member(primary) {
-                let has_slots = slots_in(header.slots).next().is_some();
-                let is_newer = header.config_epoch > state.table.shard_epoch(key);
-                if has_slots
-                    && is_newer
-                    && key != ME
-                    && let Some(node) = state.table.get_mut(key)
-                {
-                    node.set_role(None);
-                }
-                self.apply_claim(state, key, header.config_epoch, header.slots);
-                if let Some(node) = state.table.get_mut(key) {
-                    node.set(NodeFlags::TAKES_REPLICAS, true);
-                }
+                self.pass_slots_to_primary(state, key, header);
             }
-
             state.table.take_slots(sender);
-            let former = state.table.get(sender).map(|node| node.id);
-            let me = state.table.me();
-            let is_my_shard = primary == me.id || Some(primary) == me.primary;
-            for open in [&mut self.migrating, &mut self.importing] {
-                // If the sender was the other end of a slot migration, its new primary takes its place. If that primary
-                // is in this node's shard, the migration ends.
-                open.retain(|_, other| {
-                    let is_replaced = Some(*other) == former;
-                    if is_replaced {
-                        *other = primary;
-                    }
-                    !(is_replaced && is_my_shard)
-                });
-            }
+            self.redirect_migrations(state, sender, primary);
         }
 
         // In a linearizable shard it does not matter which of two primaries wins. If the message is a delayed one, each
@@ -124,6 +98,48 @@ impl Ownership {
         }
     }
 
+    /// Applies the slots in the `header` of a new replica as a claim of its `primary`.
+    fn pass_slots_to_primary(
+        &mut self,
+        state: &mut NodeState,
+        primary: NodeKey,
+        header: &Header<'_>,
+    ) {
+        // This node may not have heard of the promotion yet.
+        let has_slots = slots_in(header.slots).next().is_some();
+        let is_newer = header.config_epoch > state.table.shard_epoch(primary);
+        if has_slots
+            && is_newer
+            && primary != ME
+            && let Some(node) = state.table.get_mut(primary)
+        {
+            node.set_role(None);
+        }
+
+        self.apply_claim(state, primary, header.config_epoch, header.slots);
+        if let Some(node) = state.table.get_mut(primary) {
+            node.set(NodeFlags::TAKES_REPLICAS, true);
+        }
+    }
+
+    /// Makes `primary` the other end of the slot migrations with `demoted`, which is its replica
+    /// now. If `primary` is in this node's shard, these migrations end.
+    fn redirect_migrations(&mut self, state: &NodeState, demoted: NodeKey, primary: NodeId) {
+        let demoted = state.table.get(demoted).map(|node| node.id);
+        let me = state.table.me();
+        let is_my_shard = primary == me.id || Some(primary) == me.primary;
+
+        for open in [&mut self.migrating, &mut self.importing] {
+            if is_my_shard {
+                open.retain(|_, other| Some(*other) != demoted);
+            } else {
+                for other in open.values_mut().filter(|other| Some(**other) == demoted) {
+                    *other = primary;
+                }
+            }
+        }
+    }
+
     /// Applies the slots that a header claims: those of the sender, or of the sender's primary.
     pub(crate) fn on_claims(
         &mut self,
@@ -140,7 +156,7 @@ impl Ownership {
 
         // Nothing is new if this node has the same slots for the claimant, and an epoch at least as
         // high.
-        let is_known =
+        let is_up_to_date =
             node.config_epoch >= header.config_epoch && node.slots.bits() == header.slots;
         if claimant == sender && node.config_epoch <= header.config_epoch {
             // The sender claims these slots, so they no longer count as unclaimed.
@@ -148,7 +164,7 @@ impl Ownership {
         }
 
         // A replica's report about its primary counts only if it has a newer epoch.
-        if !is_known && (claimant == sender || header.config_epoch > node.config_epoch) {
+        if !is_up_to_date && (claimant == sender || header.config_epoch > node.config_epoch) {
             self.apply_claim(state, claimant, header.config_epoch, header.slots);
             if claimant == sender {
                 self.note_unclaimed(state, claimant, header.slots);
@@ -156,7 +172,7 @@ impl Ownership {
         }
 
         // Correct the sender if some of its slots have a newer owner.
-        if !is_known {
+        if !is_up_to_date {
             send_updates(state, sender, claimant, header);
         }
         // Of two primaries with the same config epoch, one must take a new epoch.
@@ -215,14 +231,13 @@ impl Ownership {
         epoch: u64,
         slots: &SlotBits,
     ) {
-        let mine = state.table.shard_primary(ME);
-        let Some(node) = state
-            .table
-            .get_mut(claimant)
-            .filter(|node| claimant != ME && node.is_primary())
-        else {
+        let my_primary = state.table.shard_primary(ME);
+        let Some(node) = state.table.get_mut(claimant) else {
             return;
         };
+        if claimant == ME || !node.is_primary() {
+            return;
+        }
 
         if epoch > node.config_epoch {
             node.config_epoch = epoch;
@@ -230,16 +245,10 @@ impl Ownership {
         }
 
         let mut taken = 0;
-        let mut taken_from_mine = 0;
+        let mut taken_from_my_shard = 0;
         for slot in slots_in(slots) {
             let owner = state.table.owner(slot);
-            // The claim wins if the slot has no owner, or one with an older epoch, or one that no
-            // longer claims it.
-            let is_open = owner.is_none_or(|owner| {
-                let former = state.table.get(owner).map_or(0, |owner| owner.config_epoch);
-                owner == claimant || former < epoch || self.unclaimed.has(slot)
-            });
-            if !is_open {
+            if !self.is_claim_valid(state, slot, claimant, epoch) {
                 continue;
             }
 
@@ -249,7 +258,7 @@ impl Ownership {
             }
 
             state.table.set_owner(slot, Some(claimant));
-            if Some(claimant) == mine {
+            if Some(claimant) == my_primary {
                 // Do not clear `migrating`: this replica may already know that its primary is moving the slot to
                 // another node.
                 self.importing.remove(&slot);
@@ -264,7 +273,9 @@ impl Ownership {
             }
 
             taken += 1;
-            taken_from_mine += u16::from(owner.is_some() && owner == mine);
+            if owner.is_some() && owner == my_primary {
+                taken_from_my_shard += 1;
+            }
         }
 
         if taken > 0 {
@@ -272,16 +283,26 @@ impl Ownership {
             let line = format!("owns {taken} more slots");
             state.log_node(log_event::CLUSTER_SLOTS, claimant, &line);
         }
-        if taken_from_mine > 0
+        if taken_from_my_shard > 0
             && let Some(node) = state.table.get_mut(claimant)
         {
             node.shard_confirmed_in = epoch;
         }
 
         // The claim may be outdated, so a linearizable shard keeps its nodes and their data.
-        if taken_from_mine > 0 && !state.replication.is_linearizable {
-            self.on_lost_slots(state, claimant, taken_from_mine);
+        if taken_from_my_shard > 0 && !state.replication.is_linearizable {
+            self.on_lost_slots(state, claimant, taken_from_my_shard);
         }
+    }
+
+    /// Whether a claim with `epoch` wins `slot`. It does unless another node owns the slot with an
+    /// epoch at least as high, and still claims it.
+    fn is_claim_valid(&self, state: &NodeState, slot: u16, claimant: NodeKey, epoch: u64) -> bool {
+        let Some(owner) = state.table.owner(slot) else {
+            return true;
+        };
+        let owner_epoch = state.table.get(owner).map_or(0, |owner| owner.config_epoch);
+        owner == claimant || owner_epoch < epoch || self.unclaimed.has(slot)
     }
 
     /// Handles the loss of slots from this node's shard to the primary `to`. If the shard has no slots left, this

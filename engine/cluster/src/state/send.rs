@@ -19,7 +19,7 @@ const NODES_PER_GOSSIP: usize = 30;
 impl NodeState {
     /// The header of the messages of this node.
     fn header(&self) -> Header<'_> {
-        let shown = NodeFlags::PRIMARY | NodeFlags::REPLICA | NodeFlags::NO_FAILOVER;
+        let announced = NodeFlags::PRIMARY | NodeFlags::REPLICA | NodeFlags::NO_FAILOVER;
         let always = NodeFlags::MYSELF | NodeFlags::EXTENSIONS | NodeFlags::LIGHT_PUBLISH;
 
         let me = self.table.me();
@@ -40,7 +40,8 @@ impl NodeState {
             sender: me.id,
             slots: primary.slots.bits(),
             primary: me.primary,
-            flags: (me.flags.common(shown) | always).with(NodeFlags::PRIMARY_FAILED, has_failed),
+            flags: (me.flags.common(announced) | always)
+                .with(NodeFlags::PRIMARY_FAILED, has_failed),
             is_cluster_ok: self.is_ok,
             message_flags: MessageFlags::WRITES_PAUSED.only_if(has_paused),
         }
@@ -217,9 +218,12 @@ impl NodeState {
             port(own.client_port).map(Extension::ClientPort),
             port(own.client_tls_port).map(Extension::ClientTlsPort),
         ];
-        let for_valkey = for_valkey
-            .iter()
-            .filter(|_| node.has(NodeFlags::LIGHT_PUBLISH));
+        // Only those nodes set `LIGHT_PUBLISH`.
+        let for_valkey: &[_] = if node.has(NodeFlags::LIGHT_PUBLISH) {
+            &for_valkey
+        } else {
+            &[]
+        };
 
         let mut count = 0;
         for extension in for_all.iter().chain(for_valkey).flatten() {

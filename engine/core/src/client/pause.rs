@@ -65,7 +65,7 @@ pub(crate) fn pause_writes(ctx: &mut ServerCtx<'_>, by: WritePause) {
 pub(crate) fn resume_writes(ctx: &mut ServerCtx<'_>, by: WritePause) {
     ctx.server.clients.resume_writes(by);
     if !ctx.server.clients.are_writes_paused() {
-        ctx.server.replication.unseal();
+        ctx.server.replication.clear_final_offset();
     }
     ctx.keyspace.keeps_expired = ctx.keeps_expired();
 }

@@ -34,8 +34,12 @@ const PATIENCE_MIN: Micros = Micros::from_secs(2);
 /// error may quote the beginning of the request.
 const HANDOVER_ANSWER_BYTES: usize = 64 << 10;
 
-/// Where a connection leads, and the arguments of its AUTH.
-type Setup = (Target, Vec<Vec<u8>>);
+/// The properties of a connection. A call can reuse an idle one with the same properties.
+#[derive(Debug, PartialEq)]
+struct Setup {
+    target: Target,
+    auth_args: Vec<Vec<u8>>,
+}
 
 /// The event that a call waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,8 +85,10 @@ impl Call {
         match event {
             ConnectionEvent::Open => {
                 self.awaited = Awaited::Login;
-                self.setup.1 = server_login(&server.config);
-                if !write_login(server.outbound.output(ticket)?.tail(), &self.setup.1) {
+                self.setup.auth_args = server_login(&server.config);
+                let output = server.outbound.output(ticket)?;
+                let has_sent_auth = write_login(output.tail(), &self.setup.auth_args);
+                if !has_sent_auth {
                     self.send_request(server, ticket);
                 }
                 None
@@ -133,8 +139,8 @@ impl Call {
             return Some("the node does not answer");
         }
 
-        let patience = Micros::from_millis(server.config.cluster.cluster_node_timeout_ms);
-        if server.now.monotonic < self.since.plus(patience.max(PATIENCE_MIN)) {
+        let timeout = Micros::from_millis(server.config.cluster.cluster_node_timeout_ms);
+        if server.now.monotonic < self.since.plus(timeout.max(PATIENCE_MIN)) {
             return None;
         }
         if self.awaited == Awaited::Connection {
@@ -186,14 +192,24 @@ pub(crate) struct Fanouts {
 }
 
 impl Fanouts {
-    /// Begins the fanouts of this iteration, gives up hopeless calls, and lets the clients go on that have all answers.
+    /// Begins the fanouts of this iteration, gives up hopeless calls, and resumes the clients that have all answers.
     pub(crate) fn tick(&mut self, server: &mut ServerState) {
         let now = server.now.monotonic;
         for (client, request, fanout) in std::mem::take(&mut server.fanouts.requests) {
             self.begin_fanout(server, client, request, *fanout);
         }
 
-        // Shards that have received slots from this node get the definitions of its modules.
+        self.send_module_states(server);
+        if !self.calls.is_empty() && self.next_tick <= now {
+            self.next_tick = now.plus(TICK);
+            self.end_hopeless_calls(server);
+        }
+        self.resume_clients(server, now);
+        self.idle.close_overdue(server, IDLE_CONNECTIONS_MAX);
+    }
+
+    /// Sends the definitions of the modules to the shards that have received slots from this node.
+    fn send_module_states(&mut self, server: &mut ServerState) {
         for node in std::mem::take(&mut server.fanouts.new_owners) {
             let states = server.modules.iter();
             let requests: Vec<_> = states
@@ -203,32 +219,32 @@ impl Fanouts {
                 self.begin_call(server, None, node, argv, HANDOVER_ANSWER_BYTES);
             }
         }
+    }
 
-        if !self.calls.is_empty() && self.next_tick <= now {
-            self.next_tick = now.plus(TICK);
-            let calls = self.calls.iter_mut();
-            let ended: Vec<_> = calls
-                .filter_map(|(ticket, call)| Some((*ticket, call.reason_to_end(server, *ticket)?)))
-                .collect();
-            for (ticket, why) in ended {
-                self.end_call(server, ticket, Err(why.to_owned()));
+    /// Ends the calls whose client has gone, or whose node cannot be reached.
+    fn end_hopeless_calls(&mut self, server: &mut ServerState) {
+        let mut ended = Vec::new();
+        for (&ticket, call) in &mut self.calls {
+            if let Some(why) = call.reason_to_end(server, ticket) {
+                ended.push((ticket, why));
             }
         }
+        for (ticket, why) in ended {
+            self.end_call(server, ticket, Err(why.to_owned()));
+        }
+    }
 
+    /// Gives each complete collection of answers to its client, whose command then runs again.
+    fn resume_clients(&mut self, server: &mut ServerState, now: Micros) {
         self.collections.retain(|client, collection| {
             let is_over = collection.missing == 0 && collection.not_before <= now;
             if is_over && server.clients.end_wait_for_nodes(*client) {
                 let answers = std::mem::take(&mut collection.answers);
-                server.clients.continuations_mut().keep_answers(
-                    *client,
-                    collection.request,
-                    answers,
-                );
+                let continuations = server.clients.continuations_mut();
+                continuations.keep_answers(*client, collection.request, answers);
             }
             !is_over
         });
-
-        self.idle.close_overdue(server, IDLE_CONNECTIONS_MAX);
     }
 
     /// When [`Self::tick`] must run next, if no event comes before.
@@ -291,7 +307,10 @@ impl Fanouts {
             asker,
             node,
             argv,
-            setup: (target, server_login(&server.config)),
+            setup: Setup {
+                target,
+                auth_args: server_login(&server.config),
+            },
             awaited: Awaited::Connection,
             may_reconnect: true,
             reader: ValueReader::new(room),
@@ -311,7 +330,12 @@ impl Fanouts {
         call.awaited = Awaited::Connection;
         call.may_reconnect = false;
         call.since = server.now.monotonic;
-        let ticket = connect_to_node(server, Purpose::Fanout, call.node, call.setup.0.clone());
+        let ticket = connect_to_node(
+            server,
+            Purpose::Fanout,
+            call.node,
+            call.setup.target.clone(),
+        );
         self.calls.insert(ticket, call);
     }
 
@@ -359,17 +383,19 @@ impl Fanouts {
         asker: Option<(ConnId, usize)>,
         answer: Answer,
     ) {
-        let (node, why) = match (asker, answer) {
-            (Some((client, index)), answer) => {
-                if let Some(collection) = self.collections.get_mut(&client) {
-                    collection.answers[index] = answer;
-                    collection.missing -= 1;
-                }
-                return;
+        if let Some((client, index)) = asker {
+            if let Some(collection) = self.collections.get_mut(&client) {
+                collection.answers[index] = answer;
+                collection.missing -= 1;
             }
-            (None, (node, Err(why))) => (node, why),
-            (None, (node, Ok(Value::Error(line)))) => (node, line.escape_ascii().to_string()),
-            (None, (_, Ok(_))) => return,
+            return;
+        }
+
+        let (node, result) = answer;
+        let why = match result {
+            Err(why) => why,
+            Ok(Value::Error(line)) => line.escape_ascii().to_string(),
+            Ok(_) => return,
         };
 
         let line = format!(

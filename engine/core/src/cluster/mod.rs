@@ -65,7 +65,7 @@ pub(crate) struct Node {
 impl Node {
     /// Deletes some keys of the slots that this node has lost, and of a slot that CLUSTER FLUSHSLOT empties.
     pub(crate) fn delete_keys(&mut self, server: &mut ServerState) {
-        let is_view_current = self.next_view(server) == NEVER;
+        let is_view_current = !self.has_new_view(server);
         self.slot_cleanup.delete_lost_keys(server, is_view_current);
         if next_slot_flush(&server.migrations, &server.clients) != NEVER {
             continue_slot_flush(server);
@@ -75,7 +75,7 @@ impl Node {
 
     /// When [`Self::delete_keys`] must run next.
     pub(crate) fn next_deletion(&self, server: &ServerState) -> Micros {
-        let is_view_current = self.next_view(server) == NEVER;
+        let is_view_current = !self.has_new_view(server);
         self.slot_cleanup
             .due(server, is_view_current)
             .min(next_slot_flush(&server.migrations, &server.clients))
@@ -100,56 +100,75 @@ impl Node {
         }
     }
 
-    /// When a view of the cluster must be applied next: at once if the bus has a new one and no dataset is loading,
-    /// otherwise never.
+    /// When a view of the cluster must be applied next: at once if there is a new one, otherwise
+    /// never.
     pub(crate) fn next_view(&self, server: &ServerState) -> Micros {
-        let Some(bus) = server.cluster.as_deref().filter(|_| !server.is_loading()) else {
-            return NEVER;
-        };
-        let is_followed = self.view.as_deref();
-        if is_followed.is_some_and(|view| std::ptr::eq(view, bus.present_view())) {
-            NEVER
-        } else {
+        if self.has_new_view(server) {
             AT_ONCE
+        } else {
+            NEVER
         }
     }
 
-    /// Delivers the Pub/Sub messages from other nodes, and applies the newest view of the cluster.
+    /// Whether the bus has a view that the engine can apply now. None is applied while a dataset is
+    /// loading.
+    fn has_new_view(&self, server: &ServerState) -> bool {
+        let Some(bus) = server.cluster.as_deref() else {
+            return false;
+        };
+        let is_newest = |view| std::ptr::eq(view, bus.present_view());
+        !server.is_loading() && !self.view.as_deref().is_some_and(is_newest)
+    }
+
+    /// Reacts to what the cluster bus has learned: delivers the Pub/Sub messages from other nodes,
+    /// and applies the newest view of the cluster (its nodes, their roles and their slots).
     pub(crate) fn follow_cluster(&mut self, server: &mut ServerState) {
         let Some(bus) = &mut server.cluster else {
             return;
         };
-        let texts = bus.take_texts();
+        let messages = bus.take_texts();
         let view = bus.view();
-        for text in texts {
-            pass_on(server, text);
+        for message in messages {
+            deliver_remote_message(server, message);
         }
 
-        // The slot record lists the slots that a linearizable shard has given away and taken. It
-        // must be followed after each change of the record or of the role, so this call is repeated
-        // below.
+        // These do not depend on a new view. A linearizable shard replicates a record of the slots
+        // that it has given away and taken, and the keys of an imported slot become visible as soon
+        // as `nodes.conf` has the takeover.
         self.handovers.follow_record(server);
         show_adopted_slots(server, &view);
-        // There is no new view to apply now.
-        if self.next_view(server) == NEVER {
-            self.slot_cleanup.release_superseded(server);
-            return;
-        }
 
-        let before = self.view.replace(Rc::clone(&view));
-        if let Some(before) = &before {
-            server.fanouts.new_owners.extend(new_shards(before, &view));
+        if self.has_new_view(server) {
+            self.apply_view(server, &view);
+        } else {
+            // Delete the keys of interrupted migrations whose slots the owner has claimed again.
+            self.slot_cleanup.release_superseded(server);
+        }
+    }
+
+    /// Adapts this server to a new `view` of the cluster: its role, its slot migrations, and the
+    /// keys of the slots that it has lost.
+    fn apply_view(&mut self, server: &mut ServerState, view: &Rc<ClusterView>) {
+        let previous = self.view.replace(Rc::clone(view));
+        let previous = previous.as_deref();
+        if let Some(previous) = previous {
+            // A shard that has received its first slot from this node needs the modules' state too.
+            server.fanouts.new_owners.extend(new_shards(previous, view));
         }
 
         self.follow_slot_owners(server);
-        self.follow_role(server, before.as_deref(), &view);
+        self.follow_role(server, previous, view);
         server.set_write_pause(WritePause::Takeover, view.must_pause_writes);
-        fail_overtaken_imports(server, &view);
-        if before.is_none() {
-            self.exports.restore_grants(server, &view);
+
+        fail_overtaken_imports(server, view);
+        if previous.is_none() {
+            // This is the first view since the start. The target of an interrupted export may have
+            // taken the slots meanwhile.
+            self.exports.restore_grants(server, view);
         }
-        self.slot_cleanup
-            .leave_slots(server, before.as_deref(), &view);
+        self.slot_cleanup.leave_slots(server, previous, view);
+
+        // The record of a linearizable shard must be applied again after a change of the role.
         self.handovers.follow_record(server);
         self.handovers.compare_with_bus(server);
     }
@@ -166,13 +185,7 @@ impl Node {
         let was_online = current.is_some_and(|current| current.was_online());
 
         let primary_id = view.me().primary;
-        // Whether the new primary was a sibling of this node: both followed the same primary before.
-        let is_successor = before.is_some_and(|before| {
-            before
-                .nodes
-                .iter()
-                .any(|node| Some(node.id) == primary_id && node.primary == before.me().primary)
-        });
+        let is_successor = before.is_some_and(|before| follows_former_sibling(before, view));
 
         // The time of the last contact with the primary carries over to its successor.
         let contact = match current {
@@ -181,13 +194,14 @@ impl Node {
             }
             _ => None,
         };
-        let is_known = self.primary.is_none_or(|known| primary_id == Some(known));
+        let is_same_node = self.primary.is_none() || self.primary == primary_id;
         // For the cluster, a node that only copies data is a primary.
         let is_copying =
             server.replication.is_copying_as_nominee() || server.replication.is_copying_lost_data();
-
-        let line = match (&wanted_primary, current.filter(|_| !is_copying)) {
-            (Some((host, port)), Some(current)) if is_known && current.is_at(host, *port) => {
+        let current = if is_copying { None } else { current };
+        // Return if the role does not change.
+        let line = match (&wanted_primary, current) {
+            (Some((host, port)), Some(current)) if is_same_node && current.is_at(host, *port) => {
                 self.primary = primary_id;
                 return;
             }
@@ -196,7 +210,7 @@ impl Node {
                 format!("The cluster makes this node a replica of {host}:{port}")
             }
             // The address of the primary is not known yet.
-            (None, _) if view.me().primary.is_some() => return,
+            (None, _) if primary_id.is_some() => return,
             (None, None) => return,
             (None, Some(_)) => "The cluster makes this node a primary".to_owned(),
         };
@@ -204,41 +218,51 @@ impl Node {
         execute_received(server);
         server.host.log(log_event::ROLE_CHANGED, &line);
         // The same node at another address.
-        let has_moved = std::mem::replace(&mut self.primary, primary_id) == primary_id;
+        let has_moved = self.primary == primary_id;
+        self.primary = primary_id;
         let had_data = has_moved && was_online;
         if !has_moved && primary_id.is_some() {
             server.migrations.leave_imports(server.now.unix_ms());
         }
 
-        // This node has data of a linearizable shard, and that shard still has some of its slots.
-        let must_stay = server.replication.marker().is_some()
-            && before.is_some_and(|before| {
-                !before
-                    .slots_of_shard()
-                    .common(view.slots_of_shard())
-                    .is_empty()
-            });
-
-        let ctx = &mut server.ctx();
         match wanted_primary {
             Some((host, port)) => {
-                // A primary with a new address may have restarted and lost data, so do not discard data to follow
-                // it.
                 let data_loss_policy = if has_moved {
+                    // A primary with a new address may have restarted and lost data.
                     DataLossPolicy::Nothing
-                } else if must_stay {
-                    // After a failover in a linearizable shard, the new primary may need the data of this node.
+                } else if stays_in_linearizable_shard(server, before, view) {
+                    // After a failover, the new primary may need the data of this node.
                     DataLossPolicy::LastWrites
                 } else {
                     DataLossPolicy::Everything
                 };
-                roles::become_replica_of(ctx, host, port, data_loss_policy);
+                roles::become_replica_of(&mut server.ctx(), host, port, data_loss_policy);
             }
-            None => roles::become_primary(ctx),
+            None => roles::become_primary(&mut server.ctx()),
         }
 
         server.replication.inherit_primary(had_data, contact);
     }
+}
+
+/// Whether this node's primary in `view` followed the same primary as this node `before`.
+fn follows_former_sibling(before: &ClusterView, view: &ClusterView) -> bool {
+    let mut nodes = before.nodes.iter();
+    nodes.any(|node| Some(node.id) == view.me().primary && node.primary == before.me().primary)
+}
+
+/// Whether this node has data of a linearizable shard, and its shard in `view` still has some of
+/// the slots that it had `before`.
+fn stays_in_linearizable_shard(
+    server: &ServerState,
+    before: Option<&ClusterView>,
+    view: &ClusterView,
+) -> bool {
+    let keeps_slots = |before: &ClusterView| {
+        let common = before.slots_of_shard().common(view.slots_of_shard());
+        !common.is_empty()
+    };
+    server.replication.marker().is_some() && before.is_some_and(keeps_slots)
 }
 
 /// The nodes that had no slot `before`, and now have one that this node has sent them key by key. Ordered by id.
@@ -302,13 +326,13 @@ fn end_without_bus(server: &mut ServerState, why: String) {
 fn replication_status(server: &mut ServerState) -> ReplicationStatus {
     let is_loading = server.is_loading_any();
     let replication = &mut server.replication;
-    // Once writes are paused for a takeover and nothing more can enter the stream, fix ("seal") its
-    // end as the offset that the replica must reach.
+    // Once writes are paused for a takeover and nothing more can enter the stream, its end is the
+    // offset that the replica must reach.
     let is_complete = !server.clients.has_write_pause(WritePause::Migration)
         && server.scripts.busy.is_none()
         && !replication.has_commands_for_replicas();
     if server.clients.has_write_pause(WritePause::Takeover) && is_complete {
-        replication.seal();
+        replication.set_final_offset();
     }
     let primary = replication.primary();
     let last_contact = primary.and_then(|primary| primary.last_contact(server.now.monotonic));
@@ -329,13 +353,13 @@ fn replication_status(server: &mut ServerState) -> ReplicationStatus {
         // With an open grant, a migration's target may take slots to which the promoted replica
         // would accept writes. So the takeover waits.
         has_paused_writes: server.clients.has_write_pause(WritePause::Takeover)
-            && replication.sealed_offset().is_some()
+            && replication.final_offset().is_some()
             && (replication.gives_way() || !server.migrations.has_open_grant()),
     }
 }
 
 /// Delivers a message that another node has published to the subscribers on this node.
-fn pass_on(server: &mut ServerState, text: PublishedText) {
+fn deliver_remote_message(server: &mut ServerState, text: PublishedText) {
     let topic = if text.is_sharded {
         Topic::Shard
     } else {

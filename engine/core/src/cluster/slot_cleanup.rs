@@ -52,11 +52,12 @@ impl SlotCleanup {
                 slots(before).without(slots(view))
             })
         };
-        // `None` at the start, and `Some(None)` if this node was a primary.
-        let former_primary = before.map(|before| before.me().primary);
+        // At the start, this node was neither.
+        let was_primary = before.is_some_and(|before| before.me().primary.is_none());
+        let was_replica = before.is_some_and(|before| before.me().primary.is_some());
         // A primary that has become a replica still has the keys of its slots, but does not serve them.
         let is_unserved = !lost_by(ClusterView::slots_of_me).is_empty();
-        if former_primary == Some(None) && (is_unserved || !view.is_ok) {
+        if was_primary && (is_unserved || !view.is_ok) {
             redirect_blocked_clients(server);
         }
 
@@ -70,16 +71,18 @@ impl SlotCleanup {
         if is_primary && loses_writes(server, &lost_by(ClusterView::slots_of_me)) {
             close_unconfirmed_writers(&mut server.clients);
         }
+
         // Schedule the deletion of keys in slots that this shard has lost to a known owner.
-        if is_primary || former_primary == Some(view.me().primary) {
+        let has_same_primary =
+            before.is_some_and(|before| before.me().primary == view.me().primary);
+        if is_primary || has_same_primary {
             let lost = lost_by(ClusterView::slots_of_shard);
             let lost = lost.iter().filter(|slot| view.owner(*slot).is_some());
             server.migrations.slots.apply(SlotEvent::Lost, lost);
         }
 
-        let was_replica = former_primary.is_some_and(|primary| primary.is_some());
         empty_returning_slots(server, was_replica, view);
-        let is_new_primary = is_primary && former_primary != Some(None);
+        let is_new_primary = is_primary && !was_primary;
         if is_new_primary {
             self.orphaned_since = server.now.monotonic;
             note_interrupted_migrations(server, view, before.is_none());
@@ -255,9 +258,10 @@ fn keep_foreign_keys(server: &mut ServerState, view: &ClusterView) {
         return;
     };
 
+    let has_keys = true;
     for (slot, owner) in &foreign {
         // Ignore the result: the owner comes from the bus's own view, so the bus knows that node.
-        let _ignored = bus.set_slot(*slot, SlotChange::Importing(*owner), true);
+        let _ignored = bus.set_slot(*slot, SlotChange::Importing(*owner), has_keys);
     }
 
     let line = format!(
@@ -323,23 +327,24 @@ pub(super) fn continue_slot_flush(server: &mut ServerState) {
         server.migrations.flushes.clear();
     }
 
-    if let Some(slot) = server.migrations.flushes.front().copied() {
-        let mut slice = TimeSlice::begin(server, Job::SlotDeletion);
-        delete_slot(server, slot, slice.share_of(KEYS_PER_ITERATION) as usize);
-        let is_empty = !server.has_keys_in(slot);
-        if !is_empty {
-            slice.use_up();
-        }
-        slice.finish(server);
+    let Some(slot) = server.migrations.flushes.front().copied() else {
+        return;
+    };
 
-        if is_empty {
-            server.migrations.flushes.pop_front();
-            let end = server.propagation.last_record_end();
-            let flush = BlockedOn::SlotFlush { slot };
-            for conn in server.blocked.waiting_for(&|on| *on == flush) {
-                finish_blocked_command(server, conn, Ok(()), Some(end));
-            }
-        }
+    let mut slice = TimeSlice::begin(server, Job::SlotDeletion);
+    delete_slot(server, slot, slice.share_of(KEYS_PER_ITERATION) as usize);
+    if server.has_keys_in(slot) {
+        slice.use_up();
+        slice.finish(server);
+        return;
+    }
+    slice.finish(server);
+
+    server.migrations.flushes.pop_front();
+    let end = server.propagation.last_record_end();
+    let flush = BlockedOn::SlotFlush { slot };
+    for conn in server.blocked.waiting_for(&|on| *on == flush) {
+        finish_blocked_command(server, conn, Ok(()), Some(end));
     }
 }
 

@@ -138,8 +138,9 @@ fn migrate(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     }
 
-    let [host, port] = [1, 2].map(|index| str::from_utf8(args.get(index)));
-    let (Ok(host), Ok(Ok(port))) = (host, port.map(str::parse::<u16>)) else {
+    let host = str::from_utf8(args.get(1));
+    let port = str::from_utf8(args.get(2)).map(str::parse::<u16>);
+    let (Ok(host), Ok(Ok(port))) = (host, port) else {
         return refuse("IOERR error or timeout connecting to the client");
     };
     let unreachable = |why| CmdError::text(format!("IOERR can't connect to the target: {why}"));

@@ -418,10 +418,12 @@ impl Migrator {
             .deadline
             .is_some_and(|deadline| deadline <= server.now.monotonic);
         if is_late && !migrating.is_over() {
-            migrating.lost = Some(match migrating.is_open {
-                false => CANNOT_CONNECT,
-                true if server.outbound.unsent(migrating.ticket) > 0 => CANNOT_WRITE,
-                true => CANNOT_READ,
+            migrating.lost = Some(if !migrating.is_open {
+                CANNOT_CONNECT
+            } else if server.outbound.unsent(migrating.ticket) > 0 {
+                CANNOT_WRITE
+            } else {
+                CANNOT_READ
             });
         }
 
@@ -432,11 +434,16 @@ impl Migrator {
             migrating.deadline = None;
         }
 
-        if !migrating.is_over() {
+        if migrating.is_over() {
+            self.finish_command(server, &mut migrating);
+        } else {
             self.running = Some(migrating);
-            return;
         }
+    }
 
+    /// Gives the outcome of a migration that is over to its client, or to the transaction or script
+    /// that waits for it.
+    fn finish_command(&mut self, server: &mut ServerState, migrating: &mut Migrating) {
         let conn = migrating.conn;
         // This server is no confirmed primary any more, so it must not remove the keys.
         let is_deposed = server.replication.is_nominee() && !migrating.arrived.is_empty();
@@ -447,13 +454,13 @@ impl Migrator {
 
         // Inside a transaction or a script, the keys are removed when that continues.
         if server.migrate.holds_unit() {
-            self.release_connection(server, &migrating);
-            let moved = moved_keys(server, &migrating);
+            self.release_connection(server, migrating);
+            let moved = moved_keys(server, migrating);
             server.migrate.in_unit = UnitMigration::Ended(Box::new(Transfer { moved, outcome }));
             return;
         }
 
-        let written_to = self.end_migration(server, &migrating);
+        let written_to = self.end_migration(server, migrating);
         finish_blocked_command(server, conn, outcome, written_to);
     }
 
@@ -598,21 +605,23 @@ fn dump_next(server: &mut ServerState, migrating: &mut Migrating) -> bool {
     };
     while let Some(name) = asked.keys.get(migrating.next) {
         // Start to read the cold values of the next keys, so that their reads overlap.
-        let ahead = asked.keys.len().min(migrating.next + KEYS_AHEAD);
-        for name in &asked.keys[migrating.fetched..ahead] {
+        let prefetch_end = asked.keys.len().min(migrating.next + KEYS_AHEAD);
+        for name in &asked.keys[migrating.fetched..prefetch_end] {
             fetch_soon(&server.keyspace, asked.db, name);
         }
-        migrating.fetched = ahead;
+        migrating.fetched = prefetch_end;
 
-        // Keep the value in memory. `false` means that it is still being read from disk.
-        match migrating.value.hold(&mut server.keyspace, asked.db, name) {
-            Ok(true) => {}
-            Ok(false) => return false,
+        // Pin the value in memory. It may still have to be read from disk.
+        let is_in_memory = match migrating.value.hold(&mut server.keyspace, asked.db, name) {
+            Ok(is_in_memory) => is_in_memory,
             Err(error) => {
                 migrating.unreadable = Some(error);
                 migrating.next = asked.keys.len();
                 return false;
             }
+        };
+        if !is_in_memory {
+            return false;
         }
 
         let key = server.keyspace.key(name);
@@ -667,7 +676,8 @@ fn dump_paged(server: &ServerState, migrating: &mut Migrating) -> bool {
         return false;
     };
 
-    let (asked, has_begun) = (&migrating.asked, restore.has_begun());
+    let asked = &migrating.asked;
+    let has_begun = restore.has_begun();
     let (step, rest) = match restore.advance() {
         Ok(done) => done,
         // A part of the request is sent already, so the connection cannot be used any more.
@@ -724,7 +734,7 @@ fn restore_head(
     let replaces = asked.on_conflict == OnConflict::Replace;
     let mut request = Vec::new();
     // The arguments are the command, the key, the TTL and the payload, and perhaps REPLACE.
-    write::header(&mut request, 4 + usize::from(replaces));
+    write::header(&mut request, if replaces { 5 } else { 4 });
     for arg in [command, name, Digits::of_u64(ttl).as_bytes()] {
         write::bulk(&mut request, arg);
     }

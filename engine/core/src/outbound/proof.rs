@@ -100,12 +100,10 @@ impl Proof {
         let mut request = Vec::new();
         self.with_challenge(&server.config, |challenge, password| {
             let proof = challenge.prove(password);
-            let argv = [
-                &[b"NODEAUTH".as_slice()][..],
-                &challenge.fields(),
-                &[&proof],
-            ];
-            command(&mut request, argv.concat());
+            let mut argv = vec![b"NODEAUTH".as_slice()];
+            argv.extend(challenge.fields());
+            argv.push(&proof);
+            command(&mut request, argv);
         });
 
         send_bytes(server, ticket, &request);

@@ -120,7 +120,7 @@ pub(crate) fn ensure_aof_mark(server: &mut ServerState) {
     // In these states the stream must not grow: this server may continue that of another one, or hand over its own.
     let is_frozen = replication.may_lack_data()
         || replication.is_nominee()
-        || replication.sealed_offset.is_some();
+        || replication.final_offset.is_some();
     if !is_frozen && server.persistence.keeps_aof() && !server.is_loading() {
         server.propagation.record_between_units(&[b"PING"]);
     }

@@ -94,7 +94,8 @@ impl Replication {
 
     /// Whether this primary is a replica only until it has copied the data that it has lost in a restart.
     pub(crate) fn is_copying_lost_data(&self) -> bool {
-        self.primary().is_some_and(|primary| primary.loan.is_some())
+        self.primary()
+            .is_some_and(|primary| primary.recovery.is_some())
     }
 
     /// Whether a link stores changes that this server may lack after a restart.
@@ -128,18 +129,18 @@ impl Replication {
     }
 
     /// The offset that replicas must reach, while writes are paused for a failover or a shutdown.
-    pub(crate) const fn sealed_offset(&self) -> Option<u64> {
-        self.sealed_offset
+    pub(crate) const fn final_offset(&self) -> Option<u64> {
+        self.final_offset
     }
 
     /// Fixes that offset at the end of the stream, unless it is fixed already.
-    pub(crate) fn seal(&mut self) {
-        self.sealed_offset.get_or_insert(self.backlog.end());
+    pub(crate) fn set_final_offset(&mut self) {
+        self.final_offset.get_or_insert(self.backlog.end());
     }
 
     /// Lets the stream grow again, because writes are no longer paused.
-    pub(crate) const fn unseal(&mut self) {
-        self.sealed_offset = None;
+    pub(crate) const fn clear_final_offset(&mut self) {
+        self.final_offset = None;
     }
 
     /// Begins to copy all changes for slot migrations.

@@ -53,7 +53,7 @@ struct StreamError {
     start: u64,
     why: String,
     /// Whether the dataset is as it was at `start`. It is not after a part of a transaction or script.
-    keeps_place: bool,
+    keeps_history: bool,
 }
 
 impl StreamError {
@@ -62,7 +62,7 @@ impl StreamError {
         Self {
             start,
             why,
-            keeps_place: true,
+            keeps_history: true,
         }
     }
 }
@@ -154,9 +154,12 @@ fn run_stream(server: &mut ServerState, follower: Option<&mut Follower>) {
     server.keyspace.suspend_expiry(false);
 
     // The offset stops before a change that has failed or must run again.
-    let executed = match (&done, &stream.postponed) {
-        (Err(StreamError { start, .. }), _) | (_, Some((start, _))) => *start,
-        _ => stream.reader.cut_at(),
+    let executed = if let Err(error) = &done {
+        error.start
+    } else if let Some((start, _)) = &stream.postponed {
+        *start
+    } else {
+        stream.reader.cut_at()
     };
     stream.pass_on(executed, &mut server.replication.backlog);
     debug_assert_eq!(
@@ -199,9 +202,9 @@ fn return_stream(server: &mut ServerState, mut stream: Stream) {
 /// Closes the connection to a primary whose changes cannot be executed. Only a snapshot can help.
 fn stop_following(server: &mut ServerState, error: StreamError) {
     let StreamError {
-        why, keeps_place, ..
+        why, keeps_history, ..
     } = error;
-    let dataset = if keeps_place {
+    let dataset = if keeps_history {
         "keeps the dataset as it was before that"
     } else {
         "may have a part of that change"
@@ -217,7 +220,7 @@ fn stop_following(server: &mut ServerState, error: StreamError) {
     }
 
     let lost = PrimaryLost {
-        keeps_place,
+        keeps_history,
         ..PrimaryLost::unsupported(line)
     };
     on_primary_lost(server, &lost);
@@ -240,7 +243,8 @@ fn apply_commands(
             .ctx
             .session()
             .set_flags(SessionFlags::REPEATED_CHANGE);
-        if apply_lone_change(dispatcher, start, &args.args(), may_wait)? {
+        let must_run_again = apply_lone_change(dispatcher, start, &args.args(), may_wait)?;
+        if must_run_again {
             stream.postponed = Some((start, args));
             return Ok(());
         }
@@ -258,7 +262,7 @@ fn apply_commands(
         let item = stream.reader.next_item().map_err(|error| StreamError {
             start,
             why: format!("Protocol error from MASTER: {error}"),
-            keeps_place: false,
+            keeps_history: false,
         })?;
         let Some(item) = item else {
             return Ok(());
@@ -267,26 +271,30 @@ fn apply_commands(
             continue;
         };
 
-        let arg = args.get(0);
-        if arg.eq_ignore_ascii_case(b"replconf") {
+        let name = args.get(0);
+        if name.eq_ignore_ascii_case(b"replconf") {
             if has_arg(&args, 1, b"getack") {
                 stream.ack_requested_at = Some(start);
             }
-        } else if arg.eq_ignore_ascii_case(b"multi") {
+        } else if name.eq_ignore_ascii_case(b"multi") {
             stream.queue = Some((start, Vec::new()));
-        } else if arg.eq_ignore_ascii_case(b"exec")
+        } else if name.eq_ignore_ascii_case(b"exec")
             && let Some((start, queue)) = stream.queue.take()
         {
             apply_transaction(dispatcher, start, &queue)?;
         } else if let Some((_, queue)) = &mut stream.queue {
             queue.push(OwnedArgs::copy_of(&args));
-        } else if arg.eq_ignore_ascii_case(b"ping") && args.try_get(1).is_some_and(Marker::is_one) {
+        } else if name.eq_ignore_ascii_case(b"ping") && args.try_get(1).is_some_and(Marker::is_one)
+        {
             // In a linearizable shard, a PING carries a marker: the quorum position of the data.
             let text = args.get(1).to_vec();
             read_marker(&mut dispatcher.ctx, &text, stream.reader.cut_at());
-        } else if apply_lone_change(dispatcher, start, &args, may_wait)? {
-            stream.postponed = Some((start, OwnedArgs::copy_of(&args)));
-            return Ok(());
+        } else {
+            let must_run_again = apply_lone_change(dispatcher, start, &args, may_wait)?;
+            if must_run_again {
+                stream.postponed = Some((start, OwnedArgs::copy_of(&args)));
+                return Ok(());
+            }
         }
     }
 }
@@ -325,7 +333,7 @@ fn apply_lone_change(
     done.map_err(|why| StreamError {
         start,
         why,
-        keeps_place: dispatcher.ctx.keyspace.change_count() == changes,
+        keeps_history: dispatcher.ctx.keyspace.change_count() == changes,
     })?;
     let computation = dispatcher.ctx.server.clients.computation();
     Ok(is_unfinished || computation.is_some_and(|computation| computation.client == PRIMARY))
@@ -350,6 +358,7 @@ fn apply_transaction(
     }
 
     dispatcher.ctx.propagation.begin_unit();
+    // All commands run, even after one has failed. The first error is reported.
     let mut done = Ok(());
     for (command, args) in changes {
         done = done.and(apply_command(dispatcher, command, &args.args()));
@@ -358,7 +367,7 @@ fn apply_transaction(
     done.map_err(|why| StreamError {
         start,
         why,
-        keeps_place: false,
+        keeps_history: false,
     })
 }
 

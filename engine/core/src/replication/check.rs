@@ -33,7 +33,7 @@ fn check_write_pause(server: &ServerState) {
         "whether writes are paused for a failover"
     );
     assert!(
-        replication.sealed_offset.is_none() || server.clients.are_writes_paused(),
+        replication.final_offset.is_none() || server.clients.are_writes_paused(),
         "writes run although the stream has its final offset"
     );
 }

@@ -4,13 +4,14 @@ use super::data_loss::DataLossPolicy;
 use super::failover::FailoverPhase;
 use super::handshake::COMPLETE;
 use super::history::ReplicationId;
-use super::primary_state::PrimaryConn;
+use super::primary_state::{Primary, PrimaryConn};
 use super::replicas::{Replica, SnapshotParts, Stage};
 use super::restart_check::Offer;
 use super::{failover, quorum, restart, roles};
 use crate::client::SessionFlags;
 use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, server_spec};
 use bytes::Bytes;
+use dovetail_base::Micros;
 use dovetail_base::number::parse_u64;
 use dovetail_command::options::{integer, is};
 use dovetail_command::rows::{ADMIN, CLIENTS_ONLY};
@@ -114,25 +115,14 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let number = parse_u64(port).and_then(|port| u16::try_from(port).ok());
     let port = number.ok_or("ERR Invalid master port")?;
 
-    let is_same = |primary: &super::primary_state::Primary| {
-        primary.port == port && primary.host.as_bytes().eq_ignore_ascii_case(host)
-    };
     // A nominee (a primary that awaits its majority) follows a replica only to copy its data. For
     // it, the same address is a real change of role.
-    let is_nominee = ctx.server.replication.is_copying_as_nominee();
-    let current = ctx.server.replication.primary.as_deref_mut();
-    if !is_nominee && let Some(primary) = current.filter(|primary| is_same(primary)) {
-        if let Some(refusal) = &primary.refusal {
-            return Err(CmdError::text(format!(
-                "ERR The master has lost data: {}. This replica keeps its own. To follow the master in spite of that, \
-                 send REPLICAOF NO ONE first",
-                refusal.reason
-            )));
-        }
-        if let PrimaryConn::Down(again) = &mut primary.conn {
-            // Reconnect now: after several failures, the next attempt could be far in the future.
-            *again = ctx.now.monotonic;
-        }
+    if !ctx.server.replication.is_copying_as_nominee()
+        && let Some(primary) = ctx.server.replication.primary.as_deref_mut()
+        && primary.port == port
+        && primary.host.as_bytes().eq_ignore_ascii_case(host)
+    {
+        retry_same_primary(primary, ctx.now.monotonic)?;
         ctx.reply.simple("OK Already connected to specified master");
         return Ok(());
     }
@@ -148,6 +138,22 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     };
     roles::become_replica_of(ctx, Text::from(host), port, data_loss_policy);
     ctx.reply.ok();
+    Ok(())
+}
+
+/// Handles a REPLICAOF that names the current `primary`. Fails if this replica refuses to follow it.
+fn retry_same_primary(primary: &mut Primary, now: Micros) -> Outcome {
+    if let Some(refusal) = &primary.refusal {
+        return Err(CmdError::text(format!(
+            "ERR The master has lost data: {}. This replica keeps its own. To follow the master in spite of that, \
+             send REPLICAOF NO ONE first",
+            refusal.reason
+        )));
+    }
+    if let PrimaryConn::Down(next_attempt) = &mut primary.conn {
+        // Reconnect now: after several failures, the next attempt could be far in the future.
+        *next_attempt = now;
+    }
     Ok(())
 }
 
@@ -425,16 +431,19 @@ fn start_sync(ctx: &mut ServerCtx<'_>, stage: Stage) -> Outcome {
     // A replica without a working connection to its own primary refuses to sync others.
     if let Some(primary) = ctx.server.replication.primary.as_deref()
         && !primary.is_online()
-        // Exception: this server's own primary may sync from it, to get back data that the primary has lost.
-        && !(primary.needs_data() && primary.is_served_by(&peer, port))
-        // Exception: a nominee (a primary that awaits its majority) may copy this server's data.
-        && !ballot.is_some_and(|ballot| ballot.is_of_nominee())
     {
-        return if primary.is_served_by(&peer, port) {
-            refuse(PRIMARY_IS_CALLER)
-        } else {
-            refuse(PRIMARY_IS_DISCONNECTED)
-        };
+        let is_own_primary = primary.is_served_by(&peer, port);
+        // There are two exceptions. This server's own primary may get back data that it has lost,
+        // and a nominee (a primary that awaits its majority) may copy this server's data.
+        let is_recovering = is_own_primary && primary.needs_data();
+        let is_nominee = ballot.is_some_and(|ballot| ballot.is_of_nominee());
+        if !is_recovering && !is_nominee {
+            return refuse(if is_own_primary {
+                PRIMARY_IS_CALLER
+            } else {
+                PRIMARY_IS_DISCONNECTED
+            });
+        }
     }
 
     let conn = ctx.conn;

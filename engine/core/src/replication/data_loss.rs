@@ -260,10 +260,11 @@ impl DatasetSummary {
             return None;
         }
 
+        let must_keep_all = data_loss_policy == DataLossPolicy::Nothing;
         let has_dropped_tail = self
             .tail_dropped_at
             .is_some_and(|accepted| accepted < other.tail_dropped_at);
-        if has_dropped_tail && data_loss_policy == DataLossPolicy::Nothing {
+        if has_dropped_tail && must_keep_all {
             // No offer: an AOF has no offsets, so this server may lack more writes than the other one has dropped.
             return Some(SyncRefusal {
                 reason: "it has dropped the damaged end of its AOF".to_owned(),
@@ -271,10 +272,11 @@ impl DatasetSummary {
             });
         }
 
-        if let Some((own, _)) = self.place {
-            let is_stranger = !self.ancestors.ids().any(|id| id == theirs.id);
-            if other.has_started_empty && is_stranger && data_loss_policy == DataLossPolicy::Nothing
-            {
+        // `is_offer` says that the other server would lose nothing by taking this server's data.
+        let has_nothing_to_lose = theirs.previous.is_none() || other.keys == 0;
+        if must_keep_all && let Some((own_id, _)) = self.place {
+            let is_unrelated = !self.ancestors.ids().any(|id| id == theirs.id);
+            if other.has_started_empty && is_unrelated {
                 // Its keys prove nothing, however many they are: clients have written all of them since.
                 return Some(SyncRefusal {
                     reason: "it has restarted without data".to_owned(),
@@ -282,30 +284,31 @@ impl DatasetSummary {
                 });
             }
 
-            let is_included = |(id, end)| id == own || self.ancestors.include(id, end);
+            let is_included = |(id, end)| id == own_id || self.ancestors.include(id, end);
             let is_older = theirs.previous.is_some_and(is_included);
-            if data_loss_policy == DataLossPolicy::Nothing
-                && (theirs.previous.is_some() || self.are_acknowledged)
-            {
-                let reason = match (is_older, theirs.previous) {
-                    (true, _) => "it has come back with older data",
-                    (false, Some(_)) => "it has other data",
-                    (false, None) => "it has restarted, and may lack acknowledged writes",
+            if theirs.previous.is_some() || self.are_acknowledged {
+                let reason = match theirs.previous {
+                    Some(_) if is_older => "it has come back with older data",
+                    Some(_) => "it has other data",
+                    None => "it has restarted, and may lack acknowledged writes",
                 };
                 return Some(SyncRefusal {
                     reason: reason.to_owned(),
-                    is_offer: is_older || theirs.previous.is_none() || other.keys == 0,
+                    is_offer: is_older || has_nothing_to_lose,
                 });
             }
         }
-        // Last resort: compare the numbers of keys. `is_offer` says that the other server would
-        // lose nothing by taking this server's data.
-        (other.keys < self.keys_min()).then(|| SyncRefusal {
+
+        // Last resort: compare the numbers of keys.
+        if other.keys >= self.keys_min() {
+            return None;
+        }
+        Some(SyncRefusal {
             reason: format!(
                 "it has only {} keys, and this server has {}",
                 other.keys, self.keys
             ),
-            is_offer: theirs.previous.is_none() || other.keys == 0,
+            is_offer: has_nothing_to_lose,
         })
     }
 }

@@ -18,7 +18,7 @@ const NO_ROOM: &str = "The snapshot of the primary does not fit: memory is full,
 pub(super) struct PrimaryLost {
     pub(super) line: String,
     /// Whether the dataset still matches its replication offset, so that a partial resync is possible.
-    pub(super) keeps_place: bool,
+    pub(super) keeps_history: bool,
     pub(super) kind: FailureKind,
 }
 
@@ -28,7 +28,7 @@ impl PrimaryLost {
     pub(super) fn new(line: impl Into<String>) -> Self {
         Self {
             line: line.into(),
-            keeps_place: true,
+            keeps_history: true,
             kind: FailureKind::Transient,
         }
     }
@@ -67,7 +67,7 @@ pub(super) fn on_primary_lost(server: &mut ServerState, lost: &PrimaryLost) {
     primary.note_progress(offset);
     let (connection, is_new_error) = primary.fail(now.monotonic, lost.kind, &lost.line);
     close_primary_conn(&mut server.ctx(), connection);
-    if !lost.keeps_place {
+    if !lost.keeps_history {
         // This server's replication history ends here, so its own replicas need a full resync too.
         disconnect_replicas(&server.replication, &mut server.clients);
         let id = ReplicationId::draw(&mut server.rng);

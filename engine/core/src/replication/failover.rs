@@ -196,9 +196,9 @@ pub(super) fn note_final_offset(clients: &Clients, replication: &mut Replication
     );
     // The offset is not final while a MIGRATE runs, because that will still remove keys.
     let is_first =
-        replication.sealed_offset.is_none() && !clients.has_write_pause(WritePause::Migration);
+        replication.final_offset.is_none() && !clients.has_write_pause(WritePause::Migration);
     if is_first {
-        replication.sealed_offset = Some(replication.backlog.end());
+        replication.final_offset = Some(replication.backlog.end());
     }
     replication.wants_acks = is_first;
 }
@@ -210,10 +210,8 @@ pub(super) fn continue_failover(server: &mut ServerState) {
     };
 
     let is_late = pending_failover.deadline <= server.now.monotonic;
-    let (state, (address, port)) = match (
-        synced_failover_target(&server.replication, &server.clients),
-        pending_failover.target,
-    ) {
+    let synced_target = synced_failover_target(&server.replication, &server.clients);
+    let (state, (address, port)) = match (synced_target, pending_failover.target) {
         // Send the delayed replies before failing over: a replica has now acknowledged their writes.
         (Some(_), _) if has_delayed_writes(server) && !is_late => return,
         (Some(target), _) => ("is synced", target),
@@ -242,7 +240,7 @@ fn has_delayed_writes(server: &ServerState) -> bool {
 /// A replica that has all changes and may become the primary: its address and port.
 fn synced_failover_target(replication: &Replication, clients: &Clients) -> Option<(String, u16)> {
     let pending_failover = replication.pending_failover.as_ref()?;
-    let offset = replication.sealed_offset?;
+    let offset = replication.final_offset?;
     let has_all = |row: &&Replica| row.is_follower() && row.acked_offset >= offset;
     let rows = replication.replicas.servers().filter(has_all);
     let mut rows = rows.filter_map(|row| Some((replica_address(row, clients)?, row.port)));

@@ -22,6 +22,8 @@ const OFFSET_MAX: u64 = i64::MAX.unsigned_abs();
 const LINE_BYTES_MAX: usize = 64 * 1024;
 /// The maximum length of the reply to INFO.
 const INFO_BYTES_MAX: usize = 4 << 20;
+/// Error messages quote at most this many bytes of a reply.
+const QUOTED_BYTES_MAX: usize = 256;
 
 /// The facts about a replica that it sends to its primary in the handshake.
 #[derive(Clone, Debug, Default)]
@@ -176,34 +178,42 @@ impl Handshake {
     }
 
     /// Writes a PSYNC for the changes after `place` (replication ID and offset), or for a full resync if that is
-    /// `None`. With `promotes`, it adds FAILOVER, so that the other server becomes the primary first.
-    pub fn send_psync(
-        &mut self,
-        place: Option<(ReplicationId, u64)>,
-        promotes: bool,
-        out: &mut Vec<u8>,
-    ) {
-        debug_assert!(
-            self.requests.is_empty(),
-            "the primary has not answered the handshake yet"
-        );
-        debug_assert!(
-            !promotes || place.is_some(),
-            "a server that lacks data must not be promoted"
-        );
-
-        self.is_voting = false;
+    /// `None`.
+    pub fn send_psync(&mut self, place: Option<(ReplicationId, u64)>, out: &mut Vec<u8>) {
         // PSYNC names the first byte that is wanted, hence `+ 1`. `? -1` asks for a full resync.
         let (id, next) = match &place {
             Some((id, offset)) => (id.as_bytes(), (offset + 1).to_string()),
             None => (b"?".as_slice(), "-1".to_owned()),
         };
-        let argv = [b"PSYNC".as_slice(), id, next.as_bytes(), b"FAILOVER"];
-        if promotes {
-            self.send(Request::Promotion, &argv, out)
-        } else {
-            self.send(Request::Psync, &argv[..3], out)
-        }
+        self.send_last(Request::Psync, &[b"PSYNC", id, next.as_bytes()], out);
+    }
+
+    /// Writes a PSYNC for the changes after `offset` with the option FAILOVER, so that the other
+    /// server becomes the primary first.
+    pub(super) fn send_failover_psync(
+        &mut self,
+        id: ReplicationId,
+        offset: u64,
+        out: &mut Vec<u8>,
+    ) {
+        let next = (offset + 1).to_string();
+        let argv = [
+            b"PSYNC".as_slice(),
+            id.as_bytes(),
+            next.as_bytes(),
+            b"FAILOVER",
+        ];
+        self.send_last(Request::Promotion, &argv, out);
+    }
+
+    /// Writes the request that ends the handshake, and any vote in it.
+    fn send_last(&mut self, request: Request, argv: &[&[u8]], out: &mut Vec<u8>) {
+        debug_assert!(
+            self.requests.is_empty(),
+            "the primary has not answered the handshake yet"
+        );
+        self.is_voting = false;
+        self.send(request, argv, out);
     }
 
     fn send_replconf(&mut self, detail: &[&[u8]], out: &mut Vec<u8>) {
@@ -275,8 +285,8 @@ impl Handshake {
 
     /// Handles the reply `line` to the oldest unanswered request, and returns what to do next.
     fn on_reply(&mut self, line: &[u8], out: &mut Vec<u8>) -> Step {
-        // Error messages quote at most 256 bytes of the reply.
-        let line_text = || String::from_utf8_lossy(&line[..line.len().min(256)]).into_owned();
+        let line_text =
+            || String::from_utf8_lossy(&line[..line.len().min(QUOTED_BYTES_MAX)]).into_owned();
         let bad = || Step::Failed(format!("Bad protocol from MASTER: '{}'", line_text()));
         let is_error = line.first() == Some(&b'-');
 

@@ -4,6 +4,7 @@ use super::history::ReplicationId;
 use super::primary_state::{Primary, PrimaryConn};
 use super::received_stream::Stream;
 use super::roles::replica_address;
+use super::state::Replication;
 use crate::admin::{InfoFields, SampleValue, View, gauge};
 
 /// Writes the `replication` section of INFO: the role, the primary, the replicas and their offsets.
@@ -21,13 +22,30 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
     replicas(view, out);
 
     out.put("master_failover_state", replication.failover().name());
+    history_fields(replication, out);
+    backlog_fields(view, out);
+    replication_log_fields(replication, out);
+
+    let reason = &replication.resyncs.last_reason;
+    if !reason.is_empty() {
+        out.put("last_full_sync_reason", reason);
+    }
+    if !replication.is_async() {
+        out.put("replication_mode", &config.replication_mode);
+        out.put("replication_copies", config.replication_copies);
+        out.put("replication_min_acks", replication.min_acks());
+    }
+    super::quorum::info(replication, out);
+}
+
+/// Writes the replication IDs and their offsets, and what is known of the origin of the data.
+fn history_fields(replication: &Replication, out: &mut InfoFields) {
     let history = &replication.history;
     out.put("master_replid", history.id);
-    let previous = history.previous.unwrap_or((ReplicationId::NONE, 0));
-    out.put("master_replid2", previous.0);
+    let previous_id = history.previous.map_or(ReplicationId::NONE, |(id, _)| id);
+    out.put("master_replid2", previous_id);
 
-    let backlog = &replication.backlog;
-    out.export(gauge("master_repl_offset"), backlog.end());
+    out.export(gauge("master_repl_offset"), replication.backlog.end());
     match history.previous {
         Some((_, end)) => out.export(gauge("second_repl_offset"), end + 1),
         None => out.export(gauge("second_repl_offset"), -1),
@@ -42,7 +60,12 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
     if replication.blank_id == Some(history.id) {
         out.put("master_replid_origin", "empty");
     }
+}
 
+/// Writes the size of the replication backlog, and the range of offsets in it.
+fn backlog_fields(view: &View<'_, '_>, out: &mut InfoFields) {
+    let replication = &view.ctx.server.replication;
+    let backlog = &replication.backlog;
     let is_kept = replication.is_streaming;
     out.export(
         gauge("repl_backlog_active").named("repl_backlog_is_active"),
@@ -60,7 +83,10 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
         gauge("repl_backlog_histlen").named("repl_backlog_history_bytes"),
         backlog.len(),
     );
+}
 
+/// Writes the state of the link to the replication log, if there is one.
+fn replication_log_fields(replication: &Replication, out: &mut InfoFields) {
     let links = replication.added_links.iter();
     for status in links.filter_map(|link| link.status()) {
         let rows = replication.replicas.iter();
@@ -68,24 +94,13 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
         out.put("replication_log_state", status.state);
         out.put("replication_log_sequence", status.sequence);
         if let Some(row) = row {
-            let behind = backlog.end().saturating_sub(row.acked_offset);
+            let behind = replication.backlog.end().saturating_sub(row.acked_offset);
             out.put("replication_log_behind_bytes", behind);
         }
         if !status.problem.is_empty() {
             out.put("replication_log_problem", status.problem);
         }
     }
-
-    let reason = &replication.resyncs.last_reason;
-    if !reason.is_empty() {
-        out.put("last_full_sync_reason", reason);
-    }
-    if !replication.is_async() {
-        out.put("replication_mode", &config.replication_mode);
-        out.put("replication_copies", config.replication_copies);
-        out.put("replication_min_acks", replication.min_acks());
-    }
-    super::quorum::info(replication, out);
 }
 
 /// Writes the number of replicas, and a line `slave<N>` for each of them.

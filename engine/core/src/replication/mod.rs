@@ -123,7 +123,8 @@ impl Replicator {
                 server.replication.tail_dropped_at = dropped_tail::stored(server);
                 let place = place.map(|place| *place);
                 // A server that has lost its files creates a blank AOF, and may restart again before it has its data back.
-                begin_role(server, place, has_aof && !may_lack_writes, marker.is_some());
+                let has_intact_aof = has_aof && !may_lack_writes;
+                begin_role(server, place, has_intact_aof, marker.is_some());
                 quorum::on_loaded(server, marker, has_aof);
                 record_expired(&mut server.propagation, &server.config, &expired);
                 server.host.on_ready(&server.config);

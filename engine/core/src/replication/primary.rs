@@ -77,34 +77,43 @@ impl Sender {
             .filter(|row| row.is_follower() && row.sent_offset < end)
             .map(|row| (row.conn, row.sent_offset))
             .collect();
-        for (id, sent_before) in lacking {
-            if !server.has_output_room(id, WINDOW_BYTES) {
-                continue;
-            }
-            if server.clients.conn_to_write_to(id).is_none() {
-                continue;
-            }
-            server.provide_output_buffer(id);
-            let Some(conn) = server.clients.get_mut(id) else {
-                continue;
-            };
-
-            let sent_now =
-                server
-                    .replication
-                    .backlog
-                    .read(sent_before, WINDOW_BYTES, conn.output_mut());
-            debug_assert!(
-                sent_before < sent_now && sent_now <= end,
-                "{id:?} has the changes up to {sent_before} and was sent those up to {sent_now}"
-            );
-            if let Some(row) = server.replication.replicas.get_mut(id) {
-                row.sent_offset = sent_now;
-            }
-            self.has_more_to_send |= sent_now < end;
+        for (id, sent_offset) in lacking {
+            self.send_to_replica(server, id, sent_offset, end);
         }
 
         update_unsent_bytes(&mut server.replication, &mut server.clients);
+    }
+
+    /// Sends the replica `id` the next part of the stream from `sent_before` up to `end`, unless its
+    /// connection is closing or has too much unsent output.
+    #[inline]
+    fn send_to_replica(
+        &mut self,
+        server: &mut ServerState,
+        id: ConnId,
+        sent_before: u64,
+        end: u64,
+    ) {
+        if !server.has_output_room(id, WINDOW_BYTES)
+            || server.clients.conn_to_write_to(id).is_none()
+        {
+            return;
+        }
+        server.provide_output_buffer(id);
+        let Some(conn) = server.clients.get_mut(id) else {
+            return;
+        };
+
+        let backlog = &server.replication.backlog;
+        let sent_now = backlog.read(sent_before, WINDOW_BYTES, conn.output_mut());
+        debug_assert!(
+            sent_before < sent_now && sent_now <= end,
+            "{id:?} has the changes up to {sent_before} and was sent those up to {sent_now}"
+        );
+        if let Some(row) = server.replication.replicas.get_mut(id) {
+            row.sent_offset = sent_now;
+        }
+        self.has_more_to_send |= sent_now < end;
     }
 
     /// Appends commands that are only for replicas, such as PING, after the changes of this iteration. With `is_round`,
@@ -126,18 +135,19 @@ impl Sender {
 
         let mut replica_only = std::mem::take(&mut server.replication.replica_only);
         // During a failover the stream must not grow: a PING would move the offset that replicas must reach.
-        let is_sealed = server.replication.sealed_offset.is_some();
+        let has_final_offset = server.replication.final_offset.is_some();
         let period = u64::from(server.config.replication.repl_ping_replica_period_secs);
         let since_ping = server.now.monotonic.minus(self.last_ping);
-        if (self.needs_ping || since_ping >= Micros::from_secs(period)) && !is_sealed {
+        if (self.needs_ping || since_ping >= Micros::from_secs(period)) && !has_final_offset {
             self.last_ping = server.now.monotonic;
             self.needs_ping = false;
             command(&mut replica_only, [b"PING"]);
         }
 
         // Send no GETACK during a cluster failover: the replica waits for exactly the offset that it was told.
-        let is_final = is_sealed && server.clients.has_write_pause(WritePause::Takeover);
-        if (!is_final && std::mem::take(&mut server.replication.wants_acks)) || is_round {
+        let is_takeover = has_final_offset && server.clients.has_write_pause(WritePause::Takeover);
+        let wants_acks = !is_takeover && std::mem::take(&mut server.replication.wants_acks);
+        if wants_acks || is_round {
             command(&mut replica_only, GETACK);
         }
 

@@ -163,7 +163,7 @@ impl SyncFailures {
 /// The state of a primary that has lost data and temporarily replicates from one of its own replicas to get them
 /// back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Loan {
+pub(crate) struct Recovery {
     /// The replication ID of the lost data that this server gets back.
     pub(super) id: ReplicationId,
     /// The offset at which this server has all the lost data back.
@@ -220,7 +220,7 @@ pub(crate) struct Primary {
     /// its data.
     pub(super) keys_min: u64,
     /// Set while this server temporarily replicates from one of its own replicas, to get back data that it has lost.
-    pub(super) loan: Option<Loan>,
+    pub(super) recovery: Option<Recovery>,
 }
 
 impl Primary {
@@ -249,12 +249,12 @@ impl Primary {
             ancestors: Ancestors::default(),
             refusal: None,
             keys_min: 0,
-            loan: None,
+            recovery: None,
         }
     }
 
     /// Writes the request that follows the handshake to `out`: PSYNC, or an offer of this replica's `dataset_summary` if the
-    /// primary has lost them. `place` is this replica's replication ID and offset. Returns whether the request asks
+    /// primary has lost them. `id` and `offset` are this replica's position in the stream. Returns whether the request asks
     /// for a partial resync.
     ///
     /// # Errors
@@ -262,7 +262,8 @@ impl Primary {
     pub(super) fn end_handshake(
         &mut self,
         dataset_summary: &DatasetSummary,
-        place: (ReplicationId, u64),
+        id: ReplicationId,
+        offset: u64,
         out: &mut Vec<u8>,
     ) -> Result<bool, String> {
         let PrimaryConn::Handshaking(_, handshake) = &mut self.conn else {
@@ -292,7 +293,7 @@ impl Primary {
             if !refusal.is_offer || handshake.has_offered {
                 return Err(refusal.reason.clone());
             }
-            handshake.send_offer(place.0, place.1, out);
+            handshake.send_offer(id, offset, out);
             return Ok(false);
         }
 
@@ -304,9 +305,13 @@ impl Primary {
             self.promotion = Promotion::Requested;
         }
 
+        if promotes {
+            handshake.send_failover_psync(id, offset, out);
+            return Ok(true);
+        }
         // A replica that has stopped at a change which it cannot execute needs a full resync.
-        let is_partial = promotes || self.stop_reason.is_none();
-        handshake.send_psync(is_partial.then_some(place), promotes, out);
+        let is_partial = self.stop_reason.is_none();
+        handshake.send_psync(is_partial.then_some((id, offset)), out);
         Ok(is_partial)
     }
 
@@ -527,8 +532,8 @@ impl Primary {
             }
         };
 
-        let is_new_error =
-            std::mem::replace(&mut self.failures.last_error, error.to_owned()) != error;
+        let is_new_error = self.failures.last_error != error;
+        error.clone_into(&mut self.failures.last_error);
         (self.disconnect(now, now.plus(wait)), is_new_error)
     }
 

@@ -63,8 +63,6 @@ impl Follower {
         }
 
         let is_complete = state == ReceiveState::Complete;
-        // The number of keys is known only for a file, which is checked while it arrives.
-        let mut keys = u64::MAX;
         if let Some(file) = file {
             if is_complete {
                 file.check.finish();
@@ -73,14 +71,16 @@ impl Follower {
             file.keys += checked.map_err(|why| {
                 PrimaryLost::unsupported(format!("{CANNOT_LOAD}: the snapshot of MASTER {why}"))
             })?;
-            keys = file.keys;
         }
 
         if !is_complete {
             return Ok(());
         }
 
-        if keys < server.replication.snapshot_keys_min() {
+        // The number of keys is known only for a file, which is checked while it arrives.
+        if let Some(keys) = file.as_ref().map(|file| file.keys)
+            && keys < server.replication.snapshot_keys_min()
+        {
             let reason = format!("it has only {keys} keys");
             return Err(refusal(&reason, server.cluster.is_some()));
         }
@@ -264,7 +264,7 @@ pub(super) fn fail_loading_from_primary(server: &mut ServerState, why: &str, kee
         PrimaryLost::unsupported(line)
     } else {
         PrimaryLost {
-            keeps_place: false,
+            keeps_history: false,
             ..PrimaryLost::new(line)
         }
     };

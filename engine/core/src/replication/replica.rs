@@ -25,6 +25,7 @@ use dovetail_aof::write::command;
 use dovetail_base::Micros;
 use dovetail_base::ids::PRIMARY;
 use dovetail_base::number::Digits;
+use dovetail_config::Config;
 use dovetail_seam::host::Lookup;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
@@ -79,7 +80,7 @@ impl Follower {
                     // A replica with an AOF acknowledges again once `awaited` is on disk. For a
                     // voter of a linearizable shard, that must include the request itself: hence
                     // one byte more.
-                    let awaited = offset + u64::from(is_voter);
+                    let awaited = if is_voter { offset + 1 } else { offset };
                     self.logged.awaited = server.persistence.keeps_aof().then_some(awaited);
                     self.send_ack(server, offset);
                 } else if self.logged.has_awaited(durable) {
@@ -150,13 +151,15 @@ impl Follower {
             .then(|| self.logged.durable(durable));
         let vote = acknowledged_offset(server, durable);
 
-        let [offset, durable, vote] =
-            [Some(offset), durable, vote].map(|number| number.map(Digits::of_u64));
-        let mut argv = vec![b"REPLCONF".as_slice()];
-        for (name, value) in [("ACK", &offset), ("FACK", &durable), ("VOTE", &vote)] {
-            if let Some(value) = value {
-                argv.extend([name.as_bytes(), value.as_bytes()]);
-            }
+        let offset = Digits::of_u64(offset);
+        let durable = durable.map(Digits::of_u64);
+        let vote = vote.map(Digits::of_u64);
+        let mut argv = vec![b"REPLCONF".as_slice(), b"ACK", offset.as_bytes()];
+        if let Some(durable) = &durable {
+            argv.extend([b"FACK".as_slice(), durable.as_bytes()]);
+        }
+        if let Some(vote) = &vote {
+            argv.extend([b"VOTE".as_slice(), vote.as_bytes()]);
         }
         if let Some(output) = server.outbound.output(ticket) {
             command(output.tail(), argv);
@@ -220,11 +223,11 @@ impl Follower {
         // How many received bytes may wait before reading pauses: changes wait either for a script,
         // a pause or a computation, or (`has_stopped`) for values on disk.
         let pending_max = if server.must_stream_wait() {
-            PENDING_BYTES_MAX
+            Some(PENDING_BYTES_MAX)
         } else if self.has_stopped() {
-            BEHIND_BYTES_MAX
+            Some(BEHIND_BYTES_MAX)
         } else {
-            usize::MAX
+            None
         };
 
         while !bytes.is_empty() {
@@ -246,7 +249,9 @@ impl Follower {
                     primary.awaits_first_change = false;
                     // While changes cannot be executed (during CLIENT PAUSE, for example), stop reading once enough
                     // are buffered, so that the primary buffers the rest.
-                    if !stream.is_paused && stream.pending_bytes() > pending_max {
+                    if !stream.is_paused
+                        && pending_max.is_some_and(|max| stream.pending_bytes() > max)
+                    {
                         stream.is_paused = true;
                         set_reading(server, ticket, Reading::Off);
                     }
@@ -305,30 +310,47 @@ fn connect_to_primary(server: &mut ServerState, links: &mut Links) {
         Lookup::Pending => {
             primary.conn = PrimaryConn::Down(server.now.monotonic.plus(LOOKUP_PERIOD))
         }
-        Lookup::Known(peer) => {
-            let line = format!("Connecting to MASTER {name}:{port}");
-            server.host.log(log_event::PRIMARY_CONNECTING, &line);
-            // The pseudo-client of the primary has no socket, so only its peer address is real.
-            server.clients.set_primary_address(SocketInfo {
-                peer: peer.clone(),
-                local: Endpoint::Ip(([0, 0, 0, 0], 0).into()),
-                descriptor: -1,
-            });
-            let target = Target {
-                peer: peer.clone(),
-                tls_host: server.config.tls.tls_replication.then_some(name),
-            };
-            let ticket = open_to_primary(server, target);
-            if let Some(primary) = server.replication.primary.as_deref_mut() {
-                primary.begin_connecting(ticket, Some(peer), server.now.monotonic);
-            }
-            let line = "MASTER <-> REPLICA sync started";
-            server.host.log(log_event::PRIMARY_CONNECTING, line);
-        }
+        Lookup::Known(peer) => begin_connecting(server, name, port, peer),
         Lookup::Unknown(refusal) => {
             let line = format!("Unable to connect to MASTER: {refusal}");
             on_primary_lost(server, &PrimaryLost::new(line));
         }
+    }
+}
+
+/// Opens a connection to the primary `name:port`, which has resolved to `peer`.
+fn begin_connecting(server: &mut ServerState, name: String, port: u16, peer: Endpoint) {
+    let line = format!("Connecting to MASTER {name}:{port}");
+    server.host.log(log_event::PRIMARY_CONNECTING, &line);
+
+    // The pseudo-client of the primary has no socket, so only its peer address is real.
+    server.clients.set_primary_address(SocketInfo {
+        peer: peer.clone(),
+        local: Endpoint::Ip(([0, 0, 0, 0], 0).into()),
+        descriptor: -1,
+    });
+
+    let target = Target {
+        peer: peer.clone(),
+        tls_host: server.config.tls.tls_replication.then_some(name),
+    };
+    let ticket = open_to_primary(server, target);
+    if let Some(primary) = server.replication.primary.as_deref_mut() {
+        primary.begin_connecting(ticket, Some(peer), server.now.monotonic);
+    }
+    let line = "MASTER <-> REPLICA sync started";
+    server.host.log(log_event::PRIMARY_CONNECTING, line);
+}
+
+/// The port that this replica announces: `replica-announce-port`, or else the port on which it
+/// listens. In the configuration, 0 means that a port is not set.
+fn announced_port(config: &Config) -> u16 {
+    if config.replication.replica_announce_port != 0 {
+        config.replication.replica_announce_port
+    } else if config.tls.tls_replication && config.tls.tls_port != 0 {
+        config.tls.tls_port
+    } else {
+        config.network.port
     }
 }
 
@@ -370,12 +392,7 @@ fn on_open(server: &mut ServerState, ticket: ConnectTicket) {
     let settings = &server.config.replication;
     let introduction = ReplicaInfo {
         auth_args: server_login(&server.config),
-        // The port to announce: `replica-announce-port`, or the listening port if that is 0.
-        port: match (settings.replica_announce_port, &server.config.tls) {
-            (0, tls) if tls.tls_replication && tls.tls_port != 0 => tls.tls_port,
-            (0, _) => server.config.network.port,
-            (port, _) => port,
-        },
+        port: announced_port(&server.config),
         address: settings.replica_announce_ip.as_bytes().to_vec(),
         version: READABLE_VERSION,
         is_in_cluster: server.cluster.is_some(),

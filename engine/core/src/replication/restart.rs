@@ -2,7 +2,7 @@
 //!
 //! Shape: for some seconds, the server waits for its former replicas. A replica that has the lost data offers it
 //! ([`super::sync_refusal`]). In a cluster, that replica then takes over. Otherwise this server copies the data from
-//! the replica, and becomes the primary again ([`Loan`]). Meanwhile it refuses commands; if that takes long,
+//! the replica, and becomes the primary again ([`Recovery`]). Meanwhile it refuses commands; if that takes long,
 //! Sentinel promotes the replica. A replication log is such a replica, and one that is known to exist: the server serves
 //! no data before the log has answered.
 //! Not here: the errors that clients get, which are in `state`.
@@ -10,7 +10,7 @@
 use super::apply::execute_received;
 use super::data_loss::DataLossPolicy;
 use super::history::ReplicationId;
-use super::primary_state::{Loan, PrimaryConn};
+use super::primary_state::{PrimaryConn, Recovery};
 use super::restart_check::{LogWait, Offer, REPLICA_WAIT, RestartCheck};
 use super::restriction::ReplicationRestriction;
 use super::roles;
@@ -83,7 +83,8 @@ fn begin_restart_check(server: &mut ServerState) {
 
     let changes = server.keyspace.change_count();
     // A server with data holds back writes until the check is over.
-    let check = RestartCheck::new(server.now.monotonic, changes, !is_empty, log);
+    let holds_writes = !is_empty;
+    let check = RestartCheck::new(server.now.monotonic, changes, holds_writes, log);
     server.replication.restart_check = Some(check);
     hold_writes(server);
 }
@@ -91,7 +92,7 @@ fn begin_restart_check(server: &mut ServerState) {
 /// After a restart, ends the wait for replicas when it is over, and recovers from them the data that this server has
 /// lost.
 pub(super) fn continue_restart_check(server: &mut ServerState) {
-    continue_loan(server);
+    continue_recovery(server);
     if server.replication.restart_check.is_some() {
         listen_to_log(server);
     }
@@ -174,7 +175,7 @@ fn accept_offer(server: &mut ServerState, offer: Offer) {
         server.update_restriction();
         return;
     } else {
-        borrow_data(server, &offer);
+        begin_recovery(server, &offer);
         format!("{address} has data that this server has lost: getting them back")
     };
     server.host.log(log_event::RESTART_FENCED, &line);
@@ -214,7 +215,7 @@ fn has_arbiter(server: &ServerState) -> bool {
 }
 
 /// Makes this server a replica of the offering server, until it has copied the lost data.
-fn borrow_data(server: &mut ServerState, offer: &Offer) {
+fn begin_recovery(server: &mut ServerState, offer: &Offer) {
     flush_propagation(&mut server.ctx());
     server.replication.return_to_previous_id();
     roles::become_replica_of(
@@ -224,7 +225,7 @@ fn borrow_data(server: &mut ServerState, offer: &Offer) {
         DataLossPolicy::Everything,
     );
     if let Some(primary) = server.replication.primary.as_deref_mut() {
-        primary.loan = Some(Loan {
+        primary.recovery = Some(Recovery {
             id: offer.id,
             offset: offer.offset,
             since: server.now.monotonic,
@@ -233,38 +234,37 @@ fn borrow_data(server: &mut ServerState, offer: &Offer) {
 }
 
 /// Makes this server the primary again once it has copied its lost data back from a replica, or cannot do so.
-/// That temporary time as a replica is the `loan`, which names the replication ID and offset to
-/// reach.
-fn continue_loan(server: &mut ServerState) {
+fn continue_recovery(server: &mut ServerState) {
     let Some(primary) = server.replication.primary.as_deref_mut() else {
         return;
     };
-    let Some(loan) = primary.loan else {
+    let Some(recovery) = primary.recovery else {
         return;
     };
     let is_online = primary.is_online();
     // Whether the data come from a replica, as opposed to the replication log.
-    let is_replica = primary.host.as_bytes() != LINK_HOST.as_bytes();
-    let has_id = server.replication.history.id == loan.id;
-    if is_online && is_replica && !has_id {
+    let is_from_replica = primary.host.as_bytes() != LINK_HOST.as_bytes();
+    let has_id = server.replication.history.id == recovery.id;
+    if is_online && is_from_replica && !has_id {
         // Give up copying the data back: the other server has become a primary meanwhile, so stay its replica.
-        primary.loan = None;
+        primary.recovery = None;
         server.update_restriction();
         return;
     }
-    let has_all = is_online && has_id && server.replication.backlog.end() >= loan.offset;
-    let is_stuck = if is_replica {
+    let has_all = is_online && has_id && server.replication.backlog.end() >= recovery.offset;
+    let is_stuck = if is_from_replica {
         !is_online && !primary.is_syncing()
     } else {
         // The handshake with a log lasts until its broker has found the changes.
         matches!(primary.conn, PrimaryConn::Down(_))
     };
-    let has_failed = is_stuck && server.now.monotonic.minus(loan.since) >= replacement_wait(server);
+    let has_failed =
+        is_stuck && server.now.monotonic.minus(recovery.since) >= replacement_wait(server);
 
     let (event, line) = if has_all {
         let line = "This server has the data again that it had lost: continuing as master";
         (log_event::ROLE_CHANGED, line)
-    } else if has_failed && !is_replica {
+    } else if has_failed && !is_from_replica {
         let line =
             "The lost data could not be read from the replication log: comparing with it again";
         (log_event::RESTART_FENCED, line)
@@ -321,14 +321,14 @@ fn replacement_wait(server: &ServerState) -> Micros {
 pub(super) fn next_restart_check(server: &ServerState) -> Micros {
     let now = server.now.monotonic;
     let check = server.replication.restart_check.as_ref();
-    let loan = server
+    let recovery = server
         .replication
         .primary
         .as_deref()
-        .and_then(|primary| primary.loan);
-    let loan_end = loan.map(|loan| loan.since.plus(replacement_wait(server)));
-    let loan_end = loan_end.filter(|end| *end > now).unwrap_or(NEVER);
-    loan_end.min(check.map_or(NEVER, |check| check.next_deadline(now)))
+        .and_then(|primary| primary.recovery);
+    let recovery_end = recovery.map(|recovery| recovery.since.plus(replacement_wait(server)));
+    let recovery_end = recovery_end.filter(|end| *end > now).unwrap_or(NEVER);
+    recovery_end.min(check.map_or(NEVER, |check| check.next_deadline(now)))
 }
 
 /// How many servers must report their data to be sure that at least one of them has every acknowledged write.
@@ -350,7 +350,7 @@ fn witnesses(replication: &Replication, config: &Config) -> usize {
 pub(super) fn begin_role(
     server: &mut ServerState,
     place: Option<StreamPosition>,
-    has_aof: bool,
+    has_intact_aof: bool,
     has_marker: bool,
 ) {
     debug_assert!(
@@ -374,7 +374,7 @@ pub(super) fn begin_role(
             server.replication.change_id(id);
         }
     }
-    if has_aof && place.is_none() {
+    if has_intact_aof && place.is_none() {
         server.replication.ancestors.add_unknown();
     }
 
@@ -383,8 +383,8 @@ pub(super) fn begin_role(
     if replicaof.is_none() && !(has_marker && server.replication.is_linearizable()) {
         // With `appendfsync always` each write is on disk before its reply is sent.
         let is_synced = server.config.persistence.appendfsync == AppendFsync::Always;
-        server.replication.is_complete = has_aof && is_synced;
-        server.replication.must_compare = !has_aof;
+        server.replication.is_complete = has_intact_aof && is_synced;
+        server.replication.must_compare = !has_intact_aof;
         begin_restart_check(server);
     }
 
@@ -410,6 +410,6 @@ fn hold_writes(server: &mut ServerState) {
     let check = server.replication.restart_check.as_ref();
     let primary = server.replication.primary.as_deref();
     let is_wanted = check.is_some_and(|check| check.holds_writes)
-        || primary.is_some_and(|primary| primary.loan.is_some());
+        || primary.is_some_and(|primary| primary.recovery.is_some());
     server.set_write_pause(WritePause::RestartCheck, is_wanted);
 }

@@ -105,7 +105,7 @@ impl Replication {
     pub(crate) fn primary_for_clients(&self) -> Option<(&Text, u16)> {
         let primary = self.primary.as_deref()?;
         let is_settled = primary.promotion == Promotion::NotNeeded
-            && primary.loan.is_none()
+            && primary.recovery.is_none()
             && !self.is_copying_as_nominee();
         (is_settled && primary.port() != 0).then(|| (primary.host(), primary.port()))
     }
@@ -120,8 +120,8 @@ impl Replication {
         // The first matching arm wins. `Some` is a replica, and `None` a primary.
         self.restriction = match &self.primary {
             Some(_) if self.is_copying_as_nominee() => no_quorum,
-            // With a `loan`, a restarted primary follows its own replica to get lost data back.
-            Some(primary) if primary.loan.is_some() => ReplicationRestriction::BehindReplica,
+            // A restarted primary follows its own replica to get lost data back.
+            Some(primary) if primary.recovery.is_some() => ReplicationRestriction::BehindReplica,
             // During a FAILOVER clients are paused, not refused: their writes go to the new primary or
             // continue here.
             Some(primary) if primary.promotion != Promotion::NotNeeded && !self.needs_majority => {

@@ -79,40 +79,22 @@ impl Snapshots {
             // In a linearizable shard, the new replica needs a quorum marker with all fields.
             server.replication.repeat_marker();
 
-            let (stage, reason) = match stage {
-                Stage::PsyncRequested(place) => match full_resync_reason(server, place) {
-                    None => {
-                        debug_assert!(place.is_some(), "a replica without history continues");
-                        let offset = place.map_or(0, |(_, offset)| offset);
-                        accept_partial_resync(server, id, offset, supports_psync2);
-                        has_continued = true;
-                        continue;
-                    }
-                    Some(reason) => {
-                        server.replication.resyncs.refused += u64::from(place.is_some());
-                        (Stage::WaitingForSnapshot(SyncCommand::Psync), reason)
-                    }
-                },
-                _ => (
-                    Stage::WaitingForSnapshot(SyncCommand::Sync),
-                    "it has asked for a full resync".to_owned(),
-                ),
+            let Stage::PsyncRequested(place) = stage else {
+                let reason = "it has asked for a full resync".to_owned();
+                queue_full_resync(server, id, SyncCommand::Sync, reason);
+                continue;
             };
-
-            let replica = replica_name(server, id);
-            let line = format!("Full resync requested by replica {replica}: {reason}");
-            let fields = [
-                ("replica", LogValue::Text(&replica)),
-                ("reason", LogValue::Text(&reason)),
-            ];
-            server
-                .host
-                .log_with(log_event::REPLICA_FULL_RESYNC, &line, &fields);
-
-            server.replication.resyncs.full += 1;
-            server.replication.resyncs.last_reason = reason;
-            if let Some(row) = server.replication.replicas.get_mut(id) {
-                row.stage = stage;
+            match partial_resync_offset(server, place) {
+                Ok(offset) => {
+                    accept_partial_resync(server, id, offset, supports_psync2);
+                    has_continued = true;
+                }
+                Err(reason) => {
+                    if place.is_some() {
+                        server.replication.resyncs.refused += 1;
+                    }
+                    queue_full_resync(server, id, SyncCommand::Psync, reason);
+                }
             }
         }
 
@@ -132,14 +114,15 @@ impl Snapshots {
             })
             .cloned()
             .collect();
-        let first = waiting.iter().min_by_key(|row| row.sync_since);
-        let Some((first, parts)) = first.map(|row| (row.sync_since, row.parts)) else {
+        let oldest = waiting.iter().min_by_key(|row| row.sync_since);
+        let Some((waiting_since, parts)) = oldest.map(|row| (row.sync_since, row.parts)) else {
             return false;
         };
         // Serve only replicas that want the same parts of the dataset. The other replicas wait for the next snapshot.
         waiting.retain(|row| row.parts == parts);
 
-        let is_early = parts == SnapshotParts::ALL && waits_for_more(server, &waiting, first);
+        let is_early =
+            parts == SnapshotParts::ALL && waits_for_more(server, &waiting, waiting_since);
         let is_busy = server.persistence.running_save().is_some() || server.is_loading_any();
         if is_early || is_busy || server.clients.are_writes_paused() {
             return false;
@@ -156,9 +139,11 @@ impl Snapshots {
         // Prefer diskless if the snapshot omits some data: the server would load such a file at its next start.
         let is_complete = format == file_format && parts == SnapshotParts::ALL;
         let wants_diskless = server.config.replication.repl_diskless_sync;
-        let is_diskless = ((wants_diskless && !self.prefers_file) || !is_complete)
-            && waiting.iter().all(|row| row.supports_eof);
-        self.prefers_file &= is_diskless;
+        let prefers_diskless = (wants_diskless && !self.prefers_file) || !is_complete;
+        let is_diskless = prefers_diskless && waiting.iter().all(|row| row.supports_eof);
+        if !is_diskless {
+            self.prefers_file = false;
+        }
 
         let done = if is_diskless {
             self.start_diskless_snapshot(server, format, parts)
@@ -174,7 +159,7 @@ impl Snapshots {
 
         for row in waiting {
             match &done {
-                Ok(()) => self.promise_snapshot(server, &row, is_diskless),
+                Ok(()) => self.announce_snapshot(server, &row, is_diskless),
                 Err(why) => {
                     let line = format!("BGSAVE for replication failed: {why}");
                     drop_replica(&mut *server.host, &mut server.clients, row.conn, &line);
@@ -186,7 +171,7 @@ impl Snapshots {
 
     /// Tells a replica about the snapshot that has just begun, and records the offset at which it
     /// is.
-    fn promise_snapshot(&self, server: &mut ServerState, row: &Replica, is_diskless: bool) {
+    fn announce_snapshot(&self, server: &mut ServerState, row: &Replica, is_diskless: bool) {
         let offset = server.replication.backlog.end();
         // The serial number of the save that has just begun.
         let child = server.persistence.saves_begun();
@@ -295,7 +280,8 @@ impl Snapshots {
         }
 
         let now = server.now.monotonic;
-        if now.minus(*self.holds_writes_since.get_or_insert(now)) < WRITES_HELD_MAX {
+        let since = *self.holds_writes_since.get_or_insert(now);
+        if now.minus(since) < WRITES_HELD_MAX {
             return;
         }
 
@@ -443,7 +429,8 @@ impl Snapshots {
             .borrow_mut()
             .read(transfer.file, transfer.at, &mut piece);
         let failure = match read {
-            Ok(read) => (read != piece.len()).then(|| "the file is shorter than before".to_owned()),
+            Ok(read) if read == piece.len() => None,
+            Ok(_) => Some("the file is shorter than before".to_owned()),
             Err(error) => Some(error.to_string()),
         };
         if let Some(why) = failure {
@@ -486,7 +473,7 @@ fn waits_for_more(server: &ServerState, waiting: &[Replica], first: Micros) -> b
 
     // Do not delay the snapshot for a restarted primary that copies its data back: it serves no client until
     // then.
-    let is_loan = server
+    let is_recovering = server
         .replication
         .primary
         .as_deref()
@@ -497,7 +484,7 @@ fn waits_for_more(server: &ServerState, waiting: &[Replica], first: Micros) -> b
     let is_needed = !is_serving && waiting.iter().any(|row| row.ballot.is_some());
 
     settings.repl_diskless_sync
-        && !(is_loan || is_needed)
+        && !(is_recovering || is_needed)
         && supports_eof
         && server.now.monotonic.minus(first).as_secs() < delay
         && (max_replicas == 0 || waiting.len() < max_replicas)
@@ -538,26 +525,49 @@ fn retry_after_overrun(
     replication.overruns.retry_at(&name)
 }
 
-/// Why a replica needs a full resync; `None` if a partial one is possible. `place` is its replication id and offset.
-fn full_resync_reason(server: &ServerState, place: Option<(ReplicationId, u64)>) -> Option<String> {
+/// Lets the replica `id` wait for a snapshot, and logs the `reason`. It has asked with `command`.
+fn queue_full_resync(server: &mut ServerState, id: ConnId, command: SyncCommand, reason: String) {
+    let replica = replica_name(server, id);
+    let line = format!("Full resync requested by replica {replica}: {reason}");
+    let fields = [
+        ("replica", LogValue::Text(&replica)),
+        ("reason", LogValue::Text(&reason)),
+    ];
+    server
+        .host
+        .log_with(log_event::REPLICA_FULL_RESYNC, &line, &fields);
+
+    server.replication.resyncs.full += 1;
+    server.replication.resyncs.last_reason = reason;
+    if let Some(row) = server.replication.replicas.get_mut(id) {
+        row.stage = Stage::WaitingForSnapshot(command);
+    }
+}
+
+/// The offset from which a replica can continue, or why it needs a full resync. `place` is its
+/// replication id and offset.
+fn partial_resync_offset(
+    server: &ServerState,
+    place: Option<(ReplicationId, u64)>,
+) -> Result<u64, String> {
     let Some((id, offset)) = place else {
-        return Some("it has no offset to continue from".to_owned());
+        return Err("it has no offset to continue from".to_owned());
     };
 
     let replication = &server.replication;
     if !replication.history.continues(id, offset) {
         let own_id = replication.history.id;
-        return Some(format!(
+        return Err(format!(
             "its replication id {id} at offset {offset} does not match this server's ({own_id})"
         ));
     }
 
     if replication.backlog.covers(offset) {
-        return None;
+        return Ok(offset);
     }
     let begin = replication.backlog.begin();
     let end = replication.backlog.end();
-    Some(format!(
+    Err(format!(
         "it needs the changes after offset {offset}, but the backlog has only {begin} to {end} (see \
              repl-backlog-size)"
     ))
@@ -569,7 +579,7 @@ fn accept_partial_resync(server: &mut ServerState, id: ConnId, offset: u64, supp
         server.replication.backlog.covers(offset),
         "the replica would miss changes and not know it"
     );
-    let lacks = server.replication.backlog.end() - offset;
+    let missing_bytes = server.replication.backlog.end() - offset;
     let line = if supports_psync2 {
         format!("+CONTINUE {}\r\n", server.replication.history.id)
     } else {
@@ -587,13 +597,13 @@ fn accept_partial_resync(server: &mut ServerState, id: ConnId, offset: u64, supp
 
     let replica = replica_name(server, id);
     let line = format!(
-        "Partial resynchronization request from {replica} accepted. Sending {lacks} bytes of \
+        "Partial resynchronization request from {replica} accepted. Sending {missing_bytes} bytes of \
              backlog starting from offset {}.",
         offset + 1
     );
     let fields = [
         ("replica", LogValue::Text(&replica)),
-        ("bytes", LogValue::Number(lacks)),
+        ("bytes", LogValue::Number(missing_bytes)),
     ];
     server
         .host

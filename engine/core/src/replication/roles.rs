@@ -37,22 +37,9 @@ pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
         return;
     };
 
-    if primary.host.as_bytes() == LINK_HOST.as_bytes() && primary.loan.is_none() {
-        // This server followed a shared log instead of a primary, and not just to get lost data back
-        // (a loan). The log may hold changes that it has not read, so it compares its dataset with
-        // the log first. That is the same check as after a restart.
-        let now = ctx.now.monotonic;
-        let changes = ctx.keyspace.change_count();
-        let log = if ctx.server.replication.has_confirming_link() {
-            LogWait::AfterPromotion
-        } else {
-            LogWait::Over
-        };
-        // `true`: writes wait until the check is over.
-        ctx.server.replication.restart_check = Some(RestartCheck::new(now, changes, true, log));
-        ctx.server.replication.must_compare = true;
-        // The next request of the same pipeline may be a write.
-        pause_writes(ctx, WritePause::RestartCheck);
+    if primary.host.as_bytes() == LINK_HOST.as_bytes() && primary.recovery.is_none() {
+        // This server followed a shared log instead of a primary, and not just to get lost data back.
+        begin_check_against_log(ctx);
     }
 
     debug_assert!(
@@ -67,6 +54,24 @@ pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
     ctx.propagation.force_select();
     ctx.server.replication.no_replicas_since = Some(ctx.now.monotonic);
     finish_role_change(ctx, Some(primary));
+}
+
+/// Compares the dataset of a promoted server with the replication log, which may hold changes that
+/// it has not read. This is the same check as after a restart. Writes wait until it is over.
+fn begin_check_against_log(ctx: &mut ServerCtx<'_>) {
+    let changes = ctx.keyspace.change_count();
+    let log = if ctx.server.replication.has_confirming_link() {
+        LogWait::AfterPromotion
+    } else {
+        LogWait::Over
+    };
+    let holds_writes = true;
+    let check = RestartCheck::new(ctx.now.monotonic, changes, holds_writes, log);
+    ctx.server.replication.restart_check = Some(check);
+    ctx.server.replication.must_compare = true;
+
+    // The next request of the same pipeline may be a write.
+    pause_writes(ctx, WritePause::RestartCheck);
 }
 
 /// Makes this server a replica of `host`, with a partial resync if possible. `data_loss_policy` says how much of this
@@ -212,17 +217,16 @@ fn update_connections(ctx: &mut ServerCtx<'_>) {
     }
 
     // The pseudo-client that executes the primary's changes exists only on a replica.
-    match (is_replica, ctx.server.clients.get(PRIMARY).is_some()) {
-        (true, false) => {
-            let mut conn = Conn::internal(PRIMARY, ctx.now.monotonic);
-            conn.session_mut().set_flags(SessionFlags::PRIMARY);
-            // The primary's commands must never block, just like those inside a transaction.
-            conn.session_mut().set_flags(SessionFlags::EXECUTING);
-            conn.session_mut().select(ctx.server.replication.db);
-            ctx.server.clients.add_detached(conn);
-        }
-        (false, true) => drop(ctx.server.clients.remove(PRIMARY)),
-        _ => {}
+    let has_pseudo_client = ctx.server.clients.get(PRIMARY).is_some();
+    if is_replica && !has_pseudo_client {
+        let mut conn = Conn::internal(PRIMARY, ctx.now.monotonic);
+        conn.session_mut().set_flags(SessionFlags::PRIMARY);
+        // The primary's commands must never block, just like those inside a transaction.
+        conn.session_mut().set_flags(SessionFlags::EXECUTING);
+        conn.session_mut().select(ctx.server.replication.db);
+        ctx.server.clients.add_detached(conn);
+    } else if !is_replica && has_pseudo_client {
+        drop(ctx.server.clients.remove(PRIMARY));
     }
 }
 

@@ -88,9 +88,9 @@ impl SnapshotReceiver {
         bytes: &mut &[u8],
         write: &mut dyn FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<ReceiveState, E> {
-        // The last `held` bytes stay in the tail, because they may be the checksum and the end
-        // marker.
-        let (held, taken) = match self.ends {
+        // The last `trailer_len` bytes stay in the tail, because they may be the checksum and the
+        // end marker.
+        let (trailer_len, taken) = match self.ends {
             SnapshotEnd::Length(len) => {
                 debug_assert!(
                     self.received <= len,
@@ -108,7 +108,7 @@ impl SnapshotReceiver {
         self.received += taken as u64;
 
         // Of the tail and the new bytes together, the first `data_len` are surely data.
-        let data_len = (self.tail.len() + fresh.len()).saturating_sub(held);
+        let data_len = (self.tail.len() + fresh.len()).saturating_sub(trailer_len);
         let from_tail = data_len.min(self.tail.len());
         for part in [&self.tail[..from_tail], &fresh[..data_len - from_tail]] {
             if !part.is_empty() {
@@ -119,8 +119,8 @@ impl SnapshotReceiver {
         self.tail.drain(..from_tail);
         self.tail.extend_from_slice(&fresh[data_len - from_tail..]);
         debug_assert!(
-            self.tail.len() <= held,
-            "the tail has {} bytes, but only the last {held} can be the checksum and the end marker",
+            self.tail.len() <= trailer_len,
+            "the tail has {} bytes, but only the last {trailer_len} can be the checksum and the end marker",
             self.tail.len()
         );
 

@@ -115,7 +115,7 @@ pub(crate) struct Replication {
     pub(super) pending_failover: Option<PendingFailover>,
     /// The end offset of the replication stream, fixed while writes are paused for a failover or shutdown. Replicas
     /// must reach it.
-    pub(super) sealed_offset: Option<u64>,
+    pub(super) final_offset: Option<u64>,
     /// Whether the policy waits for a majority of the copies, so that the shard is linearizable.
     pub(super) needs_majority: bool,
     /// The state for that. It follows `needs_majority` at the end of an iteration, once the dataset is loaded.
@@ -207,7 +207,7 @@ impl Replication {
             last_change: None,
             primary: None,
             pending_failover: None,
-            sealed_offset: None,
+            final_offset: None,
             needs_majority: false,
             quorum: None,
             stalled: None,
@@ -649,10 +649,10 @@ impl Replication {
         self.replicas.check(&self.backlog, is_open);
 
         let end = self.backlog.end();
-        if let Some(sealed) = self.sealed_offset {
+        if let Some(final_offset) = self.final_offset {
             assert!(
-                sealed <= end,
-                "replicas must reach offset {sealed}, but the stream ends at {end}"
+                final_offset <= end,
+                "replicas must reach offset {final_offset}, but the stream ends at {end}"
             );
         }
         assert_eq!(

@@ -10,7 +10,7 @@ use super::data_loss::DatasetSummary;
 use super::disconnect::PrimaryLost;
 use super::dropped_tail;
 use super::primary_state::PrimaryConn;
-use super::quorum::{Gate, leave_for_other_mode, pass_gate};
+use super::quorum::{SyncPermission, advance_vote, leave_for_other_mode};
 use crate::outbound::send_bytes;
 use crate::server_state::ServerState;
 use dovetail_cluster::NodeId;
@@ -40,25 +40,24 @@ pub(super) fn end_handshake(
     }
 
     // `dataset_summary` describes what a full resync would discard. In a linearizable shard, the
-    // replica votes first: the gate stays `Closed` until the other server's next report, is `Safe`
-    // if that server is not behind, and is `Open` if the usual check for lost data must decide.
+    // replica votes before it syncs.
     let mut dataset_summary = dataset_summary(server);
-    let gate = if has_to_vote(server, &dataset_summary) {
-        pass_gate(server)?
+    let permission = if has_to_vote(server, &dataset_summary) {
+        advance_vote(server)?
     } else {
-        Gate::Open
+        SyncPermission::UnlessDataLoss
     };
-    match gate {
-        Gate::Closed => return Ok(()),
+    match permission {
+        SyncPermission::Pending => return Ok(()),
         // This replica has nothing that the shard needs and the other server lacks.
-        Gate::Safe => dataset_summary.keys = 0,
-        Gate::Open => {}
+        SyncPermission::Granted => dataset_summary.keys = 0,
+        SyncPermission::UnlessDataLoss => {}
     }
 
     // If this replica is about to follow: leave the linearizable shard if the primary is in none,
     // and adopt the primary's record of a truncated AOF.
     let is_refused = would_refuse(server, &dataset_summary);
-    if gate == Gate::Open && !is_refused {
+    if permission == SyncPermission::UnlessDataLoss && !is_refused {
         leave_for_other_mode(server)?;
     }
     if !is_refused {
@@ -71,8 +70,10 @@ pub(super) fn end_handshake(
     let Some(primary) = server.replication.primary.as_deref_mut() else {
         return Ok(());
     };
-    let is_partial = primary.end_handshake(&dataset_summary, (id, offset), &mut request);
-    if is_partial.map_err(|reason| refusal(&reason, server.cluster.is_some()))? {
+    let is_partial = primary
+        .end_handshake(&dataset_summary, id, offset, &mut request)
+        .map_err(|reason| refusal(&reason, server.cluster.is_some()))?;
+    if is_partial {
         let next = offset + 1;
         let line = format!("Trying a partial resynchronization (request {id}:{next}).");
         server.host.log(log_event::PRIMARY_SYNC_STARTED, &line);

@@ -214,7 +214,7 @@ fn has_handed_over(server: &ServerState) -> bool {
 /// that wait ends. Containers, for example, are killed after ten seconds.
 pub(crate) fn begin_last_save(server: &mut ServerState) {
     // Sealed means that writes are paused and the end of the replication stream is fixed.
-    let is_sealed = server.replication.sealed_offset().is_some();
+    let has_final_offset = server.replication.final_offset().is_some();
     let Some(pending) = server.shutdown.pending() else {
         return;
     };
@@ -222,7 +222,7 @@ pub(crate) fn begin_last_save(server: &mut ServerState) {
     let is_wanted = server
         .persistence
         .saves_at_end(pending.options, &server.config);
-    if !is_wanted || !is_sealed || pending.saved_at.is_some() || server.cron.is_paused() {
+    if !is_wanted || !has_final_offset || pending.saved_at.is_some() || server.cron.is_paused() {
         return;
     }
     // Do not cancel an AOF rewrite for the snapshot: the AOF may need the new base file, and has all changes anyway.
@@ -268,11 +268,11 @@ pub(crate) fn continue_shutdown(server: &mut ServerState, requests: &mut Request
 
     let bus = server.cluster.as_deref();
     let is_handing_over = bus.is_some_and(ClusterBus::is_handing_over);
-    // The sealed offset is the end of the replication stream, fixed since writes were paused.
+    // The final offset is the end of the replication stream, fixed since writes were paused.
     let Some((pending, offset)) = server
         .shutdown
         .pending
-        .zip(server.replication.sealed_offset())
+        .zip(server.replication.final_offset())
     else {
         return;
     };

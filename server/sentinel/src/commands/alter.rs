@@ -94,10 +94,9 @@ pub(super) fn failover(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
              anyway.",
         ));
     }
-
-    // The last INFO may be old, so pass `false` to accept disconnected replicas too. The failover
-    // requests a new INFO, and then selects only among connected replicas.
-    if group.best_replica(false, &monitor.state).is_none() {
+    // The last INFO may be old, so accept replicas that are disconnected from the primary too. The
+    // failover requests a new INFO, and then selects only among connected replicas.
+    if group.best_replica(&monitor.state).is_none() {
         return Err(CmdError::fixed(
             "NOGOODSLAVE No suitable replica to promote",
         ));

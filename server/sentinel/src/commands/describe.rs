@@ -13,6 +13,9 @@ use dovetail_base::Micros;
 use dovetail_resp::Reply;
 use std::fmt::Display;
 
+/// The `link-refcount` of a server. Only the connections to other sentinels are shared.
+const SERVER_LINK_REFCOUNT: usize = 1;
+
 /// The field names and values that describe one server or sentinel in a reply.
 #[derive(Debug)]
 pub(super) struct Fields<'w> {
@@ -122,8 +125,14 @@ pub(super) fn primary<'w>(watched: &WatchedPrimary, state: &'w SentinelState) ->
     ]);
 
     let run_id = &node.server_info.run_id;
-    // The 1 is the field `link-refcount`.
-    let mut fields = Fields::new(&group.name, node, run_id, &flags, 1, state);
+    let mut fields = Fields::new(
+        &group.name,
+        node,
+        run_id,
+        &flags,
+        SERVER_LINK_REFCOUNT,
+        state,
+    );
     if let Some(attempt) = &watched.attempt {
         fields.add("failover-state", attempt.stage_name());
     }
@@ -167,8 +176,14 @@ pub(super) fn replica<'w>(
     ]);
 
     let name = state.host_and_port(&node.address);
-    // The 1 is the field `link-refcount`.
-    let mut fields = Fields::new(&name, node, &info.run_id, &flags, 1, state);
+    let mut fields = Fields::new(
+        &name,
+        node,
+        &info.run_id,
+        &flags,
+        SERVER_LINK_REFCOUNT,
+        state,
+    );
     fields.add_health(node, node.sdown_since, None, watched);
     fields.add_role(node);
     let down_for = info.primary_link_down_for.unwrap_or_default();

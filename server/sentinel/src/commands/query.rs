@@ -64,21 +64,20 @@ pub(super) fn get_address(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome
 /// and this sentinel's vote with its epoch. A run id other than `*` asks for the vote.
 pub(super) fn is_down(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
     // A port of 0 or above 65535 is no error: it just matches no primary.
-    let number = |index| read_epoch(call.args.get(index));
-    let (Some(_), Some(epoch)) = (number(3), number(4)) else {
-        return Err(CmdError::NotInteger);
-    };
+    read_epoch(call.args.get(3)).ok_or(CmdError::NotInteger)?;
+    let epoch = read_epoch(call.args.get(4)).ok_or(CmdError::NotInteger)?;
 
     let address = Address::read(call.args.get(2), call.args.get(3)).ok();
     // This finds nothing while a new hostname is still being resolved. The other sentinel will ask again.
-    let found = address.and_then(|address| monitor.by_address(&address));
-    let found = found.map(|watched| (watched.group.id, watched.group.primary.is_up()));
+    let watched = address.and_then(|address| monitor.by_address(&address));
+    let primary_id = watched.map(|watched| watched.group.id);
+    let is_sdown = watched.is_some_and(|watched| !watched.group.primary.is_up());
     // In TILT mode, this sentinel distrusts its own timing, and so reports no primary as down.
-    let is_down = matches!(found, Some((_, false))) && !monitor.state.tilt.is_on();
+    let is_down = is_sdown && !monitor.state.tilt.is_on();
 
     let candidate = call.args.get(5);
-    let vote = match found {
-        Some((id, _)) if is_id(candidate) => monitor.vote(id, &text(candidate), epoch),
+    let vote = match primary_id {
+        Some(id) if is_id(candidate) => monitor.vote(id, &text(candidate), epoch),
         _ => Vote::default(),
     };
 

@@ -183,15 +183,13 @@ impl Attempt {
             Stage::Election => self.check_election(group, election, peers, state),
             // Without a majority, a new primary could not serve. The old one may still have one.
             Stage::SelectReplica if !group.has_working_majority() => {
-                let retry = if group.primary.is_up() {
-                    Retry::AtOnce
+                if group.primary.is_up() {
+                    Err(Abort(log_event::MINUS_ABORT_NO_MAJORITY, Retry::AtOnce))
+                } else if has_timed_out {
+                    Err(Abort(log_event::MINUS_ABORT_NO_MAJORITY, Retry::Soon))
                 } else {
-                    Retry::Soon
-                };
-                if has_timed_out || group.primary.is_up() {
-                    return Err(Abort(log_event::MINUS_ABORT_NO_MAJORITY, retry));
+                    Ok(Step::Wait)
                 }
-                Ok(Step::Wait)
             }
             Stage::SelectReplica
                 if group.is_linearizable()
@@ -227,11 +225,8 @@ impl Attempt {
                 Ok(Step::Wait)
             }
             Stage::ReconfigureReplicas(_, reconfiguration) => {
-                Ok(if reconfiguration.proceed(has_timed_out, group, state) {
-                    Step::Done
-                } else {
-                    Step::Wait
-                })
+                let is_over = reconfiguration.proceed(has_timed_out, group, state);
+                Ok(if is_over { Step::Done } else { Step::Wait })
             }
         }
     }
@@ -280,7 +275,12 @@ impl Attempt {
             return Ok(Step::Wait);
         }
 
-        let Some(best) = group.best_replica(self.is_requested(), state) else {
+        let best = if self.is_requested() {
+            group.best_replica_on_request(state)
+        } else {
+            group.best_replica(state)
+        };
+        let Some(best) = best else {
             // No replica qualifies. After a refused FAILOVER TO, retry: the replica may still be connecting to the
             // primary.
             if self.refused_at.is_some() && self.has_patience(state) {

@@ -67,42 +67,55 @@ impl Reconfiguration {
         let is_primary_left = group.primary.is_up() && !self.is_primary_told;
         // End the failover if the new primary is down too, so that this sentinel can vote for the next one.
         let is_lost = !group.node(self.promoted).is_up();
-        let is_over = has_timed_out || is_lost || !(is_primary_left || others.iter().any(is_left));
+        let has_work_left = is_primary_left || others.iter().any(is_left);
+        let is_over = has_timed_out || is_lost || !has_work_left;
 
         if is_primary_left {
             self.tell_old_primary(group, state);
         }
 
-        let moving = self
-            .progress
-            .values()
-            .filter(|reconf| **reconf != Reconf::Done);
-        let mut room = (group.settings().parallel_syncs as usize).saturating_sub(moving.count());
-        if group.is_linearizable() {
-            // No replica gets in sync before a majority follows the new primary.
-            room = usize::MAX;
-        }
-
-        let mut event = log_event::PLUS_SLAVE_RECONF_SENT;
         if has_timed_out {
             let timeout = log_event::PLUS_FAILOVER_END_FOR_TIMEOUT;
             group.emit(timeout, ServerId::Primary, state);
-            room = usize::MAX;
-            event = log_event::PLUS_SLAVE_RECONF_SENT_BE;
         }
         if is_over {
             group.emit(log_event::PLUS_FAILOVER_END, ServerId::Primary, state);
         }
 
         others.retain(|id| !self.progress.contains_key(id));
-        for id in others {
-            if room > 0 && self.tell(ServerId::Replica(id), group, state) {
-                room -= 1;
+        self.tell_replicas(&others, has_timed_out, group, state);
+        is_over
+    }
+
+    /// Tells as many of `replicas` to follow the new primary as `parallel-syncs` allows.
+    fn tell_replicas(
+        &mut self,
+        replicas: &[ReplicaId],
+        has_timed_out: bool,
+        group: &mut Group,
+        state: &mut SentinelState,
+    ) {
+        // In a linearizable shard, no replica gets in sync before a majority follows the new primary.
+        let is_limited = !has_timed_out && !group.is_linearizable();
+        let parallel_syncs = group.settings().parallel_syncs as usize;
+        let progress = self.progress.values();
+        let mut syncing = progress.filter(|reconf| **reconf != Reconf::Done).count();
+        let event = if has_timed_out {
+            log_event::PLUS_SLAVE_RECONF_SENT_BE
+        } else {
+            log_event::PLUS_SLAVE_RECONF_SENT
+        };
+
+        for &id in replicas {
+            if is_limited && syncing >= parallel_syncs {
+                break;
+            }
+            if self.tell(ServerId::Replica(id), group, state) {
+                syncing += 1;
                 self.progress.insert(id, Reconf::Sent(state.time()));
                 group.emit(event, ServerId::Replica(id), state);
             }
         }
-        is_over
     }
 
     /// Stops waiting for replicas that do not follow the new primary in time, so that the next ones can

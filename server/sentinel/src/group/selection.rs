@@ -9,6 +9,13 @@ use std::cmp::Reverse;
 
 /// A server that has not answered for this many ping periods takes no part in a failover.
 const SILENT_PINGS: u64 = 5;
+/// While the primary is down, a replica's INFO must be at most this old.
+const INFO_AGE_MAX_WHILE_DOWN: Micros = Micros::from_secs(5);
+/// While the primary is up, a replica's INFO may be this many INFO periods old.
+const INFO_AGE_MAX_PERIODS: u64 = 3;
+/// A replica may have disconnected this many times `down-after-milliseconds` before its primary
+/// went down.
+const DISCONNECTED_PERIODS_MAX: u64 = 10;
 
 impl Group {
     /// Whether the primary is up and can pass on its role with FAILOVER TO.
@@ -19,18 +26,33 @@ impl Group {
             && self.primary.is_connected(state)
     }
 
-    /// The best replica to promote now. If a client has requested the failover and the primary still works, only
-    /// replicas connected to the primary qualify, because a disconnected replica lacks the latest writes.
-    pub(crate) fn best_replica(
-        &self,
-        is_requested: bool,
-        state: &SentinelState,
-    ) -> Option<ReplicaId> {
+    /// The best replica to promote now, whether or not it is still connected to the primary.
+    pub(crate) fn best_replica(&self, state: &SentinelState) -> Option<ReplicaId> {
         let selector = ReplicaSelector {
             now: state.time(),
             timers: &state.timers,
-            is_primary_serving: is_requested && self.can_coordinate(state),
+            is_primary_serving: false,
         };
+        self.select_with(selector, state)
+    }
+
+    /// The best replica to promote in a failover that a client has requested. If the primary still
+    /// works, only replicas connected to it qualify, because the others lack the latest writes.
+    pub(crate) fn best_replica_on_request(&self, state: &SentinelState) -> Option<ReplicaId> {
+        let selector = ReplicaSelector {
+            now: state.time(),
+            timers: &state.timers,
+            is_primary_serving: self.can_coordinate(state),
+        };
+        self.select_with(selector, state)
+    }
+
+    /// Lets `selector` choose among the reachable replicas that have the primary's data.
+    fn select_with(
+        &self,
+        selector: ReplicaSelector<'_>,
+        state: &SentinelState,
+    ) -> Option<ReplicaId> {
         selector.select(self, |replica| {
             let follows = self.is_with_primary(replica, state);
             // The new primary of a linearizable shard copies what it lacks.
@@ -102,20 +124,21 @@ impl ReplicaSelector<'_> {
         let down_for = self.down_for(group);
         let silence_max = self.timers.ping_period.times(SILENT_PINGS);
         let info_age_max = match down_for {
-            Some(_) => Micros::from_secs(5),
-            None => self.timers.info_period.times(3),
+            Some(_) => INFO_AGE_MAX_WHILE_DOWN,
+            None => self.timers.info_period.times(INFO_AGE_MAX_PERIODS),
         };
         let is_recent = |at| self.now.minus(at) <= info_age_max;
 
         // Unless the primary still serves, the replica's link may have been down for as long as
-        // the primary, plus ten times `down-after-milliseconds`. A linearizable shard, whose
+        // the primary, plus some tolerance. A linearizable shard, whose
         // primary serves only with a majority of the copies, has no such limit.
-        let tolerance = group.settings.down_after.times(10);
-        let apart_max = down_for.unwrap_or_default().plus(tolerance);
+        let tolerance = group.settings.down_after.times(DISCONNECTED_PERIODS_MAX);
+        let link_down_max = down_for.unwrap_or_default().plus(tolerance);
         let was_connected = if self.is_primary_serving {
             info.is_primary_link_up
         } else {
-            group.is_linearizable() || info.primary_link_down_for.unwrap_or_default() <= apart_max
+            group.is_linearizable()
+                || info.primary_link_down_for.unwrap_or_default() <= link_down_max
         };
 
         node.is_up()

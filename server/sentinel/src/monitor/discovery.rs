@@ -36,8 +36,8 @@ impl Monitor {
 
     /// Records that the sender of a hello watches the primary. Returns `None` if the primary has too many sentinels.
     fn register_peer(&mut self, id: PrimaryId, hello: &Hello<'_>) -> Option<PeerId> {
-        let known = self.peers.with_run_id(hello.run_id);
-        if let Some(peer) = known {
+        let existing = self.peers.with_run_id(hello.run_id);
+        if let Some(peer) = existing {
             self.update_address(peer, hello);
         } else if let Some(other) = self.peers.at_address(&hello.address, &self.state) {
             // A new run id at a known address: that sentinel has lost its configuration file. Forget its old id.
@@ -45,8 +45,8 @@ impl Monitor {
         }
 
         let views = &self.primaries[&id].election.views;
-        if known.is_some_and(|peer| views.contains_key(&peer)) {
-            return known;
+        if existing.is_some_and(|peer| views.contains_key(&peer)) {
+            return existing;
         }
         if views.len() >= SENTINELS_MAX {
             return None;

@@ -157,17 +157,17 @@ pub(super) fn replaces_setslot(ctx: &ServerCtx<'_>, slot: u16) -> bool {
 /// `redis-cli --cluster reshard`, migrates the whole slot atomically, and the other steps only check the result.
 pub(super) fn set_slot(ctx: &mut ServerCtx<'_>, slot: u16, change: SlotChange) -> Outcome {
     let me = view(ctx)?.me().id;
-    let is_mine = bus(ctx)?.owns(slot) && !ctx.server.migrations.is_closed(slot);
+    let owns_slot = bus(ctx)?.owns(slot) && !ctx.server.migrations.is_closed(slot);
 
     match change {
-        SlotChange::Importing(_) if is_mine => {
+        SlotChange::Importing(_) if owns_slot => {
             let text = format!("ERR I'm already the owner of hash slot {slot}");
             return Err(CmdError::text(text));
         }
         SlotChange::Importing(source) => return import_slot(ctx, slot, source),
         // The import has done the work of these steps already.
         SlotChange::Migrating(_) if ctx.server.migrations.is_closed(slot) => {}
-        SlotChange::Owner(owner) if is_mine == (owner == me) => {}
+        SlotChange::Owner(owner) if owns_slot == (owner == me) => {}
         SlotChange::Stable => {}
         SlotChange::Migrating(_) | SlotChange::Owner(_) => {
             return refuse(

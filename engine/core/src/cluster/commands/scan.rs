@@ -98,9 +98,9 @@ pub(super) fn cluster_scan(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome 
     let db = ctx.keyspace.peek_db(ctx.db);
     let mut seen = 0;
     let mut returned = 0;
-    let is_at_end = loop {
-        let most = usize::try_from(options.count - seen).unwrap_or(usize::MAX);
-        place.position = db.scan_slot(place.slot, place.position, most, &mut |entry| {
+    let next_cursor = loop {
+        let keys_max = usize::try_from(options.count - seen).unwrap_or(usize::MAX);
+        place.position = db.scan_slot(place.slot, place.position, keys_max, &mut |entry| {
             seen += 1;
             let has_type = |kind| is(kind, type_name_of(entry).as_str());
             let is_wanted = filter.accepts(entry.key()) && options.kind.is_none_or(has_type);
@@ -111,25 +111,22 @@ pub(super) fn cluster_scan(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome 
             }
         });
 
-        if place.position == 0 {
+        let is_slot_done = place.position == 0;
+        if is_slot_done {
             if only_slot.is_some() {
-                break true;
+                break None;
             }
             let Some(next) = next_slot(&view, place.slot + 1) else {
-                break true;
+                break None;
             };
             place.slot = next;
         }
         if seen >= options.count || owner(place.slot) != first_owner {
-            break false;
+            break Some(place.write());
         }
     };
 
-    let cursor = if is_at_end {
-        "0".to_owned()
-    } else {
-        place.write()
-    };
+    let cursor = next_cursor.unwrap_or_else(|| "0".to_owned());
     filter.finish()?;
     reply_scan_at(&mut ctx.reply, start, cursor.as_bytes(), returned);
     Ok(())

@@ -166,11 +166,14 @@ fn read_request(
     metrics: &[(Metric, &str)],
 ) -> Result<Request, CmdError> {
     let view = bus(ctx)?.newest_view();
-    let mine = view.me().primary.unwrap_or(view.me().id);
+    let shard_primary = view.me().primary.unwrap_or(view.me().id);
     let own_rows = |first: u16, last: u16| -> Vec<Row> {
-        let is_mine = |slot: &u16| view.owner(*slot).is_some_and(|owner| owner.id == mine);
+        let is_owned = |slot: &u16| {
+            view.owner(*slot)
+                .is_some_and(|owner| owner.id == shard_primary)
+        };
         (first..=last)
-            .filter(is_mine)
+            .filter(is_owned)
             .map(|slot| Row { slot, memory: 0 })
             .collect()
     };
@@ -189,12 +192,7 @@ fn read_request(
     } else if is(by, "orderby") {
         let named = metrics.iter().find(|(_, name)| is(args.get(3), name));
         let (metric, _) = *named.ok_or("ERR Unrecognized sort metric for ORDERBY.")?;
-        let (limit, is_ascending) = read_order(args)?;
-        let order = Order {
-            metric,
-            limit,
-            is_ascending,
-        };
+        let order = read_order(args, metric)?;
 
         request.rows = own_rows(0, SLOTS - 1);
         if metric == Metric::Memory {
@@ -208,8 +206,8 @@ fn read_request(
     Ok(request)
 }
 
-/// Parses the options after `ORDERBY metric`. Returns the value of LIMIT, and whether ASC is given.
-fn read_order(args: &Args<'_>) -> Result<(usize, bool), CmdError> {
+/// Parses the options after `ORDERBY metric`: LIMIT, and ASC or DESC.
+fn read_order(args: &Args<'_>, metric: Metric) -> Result<Order, CmdError> {
     const WRONG_LIMIT: &str =
         "ERR Limit has to lie in between 1 and 16384 (maximum number of slots).";
     let mut limit = None;
@@ -231,5 +229,9 @@ fn read_order(args: &Args<'_>) -> Result<(usize, bool), CmdError> {
         }
     }
 
-    Ok((limit.unwrap_or(all), is_ascending.unwrap_or(false)))
+    Ok(Order {
+        metric,
+        limit: limit.unwrap_or(all),
+        is_ascending: is_ascending.unwrap_or(false),
+    })
 }

@@ -41,18 +41,20 @@ fn listed(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Result<SlotSet, CmdError>
 
     let mut slots = SlotSet::default();
     // A single slot is read as a range whose first and last slot are the same argument.
-    let distance = usize::from(has_ranges);
-    for index in (2..args.len()).step_by(1 + distance) {
+    let args_per_range = if has_ranges { 2 } else { 1 };
+    for index in (2..args.len()).step_by(args_per_range) {
         let first = slot(args.get(index))?;
-        let last = slot(args.get(index + distance))?;
+        let last = slot(args.get(index + args_per_range - 1))?;
         if first > last {
             return Err(CmdError::text(format!(
                 "ERR start slot number {first} is greater than end slot number {last}"
             )));
         }
-        if let Some(slot) = (first..=last).find(|slot| !slots.insert(*slot)) {
-            let text = format!("ERR Slot {slot} specified multiple times");
-            return Err(CmdError::text(text));
+        for slot in first..=last {
+            if !slots.insert(slot) {
+                let text = format!("ERR Slot {slot} specified multiple times");
+                return Err(CmdError::text(text));
+            }
         }
     }
 
@@ -74,11 +76,12 @@ pub(super) const REMOVED_AT_ONCE: usize = 1000;
 /// Each key gets a `del` notification.
 pub(super) fn flush_keys(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     require_cluster(ctx)?;
-    match (args.try_get(3), args.len()) {
-        (_, 5..) => return Err(ctx.usage_error(args)),
-        // ASYNC and SYNC are both accepted, and make no difference: large values are always freed in the background.
-        (Some(arg), _) if !is_flush_mode(arg) => return Err(CmdError::Syntax),
-        _ => {}
+    if args.len() > 4 {
+        return Err(ctx.usage_error(args));
+    }
+    // ASYNC and SYNC make no difference: large values are always freed in the background.
+    if args.try_get(3).is_some_and(|arg| !is_flush_mode(arg)) {
+        return Err(CmdError::Syntax);
     }
 
     let slot = slot(args.get(2))?;

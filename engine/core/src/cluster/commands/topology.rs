@@ -77,9 +77,9 @@ pub(super) fn shards(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     let reply = &mut ctx.reply;
     reply.array(shards.len());
     for shard in shards {
-        // The field `id` is shown only if `redis-version` is 9.0 or later.
-        let id = shard.id.filter(|_| version.has(9, 0));
-        reply.map(2 + usize::from(id.is_some()));
+        // The field `id` follows `slots` and `nodes` only if `redis-version` is 9.0 or later.
+        let id = if version.has(9, 0) { shard.id } else { None };
+        reply.map(if id.is_some() { 3 } else { 2 });
 
         reply.field("slots").array(2 * shard.slots.len());
         for slot in shard.slots.iter().flat_map(|(first, last)| [first, last]) {
@@ -101,20 +101,20 @@ pub(super) fn shards(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 fn write_shard_node(reply: &mut Reply<'_>, member: &ShardNode, client: ClientSide) {
     let ShardNode { node, offset } = member;
     let with_tls = |uses_tls| node.client_port(ClientSide { uses_tls, ..client });
-    let has_both = node.address.secondary_port != 0;
+    let has_both_ports = node.address.secondary_port != 0;
     let announced = &node.announced;
     let optional = [
         ("hostname", &announced.hostname),
         ("availability-zone", &announced.zone),
     ];
     let optional = optional.iter().filter(|(_, text)| !text.is_empty());
-    // Seven fields are always there: id, one port, ip, endpoint, role, replication-offset and
-    // health.
-    reply.map(7 + usize::from(has_both) + optional.clone().count());
+    // Six fields are always there: id, ip, endpoint, role, replication-offset and health.
+    let ports = if has_both_ports { 2 } else { 1 };
+    reply.map(6 + ports + optional.clone().count());
 
     text_field(reply, "id", node.id);
     for (name, uses_tls) in [("port", false), ("tls-port", true)] {
-        if has_both || uses_tls == node.has_tls_first {
+        if has_both_ports || uses_tls == node.has_tls_first {
             reply.field(name).unsigned(with_tls(uses_tls).into());
         }
     }
@@ -129,10 +129,12 @@ fn write_shard_node(reply: &mut Reply<'_>, member: &ShardNode, client: ClientSid
     let is_replica = node.primary.is_some();
     text_field(reply, "role", if is_replica { "replica" } else { "master" });
     reply.field("replication-offset").unsigned(*offset);
-    let health = match node.has_failed {
-        true => "fail",
-        false if is_replica && *offset == 0 => "loading",
-        false => "online",
+    let health = if node.has_failed {
+        "fail"
+    } else if is_replica && *offset == 0 {
+        "loading"
+    } else {
+        "online"
     };
     text_field(reply, "health", health);
 }

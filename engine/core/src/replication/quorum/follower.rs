@@ -17,17 +17,20 @@ use dovetail_quorum::{Answer, Refusal, Report, Role};
 use dovetail_seam::log_event;
 
 /// The shortest and the longest time between two reports to a server that may not be followed yet.
-const REPORT_PERIOD: [Micros; 2] = [Micros::from_millis(2), Micros::from_millis(50)];
+const REPORT_PERIOD_MIN: Micros = Micros::from_millis(2);
+const REPORT_PERIOD_MAX: Micros = Micros::from_millis(50);
+/// Within those limits, that time is the time without a connection divided by this.
+const DOWNTIME_PER_REPORT_PERIOD: u64 = 8;
 
 /// Whether a replica may send PSYNC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Gate {
+pub(crate) enum SyncPermission {
     /// It waits for the next report of the other server.
-    Closed,
+    Pending,
     /// It may, unless the other server seems to have lost data (`data_loss`).
-    Open,
+    UnlessDataLoss,
     /// It may: the other server is in the same shard, and is not behind.
-    Safe,
+    Granted,
 }
 
 /// The reply to `REPLCONF quorum`.
@@ -68,12 +71,12 @@ impl Reply {
 ///
 /// # Errors
 /// Why this server does not follow the other one.
-pub(crate) fn pass_gate(server: &mut ServerState) -> Result<Gate, PrimaryLost> {
+pub(crate) fn advance_vote(server: &mut ServerState) -> Result<SyncPermission, PrimaryLost> {
     let Some(PrimaryConn::Handshaking(_, handshake)) = server.replication.primary_conn_mut() else {
-        return Ok(Gate::Closed);
+        return Ok(SyncPermission::Pending);
     };
     let Some(line) = handshake.quorum_reply.take() else {
-        return send_report(server).map(|()| Gate::Closed);
+        return send_report(server).map(|()| SyncPermission::Pending);
     };
 
     let is_promoting = promotion(server) != Promotion::NotNeeded;
@@ -83,7 +86,7 @@ pub(crate) fn pass_gate(server: &mut ServerState) -> Result<Gate, PrimaryLost> {
             answer_report(server, &other, former)
         }
         Reply::OtherMode if !is_promoting && !server.replication.is_copying_as_nominee() => {
-            Ok(Gate::Open)
+            Ok(SyncPermission::UnlessDataLoss)
         }
         Reply::OtherMode | Reply::Failed => {
             on_promotion_refused(server);
@@ -104,11 +107,11 @@ fn answer_report(
     server: &mut ServerState,
     other: &Report,
     former: Option<(ReplicationId, u64)>,
-) -> Result<Gate, PrimaryLost> {
+) -> Result<SyncPermission, PrimaryLost> {
     let now = server.now.monotonic;
     let replication = &mut server.replication;
     let (Some(quorum), Some(primary)) = (&mut replication.quorum, &mut replication.primary) else {
-        return Ok(Gate::Open);
+        return Ok(SyncPermission::UnlessDataLoss);
     };
 
     if matches!(quorum.stage, Stage::Copying(_)) {
@@ -138,15 +141,15 @@ fn answer_report(
     };
 
     match answer {
-        Answer::Report => send_report(server).map(|()| Gate::Closed),
+        Answer::Report => send_report(server).map(|()| SyncPermission::Pending),
         Answer::Wait => {
             // The longer the connection has been down, the less often this replica reports.
-            let [shortest, longest] = REPORT_PERIOD;
-            let pause = Micros(now.minus(primary.down_since).0 / 8).clamp(shortest, longest);
+            let pause = Micros(now.minus(primary.down_since).0 / DOWNTIME_PER_REPORT_PERIOD);
+            let pause = pause.clamp(REPORT_PERIOD_MIN, REPORT_PERIOD_MAX);
             if let Stage::Following(next_report) = &mut quorum.stage {
                 *next_report = now.plus(pause);
             }
-            Ok(Gate::Closed)
+            Ok(SyncPermission::Pending)
         }
         Answer::Sync => {
             if other.role == Role::Primary {
@@ -154,7 +157,11 @@ fn answer_report(
             }
             let is_safe = other.data.is_some();
             rewind(server, former);
-            Ok(if is_safe { Gate::Safe } else { Gate::Open })
+            Ok(if is_safe {
+                SyncPermission::Granted
+            } else {
+                SyncPermission::UnlessDataLoss
+            })
         }
         Answer::Refuse(Refusal::SameId) => Err(PrimaryLost::new(
             "MASTER has the same quorum ID as this server. Each server needs a quorum-config-file of its own: \
@@ -178,16 +185,16 @@ fn answer_report(
 fn rewind(server: &mut ServerState, former: Option<(ReplicationId, u64)>) {
     let replication = &mut server.replication;
     let marked = replication.quorum.as_ref().and_then(|quorum| quorum.marked);
-    if let Some(((id, end), (marked_at, changes))) = former.zip(marked)
+    if let Some(((id, end), marked)) = former.zip(marked)
         && id == replication.history.id
-        && (marked_at..replication.backlog.end()).contains(&end)
+        && (marked.offset..replication.backlog.end()).contains(&end)
         && replication.history.previous.is_none_or(|(_, at)| at <= end)
-        && changes == server.keyspace.change_count()
+        && marked.changes == server.keyspace.change_count()
     {
         disconnect_replicas(replication, &mut server.clients);
         replication.backlog = Backlog::new(end);
         replication.last_change = replication.last_change.min(Some(end));
-        replication.sealed_offset = None;
+        replication.final_offset = None;
     }
 }
 
@@ -216,7 +223,8 @@ fn send_report(server: &mut ServerState) -> Result<(), PrimaryLost> {
         primary.promotion = Promotion::Requested;
     }
 
-    let (ticket, mut request) = (*ticket, Vec::new());
+    let ticket = *ticket;
+    let mut request = Vec::new();
     handshake.send_report(&args, &mut request);
     send_bytes(server, ticket, &request);
     Ok(())
@@ -268,7 +276,10 @@ pub(crate) fn leave_for_other_mode(server: &mut ServerState) -> Result<(), Prima
 pub(crate) fn read_marker(ctx: &mut ServerCtx<'_>, text: &[u8], offset: u64) {
     if let Some(quorum) = &mut ctx.server.replication.quorum {
         quorum.voter.read_marker(text);
-        quorum.marked = Some((offset, ctx.keyspace.change_count()));
+        quorum.marked = Some(super::MarkedState {
+            offset,
+            changes: ctx.keyspace.change_count(),
+        });
         ctx.propagation.record_between_units(&[b"PING", text]);
 
         if let Some(marker) = quorum.voter.marker() {

@@ -16,7 +16,7 @@ mod term;
 
 pub(crate) use follower::read_marker;
 pub(super) use follower::{
-    Gate, acknowledged_offset, continue_vote, leave_for_other_mode, pass_gate,
+    SyncPermission, acknowledged_offset, advance_vote, continue_vote, leave_for_other_mode,
 };
 pub(super) use nominee::{Ballot, on_report};
 pub(super) use requirements::check_changes;
@@ -35,7 +35,7 @@ use dovetail_base::Micros;
 use dovetail_config::AppendFsync;
 use dovetail_quorum::{Marker, Report, Role, Voter};
 use file::PromiseFile;
-use nominee::{Campaign, Loan};
+use nominee::{Campaign, CopySource};
 use synced::SyncedFile;
 use term::Term;
 
@@ -51,8 +51,8 @@ pub(crate) struct Quorum {
     is_durable: bool,
     /// The AOF must be on disk up to this offset before `is_durable` can be set.
     durable_at: u64,
-    /// The offset of the replication stream after the last marker, and the change counter of the dataset at that time.
-    marked: Option<(u64, u64)>,
+    /// The state of the stream and the dataset after the last marker.
+    marked: Option<MarkedState>,
     /// A term has ended: the replies that wait for its rounds must become errors.
     has_abandoned_replies: bool,
 }
@@ -65,7 +65,7 @@ enum Stage {
     /// It was made a primary, and asks its replicas for their promises.
     Nominated(Campaign),
     /// It was made a primary, and first copies the data of a replica that is ahead.
-    Copying(Loan),
+    Copying(CopySource),
     /// It is the primary of an epoch.
     Leading(Term),
 }
@@ -207,6 +207,15 @@ pub(super) fn on_loaded(server: &mut ServerState, marker: Option<Marker>, has_ao
         close(server);
     }
     server.update_restriction();
+}
+
+/// The state of a server just after a marker.
+#[derive(Clone, Copy, Debug)]
+struct MarkedState {
+    /// The offset of the replication stream.
+    offset: u64,
+    /// The change counter of the dataset.
+    changes: u64,
 }
 
 /// Sets up the quorum state from the promise file. `marker` is the quorum position of the loaded

@@ -67,7 +67,7 @@ impl Campaign {
 
 /// The replica from which a nominee copies data, and the position that it must reach.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Loan {
+pub(super) struct CopySource {
     node: Option<NodeId>,
     position: Option<Position>,
 }
@@ -252,7 +252,7 @@ fn begin_copying(server: &mut ServerState, id: ServerId) {
     let host = Text::from(host.as_str());
     roles::become_replica_of(&mut server.ctx(), host, port, DataLossPolicy::LastWrites);
     if let Some(quorum) = &mut server.replication.quorum {
-        quorum.enter(Stage::Copying(Loan {
+        quorum.enter(Stage::Copying(CopySource {
             node: ballot.node,
             position: ballot.report.position(),
         }));
@@ -267,14 +267,15 @@ fn continue_copying(server: &mut ServerState) {
     let (Some(quorum), Some(primary)) = (&replication.quorum, replication.primary()) else {
         return;
     };
-    let Stage::Copying(loan) = quorum.stage else {
+    let Stage::Copying(source) = quorum.stage else {
         return;
     };
 
-    let has_all = primary.is_online() && quorum.voter.position() >= loan.position;
+    let has_all = primary.is_online() && quorum.voter.position() >= source.position;
     let is_silent = now.minus(primary.last_heard) > SILENCE_MAX;
     let is_loading = server.is_loading() || matches!(primary.conn, PrimaryConn::Loading(..));
-    if is_loading || !(has_all || is_silent || primary.has_failed()) {
+    let is_over = has_all || is_silent || primary.has_failed();
+    if is_loading || !is_over {
         return;
     }
 
@@ -304,7 +305,7 @@ impl super::Replication {
     /// The node of the cluster from which this nominee copies.
     pub(in crate::replication) fn copied_node(&self) -> Option<NodeId> {
         match self.quorum.as_ref()?.stage {
-            Stage::Copying(loan) => loan.node,
+            Stage::Copying(source) => source.node,
             _ => None,
         }
     }

@@ -5,7 +5,7 @@
 //! Offsets are those of the propagated changes, not those of the replication stream.
 
 use super::nominee::{Ballot, Campaign};
-use super::{Stage, acknowledges_from_disk};
+use super::{MarkedState, Stage, acknowledges_from_disk};
 use crate::ctx::ServerCtx;
 use crate::replication::replicas::{self, Replica};
 use crate::replication::state::Replication;
@@ -61,8 +61,11 @@ pub(super) struct Term {
     wants_full_marker: bool,
     /// The offset after the last marker that has named other members, or the first of this epoch.
     members_end: Option<u64>,
-    /// When the members are checked next, and the offset that a new member must have reached by then.
-    next_members_check: (Micros, u64),
+    /// When the members are checked next.
+    next_members_check: Micros,
+    /// The offset that a new member must have reached by that check. `None` before the first check,
+    /// which admits no new member.
+    new_member_offset: Option<u64>,
     /// The oldest pending round has waited for `repl-ack-timeout-ms`.
     is_overdue: bool,
     /// No majority has confirmed yet that the shard can do without one of its founders. Replies wait for that.
@@ -81,7 +84,8 @@ impl Term {
             marker_end: 0,
             wants_full_marker: true,
             members_end: None,
-            next_members_check: (now, u64::MAX),
+            next_members_check: now,
+            new_member_offset: None,
             is_overdue: false,
             is_founding: false,
         }
@@ -227,10 +231,10 @@ pub(in crate::replication) fn write_last_marker(ctx: &mut ServerCtx<'_>) {
 
 /// Appends a marker to the stream if this server leads and the stream lacks one, and asks for a
 /// round that confirms it.
-#[inline]
 ///
 /// A marker is a PING whose argument is the quorum position of the data. A round is a request for
 /// acknowledgements that a majority must answer.
+#[inline]
 fn mark(replication: &mut Replication, propagation: &mut Propagation, keyspace: &Keyspace) {
     let Some(quorum) = replication.quorum.as_deref_mut() else {
         return;
@@ -261,7 +265,10 @@ fn mark(replication: &mut Replication, propagation: &mut Propagation, keyspace: 
 
     // A suspended script may have changed the data after the marker.
     let is_last = !propagation.has_open_records();
-    let marked = (replication.stream_offset(end), keyspace.change_count());
+    let marked = MarkedState {
+        offset: replication.stream_offset(end),
+        changes: keyspace.change_count(),
+    };
     if let Some(quorum) = &mut replication.quorum {
         quorum.marked = is_last.then_some(marked);
     }
@@ -344,8 +351,12 @@ pub(super) fn count_acknowledgements(server: &mut ServerState) {
         term.confirmed = confirmed.or(term.confirmed);
         term.is_founding = are_founders || (term.is_founding && !term.has_confirmed_members());
     }
+    check_overdue_rounds(server);
+}
 
-    // Forget the rounds whose replies were released. The oldest remaining one may be overdue.
+/// Forgets the rounds whose replies were released. While the oldest remaining one is overdue, this
+/// primary refuses commands.
+fn check_overdue_rounds(server: &mut ServerState) {
     let released = server.replication.released();
     let overdue = server.now.monotonic.minus(ack_timeout(server));
     let Some(term) = server.replication.term_mut() else {
@@ -361,16 +372,19 @@ pub(super) fn count_acknowledgements(server: &mut ServerState) {
         .pending
         .front()
         .is_some_and(|round| round.sent <= overdue);
-    if std::mem::replace(&mut term.is_overdue, is_overdue) != is_overdue {
-        if is_overdue {
-            let line = "Too few replicas acknowledge: this primary refuses reads and writes";
-            server.host.log(log_event::QUORUM_PROBLEM, line);
-        } else {
-            let line = "Enough replicas acknowledge again";
-            server.host.log(log_event::QUORUM_CHANGED, line);
-        }
-        server.update_restriction();
+    if term.is_overdue == is_overdue {
+        return;
     }
+    term.is_overdue = is_overdue;
+
+    if is_overdue {
+        let line = "Too few replicas acknowledge: this primary refuses reads and writes";
+        server.host.log(log_event::QUORUM_PROBLEM, line);
+    } else {
+        let line = "Enough replicas acknowledge again";
+        server.host.log(log_event::QUORUM_CHANGED, line);
+    }
+    server.update_restriction();
 }
 
 /// Does the work of a primary in an iteration.
@@ -389,7 +403,7 @@ pub(super) fn lead(server: &mut ServerState) {
         .voter
         .marker()
         .is_some_and(|marker| marker.members.are_founders());
-    let is_check_due = is_new || now >= term.next_members_check.0;
+    let is_check_due = is_new || now >= term.next_members_check;
     // Outbid: a replica cannot follow this primary unless that begins a higher epoch.
     let is_outbid = |ballot: Ballot| quorum.voter.is_outbid_by(&ballot.report);
     let is_outbid = replication
@@ -424,26 +438,29 @@ fn check_members(server: &mut ServerState) {
         return;
     };
 
-    let next_check = (now.plus(MEMBERS_PERIOD), stream_end);
-    let (_, in_sync_at) = std::mem::replace(&mut term.next_members_check, next_check);
+    term.next_members_check = now.plus(MEMBERS_PERIOD);
+    let required_offset = term.new_member_offset.replace(stream_end);
+
     // A replica is working if it has voted in this epoch and is not silent. A new member must also
     // have caught up with the end of the stream at the previous check.
     let epoch = marker.position.epoch;
     let mut working = vec![epoch.primary];
     for row in replication.replicas.iter() {
-        match (row.ballot, vote_of(row, epoch)) {
+        if row
+            .ballot
+            .is_some_and(|ballot| ballot.report.promise != epoch)
+        {
             // This replica has voted for an earlier epoch, and would never count.
-            (Some(ballot), _) if ballot.report.promise != epoch => {
-                server.clients.close_now(row.conn);
-            }
-            (_, Some((id, offset)))
-                if now.minus(row.last_heard) <= SILENCE_MAX
-                    && (marker.members.contains(id) || offset >= in_sync_at)
-                    && !working.contains(&id) =>
-            {
-                working.push(id);
-            }
-            _ => {}
+            server.clients.close_now(row.conn);
+            continue;
+        }
+        let Some((id, offset)) = vote_of(row, epoch) else {
+            continue;
+        };
+        let is_alive = now.minus(row.last_heard) <= SILENCE_MAX;
+        let has_caught_up = required_offset.is_some_and(|required| offset >= required);
+        if is_alive && (marker.members.contains(id) || has_caught_up) && !working.contains(&id) {
+            working.push(id);
         }
     }
 
