@@ -116,7 +116,7 @@ impl Node {
         let Some(bus) = server.cluster.as_deref() else {
             return false;
         };
-        let is_newest = |view| std::ptr::eq(view, bus.present_view());
+        let is_newest = |view: &ClusterView| std::ptr::eq(view, bus.present_view());
         !server.is_loading() && !self.view.as_deref().is_some_and(is_newest)
     }
 
