@@ -208,7 +208,7 @@ fn has_handed_over(server: &ServerState) -> bool {
 /// that wait ends. Containers, for example, are killed after ten seconds.
 pub(crate) fn begin_last_save(server: &mut ServerState) {
     // The end of the replication stream is fixed once writes are paused.
-    let is_stream_end_fixed = server.replication.sealed_offset().is_some();
+    let is_stream_end_fixed = server.replication.final_offset().is_some();
     let Some(pending) = server.shutdown.pending() else {
         return;
     };
@@ -262,9 +262,9 @@ pub(crate) fn continue_shutdown(server: &mut ServerState, requests: &mut Request
 
     let bus = server.cluster.as_deref();
     let is_handing_over = bus.is_some_and(ClusterBus::is_handing_over);
-    // The sealed offset is the end of the replication stream, fixed since writes were paused.
-    let sealed_offset = server.replication.sealed_offset();
-    let (Some(pending), Some(offset)) = (server.shutdown.pending, sealed_offset) else {
+    // The final offset is the end of the replication stream, fixed since writes were paused.
+    let final_offset = server.replication.final_offset();
+    let (Some(pending), Some(offset)) = (server.shutdown.pending, final_offset) else {
         return;
     };
     debug_assert!(
