@@ -71,8 +71,8 @@ impl Credentials {
             );
         }
 
-        // A handshake first tries without the curve P-384, and starts over with it if the client
-        // supports none of the other groups.
+        // rustls would prefer the curve P-384, which takes five times as long as the others. So a handshake
+        // first tries without it, and starts over with it if the client supports no other group.
         let without_p384 = without_p384(&provider);
         let rules = |tls: &Tls, own| {
             let config = |provider| server_config(tls, own, trust.as_ref(), provider, &versions);

@@ -19,7 +19,7 @@ impl Ownership {
             return;
         }
 
-        // Decide nothing until the primary has told its shard ID. A PING asks for it.
+        // Decide nothing until the primary has sent its shard ID. A PING asks for it.
         if let Some(primary) = state.table.primary_of(ME)
             && state.table.is(primary, Node::owes_shard_id)
         {
@@ -27,13 +27,15 @@ impl Ownership {
             return;
         }
 
+        // `moved_to` is set for a primary that has joined another shard. Its slots are no longer this shard's.
         let present = state.table.my_shard_primary();
         let has_left = present.is_some_and(|node| node.moved_to.is_some());
-        let has_slots = !has_left && present.is_some_and(Node::has_slots);
+        let primary_has_slots = !has_left && present.is_some_and(Node::has_slots);
         let epoch = state.table.shard_epoch(ME);
 
         let is_rival = |(_, node): &(NodeKey, &Node)| {
-            // A node of whose new epoch only others have told may have moved to another shard before it won.
+            // The node itself must have named this shard in its current epoch. If that epoch is known only from
+            // other nodes, the node may have won it in another shard.
             let is_mate = node.shard == shard && node.shard_confirmed_in >= node.config_epoch;
             let is_newer = has_left || node.config_epoch > epoch;
             is_mate && node.moved_to.is_none() && node.is_primary() && is_newer
@@ -44,7 +46,9 @@ impl Ownership {
         };
 
         let is_primary = state.table.me().is_primary();
-        if !has_slots || (!is_primary && rival.has_slots()) {
+        // A primary with slots steps down only after the rival has taken them. A replica follows the rival as soon
+        // as the rival has any, or the present primary has none.
+        if !primary_has_slots || (!is_primary && rival.has_slots()) {
             self.follow(state, rival.id);
         } else if is_primary && !rival.is_down() {
             // The rival takes the remaining slots when it hears of them.

@@ -84,9 +84,11 @@ pub(super) fn prepare_export(
     Ok(ctx.server.migrations.known.record.id)
 }
 
-/// Checks that this shard may receive `slots` from a source with the record `source`.
-/// `source` is the ID of the source's slot record, which only a linearizable shard has. Both shards
-/// must be linearizable, or neither.
+/// Checks that this shard may receive `slots`. `source` is the ID of the source's slot record, which only a
+/// linearizable shard has.
+///
+/// Both shards must be linearizable, or neither. Otherwise the import can never start, so this also fails the job
+/// that has requested these slots, which would wait in vain.
 pub(super) fn check_import(
     ctx: &mut ServerCtx<'_>,
     slots: &SlotSet,

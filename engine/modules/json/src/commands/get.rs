@@ -235,19 +235,20 @@ pub(super) fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         // The budget grows with each distinct document, which it identifies by the hash of its key.
         budget.set_document(key.hash);
         let outcome = read(ctx, key, &mut |root, reply| {
-            let (Some(root), Ok(path)) = (root, &path) else {
-                return Err(NO_PATH);
+            // A path that cannot be parsed matches nothing. Once the reply is over its limit, it will be
+            // discarded, so printing more documents would be wasted.
+            let (Some(root), Ok(path), false) = (root, &path, reply.buf.is_cut()) else {
+                reply.null();
+                return Ok(());
             };
-            // The reply is over its limit already, so print no more documents.
-            if reply.buf.is_cut() {
-                return Err(NO_PATH);
-            }
+
             let mut printer = Printer::new(Style::default(), limit);
             print_matches(&mut printer, path, root, &budget, path.is_legacy())?;
             reply_text(reply, printer)
         });
         match outcome {
             Ok(()) => {}
+            // A legacy path without a match and a key of another type are errors for JSON.GET, but not here.
             Err(error) if error == NO_PATH || error == WRONG_KEY_TYPE => ctx.reply.null(),
             Err(error) => failure = Some(error),
         }

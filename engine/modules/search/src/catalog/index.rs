@@ -266,11 +266,29 @@ impl Index {
         self.has_keys_to_take() || (self.is_catching_up && self.has_work())
     }
 
-    /// The memory of the table of documents, of the values for sorting, and of the table of keys.
-    pub(crate) fn table_bytes(&self) -> [usize; 3] {
+    /// The memory of the index outside of its field indexes.
+    pub(crate) fn table_bytes(&self) -> TableBytes {
         let (documents, keys) = self.documents.bytes();
-        let sorted = self.fields.iter().map(FieldState::sort_bytes).sum();
-        [documents, sorted, keys]
+        let sort_values: usize = self.fields.iter().map(FieldState::sort_bytes).sum();
+        TableBytes {
+            documents: documents as u64,
+            sort_values: sort_values as u64,
+            keys: keys as u64,
+        }
+    }
+}
+
+/// The memory of the tables of an index, in bytes.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct TableBytes {
+    pub(crate) documents: u64,
+    pub(crate) sort_values: u64,
+    pub(crate) keys: u64,
+}
+
+impl TableBytes {
+    pub(crate) fn total(self) -> u64 {
+        self.documents + self.sort_values + self.keys
     }
 }
 

@@ -50,7 +50,7 @@ pub(crate) use cursors::{CURSORS_MAX, Cursor, Cursors, PART_IDS, Remainder};
 pub(crate) use dictionary::Dictionary;
 pub(crate) use documents::{Document, Norms};
 pub(crate) use fields::Failures;
-pub(crate) use index::Index;
+pub(crate) use index::{Index, TableBytes};
 pub(crate) use originals::Originals;
 pub(crate) use read_ahead::QueryAhead;
 pub(crate) use source::{DIALECT_OF_ARRAYS, DIALECT_OF_FIRST_MATCH, KEY_STEPS, Source};

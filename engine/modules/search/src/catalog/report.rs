@@ -92,14 +92,13 @@ impl Figures {
         let members = fields
             .chain([index.text()])
             .map(|member| member.sizes().bytes);
-        let tables = index.table_bytes().map(|bytes| bytes as u64);
 
         // As in FT.INFO, the share is an estimate, and stays below 100 until the work is done.
         let share = index.scanned().unwrap_or(keys) as u64 * 100 / keys.max(1) as u64;
         let queries = tally.by_index.get(&index.schema().name);
         Self {
             documents: index.all_docs().len(),
-            bytes: members.chain(tables).sum(),
+            bytes: members.sum::<u64>() + index.table_bytes().total(),
             percent: if index.is_indexing() {
                 share.min(99)
             } else {

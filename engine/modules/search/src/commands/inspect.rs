@@ -307,8 +307,8 @@ fn vector_attributes(map: &mut Map<'_, '_>, algorithm: &str, settings: &VectorSe
 /// Writes the counts and the memory. Figures for structures that only Redis has are 0.
 fn sizes(map: &mut Map<'_, '_>, stats: &IndexStats) {
     let inverted = &stats.inverted;
-    let [vectors, shapes, documents, sorted, keys] = stats.bytes;
-    let total = inverted.bytes + vectors + shapes + documents + sorted + keys;
+    let tables = stats.table_bytes;
+    let total = inverted.bytes + stats.vector_bytes + stats.shape_bytes + tables.total();
     let megabytes = |bytes: u64| bytes as f64 / f64::from(1 << 20);
     let mean = |sum: u64, count: u64| match count {
         0 => f64::NAN,
@@ -323,18 +323,19 @@ fn sizes(map: &mut Map<'_, '_>, stats: &IndexStats) {
     map.member("num_records").unsigned(inverted.records);
     map.member("inverted_sz_mb")
         .double(megabytes(inverted.bytes));
-    map.member("vector_index_sz_mb").double(megabytes(vectors));
+    map.member("vector_index_sz_mb")
+        .double(megabytes(stats.vector_bytes));
     map.member("total_inverted_index_blocks").integer(0);
 
     for (key, value) in [
         ("offset_vectors_sz_mb", 0.0),
-        ("doc_table_size_mb", megabytes(documents)),
-        ("sortable_values_size_mb", megabytes(sorted)),
-        ("key_table_size_mb", megabytes(keys)),
+        ("doc_table_size_mb", megabytes(tables.documents)),
+        ("sortable_values_size_mb", megabytes(tables.sort_values)),
+        ("key_table_size_mb", megabytes(tables.keys)),
         ("tag_overhead_sz_mb", 0.0),
         ("text_overhead_sz_mb", 0.0),
         ("total_index_memory_sz_mb", megabytes(total)),
-        ("geoshapes_sz_mb", megabytes(shapes)),
+        ("geoshapes_sz_mb", megabytes(stats.shape_bytes)),
         ("records_per_doc_avg", records_per_doc),
         ("bytes_per_record_avg", bytes_per_record),
         ("offsets_per_term_avg", 0.0),

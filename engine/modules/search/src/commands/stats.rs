@@ -1,6 +1,6 @@
 //! The counters of an index that FT.INFO shows, which a cluster adds up over its shards, and the counting of queries.
 
-use crate::catalog::{Catalog, Failures, Index};
+use crate::catalog::{Catalog, Failures, Index, TableBytes};
 use crate::schema::FieldKind;
 use dovetail_command::spec::Handler;
 use dovetail_command::{CmdError, Ctx, Outcome, module};
@@ -34,8 +34,9 @@ pub(super) struct IndexStats {
     pub(super) last_sequence: u64,
     /// The terms and bytes of all fields but vectors and shapes, and the records of all fields.
     pub(super) inverted: Sizes,
-    /// The bytes of vectors, of shapes, of the table of documents, of the values for sorting, and of the table of keys.
-    pub(super) bytes: [u64; 5],
+    pub(super) vector_bytes: u64,
+    pub(super) shape_bytes: u64,
+    pub(super) table_bytes: TableBytes,
     /// The keys of the database, and how many of them are scanned.
     pub(super) keys: u64,
     pub(super) scanned: u64,
@@ -53,22 +54,21 @@ impl IndexStats {
     /// The counters of this node.
     pub(super) fn of(ctx: &Ctx<'_>, index: &Index) -> Self {
         let mut inverted = index.text().sizes();
-        let mut vectors = 0;
-        let mut shapes = 0;
+        let mut vector_bytes = 0;
+        let mut shape_bytes = 0;
         let mut failures = vec![index.failures(None).clone()];
         for (position, field) in index.schema().fields.iter().enumerate() {
             let sizes = index.field_index(position).map(|member| member.sizes());
             let Sizes { records, bytes, .. } = sizes.unwrap_or_default();
             inverted.records += records;
             match field.kind {
-                FieldKind::Vector(..) => vectors += bytes,
-                FieldKind::Shape { .. } => shapes += bytes,
+                FieldKind::Vector(..) => vector_bytes += bytes,
+                FieldKind::Shape { .. } => shape_bytes += bytes,
                 _ => inverted.bytes += bytes,
             }
             failures.push(index.failures(Some(position)).clone());
         }
 
-        let [documents, sorted, table] = index.table_bytes().map(|bytes| bytes as u64);
         let keys = ctx.keyspace.peek_db(ctx.db).len();
         let is_scanning = index.scanned().is_some();
         let catalog = module::state::<Catalog>(ctx);
@@ -78,7 +78,9 @@ impl IndexStats {
             documents: index.all_docs().len(),
             last_sequence: index.last_sequence(),
             inverted,
-            bytes: [vectors, shapes, documents, sorted, table],
+            vector_bytes,
+            shape_bytes,
+            table_bytes: index.table_bytes(),
             keys: keys as u64,
             scanned: index.scanned().unwrap_or(keys) as u64,
             scans: index.is_indexing().into(),
@@ -101,11 +103,13 @@ impl IndexStats {
             &mut self.scanned,
             &mut self.scans,
             &mut self.blocked_scans,
+            &mut self.vector_bytes,
+            &mut self.shape_bytes,
+            &mut self.table_bytes.documents,
+            &mut self.table_bytes.sort_values,
+            &mut self.table_bytes.keys,
         ];
-        single
-            .into_iter()
-            .chain(&mut self.bytes)
-            .chain(&mut self.dialects)
+        single.into_iter().chain(&mut self.dialects)
     }
 
     /// Writes the answer of a shard.

@@ -13,8 +13,7 @@ impl Index {
     /// About how much memory it has for one document.
     pub(in super::super) fn document_bytes(&self) -> usize {
         let members: u64 = self.members().map(|member| member.sizes().bytes).sum();
-        let tables: usize = self.table_bytes().iter().sum();
-        let bytes = usize::try_from(members).unwrap_or(0) + tables;
+        let bytes = usize::try_from(members + self.table_bytes().total()).unwrap_or(0);
         // The tables of a small index are mostly empty.
         bytes / self.documents.len().max(1024)
     }
