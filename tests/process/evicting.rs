@@ -6,7 +6,7 @@ use dovetail_backends::eviction::POLICIES;
 use dovetail_seam::eviction::maxmemory_policies;
 use dovetail_tests::durable::{contents, ensure_same, start_in_dir, stop};
 use dovetail_tests::process::has_io_threads;
-use dovetail_tests::setup::cases_by_depth;
+use dovetail_tests::setup::{by_depth, cases_by_depth};
 use dovetail_tests::{Client, Setup, each_poller, one_poller};
 
 /// The limit, and how far the memory in use may exceed it: 1 MiB plus the largest command.
@@ -113,7 +113,7 @@ fn every_eviction_policy_keeps_maxmemory(setup: &Setup) -> Result<()> {
     client.expect(&format!("CONFIG SET maxmemory {LIMIT}"), "+OK\r\n")?;
     let policies = maxmemory_policies(POLICIES);
     let evicting = policies.iter().filter(|policy| **policy != "noeviction");
-    for policy in cases_by_depth(2, evicting) {
+    for policy in cases_by_depth(1, evicting) {
         keeps_its_limit(&mut client, policy)?;
     }
     Ok(())
@@ -152,7 +152,7 @@ fn a_lowered_maxmemory_is_reached_while_reads_continue(setup: &Setup) -> Result<
     let server = setup.launch().start()?;
     let mut client = server.client()?;
     let value = "v".repeat(100);
-    let fill: Vec<_> = (0..150_000)
+    let fill: Vec<_> = (0..by_depth(50_000, 150_000))
         .map(|n| vec!["SET".to_owned(), format!("k{n}"), value.clone()])
         .collect();
     client.pipeline(&fill)?;
@@ -261,6 +261,7 @@ fn extreme_maxmemory_settings_do_no_harm(setup: &Setup) -> Result<()> {
         for (policy, samples) in maxmemory_policies(POLICIES)
             .iter()
             .zip([1, 1000].iter().cycle())
+            .step_by(by_depth(7, 1))
         {
             // Change the policy while the load continues.
             let request = format!(

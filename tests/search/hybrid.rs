@@ -1,6 +1,7 @@
 //! FT.HYBRID.
 
 use anyhow::{Context, Result, ensure};
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::{Client, Setup, one_poller, until};
 use std::collections::BTreeMap;
 
@@ -45,7 +46,7 @@ fn rankings_follow_from_ft_search_and_exact_distances(setup: &Setup) -> Result<(
     let client = &mut server.client()?;
     client.say("FT.CREATE i SCHEMA t TEXT v VECTOR HNSW 6 TYPE UINT8 DIM 2 DISTANCE_METRIC L2")?;
     let mut nearest = Vec::new();
-    for n in 0..3000_u32 {
+    for n in 0..by_depth(500, 3000_u32) {
         let text = format!(
             "w{} w{} w{}{}",
             n % 7,

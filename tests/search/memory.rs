@@ -7,6 +7,7 @@ use dovetail_tests::durable::{aof_folder, field, manifest, start_in_dir};
 use dovetail_tests::replicas::{
     await_replication, await_same_offset, quick_replication, replicate_from,
 };
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::{Client, Setup, Value, one_poller, until};
 
 one_poller! {
@@ -18,8 +19,10 @@ one_poller! {
     many_tags_are_listed_once_each,
 }
 
-/// Their index takes several megabytes.
-const DOCUMENTS: u16 = 40_000;
+/// The index of so many documents needs more memory than [`fill_memory`] leaves.
+fn document_count() -> u16 {
+    by_depth(12_000, 40_000)
+}
 
 fn used_memory(client: &mut Client) -> Result<u64> {
     Ok(field(client, "used_memory")?.parse()?)
@@ -27,7 +30,7 @@ fn used_memory(client: &mut Client) -> Result<u64> {
 
 /// Writes the documents, and leaves little more memory than they take. Returns the limit.
 fn fill_memory(client: &mut Client, policy: &str) -> Result<u64> {
-    fill(client, 0..DOCUMENTS.into())?;
+    fill(client, 0..document_count().into())?;
     client.expect(&format!("CONFIG SET maxmemory-policy {policy}"), OK)?;
     let limit = used_memory(client)? + 500_000;
     client.expect(&format!("CONFIG SET maxmemory {limit}"), OK)?;
@@ -53,10 +56,10 @@ fn a_scan_waits_while_memory_is_full(setup: &Setup) -> Result<()> {
     let mut client = server.client()?;
     let limit = hold_up_scan(&mut client)?;
     ensure!(used_memory(&mut client)? < limit + (2 << 20));
-    ensure!(documents(&mut client)? < DOCUMENTS.into());
+    ensure!(documents(&mut client)? < document_count().into());
     client.expect("CONFIG SET maxmemory 1gb", OK)?;
     await_index(&mut client, "i")?;
-    ensure!(documents(&mut client)? == i64::from(DOCUMENTS));
+    ensure!(documents(&mut client)? == i64::from(document_count()));
     ensure!(scan_status(&mut client)?.is_none());
     Ok(())
 }
@@ -95,7 +98,7 @@ fn a_replica_that_ignores_maxmemory_does_not_wait(setup: &Setup) -> Result<()> {
     await_replication(&replica)?;
     let mut reader = replica.client()?;
     reader.expect("CONFIG SET maxmemory 1", OK)?;
-    fill(&mut client, 1000..DOCUMENTS.into())?;
+    fill(&mut client, 1000..document_count().into())?;
     client.expect("FT.ALTER i SCHEMA ADD more TAG", OK)?;
     await_same_offset(&[&primary, &replica])?;
     await_index(&mut reader, "i")
@@ -127,8 +130,8 @@ fn many_tags_are_listed_once_each(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
     let mut client = server.client()?;
     client.expect("FT.CREATE i SCHEMA n TAG", OK)?;
-    fill(&mut client, 0..DOCUMENTS.into())?;
-    let mut expected: Vec<_> = (0..DOCUMENTS).map(|n| n.to_string()).collect();
+    fill(&mut client, 0..document_count().into())?;
+    let mut expected: Vec<_> = (0..document_count()).map(|n| n.to_string()).collect();
     expected.sort_unstable();
     let tags = client.say("FT.TAGVALS i n")?;
     ensure!(

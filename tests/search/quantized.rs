@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use dovetail_tests::durable::{await_no_child, start_in_dir};
 use dovetail_tests::generate::words;
+use dovetail_tests::setup::cases_by_depth;
 use dovetail_tests::{Client, Setup, one_poller};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -44,7 +45,8 @@ fn quantized_indexes_give_the_results_and_distances_of_exact_ones(setup: &Setup)
     let client = &mut server.client()?;
     let mut rng = SmallRng::seed_from_u64(1);
     // With the large offset, 8 bits tell nothing about a vector.
-    for (metric, offset) in [("COSINE", 0.0), ("IP", 0.0), ("L2", 0.0), ("L2", 1000.0)] {
+    let cases = [("COSINE", 0.0), ("IP", 0.0), ("L2", 0.0), ("L2", 1000.0)];
+    for (metric, offset) in cases_by_depth(1, cases) {
         let mut vector = || [(); DIMENSION].map(|()| offset + (rng.random::<f32>() - 0.5) / 4.0);
         client.say("FLUSHALL")?;
         for n in 0..300 {

@@ -4,6 +4,7 @@ use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{await_no_child, start_in_dir};
 use dovetail_tests::generate::{Command, words};
 use dovetail_tests::replicas::{await_replication, quick_replication, replicate_from};
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::{Client, Server, Setup, Value, one_poller};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -250,7 +251,8 @@ fn a_graph_finds_what_comparing_all_finds(setup: &Setup) -> Result<()> {
         "SCHEMA n NUMERIC v VECTOR HNSW",
         &attributes,
     )?;
-    let writes = (0..8000).map(|n| with_vector(&format!("HSET {n} n {n} v"), &vector()));
+    let writes =
+        (0..by_depth(3000, 8000)).map(|n| with_vector(&format!("HSET {n} n {n} v"), &vector()));
     client.pipeline(&writes.collect::<Vec<_>>())?;
     for query in [
         NEAREST,

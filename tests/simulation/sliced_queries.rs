@@ -10,6 +10,7 @@ use dovetail_engine::command::Module;
 use dovetail_engine::{EngineOptions, MODULES, search};
 use dovetail_seam::index::Steps;
 use dovetail_tests::Value;
+use dovetail_tests::setup::{by_depth, cases_by_depth};
 use dovetail_tests::sim::SimDisk;
 
 /// The number of seeds, and how many times as many a long run uses.
@@ -221,13 +222,14 @@ impl Run {
     fn run(&mut self) -> Result<(), String> {
         CREATE.iter().for_each(|line| self.write_one_of(&[line]));
         (0..150).for_each(|_| self.write_one_of(DOCUMENTS));
+        let rounds = by_depth(1, 3);
         QUERIES
-            .repeat(3)
+            .repeat(rounds)
             .iter()
             .try_for_each(|line| self.compare(line))?;
         // The check of this iteration fails if an old version is left.
         self.settle();
-        if self.disturbed > 3 * QUERIES.len() {
+        if self.disturbed > rounds * QUERIES.len() {
             Ok(())
         } else {
             Err("the queries have hardly paused".to_owned())
@@ -292,7 +294,7 @@ fn is_timeout(reply: &Value) -> bool {
 
 #[test]
 fn a_query_fails_at_its_timeout_or_else_at_that_of_the_configuration() {
-    for seed in [0, 1] {
+    for seed in cases_by_depth(1, [0, 1]) {
         let mut run = run_with_index(seed);
         for query in [
             "FT.SEARCH i word LIMIT 0 100",

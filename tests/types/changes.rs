@@ -10,6 +10,7 @@ use dovetail_tests::generate::Family::{BadArguments, ModuleExtras};
 use dovetail_tests::generate::{Command, RELAY, words};
 use dovetail_tests::process::tail;
 use dovetail_tests::replicas::start_chain;
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::value::shown;
 use dovetail_tests::{Client, Server, Setup, Value, one_poller};
 
@@ -131,8 +132,9 @@ fn observe_all(setup: &Setup, seed: u64, wrap: fn(&Command) -> Command) -> Resul
     let mut observers = Observers::connect(&servers[0], &servers[1])?;
     let mut findings = Findings::default();
     let mut failed = BTreeSet::new();
+    let count = by_depth(200, 1_000);
     let commands = (0..rounds())
-        .flat_map(|round| plan(seed + round, 1_000, &[ModuleExtras, BadArguments]).commands());
+        .flat_map(|round| plan(seed + round, count, &[ModuleExtras, BadArguments]).commands());
     for command in commands.filter(|command| !is_one_of(command, LEFT_OUT)) {
         let verdict = observers.observe(&command, &wrap(&command));
         // The first failure of each command is enough.

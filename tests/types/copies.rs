@@ -11,6 +11,7 @@ use dovetail_tests::generate::Family::{BadArguments, ModuleExtras, Transactions}
 use dovetail_tests::generate::words;
 use dovetail_tests::process::TempDir;
 use dovetail_tests::replicas::{await_replication, await_same_offset, replicate_from};
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::{Server, Setup, one_poller, until};
 
 use crate::workload::{DATABASES, Digests, digests, ensure_has, launch, plan, rounds, run};
@@ -88,7 +89,7 @@ fn check_copies(setup: &Setup, mut seed: u64, snapshot_method: &str, preamble: &
         .option("snapshot-method", snapshot_method)
         .option("rdb-key-save-delay", "1000");
     let mut primary = logging.start()?;
-    for _ in 0..2 * rounds() {
+    for _ in 0..by_depth(1, 2) * rounds() {
         let mut client = primary.client()?;
         work(&primary, &mut seed)?;
         check_snapshot(setup, &primary, &mut seed).context("the snapshot")?;
@@ -137,7 +138,7 @@ fn migrated_keys_agree(setup: &Setup) -> Result<()> {
     let target = launch(setup).start()?;
     let mut seed = seed()? + 3_000;
     let mut client = source.client()?;
-    for _ in 0..3 * rounds() {
+    for _ in 0..by_depth(1, 3) * rounds() {
         work(&source, &mut seed)?;
         // MIGRATE sends the time that a key has left, so its expiry time would differ by some milliseconds.
         for (db, key) in settled(&source)?.into_keys() {

@@ -4,6 +4,7 @@ use anyhow::{Result, ensure};
 use dovetail_tests::durable::seed;
 use dovetail_tests::generate::Family::ModuleExtras;
 use dovetail_tests::generate::{Command, MODULE_TAG};
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::value::shown;
 use dovetail_tests::{Client, Server, Setup, one_poller};
 
@@ -26,7 +27,7 @@ fn limited(setup: &Setup, rules: &str) -> Result<(Server, Client)> {
 
 /// Commands of all types, without the RESET that would change the user.
 fn commands() -> Result<Vec<Command>> {
-    let mut commands = plan(seed()? + 1, 3_000, &[ModuleExtras]).commands();
+    let mut commands = plan(seed()? + 1, by_depth(800, 3_000), &[ModuleExtras]).commands();
     commands.retain(|command| command[0] != b"RESET");
     Ok(commands)
 }

@@ -240,6 +240,16 @@ impl Rig {
         }
     }
 
+    /// Runs requests that must all get the same reply. A quick run sends them in batches, because
+    /// the check after each iteration takes longer than a request.
+    fn run_many(&mut self, peer: usize, requests: impl Iterator<Item = String>, reply: &str) {
+        let requests: Vec<String> = requests.collect();
+        for batch in requests.chunks(dovetail_test_depth::by_depth(50, 1)) {
+            let batch: Vec<&str> = batch.iter().map(String::as_str).collect();
+            assert_eq!(self.run(peer, &batch), reply.repeat(batch.len()));
+        }
+    }
+
     /// Takes what a peer has received since the last call.
     fn received(&mut self, peer: usize) -> String {
         let heard = std::mem::take(&mut self.peers[peer].received);

@@ -72,7 +72,7 @@ fn keys_used_exactly_twice_are_kept_until_the_second_use() {
 
 #[test]
 fn an_adaptive_window_grows_if_recent_keys_matter() {
-    let trace = drifting(200_000, 3000, 4);
+    let trace = drifting(by_depth(80_000, 200_000), 3000, 4);
     let lru = percent("exact-lru", 1000, &trace);
     // The queue for new keys in this policy always has a tenth of the capacity.
     let fixed = percent("s3fifo", 1000, &trace);

@@ -212,7 +212,7 @@ pub fn patterns_select_their_terms_in_order(backend: Backend) {
         fixture.index.sizes().terms,
         terms(&mut fixture, false, &all).len() as u64
     );
-    for has_changes in (0..150).map(|round| round % 8 == 0) {
+    for has_changes in (0..by_depth(30, 150)).map(|round| round % 8 == 0) {
         let pattern = fixture.random.pattern();
         let found = terms(&mut fixture, has_changes, &pattern);
         assert!(found.is_sorted_by(|a, b| a.0 < b.0));
@@ -283,9 +283,9 @@ pub fn occurrences_are_those_of_the_document(backend: Backend) {
 }
 
 pub fn the_nearest_documents_come_first(backend: Backend) {
-    let mut fixture = Fixture::after(backend, DOCS);
+    let mut fixture = Fixture::after(backend, by_depth(DOCS / 4, DOCS));
     let mut recall = Recall::default();
-    for has_changes in (0..100).map(|round| round % 4 == 0) {
+    for has_changes in (0..by_depth(40, 100)).map(|round| round % 4 == 0) {
         let vector = &fixture.random.vector();
         let count = fixture.random.pick(&[0, 1, 10, 50]);
         let allowed = fixture.random.pick(&[0, 0, 20, 3000]);
@@ -353,9 +353,9 @@ pub fn a_lossy_index_gives_lower_bounds_and_leaves_out_nothing_that_may_be_near(
         training_threshold: None,
     };
     let mut fixture = Fixture::with_compression(backend, 0, Some(compression));
-    (0..DOCS).for_each(|_| _ = fixture.change(10));
+    (0..by_depth(DOCS / 4, DOCS)).for_each(|_| _ = fixture.change(10));
     let mut recall = Recall::default();
-    for _ in 0..30 {
+    for _ in 0..by_depth(15, 30) {
         let vector = &fixture.random.vector();
         let search = Nearest {
             vector,

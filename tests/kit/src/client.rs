@@ -13,7 +13,7 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use crate::deadline::{TIMEOUT, until};
-use crate::value::{Value, escape, request};
+use crate::value::{Value, escape, request, write_request};
 
 /// The most bytes of one read from a socket.
 const READ_BYTES: usize = 64 * 1024;
@@ -284,7 +284,10 @@ impl Client {
     /// # Errors
     /// As `send` and `read`.
     pub fn pipeline<A: AsRef<[u8]>>(&mut self, commands: &[Vec<A>]) -> Result<Vec<Value>> {
-        let bytes: Vec<u8> = commands.iter().flat_map(|args| request(args)).collect();
+        let mut bytes = Vec::new();
+        for args in commands {
+            write_request(args, &mut bytes);
+        }
         self.send_raw(&bytes)?;
         self.read_many(commands.len())
     }

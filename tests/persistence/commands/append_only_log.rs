@@ -7,6 +7,7 @@ use dovetail_tests::durable::{
     aof_folder, await_child, await_field, await_no_child, contents, ensure_same, field, manifest,
     start_in_dir, stop, with_stopped_child,
 };
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::value::Value;
 use dovetail_tests::{Launch, Setup, one_poller, until};
 
@@ -198,7 +199,7 @@ fn a_base_of_commands_holds_large_values(setup: &Setup) -> Result<()> {
     let commands = ["RPUSH", "SADD", "HSET", "ZADD"];
     for (at, command) in commands.iter().enumerate() {
         let mut words = vec![(*command).to_owned(), format!("large:{at}")];
-        for n in 0..20_000 {
+        for n in 0..by_depth(2_000, 20_000) {
             if at > 1 {
                 words.push(n.to_string());
             }

@@ -4,6 +4,7 @@ use super::group::{Group, SOON, Topology, replication_state};
 use super::monitored_group::{MonitoredGroup, NAME};
 use dovetail_base::Micros;
 use dovetail_tests::Value;
+use dovetail_tests::setup::cases_by_depth;
 use dovetail_tests::sim::Traffic;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
 
@@ -114,11 +115,12 @@ fn a_write_that_a_dead_replica_lacks_does_not_cause_repeated_requests() {
 
 #[test]
 fn a_restarted_primary_does_not_erase_acknowledged_writes_of_its_replicas() {
-    for (mode, log) in [
+    let settings = [
         ("replication-mode quorum", "appendonly yes"),
         ("replication-mode quorum", "appendonly no"),
         ("replication-mode all", "appendonly no"),
-    ] {
+    ];
+    for (mode, log) in cases_by_depth(1, settings) {
         let mut cluster = Cluster::new(2);
         let monitored = MonitoredGroup::new(&mut cluster, &[&SOON[..], &[mode, log]].concat());
         let primary = monitored.group.servers[0];

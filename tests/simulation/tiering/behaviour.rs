@@ -5,6 +5,7 @@ use super::run::TIERED_POLICIES;
 use dovetail_base::{ConnId, Micros};
 use dovetail_seam::machine::Machine;
 use dovetail_tests::Value;
+use dovetail_tests::setup::cases_by_depth;
 use dovetail_tests::sim::{BlockFaults, SimBlocks};
 
 /// The length of the values of [`Rig::fill`].
@@ -365,7 +366,10 @@ fn small_values_stay_in_memory_and_are_evicted_or_refused_as_without_a_store() {
 
 #[test]
 fn each_policy_keeps_the_values_in_memory_that_are_used_all_the_time() {
-    for policy in TIERED_POLICIES.into_iter().filter(|it| *it != "random") {
+    let policies = TIERED_POLICIES
+        .into_iter()
+        .filter(|policy| *policy != "random");
+    for policy in cases_by_depth(1, policies) {
         let mut rig = Rig::new(&format!("tiered-policy {policy}"));
         rig.fill(0..5);
         for number in 5..200 {

@@ -152,10 +152,9 @@ impl Rig {
     }
 
     fn put(&mut self, conn: usize, count: usize, options: &str) {
-        for n in 0..count {
-            let request = format!("SET k{n} {} {options}", "v".repeat(100));
-            assert_eq!(self.run(conn, &[&request]), "+OK\r\n");
-        }
+        let value = "v".repeat(100);
+        let requests = (0..count).map(|n| format!("SET k{n} {value} {options}"));
+        self.run_many(conn, requests, "+OK\r\n");
     }
 
     /// Lets the host report memory that is `over` bytes above the limit.

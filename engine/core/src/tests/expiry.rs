@@ -27,12 +27,8 @@ impl Rig {
 
     /// `count` keys, named after `prefix`, with these options.
     fn fill(&mut self, conn: usize, prefix: &str, count: u32, options: &str) {
-        for n in 0..count {
-            assert_eq!(
-                self.run(conn, &[&format!("SET {prefix}{n} v {options}")]),
-                "+OK\r\n"
-            );
-        }
+        let requests = (0..count).map(|n| format!("SET {prefix}{n} v {options}"));
+        self.run_many(conn, requests, "+OK\r\n");
     }
 
     pub(super) fn must_continue(&mut self) -> bool {

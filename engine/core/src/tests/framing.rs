@@ -256,7 +256,7 @@ fn answers<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (String, String, bool)
 /// A request that is split between two packets must not be lost, repeated or changed.
 #[test]
 fn replies_do_not_depend_on_how_the_input_is_cut() {
-    for seed in 0..by_depth(15, 400) {
+    for seed in 0..by_depth(5, 400) {
         let mut rng = Rng::new(seed);
         let mut bytes = Vec::new();
         for _ in 0..rng.below(40) {

@@ -10,6 +10,7 @@ use dovetail_seam::host::{
 };
 use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::poller::SystemError;
+use dovetail_test_depth::cases_by_depth;
 
 /// A host that can resolve the addresses of other servers.
 pub(super) struct ResolvingHost;
@@ -441,7 +442,7 @@ fn check_parts(rig: &mut Rig, [one, two]: [usize; 2], port: usize) {
 #[test]
 fn a_large_collection_is_serialized_in_parts() {
     let (mut rig, one, two) = rig_with(&[(b"rdbcompression", b"no")]);
-    for (port, command) in ["HSET", "SADD", "RPUSH", "ZADD"].iter().enumerate() {
+    for (port, command) in cases_by_depth(1, ["HSET", "SADD", "RPUSH", "ZADD"]).enumerate() {
         rig.add_numbers(one, command, "k");
         check_parts(&mut rig, [one, two], port);
     }

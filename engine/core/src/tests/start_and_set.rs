@@ -8,6 +8,7 @@ use crate::{Engine, EngineOptions};
 use dovetail_commands::FAMILIES;
 use dovetail_config::{Config, ConfigSource, Directive, Kind, Mutability, Selector, all, text};
 use dovetail_seam::host::HostError;
+use dovetail_test_depth::by_depth;
 
 /// Values for the directives whose kind does not say what they take.
 const SAMPLES: &[(&str, &str)] = &[
@@ -230,7 +231,7 @@ fn each_directive_has_the_same_effect_at_the_start_and_through_config_set() {
     };
 
     let mut failures = Vec::new();
-    for row in all().filter(is_tried) {
+    for row in all().filter(is_tried).step_by(by_depth(5, 1)) {
         for value in values_of(row, default) {
             if value.as_bytes() != row.value(default)
                 && let Some(difference) = difference(row.name, &value)

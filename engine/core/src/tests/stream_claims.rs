@@ -6,6 +6,7 @@ use super::propagation::recorded;
 use super::streams::Lines;
 use dovetail_base::Micros;
 use dovetail_base::rng::Rng;
+use dovetail_test_depth::by_depth;
 
 /// The reply to XREADGROUP with CLAIM with one entry `{a: value}` of the stream `s`.
 fn claimed(id: &str, value: &str, idle_ms: u64, count: u64) -> String {
@@ -234,7 +235,7 @@ fn random_command(rng: &mut Rng) -> String {
 
 #[test]
 fn pending_entries_are_the_same_on_replicas_after_a_restart_and_in_a_rewritten_log() {
-    for seed in 0..30 {
+    for seed in 0..by_depth(2, 30) {
         let mut rng = Rng::new(seed);
         let mut pair = Pair::new(&[]);
         pair.run("XGROUP CREATE s g 0 MKSTREAM");

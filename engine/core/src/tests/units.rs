@@ -2,6 +2,7 @@
 
 use super::replication::{attach_replica, greet, rig_with, stream_position};
 use super::*;
+use dovetail_test_depth::by_depth;
 
 const NO_REPLICAS: &str = "-NOREPLICAS Not enough good replicas to write.\r\n";
 
@@ -121,6 +122,8 @@ fn all_commands_of_a_script_see_the_same_time() {
 #[test]
 fn a_script_can_wait_until_a_time() {
     let (mut rig, client) = rig_with(&[(b"busy-reply-threshold", b"1")]);
+    // The script waits for the next whole second. A quick run starts shortly before it.
+    rig.millis += by_depth(950, 0);
     let script = "local function seconds() return tonumber(redis.call('TIME')[1]) end
         local last = seconds() + 1
         while seconds() < last do end

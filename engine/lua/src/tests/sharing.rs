@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::{Functions, Loader};
+use dovetail_test_depth::by_depth;
 
 /// A function that visits and spoils all that a script can get at.
 const WALK: &str = include_str!("sharing.lua");
@@ -166,7 +167,7 @@ fn a_script_that_nests_calls_to_the_limit_cannot_break_the_vm() {
          local text = ('('):rep(n) load(function() if text then local t = text text = nil return t end work() end) end end \
          nest(DEPTH)",
     ] {
-        for depth in 185..=200 {
+        for depth in (185..=200).step_by(by_depth(5, 1)) {
             let source = format!("{work}{nest} return 1").replace("DEPTH", &depth.to_string());
             assert_eq!(
                 run_script(&mut scripts, &source),

@@ -417,6 +417,7 @@ impl Session {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dovetail_test_depth::by_depth;
 
     const COST: RunCost = RunCost {
         nanos: 1000,
@@ -429,6 +430,7 @@ mod tests {
         let mut hot_keys = HotKeys::default();
         let mut rng = Rng::new(7);
         let mut counted = 0;
+        let commands_per_check = by_depth(100, 1);
         for command in 1..=20 * commands {
             if command.is_multiple_of(commands.div_ceil(10)) {
                 let now = Micros(command * 1_000_000 / commands);
@@ -443,7 +445,9 @@ mod tests {
                 };
                 hot_keys.add(DbIndex(2), name.as_bytes(), hash, cost);
             }
-            hot_keys.check();
+            if command.is_multiple_of(commands_per_check) {
+                hot_keys.check();
+            }
         }
         (hot_keys, counted)
     }

@@ -11,6 +11,7 @@ use dovetail_command::docs::arguments_of;
 use dovetail_command::docs::syntax::Argument;
 use dovetail_command::spec::{Flags, Group, Spec};
 use dovetail_command::{CommandInfo, CommandTable};
+use dovetail_test_depth::by_depth;
 use words::{Language, Record, records_of, shown};
 
 /// One request in a line; the file explains the details.
@@ -70,7 +71,7 @@ fn records_have_only_words_that_redis_7_knows_and_make_equal_data() {
     let language = Language::of_redis_7();
     let (keys, requests) = lines();
     let mut wrong = Vec::new();
-    for request in requests {
+    for request in requests.into_iter().step_by(by_depth(10, 1)) {
         for line in ["FLUSHALL"].iter().chain(&keys) {
             let reply = pair.run(line);
             assert!(!reply.starts_with('-'), "{line}: {reply}");

@@ -307,7 +307,7 @@ impl Model {
 fn no_copy_is_ever_out_of_date() {
     for seed in 0..by_depth(1, 3) {
         let mut model = Model::new(seed);
-        for _ in 0..STEPS {
+        for _ in 0..by_depth(STEPS / 4, STEPS) {
             model.step();
             model.check();
         }

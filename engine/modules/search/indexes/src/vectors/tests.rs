@@ -7,9 +7,19 @@ use dovetail_seam::index::{
     Component, Compression, Condition, DocId, DocSet, FieldIndex, Metric, Nearest, Progress,
     Settings, Steps, Value, VectorSettings,
 };
+use dovetail_test_depth::{by_depth, cases_by_depth};
 use std::rc::Rc;
 
-const DOCS: DocId = 3000;
+/// The number of documents in a filled index.
+fn docs() -> DocId {
+    by_depth(800, 3000)
+}
+
+/// The most steps that walks may take, as a share of the steps of exact searches. The smaller an
+/// index is, the less a walk saves.
+fn work_max() -> f64 {
+    by_depth(0.7, 0.3)
+}
 
 fn settings(component: Component, metric: Metric) -> Settings {
     let vector = Some(VectorSettings {
@@ -47,7 +57,7 @@ impl Pair {
     /// Linked documents with `each` vectors.
     fn filled(component: Component, metric: Metric, each: usize) -> Self {
         let mut pair = Self::new(component, metric);
-        (0..DOCS).for_each(|doc| pair.put(doc, each));
+        (0..docs()).for_each(|doc| pair.put(doc, each));
         pair.link();
         pair
     }
@@ -123,10 +133,13 @@ fn nearest(index: &dyn FieldIndex, search: Nearest<'_>) -> (Vec<(DocId, f64)>, u
 
 #[test]
 fn a_walk_finds_the_nearest_documents_by_each_metric() {
-    for component in [Component::Float32, Component::Int8] {
+    for component in cases_by_depth(1, [Component::Float32, Component::Int8]) {
         for metric in [Metric::L2, Metric::InnerProduct, Metric::Cosine] {
             let (hits, work) = Pair::filled(component, metric, 1).recall(None);
-            assert!(hits >= 930 && work < 0.3, "{metric:?}: {hits}, {work}");
+            assert!(
+                hits >= 930 && work < work_max(),
+                "{metric:?}: {hits}, {work}"
+            );
         }
     }
 }
@@ -150,7 +163,7 @@ fn lossy_pair(metric: Metric) -> Pair {
 
 /// Of the ten nearest documents of 50 searches: how many the graph names, and how many documents it names in all.
 fn named_by_graph(pair: &mut Pair, mut vector: impl FnMut(&mut Pair) -> Vec<u8>) -> (usize, usize) {
-    for doc in 0..DOCS / 2 {
+    for doc in 0..docs() / 2 {
         let vector = vector(pair);
         pair.put_these(doc, &[vector]);
     }
@@ -228,19 +241,19 @@ fn vectors_are_quantized_by_default_only_if_that_tells_them_apart() {
 #[test]
 fn the_nearest_vector_of_a_document_counts() {
     let (hits, work) = Pair::filled(Component::Float16, Metric::L2, 3).recall(None);
-    assert!(hits >= 950 && work < 0.3, "{hits}, {work}");
+    assert!(hits >= 950 && work < work_max(), "{hits}, {work}");
 }
 
 #[test]
 fn the_graph_stays_good_while_documents_are_replaced_and_removed() {
     let mut pair = Pair::filled(Component::Float32, Metric::Cosine, 1);
-    for step in 0..2 * DOCS {
-        pair.put(step * 7 % DOCS, 1 + usize::from(step % 50 == 0));
+    for step in 0..2 * docs() {
+        pair.put(step * 7 % docs(), 1 + usize::from(step % 50 == 0));
         if step % 100 == 0 {
             pair.link();
         }
     }
-    (0..DOCS).step_by(2).for_each(|doc| pair.remove(doc));
+    (0..docs()).step_by(2).for_each(|doc| pair.remove(doc));
     assert!(pair.graph.has_work());
     let (hits, _) = pair.recall(None);
     assert!(hits >= 950, "{hits}");
@@ -250,7 +263,7 @@ fn the_graph_stays_good_while_documents_are_replaced_and_removed() {
 fn the_graph_of_a_fifth_of_the_documents_is_as_good_as_a_fresh_one() {
     let mut old = Pair::filled(Component::Float32, Metric::L2, 1);
     let mut fresh = Pair::new(Component::Float32, Metric::L2);
-    for doc in 0..DOCS {
+    for doc in 0..docs() {
         let vector = fresh.vector();
         match doc % 5 {
             0 => fresh.put_these(doc, &[vector]),
@@ -259,7 +272,7 @@ fn the_graph_of_a_fifth_of_the_documents_is_as_good_as_a_fresh_one() {
     }
     fresh.link();
     let [old, fresh] = [old, fresh].map(|mut pair| {
-        let vectors: Vec<_> = (0..300).map(|_| pair.vector()).collect();
+        let vectors: Vec<_> = (0..by_depth(100, 300)).map(|_| pair.vector()).collect();
         let hits = vectors.iter().map(|vector| {
             let search = Nearest {
                 effort: Some(10),
@@ -280,25 +293,25 @@ fn the_graph_of_a_fifth_of_the_documents_is_as_good_as_a_fresh_one() {
 #[test]
 fn vectors_without_a_direction_come_last_and_do_not_harm_the_graph() {
     let mut pair = Pair::filled(Component::Float32, Metric::Cosine, 1);
-    for doc in DOCS..2 * DOCS {
+    for doc in docs()..2 * docs() {
         pair.put_these(doc, &[vec![0; 64]]);
     }
     pair.link();
     let (hits, _) = pair.recall(None);
     assert!(hits >= 930, "{hits}");
     let vector = pair.vector();
-    let among = DocSet::from_iter([0, DOCS]);
+    let among = DocSet::from_iter([0, docs()]);
     let (found, _) = nearest(&*pair.graph, ten(&vector, Some(&among)));
-    assert!(matches!(found[..], [(0, _), (DOCS, distance)] if distance.is_nan()));
+    assert!(matches!(found[..], [(0, _), (last, distance)] if last == docs() && distance.is_nan()));
 }
 
 #[test]
 fn a_filter_is_walked_if_it_allows_many_and_compared_if_few() {
     let mut pair = Pair::filled(Component::Float32, Metric::L2, 1);
-    let many: DocSet = (0..DOCS).filter(|doc| doc % 4 != 0).collect();
+    let many: DocSet = (0..docs()).filter(|doc| doc % 4 != 0).collect();
     let (hits, work) = pair.recall(Some(&many));
-    assert!(hits >= 950 && work < 0.5, "{hits}, {work}");
-    let few: DocSet = (0..2 * DOCS).step_by(50).collect();
+    assert!(hits >= 950 && work < work_max() + 0.2, "{hits}, {work}");
+    let few: DocSet = (0..2 * docs()).step_by(50).collect();
     assert_eq!(pair.recall(Some(&few)), (1000, 1.0));
 }
 
@@ -315,9 +328,9 @@ fn a_walk_that_finds_too_few_documents_is_followed_by_a_comparison_of_all() {
 
 #[test]
 fn a_walk_finds_the_documents_within_a_radius() {
-    for metric in [Metric::L2, Metric::InnerProduct] {
+    for metric in cases_by_depth(1, [Metric::L2, Metric::InnerProduct]) {
         let mut pair = Pair::filled(Component::Float64, metric, 1);
-        for count in [1, 100, 2000] {
+        for count in [1, 100, by_depth(500, 2000)] {
             let vector = pair.vector();
             let (exact, _) = nearest(
                 &*pair.flat,
@@ -348,7 +361,7 @@ fn a_walk_finds_the_documents_within_a_radius() {
 
 #[test]
 fn a_search_survives_the_removal_of_most_documents_between_its_calls() {
-    for pause in [1, 5, 20, 30] {
+    for pause in [1, 5, 20, 30].into_iter().step_by(by_depth(2, 1)) {
         let mut pair = Pair::filled(Component::Float32, Metric::L2, 1);
         let vector = pair.vector();
         let mut from = None;
@@ -363,7 +376,7 @@ fn a_search_survives_the_removal_of_most_documents_between_its_calls() {
                 break;
             }
             if call == pause {
-                (0..DOCS - 20).for_each(|doc| pair.remove(doc));
+                (0..docs() - 20).for_each(|doc| pair.remove(doc));
             }
         }
         assert_eq!(found.iter().map(|hit| hit.0).collect::<DocSet>().len(), 10);
@@ -421,10 +434,10 @@ fn loading(parts: &[Rc<[u8]>], keeps: impl Fn(DocId) -> bool) -> Pair {
     parts
         .iter()
         .for_each(|part| pair.graph.load_cache(Rc::clone(part)));
-    for doc in 0..DOCS {
+    for doc in 0..docs() {
         let vector = pair.vector();
         if keeps(doc) {
-            pair.put_these(DOCS - doc, &[vector]);
+            pair.put_these(docs() - doc, &[vector]);
         }
     }
     assert!(!pair.graph.has_work());
@@ -440,7 +453,7 @@ fn settle(pair: &mut Pair) -> usize {
         calls += 1;
     }
     let (hits, work) = pair.recall(None);
-    assert!(hits >= 930 && work < 0.5, "{hits}, {work}");
+    assert!(hits >= 930 && work < work_max() + 0.2, "{hits}, {work}");
     calls
 }
 
@@ -452,22 +465,22 @@ fn a_saved_graph_saves_the_work_of_linking_and_is_repaired_where_it_does_not_fit
     assert_eq!(saved(&mut loaded, |_| {}), parts);
     assert_eq!(loaded.recall(None).0, 1000, "all vectors are compared");
     // Linking a vector takes a call of its own.
-    assert!(settle(&mut loaded) < DOCS as usize / 5);
+    assert!(settle(&mut loaded) < docs() as usize / 5);
 
     // Half of the keys have expired, and one part is lost.
     settle(&mut loading(&parts[1..], |doc| doc % 2 == 0));
 
     // Documents go while the graph is saved, and while it is restored.
-    let mut gone = (0..DOCS).step_by(7);
+    let mut gone = (0..docs()).step_by(7);
     let parts = saved(&mut original, |index| {
         gone.by_ref().take(5).for_each(|doc| index.remove(doc))
     });
     let mut loaded = loading(&parts, |_| true);
-    for doc in 0..300 {
+    for doc in 0..docs() / 10 {
         loaded.graph.work(&mut Steps(2000));
         loaded.put(doc * 10, doc as usize % 2);
     }
-    assert!(settle(&mut loaded) < DOCS as usize / 2);
+    assert!(settle(&mut loaded) < docs() as usize / 2);
 }
 
 #[test]
@@ -475,7 +488,7 @@ fn a_graph_with_wrong_links_or_damaged_bytes_is_linked_anew() {
     let mut pair = Pair::new(Component::Float32, Metric::L2);
     let mut part = vec![1];
     // The format is right, but each node is linked to the four before it.
-    for node in 0..u64::from(DOCS) {
+    for node in 0..u64::from(docs()) {
         part.extend(
             [node, checksum(&pair.vector())]
                 .map(u64::to_le_bytes)

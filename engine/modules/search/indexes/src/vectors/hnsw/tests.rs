@@ -48,13 +48,14 @@ fn found_of_1000(rng: &mut Rng, graph: &Hnsw) -> usize {
 #[test]
 fn nearest_vectors_are_found_after_additions_replacements_and_removals() {
     let rng = &mut Rng::new(1);
-    let mut graph = filled(rng, 16, 3000);
+    let count = by_depth(400, 3000);
+    let mut graph = filled(rng, 16, count);
     assert!(found_of_1000(rng, &graph) >= 990);
-    for _ in 0..3000 {
+    for _ in 0..count {
         graph.replace(any_node(rng, &graph), &clustered(rng), 60);
     }
     assert!(found_of_1000(rng, &graph) >= 980);
-    for _ in 0..2700 {
+    for _ in 0..count * 9 / 10 {
         graph.swap_remove(any_node(rng, &graph));
     }
     assert!(found_of_1000(rng, &graph) >= 970);

@@ -2,6 +2,7 @@
 
 use super::*;
 use dovetail_base::rng::Rng;
+use dovetail_test_depth::by_depth;
 
 fn encoded(component: Component, numbers: &[f64]) -> Vec<u8> {
     let mut vector = Vec::new();
@@ -83,7 +84,7 @@ fn strange_numbers(rng: &mut Rng, dimension: usize, magnitude: f64) -> Vec<f64> 
 fn the_true_distance_lies_between_the_bounds_of_quantized_vectors() {
     use Component::{BFloat16, Float16, Float32, Float64};
     let rng = &mut Rng::new(1);
-    for round in 0..12_000_usize {
+    for round in 0..by_depth(1_560, 12_000_usize) {
         let component = [Float32, Float64, BFloat16, Float16][round % 4];
         let metric = [Metric::L2, Metric::InnerProduct, Metric::Cosine][round % 3];
         let dimension = [1, 2, 17, 64, 384][round % 5];
