@@ -283,7 +283,7 @@ pub fn occurrences_are_those_of_the_document(backend: Backend) {
 }
 
 pub fn the_nearest_documents_come_first(backend: Backend) {
-    let mut fixture = Fixture::after(backend, by_depth(DOCS / 4, DOCS));
+    let mut fixture = Fixture::after(backend, by_depth(DOCS / 3, DOCS));
     let mut recall = Recall::default();
     for has_changes in (0..by_depth(40, 100)).map(|round| round % 4 == 0) {
         let vector = &fixture.random.vector();
@@ -353,7 +353,7 @@ pub fn a_lossy_index_gives_lower_bounds_and_leaves_out_nothing_that_may_be_near(
         training_threshold: None,
     };
     let mut fixture = Fixture::with_compression(backend, 0, Some(compression));
-    (0..by_depth(DOCS / 4, DOCS)).for_each(|_| _ = fixture.change(10));
+    (0..by_depth(DOCS / 3, DOCS)).for_each(|_| _ = fixture.change(10));
     let mut recall = Recall::default();
     for _ in 0..by_depth(15, 30) {
         let vector = &fixture.random.vector();

@@ -10,16 +10,10 @@ use dovetail_seam::index::{
 use dovetail_test_depth::{by_depth, cases_by_depth};
 use std::rc::Rc;
 
-/// The number of documents in a filled index.
-fn docs() -> DocId {
-    by_depth(800, 3000)
-}
-
-/// The most steps that walks may take, as a share of the steps of exact searches. The smaller an
-/// index is, the less a walk saves.
-fn work_max() -> f64 {
-    by_depth(0.7, 0.3)
-}
+const DOCS: DocId = 3000;
+/// The fewest documents for a quick run. With 640 or fewer, a search compares all vectors and does
+/// not use the graph.
+const FEW_DOCS: DocId = 700;
 
 fn settings(component: Component, metric: Metric) -> Settings {
     let vector = Some(VectorSettings {
@@ -54,10 +48,10 @@ impl Pair {
         }
     }
 
-    /// Linked documents with `each` vectors.
-    fn filled(component: Component, metric: Metric, each: usize) -> Self {
+    /// `docs` linked documents with `each` vectors.
+    fn filled(docs: DocId, component: Component, metric: Metric, each: usize) -> Self {
         let mut pair = Self::new(component, metric);
-        (0..docs()).for_each(|doc| pair.put(doc, each));
+        (0..docs).for_each(|doc| pair.put(doc, each));
         pair.link();
         pair
     }
@@ -133,13 +127,11 @@ fn nearest(index: &dyn FieldIndex, search: Nearest<'_>) -> (Vec<(DocId, f64)>, u
 
 #[test]
 fn a_walk_finds_the_nearest_documents_by_each_metric() {
+    let (docs, work_max) = by_depth((FEW_DOCS, 0.8), (DOCS, 0.3));
     for component in cases_by_depth(1, [Component::Float32, Component::Int8]) {
         for metric in [Metric::L2, Metric::InnerProduct, Metric::Cosine] {
-            let (hits, work) = Pair::filled(component, metric, 1).recall(None);
-            assert!(
-                hits >= 930 && work < work_max(),
-                "{metric:?}: {hits}, {work}"
-            );
+            let (hits, work) = Pair::filled(docs, component, metric, 1).recall(None);
+            assert!(hits >= 930 && work < work_max, "{metric:?}: {hits}, {work}");
         }
     }
 }
@@ -163,7 +155,7 @@ fn lossy_pair(metric: Metric) -> Pair {
 
 /// Of the ten nearest documents of 50 searches: how many the graph names, and how many documents it names in all.
 fn named_by_graph(pair: &mut Pair, mut vector: impl FnMut(&mut Pair) -> Vec<u8>) -> (usize, usize) {
-    for doc in 0..docs() / 2 {
+    for doc in 0..by_depth(FEW_DOCS, DOCS / 2) {
         let vector = vector(pair);
         pair.put_these(doc, &[vector]);
     }
@@ -240,20 +232,22 @@ fn vectors_are_quantized_by_default_only_if_that_tells_them_apart() {
 
 #[test]
 fn the_nearest_vector_of_a_document_counts() {
-    let (hits, work) = Pair::filled(Component::Float16, Metric::L2, 3).recall(None);
-    assert!(hits >= 950 && work < work_max(), "{hits}, {work}");
+    let (docs, work_max) = by_depth((FEW_DOCS, 0.8), (DOCS, 0.3));
+    let (hits, work) = Pair::filled(docs, Component::Float16, Metric::L2, 3).recall(None);
+    assert!(hits >= 950 && work < work_max, "{hits}, {work}");
 }
 
 #[test]
 fn the_graph_stays_good_while_documents_are_replaced_and_removed() {
-    let mut pair = Pair::filled(Component::Float32, Metric::Cosine, 1);
-    for step in 0..2 * docs() {
-        pair.put(step * 7 % docs(), 1 + usize::from(step % 50 == 0));
+    let docs = by_depth(2 * FEW_DOCS, DOCS);
+    let mut pair = Pair::filled(docs, Component::Float32, Metric::Cosine, 1);
+    for step in 0..by_depth(docs / 2, 2 * docs) {
+        pair.put(step * 7 % docs, 1 + usize::from(step % 50 == 0));
         if step % 100 == 0 {
             pair.link();
         }
     }
-    (0..docs()).step_by(2).for_each(|doc| pair.remove(doc));
+    (0..docs).step_by(2).for_each(|doc| pair.remove(doc));
     assert!(pair.graph.has_work());
     let (hits, _) = pair.recall(None);
     assert!(hits >= 950, "{hits}");
@@ -261,9 +255,11 @@ fn the_graph_stays_good_while_documents_are_replaced_and_removed() {
 
 #[test]
 fn the_graph_of_a_fifth_of_the_documents_is_as_good_as_a_fresh_one() {
-    let mut old = Pair::filled(Component::Float32, Metric::L2, 1);
+    // With the effort below, a search uses the graph if there are more than 320 documents.
+    let docs = by_depth(1750, DOCS);
+    let mut old = Pair::filled(docs, Component::Float32, Metric::L2, 1);
     let mut fresh = Pair::new(Component::Float32, Metric::L2);
-    for doc in 0..docs() {
+    for doc in 0..docs {
         let vector = fresh.vector();
         match doc % 5 {
             0 => fresh.put_these(doc, &[vector]),
@@ -272,7 +268,7 @@ fn the_graph_of_a_fifth_of_the_documents_is_as_good_as_a_fresh_one() {
     }
     fresh.link();
     let [old, fresh] = [old, fresh].map(|mut pair| {
-        let vectors: Vec<_> = (0..by_depth(100, 300)).map(|_| pair.vector()).collect();
+        let vectors: Vec<_> = (0..300).map(|_| pair.vector()).collect();
         let hits = vectors.iter().map(|vector| {
             let search = Nearest {
                 effort: Some(10),
@@ -292,32 +288,34 @@ fn the_graph_of_a_fifth_of_the_documents_is_as_good_as_a_fresh_one() {
 
 #[test]
 fn vectors_without_a_direction_come_last_and_do_not_harm_the_graph() {
-    let mut pair = Pair::filled(Component::Float32, Metric::Cosine, 1);
-    for doc in docs()..2 * docs() {
+    let docs = by_depth(FEW_DOCS, DOCS);
+    let mut pair = Pair::filled(docs, Component::Float32, Metric::Cosine, 1);
+    for doc in docs..2 * docs {
         pair.put_these(doc, &[vec![0; 64]]);
     }
     pair.link();
     let (hits, _) = pair.recall(None);
     assert!(hits >= 930, "{hits}");
     let vector = pair.vector();
-    let among = DocSet::from_iter([0, docs()]);
+    let among = DocSet::from_iter([0, docs]);
     let (found, _) = nearest(&*pair.graph, ten(&vector, Some(&among)));
-    assert!(matches!(found[..], [(0, _), (last, distance)] if last == docs() && distance.is_nan()));
+    assert!(matches!(found[..], [(0, _), (last, distance)] if last == docs && distance.is_nan()));
 }
 
 #[test]
 fn a_filter_is_walked_if_it_allows_many_and_compared_if_few() {
-    let mut pair = Pair::filled(Component::Float32, Metric::L2, 1);
-    let many: DocSet = (0..docs()).filter(|doc| doc % 4 != 0).collect();
+    let mut pair = Pair::filled(DOCS, Component::Float32, Metric::L2, 1);
+    let many: DocSet = (0..DOCS).filter(|doc| doc % 4 != 0).collect();
     let (hits, work) = pair.recall(Some(&many));
-    assert!(hits >= 950 && work < work_max() + 0.2, "{hits}, {work}");
-    let few: DocSet = (0..2 * docs()).step_by(50).collect();
+    assert!(hits >= 950 && work < 0.5, "{hits}, {work}");
+    let few: DocSet = (0..2 * DOCS).step_by(50).collect();
     assert_eq!(pair.recall(Some(&few)), (1000, 1.0));
 }
 
 #[test]
 fn a_walk_that_finds_too_few_documents_is_followed_by_a_comparison_of_all() {
-    let mut pair = Pair::filled(Component::Float32, Metric::L2, 1);
+    let docs = by_depth(FEW_DOCS, DOCS);
+    let mut pair = Pair::filled(docs, Component::Float32, Metric::L2, 1);
     let vector = pair.vector();
     pair.put_these(0, &vec![vector.clone(); 200]);
     pair.link();
@@ -328,9 +326,10 @@ fn a_walk_that_finds_too_few_documents_is_followed_by_a_comparison_of_all() {
 
 #[test]
 fn a_walk_finds_the_documents_within_a_radius() {
+    let docs = by_depth(2 * FEW_DOCS, DOCS);
     for metric in cases_by_depth(1, [Metric::L2, Metric::InnerProduct]) {
-        let mut pair = Pair::filled(Component::Float64, metric, 1);
-        for count in [1, 100, by_depth(500, 2000)] {
+        let mut pair = Pair::filled(docs, Component::Float64, metric, 1);
+        for count in [1, 100, by_depth(900, 2000)] {
             let vector = pair.vector();
             let (exact, _) = nearest(
                 &*pair.flat,
@@ -361,8 +360,9 @@ fn a_walk_finds_the_documents_within_a_radius() {
 
 #[test]
 fn a_search_survives_the_removal_of_most_documents_between_its_calls() {
+    let docs = by_depth(FEW_DOCS, DOCS);
     for pause in [1, 5, 20, 30].into_iter().step_by(by_depth(2, 1)) {
-        let mut pair = Pair::filled(Component::Float32, Metric::L2, 1);
+        let mut pair = Pair::filled(docs, Component::Float32, Metric::L2, 1);
         let vector = pair.vector();
         let mut from = None;
         let mut found = Vec::new();
@@ -376,7 +376,7 @@ fn a_search_survives_the_removal_of_most_documents_between_its_calls() {
                 break;
             }
             if call == pause {
-                (0..docs() - 20).for_each(|doc| pair.remove(doc));
+                (0..docs - 20).for_each(|doc| pair.remove(doc));
             }
         }
         assert_eq!(found.iter().map(|hit| hit.0).collect::<DocSet>().len(), 10);
@@ -428,16 +428,16 @@ fn saved(pair: &mut Pair, mut between: impl FnMut(&mut Pair)) -> Vec<Rc<[u8]>> {
 
 /// The indexes that a start loads from `parts`, if the keys have those vectors of [`Pair::filled`]
 /// that `keeps` allows. The documents have other numbers. Nothing is linked yet.
-fn loading(parts: &[Rc<[u8]>], keeps: impl Fn(DocId) -> bool) -> Pair {
+fn loading(docs: DocId, parts: &[Rc<[u8]>], keeps: impl Fn(DocId) -> bool) -> Pair {
     let mut pair = Pair::new(Component::Float32, Metric::L2);
     pair.graph.defer_work(true);
     parts
         .iter()
         .for_each(|part| pair.graph.load_cache(Rc::clone(part)));
-    for doc in 0..docs() {
+    for doc in 0..docs {
         let vector = pair.vector();
         if keeps(doc) {
-            pair.put_these(docs() - doc, &[vector]);
+            pair.put_these(docs - doc, &[vector]);
         }
     }
     assert!(!pair.graph.has_work());
@@ -453,42 +453,44 @@ fn settle(pair: &mut Pair) -> usize {
         calls += 1;
     }
     let (hits, work) = pair.recall(None);
-    assert!(hits >= 930 && work < work_max() + 0.2, "{hits}, {work}");
+    assert!(hits >= 930 && work < by_depth(0.9, 0.5), "{hits}, {work}");
     calls
 }
 
 #[test]
 fn a_saved_graph_saves_the_work_of_linking_and_is_repaired_where_it_does_not_fit() {
-    let mut original = Pair::filled(Component::Float32, Metric::L2, 1);
+    let docs = by_depth(2 * FEW_DOCS, DOCS);
+    let mut original = Pair::filled(docs, Component::Float32, Metric::L2, 1);
     let parts = saved(&mut original, |_| {});
-    let mut loaded = loading(&parts, |_| true);
+    let mut loaded = loading(docs, &parts, |_| true);
     assert_eq!(saved(&mut loaded, |_| {}), parts);
     assert_eq!(loaded.recall(None).0, 1000, "all vectors are compared");
     // Linking a vector takes a call of its own.
-    assert!(settle(&mut loaded) < docs() as usize / 5);
+    assert!(settle(&mut loaded) < docs as usize / 5);
 
     // Half of the keys have expired, and one part is lost.
-    settle(&mut loading(&parts[1..], |doc| doc % 2 == 0));
+    settle(&mut loading(docs, &parts[1..], |doc| doc % 2 == 0));
 
     // Documents go while the graph is saved, and while it is restored.
-    let mut gone = (0..docs()).step_by(7);
+    let mut gone = (0..docs).step_by(7);
     let parts = saved(&mut original, |index| {
         gone.by_ref().take(5).for_each(|doc| index.remove(doc))
     });
-    let mut loaded = loading(&parts, |_| true);
-    for doc in 0..docs() / 10 {
+    let mut loaded = loading(docs, &parts, |_| true);
+    for doc in 0..docs / 10 {
         loaded.graph.work(&mut Steps(2000));
         loaded.put(doc * 10, doc as usize % 2);
     }
-    assert!(settle(&mut loaded) < docs() as usize / 2);
+    assert!(settle(&mut loaded) < docs as usize / 2);
 }
 
 #[test]
 fn a_graph_with_wrong_links_or_damaged_bytes_is_linked_anew() {
+    let docs = by_depth(FEW_DOCS, DOCS);
     let mut pair = Pair::new(Component::Float32, Metric::L2);
     let mut part = vec![1];
     // The format is right, but each node is linked to the four before it.
-    for node in 0..u64::from(docs()) {
+    for node in 0..u64::from(docs) {
         part.extend(
             [node, checksum(&pair.vector())]
                 .map(u64::to_le_bytes)
@@ -497,9 +499,12 @@ fn a_graph_with_wrong_links_or_damaged_bytes_is_linked_anew() {
         part.extend([8, 0, 4].map(u16::to_le_bytes).concat());
         part.extend((1..=4).flat_map(|back| node.wrapping_sub(back).to_le_bytes()));
     }
-    settle(&mut loading(&[part.into()], |_| true));
+    settle(&mut loading(docs, &[part.into()], |_| true));
 
-    let parts = saved(&mut Pair::filled(Component::Float32, Metric::L2, 1), |_| {});
+    let parts = saved(
+        &mut Pair::filled(docs, Component::Float32, Metric::L2, 1),
+        |_| {},
+    );
     let damage = |part: Rc<[u8]>| {
         let mut part = part.to_vec();
         for _ in 0..20 {
@@ -509,5 +514,5 @@ fn a_graph_with_wrong_links_or_damaged_bytes_is_linked_anew() {
         part.into()
     };
     let parts: Vec<_> = parts.into_iter().map(damage).chain([[].into()]).collect();
-    settle(&mut loading(&parts, |_| true));
+    settle(&mut loading(docs, &parts, |_| true));
 }
