@@ -7,14 +7,22 @@ use anyhow::{Context, Result, ensure};
 
 use crate::dataset::fill;
 use crate::durable::field;
+use crate::setup::by_depth;
 use crate::{Client, Launch, Server};
 
 /// The number of keys that [`write_ballast`] creates. Each has a value of 4,000 bytes.
-pub const BALLAST_KEYS: u64 = 5000;
-/// The `maxmemory` of [`with_little_memory`].
-pub const LITTLE_MEMORY: u64 = 4 << 20;
+#[must_use]
+pub fn ballast_keys() -> u64 {
+    by_depth(2500, 5000)
+}
 
-/// Gives a server the store `log`, and memory for less than a fifth of the ballast.
+/// The `maxmemory` of [`with_little_memory`].
+#[must_use]
+pub fn little_memory() -> u64 {
+    by_depth(5 << 19, 4 << 20)
+}
+
+/// Gives a server the store `log`, and memory for less than a quarter of the ballast.
 #[must_use]
 pub fn with_little_memory(launch: Launch) -> Launch {
     launch
@@ -22,7 +30,7 @@ pub fn with_little_memory(launch: Launch) -> Launch {
         .option("tiered-store", "log")
         .option("tiered-spill-all", "no")
         .option("tiered-min-value-size", "16")
-        .option("maxmemory", &LITTLE_MEMORY.to_string())
+        .option("maxmemory", &little_memory().to_string())
 }
 
 /// Sends the command `name` with `argument` for each key of the ballast, in pipelines.
@@ -35,7 +43,7 @@ pub fn for_all_ballast(
     argument: impl Fn(u64) -> String,
 ) -> Result<()> {
     let all =
-        (0..BALLAST_KEYS).map(|at| vec![name.to_owned(), format!("ballast:{at}"), argument(at)]);
+        (0..ballast_keys()).map(|at| vec![name.to_owned(), format!("ballast:{at}"), argument(at)]);
     for batch in all.collect::<Vec<_>>().chunks(100) {
         for reply in client.pipeline(batch)? {
             ensure!(!reply.is_error(), "{name}: {reply}");
@@ -69,7 +77,7 @@ pub fn counter(server: &Server, name: &str) -> Result<u64> {
 /// When it is not.
 pub fn ensure_mostly_cold(server: &Server) -> Result<()> {
     let cold = counter(server, "tiered_entries")?;
-    ensure!(cold > BALLAST_KEYS * 3 / 4, "only {cold} values are cold");
+    ensure!(cold > ballast_keys() * 3 / 4, "only {cold} values are cold");
     Ok(())
 }
 

@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::ballast::{
-    BALLAST_KEYS, counter, ensure_mostly_cold, for_all_ballast, with_little_memory, write_ballast,
+    ballast_keys, counter, ensure_mostly_cold, for_all_ballast, with_little_memory, write_ballast,
 };
 use dovetail_tests::durable::{
     aof_folder, await_field, await_no_child, contents, ensure_same, field, refused, start_in_dir,
@@ -59,7 +59,7 @@ fn a_start_after_a_kill_reads_no_cold_value(setup: &Setup) -> Result<()> {
     let expected = contents(&mut server.client()?)?;
     let server = start_in_dir(&launch, kill(server)?)?;
     ensure!(counter(&server, "tiered_total_fetches")? == 0);
-    ensure!(counter(&server, "tiered_total_stashes")? < BALLAST_KEYS / 10);
+    ensure!(counter(&server, "tiered_total_stashes")? < ballast_keys() / 10);
     ensure_same(&expected, &contents(&mut server.client()?)?)?;
 
     // Now all values of that checkpoint are replaced, and further ones begin by themselves.
@@ -116,7 +116,7 @@ fn a_snapshot_and_a_replica_get_all_values(setup: &Setup) -> Result<()> {
     await_field(&mut client, "master_link_status", "up")?;
     checkpoint(&replica)?;
     let restarted = start_in_dir(&launch, kill(replica)?)?;
-    ensure!(counter(&restarted, "tiered_total_stashes")? < BALLAST_KEYS / 4);
+    ensure!(counter(&restarted, "tiered_total_stashes")? < ballast_keys() / 4);
     ensure_same(&expected, &contents(&mut restarted.client()?)?)
 }
 

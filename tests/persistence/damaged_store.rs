@@ -14,7 +14,7 @@ use dovetail_tests::durable::{
 };
 use dovetail_tests::process::TempDir;
 use dovetail_tests::programs::run_any;
-use dovetail_tests::setup::checker;
+use dovetail_tests::setup::{by_depth, checker};
 use dovetail_tests::{Launch, Server, Setup, one_poller};
 
 use crate::checkpoints::{checkpoint, kill, start_checkpointed, with_checkpoints};
@@ -168,7 +168,7 @@ fn missing_and_short_files_are_named_and_repaired(setup: &Setup) -> Result<()> {
     let short = format!("{} is too short", name(2));
     let report = check(&["--fix", "--yes"], &aof, true, &[&missing, &short])?;
     let named = Vec::from_iter(report.lines().filter(|it| it.contains(": ballast:")));
-    ensure!(remove_named(&mut expected, &named.join("\n"))? > 1000);
+    ensure!(remove_named(&mut expected, &named.join("\n"))? > by_depth(500, 1000));
     let server = start_in_dir(&launch, refusal.dir)?;
     ensure_same(&expected, &ballast(&server)?)?;
     checkpoint(&server)?;

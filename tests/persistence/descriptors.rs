@@ -9,6 +9,7 @@ use dovetail_tests::durable::{
 };
 use dovetail_tests::process::TempDir;
 use dovetail_tests::programs::write_script;
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::{Setup, one_poller};
 
 use crate::checkpoints::{kill, start_checkpointed, with_checkpoints};
@@ -23,8 +24,9 @@ fn the_files_of_the_store_leave_the_descriptors_of_clients_alone(setup: &Setup) 
     let server = setup.program.display();
     write_script(&program, &format!("ulimit -n 128; exec '{server}' \"$@\""))?;
     let poller = setup.poller;
-    // With this limit, a file has 640 KB.
-    let launch = with_checkpoints(&Setup { program, poller }).option("tiered-max-disk", "40mb");
+    // A file has a 64th of this limit.
+    let max_disk = by_depth("20mb", "40mb");
+    let launch = with_checkpoints(&Setup { program, poller }).option("tiered-max-disk", max_disk);
     let launch = launch.option("tiered-compression", "none");
     let server = start_checkpointed(&launch)?;
     let mut client = server.client()?;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::ballast::{
-    BALLAST_KEYS, LITTLE_MEMORY, counter, damage_cold_values, ensure_mostly_cold, for_all_ballast,
+    ballast_keys, counter, damage_cold_values, ensure_mostly_cold, for_all_ballast, little_memory,
     with_little_memory, write_ballast,
 };
 use dovetail_tests::durable::{
@@ -14,6 +14,7 @@ use dovetail_tests::durable::{
 };
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::{TempDir, tail};
+use dovetail_tests::setup::by_depth;
 use dovetail_tests::{Launch, Server, Setup, one_poller, until};
 
 one_poller! {
@@ -142,7 +143,7 @@ fn compressed_values_survive_snapshots_and_a_change_of_the_codec(setup: &Setup) 
 
 fn compressed_values_count_with_their_full_length_in_memory(setup: &Setup) -> Result<()> {
     let launch = with_little_memory(setup.launch()).option("tiered-max-disk", "8mb");
-    let all: Vec<String> = (0..BALLAST_KEYS)
+    let all: Vec<String> = (0..ballast_keys())
         .map(|at| format!("ballast:{at}"))
         .collect();
     let request = format!("MGET {}", all.join(" "));
@@ -176,7 +177,7 @@ fn a_resumed_log_goes_on_and_is_replayed_after_a_kill(setup: &Setup) -> Result<(
     ensure_logged(&server, "DB loaded from incr file")?;
     let blocking = counter(&server, "tiered_blocking_reads")?;
     ensure!(
-        blocking < BALLAST_KEYS / 4,
+        blocking < ballast_keys() / 4,
         "{blocking} values were not read ahead"
     );
     ensure_same(&expected, &contents(&mut server.client()?)?)?;
@@ -266,7 +267,7 @@ fn keys_that_expire_between_shutdown_and_start_give_up_their_values(setup: &Setu
     })?;
     let server = start_in_dir(&launch, stop_saving(server)?)?;
     ensure_logged(&server, RESUMED)?;
-    ensure!(counter(&server, "rdb_last_load_keys_expired")? == BALLAST_KEYS / 2);
+    ensure!(counter(&server, "rdb_last_load_keys_expired")? == ballast_keys() / 2);
     let left = server
         .client()?
         .say("PTTL ballast:1")?
@@ -311,8 +312,12 @@ fn loading_keeps_the_first_values_hot_and_ends_if_the_store_is_full(setup: &Setu
     client.expect("CONFIG SET tiered-spill-all no", "+OK\r\n")?;
     let read_some = |server: &Server| {
         let mut client = server.client()?;
-        (0..100)
-            .try_for_each(|at| client.expect(&format!("STRLEN ballast:{}", at * 50), ":4000\r\n"))
+        (0..100).try_for_each(|at| {
+            client.expect(
+                &format!("STRLEN ballast:{}", at * ballast_keys() / 100),
+                ":4000\r\n",
+            )
+        })
     };
     read_some(&server)?;
     let keys = client.say("DBSIZE")?;
@@ -321,10 +326,17 @@ fn loading_keeps_the_first_values_hot_and_ends_if_the_store_is_full(setup: &Setu
     ensure_mostly_cold(&server)?;
     ensure!(server.client()?.say("DBSIZE")? == keys, "keys were evicted");
     let used = counter(&server, "used_memory")? - counter(&server, "mem_not_counted_for_evict")?;
-    ensure!(used <= LITTLE_MEMORY * 11 / 10, "{used} bytes are used");
+    ensure!(used <= little_memory() * 11 / 10, "{used} bytes are used");
     read_some(&server)?;
     let fetched = counter(&server, "tiered_total_fetches")?;
     ensure!(fetched <= 20, "{fetched} of 100 hot values became cold");
+
+    // Loading tolerates 8 MB more than `maxmemory`, so the small ballast of a quick run must grow.
+    let growth = "x".repeat(by_depth(4000, 0));
+    if !growth.is_empty() {
+        for_all_ballast(&mut server.client()?, "APPEND", |_| growth.clone())?;
+        server.client()?.expect("SAVE", "+OK\r\n")?;
+    }
     let launch = launch.option("tiered-compression", "none");
     let refusal = refused(&launch.option("tiered-max-disk", "2mb"), stop(server)?)?;
     ensure!(
@@ -342,12 +354,15 @@ fn spilling_copies_no_value_into_a_slow_snapshot(setup: &Setup) -> Result<()> {
     let mut client = server.client()?;
     let expected = contents(&mut client)?;
     client.expect("CONFIG SET rdb-key-save-delay 200", "+OK\r\n")?;
-    let limit = LITTLE_MEMORY.to_string();
+    let limit = little_memory().to_string();
     client.pipeline(&[vec!["BGSAVE"], vec!["CONFIG", "SET", "maxmemory", &limit]])?;
     await_no_child(&mut client)?;
     ensure_mostly_cold(&server)?;
     let waited = counter(&server, "rdb_last_cow_size")?;
-    ensure!(waited < 4 << 20, "{waited} bytes waited for the disk");
+    ensure!(
+        waited < little_memory(),
+        "{waited} bytes waited for the disk"
+    );
     let server = start_in_dir(&launch, stop(server)?)?;
     ensure_same(&expected, &contents(&mut server.client()?)?)
 }

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::ballast::{
-    BALLAST_KEYS, counter, damage_cold_values, ensure_mostly_cold, for_all_ballast,
+    ballast_keys, counter, damage_cold_values, ensure_mostly_cold, for_all_ballast,
     with_little_memory, write_ballast,
 };
 use dovetail_tests::durable::start_in_dir;
@@ -61,7 +61,7 @@ fn a_replica_spills_while_it_loads_and_reads_ahead_for_changes(setup: &Setup) ->
         await_same_offset(&[&primary, &replica])?;
         let blocking = counter(&replica, "tiered_blocking_reads")?;
         ensure!(
-            blocking < BALLAST_KEYS / 4,
+            blocking < ballast_keys() / 4,
             "{blocking} values were not read ahead"
         );
         ensure_same_data(&[&primary, &replica]).context(load)?;

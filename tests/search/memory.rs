@@ -98,7 +98,7 @@ fn a_replica_that_ignores_maxmemory_does_not_wait(setup: &Setup) -> Result<()> {
     await_replication(&replica)?;
     let mut reader = replica.client()?;
     reader.expect("CONFIG SET maxmemory 1", OK)?;
-    fill(&mut client, 1000..document_count().into())?;
+    fill(&mut client, 1000..by_depth(4000, document_count()).into())?;
     client.expect("FT.ALTER i SCHEMA ADD more TAG", OK)?;
     await_same_offset(&[&primary, &replica])?;
     await_index(&mut reader, "i")

@@ -84,10 +84,12 @@ impl SlotServers {
                 let last = last.to_string();
                 order(cluster, *node, &["ADDSLOTSRANGE", &first, &last]);
             }
-            let first = cluster.address(self.nodes[0]);
-            let ip = first.ip().to_string();
-            let port = first.port().to_string();
-            if index > 0 {
+
+            // A quick run introduces all nodes to each other, and does not wait for gossip.
+            for other in &self.nodes[..by_depth(index, index.min(1))] {
+                let address = cluster.address(*other);
+                let ip = address.ip().to_string();
+                let port = address.port().to_string();
                 order(cluster, *node, &["MEET", &ip, &port]);
             }
         }
@@ -107,7 +109,9 @@ impl SlotServers {
     /// Waits until all nodes work, name the same owners, and the replicas have their copies.
     fn await_agreement(&self, cluster: &mut Cluster) {
         let mut last = String::new();
-        let agree = cluster.run_until(AGREEMENT, PACE, &mut |cluster| {
+        // The questions take more computing time than the idle nodes do.
+        let pace = by_depth(Micros::from_millis(400), PACE);
+        let agree = cluster.run_until(AGREEMENT, pace, &mut |cluster| {
             let mut owners: Vec<String> = Vec::new();
             let mut are_ready = true;
             for node in &self.nodes {
