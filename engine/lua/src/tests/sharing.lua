@@ -45,7 +45,7 @@ local function walk(roots)
       call(path .. '()', depth, body)
       for name, first in pairs(firsts) do
         call(path .. '(' .. name .. ')', depth, body, first)
-        for other, second in pairs(depth == 1 and seconds or {}) do
+        for other, second in pairs(tries_pairs and depth == 1 and seconds or {}) do
           call(path .. '(' .. name .. ',' .. other .. ')', depth, body, first, second)
         end
       end

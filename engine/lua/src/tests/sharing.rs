@@ -4,8 +4,13 @@ use super::*;
 use crate::{Functions, Loader};
 use dovetail_test_depth::by_depth;
 
-/// A function that visits and spoils all that a script can get at.
-const WALK: &str = include_str!("sharing.lua");
+/// The source of a function that visits and spoils all that a script can get at. In a quick run it
+/// calls the functions that it finds with at most one argument.
+fn walk_source() -> String {
+    let tries_pairs = by_depth(false, true);
+    let walk = include_str!("sharing.lua");
+    format!("local tries_pairs = {tries_pairs} {walk}")
+}
 
 /// Runs what the VM was told to run. Answers LRANGE with 200 strings, and other commands with OK.
 fn run(vm: &mut LuaVm, with: Resume) -> String {
@@ -81,7 +86,8 @@ fn assert_same(first: &str, second: &str) {
 #[test]
 fn a_script_leaves_nothing_behind_for_the_next_one() {
     let mut scripts = Scripts::new(1);
-    let source = format!("{WALK} return walk({{ _G = _G }})");
+    let walk = walk_source();
+    let source = format!("{walk} return walk({{ _G = _G }})");
     let first = run_script(&mut scripts, &source);
     let second = run_script(&mut scripts, &source);
     assert_same(&first, &second);
@@ -101,10 +107,11 @@ fn a_function_leaves_nothing_behind_for_other_libraries() {
         budget_bytes: None,
         log: &mut |_, _| {},
     };
+    let walk = walk_source();
     let mut seen = Vec::new();
     for name in ["a", "b"] {
         let source = format!(
-            "#!lua name={name}\nlocal while_loading = redis {WALK} \
+            "#!lua name={name}\nlocal while_loading = redis {walk} \
              redis.register_function('{name}', function(keys, args) \
              return walk({{ _G = _G, loading = while_loading, keys = keys, args = args }}) end)"
         );
