@@ -12,6 +12,9 @@
 //! A policy may refuse to admit a new key ([`EvictionPolicy::admit`]). The write still succeeds: the key is stored,
 //! and is the next victim. So a refusal is an ordinary eviction for clients, AOF and replicas.
 
+mod parameters;
+
+pub use self::parameters::{PARAMETERS_MAX, Parameter, ParameterError, ParameterValues};
 use dovetail_config::BackendName;
 pub use dovetail_memory::{Locator, RadixQueue};
 
@@ -220,6 +223,17 @@ pub trait EvictionPolicy: Send {
     /// not track. Hits that precede [`Self::enter`] are repeated after it, as one. Called only under [`Touch::Call`].
     fn hit(&mut self, _key: Locator) {}
 
+    /// Tells the policy that a key has left without being picked: it was deleted, has expired, or may no longer be
+    /// evicted. The policy must ignore keys that it does not track. Called only if [`PolicyEntry::removes`] is set.
+    fn remove(&mut self, _key: Locator) {}
+
+    /// Tells the policy how many bytes its keys may take, in the units of [`Candidate::bytes`]. Called before the first
+    /// key enters, and whenever the capacity changes.
+    ///
+    /// A simulation knows the capacity exactly. A server estimates it from `maxmemory` and from the memory that
+    /// everything else uses, so [`Self::pick`] must find a victim even if the keys take less.
+    fn set_capacity(&mut self, _bytes: u64) {}
+
     /// Chooses the next key to evict, with about `steps` operations at most.
     fn pick(&mut self, keys: &mut dyn Candidates, steps: &mut u32) -> Pick;
 
@@ -232,7 +246,8 @@ pub trait EvictionPolicy: Send {
 }
 
 /// The configuration of a policy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
+#[non_exhaustive]
 pub struct PolicySettings {
     /// How many keys a sampling policy compares (`maxmemory-samples`).
     pub samples: u32,
@@ -240,6 +255,21 @@ pub struct PolicySettings {
     pub decay_minutes: u32,
     /// The seed of the policy's random numbers.
     pub seed: u64,
+    /// The values of the parameters that the policy has declared with [`PolicyEntry::with_parameters`].
+    pub parameters: ParameterValues,
+}
+
+impl PolicySettings {
+    /// The default settings for the policy of `entry`.
+    #[must_use]
+    pub fn new(entry: &PolicyEntry, seed: u64) -> Self {
+        Self {
+            samples: 5,
+            decay_minutes: 1,
+            seed,
+            parameters: ParameterValues::defaults(entry.parameters),
+        }
+    }
 }
 
 /// Selects the keys that a policy may evict: all, or only those with a TTL.
@@ -280,6 +310,10 @@ pub struct PolicyEntry {
     pub admits: bool,
     /// Set if the policy weighs keys by size, so that the engine must fill in `Candidate::bytes`.
     pub weighs: bool,
+    /// Set if the engine must call [`EvictionPolicy::remove`]. It needs [`Self::enters`].
+    pub removes: bool,
+    /// The numbers that tune the policy.
+    pub parameters: &'static [Parameter],
     /// Creates an instance of the policy.
     pub open: fn(PolicySettings) -> Box<dyn EvictionPolicy>,
 }
@@ -298,6 +332,8 @@ impl PolicyEntry {
             enters: false,
             admits: false,
             weighs: false,
+            removes: false,
+            parameters: &[],
             open,
         }
     }
@@ -335,6 +371,28 @@ impl PolicyEntry {
     #[must_use]
     pub const fn weighs(mut self) -> Self {
         self.weighs = true;
+        self
+    }
+
+    /// Makes the engine call [`EvictionPolicy::remove`] for each key that is deleted, and also [`EvictionPolicy::enter`].
+    #[must_use]
+    pub const fn removes(mut self) -> Self {
+        self.enters = true;
+        self.removes = true;
+        self
+    }
+
+    /// Declares the numbers that tune the policy. Their values arrive in [`PolicySettings::parameters`].
+    ///
+    /// # Panics
+    /// If there are more than [`PARAMETERS_MAX`]. In a constant, that is a compile error.
+    #[must_use]
+    pub const fn with_parameters(mut self, parameters: &'static [Parameter]) -> Self {
+        assert!(
+            parameters.len() <= PARAMETERS_MAX,
+            "a policy can have at most eight parameters"
+        );
+        self.parameters = parameters;
         self
     }
 

@@ -24,11 +24,7 @@ fn policy(entry: &'static PolicyEntry, scope: Scope) -> Policy {
         spills: false,
         entry,
         scope,
-        settings: PolicySettings {
-            samples: 5,
-            decay_minutes: 1,
-            seed: 1,
-        },
+        settings: PolicySettings::new(entry, 1),
         log_factor: 10,
     }
 }

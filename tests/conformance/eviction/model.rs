@@ -232,11 +232,7 @@ impl PolicyFixture {
     }
 
     pub(super) fn with(row: PolicyEntry, scope: Scope) -> Self {
-        let settings = PolicySettings {
-            samples: 5,
-            decay_minutes: 1,
-            seed: 1,
-        };
+        let settings = PolicySettings::new(row, 1);
         let access = AccessTracker::new(7);
         access.set_touch(row.touch, 10, settings.decay_minutes);
         let mut fixture = Self {

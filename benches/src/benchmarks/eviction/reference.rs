@@ -87,16 +87,16 @@ impl Chooser for Ranking {
         self.set_rank(request.key, (self.reference.rank)(None, request, position));
     }
 
-    fn hit(&mut self, _: &Cache, request: &Request, position: u64) {
+    fn hit(&mut self, cache: &Cache, request: &Request, position: u64) {
         let before = self.ranks[request.key as usize];
         let rank = (self.reference.rank)(Some(before), request, position);
         if rank != before {
-            self.leave(request.key);
+            self.leave(cache, request.key);
             self.set_rank(request.key, rank);
         }
     }
 
-    fn leave(&mut self, key: u32) {
+    fn leave(&mut self, _: &Cache, key: u32) {
         self.order.remove(&(self.ranks[key as usize], key));
     }
 

@@ -99,7 +99,7 @@ impl Policy {
 
         match self {
             Self::Served(entry, scope) => {
-                let mut policy = Served::open(entry, settings, seed)?;
+                let mut policy = Served::open(entry, capacity, settings, seed)?;
                 let outcome = run(
                     &mut policy,
                     cache(Some(scope), entry.touch),
@@ -149,7 +149,7 @@ pub(super) trait Chooser {
     /// The request reads or writes a cached key.
     fn hit(&mut self, _cache: &Cache, _request: &Request, _position: u64) {}
     /// The key was deleted, or has expired.
-    fn leave(&mut self, _key: u32) {}
+    fn leave(&mut self, _cache: &Cache, _key: u32) {}
     fn pick(&mut self, cache: &mut Cache) -> Result<u32>;
     /// Wraps the replay of some requests.
     fn metered(&mut self, work: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
@@ -279,7 +279,7 @@ impl Run {
     }
 
     fn delete(&mut self, chooser: &mut impl Chooser, key: u32) {
-        chooser.leave(key);
+        chooser.leave(&self.cache, key);
         self.cache.remove(key);
     }
 

@@ -59,6 +59,7 @@ impl Served {
     /// Opens the policy in a memory account of its own, so that its allocations can be measured.
     pub(super) fn open(
         entry: &'static PolicyEntry,
+        capacity: u64,
         settings: &Settings,
         seed: u64,
     ) -> Result<Self> {
@@ -66,11 +67,11 @@ impl Served {
         let account = POLICY_ALLOCATIONS.with(|own| *own);
         let _entered = account.enter();
         let base = account.used();
-        let policy = (entry.open)(PolicySettings {
-            samples: settings.samples,
-            decay_minutes: settings.decay_minutes,
-            seed,
-        });
+        let mut policy_settings = PolicySettings::new(entry, seed);
+        policy_settings.samples = settings.samples;
+        policy_settings.decay_minutes = settings.decay_minutes;
+        let mut policy = (entry.open)(policy_settings);
+        policy.set_capacity(capacity);
 
         Ok(Self {
             entry,
@@ -155,6 +156,12 @@ impl Chooser for Served {
         cache.touch(request.key, request.op != Op::Get, |key| {
             self.policy.hit(key)
         });
+    }
+
+    fn leave(&mut self, cache: &Cache, key: u32) {
+        if self.entry.removes {
+            self.policy.remove(cache.shown(key).key);
+        }
     }
 
     fn pick(&mut self, cache: &mut Cache) -> Result<u32> {

@@ -193,15 +193,14 @@ impl Eviction {
         // Without `maxmemory` no policy runs, except for LFU, which still counts accesses.
         let wanted = selected.and_then(|(scope, entry)| {
             let is_wanted = memory.maxmemory.bytes > 0 || entry.touch == Touch::Frequency;
+            let mut settings = PolicySettings::new(entry, self.seed);
+            settings.samples = memory.maxmemory_samples;
+            settings.decay_minutes = memory.lfu_decay_time_minutes;
             is_wanted.then_some(Policy {
                 entry,
                 scope,
                 spills: tiered.is_some(),
-                settings: PolicySettings {
-                    samples: memory.maxmemory_samples,
-                    decay_minutes: memory.lfu_decay_time_minutes,
-                    seed: self.seed,
-                },
+                settings,
                 log_factor: memory.lfu_log_factor,
             })
         });

@@ -313,11 +313,7 @@ mod tests {
             spills: false,
             entry: &COUNTING,
             scope: Scope::AllKeys,
-            settings: PolicySettings {
-                samples: 5,
-                decay_minutes: 1,
-                seed: 1,
-            },
+            settings: PolicySettings::new(&COUNTING, 1),
             log_factor: 10,
         }));
         assert!(!keyspace.register_keys(100));

@@ -1,0 +1,239 @@
+//! The numbers that tune an eviction policy, which a server configures and a benchmark sweeps.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+
+/// The most parameters that one policy can declare.
+pub const PARAMETERS_MAX: usize = 8;
+
+/// A number that tunes a policy.
+///
+/// ```
+/// use dovetail_seam::eviction::{Parameter, ParameterValues};
+///
+/// const KIN: Parameter = Parameter::real("kin", 0.25, 0.0..=1.0, "the share of the cache for new keys");
+///
+/// let mut values = ParameterValues::defaults(&[KIN]);
+/// assert_eq!(values.get(KIN), 0.25);
+/// values.set("kin", 0.1)?;
+/// assert_eq!(values.get(KIN), 0.1);
+/// assert_eq!(values.set("kin", 2.0).unwrap_err().to_string(), "'kin' must be a number from 0 to 1");
+/// # Ok::<(), dovetail_seam::eviction::ParameterError>(())
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Parameter {
+    /// The name in directives and on the command line of a benchmark.
+    pub name: &'static str,
+    /// The value unless another one is set.
+    pub default: f64,
+    /// The smallest valid value.
+    pub min: f64,
+    /// The largest valid value.
+    pub max: f64,
+    /// Set if only whole numbers are valid.
+    pub is_integer: bool,
+    /// What the parameter means, in a few words.
+    pub help: &'static str,
+}
+
+impl Parameter {
+    /// A parameter that takes any number in `range`.
+    ///
+    /// # Panics
+    /// If `default` is outside of `range`. In a constant, that is a compile error.
+    #[must_use]
+    pub const fn real(
+        name: &'static str,
+        default: f64,
+        range: RangeInclusive<f64>,
+        help: &'static str,
+    ) -> Self {
+        let (min, max) = (*range.start(), *range.end());
+        assert!(
+            min <= default && default <= max,
+            "the default of a parameter must be within its range"
+        );
+        Self {
+            name,
+            default,
+            min,
+            max,
+            is_integer: false,
+            help,
+        }
+    }
+
+    /// A parameter that takes the whole numbers in `range`.
+    ///
+    /// # Panics
+    /// If `default` is outside of `range`. In a constant, that is a compile error.
+    #[must_use]
+    pub const fn integer(
+        name: &'static str,
+        default: u32,
+        range: RangeInclusive<u32>,
+        help: &'static str,
+    ) -> Self {
+        let range = *range.start() as f64..=*range.end() as f64;
+        let mut parameter = Self::real(name, default as f64, range, help);
+        parameter.is_integer = true;
+        parameter
+    }
+
+    fn accepts(&self, value: f64) -> bool {
+        let is_in_range = (self.min..=self.max).contains(&value);
+        is_in_range && (!self.is_integer || value.fract() == 0.0)
+    }
+}
+
+/// A value for each parameter of one policy. The default has no parameters.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct ParameterValues {
+    declared: &'static [Parameter],
+    /// In the order of `declared`.
+    values: [f64; PARAMETERS_MAX],
+}
+
+impl ParameterValues {
+    /// The default of each parameter.
+    ///
+    /// # Panics
+    /// If there are more than [`PARAMETERS_MAX`] parameters.
+    #[must_use]
+    pub fn defaults(declared: &'static [Parameter]) -> Self {
+        let mut values = [0.0; PARAMETERS_MAX];
+        for (index, parameter) in declared.iter().enumerate() {
+            values[index] = parameter.default;
+        }
+        Self { declared, values }
+    }
+
+    /// The value of a parameter. If the policy's entry does not declare it, nothing can set it, and this is its default.
+    #[must_use]
+    pub fn get(&self, parameter: Parameter) -> f64 {
+        match self.index_of(parameter.name) {
+            Some(index) => self.values[index],
+            None => parameter.default,
+        }
+    }
+
+    /// The value of a parameter that was made by [`Parameter::integer`].
+    #[must_use]
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "the range of an integer parameter is within that of u32"
+    )]
+    pub fn get_integer(&self, parameter: Parameter) -> u32 {
+        self.get(parameter) as u32
+    }
+
+    /// Sets the parameter called `name`.
+    ///
+    /// # Errors
+    /// If there is no such parameter, or it does not accept `value`. Nothing changes then.
+    pub fn set(&mut self, name: &str, value: f64) -> Result<(), ParameterError> {
+        let Some(index) = self.index_of(name) else {
+            return Err(ParameterError::Unknown {
+                name: name.to_owned(),
+                declared: self.declared,
+            });
+        };
+        let parameter = self.declared[index];
+        if !parameter.accepts(value) {
+            return Err(ParameterError::InvalidValue(parameter));
+        }
+
+        self.values[index] = value;
+        Ok(())
+    }
+
+    fn index_of(&self, name: &str) -> Option<usize> {
+        let mut declared = self.declared.iter();
+        declared.position(|parameter| parameter.name == name)
+    }
+}
+
+/// Why a parameter could not be set.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ParameterError {
+    /// The policy has no parameter of this name.
+    Unknown {
+        /// The name that was given.
+        name: String,
+        /// The parameters that the policy has.
+        declared: &'static [Parameter],
+    },
+    /// The value is outside of this parameter's range, or is not a whole number and must be.
+    InvalidValue(Parameter),
+}
+
+impl fmt::Display for ParameterError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unknown { name, declared: [] } => {
+                write!(f, "unknown parameter '{name}': the policy has none")
+            }
+            Self::Unknown { name, declared } => {
+                let names: Vec<_> = declared.iter().map(|parameter| parameter.name).collect();
+                let names = names.join(", ");
+                write!(f, "unknown parameter '{name}': the policy has {names}")
+            }
+            Self::InvalidValue(parameter) => {
+                let Parameter { name, min, max, .. } = parameter;
+                let kind = if parameter.is_integer {
+                    "an integer"
+                } else {
+                    "a number"
+                };
+                write!(f, "'{name}' must be {kind} from {min} to {max}")
+            }
+        }
+    }
+}
+
+impl std::error::Error for ParameterError {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SEGMENTS: Parameter = Parameter::integer("segments", 4, 1..=16, "");
+    const SHARE: Parameter = Parameter::real("share", 0.5, 0.0..=1.0, "");
+
+    #[test]
+    fn refused_value_is_explained_and_changes_nothing() {
+        let defaults = ParameterValues::defaults(&[SEGMENTS, SHARE]);
+        let cases = [
+            (
+                "segments",
+                2.5,
+                "'segments' must be an integer from 1 to 16",
+            ),
+            (
+                "segments",
+                0.0,
+                "'segments' must be an integer from 1 to 16",
+            ),
+            ("share", f64::NAN, "'share' must be a number from 0 to 1"),
+            (
+                "kin",
+                1.0,
+                "unknown parameter 'kin': the policy has segments, share",
+            ),
+        ];
+        for (name, value, message) in cases {
+            let mut values = defaults;
+            assert_eq!(values.set(name, value).unwrap_err().to_string(), message);
+            assert_eq!(values, defaults);
+        }
+    }
+
+    #[test]
+    fn each_parameter_has_its_own_value() {
+        let mut values = ParameterValues::defaults(&[SEGMENTS, SHARE]);
+        values.set("segments", 16.0).unwrap();
+        assert_eq!((values.get_integer(SEGMENTS), values.get(SHARE)), (16, 0.5));
+    }
+}
