@@ -15,6 +15,7 @@ mod returning_primaries;
 mod searches;
 mod sentinel_failover;
 mod single_server;
+mod slot_grants;
 mod slot_group;
 mod slot_handovers;
 pub(crate) mod slot_moves;

@@ -57,17 +57,17 @@ impl Shards {
     }
 }
 
-fn ensure(holds: bool, otherwise: &str) -> Result<(), String> {
+pub(super) fn ensure(holds: bool, otherwise: &str) -> Result<(), String> {
     holds.then_some(()).ok_or_else(|| otherwise.to_owned())
 }
 
-fn reply(cluster: &mut Cluster, node: NodeId, request: &str) -> String {
+pub(super) fn reply(cluster: &mut Cluster, node: NodeId, request: &str) -> String {
     let reply = cluster.ask(node, &request.split(' ').collect::<Vec<_>>());
     reply.as_ref().map(Value::text).unwrap_or_default()
 }
 
 /// Waits until the reply of one of `nodes` contains `part`.
-fn await_reply(
+pub(super) fn await_reply(
     cluster: &mut Cluster,
     nodes: &[NodeId],
     request: &str,
@@ -88,7 +88,7 @@ fn await_reply(
     ensure(has_come, &format!("{request}: {last:?} instead of {part}"))
 }
 
-fn isolate(cluster: &mut Cluster, nodes: &[NodeId]) {
+pub(super) fn isolate(cluster: &mut Cluster, nodes: &[NodeId]) {
     let others: Vec<NodeId> = cluster.nodes().filter(|it| !nodes.contains(it)).collect();
     cluster.partition(nodes, &others, Traffic::Held);
 }

@@ -49,7 +49,7 @@ impl ClusterBus {
     }
 
     /// Takes a new config epoch, so that this node keeps its slots. The target of a migration may have claimed some of
-    /// them before it became unreachable, and that claim must not win later.
+    /// them before an operator removed it, and that claim must not win later.
     pub fn confirm_slots(&mut self) {
         // Skip one epoch: the target of the migration may have taken the next one for its claim.
         self.state.current_epoch += 1;
@@ -68,6 +68,23 @@ impl ClusterBus {
     #[must_use]
     pub fn has_other_owner(&self, slot: u16) -> bool {
         self.state.table.owner(slot).is_some_and(|key| key != ME)
+    }
+
+    /// Whether the owner of `slot` is the node `id`, or another node of its shard.
+    #[must_use]
+    pub fn is_owned_by_shard_of(&self, id: NodeId, slot: u16) -> bool {
+        let table = &self.state.table;
+        match (table.find_member(id), table.owner(slot)) {
+            (Some(node), Some(owner)) => table.are_one_shard(node, owner),
+            _ => false,
+        }
+    }
+
+    /// Whether the node `id` has not answered the latest PING yet.
+    #[must_use]
+    pub fn awaits_pong(&self, id: NodeId) -> bool {
+        let node = self.state.table.member(id);
+        node.is_some_and(|node| node.ping_sent_at.is_some())
     }
 
     /// Asks the node `id` at once which slots it owns. A later view shows the answer.

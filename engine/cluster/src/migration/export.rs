@@ -11,7 +11,8 @@
 //! grant whenever they read it, even after they were frozen. Linearizable shards do not rely on
 //! time at all: they record an *offer* (decision 0040).
 //! Invariant: after the grant, this node accepts no write to the slots until it is certain that the
-//! target has not taken over, and no longer can.
+//! target has not taken over, and no longer can. Silence proves neither, so only an operator can
+//! give up on a target.
 
 use super::rule::Rule;
 use super::{Dialect, Failure, LEASE, Stage};
@@ -21,6 +22,8 @@ use dovetail_base::node_id::NodeId;
 /// After this time the target can no longer use its grant. The extra second allows for clocks that
 /// differ in speed.
 pub(super) const GRANT_EXPIRY: Micros = LEASE.plus(Micros::from_secs(1));
+/// How long writes still wait after a lease has expired, so that the target can answer a PING.
+const ANSWER_TIME: Micros = Micros::from_secs(1);
 /// How long to wait for the target to process the last keys, before the snapshot ends anyway.
 const SETTLING_MAX: Micros = Micros::from_millis(1_500);
 /// How long to wait for the unsent changes to shrink, before writes are paused anyway.
@@ -57,7 +60,7 @@ pub enum Phase {
         /// How long the target can use it.
         grant: Grant,
     },
-    /// A target without a lease is late. Clients get TRYAGAIN until the outcome is known.
+    /// The target is late. Clients get TRYAGAIN until the outcome is known.
     Undecided(Grant),
     /// A linearizable target has asked for the grant. It keeps only one receipt for this shard, so
     /// an earlier offer to it must be settled first.
@@ -90,22 +93,32 @@ pub enum Grant {
     Unlimited,
     /// The target cannot use the grant after this time.
     Until(Micros),
-    /// The target is gone, and this node has taken a config epoch that outbids any claim of it.
+    /// An operator has given up on the target, and this node has taken a config epoch that outbids
+    /// any claim of it.
     Revoked {
         /// The version of `nodes.conf` that has this epoch.
         version: u64,
     },
 }
 
+/// How a view differs from one in which this node owns all slots of the export.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SlotLoss {
+    /// All slots belong to the target, or to a replica that has replaced it.
+    ToTarget,
+    /// This node has none of the slots, and the target's shard does not have them all.
+    ToThirdNode,
+    /// This node still has some of the slots.
+    Partial,
+}
+
 /// The state of the slots and the target, as the cluster bus knows it.
 #[derive(Clone, Copy, Debug)]
 pub struct BusFacts {
-    /// This node owns all the slots. The view may still show that after the bus has lost them.
+    /// This node owns all the slots that the view gives it. The view may lag behind the bus.
     pub owns_slots: bool,
     /// When this node sent the latest PING that the target has answered.
     pub answered_ping: Option<Micros>,
-    /// The target is suspected (PFAIL) or has failed (FAIL).
-    pub is_target_unreachable: bool,
     /// An operator has removed the target with CLUSTER FORGET.
     pub is_target_forgotten: bool,
     /// The cluster is up, so this node reaches a majority of the primaries.
@@ -164,10 +177,7 @@ pub enum Event {
         version: u64,
     },
     /// A new view gives some of the slots to another node.
-    SlotsMoved {
-        /// That node is the target.
-        to_target: bool,
-    },
+    SlotsMoved(SlotLoss),
     /// The connection that this node has opened has ended, with this error.
     ConnectionLost(Option<String>),
     /// The connection that carries the changes and the grant has ended.
@@ -201,7 +211,8 @@ pub enum Action {
         /// The ID of the target's slot record.
         shard: NodeId,
     },
-    /// Send the target a PING on the bus, to learn the outcome before its next heartbeat.
+    /// Send the target a PING on the bus, to learn the outcome before its next heartbeat. Do nothing
+    /// if an earlier PING is unanswered.
     PingTarget,
     /// Answer TRYAGAIN for the slots.
     WithholdSlots,
@@ -237,7 +248,8 @@ impl ExportMachine {
     }
 
     /// An export whose grant `nodes.conf` has recorded before a restart. Its connection has ended
-    /// with the former process, but the grant may still wait in the socket of the target.
+    /// with the former process, but the target may have used the grant, or may still find it in its
+    /// socket.
     #[must_use]
     pub const fn restored(now: Micros) -> Self {
         Self {
@@ -267,12 +279,6 @@ impl ExportMachine {
             | Phase::Released => Stage::Granted,
             Phase::Done => return None,
         })
-    }
-
-    /// Whether the target has promised to use a grant only during its [`LEASE`].
-    #[must_use]
-    pub const fn has_lease(&self) -> bool {
-        self.has_lease
     }
 
     /// When the source began to pause writes.
@@ -393,7 +399,7 @@ impl ExportMachine {
                 }
             }
 
-            (_, Event::SlotsMoved { .. }) => Err(Failure::SlotsLost),
+            (_, Event::SlotsMoved(_)) => Err(Failure::SlotsLost),
             (_, Event::ConnectionLost(error)) => Err(Failure::ConnectionLost(error)),
             (_, Event::StreamClosed) => Err(Failure::ConnectionLost(None)),
             (_, Event::Fault(failure)) => Err(failure),
@@ -449,10 +455,7 @@ impl ExportMachine {
     /// rule out.
     fn step_with_grant(&mut self, grant: Grant, event: Event, now: Micros) -> Step {
         match (self.phase, event) {
-            (Phase::Undecided(_), Event::SlotsMoved { to_target: false }) => {
-                Err(Failure::SlotsLostToThirdNode)
-            }
-            (_, Event::SlotsMoved { .. }) => self.enter(Phase::Done, Action::Complete),
+            (_, Event::SlotsMoved(loss)) => self.on_slots_moved(loss),
             (_, Event::Bus(bus)) => self.check_grant(grant, bus, now),
             (_, Event::Revoked { version }) => self.replace_grant(Grant::Revoked { version }),
 
@@ -467,12 +470,33 @@ impl ExportMachine {
             (_, Event::Fault(failure)) if !Rule::GrantOutlivesFaults.holds() => Err(failure),
 
             (Phase::Granted { since, .. }, Event::Tick { .. })
-                if !self.has_lease && now > since.plus(GRANT_EXPIRY) =>
+                if self.is_target_late(since, now) =>
             {
                 self.enter(Phase::Undecided(grant), Action::WithholdSlots)
             }
             _ => Ok(None),
         }
+    }
+
+    /// Ends the export if this node has lost all slots after the grant.
+    fn on_slots_moved(&mut self, loss: SlotLoss) -> Step {
+        match loss {
+            // The target can still take the remaining slots.
+            SlotLoss::Partial if Rule::GrantOutlivesPartialLoss.holds() => Ok(None),
+            SlotLoss::Partial | SlotLoss::ToThirdNode if Rule::SuccessNeedsTarget.holds() => {
+                Err(Failure::SlotsLostToThirdNode)
+            }
+            _ => self.enter(Phase::Done, Action::Complete),
+        }
+    }
+
+    /// Whether clients have waited long enough for the outcome of a grant.
+    fn is_target_late(&self, granted_at: Micros, now: Micros) -> bool {
+        let mut deadline = granted_at.plus(GRANT_EXPIRY);
+        if self.has_lease {
+            deadline = deadline.plus(ANSWER_TIME);
+        }
+        now > deadline
     }
 
     const fn replace_grant(&mut self, new: Grant) -> Step {
@@ -483,7 +507,7 @@ impl ExportMachine {
     }
 
     /// Fails once it is certain that the target has not used its grant, and no longer can. Revokes
-    /// the grant if the target is gone.
+    /// the grant if an operator has given up on the target.
     ///
     /// The grant is the permission for the target to take the slots. `Rule::holds` is always true,
     /// except in tests that leave a rule out.
@@ -509,18 +533,19 @@ impl ExportMachine {
             return Err(Failure::GrantUnused);
         }
 
-        let is_target_gone = if self.has_lease || !Rule::FrozenTargetIsAwaited.holds() {
-            now > expires_at && bus.is_target_unreachable
-        } else {
-            // A target that does not answer may only be frozen, with the grant in its socket. So an
-            // operator must decide.
-            bus.is_target_forgotten
-        };
+        // A silent target may have taken over unheard, and have acknowledged writes since. Without a
+        // lease, it may also be frozen with the grant in its socket. So an operator must decide.
+        let is_expired = now >= expires_at;
+        let is_given_up =
+            bus.is_target_forgotten || (is_expired && !Rule::SilentTargetIsAwaited.holds());
         let has_majority = bus.is_cluster_ok || !Rule::RevocationNeedsMajority.holds();
-        if is_target_gone && has_majority {
-            return Ok(Some(Action::Revoke));
+        if is_given_up && has_majority {
+            Ok(Some(Action::Revoke))
+        } else if is_expired {
+            Ok(Some(Action::PingTarget))
+        } else {
+            Ok(None)
         }
-        Ok(None)
     }
 
     /// The transitions while the slot record has the offer. The record keeps the slots closed even
@@ -539,7 +564,7 @@ impl ExportMachine {
                 self.wait_in(Phase::Released)
             }
             // The view is only a hint, but clients can follow it.
-            (_, Event::SlotsMoved { .. }) => self.wait_in(Phase::Released),
+            (_, Event::SlotsMoved(_)) => self.wait_in(Phase::Released),
 
             (Phase::Released, Event::OfferSettled { is_taken: true }) => {
                 self.enter(Phase::Done, Action::Complete)
@@ -599,8 +624,47 @@ mod tests {
         let late = GRANT_EXPIRY.plus(Micros(1));
         assert_eq!(export.step(TICK, late), Ok(Some(Action::WithholdSlots)));
 
-        let moved = Event::SlotsMoved { to_target: false };
+        let moved = Event::SlotsMoved(SlotLoss::ToThirdNode);
         assert_eq!(export.step(moved, late), Err(Failure::SlotsLostToThirdNode));
+    }
+
+    /// An export that has just sent the grant to a target with a lease.
+    fn granted() -> ExportMachine {
+        let mut export = ExportMachine {
+            has_lease: true,
+            ..paused()
+        };
+        export.step(Event::GrantRequested, START).unwrap();
+        export
+    }
+
+    #[test]
+    fn a_silent_target_with_a_lease_is_awaited_until_it_is_forgotten() {
+        let bus = |is_target_forgotten| {
+            Event::Bus(BusFacts {
+                owns_slots: true,
+                answered_ping: None,
+                is_target_forgotten,
+                is_cluster_ok: true,
+                saved_version: 0,
+            })
+        };
+        let mut export = granted();
+        let late = Micros::from_secs(3_600);
+        assert_eq!(export.step(TICK, late), Ok(Some(Action::WithholdSlots)));
+        assert_eq!(export.step(bus(false), late), Ok(Some(Action::PingTarget)));
+        assert_eq!(export.step(bus(true), late), Ok(Some(Action::Revoke)));
+    }
+
+    #[test]
+    fn an_export_succeeds_only_if_the_shard_of_the_target_has_the_slots() {
+        let after = |loss| granted().step(Event::SlotsMoved(loss), START);
+        assert_eq!(after(SlotLoss::ToTarget), Ok(Some(Action::Complete)));
+        assert_eq!(
+            after(SlotLoss::ToThirdNode),
+            Err(Failure::SlotsLostToThirdNode)
+        );
+        assert_eq!(after(SlotLoss::Partial), Ok(None));
     }
 
     #[test]

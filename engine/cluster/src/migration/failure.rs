@@ -17,11 +17,11 @@ pub enum Failure {
     PauseTimedOut,
     /// The source has lost slots before the grant.
     SlotsLost,
-    /// The source has lost undecided slots to a third node.
+    /// After the grant, the source has lost slots to a node outside the target's shard.
     SlotsLostToThirdNode,
     /// The target has not used its grant, and no longer can.
     GrantUnused,
-    /// The target has failed, and the source has outbid any claim of it.
+    /// An operator has given up on the target, and the source has outbid any claim of it.
     GrantRevoked,
     /// The source has sent a message that does not fit the phase.
     UnexpectedFromSource,
@@ -52,7 +52,7 @@ impl fmt::Display for Failure {
             Self::SlotsLostToThirdNode => "neither this node nor the target owns them now",
             Self::GrantUnused => "the target has not taken over",
             Self::GrantRevoked => {
-                "the target has failed before any node heard that it has taken over"
+                "the target was forgotten before it said whether it has taken over"
             }
             Self::UnexpectedFromSource => "the source has sent an unexpected message",
             Self::ReplicasLag(replicas) => {

@@ -27,8 +27,12 @@ pub(super) enum Rule {
     OnlyLeasesExpire,
     /// An answer of the target ends the export only if the source still owns the slots on the bus.
     ClaimIsRespected,
-    /// The source does not give up on an unreachable target that has no lease.
-    FrozenTargetIsAwaited,
+    /// The source does not give up on a target that does not answer. Only an operator does.
+    SilentTargetIsAwaited,
+    /// The loss of some slots does not end an export after the grant.
+    GrantOutlivesPartialLoss,
+    /// An export succeeds only if the slots have gone to the shard of the target.
+    SuccessNeedsTarget,
     /// The source revokes a grant only while it reaches a majority of the primaries.
     RevocationNeedsMajority,
     /// The source accepts writes again only when `nodes.conf` has the epoch that revokes the grant.

@@ -5,7 +5,8 @@
 //! Messages are late or lost, the connection breaks, either node freezes or restarts, timers fire,
 //! and clients cancel. `redis_source` does the same for an import from Redis.
 //! The claim: the target never accepts writes while the source does, or after the source has
-//! accepted a write that the target lacks.
+//! accepted a write that the target lacks. The source accepts none after a takeover, so it does not
+//! drop the target's writes. It reports success only if the target has taken over.
 //!
 //! # Assumptions
 //!
@@ -13,21 +14,22 @@
 //!    core has its own tests). TCP keeps the order, so only the end of a stream can be lost.
 //! 2. Both clocks have the same speed, and also run while a process is frozen. A node does not
 //!    freeze between reading the clock and acting on it.
-//! 3. The answer to a PING claims all slots that the target has taken.
+//! 3. The answer to a PING claims all slots that the target has taken: it has not passed them on
+//!    to a third node of whose claim the source has not heard either.
 //! 4. Three seconds after the source has closed the connection, a target that answers a PING has
 //!    read or dropped all that was sent on it.
-//! 5. As in any Redis Cluster: while a node with a majority finds the target unreachable, the target
-//!    serves no client. It serves again only after it has exchanged heartbeats with the source.
-//!    Writes that it has accepted before are lost if the source revokes the grant, as in a failover.
-//! 6. A source that restarts hears from the target before it serves. The bus only makes that likely:
-//!    it refuses clients for two seconds after the start, which also outlasts any lease.
-//! 7. An operator forgets only a target that never comes back.
+//! 5. Both nodes can write `nodes.conf`, and keep it.
+//! 6. An operator forgets only a target that has stopped, and so gives up the writes that it has
+//!    accepted.
+//! 7. Such a target does not start again before the source serves the slots. It then exchanges
+//!    heartbeats with the source before it serves.
 //! 8. The slot record keeps what a majority has confirmed (the model of `dovetail-quorum`), and the
 //!    question for the outcome ends the import. The simulations test that with whole servers.
 //! 9. A source that runs Redis does not cancel between its answer to the last inspection and the
 //!    takeover. It hears of a takeover within five seconds.
 //!
 //! Failovers of shards that are not linearizable are left out: they can lose writes by design.
+//! So the claim says nothing about the writes of a third node that takes slots from the source.
 
 mod redis_source;
 mod world;
@@ -49,7 +51,7 @@ trait State: Clone + Eq + Hash {
     fn apply(&mut self, step: Self::Step);
 
     /// Whether the claim of the model is false in this state.
-    fn has_two_writers(&self) -> bool;
+    fn breaks_claim(&self) -> bool;
 }
 
 /// Visits each state that can follow `start`. Returns their number, or the shortest way to one that
@@ -85,37 +87,37 @@ fn fingerprint(state: &impl Hash) -> u64 {
     hasher.finish()
 }
 
-/// Asserts that no order of events gives two writers, and that there are at least so many states.
+/// Asserts that no order of events breaks the claim, and that there are at least so many states.
 #[track_caller]
 fn assert_one_writer<S: State>(start: S, states_min: usize) {
-    let states = explore(start, S::has_two_writers).unwrap();
+    let states = explore(start, S::breaks_claim).unwrap();
     assert!(states >= states_min, "only {states} states");
 }
 
 #[track_caller]
 fn assert_needed<S: State>(rule: Rule, start: S) {
-    let found = rule.without(|| explore(start, S::has_two_writers));
+    let found = rule.without(|| explore(start, S::breaks_claim));
     assert!(found.is_err(), "{rule:?} is not needed");
 }
 
 #[test]
 fn one_node_accepts_writes_if_the_target_has_a_lease() {
-    assert_one_writer(World::new(Target::Dovetail), 10_000);
+    assert_one_writer(World::new(Target::Dovetail), 6_000);
 }
 
 #[test]
 fn one_node_accepts_writes_if_the_target_runs_valkey() {
-    assert_one_writer(World::new(Target::Valkey), 10_000);
+    assert_one_writer(World::new(Target::Valkey), 6_000);
 }
 
 #[test]
 fn one_node_accepts_writes_if_the_target_runs_redis() {
-    assert_one_writer(World::new(Target::Redis), 10_000);
+    assert_one_writer(World::new(Target::Redis), 6_000);
 }
 
 #[test]
 fn one_node_accepts_writes_between_linearizable_shards() {
-    assert_one_writer(World::new(Target::Linearizable), 5_000);
+    assert_one_writer(World::new(Target::Linearizable), 4_000);
 }
 
 #[test]
@@ -148,6 +150,7 @@ fn the_slots_can_move_and_can_stay_after_a_grant() {
 fn each_rule_is_needed() {
     let cases = [
         (Rule::PauseHoldsWrites, Target::Dovetail),
+        (Rule::GrantIsSavedFirst, Target::Dovetail),
         (Rule::GrantIsSavedFirst, Target::Valkey),
         (Rule::GrantIsSavedFirst, Target::Redis),
         (Rule::TargetNeedsGrant, Target::Dovetail),
@@ -158,7 +161,10 @@ fn each_rule_is_needed() {
         (Rule::SourceWaitsForExpiry, Target::Dovetail),
         (Rule::OnlyLeasesExpire, Target::Valkey),
         (Rule::ClaimIsRespected, Target::Dovetail),
-        (Rule::FrozenTargetIsAwaited, Target::Valkey),
+        (Rule::SilentTargetIsAwaited, Target::Dovetail),
+        (Rule::SilentTargetIsAwaited, Target::Valkey),
+        (Rule::GrantOutlivesPartialLoss, Target::Dovetail),
+        (Rule::SuccessNeedsTarget, Target::Dovetail),
         (Rule::RevocationNeedsMajority, Target::Dovetail),
         (Rule::RevocationIsSavedFirst, Target::Dovetail),
         (Rule::OfferIsConfirmedFirst, Target::Linearizable),

@@ -127,7 +127,7 @@ impl State for RedisImport {
         }
     }
 
-    fn has_two_writers(&self) -> bool {
+    fn breaks_claim(&self) -> bool {
         self.took_over_at.is_some() && matches!(self.source, Source::Serving | Source::GaveUp)
     }
 }

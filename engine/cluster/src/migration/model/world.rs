@@ -1,17 +1,18 @@
 //! The states of a migration from Dovetail: the two real machines, and the world around them.
 //!
 //! A frozen process needs no state: it is a node that takes no step while time passes. A lost
-//! message is one that is never read.
+//! message is one that is never read. A target that is cut off needs none either: it serves its
+//! clients, and no heartbeat happens.
 
 use super::State;
-use crate::migration::export::{self, BusFacts, ExportMachine, GRANT_EXPIRY, Phase};
+use crate::migration::export::{self, BusFacts, ExportMachine, GRANT_EXPIRY, Phase, SlotLoss};
 use crate::migration::import::{self, ImportMachine};
 use crate::migration::{Dialect, Failure, LEASE, Operation};
 use dovetail_base::Micros;
 use dovetail_base::node_id::{ID_DIGITS, NodeId};
 use std::collections::VecDeque;
 
-/// A lease is still valid after one step of the clock. After two, all timers have fired.
+/// A lease is still valid after one step of the clock. After two, the grant has expired.
 const TIME_STEP: Micros = LEASE;
 const TIME_MAX: Micros = TIME_STEP.times(4);
 
@@ -68,21 +69,13 @@ impl Entry {
     }
 }
 
-/// How far the source has learned of the target's claim to the slots.
+/// How far the source has learned of another node's claim to the slots.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Claim {
     Unheard,
     /// The bus has it, but the view, by which clients are served, does not show it yet.
     OnBus,
     InView,
-}
-
-/// How the other primaries see the target.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-enum Health {
-    Reachable,
-    Unreachable,
-    Forgotten,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -114,9 +107,11 @@ pub(super) enum Step {
     ReplicasLag,
     /// The target sees the connection end, gives up for a reason of its own, or restarts.
     ImportEnds,
-    TargetBecomesUnreachable,
-    TargetReturns,
     OperatorForgetsTarget,
+    ForgottenTargetReturns,
+    /// A node outside the target's shard claims slots of the migration with a higher epoch.
+    ThirdNodeTakesSomeSlots,
+    ThirdNodeTakesAllSlots,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -126,16 +121,16 @@ pub(super) struct World {
 
     /// `None` when the job has ended.
     export: Option<ExportMachine>,
-    /// In `nodes.conf`: a target without a lease may take the slots.
+    /// In `nodes.conf`: the target may take the slots.
     open_grant: Entry,
     /// In `nodes.conf`: the epoch that outbids the target.
     revocation: Entry,
+    /// The source was isolated when it chose that epoch, so the target's may be higher.
+    is_revocation_stale: bool,
     /// In the slot record. It stays if the target has taken the slots.
     offer: Entry,
     claim: Claim,
     answered_ping: Option<Micros>,
-    /// When the source restarted, as long as it does not serve yet.
-    starting_since: Option<Micros>,
 
     to_target: VecDeque<ToTarget>,
     to_source: VecDeque<ToSource>,
@@ -144,7 +139,8 @@ pub(super) struct World {
 
     /// `None` when the job has ended.
     import: Option<ImportMachine>,
-    health: Health,
+    /// An operator has stopped the target, and has sent the source CLUSTER FORGET.
+    is_target_forgotten: bool,
     has_taken_over: bool,
 
     is_last_change_sent: bool,
@@ -153,6 +149,8 @@ pub(super) struct World {
     has_unsent_write: bool,
     /// The source refuses commands for the slots, because it does not know who owns them.
     withholds_slots: bool,
+    /// The source has reported success, although the target had not taken over.
+    has_false_success: bool,
 }
 
 impl World {
@@ -168,21 +166,22 @@ impl World {
             export: Some(ExportMachine::new(dialect)),
             open_grant: Entry::Absent,
             revocation: Entry::Absent,
+            is_revocation_stale: false,
             offer: Entry::Absent,
             claim: Claim::Unheard,
             answered_ping: None,
-            starting_since: None,
             to_target: VecDeque::new(),
             to_source: VecDeque::new(),
             closed_at: None,
             // With their events translated, Valkey and Redis behave like this machine, too.
             import: Some(ImportMachine::new(Dialect::Valkey)),
-            health: Health::Reachable,
+            is_target_forgotten: false,
             has_taken_over: false,
             is_last_change_sent: false,
             is_grant_sent: false,
             has_unsent_write: false,
             withholds_slots: false,
+            has_false_success: false,
         };
         let has_lease = target.has_lease();
         world.step_export(export::Event::Accepted { has_lease });
@@ -195,11 +194,10 @@ impl World {
             && !self.withholds_slots
             && self.claim != Claim::InView
             && self.offer == Entry::Absent
-            && self.starting_since.is_none()
     }
 
     fn target_accepts_writes(&self) -> bool {
-        self.has_taken_over && self.health == Health::Reachable
+        self.has_taken_over && !self.is_target_forgotten
     }
 
     /// Whether the migration has ended, and the target serves the slots.
@@ -225,7 +223,7 @@ impl World {
             Ok(Some(Action::RequestAck)) => self.send_to_target(ToTarget::Ack),
             Ok(Some(Action::EndSnapshot)) => {
                 self.send_to_target(ToTarget::SnapshotEnd);
-                if !self.target.has_lease() {
+                if self.target != Target::Linearizable {
                     self.open_grant = Entry::Pending;
                 }
             }
@@ -245,7 +243,11 @@ impl World {
                 self.revocation = Entry::Pending;
                 self.step_export(export::Event::Revoked { version: 1 });
             }
-            Ok(Some(Action::Complete)) | Err(_) => self.end_export(),
+            Ok(Some(Action::Complete)) => {
+                self.has_false_success = !self.has_taken_over;
+                self.end_export();
+            }
+            Err(_) => self.end_export(),
         }
     }
 
@@ -307,15 +309,30 @@ impl World {
         });
     }
 
-    fn check_outcome(&mut self, is_isolated: bool) {
-        self.step_export(export::Event::Bus(BusFacts {
+    /// The state of the bus of a source that reaches the other primaries.
+    fn bus_facts(&self) -> BusFacts {
+        BusFacts {
             owns_slots: self.claim == Claim::Unheard,
             answered_ping: self.answered_ping,
-            is_target_unreachable: is_isolated || self.health != Health::Reachable,
-            is_target_forgotten: self.health == Health::Forgotten,
-            is_cluster_ok: !is_isolated,
+            is_target_forgotten: self.is_target_forgotten,
+            is_cluster_ok: true,
             saved_version: u64::from(self.revocation == Entry::Durable),
+        }
+    }
+
+    fn check_outcome_in_isolation(&mut self) {
+        let before = self.revocation;
+        self.step_export(export::Event::Bus(BusFacts {
+            is_cluster_ok: false,
+            ..self.bus_facts()
         }));
+        self.is_revocation_stale |= self.revocation != before;
+    }
+
+    /// A view shows that the source has lost all slots.
+    fn lose_slots(&mut self, loss: SlotLoss) {
+        self.claim = Claim::InView;
+        self.step_export(export::Event::SlotsMoved(loss));
     }
 
     /// The source keeps only what is durable.
@@ -333,10 +350,6 @@ impl World {
         self.answered_ping = None;
         if self.claim == Claim::OnBus {
             self.claim = Claim::Unheard;
-        }
-        // A linearizable shard does not rely on assumption 6.
-        if self.target != Target::Linearizable {
-            self.starting_since = Some(self.now);
         }
     }
 
@@ -362,14 +375,6 @@ impl World {
         self.answered_ping = Some(self.now);
         if self.has_taken_over && self.claim == Claim::Unheard {
             self.claim = Claim::OnBus;
-        }
-
-        // Assumption 6.
-        if let Some(since) = self.starting_since
-            && self.claim != Claim::OnBus
-            && (!self.target.has_lease() || self.now > since.plus(LEASE))
-        {
-            self.starting_since = None;
         }
     }
 
@@ -413,14 +418,14 @@ impl World {
         }
     }
 
-    /// The target hears the source before it serves again (assumption 5). The bus sends nothing
+    /// The target hears the source before it serves again (assumption 7). The bus sends nothing
     /// while a revocation is not on disk.
     fn target_returns(&mut self) {
-        if self.revocation == Entry::Pending {
+        if !self.has_stayed() || self.revocation == Entry::Pending {
             return;
         }
-        self.health = Health::Reachable;
-        if self.revocation == Entry::Durable {
+        self.is_target_forgotten = false;
+        if self.revocation == Entry::Durable && !self.is_revocation_stale {
             self.has_taken_over = false;
         }
     }
@@ -464,14 +469,15 @@ impl State for World {
         Step::ReplicasAcknowledge,
         Step::ReplicasLag,
         Step::ImportEnds,
-        Step::TargetBecomesUnreachable,
-        Step::TargetReturns,
         Step::OperatorForgetsTarget,
+        Step::ForgottenTargetReturns,
+        Step::ThirdNodeTakesSomeSlots,
+        Step::ThirdNodeTakesAllSlots,
     ];
 
     fn apply(&mut self, step: Step) {
         let is_open = self.closed_at.is_none();
-        let is_reachable = self.health == Health::Reachable;
+        let is_target_up = !self.is_target_forgotten;
         let stage = self.export.and_then(|export| export.stage());
         match step {
             Step::Wait if self.now < TIME_MAX => self.now = self.now.plus(TIME_STEP),
@@ -488,40 +494,46 @@ impl State for World {
             }
             Step::SourceTicks => self.source_ticks(false),
             Step::SourceTimesOut => self.source_ticks(true),
-            Step::SourceChecksOutcome => self.check_outcome(false),
-            Step::IsolatedSourceChecksOutcome => self.check_outcome(true),
+            Step::SourceChecksOutcome => self.step_export(export::Event::Bus(self.bus_facts())),
+            Step::IsolatedSourceChecksOutcome => self.check_outcome_in_isolation(),
             Step::SourceSaves => {
                 self.open_grant.save();
                 self.revocation.save();
                 self.offer.save();
             }
             Step::SourceAppliesView if self.claim == Claim::OnBus => {
-                self.claim = Claim::InView;
-                self.step_export(export::Event::SlotsMoved { to_target: true });
+                self.lose_slots(SlotLoss::ToTarget);
             }
             Step::SourceRestarts => self.restart_source(),
-            Step::SourceInquires if self.offer != Entry::Absent && is_reachable => self.inquire(),
+            Step::SourceInquires if self.offer != Entry::Absent && is_target_up => self.inquire(),
             Step::ClientCancels
                 if stage.is_some_and(|stage| stage.may_cancel(Operation::Export)) =>
             {
                 self.end_export();
             }
 
-            Step::Heartbeat if is_reachable => self.heartbeat(),
-            Step::TargetReads if is_reachable => self.target_reads(),
-            Step::TargetTicks if is_reachable => self.step_import(import::Event::Tick),
-            Step::ReplicasAcknowledge if is_reachable => {
+            Step::Heartbeat if is_target_up => self.heartbeat(),
+            Step::TargetReads if is_target_up => self.target_reads(),
+            Step::TargetTicks if is_target_up => self.step_import(import::Event::Tick),
+            Step::ReplicasAcknowledge if is_target_up => {
                 self.step_import(import::Event::Replicated)
             }
-            Step::ReplicasLag if is_reachable => {
+            Step::ReplicasLag if is_target_up => {
                 self.step_import(import::Event::ReplicasLag(String::new()));
             }
             Step::ImportEnds => self.end_import(),
-            Step::TargetBecomesUnreachable if is_reachable => self.health = Health::Unreachable,
-            Step::TargetReturns if self.health == Health::Unreachable => self.target_returns(),
+
             Step::OperatorForgetsTarget => {
-                self.health = Health::Forgotten;
+                self.is_target_forgotten = true;
                 self.end_import();
+            }
+            Step::ForgottenTargetReturns if !is_target_up => self.target_returns(),
+            // From here on, the model is about the slots that remain.
+            Step::ThirdNodeTakesSomeSlots if self.claim == Claim::Unheard => {
+                self.step_export(export::Event::SlotsMoved(SlotLoss::Partial));
+            }
+            Step::ThirdNodeTakesAllSlots if self.claim == Claim::Unheard => {
+                self.lose_slots(SlotLoss::ToThirdNode);
             }
             _ => return,
         }
@@ -530,7 +542,8 @@ impl State for World {
         self.normalize();
     }
 
-    fn has_two_writers(&self) -> bool {
-        self.target_accepts_writes() && (self.source_accepts_writes() || self.has_unsent_write)
+    fn breaks_claim(&self) -> bool {
+        let has_source_written = self.source_accepts_writes() || self.has_unsent_write;
+        self.has_false_success || (self.target_accepts_writes() && has_source_written)
     }
 }

@@ -8,7 +8,9 @@
 
 use super::changes::{ChangeFeed, end_slot_feed};
 use super::copy::copy_keys;
-use super::grant::{RestoredGrant, bus_event, moved_slots, offer_outcome, revoke_grant};
+use super::grant::{
+    RestoredGrant, bus_event, moved_slots, offer_outcome, ping_target, revoke_grant,
+};
 use super::handover::{change_record, keeps_record};
 use super::jobs::{ACK_PERIOD, fail_migration, hide_arriving_keys, show_stage};
 use super::paged_key::{Output, PagedKey};
@@ -106,7 +108,6 @@ impl Export {
         };
         let action = self.machine.step(event, server.now.monotonic)?;
         show_stage(job, self.machine.stage(), server.now);
-        job.has_lease = self.machine.has_lease();
 
         match action {
             None => {}
@@ -122,11 +123,7 @@ impl Export {
                 let offset = self.record_offer(server, shard);
                 self.step(server, Event::OfferRecorded { offset })?;
             }
-            Some(Action::PingTarget) => {
-                if let Some(bus) = server.cluster.as_deref_mut() {
-                    bus.ask(self.target);
-                }
-            }
+            Some(Action::PingTarget) => ping_target(server, self.target),
             Some(Action::WithholdSlots) => {
                 job.is_undecided = true;
                 server.migrations.update_undecided();

@@ -1,8 +1,8 @@
 //! The last step of an export: the target has the grant, and this node waits for the outcome.
 //!
 //! Shape: the functions here turn the state of the bus and of the slot record into events for the
-//! [`ExportMachine`]. A grant to a target without a lease is *open*: `nodes.conf` records it, so
-//! that the wait goes on after a restart.
+//! [`ExportMachine`]. Unless a slot record decides, a grant is *open* until its outcome is known:
+//! `nodes.conf` records it, so that the wait goes on after a restart.
 
 use super::export::Exports;
 use super::jobs::fail_migration;
@@ -10,15 +10,16 @@ use super::state::{Job, Operation, Stage};
 use crate::cluster::SlotMigrations;
 use crate::server_state::ServerState;
 use dovetail_cluster::migration::Failure;
-use dovetail_cluster::migration::export::{Action, BusFacts, Event, ExportMachine};
+use dovetail_cluster::migration::export::{Action, BusFacts, Event, ExportMachine, SlotLoss};
 use dovetail_cluster::{ClusterView, NodeId, SlotSet};
 use dovetail_command::{CmdError, Outcome};
 
 impl SlotMigrations {
-    /// The exports whose target has no lease, and has the permission or is about to get it.
+    /// The exports whose target has the permission or is about to get it. Those of a linearizable
+    /// shard are left out, because its slot record keeps the slots closed.
     fn open_grants(&self) -> impl Iterator<Item = &Job> {
         let leaving = self.running().filter(|job| job.is_leaving());
-        leaving.filter(|job| !job.has_lease)
+        leaving.filter(|job| job.source_shard.is_none())
     }
 
     /// The open grants as `nodes.conf` must record them: each target with its slots.
@@ -32,7 +33,7 @@ impl SlotMigrations {
         self.open_grants().next().is_some()
     }
 
-    /// Refuses to change the owner of a slot for which `is_affected` holds, or to empty it, while a target without a lease has
+    /// Refuses to change the owner of a slot for which `is_affected` holds, or to empty it, while a target has
     /// the permission to take it. The target would undo that later.
     pub(crate) fn refuse_if_granted(&self, is_affected: impl Fn(u16) -> bool) -> Outcome {
         let mut granted = self.open_grants().filter(|job| job.has_handed_over());
@@ -60,20 +61,33 @@ impl SlotMigrations {
 
 /// [`Event::SlotsMoved`], if the present view gives one of `slots` to another node.
 pub(super) fn moved_slots(server: &ServerState, slots: &SlotSet, target: NodeId) -> Option<Event> {
-    let view = server.cluster.as_deref()?.present_view();
-    let lost = slots.iter().find(|slot| !view.is_mine(*slot))?;
-    let to_target = view.owner(lost).is_some_and(|owner| owner.id == target);
-    Some(Event::SlotsMoved { to_target })
+    let bus = server.cluster.as_deref()?;
+    let remaining = slots.common(bus.present_view().slots_of_me());
+    if remaining == *slots {
+        return None;
+    }
+
+    let loss = if !remaining.is_empty() {
+        SlotLoss::Partial
+    } else if slots
+        .iter()
+        .all(|slot| bus.is_owned_by_shard_of(target, slot))
+    {
+        SlotLoss::ToTarget
+    } else {
+        SlotLoss::ToThirdNode
+    };
+    Some(Event::SlotsMoved(loss))
 }
 
 /// An event with the state of `slots` and `target`, as the cluster bus knows it.
 pub(super) fn bus_event(server: &ServerState, slots: &SlotSet, target: NodeId) -> Option<Event> {
     let bus = server.cluster.as_deref()?;
     let view = bus.present_view();
+    let remaining = slots.common(view.slots_of_me());
     Some(Event::Bus(BusFacts {
-        owns_slots: slots.iter().all(|slot| bus.owns(slot)),
+        owns_slots: remaining.iter().all(|slot| bus.owns(slot)),
         answered_ping: bus.answered_ping(target),
-        is_target_unreachable: bus.is_unreachable(target),
         is_target_forgotten: view.nodes.iter().all(|node| node.id != target),
         is_cluster_ok: view.is_ok,
         saved_version: server.saved_cluster_version(),
@@ -88,6 +102,15 @@ pub(super) fn offer_outcome(server: &ServerState, name: NodeId, slots: &SlotSet)
     }
     let is_taken = !slots.common(record.foreign()).is_empty();
     Some(Event::OfferSettled { is_taken })
+}
+
+/// Performs [`Action::PingTarget`].
+pub(super) fn ping_target(server: &mut ServerState, target: NodeId) {
+    if let Some(bus) = server.cluster.as_deref_mut()
+        && !bus.awaits_pong(target)
+    {
+        bus.ask(target);
+    }
 }
 
 /// Performs [`Action::Revoke`], and returns its result.
@@ -108,21 +131,33 @@ pub(super) struct RestoredGrant {
 }
 
 impl RestoredGrant {
-    /// Tells the machine what the view or the bus shows, and performs its actions.
+    /// Tells the machine what the view and the bus show.
     fn check(&mut self, server: &mut ServerState) -> Result<(), Failure> {
-        let mut next = moved_slots(server, &self.slots, self.target)
-            .or_else(|| bus_event(server, &self.slots, self.target));
-        while let Some(event) = next.take() {
-            match self.machine.step(event, server.now.monotonic)? {
-                Some(Action::Revoke) => next = revoke_grant(server),
-                Some(Action::Complete) => {
-                    let unix_ms = server.now.unix_ms();
-                    server
-                        .migrations
-                        .end(self.name, Stage::Succeeded, "", unix_ms);
+        if let Some(moved) = moved_slots(server, &self.slots, self.target) {
+            self.step(server, moved)?;
+        }
+        match bus_event(server, &self.slots, self.target) {
+            Some(facts) => self.step(server, facts),
+            None => Ok(()),
+        }
+    }
+
+    /// Gives `event` to the machine, and performs its action.
+    fn step(&mut self, server: &mut ServerState, event: Event) -> Result<(), Failure> {
+        match self.machine.step(event, server.now.monotonic)? {
+            Some(Action::PingTarget) => ping_target(server, self.target),
+            Some(Action::Revoke) => {
+                if let Some(revoked) = revoke_grant(server) {
+                    self.step(server, revoked)?;
                 }
-                action => debug_assert!(action.is_none(), "{action:?} needs a connection"),
             }
+            Some(Action::Complete) => {
+                let unix_ms = server.now.unix_ms();
+                server
+                    .migrations
+                    .end(self.name, Stage::Succeeded, "", unix_ms);
+            }
+            action => debug_assert!(action.is_none(), "{action:?} needs a connection"),
         }
         Ok(())
     }
@@ -143,7 +178,8 @@ impl Exports {
         };
         let grants = bus.granted_slots().to_vec();
         for (target, slots) in grants {
-            if !slots.iter().all(|slot| view.is_mine(slot)) {
+            let slots = slots.common(view.slots_of_me());
+            if slots.is_empty() {
                 continue;
             }
 

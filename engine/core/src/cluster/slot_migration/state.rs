@@ -79,8 +79,6 @@ pub(crate) struct Job {
     pub(in crate::cluster) is_inherited: bool,
     /// The ID of the source's slot record, if the shards are linearizable.
     pub(in crate::cluster) source_shard: Option<NodeId>,
-    /// For an export: the target has promised to keep to its lease.
-    pub(super) has_lease: bool,
     /// For an export: the target has the grant and is late, so clients get TRYAGAIN.
     pub(super) is_undecided: bool,
 }
@@ -115,7 +113,6 @@ impl Job {
             is_given_up: false,
             is_inherited: false,
             source_shard: None,
-            has_lease: false,
             is_undecided: false,
         }
     }
