@@ -360,22 +360,18 @@ impl ExportMachine {
             }
             (_, Event::PauseRequested) if !is_paused => Err(Failure::UnexpectedFromTarget),
             (
-                Phase::Following {
-                    pause_requested_at: Some(requested_at),
-                },
+                _,
                 Event::ReadyToPause {
                     is_backlog_short,
                     is_saved,
                 },
             ) => {
-                let has_caught_up = is_backlog_short || now.minus(requested_at) > CATCH_UP_MAX;
                 // After a restart, this node must know that the target may take the slots.
                 let is_recorded = is_saved || !Rule::GrantIsSavedFirst.holds();
-                if !has_caught_up || !is_recorded {
+                if !is_recorded {
                     return Ok(None);
                 }
-                self.paused_at = now;
-                self.enter(Phase::Paused, Action::AnnouncePause)
+                self.pause_if_caught_up(is_backlog_short, now)
             }
 
             (_, Event::GrantRequested) if is_paused => {
@@ -436,6 +432,22 @@ impl ExportMachine {
             }
             _ => Ok(None),
         }
+    }
+
+    /// Pauses writes if the target has asked for that, and the backlog is short or has had time to
+    /// shrink.
+    fn pause_if_caught_up(&mut self, is_backlog_short: bool, now: Micros) -> Step {
+        let Phase::Following {
+            pause_requested_at: Some(requested_at),
+        } = self.phase
+        else {
+            return Ok(None);
+        };
+        if !is_backlog_short && now.minus(requested_at) <= CATCH_UP_MAX {
+            return Ok(None);
+        }
+        self.paused_at = now;
+        self.enter(Phase::Paused, Action::AnnouncePause)
     }
 
     fn new_grant(&self, now: Micros) -> Grant {

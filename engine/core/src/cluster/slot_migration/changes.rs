@@ -121,19 +121,10 @@ impl Exports {
         } else {
             keys_linked_with(&server.keyspace, *db, named.clone())
         };
-        let keys = named.chain(linked.iter().map(|name| &**name)).map(|name| {
-            let key = server.keyspace.key(name);
-            let place = Place {
-                slot: key.slot(),
-                db: *db,
-                cursor: key.position_in_slot(),
-            };
-            ChangedKey {
-                name: key.bytes,
-                place,
-            }
-        });
-        let keys: Vec<ChangedKey<'_>> = keys.collect();
+        let names = named.chain(linked.iter().map(|name| &**name));
+        let keys: Vec<_> = names
+            .map(|name| changed_key(&server.keyspace, *db, name))
+            .collect();
 
         let affects_all_keys =
             keys.is_empty() && matches!(row.spec.name, "flushall" | "flushdb" | "swapdb");
@@ -146,6 +137,17 @@ impl Exports {
         }
         Ok(())
     }
+}
+
+/// The key `name`, with the position at which the scan of an export reads it.
+fn changed_key<'n>(keyspace: &Keyspace, db: DbIndex, name: &'n [u8]) -> ChangedKey<'n> {
+    let key = keyspace.key(name);
+    let place = Place {
+        slot: key.slot(),
+        db,
+        cursor: key.position_in_slot(),
+    };
+    ChangedKey { name, place }
 }
 
 /// The keys that a write to one of the keys `names` can change too, such as the destination of a time series. Only

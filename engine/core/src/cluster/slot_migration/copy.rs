@@ -2,7 +2,7 @@
 
 use super::export::Export;
 use super::paged_key::{Output, PagedKey};
-use super::transfer::{Place, Step, Transfer};
+use super::transfer::{KeyPart, Place, Step, Transfer};
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::Job;
 use crate::tiering::fetch_soon;
@@ -17,8 +17,10 @@ use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_dataset::value::module::linked_keys;
 use dovetail_dataset::value::write_position::PartStart;
 
-/// The minimum and the maximum number of bytes of keys that are added to the queue at a time.
-const PIECE_BYTES: [usize; 2] = [64 << 10, 256 << 10];
+/// The smallest budget for the bytes of keys that are added to the queue at a time.
+const KEY_BUDGET_MIN: usize = 64 << 10;
+/// The largest such budget.
+const KEY_BUDGET_MAX: usize = 256 << 10;
 /// How long adding keys may take in an iteration, in nanoseconds. Other clients wait that long.
 const SLICE_NANOS: u64 = 200_000;
 /// The maximum number of steps (batches of keys) that an export takes in one iteration.
@@ -87,8 +89,7 @@ impl Export {
     /// How many bytes of keys may be added to the queue now. The budget grows with the queued changes, so that the
     /// copy finishes even if clients write a lot.
     fn key_budget(&self) -> usize {
-        let [least, most] = PIECE_BYTES;
-        (self.queue.len() / 2).clamp(least, most)
+        (self.queue.len() / 2).clamp(KEY_BUDGET_MIN, KEY_BUDGET_MAX)
     }
 }
 
@@ -112,27 +113,7 @@ pub(super) fn copy_keys(server: &mut ServerState, export: &mut Export) -> Result
         match export.transfer.next_step() {
             Step::Nothing => break,
             Step::Read(place) => copy_keys_at(&server.keyspace, export, place, limit),
-            Step::Send {
-                key: (db, key),
-                from,
-                is_old,
-            } => {
-                let entry = server.keyspace.peek_db(db).peek(&server.keyspace.key(&key));
-                // Delete the partial key on the target if it has changed, or has expired after its
-                // first part: the target's copy would have no TTL.
-                if is_old || from != PartStart::BEGINNING && entry.is_none() {
-                    export.select(db);
-                    write::command(&mut export.queue, [b"DEL".as_slice(), &key]);
-                }
-                if let Some(entry) = entry {
-                    let is_paged = export.add_paged(&server.keyspace, db, entry, from);
-                    if !is_paged.map_err(|error| line_of(&error))? {
-                        // A key that has changed while it was sent in parts is sent in one piece.
-                        let limit = if is_old { usize::MAX } else { limit };
-                        export.add_key(db, entry, from, limit);
-                    }
-                }
-            }
+            Step::Send(part) => copy_key_part(&server.keyspace, export, part, limit)?,
         }
         is_hot = hold_next_value(&mut server.keyspace, export)?;
         if !slice.goes_on() {
@@ -148,6 +129,42 @@ pub(super) fn copy_keys(server: &mut ServerState, export: &mut Export) -> Result
         export.step(server, Event::KeysQueued)?;
     } else {
         export.pace.rest(now, taken);
+    }
+    Ok(())
+}
+
+/// Queues a key from `part` on, until the queue has `limit` bytes.
+///
+/// # Errors
+/// When a cold page cannot be read.
+fn copy_key_part(
+    keyspace: &Keyspace,
+    export: &mut Export,
+    part: KeyPart,
+    limit: usize,
+) -> Result<(), String> {
+    let KeyPart {
+        key: (db, name),
+        from,
+        has_changed,
+    } = part;
+    let entry = keyspace.peek_db(db).peek(&keyspace.key(&name));
+
+    // If a key expires after its first part, the target's partial copy has no TTL.
+    let has_expired_midway = from != PartStart::BEGINNING && entry.is_none();
+    if has_changed || has_expired_midway {
+        export.select(db);
+        write::command(&mut export.queue, [b"DEL".as_slice(), &name]);
+    }
+    let Some(entry) = entry else {
+        return Ok(());
+    };
+
+    let is_paged = export.add_paged(keyspace, db, entry, from);
+    if !is_paged.map_err(|error| line_of(&error))? {
+        // A key that has changed while it was sent in parts is sent in one piece.
+        let limit = if has_changed { usize::MAX } else { limit };
+        export.add_key(db, entry, from, limit);
     }
     Ok(())
 }

@@ -14,6 +14,7 @@ use super::state::{Dialect, Stage};
 use super::table::SlotEvent;
 use crate::client::{Conn, SessionFlags};
 use crate::cluster::slot_cleanup::empty_slot_now;
+use crate::ctx::ServerCtx;
 use crate::dispatch::{
     Dispatcher, ReplayError, Source, check_maxmemory, find_command, replay_change,
 };
@@ -30,6 +31,7 @@ use dovetail_base::{ConnId, DbIndex, Micros, Now};
 use dovetail_cluster::migration::Failure;
 use dovetail_cluster::migration::import::{Action, Event, ImportMachine, Phase};
 use dovetail_cluster::{NodeId, SlotSet};
+use dovetail_command::CommandId;
 use dovetail_command::keys::keys_of;
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_resp::{Args, ReplyBuf};
@@ -459,25 +461,8 @@ fn execute_one(
     let command = find_command(&dispatcher.ctx, args);
     let command =
         command.map_err(|_| format!("this node does not know the command {}", command_name()))?;
-    let row = dispatcher.ctx.commands.row(command);
 
-    // Most commands have one key. Its hash is computed once, with its slot.
-    // `row.only_key` is the index of that argument, or 0 if the keys must be looked up.
-    let only_key = match usize::from(row.only_key) {
-        0 => None,
-        index => args.try_get(index),
-    };
-    let only_key = only_key.map(|name| dispatcher.ctx.keyspace.key(name));
-    dispatcher.ctx.first_key_hash = only_key.map(|key| (key.bytes.as_ptr(), key.hash));
-    let are_arriving = match only_key {
-        Some(key) => slots.has(key.slot()),
-        None => {
-            let keys = keys_of(row.spec, args).unwrap_or_default();
-            let mut keys = keys.iter().map(|key| slot_of(args.get(key.index)));
-            keys.all(|slot| slots.has(slot))
-        }
-    };
-    if !are_arriving {
+    if !are_keys_in(&mut dispatcher.ctx, slots, command, args) {
         return Err(format!(
             "the source has sent a key of another slot with {}",
             command_name()
@@ -497,6 +482,31 @@ fn execute_one(
             )
         }
     })
+}
+
+/// Whether all keys of a command are in `slots`. Most commands have one key: its hash is computed
+/// here with its slot, and is left in `ctx` for the command.
+fn are_keys_in(
+    ctx: &mut ServerCtx<'_>,
+    slots: &SlotSet,
+    command: CommandId,
+    args: &Args<'_>,
+) -> bool {
+    let row = ctx.commands.row(command);
+    // `row.only_key` is the index of that argument, or 0 if the keys must be looked up.
+    let only_key = match usize::from(row.only_key) {
+        0 => None,
+        index => args.try_get(index),
+    };
+    let only_key = only_key.map(|name| ctx.keyspace.key(name));
+    ctx.first_key_hash = only_key.map(|key| (key.bytes.as_ptr(), key.hash));
+    if let Some(key) = only_key {
+        return slots.has(key.slot());
+    }
+
+    let keys = keys_of(row.spec, args).unwrap_or_default();
+    keys.iter()
+        .all(|key| slots.has(slot_of(args.get(key.index))))
 }
 
 /// Does the work at the end of an iteration: tells the machine what has changed, and answers the
@@ -574,6 +584,7 @@ fn send_to_source(server: &mut ServerState, conn: ConnId, argv: &[&[u8]]) {
 /// all nodes. After that, clients can use the keys.
 fn take_slots_over(server: &mut ServerState, import: &Import) -> Result<(), String> {
     let job = server.migrations.find(import.name);
+    let source_node = job.map(|job| job.source.to_string()).unwrap_or_default();
     let source_shard = job.and_then(|job| job.source_shard);
     // Between linearizable shards, the takeover must also go into the replicated slot record.
     if source_shard.is_some() && !keeps_record(server) {
@@ -595,15 +606,8 @@ fn take_slots_over(server: &mut ServerState, import: &Import) -> Result<(), Stri
         .slots
         .apply(SlotEvent::Granted, import.slots.iter());
 
-    let source = server
-        .migrations
-        .find(import.name)
-        .map(|job| job.source.to_string());
-    let line = format!(
-        "{} slots have arrived from node {}",
-        import.slots.len(),
-        source.unwrap_or_default()
-    );
+    let count = import.slots.len();
+    let line = format!("{count} slots have arrived from node {source_node}");
     server.host.log(log_event::SLOTS_MOVED, &line);
 
     server

@@ -32,6 +32,15 @@ const REPLY_BYTES_MAX: usize = 64 << 10;
 /// After so many attempts without an answer, the log says that the slots are not served.
 const ATTEMPTS_UNTIL_WARNING: usize = 10;
 
+/// The reply of a node to the question for the outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Answer {
+    Taken,
+    Declined,
+    /// The node has refused the question, or its reply cannot be read.
+    Error,
+}
+
 #[derive(Debug)]
 struct Inquiry {
     offer: Offer,
@@ -49,7 +58,7 @@ pub(super) struct Inquiries {
 impl Inquiries {
     pub(super) fn end_all(&mut self, server: &mut ServerState) {
         for mut inquiry in self.all.drain(..) {
-            inquiry.hang_up(server);
+            inquiry.disconnect(server);
         }
     }
 
@@ -89,7 +98,7 @@ impl Inquiries {
             }
         }
         for mut inquiry in ended {
-            inquiry.hang_up(server);
+            inquiry.disconnect(server);
         }
 
         for inquiry in &mut self.all {
@@ -114,7 +123,7 @@ impl Inquiries {
         match event {
             ConnectionEvent::Open => send_question(server, &inquiry.offer, ticket),
             ConnectionEvent::Drained => {}
-            ConnectionEvent::Ended(_) => inquiry.hang_up(server),
+            ConnectionEvent::Ended(_) => inquiry.disconnect(server),
             ConnectionEvent::Received(bytes) => inquiry.on_received(server, bytes),
         }
     }
@@ -122,7 +131,7 @@ impl Inquiries {
 
 impl Inquiry {
     /// Closes the connection, if there is one. The next attempt follows after a tick.
-    fn hang_up(&mut self, server: &mut ServerState) {
+    fn disconnect(&mut self, server: &mut ServerState) {
         if let Some((ticket, _)) = self.connection.take() {
             close_connection(server, ticket, Close::Now);
         }
@@ -131,7 +140,7 @@ impl Inquiry {
 
     /// Gives up the present attempt, and connects to the next node that may know the outcome.
     fn try_next_node(&mut self, server: &mut ServerState) {
-        self.hang_up(server);
+        self.disconnect(server);
         let view = server.cluster.as_deref().map(|bus| bus.present_view());
         let node = view.and_then(|view| node_to_ask(view, self.offer.node, self.attempts));
 
@@ -161,28 +170,16 @@ impl Inquiry {
             return;
         };
         reader.push(bytes);
-        // `Some` says whether the target has taken the slots. `None` means an error.
-        let is_taken = loop {
-            match reader.pull() {
-                Ok(None) => return,
-                Ok(Some(Value::Bulk(answer))) if answer == TAKEN.as_bytes() => break Some(true),
-                Ok(Some(Value::Bulk(answer))) if answer == DECLINED.as_bytes() => {
-                    break Some(false);
-                }
-                Ok(Some(Value::Error(_))) | Err(_) => break None,
-                // The reply to AUTH.
-                Ok(Some(_)) => {}
-            }
-        };
-        self.hang_up(server);
-
-        let Some(is_taken) = is_taken else {
+        let Some(answer) = read_answer(reader) else {
             return;
         };
-        if !keeps_record(server) {
+        self.disconnect(server);
+
+        if answer == Answer::Error || !keeps_record(server) {
             return;
         }
 
+        let is_taken = answer == Answer::Taken;
         change_record(server, |record| record.settle(self.offer.name, is_taken));
         if is_taken {
             server
@@ -193,6 +190,22 @@ impl Inquiry {
         let foreign = server.migrations.known.record.foreign();
         let given = self.offer.slots.common(foreign);
         server.migrations.slots.apply(SlotEvent::Lost, given.iter());
+    }
+}
+
+/// Reads the answer. `None` if it has not arrived yet.
+fn read_answer(reader: &mut ValueReader) -> Option<Answer> {
+    loop {
+        match reader.pull() {
+            Ok(None) => return None,
+            Ok(Some(Value::Bulk(text))) if text == TAKEN.as_bytes() => return Some(Answer::Taken),
+            Ok(Some(Value::Bulk(text))) if text == DECLINED.as_bytes() => {
+                return Some(Answer::Declined);
+            }
+            Ok(Some(Value::Error(_))) | Err(_) => return Some(Answer::Error),
+            // The reply to AUTH.
+            Ok(Some(_)) => {}
+        }
     }
 }
 

@@ -47,7 +47,7 @@ use dovetail_command::ctx::BlockedOn;
 use dovetail_seam::machine::ConnectTicket;
 use jobs::fail_migration;
 use replicas::announce_end;
-use state::{Operation, Stage};
+use state::{Job, Operation, Stage};
 use std::collections::BTreeMap;
 use table::SlotEvent;
 use target::on_target_event;
@@ -232,14 +232,13 @@ impl Node {
 
     /// Ends the imports that were running on the former primary when this node replaced it.
     fn end_inherited_jobs(&mut self, server: &mut ServerState) {
-        let copied = server.migrations.running().filter(|job| job.is_inherited);
-        let copied = copied.map(|job| (job.name, job.slots.clone()));
-        let copied: Vec<_> = copied.collect();
-        if copied.is_empty() {
+        let inherited = server.migrations.running().filter(|job| job.is_inherited);
+        let inherited: Vec<_> = inherited.map(|job| (job.name, job.slots.clone())).collect();
+        if inherited.is_empty() {
             return;
         }
 
-        for (name, slots) in copied {
+        for (name, slots) in inherited {
             let view = server.cluster.as_deref().map(|bus| bus.view());
             let is_mine = |slot| view.as_ref().is_some_and(|view| view.is_mine(slot));
             // Tell the replicas of the end, whether success or failure: this node may have told them that the migration
@@ -302,19 +301,13 @@ fn answer_importing_clients(server: &mut ServerState) {
     let mut outcomes = BTreeMap::new();
     // The latest job of a slot counts, and comes first.
     for job in server.migrations.iter().filter(|job| job.slots.len() == 1) {
-        let outcome = match job.stage {
-            Stage::Succeeded => Some(Ok(())),
-            stage if stage.is_over() => Some(Err(CmdError::text(format!(
-                "ERR The slot did not move: {}",
-                job.message
-            )))),
-            _ => None,
-        };
-        outcomes.entry(job.slots.iter().next()).or_insert(outcome);
+        if let Some(slot) = job.slots.iter().next() {
+            outcomes.entry(slot).or_insert_with(|| import_outcome(job));
+        }
     }
 
     for (slot, outcome) in outcomes {
-        let Some((slot, outcome)) = slot.zip(outcome) else {
+        let Some(outcome) = outcome else {
             continue;
         };
         let import = BlockedOn::SlotImport { slot };
@@ -325,6 +318,18 @@ fn answer_importing_clients(server: &mut ServerState) {
         for conn in server.blocked.waiting_for(&|on| *on == import) {
             finish_blocked_command(server, conn, outcome.clone(), written_to);
         }
+    }
+}
+
+/// The reply to the CLUSTER SETSLOT that has begun `job`. `None` while the job is running.
+fn import_outcome(job: &Job) -> Option<Result<(), CmdError>> {
+    match job.stage {
+        Stage::Succeeded => Some(Ok(())),
+        Stage::Failed | Stage::Cancelled => {
+            let text = format!("ERR The slot did not move: {}", job.message);
+            Some(Err(CmdError::text(text)))
+        }
+        _ => None,
     }
 }
 

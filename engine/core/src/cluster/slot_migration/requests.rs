@@ -110,25 +110,31 @@ impl SlotRequests {
                 let why = cause_text(error);
                 fail_migration(server, name, format!("the source cannot be asked{why}"));
             }
-            ConnectionEvent::Received(bytes) => {
-                request.reader.push(bytes);
-                while let Ok(Some(value)) = request.reader.pull() {
-                    let Value::Error(line) = value else {
-                        continue;
-                    };
-                    // An owner that does not know the option ID, such as Valkey, is asked again
-                    // without.
-                    if request.has_id && line.starts_with(b"ERR syntax error") {
-                        request.has_id = false;
-                        send_slot_request(server, request);
-                        continue;
-                    }
-                    let line = String::from_utf8_lossy(&line);
-                    fail_migration(server, name, format!("the source has refused: {line}"));
-                    return;
-                }
-            }
+            ConnectionEvent::Received(bytes) => on_owner_replies(server, request, bytes),
         }
+    }
+}
+
+/// Reads the replies of the owner, and fails the job if the owner has refused the request.
+fn on_owner_replies(server: &mut ServerState, request: &mut SlotRequest, bytes: &[u8]) {
+    request.reader.push(bytes);
+    while let Ok(Some(value)) = request.reader.pull() {
+        let Value::Error(line) = value else {
+            continue;
+        };
+        // An owner that does not know the option ID, such as Valkey, is asked again without.
+        if request.has_id && line.starts_with(b"ERR syntax error") {
+            request.has_id = false;
+            send_slot_request(server, request);
+            continue;
+        }
+        let line = String::from_utf8_lossy(&line);
+        fail_migration(
+            server,
+            request.name,
+            format!("the source has refused: {line}"),
+        );
+        return;
     }
 }
 

@@ -263,26 +263,27 @@ impl SlotMigrations {
         running.find(|job| job.slots.iter().any(|slot| slots.has(slot)))
     }
 
-    /// Adds a job. Of the jobs that have ended, keeps only the latest `most`, and no earlier attempt of this one.
-    pub(crate) fn add(&mut self, mut job: Job, most: u64) {
+    /// Adds a job. Of the jobs that have ended, keeps only the latest `log_max_len`, and no earlier attempt of this one.
+    pub(crate) fn add(&mut self, mut job: Job, log_max_len: u64) {
         debug_assert!(!job.stage.is_over(), "a new job has not ended");
         let is_earlier = |other: &Job| other.name == job.name && other.stage.is_over();
-        if let Some(earlier) = self.jobs.iter().position(is_earlier) {
-            job.retries = self
-                .jobs
-                .remove(earlier)
-                .map_or(0, |earlier| earlier.retries + 1);
+        if let Some(index) = self.jobs.iter().position(is_earlier)
+            && let Some(earlier) = self.jobs.remove(index)
+        {
+            job.retries = earlier.retries + 1;
         }
 
         self.running += 1;
         self.jobs.push_front(job);
         self.has_news = true;
 
-        let most = usize::try_from(most).unwrap_or(usize::MAX);
         let mut ended = 0;
         self.jobs.retain(|job| {
-            ended += usize::from(job.stage.is_over());
-            !job.stage.is_over() || ended <= most
+            if !job.stage.is_over() {
+                return true;
+            }
+            ended += 1;
+            ended <= log_max_len
         });
     }
 

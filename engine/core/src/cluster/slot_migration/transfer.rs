@@ -37,20 +37,23 @@ pub(crate) struct ChangedKey<'a> {
     pub(in crate::cluster) place: Place,
 }
 
+/// A key that must be sent, or the rest of one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct KeyPart {
+    pub(super) key: KeyName,
+    /// Where the next part of the value begins.
+    pub(super) from: PartStart,
+    /// The target may have an older value of the key, which must be removed first.
+    pub(super) has_changed: bool,
+}
+
 /// The next step of the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Send the keys from this scan position on, then call [`Transfer::advance`].
     Read(Place),
     /// Send this key with its current value.
-    Send {
-        /// The key.
-        key: KeyName,
-        /// Where the next part of the value begins.
-        from: PartStart,
-        /// Whether the target may have an older value of the key, which must be removed first.
-        is_old: bool,
-    },
+    Send(KeyPart),
     /// The target has everything.
     Nothing,
 }
@@ -129,12 +132,18 @@ impl Transfer {
     /// The next step of the source. The caller must send the key of a [`Step::Send`]: it is not returned again.
     pub(crate) fn next_step(&mut self) -> Step {
         if let Some((key, from)) = self.begun.take() {
-            let is_old = false;
-            return Step::Send { key, from, is_old };
+            return Step::Send(KeyPart {
+                key,
+                from,
+                has_changed: false,
+            });
         }
-        if let Some((key, is_old)) = self.missing.pop_first() {
-            let from = PartStart::BEGINNING;
-            return Step::Send { key, from, is_old };
+        if let Some((key, has_changed)) = self.missing.pop_first() {
+            return Step::Send(KeyPart {
+                key,
+                from: PartStart::BEGINNING,
+                has_changed,
+            });
         }
         self.next_place().map_or(Step::Nothing, Step::Read)
     }
@@ -160,11 +169,12 @@ impl Transfer {
     /// Moves the scan to `cursor`: all keys before it were sent or given to [`Self::send_later`]. Cursor 0 moves on
     /// to the next of the `databases`, and after the last one to the next slot.
     pub(crate) fn advance(&mut self, cursor: u64, databases: usize) {
-        self.next.1 = cursor;
+        let (db, next_cursor) = &mut self.next;
+        *next_cursor = cursor;
         if cursor == 0 {
-            self.next.0.0 += 1;
+            db.0 += 1;
         }
-        if self.next.0.index() >= databases {
+        if db.index() >= databases {
             self.unread.pop();
             self.next = (DbIndex(0), 0);
         }
@@ -239,10 +249,14 @@ mod tests {
         ChangedKey { name, place }
     }
 
-    fn send(name: &[u8], from: usize, is_old: bool) -> Step {
+    fn send(name: &[u8], from: usize, has_changed: bool) -> Step {
         let key = (DB, name.to_vec());
         let from = PartStart::Element(from);
-        Step::Send { key, from, is_old }
+        Step::Send(KeyPart {
+            key,
+            from,
+            has_changed,
+        })
     }
 
     fn read(slot: u16, cursor: u64) -> Step {
@@ -345,12 +359,12 @@ mod tests {
                     }) => (b'a', 0, true),
                     Step::Read(Place { cursor: 0, .. }) => (b'e', 0, true),
                     Step::Read(place) => (u8::try_from(place.cursor).expect("a letter"), 0, true),
-                    Step::Send {
+                    Step::Send(KeyPart {
                         key,
                         from: PartStart::Element(from),
                         ..
-                    } => (key.1[0], from, false),
-                    Step::Send { .. } => unreachable!("no value is a stream"),
+                    }) => (key.1[0], from, false),
+                    Step::Send(_) => unreachable!("no value is a stream"),
                     Step::Nothing => continue,
                 };
                 let key = (DB, vec![name]);

@@ -206,14 +206,15 @@ impl RedisSource {
             }
             ConnectionEvent::Received(bytes) => {
                 let bytes = channel.receive(server, bytes)?;
-                match (&mut self.early, is_main) {
-                    // Changes wait until the snapshot has ended.
-                    (Some((reader, len)), true) => {
-                        reader.push(bytes);
-                        *len += bytes.len() as u64;
-                    }
-                    (Some(_), false) | (None, true) => return Ok(bytes),
-                    (None, false) => {}
+                // The stream continues on the main connection when the snapshot has ended.
+                let is_in_snapshot = self.early.is_some();
+                let carries_stream = if is_in_snapshot { !is_main } else { is_main };
+                if carries_stream {
+                    return Ok(bytes);
+                }
+                if let Some((reader, len)) = &mut self.early {
+                    reader.push(bytes);
+                    *len += bytes.len() as u64;
                 }
             }
         }
@@ -243,7 +244,8 @@ impl RedisSource {
         // `early` counts the bytes of changes that wait for the end of the snapshot. It is `None`
         // after that end, when the snapshot's connection is no longer needed.
         let early = self.early.as_ref().map(|(_, len)| *len);
-        main.pause(server, early.or(waiting) > Some(CHANGES_BYTES_MAX));
+        let buffered_changes = early.or(waiting).unwrap_or(0);
+        main.pause(server, buffered_changes > CHANGES_BYTES_MAX);
 
         match (&mut self.snapshot, early) {
             (None, Some(_)) if main.requests.is_empty() => {
