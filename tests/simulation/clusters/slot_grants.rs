@@ -1,7 +1,7 @@
 //! Shards with asynchronous replication move slots, and something fails just after the grant.
 
 use super::run;
-use super::slot_handovers::{await_reply, ensure, isolate, reply};
+use super::slot_handovers::{await_reply, ensure, reply};
 use super::slot_moves::{SAFE, states};
 use super::slot_servers::{SlotServers, ask};
 use dovetail_base::Micros;
@@ -159,7 +159,7 @@ fn a_migration_succeeds_if_the_promoted_replica_of_the_target_has_the_slots() {
 fn the_other_slots_stay_closed_if_a_third_node_takes_one() {
     run(1, &|cluster| {
         let migration = Migration::until_grant(cluster, 0)?;
-        isolate(cluster, &[migration.target]);
+        cluster.kill(migration.target, CrashKind::Power);
         let source = ask(cluster, migration.source, "MYID");
         let third = ask(cluster, migration.third, "MYID");
         for change in [format!("IMPORTING {source}"), format!("NODE {third}")] {

@@ -88,7 +88,7 @@ pub(super) fn await_reply(
     ensure(has_come, &format!("{request}: {last:?} instead of {part}"))
 }
 
-pub(super) fn isolate(cluster: &mut Cluster, nodes: &[NodeId]) {
+fn isolate(cluster: &mut Cluster, nodes: &[NodeId]) {
     let others: Vec<NodeId> = cluster.nodes().filter(|it| !nodes.contains(it)).collect();
     cluster.partition(nodes, &others, Traffic::Held);
 }
