@@ -57,17 +57,17 @@ impl Shards {
     }
 }
 
-fn ensure(holds: bool, otherwise: &str) -> Result<(), String> {
+pub(super) fn ensure(holds: bool, otherwise: &str) -> Result<(), String> {
     holds.then_some(()).ok_or_else(|| otherwise.to_owned())
 }
 
-fn reply(cluster: &mut Cluster, node: NodeId, request: &str) -> String {
+pub(super) fn reply(cluster: &mut Cluster, node: NodeId, request: &str) -> String {
     let reply = cluster.ask(node, &request.split(' ').collect::<Vec<_>>());
     reply.as_ref().map(Value::text).unwrap_or_default()
 }
 
 /// Waits until the reply of one of `nodes` contains `part`.
-fn await_reply(
+pub(super) fn await_reply(
     cluster: &mut Cluster,
     nodes: &[NodeId],
     request: &str,
