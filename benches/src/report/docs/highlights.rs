@@ -2,93 +2,88 @@
 
 use anyhow::{Context as _, Result};
 
-use super::Texts;
-use crate::benchmarks::requests::{CPU, THROUGHPUT};
+use crate::benchmarks::expiry::STALL;
+use crate::benchmarks::requests::CPU;
+use crate::measure::is_noise;
 use crate::notes::Results;
-use crate::record::{Record, Row, distinct};
-use crate::report::bars::{self, Group};
-use crate::report::comparison::{Comparison, comparison_by};
-use crate::report::{INVALID, Table, number, thousands};
+use crate::record::{Record, Row};
+use crate::report::comparison::{Score, comparison_by};
+use crate::report::{Table, number, thousands};
 
-/// One result of all systems: its title, its section, its parameters, and its metric.
-type Pick = (&'static str, &'static str, &'static str, &'static str);
+/// One row of the table. Its metric must be one for which lower is better.
+struct Highlight {
+    title: &'static str,
+    section: &'static str,
+    /// The parameters of the scenario, such as `workload=get pipeline=16`.
+    selector: &'static str,
+    metric: &'static str,
+}
 
 const RSS: &str = "RSS per key, bytes";
 
-/// The charts: the name of the files, a title, a line about the values, and the groups of bars.
 #[rustfmt::skip]
-const CHARTS: &[(&str, &str, &str, &[Pick])] = &[
-    ("speed", "CPU time per request", "microseconds, with a pipeline of 16; lower is better", &[
-        ("GET", "strings", "workload=get pipeline=16", CPU),
-        ("SET", "strings", "workload=set pipeline=16", CPU),
-        ("HSET", "collections", "workload=hset", CPU),
-        ("ZADD", "collections", "workload=zadd", CPU),
-    ]),
-    ("size", "Memory per key", "bytes of RSS; lower is better", &[
-        ("String of 16 bytes", "memory", "shape=str16", RSS),
-        ("The same with a TTL", "memory", "shape=str16-ttl", RSS),
-        ("String of 100 bytes", "memory", "shape=str100", RSS),
-        ("Hash of 10 fields", "memory", "shape=hash10x16", RSS),
-    ]),
+const HIGHLIGHTS: &[Highlight] = &[
+    Highlight { title: "GET, one client (CPU time, &micro;s)", section: "lone-client", selector: "workload=get", metric: CPU },
+    Highlight { title: "GET (CPU time, &micro;s)", section: "strings", selector: "workload=get pipeline=1", metric: CPU },
+    Highlight { title: "SET, pipeline of 16 (CPU time, &micro;s)", section: "strings", selector: "workload=set pipeline=16", metric: CPU },
+    Highlight { title: "ZADD, pipeline of 16 (CPU time, &micro;s)", section: "collections", selector: "workload=zadd", metric: CPU },
+    Highlight { title: "SET of 64 KiB (CPU time, &micro;s)", section: "large-values", selector: "workload=set", metric: CPU },
+    Highlight { title: "290,000 pipelined SETs per second (median latency, &micro;s)", section: "latency", selector: "rate=290k", metric: "p50 latency, us" },
+    Highlight { title: "300,000 keys expire at once (longest stall, ms)", section: "expiry", selector: "jitter=0", metric: STALL },
+    Highlight { title: "100-byte string (memory per key, bytes)", section: "memory", selector: "shape=str100", metric: RSS },
 ];
 
-/// The rows of the table `requests`.
-#[rustfmt::skip]
-const REQUESTS: &[Pick] = &[
-    ("GET, no pipeline: CPU time, us", "strings", "workload=get pipeline=1", CPU),
-    ("GET, no pipeline: k requests/s", "strings", "workload=get pipeline=1", THROUGHPUT),
-    ("GET, 30,000 per second in an open loop: p99, us", "fixed-rate", "workload=get", "p99 latency, us"),
-    ("GET, pipeline of 16: CPU time, us", "strings", "workload=get pipeline=16", CPU),
-    ("GET, pipeline of 16: k requests/s", "strings", "workload=get pipeline=16", THROUGHPUT),
-    ("YCSB A: CPU time, us", "ycsb", "workload=ycsb-a", CPU),
-    ("YCSB A: k operations/s", "ycsb", "workload=ycsb-a", THROUGHPUT),
+/// The heading of each column, and how the name of its system begins. Of Dovetail's variants, the first one is shown.
+const COLUMNS: [(&str, &str); 3] = [
+    ("Dovetail", "dovetail"),
+    ("Redis 8.8", "redis-8.8"),
+    ("Valkey 9.1", "valkey-9.1"),
 ];
 
-/// Returns the tables by the names of their markers, and adds the charts to `files`.
-pub(super) fn tables(record: &Record, files: &mut Texts) -> Result<Texts> {
-    for (name, title, about, picks) in CHARTS {
-        let group = |pick: &Pick| {
-            Ok(Group {
-                title: pick.0.to_owned(),
-                note: String::new(),
-                ..bars::groups(&picked(record, pick)?).remove(0)
-            })
-        };
-        let mut groups = picks.iter().map(group).collect::<Result<Vec<_>>>()?;
-        bars::share_scale(&mut groups);
-        files.extend(bars::files(name, title, about, &groups));
-    }
+/// The table in Markdown. The lowest value of a row is bold if it differs significantly from both others.
+pub(super) fn table(record: &Record) -> Result<String> {
+    let mut header = vec![""];
+    header.extend(COLUMNS.map(|(heading, _)| heading));
+    let mut table = Table::new(&header);
 
-    let all = REQUESTS.iter().map(|pick| picked(record, pick));
-    let all = all.collect::<Result<Vec<_>>>()?;
-    let systems = distinct(all.iter().flat_map(Comparison::system_names));
-    let mut table = Table::new(&[&[""], &systems[..]].concat());
-    for (pick, comparison) in REQUESTS.iter().zip(&all) {
-        let cell = |system: &&str| match comparison.lines[0].score_of(system) {
-            None => "-".to_owned(),
-            Some(score) if score.is_invalid => INVALID.to_owned(),
-            Some(score) => {
-                let bound = if score.limit().is_some() {
-                    "at least "
-                } else {
-                    ""
-                };
-                format!("{bound}{}", thousands(&number(score.stats.median)))
+    for highlight in HIGHLIGHTS {
+        let scores = scores(record, highlight)
+            .with_context(|| format!("the run has no valid result for '{}'", highlight.title))?;
+
+        let mut cells = vec![highlight.title.to_owned()];
+        for score in &scores {
+            let median = thousands(&number(score.stats.median));
+            if is_winner(score, &scores) {
+                cells.push(format!("**{median}**"));
+            } else {
+                cells.push(median);
             }
-        };
-        table.row(
-            [pick.0.to_owned()]
-                .into_iter()
-                .chain(systems.iter().map(cell))
-                .collect(),
-        );
+        }
+        table.row(cells);
     }
-    Ok(vec![("requests".to_owned(), table.markdown())])
+    Ok(table.markdown())
 }
 
-fn picked(record: &Record, &(title, name, selector, metric): &Pick) -> Result<Comparison> {
-    let section = record.sections.iter().find(|section| section.name == name);
-    let rows = section.map_or(&[][..], |section| &section.rows);
-    let rows: Vec<Row> = Results(rows).selected(selector).cloned().collect();
-    comparison_by(&rows, metric).with_context(|| format!("the run has no result for '{title}'"))
+/// The score of each column; `None` if one is missing or invalid, or is only a bound.
+fn scores(record: &Record, highlight: &Highlight) -> Option<Vec<Score>> {
+    let mut sections = record.sections.iter();
+    let section = sections.find(|section| section.name == highlight.section)?;
+    let rows = Results(&section.rows).selected(highlight.selector);
+    let rows: Vec<Row> = rows.cloned().collect();
+    let comparison = comparison_by(&rows, highlight.metric)?;
+
+    let score_of = |&(_, prefix): &(&str, &str)| {
+        let mut scores = comparison.all_scores();
+        let score = scores.find(|score| score.system.starts_with(prefix))?;
+        let is_exact = !score.is_invalid && score.limit().is_none();
+        is_exact.then(|| score.clone())
+    };
+    COLUMNS.iter().map(score_of).collect()
+}
+
+fn is_winner(score: &Score, all: &[Score]) -> bool {
+    let mut others = all.iter().filter(|other| other.system != score.system);
+    others.all(|other| {
+        score.stats.median < other.stats.median && !is_noise(&score.values, &other.values)
+    })
 }

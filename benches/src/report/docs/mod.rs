@@ -76,7 +76,7 @@ fn generated(root: &Path) -> Result<Texts> {
     ensure_one_build(&[&report, &notes, &spec])?;
 
     let mut files = Texts::new();
-    let mut markers = highlights::tables(&report, &mut files)?;
+    let mut markers = vec![("highlights".to_owned(), highlights::table(&report)?)];
     markers.push(("conditions".to_owned(), measured_on(&report)));
     markers.push(("run".to_owned(), all_tables(&report, &mut files)));
     markers.push(("notes".to_owned(), all_lessons(&notes, &mut files)?));
