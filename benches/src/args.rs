@@ -8,15 +8,30 @@ use clap::{Args, Parser, Subcommand};
 use crate::notes::NOTES;
 use crate::server::Programs;
 
-/// Starts servers, runs the same workload on each, and compares throughput, latency, CPU time and memory.
-///
-/// Begin with `dovetail-bench notes`: eleven experiments on how Redis works, in five minutes.
-///
-/// Dovetail's server is the one next to this program, or else this program itself. Other servers ("peers") are looked up in PATH and in the
-/// subdirectories of the directory in DOVETAIL_PEERS. Before the name of a benchmark or suite, `compare` may be left out:
-/// `dovetail-bench memory keys=5M`. `list` shows these names.
+/// The text at the top of `--help`.
+const ABOUT: &str = "\
+Runs the same workload on several servers, and compares throughput, latency, CPU time and memory
+
+Examples:
+  Start here. Run eleven experiments on how Redis works, and write notes.html:
+    dovetail-bench notes
+  List the benchmarks, then the parameters of one of them:
+    dovetail-bench list
+    dovetail-bench list memory
+  Run a benchmark with a different parameter:
+    dovetail-bench memory keys=5M
+  Compare two pollers on every combination of workload and number of clients:
+    dovetail-bench compare poller=epoll,io_uring workload=get,set clients=1,16
+
+You can omit `compare` before the name of a benchmark or suite.
+
+The benchmarks use the dovetail-server next to this program, or a built-in copy if there is none. \
+Other servers, called peers, are found in PATH and in the subdirectories of $DOVETAIL_PEERS.";
+
+/// Runs the same workload on several servers, and compares throughput, latency, CPU time and memory.
 #[derive(Debug, Parser)]
 #[command(name = "dovetail-bench", version, max_term_width = 100)]
+#[command(long_about = ABOUT)]
 pub(crate) struct CommandLine {
     /// What to do.
     #[command(subcommand)]
@@ -28,11 +43,11 @@ pub(crate) struct CommandLine {
 pub(crate) enum Task {
     /// Compare Dovetail's backends with each other and with other servers, and write an HTML report
     Compare(Box<CompareArgs>),
-    /// List the suites, benchmarks, workloads, pollers and servers; or the parameters of some benchmarks or suites
+    /// List the suites, benchmarks, workloads, pollers and servers, or show the parameters of a benchmark or suite
     List {
-        /// Benchmarks or suites
+        /// Benchmarks or suites whose parameters to show
         names: Vec<String>,
-        /// Also list the benchmarks and suites for work on Dovetail itself
+        /// Also list the benchmarks and suites that are meant for developing Dovetail
         #[arg(long)]
         all: bool,
         #[command(flatten)]
@@ -63,7 +78,7 @@ pub(crate) enum Task {
         /// Add a persistence backend that runs this one and records its fsyncs, for an emulated power failure
         #[arg(long, hide = true, value_name = "BACKEND")]
         journal_syncs: Option<String>,
-        /// The options of the server, in which directives such as --poller can name the added backends
+        /// Server options. Directives such as --poller also accept the added backends
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         options: Vec<OsString>,
     },
@@ -75,36 +90,35 @@ pub(crate) enum Task {
 /// The options of `compare`.
 #[derive(Debug, Args)]
 pub(crate) struct CompareArgs {
-    /// What to compare, and with which workload, such as poller=epoll,io_uring workload=get,set clients=1,16; also names of
-    /// benchmarks and suites, and files that --json has written, whose results are added if they are comparable [default:
-    /// report]
+    /// Parameters to compare, such as poller=epoll,io_uring workload=get,set clients=1,16. You can also name benchmarks,
+    /// suites, and files written by --json, whose results are included if they are comparable [default: report]
     #[arg(value_name = "NAME=VALUES")]
     pub(crate) params: Vec<String>,
     /// The servers.
     #[command(flatten)]
     pub(crate) programs: Programs,
-    /// Time limit; benchmarks that do not fit are skipped, and rounds are repeated until it is reached
+    /// Run for this many minutes: skip benchmarks that do not fit, and repeat rounds until the time is up
     #[arg(long, conflicts_with = "rounds")]
     pub(crate) minutes: Option<f64>,
-    /// Measure each row this many times [default: as `list` shows for the benchmark]
+    /// Measure each row this many times [default: depends on the benchmark; see `list`]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rounds: Option<u32>,
-    /// A JSON file with a suite, in the form of benches/suites/report.json
+    /// Run the suite in this JSON file, which has the same format as benches/suites/report.json
     #[arg(long, value_name = "FILE")]
     pub(crate) suite: Option<PathBuf>,
     /// Measure only these sections of the suite
     #[arg(long = "name", value_name = "NAME", value_delimiter = ',')]
     pub(crate) names: Vec<String>,
-    /// Pin the servers to this CPU core [default: by the parameter `cores`]
+    /// Pin the servers to this CPU core [default: set by the `cores` parameter]
     #[arg(long, value_name = "CORE")]
     pub(crate) cpu_server: Option<usize>,
-    /// Pin the load generator to this CPU core [default: by the parameter `cores`]
+    /// Pin the load generator to this CPU core [default: set by the `cores` parameter]
     #[arg(long, value_name = "CORE")]
     pub(crate) cpu_client: Option<usize>,
     /// Random seed
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
-    /// Directory for the data of the servers; it selects the disk [default: temporary files]
+    /// Directory for the servers' data, which determines the disk under test [default: a temporary directory]
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
     /// Write all measurements to this JSON file

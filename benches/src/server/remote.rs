@@ -23,12 +23,12 @@ const DEFAULT_PORT: u16 = 6379;
 /// The options for servers that run elsewhere.
 #[derive(Clone, Default, clap::Args)]
 pub(crate) struct Remotes {
-    /// A running server or cluster, as redis://USER:PASSWORD@HOST:PORT/DB or, for TLS, rediss://...; only HOST is
-    /// required. The password may be in the variable DOVETAIL_PASSWORD_<NAME>. Local servers are then measured only if
-    /// `server=` names them
+    /// Measure a running server or cluster, given as redis://USER:PASSWORD@HOST:PORT/DB, or rediss://... for TLS. Only HOST
+    /// is required. You can also put the password in the variable DOVETAIL_PASSWORD_<NAME>. With this option, local servers
+    /// are measured only if `server=` names them
     #[arg(long = "remote", value_name = "NAME=URL")]
     urls: Vec<String>,
-    /// Allow a remote server that has keys: ALL its keys are deleted, in all databases
+    /// Allow a remote server that is not empty. This deletes ALL keys in all its databases
     #[arg(long, requires = "urls")]
     flushall: bool,
     #[command(flatten)]
@@ -38,7 +38,7 @@ pub(crate) struct Remotes {
 /// The PEM files for `rediss://`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
 struct TlsFiles {
-    /// The CA certificates for rediss:// [default: those of the system]
+    /// CA certificates for rediss:// [default: the system's certificates]
     #[arg(long, value_name = "FILE", requires = "urls")]
     cacert: Option<PathBuf>,
     /// A client certificate for rediss://

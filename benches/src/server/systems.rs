@@ -139,7 +139,7 @@ pub(crate) struct Programs {
     /// Dovetail's server [default: dovetail-server next to this program, or else this program]
     #[arg(long, value_name = "PATH")]
     pub(crate) server: Option<PathBuf>,
-    /// Another server to compare with; `--port N --save ''` and similar options are appended unless COMMAND contains {port}
+    /// Add a server to the comparison. Options such as `--port N --save ''` are appended unless COMMAND contains {port}
     #[arg(long = "peer", value_name = "NAME=COMMAND")]
     pub(crate) peers: Vec<String>,
     #[command(flatten)]

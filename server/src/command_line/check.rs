@@ -6,76 +6,95 @@ use dovetail_config::Config;
 use dovetail_dataset::rdb::Format;
 use std::path::PathBuf;
 
+/// The text before the list of options.
+const ABOUT: &str = "\
+Checks, repairs and converts snapshots (RDB) and append-only logs (AOF), and shows their contents
+
+Examples:
+  Verify a backup and list its largest keys:
+    dovetail-check dump.rdb
+  Remove the incomplete tail that a crash left in an AOF:
+    dovetail-check --fix appendonlydir
+  Roll an AOF back to the second before a mistake:
+    dovetail-check --truncate-to-timestamp $(date -d 10:14:59 +%s) appendonlydir
+  Make a copy that Redis 7.0 can load:
+    dovetail-check --convert redis7 dump.rdb old.rdb
+  Make a copy without the data of modules:
+    dovetail-check --convert redis7 --drop-type all dump.rdb plain.rdb
+
+Stop the server before you change its files.";
+
 /// The text after the list of options.
 const MORE: &str = "\
-The type of FILE is detected from its content:
-  a snapshot         an RDB file, of any version up to Redis 8.12 and Valkey 9.2
-  a log              an AOF file: commands, or a snapshot followed by commands
-  a manifest         the list of the files of a log: all of them are checked, in order
-  a folder           such as appendonlydir: the manifest in it is checked
-  a checkpoint       the base of a log under `persistence-backend checkpoint`, or a resume file
+File types (detected from the content):
+  snapshot     an RDB file of any version up to Redis 8.12 and Valkey 9.2
+  log          an AOF file, with commands or with a snapshot followed by commands
+  manifest     the list of a log's files, which are all checked in order
+  directory    a directory that contains a manifest, such as appendonlydir
+  checkpoint   a log's base file under `persistence-backend checkpoint`, or a resume file
 
-A file is intact only if a server loads it. So the commands of a log are also run, which needs as
-much memory as a server with these data. A snapshot needs memory for its largest value, and up to
-60 bytes for each key.
+Checking:
+  A file counts as intact only if a server can load it. The commands in a log are therefore
+  replayed, which takes as much memory as a server with the same data. Checking a snapshot takes
+  enough memory for its largest value, plus up to 60 bytes per key.
 
-A crash can leave a torn tail: the last file of a log ends within a record or a transaction, or
-with zeros. --fix removes the torn tail. Other damage is never removed: damage in the middle of a
-log, in a snapshot, or in a file that is not the last of its log. Stop the server before you change
-its files.
+Repairing:
+  A crash can leave a torn tail: the last file of a log ends in the middle of a record or a
+  transaction, or ends with zeros. --fix removes it. It never removes damage from a snapshot, from
+  the middle of a log, or from any file of a log except the last.
 
-The cold values of a checkpoint are in the server's tiered-dir. Each value and each page is read, and
-each damaged key is named; the server must be stopped for that. --fix gives up the damaged values
-and pages, and keeps all others. It removes a resume file instead, which loses nothing. --convert
-of the folder makes a copy that has all values.
+Checkpoints:
+  A checkpoint's cold values are in the server's tiered-dir, so stop the server even for a check.
+  The tool reads every value and page, and lists the damaged keys. --fix discards the damaged
+  values and pages, and keeps the rest. Given a resume file, it deletes that file, which loses no
+  data. Converting the log's directory makes a copy that includes all values.
 
---convert makes a copy for another server, also an older one, of a snapshot, a log or a folder:
-  dovetail-check --convert redis7 dump.rdb old.rdb
-  redis6     Redis 5.0 and later
-  redis7     Redis 7.0 and later, Valkey 7.2 and later
-  redis8     Redis 7.4 and later
-  redis88    Redis 8.8 and later, which have arrays
-  valkey9    Valkey 9.0 and later
-The first file stays as it is. The second must not exist; it appears when it is complete. If the
-server cannot store a part of the data, such as arrays or expiry times of hash fields, nothing is
-written and the parts are named: --allow-loss writes the rest. It also leaves out the torn tail of a log. A log
-becomes a snapshot in the layout of a log; this needs as much memory as a server with these data. A
-snapshot needs memory for its largest value only.
+Converting:
+  --convert copies a snapshot, log or directory into one of these formats:
+    redis6     Redis 5.0 and later
+    redis7     Redis 7.0 and later, Valkey 7.2 and later
+    redis8     Redis 7.4 and later
+    redis88    Redis 8.8 and later, which support arrays
+    valkey9    Valkey 9.0 and later
+  The input is not changed. The output must not exist, and appears only once it is complete.
 
-The data of modules are copied, and the report names them: Redis and Valkey load the copy only if
-they have these modules. --drop-type leaves them out:
-  dovetail-check --convert redis7 --drop-type all dump.rdb plain.rdb
-It takes any name that TYPE replies, also that of a module which this program does not know:
-  dovetail-check --convert valkey9 --drop-type array dump.rdb valkey.rdb
+  If the format cannot store some of the data, such as arrays or TTLs on hash fields, the tool
+  lists that data and writes nothing. --allow-loss writes the rest, and also drops a torn tail.
 
-Exit status, the highest of all files:
-  0  intact (with --fix or --truncate-to-timestamp: after the change), or converted
-  1  damaged, or refused by a server
-  2  cannot be read, needs another version, could not be cut at the timestamp, or the command line
-     is wrong
-  3  not converted, because --allow-loss is missing";
+  A converted log holds a single snapshot. Converting a log takes as much memory as a server with
+  the same data. Converting a snapshot takes only enough memory for its largest value.
 
-/// Checks whether snapshots (RDB) and append-only logs (AOF) are intact, and shows what they contain.
+  Module data is copied and listed in the report. Redis and Valkey can load the copy only if they
+  have those modules. To leave a type out, pass --drop-type with any name that TYPE returns, even
+  for a module that this tool does not know.
+
+Exit status (the highest for any file):
+  0  intact, repaired, truncated or converted
+  1  damaged, or a server would refuse it
+  2  cannot be read, needs another version, cannot be truncated at that time, or invalid options
+  3  not converted, because that would lose data and --allow-loss was not given";
+
+/// Checks, repairs and converts snapshots (RDB) and append-only logs (AOF), and shows their contents.
 #[derive(Debug, Parser)]
 #[command(name = "dovetail-check", version, max_term_width = 100, after_help = MORE)]
-#[command(after_long_help = MORE)]
+#[command(long_about = ABOUT, after_long_help = MORE)]
 pub struct Arguments {
-    /// Snapshot, log, manifest, or folder with a manifest
+    /// Snapshot, log, manifest, or directory that contains a manifest
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<PathBuf>,
     /// Number of largest keys to show
     #[arg(long, value_name = "N", default_value_t = 10)]
     pub top: usize,
-    /// Remove the torn tail of a log, and the damaged cold values of a checkpoint, after asking
+    /// Remove a log's torn tail or a checkpoint's damaged cold values; asks for confirmation
     #[arg(long, conflicts_with = "truncate_to_timestamp")]
     pub fix: bool,
-    /// Remove all commands of a log after this time, after asking; needs timestamps (#TS:) in the log
+    /// Remove all commands logged after this time; asks for confirmation. The log must have been written with aof-timestamp-enabled
     #[arg(long, value_name = "UNIX_SECS")]
     pub truncate_to_timestamp: Option<i64>,
-    /// Do not ask; if the damage is probably more than a torn tail, nothing is removed
+    /// Do not ask for confirmation. Nothing is removed if the damage looks worse than a torn tail
     #[arg(short, long)]
     pub yes: bool,
-    /// Write a copy of the first FILE as the second, for this server or a newer one
+    /// Copy the first FILE to the second, in a format that this server version or a later one can load
     #[arg(
         long,
         value_name = "FORMAT",
@@ -86,13 +105,13 @@ pub struct Arguments {
     /// Convert even if some of the data must be left out
     #[arg(long, requires = "convert")]
     pub allow_loss: bool,
-    /// Leave out the keys and other data of this type, such as array or ReJSON-RL, or of `all` modules; may be repeated
+    /// Leave out data of this type, such as array or ReJSON-RL, or `all` for all module types; can be repeated
     #[arg(long, value_name = "TYPE", requires = "convert")]
     pub drop_type: Vec<String>,
-    /// Print JSON; questions go to standard error
+    /// Print the report as JSON; prompts go to standard error
     #[arg(long)]
     pub json: bool,
-    /// Longest allowed argument of a command in a log; use the value from the server's configuration
+    /// Maximum size of a command argument in a log; use the value from the server's configuration
     #[arg(long, value_name = "BYTES", default_value_t = ARG_BYTES)]
     pub proto_max_bulk_len: u64,
     /// Number of databases; use the value from the server's configuration
@@ -102,7 +121,7 @@ pub struct Arguments {
     /// Directory with the cold values of a checkpoint [default: `tiered` in the server's dir]
     #[arg(long, value_name = "DIR")]
     pub tiered_dir: Option<PathBuf>,
-    /// Check only the format of a log, with little memory; a server may still refuse its commands
+    /// Check only the format of a log. This takes little memory, but a server might still refuse its commands
     #[arg(long, conflicts_with = "convert")]
     pub no_replay: bool,
 }

@@ -3,25 +3,33 @@
 use clap::Parser;
 use std::path::PathBuf;
 
+const ABOUT: &str = "\
+Prints each change in a replication log as a line of JSON, and waits for more
+
+Examples:
+  dovetail-server --feed nats://127.0.0.1:4222
+  dovetail-server --feed nats://127.0.0.1:4222 --snapshot start.rdb";
+
 const MORE: &str = "\
 Exit status:
-  1  the broker or the output has failed: run it again, after the last position that you have processed
-  2  the command line is wrong
-  3  the log does not have the next changes: begin again with --snapshot";
+  1  the broker or the output failed; run again with --after and the last position you processed
+  2  invalid command line
+  3  the log does not contain the next changes; start over with --snapshot";
 
-/// Prints the changes in a replication log as lines of JSON, and waits for more.
+/// The options of `dovetail-server --feed`.
 #[derive(Debug, Parser)]
 #[command(bin_name = "dovetail-server --feed", max_term_width = 100, after_help = MORE)]
+#[command(about = ABOUT)]
 pub struct Arguments {
-    /// The brokers, as in replication-log
+    /// Broker addresses, in the same form as the replication-log directive
     pub address: String,
-    /// The name of the log, as in replication-log-name
+    /// Name of the log, as set by replication-log-name
     #[arg(long, default_value = "dovetail")]
     pub name: String,
-    /// Go on after the line that has this position. Without it, the feed begins at the last snapshot in the log
+    /// Resume after this position [default: start at the latest snapshot in the log]
     #[arg(long, value_name = "POSITION")]
     pub after: Option<String>,
-    /// First save that snapshot as an RDB file
+    /// Save the latest snapshot to this RDB file before printing changes
     #[arg(long, value_name = "FILE", conflicts_with = "after")]
     pub snapshot: Option<PathBuf>,
 }

@@ -25,28 +25,37 @@ const COMMON: &[&str] = &[
     "daemonize",
 ];
 
+const ABOUT: &str = "Dovetail, a Redis-compatible in-memory database";
+
+const EXAMPLES: &str = "\
+Examples:
+  Start with the defaults, on port 6379 of this machine only:
+    dovetail-server
+  Use a configuration file, and override one directive:
+    dovetail-server /etc/dovetail/dovetail.conf --loglevel verbose
+  Run a 1 GB cache on another port:
+    dovetail-server --port 7777 --maxmemory 1gb --maxmemory-policy allkeys-lru
+  Run a sentinel:
+    dovetail-server sentinel.conf --sentinel
+  Read the configuration from standard input:
+    echo 'port 7777' | dovetail-server -";
+
 const USAGE: &str = "\
 dovetail-server [FILE] [--DIRECTIVE VALUE...]... [-]
-  dovetail-server FILE --sentinel
-  dovetail-server --check-ready | --check-alive [FILE] [--DIRECTIVE VALUE...]...
-  dovetail-server --feed ADDRESS [--name NAME] [--after POSITION | --snapshot FILE]
-  dovetail-server --version | --help";
+       dovetail-server FILE --sentinel
+       dovetail-server --check-ready | --check-alive [FILE] [--DIRECTIVE VALUE...]...
+       dovetail-server --feed ADDRESS [--name NAME] [--after POSITION | --snapshot FILE]
+       dovetail-server --version | --help";
 
 const MORE: &str = "\
-Every directive of the configuration file is an option, also those that are not listed here: see the manual page \
-dovetail-server(1), or docs/config.md. Options override FILE and earlier options. Name and values may be one \
-argument: '--save 60 1'. With the argument -, the server reads more configuration from standard input.
+Every configuration directive also works as an option. For the full list, see the manual page dovetail-server(1) \
+or docs/config.md. Options override FILE, and later options override earlier ones. You can pass a directive and \
+its values as one argument, as in '--save 60 1'.
 
-Examples:
-  dovetail-server
-  dovetail-server /etc/dovetail/dovetail.conf --loglevel verbose
-  dovetail-server --port 7777 --maxmemory 1gb --maxmemory-policy allkeys-lru
-  dovetail-server sentinel.conf --sentinel
-  echo 'port 7777' | dovetail-server -
+By default, the server saves a snapshot to dump.rdb in its working directory at shutdown. It also saves after an \
+hour if there was at least one change, after 5 minutes if there were 100, and after a minute if there were 10000.
 
-Without FILE the defaults apply: port 6379 on the loopback addresses. Snapshots are saved to dump.rdb in the \
-working directory: after an hour with a change, 5 minutes with 100 or one minute with 10000 changes, and at \
-shutdown. The exit status is 0 after an orderly shutdown and 1 after an error.";
+The exit status is 0 after a clean shutdown and 1 after an error.";
 
 /// The options of `dovetail-server`, with the built-in backends.
 #[must_use]
@@ -68,7 +77,12 @@ pub(crate) fn command_with(backends: &Backends) -> Command {
     };
 
     Command::new("dovetail-server")
-        .about("Dovetail, an in-memory database that speaks the protocol of Redis")
+        .about(ABOUT)
+        // The manual page shows the long description, and `--help` follows the template.
+        .long_about(format!("{ABOUT}\n\n{EXAMPLES}"))
+        .help_template(format!(
+            "{ABOUT}\n\n{EXAMPLES}\n\n{{usage-heading}} {{usage}}\n\n{{all-args}}{{after-help}}"
+        ))
         .version(env!("CARGO_PKG_VERSION"))
         .disable_help_flag(true)
         .disable_version_flag(true)
@@ -83,17 +97,18 @@ pub(crate) fn command_with(backends: &Backends) -> Command {
         )
         .arg(flag(
             "sentinel",
-            "Run as a sentinel: monitor the primaries listed in FILE, and promote a replica when one fails. Saves \
-             its state in FILE; the default port is 26379. Not needed if the program's name ends in `sentinel`",
+            "Run as a sentinel, which monitors the primaries listed in FILE and promotes a replica when one fails. It \
+             saves its state in FILE and listens on port 26379 by default. Implied if the program's name ends in \
+             `sentinel`",
         ))
         .arg(flag(
             "check-ready",
-            "Ask the server with this configuration if it is ready, and exit: 0 if it serves its data, else 1. \
-             Without FILE and directives, ask the server that is the container's PID 1",
+            "Check a running server, and exit with 0 if it is serving data or 1 if not. FILE and the directives \
+             identify the server. Without them, check the container's PID 1",
         ))
         .arg(flag(
             "check-alive",
-            "The same, but a server that still loads its data is fine too",
+            "Like --check-ready, but also succeed if the server is still loading its data",
         ))
         .arg(flag("version", "Print the version and exit").short('v'))
         .arg(flag("help", "Print this help and exit").short('h'))

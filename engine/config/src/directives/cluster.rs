@@ -93,26 +93,27 @@ group! {
         cluster_enabled: bool = false,
         "cluster-enabled", Kind::Bool, StartOnly, Live;
 
-        /// File in which the node stores the state of the cluster, in the directory that `dir` names at the start. The
-        /// server writes it; do not edit it.
+        /// File in which the node stores the cluster's state, relative to the value of `dir` at startup. The
+        /// server maintains it; do not edit it.
         cluster_config_file: Text = Text::from("nodes.conf"),
         "cluster-config-file", Kind::PlainText, StartOnly, Live;
 
-        /// What the server does when it cannot write that file: `sync` ends the server. `best-effort` logs the error and
-        /// continues, but the node does not vote until the file can be written.
+        /// What the server does when it cannot write the cluster configuration file. With `sync`, it exits.
+        /// With `best-effort`, it logs the error and keeps running, but does not vote until it can write the
+        /// file again.
         cluster_config_save_behavior: ClusterConfigSave = ClusterConfigSave::Sync,
         "cluster-config-save-behavior", choice::<ClusterConfigSave>(), Mutable(ClusterBus), Live;
 
-        /// Number of databases of a node. `databases` has no effect there.
+        /// Number of databases in cluster mode, where `databases` has no effect.
         cluster_databases: u32 = 1,
         "cluster-databases", int(1, i32::MAX as i64), StartOnly, Live;
 
-        /// A node that does not answer for this many milliseconds counts as failed.
+        /// A node is considered to have failed if it does not respond for this many milliseconds.
         cluster_node_timeout_ms: u64 = 15_000,
         "cluster-node-timeout", LONG, Mutable(ClusterBus), Live;
 
-        /// Port for connections between nodes (the cluster bus); 0 is `port` plus 10000, or with `tls-cluster` the
-        /// `tls-port` plus 10000. The addresses are those of `bind`.
+        /// Port for connections between nodes (the cluster bus). 0 means `port` plus 10000, or `tls-port`
+        /// plus 10000 with `tls-cluster`. The bus listens on the addresses in `bind`.
         cluster_port: u16 = 0,
         "cluster-port", PORT, StartOnly, Live;
 
@@ -141,8 +142,8 @@ group! {
         cluster_replica_no_failover: bool = false,
         "cluster-replica-no-failover" | "cluster-slave-no-failover", Kind::Bool, Mutable(ClusterBus), Live;
 
-        /// A replica does not replace its primary if it was disconnected from it for longer than this many
-        /// node timeouts; 0 is no limit.
+        /// A replica does not replace its primary if it has been disconnected for longer than this many node
+        /// timeouts; 0 means no limit.
         cluster_replica_validity_factor: u32 = 10,
         "cluster-replica-validity-factor" | "cluster-slave-validity-factor", COUNT,
         Mutable(ClusterBus), Live;
@@ -155,8 +156,9 @@ group! {
         cluster_link_sendbuf_limit: u64 = 0,
         "cluster-link-sendbuf-limit", MEMORY, Mutable(ClusterBus), Live;
 
-        /// IP address that this node announces to the cluster; empty announces the real one. It may be a host name of up to 45
-        /// characters, which clients get in place of the address, and other nodes resolve whenever they connect.
+        /// IP address that this node announces to the cluster. If empty, it announces its real address. You
+        /// can also give a host name of up to 45 characters. Clients then get that name instead of an
+        /// address, and other nodes resolve it each time they connect.
         cluster_announce_ip: Text = Text::default(),
         "cluster-announce-ip",
         Kind::Checked { shape: "IP address or host name", check: check_ip_or_name },
@@ -207,9 +209,10 @@ group! {
         cluster_preferred_endpoint_type: EndpointType = EndpointType::Ip,
         "cluster-preferred-endpoint-type", choice::<EndpointType>(), Mutable(ClusterBus), Live;
 
-        /// Nodes at these addresses get `masterauth` without a proof that they know it, which Redis and Valkey cannot give.
-        /// Nodes of Redis there may also fetch slots with their internal secret.
-        /// IP addresses or subnets in one string, such as `"10.0.1.7 10.0.2.0/24"`. Not needed with `tls-cluster yes`.
+        /// Addresses of nodes that receive `masterauth` without first proving that they know it. Redis and
+        /// Valkey nodes need this, because they cannot provide the proof. Redis nodes at these addresses can
+        /// also fetch slots with their internal secret. List IP addresses or subnets in one string, such as
+        /// `"10.0.1.7 10.0.2.0/24"`. Not needed with `tls-cluster yes`.
         cluster_trusted_networks: Text = Text::default(),
         "cluster-trusted-networks",
         Kind::Checked { shape: "IP addresses or subnets", check: check_subnets }, Mutable(ClusterBus), Live;
@@ -218,8 +221,8 @@ group! {
         cluster_blacklist_ttl_secs: u64 = 60,
         "cluster-blacklist-ttl", LONG, Mutable(ClusterBus), Live;
 
-        /// Percentage of commands that a server outside of a cluster compares with what a cluster allows. INFO counts those
-        /// that it would refuse in `cluster_incompatible_ops`; 0 checks none.
+        /// Percentage of commands that a standalone server checks for cluster compatibility; 0 checks none.
+        /// `cluster_incompatible_ops` in INFO counts the commands that a cluster would refuse.
         cluster_compatibility_sample_ratio: u32 = 0,
         "cluster-compatibility-sample-ratio", int(0, 100), Mutable(ClusterBus), Live;
 
@@ -227,19 +230,21 @@ group! {
         cluster_slot_migration_log_max_len: u64 = 1000,
         "cluster-slot-migration-log-max-len" | "cluster-slot-migration-max-archived-tasks", LONG, Mutable(ClusterBus), Live;
 
-        /// Which statistics CLUSTER SLOT-STATS has for each hash slot: CPU time (cpu), network bytes (net), memory (mem), or all of
-        /// them (yes). The memory costs writes nothing: the request scans the keys of its slots, in slices.
+        /// Which statistics CLUSTER SLOT-STATS reports for each hash slot: CPU time (cpu), network bytes
+        /// (net), memory (mem), or all of them (yes). Memory statistics do not slow down writes, because they
+        /// are computed on request by scanning the keys in time slices.
         cluster_slot_stats_enabled: SlotStats = SlotStats::default(),
         "cluster-slot-stats-enabled", Kind::Choices(SlotStats::KEYWORDS), Mutable(ClusterBus), Live;
 
-        /// Maximum number of bytes that a slot migration may still have to send when it pauses writes to finish; -1 is no
-        /// limit. If there are more for a second, it pauses them nevertheless.
+        /// A slot migration pauses writes for the handover once at most this many bytes remain to be sent; -1
+        /// means no limit. If the backlog stays larger for a second, it pauses writes anyway.
         slot_migration_max_failover_repl_bytes: i64 = 0,
         "slot-migration-max-failover-repl-bytes" | "cluster-slot-migration-handoff-max-lag-bytes",
         Kind::SignedMemory, Mutable, Live;
 
-        /// How long the source of a slot migration may pause writes to its slots while it waits for the target, in milliseconds.
-        /// It never waits longer than 3 seconds, and a target that has got permission to take over has its own time for that.
+        /// How long the source of a slot migration can pause writes to its slots while it waits for the
+        /// target, in milliseconds. It never waits longer than 3 seconds. Once the target has permission to
+        /// take over, a separate time limit applies.
         cluster_slot_migration_write_pause_timeout_ms: u64 = 10_000,
         "cluster-slot-migration-write-pause-timeout", LONG, Mutable(ClusterBus), Live;
 

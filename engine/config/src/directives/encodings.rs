@@ -83,13 +83,13 @@ group! {
         stream_node_max_entries: u64 = 100,
         "stream-node-max-entries", LONG, Mutable, Live;
 
-        /// For how many seconds a stream remembers the idempotent ids of its producers (XADD with IDMP).
-        /// A stream keeps the value that it had when it got the first id; XCFGSET changes it.
+        /// Number of seconds for which a stream remembers its producers' idempotent IDs (XADD with IDMP). A
+        /// stream keeps the setting that was in effect when it got its first ID; use XCFGSET to change it.
         stream_idmp_duration: u32 = 100,
         "stream-idmp-duration", int(1, 86_400), Mutable, Live;
 
-        /// Maximum number of idempotent ids that a stream remembers of each producer. A stream keeps
-        /// the value that it had when it got the first id; XCFGSET changes it.
+        /// Maximum number of idempotent IDs that a stream remembers per producer. A stream keeps the setting
+        /// that was in effect when it got its first ID; use XCFGSET to change it.
         stream_idmp_maxsize: u32 = 100,
         "stream-idmp-maxsize", int(1, 10_000), Mutable, Live;
 

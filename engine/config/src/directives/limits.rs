@@ -8,15 +8,17 @@ use crate::setting::{Kind, MemoryOrPercent};
 group! {
     /// Limits on connections, requests, replies and client memory.
     Limits at limits {
-        /// How many clients may be connected at once. The server sends any further client an error and
-        /// closes the connection. It lowers this limit at start if the system does not allow enough
-        /// open files. Connections that have not finished their TLS handshake do not count: they give way to clients.
-        /// So do up to 10,000 clients that have left while their requests wait, for example for the end of a pause.
+        /// Maximum number of connected clients. Further clients get an error and are disconnected. The server
+        /// lowers this limit at startup if the system does not allow enough open files. Two kinds of
+        /// connection do not count, and are closed to make room for clients: unfinished TLS handshakes, and
+        /// up to 10,000 clients that disconnected while their requests were waiting, for example during a
+        /// pause.
         maxclients: u32 = 10_000,
         "maxclients", int(1, u32::MAX as i64), Mutable(Process, SocketOptions), Live;
 
-        /// How many more clients of this machine may connect when `maxclients` is reached, to find out why and to
-        /// help. They may use only commands about the server and connections, such as INFO, CLIENT and CONFIG.
+        /// Number of extra connections from this machine that the server accepts at `maxclients`, so that an
+        /// operator can investigate. They can run only server and connection commands, such as INFO, CLIENT
+        /// and CONFIG.
         maxclients_reserved: u32 = 3,
         "maxclients-reserved", int(0, 16), Mutable, Live;
 
@@ -29,11 +31,11 @@ group! {
         client_query_buffer_limit: u64 = 1 << 30,
         "client-query-buffer-limit", memory(1 << 20), Mutable, Live;
 
-        /// Maximum number of bytes of unsent replies per client, for each class of clients (normal,
-        /// replica, pubsub). The server disconnects a client at once above the hard limit, or after the
-        /// given seconds above the soft limit; 0 is no limit. Setting one class does not change the
-        /// others. The snapshot for a replica does not count. If the changes during a full resync exceed the
-        /// limit, the next attempt of that replica may keep them in a quarter of the free memory.
+        /// Maximum number of bytes of unsent replies per client, for each class of client (normal, replica,
+        /// pubsub). The server disconnects a client as soon as it exceeds the hard limit, or after it has
+        /// exceeded the soft limit for the given number of seconds; 0 means no limit. Setting one class does
+        /// not change the others. A replica's snapshot does not count. If the writes during a full resync
+        /// exceed the limit, that replica's next attempt can buffer them in a quarter of the free memory.
         output_buffer: OutputLimits = STANDARD_OUTPUT_LIMITS,
         "client-output-buffer-limit",
         Kind::List { shape: "class, hard limit, soft limit, soft seconds; for one or more classes" },
@@ -43,36 +45,37 @@ group! {
         proto_max_bulk_len: u64 = 512 << 20,
         "proto-max-bulk-len", memory(1 << 20), Mutable, Live;
 
-        /// Memory that the buffers of all clients may use together, in bytes or in percent of maxmemory.
-        /// Above this limit the server disconnects the clients with the largest buffers first. 0 is no
-        /// limit. `auto` keeps the system from killing the server, because maxmemory does not count these
-        /// buffers: they may always take half of the memory that maxmemory leaves, or a quarter of all
-        /// memory without maxmemory, and more while the dataset is small. Ordinary clients need less: 50
-        /// that read 10 MB at a time took 200 MB. Large values that clients are reading do not count,
-        /// because the dataset has them as well.
+        /// Maximum total memory for client buffers, in bytes or as a percentage of maxmemory; 0 means no
+        /// limit. Above it, the server disconnects the clients with the largest buffers first. These buffers
+        /// do not count toward maxmemory, so `auto` limits them to keep the system from killing the server.
+        /// It always allows half of the memory above maxmemory (or a quarter of all memory without
+        /// maxmemory), and more while the dataset is small. Typical clients need less: 50 clients that each
+        /// read 10 MB at a time used 200 MB. Large values that clients are reading do not count, because they
+        /// are shared with the dataset.
         maxmemory_clients: MemoryOrPercent = MemoryOrPercent::Auto(0),
         "maxmemory-clients", Kind::MemoryOrPercent, Mutable, Live;
 
-        /// Memory that one command may use for its work and for the reply to a read, and that it may add beyond
-        /// maxmemory: bytes, or percent of maxmemory (at least 8 MB). A command that needs more gets an error and
-        /// changes nothing; a script keeps its changes so far. A command may always use four times the size of its
-        /// request and of the values that it names. A script may use four times this amount, and what maxmemory has free.
-        /// Queries that run in slices, and their cursors, share one such amount. `auto` is 10%, or a quarter of all
-        /// memory without maxmemory; 0 is no limit.
+        /// Maximum memory that one command can use for its work and for the reply to a read, or add beyond
+        /// maxmemory. Give it in bytes or as a percentage of maxmemory (at least 8 MB). `auto` means 10%, or
+        /// a quarter of all memory without maxmemory; 0 means no limit. A command that needs more fails and
+        /// changes nothing, but a script keeps the changes that it has already made. A command can always use
+        /// four times the size of its request and the values that it names. A script can use four times this
+        /// limit, plus the memory that is free below maxmemory. All queries that run in slices, and their
+        /// cursors, share one such limit.
         command_max_memory: MemoryOrPercent = MemoryOrPercent::Auto(0),
         "command-max-memory", Kind::MemoryOrPercent, Mutable, Live;
 
-        /// Steps that one command may take while other clients wait; a step is about 10 ns of CPU time, or 10 bytes
-        /// of a reply. A command that needs more gets an error and changes nothing; only a script, or a Bloom or
-        /// cuckoo filter that fills up during the command, keeps the changes so far. A command may always make a few
-        /// passes over its request and the values that it names, and process any number of items of a usual sketch or
-        /// time series. 0 is no limit.
+        /// Maximum number of steps that one command can take while other clients wait; 0 means no limit. A
+        /// step is about 10 ns of CPU time or 10 bytes of reply. A command that needs more fails and changes
+        /// nothing. The exceptions are scripts, and Bloom or cuckoo filters that fill up during the command,
+        /// which keep the changes already made. A command can always make a few passes over its request and
+        /// the values that it names, and process any number of items for a typical sketch or time series.
         command_max_steps: u64 = 2_500_000,
         "command-max-steps", LONG, Mutable, Live;
 
-        /// Maximum number of keys that the server tracks for client-side caching; 0 is no limit. Above
-        /// this limit the server stops tracking random keys, and tells the clients that these have
-        /// changed. It does the same when the keys take more than a quarter of maxmemory.
+        /// Maximum number of keys that the server tracks for client-side caching; 0 means no limit. Above
+        /// this limit, the server invalidates random keys and stops tracking them. It does the same when the
+        /// tracked keys take more than a quarter of maxmemory.
         tracking_table_max_keys: u64 = 1_000_000,
         "tracking-table-max-keys", LONG, Mutable, Live;
 

@@ -7,17 +7,17 @@ use crate::setting::{Kind, Text};
 group! {
     /// What the server logs, where, and in which format.
     Logging at logging {
-        /// The least important messages that the server logs, from most to least output: `debug`,
-        /// `verbose`, `notice`, `warning` or `nothing`.
+        /// How much the server logs, from most to least: `debug`, `verbose`, `notice`, `warning` or
+        /// `nothing`.
         loglevel: LogLevel = LogLevel::Notice,
         "loglevel", choice::<LogLevel>(), Mutable, Live;
 
-        /// File to which the server appends its log; empty logs to standard output.
+        /// File to which the server appends its log. If empty, it logs to standard output.
         logfile: Text = Text::default(),
         "logfile", Kind::PlainText, StartOnly, Live;
 
-        /// Format of a log line: `legacy` as in Redis, `logfmt` for key=value pairs, or `json` for one
-        /// object per line. Lines in the last two have an `event`, whose name never changes.
+        /// Format of a log line: `legacy` as in Redis, `logfmt` for key=value pairs, or `json` for one object
+        /// per line. The last two include an `event` field, whose values are stable across versions.
         log_format: LogFormat = LogFormat::Legacy,
         "log-format", choice::<LogFormat>(), Mutable, Live;
 

@@ -10,11 +10,10 @@ use crate::setting::{Kind, Secret};
 group! {
     /// The memory limit, eviction, expiry and lazy freeing.
     Memory at memory {
-        /// Maximum memory that the dataset may use. At this limit the server evicts keys or refuses
-        /// writes, as `maxmemory-policy` says; with `tiered-store`, it first moves values to disk.
-        /// 0 is no limit. `auto` takes a share of the memory that
-        /// the container or the machine has: 60% if the server saves its data, because saving needs
-        /// room for copies, else 80%.
+        /// Memory limit for the dataset; 0 means no limit. At the limit, the server evicts keys or refuses
+        /// writes according to `maxmemory-policy`. With `tiered-store`, it first moves values to disk. `auto`
+        /// uses 60% of the container's or machine's memory if persistence is on, because saving needs room
+        /// for copies, and 80% otherwise.
         maxmemory: MemoryLimit = MemoryLimit { bytes: 0, is_auto: false },
         "maxmemory", Kind::OrAuto(&memory(0)), Mutable, Live;
 
@@ -39,8 +38,8 @@ group! {
         lfu_log_factor: u32 = 10,
         "lfu-log-factor", COUNT, Mutable, Live;
 
-        /// After how many minutes without access the LFU counter of a key decreases by one (LFU
-        /// policies); 0 never decreases it.
+        /// Number of idle minutes after which a key's LFU counter decreases by one (LFU policies); 0 turns
+        /// decay off.
         lfu_decay_time_minutes: u32 = 1,
         "lfu-decay-time", COUNT, Mutable, Live;
 
@@ -49,8 +48,8 @@ group! {
         expiry_cycle: ExpiryCycle = ExpiryCycle::Ordered,
         "expiry-cycle", choice::<ExpiryCycle>(), Mutable, Live;
 
-        /// The server extends every TTL by a random part, up to this percentage. Keys that are
-        /// set together then do not all expire at the same moment.
+        /// The server extends every TTL by a random amount, up to this percentage, so that keys that are set
+        /// together do not all expire at the same moment.
         expire_jitter_percent: u32 = 0,
         "expire-jitter", int(0, 100), Mutable, Live;
 
@@ -86,8 +85,8 @@ group! {
         "activerehashing", Kind::Bool, Mutable,
         Later("the table of keys grows in small steps and needs no idle time");
 
-        /// Whether the server returns the memory that removed and resized values have left in partly used pages.
-        /// It moves other values together, in short slices of time.
+        /// Whether the server defragments memory. It moves values out of partly used pages in short time
+        /// slices, so that it can release those pages.
         activedefrag: bool = true,
         "activedefrag", Kind::Bool, Mutable, Live;
 
@@ -126,14 +125,16 @@ group! {
         "jemalloc-bg-thread", Kind::Bool, Mutable,
         Later("the allocator returns memory without such a thread");
 
-        /// Seed of the hash function of keys. Servers of the same version with the same seed return keys in the same order,
-        /// so clients can go on with a SCAN after a failover. Keep it secret: an attacker who knows it can choose keys
-        /// that make the server slow. If it is empty, the server draws a new one at each start. But with tiering, a start from a
-        /// checkpoint or a resume file keeps the last one: to replace a seed that is no longer secret, set a new one once.
+        /// Seed for hashing keys. Servers with the same version and seed return keys in the same order, so
+        /// clients can continue a SCAN after a failover. Keep it secret, because an attacker who knows it can
+        /// choose keys that slow the server down. If empty, the server picks a random seed at each start.
+        /// With tiering, however, a start from a checkpoint or resume file keeps the previous seed. To
+        /// replace a leaked seed in that case, set a new one once.
         hash_seed: Secret = Secret::default(),
         "hash-seed", Kind::Secret, StartOnly, Live;
 
-        /// Whether SCAN and RANDOMKEY delete the expired keys that they meet inside a transaction or a script.
+        /// Whether SCAN and RANDOMKEY delete the expired keys that they encounter inside a transaction or
+        /// script.
         lazyexpire_nested_arbitrary_keys: bool = true,
         "lazyexpire-nested-arbitrary-keys", Kind::Bool, Mutable,
         Later("they may delete such keys, and never return them"), Hidden;

@@ -30,7 +30,7 @@ fn check_zone(name: &[u8]) -> Result<(), ConfigError> {
 group! {
     /// Listening, connections and the event loop.
     Network at network {
-        /// The I/O multiplexing backend with which the server waits for socket events. `auto` picks the best
+        /// The I/O multiplexing backend that the server uses to wait for socket events. `auto` picks the best
         /// one that the system supports. CONFIG SET changes it without closing any connection.
         poller: BackendName = BackendName::AUTO.into(),
         "poller", Kind::Backend(Selector::Poller), Mutable(Poller), Live;
@@ -46,10 +46,10 @@ group! {
         io_batch_grace_us: u32 = 15,
         "io-batch-grace-us", int(0, 1000), Mutable, Live;
 
-        /// Addresses to listen on. `*` is every IPv4 address, `::*` every IPv6 address. With a leading
-        /// `-` the server starts even if the address is not available. Without this line the server
-        /// accepts clients on this machine only; with `requirepass`, users or `protected-mode no` it listens
-        /// on `* -::*`, which is every address.
+        /// Addresses to listen on. `*` means every IPv4 address, and `::*` every IPv6 address. A leading `-`
+        /// lets the server start even if that address is not available. If `bind` is not set, the server
+        /// accepts only local clients. However, if you set `requirepass`, define users or set
+        /// `protected-mode no`, it listens on every address (`* -::*`).
         bind: Addresses = Addresses::this_machine(),
         "bind", Kind::List { shape: "up to 16 addresses" }, Mutable(Listeners), Live;
 
@@ -57,9 +57,9 @@ group! {
         port: u16 = 6379,
         "port", PORT, Mutable(Listeners, ClusterBus), Live;
 
-        /// TCP port for monitoring over HTTP; 0 for none. `/` is a page for browsers, `/metrics` has the
-        /// metrics for Prometheus, and `/livez` and `/readyz` are for health checks. HTTP clients need no
-        /// password. They see no keys, no values, and no arguments of commands.
+        /// TCP port for monitoring over HTTP; 0 for none. It serves a status page at `/`, Prometheus metrics
+        /// at `/metrics`, and health checks at `/livez` and `/readyz`. HTTP clients need no password, and
+        /// never see keys, values or command arguments.
         metrics_port: u16 = 0,
         "metrics-port", PORT, Mutable(Listeners), Live;
 
@@ -68,9 +68,9 @@ group! {
         metrics_bind: Addresses = Addresses::this_machine(),
         "metrics-bind", Kind::List { shape: "up to 16 addresses" }, Mutable(Listeners), Live;
 
-        /// How many search indexes `/metrics` and the status page list by name: first those that are being built or have
-        /// failures, then the largest. HTTP clients need no password, and the ACL rules for these names do not apply to
-        /// them. With 0 they see only the sums over all indexes.
+        /// Number of search indexes that `/metrics` and the status page list by name. Indexes that are being
+        /// built or have failures come first, then the largest. HTTP clients need no password, so ACL rules
+        /// do not hide these names from them. With 0, they see only the totals.
         metrics_max_names: u16 = 0,
         "metrics-max-names", int(0, 1000), Mutable, Live;
 
@@ -110,8 +110,8 @@ group! {
         max_new_connections_per_cycle: u32 = 10,
         "max-new-connections-per-cycle", int(1, 1000), Mutable(SocketOptions), Live;
 
-        /// How many new TLS connections the event loop accepts per iteration. Their handshakes cost
-        /// much CPU time, so the limit is lower than for other connections.
+        /// How many new TLS connections the event loop accepts per iteration. The limit is lower than for
+        /// other connections because TLS handshakes are expensive.
         max_new_tls_connections_per_cycle: u32 = 1,
         "max-new-tls-connections-per-cycle", int(1, 1000), Mutable(SocketOptions), Live;
 
@@ -124,14 +124,14 @@ group! {
         dynamic_hz: bool = true,
         "dynamic-hz", Kind::Bool, Mutable, Later("each run checks a share of all clients, however many there are");
 
-        /// For how many pipelined commands the server prefetches the keys into the CPU cache before it
-        /// runs the first command; 0 or 1 turns prefetching off.
+        /// Number of pipelined commands whose keys the server prefetches into the CPU cache before it runs
+        /// the first one; 0 or 1 turns prefetching off.
         prefetch_batch_max_size: u32 = 16,
         "prefetch-batch-max-size", int(0, 128), Mutable, Later("the server chooses the size of its batches");
 
-        /// How many threads receive requests and send replies, including the one that runs the commands. The others
-        /// work only while that one is busy all the time, and only if clients are served faster with them. `auto`
-        /// allows as many as there are CPUs, up to 16.
+        /// Number of threads that receive requests and send replies, including the main thread, which runs
+        /// the commands. The other threads are used only while the main thread is saturated, and only if they
+        /// speed things up. `auto` allows one thread per CPU, up to 16.
         io_threads: OrAuto<u32> = OrAuto(Some(1)),
         "io-threads", Kind::OrAuto(&int(1, 128)), Mutable(IoThreads, SocketOptions), Live;
 
@@ -139,8 +139,8 @@ group! {
         io_threads_do_reads: bool = false,
         "io-threads-do-reads", Kind::Bool, StartOnly, Later("I/O threads always read and write");
 
-        /// Local IP address from which the server connects to other servers, such as its primary. Empty, or
-        /// an address that this machine does not have: the system chooses it.
+        /// Local IP address from which the server connects to other servers, such as its primary. If it is
+        /// empty or does not belong to this machine, the system chooses the address.
         bind_source_addr: SourceAddress = SourceAddress(None),
         "bind-source-addr", Kind::Text, Mutable(SocketOptions), Live;
 

@@ -47,12 +47,13 @@ group! {
         save: SavePoints = SavePoints::standard(),
         "save", Kind::List { shape: "pairs of seconds and changes" }, Mutable, Live;
 
-        /// What writes RDB snapshots in the background: a child process with a copy-on-write view of the memory (fork),
-        /// or the server itself in short slices between the requests of clients (slices). Slices need little memory and
-        /// work where the system refuses to fork, but they take CPU time from the clients, and clients wait while a
-        /// single large value is written. `auto` uses a child process unless memory or CPU cores are scarce. The same
-        /// holds for snapshots for replicas, and for rewriting the append-only file with `aof-use-rdb-preamble yes`.
-        /// With a `tiered-store` the default is `auto`, which then uses slices once half of `maxmemory` is in use.
+        /// How the server writes snapshots in the background. `fork` uses a child process with a
+        /// copy-on-write view of memory. `slices` writes from the server process, in short time slices
+        /// between requests. Slices need little memory and work where forking is not allowed, but they take
+        /// CPU time away from clients, and clients wait while a large value is written. `auto` forks unless
+        /// memory or CPU cores are scarce. The setting also applies to full resyncs, and to AOF rewrites with
+        /// `aof-use-rdb-preamble yes`. With a `tiered-store`, the default is `auto`, which then uses slices
+        /// once half of `maxmemory` is in use.
         snapshot_method: SnapshotMethod = SnapshotMethod::Fork,
         "snapshot-method", choice::<SnapshotMethod>(), Mutable, Live;
 
@@ -60,17 +61,19 @@ group! {
         dbfilename: Text = Text::from("dump.rdb"),
         "dbfilename", bare_name(check_dbfilename), Protected, Live;
 
-        /// The oldest server that can load the snapshots of this one: Redis 7.0 and Valkey 7.2
-        /// (redis7), Redis 7.4 (redis8), Redis 8.8 (redis88), or Valkey 9.0 (valkey9). Only redis88 gives Redis the
-        /// idempotent ids and released entries of streams, and it applies to all replicas too. If this format cannot store arrays, or some
-        /// TTLs of hash fields or set members, a snapshot gets the oldest format of Redis that
-        /// keeps them, and the log says so. `dovetail-check --convert` makes files for other servers.
+        /// The oldest server that must be able to load this server's snapshots: Redis 7.0 and Valkey 7.2
+        /// (redis7), Redis 7.4 (redis8), Redis 8.8 (redis88), or Valkey 9.0 (valkey9). Only redis88 preserves
+        /// the idempotent IDs and released entries of streams for Redis, and it also applies to all replicas.
+        /// If the data includes arrays, or TTLs on hash fields or set members, that this format cannot store,
+        /// the server uses the oldest Redis format that can and logs the change. To convert files for other
+        /// servers, use `dovetail-check --convert`.
         rdb_format: RdbFormat = RdbFormat::Redis7,
         "rdb-format", choice::<RdbFormat>(), Mutable, Live;
 
-        /// Whether snapshots, full resyncs and AOF rewrites contain the data of modules beside the keys: the definitions
-        /// of search indexes, and what `INFO modules` lists as `carried`. Redis and Valkey load such a snapshot only if
-        /// they have the modules. With no, restarts and full resyncs lose the indexes.
+        /// Whether snapshots, full resyncs and AOF rewrites include module data that is not stored in keys:
+        /// search index definitions, and anything that `INFO modules` lists as `carried`. Redis and Valkey
+        /// can load such a snapshot only if they have the modules. With `no`, indexes are lost on a restart
+        /// or full resync.
         rdb_save_module_data: bool = true,
         "rdb-save-module-data", Kind::Bool, Mutable, Live;
 
@@ -101,8 +104,8 @@ group! {
         stop_writes_on_bgsave_error: bool = true,
         "stop-writes-on-bgsave-error", Kind::Bool, Mutable, Live;
 
-        /// In Redis, whether the data of RESTORE are checked in full. This server always checks them in
-        /// full, whatever the value is.
+        /// In Redis, whether RESTORE fully validates its payload. Dovetail always does, regardless of this
+        /// setting.
         sanitize_dump_payload: SanitizePayload = SanitizePayload::No,
         "sanitize-dump-payload", choice::<SanitizePayload>(), Mutable, Live;
 
@@ -110,11 +113,12 @@ group! {
         appendonly: bool = false,
         "appendonly", Kind::Bool, Mutable(PersistenceBackend), Live;
 
-        /// The backend that stores the dataset. `auto` is `rdb` with `appendonly no`, else `hybrid` or `aof` as
-        /// `aof-use-rdb-preamble` says. Any other name sets these two directives to what its backend does.
-        /// `checkpoint` is for tiering: it keeps an AOF whose base file leaves the cold values in `tiered-dir`. So they are
-        /// on disk only once, and a start does not read them. A copy of the AOF alone is then no backup.
-        /// When CONFIG SET switches from one AOF backend to another, both are written until the new one is complete.
+        /// The persistence backend. `auto` means `rdb` with `appendonly no`, and otherwise `hybrid` or `aof`,
+        /// depending on `aof-use-rdb-preamble`. Any other value sets those two directives to match.
+        /// `checkpoint` is for tiering: the AOF's base file refers to the cold values in `tiered-dir`, so
+        /// they are stored only once and are not read at startup. A copy of the AOF alone is then not a
+        /// backup. When CONFIG SET switches between AOF backends, the server writes to both until the new one
+        /// is complete.
         backend: BackendName = BackendName::AUTO.into(),
         "persistence-backend", Kind::Backend(Selector::Persistence), Mutable(Storage, PersistenceBackend), Live;
 
@@ -141,7 +145,7 @@ group! {
         auto_aof_rewrite_percentage: u32 = 100,
         "auto-aof-rewrite-percentage", COUNT, Mutable, Live;
 
-        /// The server never rewrites an append-only file automatically that is smaller than this.
+        /// The append-only file must be at least this large before the server rewrites it automatically.
         auto_aof_rewrite_min_size: u64 = 64 << 20,
         "auto-aof-rewrite-min-size", MEMORY, Mutable, Live;
 
@@ -150,8 +154,9 @@ group! {
         aof_load_truncated: bool = true,
         "aof-load-truncated", Kind::Bool, Mutable, Live;
 
-        /// How many damaged bytes at the end of the append-only file the server may drop at start: all from the first
-        /// malformed record on. It never drops data that fail a checksum, and none in the replication modes quorum and all.
+        /// Maximum number of bytes that the server can discard from a damaged append-only file at startup,
+        /// counted from the first malformed record to the end. It never discards data that fails a checksum,
+        /// and it discards nothing in the replication modes quorum and all.
         aof_load_corrupt_tail_max_size: u64 = 0,
         "aof-load-corrupt-tail-max-size", LONG, Mutable, Live;
 

@@ -83,8 +83,8 @@ group! {
         supervised: Supervision = Supervision::No,
         "supervised", choice::<Supervision>(), StartOnly, Live;
 
-        /// The version of Redis that `INFO` and `HELLO` name. Some clients use features only from a version on, and some refuse
-        /// replies with fields that this version does not have, so newer fields are left out.
+        /// The Redis version that `INFO` and `HELLO` report. Some clients enable features based on it. Others
+        /// reject reply fields that they do not expect from that version, so the server omits newer fields.
         redis_version: ClaimedVersion = ClaimedVersion([8, 8, 0]),
         "redis-version",
         Kind::Checked { shape: "a version such as 8.2.0", check: |_| Ok(()) }, Mutable, Live;
@@ -93,8 +93,9 @@ group! {
         shutdown_timeout_secs: u32 = 10,
         "shutdown-timeout", COUNT, Mutable, Live;
 
-        /// How the server shuts down on SIGINT: `default`, or any of `save`, `nosave`, `now`, `force`, `safe` and `failover`,
-        /// as in the command SHUTDOWN. With `safe`, a primary of a cluster goes on if no replica can take over.
+        /// How the server shuts down on SIGINT: `default`, or any of `save`, `nosave`, `now`, `force`, `safe`
+        /// and `failover`, as in the SHUTDOWN command. With `safe`, a cluster primary keeps running if no
+        /// replica can take over.
         shutdown_on_sigint: ShutdownOptions = ShutdownOptions::default(),
         "shutdown-on-sigint", Kind::Choices(ShutdownOptions::KEYWORDS), Mutable, Live;
 
@@ -122,9 +123,8 @@ group! {
         "oom-score-adj-values", Kind::List { shape: "three integers from -2000 to 2000" },
         Mutable(Process), Live;
 
-        /// Whether the server turns transparent huge pages off for its process when the kernel uses them
-        /// for all memory. When the kernel uses them on request only, the server requests them for its
-        /// hash table.
+        /// Whether the server disables transparent huge pages for its process when the kernel's setting is
+        /// `always`. When the setting is `madvise`, the server requests them for its hash table.
         disable_thp: bool = true,
         "disable-thp", Kind::Bool, StartOnly, Live;
 
@@ -145,7 +145,8 @@ group! {
         bgsave_cpulist: Text = Text::default(),
         "bgsave-cpulist" | "bgsave_cpulist", Kind::Text, StartOnly, Live;
 
-        /// Locale that SORT uses to compare text. This server always compares bytes, so it takes only locales that do the same.
+        /// Locale that SORT uses to compare text. Dovetail always compares bytes, so it accepts only locales
+        /// that do the same.
         locale_collate: Text = Text::default(),
         "locale-collate", Kind::Checked { shape: "empty, C, POSIX or C.UTF-8", check: check_locale }, Mutable,
         Later("SORT compares bytes, as these locales do");

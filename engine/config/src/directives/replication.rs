@@ -38,8 +38,8 @@ group! {
         replica_serve_stale_data: bool = true,
         "replica-serve-stale-data" | "slave-serve-stale-data", Kind::Bool, Mutable, Live;
 
-        /// Whether a replica refuses writes from clients. With `no`, its data may differ from those of its primary, so it
-        /// skips a change that fails because of that.
+        /// Whether a replica refuses writes from clients. With `no`, its data can diverge from the primary's,
+        /// and it skips any replicated write that fails as a result.
         replica_read_only: bool = true,
         "replica-read-only" | "slave-read-only", Kind::Bool, Mutable, Live;
 
@@ -63,8 +63,9 @@ group! {
         repl_diskless_load: DisklessLoad = DisklessLoad::Disabled,
         "repl-diskless-load", choice::<DisklessLoad>(), Mutable(Storage), Live;
 
-        /// A replica keeps its data if its primary has restarted and lost some of them: it has older data, or less than this
-        /// percentage of the keys of the replica. 0 takes over every dataset.
+        /// Protects a replica from a primary that restarted and lost data. The replica keeps its own data if
+        /// the primary's is older, or if the primary has fewer than this percentage of the replica's keys.
+        /// With 0, the replica accepts any dataset.
         replica_min_keys_percent: u32 = 50,
         "replica-min-keys-percent", int(0, 100), Mutable, Live;
 
@@ -95,8 +96,8 @@ group! {
         repl_backlog_ttl_secs: u64 = 3600,
         "repl-backlog-ttl", LONG, Mutable, Live;
 
-        /// Priority for promotion by Sentinel: the replica with the lowest number is promoted first, one
-        /// with 0 never.
+        /// Priority for promotion by Sentinel. The replica with the lowest number is promoted first, but a
+        /// replica with 0 is never promoted.
         replica_priority: u32 = 100,
         "replica-priority" | "slave-priority", COUNT, Mutable, Live;
 
@@ -122,8 +123,8 @@ group! {
         min_replicas_max_lag_secs: u32 = 10,
         "min-replicas-max-lag" | "min-slaves-max-lag", COUNT, Mutable, Live;
 
-        /// Whether a replica ignores `maxmemory` and leaves eviction to its primary. With `no`, it skips a change that fails
-        /// because of its data, for example because it has evicted the key.
+        /// Whether a replica ignores `maxmemory` and leaves eviction to its primary. With `no`, it skips any
+        /// replicated write that fails because its data differs, for example because it has evicted the key.
         replica_ignore_maxmemory: bool = true,
         "replica-ignore-maxmemory" | "slave-ignore-maxmemory", Kind::Bool, Mutable, Live;
 
@@ -135,10 +136,11 @@ group! {
         replica_ignore_disk_write_errors: bool = true,
         "replica-ignore-disk-write-errors", Kind::Bool, Mutable, Missing(REPLICAS_CONTINUE);
 
-        /// What a replica does when a command from its primary fails: `ignore` keeps the server running. It
-        /// stops before the write, and asks for a full resync. Only with `replica-read-only no` or `replica-ignore-maxmemory no`,
-        /// it skips a write that fails because of its data. `panic-on-replicas` shuts the replica down; `panic` does so too, and
-        /// refuses to start on an append-only file with a command that fails.
+        /// What a replica does when a command from its primary fails. With `ignore`, it keeps running, stops
+        /// before that write, and requests a full resync. If `replica-read-only` or
+        /// `replica-ignore-maxmemory` is `no`, it instead skips a write that fails because its data differs.
+        /// `panic-on-replicas` shuts the replica down. `panic` does the same, and also refuses to start if a
+        /// command in the append-only file fails.
         propagation_error_behavior: PropagationError = PropagationError::Ignore,
         "propagation-error-behavior", choice::<PropagationError>(), Mutable, Live;
 
@@ -153,14 +155,15 @@ group! {
         replication_copies: u32 = 3,
         "replication-copies", int(1, 1000), Mutable, Live;
 
-        /// In the replication modes quorum and all: for so many milliseconds after a majority has confirmed the primary, it
-        /// answers reads without asking again. A failover takes at least as long. This relies on the monotonic clocks of
-        /// the servers running at about the same speed. 0 turns leases off.
+        /// Length of the primary's read lease in milliseconds, in the replication modes quorum and all; 0
+        /// turns leases off. After a majority confirms the primary, it serves reads for this long without
+        /// asking again. A failover takes at least as long as the lease. Leases are safe only if the servers'
+        /// monotonic clocks run at about the same speed.
         quorum_lease_ms: u32 = 0,
         "quorum-lease-ms", int(0, 60_000), Mutable, Live;
 
-        /// In the replication modes quorum and all: whether a replica answers the reads of all clients, although its data
-        /// may be old. Otherwise it answers only those of clients that have sent READONLY.
+        /// Whether a replica serves possibly stale reads to all clients, in the replication modes quorum and
+        /// all. Otherwise, it serves reads only to clients that have sent READONLY.
         quorum_replica_reads: bool = false,
         "quorum-replica-reads", Kind::Bool, Mutable, Live;
 
@@ -192,19 +195,20 @@ group! {
         "replica-full-sync-buffer-limit", MEMORY, Mutable,
         Later("the primary keeps these writes, within its own limit");
 
-        /// The servers of NATS JetStream or Kafka through which changes travel to other servers: `nats://host:port` or
-        /// `kafka://host:port`, several separated by commas. A primary writes its changes there, and servers with
-        /// `replicaof replication-log 0` follow. A build with cargo needs `--features jetstream` or `--features kafka`.
+        /// The NATS JetStream or Kafka brokers to replicate through, as a comma-separated list of
+        /// `nats://host:port` or `kafka://host:port`. A primary publishes its changes there, and servers with
+        /// `replicaof replication-log 0` read them. If you build with Cargo, add `--features jetstream` or
+        /// `--features kafka`.
         replication_log: Secret = Secret::default(),
         "replication-log", Kind::Secret, StartOnly, Live;
 
-        /// The name of the dataset in the log between the servers. Each primary needs its own.
+        /// Name of this dataset in the replication log. Each primary needs its own.
         replication_log_name: Text = Text::from("dovetail"),
         "replication-log-name", Kind::Checked { shape: "letters, digits, - and _", check: check_log_name },
         StartOnly, Live;
 
-        /// A replication link that gets all changes, besides the replicas and `replication-log`. A program that embeds
-        /// the server can register such links.
+        /// A replication link that receives all changes, in addition to the replicas and `replication-log`.
+        /// Programs that embed the server can register such links.
         replication_link: BackendName = BackendName::NONE.into(),
         "replication-link", Kind::Backend(Selector::Link), StartOnly, Live;
 

@@ -10,11 +10,11 @@ const NO_PARTIAL_RESULTS: &str = "A query that exceeds its timeout always fails,
 group! {
     /// The defaults and limits of search.
     Search at search {
-        /// The dialect of a query without the option DIALECT.
+        /// Dialect for queries that do not specify DIALECT.
         default_dialect: u32 = 1,
         "search-default-dialect", int(1, 4), Mutable, Live;
 
-        /// The scorer of a query without the option SCORER.
+        /// Scorer for queries that do not specify SCORER.
         default_scorer: Scorer = Scorer::Standard,
         "search-default-scorer", choice::<Scorer>(), Mutable, Live;
 
@@ -26,11 +26,13 @@ group! {
         max_prefix_expansions: u64 = 200,
         "search-max-prefix-expansions", int(1, i64::MAX), Mutable, Live;
 
-        /// The most results that LIMIT of FT.SEARCH may ask for or reach with its offset; -1 is no limit.
+        /// Maximum number of results that the LIMIT of FT.SEARCH can request, including its offset; -1 means
+        /// no limit.
         max_search_results: i64 = 1_000_000,
         "search-max-search-results", int(-1, i64::MAX), Mutable, Live;
 
-        /// The most rows in a reply of FT.AGGREGATE or FT.HYBRID, or in one read of a cursor; -1 is no limit.
+        /// Maximum number of rows in a reply from FT.AGGREGATE or FT.HYBRID, or in one cursor read; -1 means
+        /// no limit.
         max_aggregate_results: i64 = -1,
         "search-max-aggregate-results", int(-1, i64::MAX), Mutable, Live;
 

@@ -71,7 +71,8 @@ fn is_unrestricted_default_user(argv: &[&[u8]]) -> bool {
 group! {
     /// Passwords, users and permissions.
     Security at security {
-        /// Password that clients must send with AUTH before other commands; empty requires none.
+        /// Password that clients must send with AUTH before other commands. If empty, no password is
+        /// required.
         requirepass: Secret = Secret::default(),
         "requirepass", Kind::Secret, Mutable(DefaultUser), Live;
 
@@ -100,8 +101,9 @@ group! {
         "user", Kind::Checked { shape: "name and rules", check: |_| Ok(()) },
         StartOnly, Live, FileOnly;
 
-        /// File with the users, one `user` line for each; lines that begin with `#` are comments. ACL LOAD reads it
-        /// again, and ACL SAVE writes it, without the comments. Do not use it together with `user` lines in the configuration.
+        /// File that defines the users, with one `user` line each. Lines that start with `#` are comments.
+        /// ACL LOAD reloads the file, and ACL SAVE rewrites it without the comments. Do not combine it with
+        /// `user` lines in the configuration.
         aclfile: Text = Text::default(),
         "aclfile", Kind::PlainText, StartOnly, Live;
 

@@ -130,8 +130,8 @@ group! {
         "list-max-ziplist-entries" | "list-max-ziplist-value" | "lua-replicate-commands" | "events-per-io-thread", ANY_ARGUMENTS,
         StartOnly, Later("Redis or Valkey ignore them too"), FileOnly;
 
-        /// Directives of newer versions of Redis and Valkey that tune what this server does in another way, or what only
-        /// their own commands need.
+        /// Directives from newer versions of Redis and Valkey. They tune features that Dovetail implements
+        /// differently, or apply only to commands that Dovetail does not have.
         foreign: Declarations = Declarations::default(),
         "off-cpu-tracking" | "hash-min-template-entries" | "hash-max-template-entries" | "maxmemory-scripts"
             | "priority-subnets" | "priority-preemptive-poll-interval-us" | "backupdirname" | "backup-sealed-ttl", ANY_ARGUMENTS,

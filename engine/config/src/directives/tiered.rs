@@ -9,15 +9,15 @@ use crate::setting::{Kind, Text};
 group! {
     /// Cold values on disk (tiering).
     Tiered at tiered {
-        /// Where the server keeps cold values when `maxmemory` is reached, instead of evicting their keys:
-        /// `log` (its own files), `redb` (a library, if the server was built with it), or
-        /// `none`, which keeps all values in memory. Keys always stay in memory. It needs `maxmemory`;
-        /// docs/operations/tiering.md explains the rest.
+        /// Where the server moves cold values when it reaches `maxmemory`, instead of evicting their keys.
+        /// `log` is the built-in store, `redb` uses that library if the build includes it, and `none` keeps
+        /// all values in memory. Keys always stay in memory. Tiering requires `maxmemory`. See
+        /// docs/operations/tiering.md.
         store: BackendName = BackendName::NONE.into(),
         "tiered-store", Kind::Backend(Selector::ColdStore), StartOnly, Live;
 
-        /// The directory for the files of cold values; a relative name is in `dir`. Use a local SSD. These
-        /// files outlive a crash only with `persistence-backend checkpoint`.
+        /// Directory for the cold store; a relative path is resolved against `dir`. Use a local SSD. The
+        /// store survives a crash only with `persistence-backend checkpoint`.
         dir: Text = Text::from("tiered"),
         "tiered-dir", Kind::PlainText, StartOnly, Live;
 
@@ -27,18 +27,20 @@ group! {
         compression: Compression = Compression::Lz4,
         "tiered-compression", choice::<Compression>(), Mutable, Live;
 
-        /// The maximum space for cold values on disk; 0 is no limit. About two thirds of it hold values. At
-        /// this limit the server evicts keys or refuses writes, as `maxmemory-policy` says.
+        /// Maximum disk space for the cold store; 0 means no limit. About two thirds of it is available for
+        /// values. At the limit, the server evicts keys or refuses writes according to `maxmemory-policy`.
         max_disk: u64 = 0,
         "tiered-max-disk", MEMORY, Mutable, Live;
 
-        /// Strings and small collections of fewer bytes stay in memory, because moving them would free too little.
+        /// Strings and small collections below this many bytes stay in memory, because moving them would free
+        /// too little.
         min_value_size: u32 = 64,
         "tiered-min-value-size", int(0, 2048), StartOnly, Live;
 
-        /// A list, stream, hash or set of 32 such pages or more moves to disk and back in pages, and a command reads only those
-        /// that it needs. The pages of lists and streams are their nodes. With 0, each value moves as a whole,
-        /// except for a time series with labels or rules.
+        /// Page size for large collections. A list, stream, hash, set or sorted set of at least 32 pages
+        /// moves to and from disk page by page, and a command reads only the pages that it needs. Lists and
+        /// streams use their nodes as pages. With 0, every value moves as a whole, except for time series
+        /// with labels or rules.
         page_size: u32 = 4096,
         "tiered-page-size", int(0, 1 << 20), Mutable, Live;
 

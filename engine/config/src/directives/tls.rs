@@ -58,9 +58,9 @@ group! {
         tls_auth_clients: TlsAuthClients = TlsAuthClients::Yes,
         "tls-auth-clients", choice::<TlsAuthClients>(), Mutable(Certificates), Live;
 
-        /// Which field of a client's certificate is its user name: `CN` or `URI`, the subject alternative names of this
-        /// type. The client is logged in as the first of these users that is enabled, without a password. If there is
-        /// none, it stays the default user.
+        /// Which field of a client certificate holds the user name: `CN` for the common name, or `URI` for
+        /// the subject alternative names of that type. The client is logged in without a password as the
+        /// first matching user that is enabled. If there is no such user, it remains the default user.
         tls_auth_clients_user: TlsClientUser = TlsClientUser::Off,
         "tls-auth-clients-user", choice::<TlsClientUser>(), Mutable(Certificates), Live;
 
@@ -69,8 +69,8 @@ group! {
         tls_replication: bool = false,
         "tls-replication", Kind::Bool, Mutable(Certificates), Live;
 
-        /// Whether nodes of a cluster connect to each other with TLS, and MIGRATE to the other server. Each node then
-        /// needs a certificate of an authority that the others trust.
+        /// Whether cluster nodes connect to each other with TLS, and whether MIGRATE uses TLS. Each node then
+        /// needs a certificate from an authority that the others trust.
         tls_cluster: bool = false,
         "tls-cluster", Kind::Bool, Mutable(Certificates, ClusterBus), Live;
 
@@ -97,7 +97,7 @@ group! {
         tls_groups: Text = Text::default(),
         "tls-groups", Kind::Text, Mutable(Certificates), Live;
 
-        /// Whether the server chooses the cipher by its own order of preference, not by that of the client.
+        /// Whether the server's cipher preferences take priority over the client's.
         tls_prefer_server_ciphers: bool = false,
         "tls-prefer-server-ciphers", Kind::Bool, Mutable(Certificates), Live;
 
@@ -110,13 +110,14 @@ group! {
         "tls-session-cache-size", COUNT, Mutable(Certificates),
         Later("clients keep their sessions themselves, in encrypted tickets");
 
-        /// For how many seconds a client can resume a TLS session, at least. The server forgets the key after twice
-        /// this time.
+        /// Minimum number of seconds for which a client can resume a TLS session. The server discards the key
+        /// after twice this time.
         tls_session_cache_timeout_secs: u32 = 300,
         "tls-session-cache-timeout", COUNT, Mutable(Certificates), Live;
 
-        /// How often the server checks whether certificate and key files have changed, in seconds; 0 never checks. It
-        /// uses new ones for new connections. If they are wrong, it logs a warning and keeps the old ones.
+        /// How often the server checks the certificate and key files for changes, in seconds; 0 never checks.
+        /// New connections use the new files. If those are invalid, the server logs a warning and keeps the
+        /// old ones.
         tls_auto_reload_interval_secs: u32 = 60,
         "tls-auto-reload-interval", COUNT, Mutable(Certificates), Live;
     }
