@@ -26,7 +26,7 @@ jobs:
       # Without it, the suites with AddressSanitizer are reported as not run.
       - name: Install a nightly compiler
         run: rustup toolchain install nightly --profile minimal
-      # Redis 8.8, the oracle of the differential tests, comes from conda-forge.
+      # Redis 8.8 (the oracle of the differential tests), mdBook and lychee come from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run
 

@@ -6,6 +6,7 @@
     reason = "a tool prints for its user"
 )]
 
+mod book;
 mod docs;
 mod lab;
 mod package;
@@ -49,6 +50,8 @@ enum Task {
         #[arg(long)]
         check: bool,
     },
+    /// Build the documentation as a searchable site, in target/book/html.
+    Book(book::BookArgs),
     /// Compare the command table with the public list of Redis commands.
     Surface,
     /// Install the programs that the tests use: Redis 7.0 and 8.8, redis-py, ioredis, node-redis.
@@ -125,6 +128,7 @@ fn run(task: Task) -> Result<()> {
         Task::Tidy => tidy::run(&workspace),
         Task::Docs { check: true } => docs::compare(&workspace),
         Task::Docs { check: false } => docs::write(&workspace),
+        Task::Book(args) => book::run(&workspace, args),
         Task::Surface => surface::run(&workspace),
         Task::Setup { kafka: true, .. } => programs::install_tansu(&workspace),
         Task::Setup { programs: true, .. } => programs::install(&workspace),

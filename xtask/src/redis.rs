@@ -7,8 +7,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::setup::start_afresh;
-use crate::workspace::{output_of, program, remove_folder, version_of};
+use crate::setup::{conda_install, start_afresh};
+use crate::workspace::{output_of, program, version_of};
 
 /// The oldest release series that must be able to load the files of Dovetail, and to replicate it.
 const SERIES: &str = "7.0.";
@@ -41,7 +41,7 @@ pub(crate) fn install(folder: &Path) -> Result<()> {
     if version_in(folder, SERIES).is_err()
         && let Err(debian) = from_debian(folder)
     {
-        from_conda_forge(folder, &format!("{SERIES}*")).with_context(|| {
+        conda_install(folder, &format!("redis-server={SERIES}*")).with_context(|| {
             format!("it needs Debian 12, Ubuntu 24.04 or `micromamba`. With apt: {debian:#}\nWith micromamba")
         })?;
     }
@@ -52,7 +52,8 @@ pub(crate) fn install(folder: &Path) -> Result<()> {
 /// Puts the programs of the [`ORACLE`] into `folder/bin`, unless they are there. Debian does not have this release.
 pub(crate) fn install_oracle(folder: &Path) -> Result<()> {
     if version_in(folder, ORACLE).is_err() {
-        from_conda_forge(folder, ORACLE).context("it needs `micromamba`")?;
+        conda_install(folder, &format!("redis-server={ORACLE}"))
+            .context("it needs `micromamba`")?;
     }
     println!("redis-server {}", version_in(folder, ORACLE)?);
     Ok(())
@@ -105,13 +106,4 @@ fn from_debian(folder: &Path) -> Result<()> {
         fs::set_permissions(launcher, fs::Permissions::from_mode(0o755))?;
     }
     version_in(folder, SERIES).map(drop)
-}
-
-/// Installs a `version` of Redis, such as `8.8.0` or `7.0.*`, into `folder`.
-fn from_conda_forge(folder: &Path, version: &str) -> Result<()> {
-    // micromamba refuses a folder that it has not made.
-    remove_folder(folder)?;
-    let options = "create --quiet --yes --override-channels --channel conda-forge --prefix";
-    let package = format!("redis-server={version}");
-    output_of(program("micromamba", options).arg(folder).arg(package)).map(drop)
 }

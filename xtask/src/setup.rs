@@ -98,6 +98,14 @@ pub(crate) fn npm_install(folder: &Path, packages: &[&str]) -> Result<()> {
     output_of(program("npm", options).arg(folder).args(packages)).map(drop)
 }
 
+/// Replaces the folder by one with a package from conda-forge, such as `redis-server=7.0.*`.
+pub(crate) fn conda_install(folder: &Path, package: &str) -> Result<()> {
+    // micromamba refuses a folder that it has not made.
+    remove_folder(folder)?;
+    let options = "create --quiet --yes --override-channels --channel conda-forge --prefix";
+    output_of(program("micromamba", options).arg(folder).arg(package)).map(drop)
+}
+
 fn version_in(package: &Path) -> Option<String> {
     let text = fs::read_to_string(package).ok()?;
     let json: serde_json::Value = serde_json::from_str(&text).ok()?;

@@ -217,6 +217,12 @@ pub(crate) const SUITES: &[Suite] = &[
         "are the rules about lengths, headers and unfinished work kept?",
         one!(Xtask, "tidy"),
     ),
+    suite(
+        "book",
+        "does the documentation build as a site, with every page listed and no broken link?",
+        one!(Xtask, "book --check"),
+    )
+    .waits(),
     // The second line has the doctests of the libraries whose other tests `cargo test` runs through another package.
     suite(
         "tools",
