@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
 
 use crate::setup::{conda_install, start_afresh};
@@ -40,10 +40,9 @@ pub(crate) fn run(workspace: &Workspace, args: BookArgs) -> Result<()> {
     let folder = workspace.target.join("book");
     start_afresh(&folder)?;
     site.write(&folder.join("src"))?;
-    fs::copy(
-        workspace.root.join("docs/book.toml"),
-        folder.join("book.toml"),
-    )?;
+    for name in ["book.toml", "book.css"] {
+        fs::copy(workspace.root.join("docs").join(name), folder.join(name))?;
+    }
 
     let mut mdbook = program(MDBOOK.find(workspace)?, "build");
     output_of(mdbook.arg(&folder))?;
@@ -75,7 +74,10 @@ fn check_links<'a>(
 ) -> Result<()> {
     // The site is in the target folder, which lychee would skip because git ignores it.
     let options = "--offline --include-fragments --no-ignore --no-progress";
-    output_of(program(lychee, options).args(inputs).current_dir(folder)).map(drop)
+    let mut command = program(lychee, options);
+    let status = command.args(inputs).current_dir(folder).status()?;
+    ensure!(status.success(), "lychee failed ({status})");
+    Ok(())
 }
 
 /// A program from conda-forge, whose package has the same name.
