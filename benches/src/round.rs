@@ -3,11 +3,12 @@
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 
+pub(crate) use crate::compare::progress::steps as progress;
 use crate::parameters::{Parameter, Parameters, Role, Scenario, values_of};
 use crate::record::{Row, Section};
 use crate::server::{Server, System, Target, Testbed};
@@ -313,14 +314,6 @@ pub(crate) fn order(systems: usize, round: u32, seed: u64) -> Vec<usize> {
         order.reverse();
     }
     order
-}
-
-/// A progress bar on standard error.
-pub(crate) fn progress(steps: usize) -> ProgressBar {
-    let style =
-        ProgressStyle::with_template("[{elapsed_precise}] {bar:30} {percent:>3}% {wide_msg}");
-    ProgressBar::new(steps as u64)
-        .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
 }
 
 #[cfg(test)]

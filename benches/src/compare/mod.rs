@@ -2,6 +2,7 @@
 //!
 //! Each round measures every section once, so that a short disturbance of the machine cannot spoil a whole table.
 
+pub(crate) mod progress;
 pub(crate) mod suite;
 
 use std::fs;
@@ -10,9 +11,10 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
 
+use self::progress::{Outlook, Progress};
 use self::suite::Invocation;
 use crate::args::CompareArgs;
-use crate::measure::{Machine, Process};
+use crate::measure::{CpuTimes, Machine, Process};
 use crate::parameters::{Scenario, parse_parameters, shell_line, texts_of, values_of};
 use crate::record::{Record, Row, Section};
 use crate::report::{export, overview, print_text, read_json, write_text};
@@ -117,7 +119,11 @@ fn invocations(args: &CompareArgs, texts: &[&str]) -> Result<Vec<Invocation>> {
 
 /// Measures all rounds, and writes the files after each.
 fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Record> {
-    let invocations = invocations(args, texts)?;
+    let mut invocations = invocations(args, texts)?;
+    let servers = args.programs.find_systems()?;
+    for invocation in &mut invocations {
+        invocation.add_peers(&servers);
+    }
     let sections = invocations.iter().map(|one| section(args, one)).collect();
     let mut record = Record {
         machine,
@@ -128,8 +134,8 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
 
     let time_of = |minutes| Duration::try_from_secs_f64(60.0 * minutes).context("--minutes");
     let time = args.minutes.map(time_of).transpose()?;
-    let end = time.map(|time| Instant::now() + time);
-    let servers = args.programs.find_systems()?;
+    let start = Instant::now();
+    let end = time.map(|time| start + time);
     let mut jobs = Vec::new();
     for invocation in invocations {
         jobs.push(Job::new(args, invocation, &servers)?);
@@ -141,11 +147,15 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
     let mut slowness = 1.0_f64;
     for number in 0.. {
         let mut has_run = false;
-        for (index, job) in jobs.iter_mut().enumerate() {
+        for index in 0..jobs.len() {
+            let outlook = match end {
+                Some(end) => Outlook::Until(end),
+                None => remaining_rounds(args, &jobs, &record, index),
+            };
+            let job = &mut jobs[index];
             let section = &record.sections[index];
-            let systems = job.systems.len().max(1) as f64;
-            let expected = job.invocation.entry.seconds.map(|each| each * systems);
-            let rounds = args.rounds.unwrap_or(job.invocation.default_rounds());
+            let expected = job.expected_seconds();
+            let rounds = job.rounds(args);
             let left = end.map(|end| end.saturating_duration_since(Instant::now()).as_secs_f64());
             let (fits, status) = match left {
                 None => (number < rounds, format!("round {} of {rounds}", number + 1)),
@@ -155,7 +165,7 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
                         _ => section.seconds,
                     };
                     let fits = needed < left && section.runs == number;
-                    (fits, format!("{left:.0} s left"))
+                    (fits, format!("round {}", number + 1))
                 }
             };
             if job.has_ended || !fits {
@@ -163,11 +173,16 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
             }
 
             has_run = true;
-            print_text(&format!("== {} ({status})", section.title));
+            let time_left = progress::time_left_at_start(&outlook);
+            print_text(&format!("== {} ({status}, {time_left})", section.title));
+            let progress = Progress::show(start, outlook);
+
             // Without a time estimate, the first round gets a deadline, because it may not fit into the time limit.
             let needs_deadline = number == 0 && expected.is_none();
             let deadline = if needs_deadline { end } else { None };
             let ended = job.run_round(args, number, deadline, &mut record, index)?;
+            drop(progress);
+
             let took = record.sections[index].seconds;
             slowness = slowness.max(expected.map_or(0.0, |expected| took / expected));
             save(args, &record)?;
@@ -181,6 +196,29 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
         }
     }
     Ok(record)
+}
+
+/// The rounds that remain when the job at index `next` is about to run. Each is expected to take as long as its job's
+/// last round did.
+fn remaining_rounds(args: &CompareArgs, jobs: &[Job], record: &Record, next: usize) -> Outlook {
+    let mut current = None;
+    let mut later = Vec::new();
+    for (index, (job, section)) in jobs.iter().zip(&record.sections).enumerate() {
+        if job.has_ended {
+            continue;
+        }
+        let seconds = match section.runs {
+            0 => job.expected_seconds(),
+            _ => Some(section.seconds),
+        };
+        let mut begun = section.runs;
+        if index == next {
+            current = seconds;
+            begun += 1;
+        }
+        later.extend((begun..job.rounds(args)).map(|_| seconds));
+    }
+    Outlook::Rounds { current, later }
 }
 
 /// Creates the section of the report that will hold the results of `invocation`.
@@ -247,6 +285,16 @@ impl Job {
         })
     }
 
+    fn rounds(&self, args: &CompareArgs) -> u32 {
+        args.rounds.unwrap_or(self.invocation.default_rounds())
+    }
+
+    /// The time of a round according to the suite, if it gives one.
+    fn expected_seconds(&self) -> Option<f64> {
+        let systems = self.systems.len().max(1) as f64;
+        self.invocation.entry.seconds.map(|each| each * systems)
+    }
+
     /// Measures one round, and adds its results to a section of the record. The inner `Result` is an error if the
     /// benchmark itself has failed.
     fn run_round(
@@ -283,8 +331,16 @@ impl Job {
         round.results.remarks.extend(remarks);
 
         let begin = Instant::now();
+        let cpu_before = CpuTimes::now();
         let measure = || (benchmark.measure)(&mut round);
         let ended = self.pinning.on_client_core(measure)?;
+        if let (Some(before), Some(after)) = (cpu_before, CpuTimes::now()) {
+            round
+                .results
+                .other_load
+                .extend(after.other_percent_since(before));
+        }
+
         let error = ended.as_ref().err().map(|error| format!("{error:#}"));
         round.results.remarks.extend(error);
         self.has_ended = ended.is_err() || round.results.rows.is_empty();

@@ -6,9 +6,10 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde::Deserialize;
 
 use crate::benchmarks::{self, cache};
-use crate::notes::{self, LESSONS, Lesson, NOTES};
+use crate::notes::{self, LESSONS, Lesson, NOTES, Peers};
 use crate::parameters::{Parameter, Parameters, Role, parse_parameters, values_of};
 use crate::round::Benchmark;
+use crate::server::System;
 use crate::server::variants::{self, SERVER};
 
 /// The default suite: the most important results of all benchmarks. It runs if the user gives no parameters.
@@ -70,6 +71,9 @@ pub(crate) struct Entry {
     /// True if `name` is that of a lesson of the notes.
     #[serde(skip)]
     pub(crate) is_lesson: bool,
+    /// The installed servers that join Dovetail in a lesson.
+    #[serde(skip)]
+    peers: Option<Peers>,
 }
 
 /// One benchmark to run, with all its parameters.
@@ -95,6 +99,8 @@ pub(crate) fn named(name: &str) -> Result<Vec<Entry>> {
             title: Some(lesson.title.to_owned()),
             rounds: Some(notes::ROUNDS),
             is_lesson: true,
+            peers: Some(lesson.peers),
+            seconds: Some(lesson.seconds),
             ..entry(lesson.command)
         };
         return Ok(LESSONS.iter().map(of_lesson).collect());
@@ -159,7 +165,11 @@ pub(crate) fn invocations(entries: Vec<Entry>, params: &Parameters) -> Result<Ve
 impl Invocation {
     /// Combines the parameters of a suite's entry with those of the user, which take precedence.
     /// Parameters that neither gives get their defaults.
-    fn new(entry: Entry, of_user: &Parameters) -> Result<Self> {
+    fn new(mut entry: Entry, of_user: &Parameters) -> Result<Self> {
+        if !values_of(of_user, SERVER).is_empty() {
+            entry.peers = None;
+        }
+
         let mut texts = entry.command.split_whitespace();
         let benchmark = benchmark(texts.next().unwrap_or_default())?;
         let mut given = parse_parameters(texts)?;
@@ -206,6 +216,18 @@ impl Invocation {
             given,
             params,
         })
+    }
+
+    /// Adds the peers of a lesson to the parameter `server`, as far as they are among `servers`.
+    pub(crate) fn add_peers(&mut self, servers: &[System]) {
+        let Some(peers) = self.entry.peers else {
+            return;
+        };
+        for (param, values) in self.given.iter_mut().chain(&mut self.params) {
+            if param == SERVER {
+                values.extend(peers.among(servers));
+            }
+        }
     }
 
     /// The number of rounds, unless the user gives one.
@@ -334,6 +356,21 @@ mod tests {
         );
         let persist = asked("persistence", "bytes=99 restart=after-rewrite").unwrap();
         assert_eq!(persist[2..], ["recovery bytes=99 restart=after-rewrite"]);
+    }
+
+    #[test]
+    fn lessons_get_installed_peers_unless_the_user_names_the_servers() {
+        let installed = [System::new("redis-8.8.0", crate::server::Kind::Peer, [])];
+        let servers = |text: &str| {
+            let params = parse_parameters(text.split_whitespace()).unwrap();
+            let mut first = invocations(named(NOTES).unwrap(), &params)
+                .unwrap()
+                .remove(0);
+            first.add_peers(&installed);
+            values_of(&first.given, SERVER).join(",")
+        };
+        assert_eq!(servers(""), "dovetail,redis-8.8.0");
+        assert_eq!(servers("server=dovetail"), "dovetail");
     }
 
     #[test]

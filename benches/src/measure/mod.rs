@@ -3,12 +3,14 @@
 
 mod latency;
 mod machine;
+mod other_load;
 mod process;
 mod stats;
 mod syscalls;
 
 pub(crate) use self::latency::{Latencies, Percentiles};
 pub(crate) use self::machine::Machine;
+pub(crate) use self::other_load::{CpuTimes, DISTURBING_PERCENT};
 pub(crate) use self::process::{Process, ThreadClock, ThreadTimes, Usage, thread_cpu_ns, timed};
 pub(crate) use self::stats::{Interval, MIN_ROUNDS, Stats, is_noise, ratio};
 pub(crate) use self::syscalls::COUNTER;

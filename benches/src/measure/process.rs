@@ -17,7 +17,7 @@ use anyhow::{Context as _, Result};
 use crate::load::Fields;
 
 /// The length of a clock tick in `/proc`, which has 100 ticks per second on every Linux.
-const TICK_S: f64 = 0.01;
+pub(super) const TICK_S: f64 = 0.01;
 
 /// A process of this machine, by its id. Its values can be read until it ends.
 #[derive(Clone, Copy, Debug)]

@@ -1,51 +1,121 @@
 //! The replication backlog: one that is too small turns a partial resync into a full one, or into several.
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 
-use super::{Figure, Lesson, Results, Verdict};
-use crate::benchmarks::replication::resync::{FULL, MISSED, OVERFLOWS, PARTIAL, SENT};
+use super::results::{median_round, rounded};
+use super::{Figure, Lesson, Peers, Results, Verdict, server_name};
+use crate::benchmarks::replication::resync::{
+    CATCH_UP, FULL, OVERFLOWS, PARTIAL, SENT, WAS_ABORTED, WAS_FULL, WAS_PARTIAL, WAS_UNFINISHED,
+};
 use crate::record::Row;
+use crate::record::row::Span;
+use crate::report::timeline::{Lane, Lanes, Segment, Tone};
 
 pub(super) static LESSON: Lesson = Lesson {
     name: "backlog",
-    title: "The replication backlog: partial and full resyncs",
-    claim: "A replica that reconnects gets only the writes that it has missed if the primary's backlog still holds them, \
-        and otherwise the whole dataset. If the writes during that full resync overflow the primary's buffer too, the \
-        resync begins again.",
-    method: "A replica is disconnected, misses some writes, and reconnects over a link of limited bandwidth while the \
-        writes go on. A proxy counts the bytes until it has caught up. The output buffer limit of replicas is set very \
-        low, to provoke the overflow with little data; a larger backlog raises \
-        that limit to its own size. The notes warn that the resync can begin again for ever. Dovetail \
-        lets the second attempt exceed the limit; the command at full size shows what other servers do, if any are \
-        installed.",
-    command: "resync server=dovetail keys=5k bytes=1k missed=1500k backlog=100k,1M,2M,8M rate=1k bandwidth=10M \
-        buffer=100k parallel=yes",
+    title: "Replication: catching up after a disconnect",
+    question: "A replica loses its connection for a moment. How does it catch up, and can that fail?",
+    explanation: &[
+        "A **replica** is a second server that keeps a copy of the data. The main server, the **primary**, streams \
+         every write to it. The primary also keeps the most recent writes in a buffer of fixed size, the **backlog**.",
+        "When a replica reconnects, it says how far it got. If the backlog still holds everything after that point, \
+         the primary sends just those writes: a **partial resync**. Otherwise it must send a snapshot of all the data: \
+         a **full resync**.",
+        "New writes keep arriving while the snapshot is on its way, and wait in an **output buffer**. If that buffer \
+         exceeds its limit, the primary drops the connection, and the replica has to start over.",
+    ],
+    diagram: include_str!("../../../docs/figures/lesson-backlog.svg"),
+    listing: None,
+    experiment: "A replica of a 5 MB dataset misses 1.5 MB of writes. It then reconnects over a link of 10 MB per \
+        second, while clients write another 1 MB per second. We try three backlog sizes, with the output buffer \
+        limited to only 0.1 MB.",
+    caption: "Each block is one attempt to resync, in the median round. We stop waiting after four seconds.",
+    why: &[
+        "The 8 MB backlog still holds the missed writes, so a partial resync is enough. The 1 MB backlog does not, so \
+         the whole dataset is sent. That can succeed at the first attempt, because the buffer limit is never lower than \
+         the backlog size.",
+        "With the smallest backlog, the buffer overflows before the snapshot has arrived. Nothing has changed for the \
+         next attempt, so it can fail in the same way, forever. This is the **endless resync**, and Redis 7.0 shows it. \
+         The cure is a larger backlog or a higher buffer limit.",
+        "Dovetail remembers that an attempt overflowed, and lets the next one exceed the limit. Redis 8 can send the \
+         new writes over a second connection during the snapshot, so that the replica buffers them too. That adds room, \
+         but the room still has a limit.",
+    ],
+    code: &[
+        ("The backlog", "engine/core/src/replication/backlog.rs"),
+        (
+            "Choosing between a partial and a full resync",
+            "engine/core/src/replication/resync.rs",
+        ),
+        (
+            "Breaking out of the endless resync",
+            "engine/core/src/replication/overruns.rs",
+        ),
+    ],
+    method: "A proxy limits the bandwidth and counts the bytes. The benchmark reads the primary's count of full \
+        resyncs every 5 ms. The buffer limit (`client-output-buffer-limit`, 256 MB by default in Redis) is set very \
+        low on both servers, to provoke the overflow with little data. The tables mark a replica that never caught up \
+        as INVALID, because its values are only lower bounds.",
+    command: "resync server=dovetail keys=5k bytes=1k missed=1500k backlog=8M,1M,100k rate=1k bandwidth=10M \
+        buffer=100k timeout=4 parallel=yes",
     full_command: "resync keys=200k bytes=1k missed=60M backlog=4M,40M,80M,320M rate=10k bandwidth=100M buffer=4M \
         timeout=20",
-    figure: Figure::BarsPerRow {
-        title: "MB that the primary sends until the replica has caught up",
-        bars: &[(SENT, "MB sent")],
-        heading,
-    },
-    table: &[SENT, PARTIAL, FULL, OVERFLOWS],
+    peers: Peers::NewestAndOldest,
+    seconds: 2.2,
+    figure: Figure::Timeline(timeline),
+    table: &[CATCH_UP, SENT, PARTIAL, FULL, OVERFLOWS],
     verdict,
+    peer_result,
 };
 
-fn heading(row: &Row) -> String {
-    let of = |param| row.scenario.number_of(param);
-    let (backlog, missed) = (of("backlog") / 1e6, of("missed") / 1e6);
-    let count = |label| row.value_of(label).unwrap_or(0.0);
-    let full = count(FULL);
-    let outcome = match full {
-        0.0 => "partial resync".to_owned(),
-        1.0 => "full resync".to_owned(),
-        _ if count(OVERFLOWS) > 0.0 => {
-            format!("new writes overflow it during the resync, {full} full resyncs")
-        }
-        _ => format!("{full} full resyncs"),
+fn timeline(results: &Results<'_>) -> Lanes {
+    let title = |row: &Row| {
+        let megabytes = |param| row.scenario.number_of(param) / 1e6;
+        let (backlog, missed) = (megabytes("backlog"), megabytes("missed"));
+        format!("Backlog of {backlog} MB, and {missed} MB of missed writes")
     };
-    let data = of("keys") * of("bytes") / 1e6;
-    format!("Backlog of {backlog} MB: {outcome} ({missed} MB missed, {data} MB of values)")
+    Lanes {
+        axis: "seconds since the replica reconnected",
+        legend: &[
+            (Tone::Good, "partial resync"),
+            (Tone::Normal, "full resync"),
+            (Tone::Bad, "full resync that was aborted"),
+            (Tone::Idle, "still running at the end"),
+        ],
+        groups: results.lanes_by("backlog", title, lane),
+    }
+}
+
+/// The attempts to resync in the median round. The row is invalid if the replica never caught up, but that is just
+/// what this lesson is about.
+fn attempts(row: &Row) -> Option<&[Span]> {
+    Some(row.episodes.get(median_round(row, CATCH_UP)?)?)
+}
+
+fn lane(row: &Row) -> Option<Lane> {
+    let attempts = attempts(row)?;
+    let segment = |span: &Span| {
+        let tone = match span.text.as_str() {
+            WAS_PARTIAL => Tone::Good,
+            WAS_FULL => Tone::Normal,
+            WAS_ABORTED => Tone::Bad,
+            _ => Tone::Idle,
+        };
+        Segment::new(span.from / 1e3, span.to / 1e3, tone)
+    };
+
+    let last = attempts.last()?;
+    let outcome = match (last.text.as_str(), attempts.len()) {
+        (WAS_UNFINISHED, 1) => "not caught up".to_owned(),
+        (WAS_UNFINISHED, count) => format!("{count} tries, not caught up"),
+        _ => format!("caught up in {} s", rounded(last.to / 1e3)),
+    };
+    Some(Lane {
+        name: server_name(row),
+        outcome,
+        segments: attempts.iter().map(segment).collect(),
+        ..Lane::default()
+    })
 }
 
 /// Checks that only a backlog that holds the missed writes gives a partial resync.
@@ -54,7 +124,6 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let sample = |backlog: &str, metric| results.sample(&format!("backlog={backlog}"), metric);
     let (full, overflows) = (sample(small, FULL)?, sample(small, OVERFLOWS)?);
     let (much, little) = (sample(small, SENT)?, sample(large, SENT)?);
-    let full_of_large = sample(large, FULL)?;
 
     let mut is_enough = true;
     let mut is_needed = true;
@@ -83,16 +152,35 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     ];
 
     let evidence = format!(
-        "The replica missed {} MB. With a backlog of {large}B the primary sent {little} MB (full resyncs: {}). With \
-         {small}B it sent {much} MB (full resyncs: {}, buffer overflows: {}). In every round the replica caught up; \
-         the most full resyncs for that were {}.",
-        sample(small, MISSED)?,
-        full_of_large.median(),
-        full.median(),
-        overflows.median(),
-        full.max()
+        "With the largest backlog, the primary sends {little} MB to bring the replica up to date; with the smallest, it \
+         sends {much} MB in {}.",
+        full_resyncs(full.median())
     );
     Ok(Verdict::of(&checks, evidence))
+}
+
+fn full_resyncs(count: f64) -> String {
+    let plural = if count == 1.0 { "" } else { "s" };
+    format!("{count} full resync{plural}")
+}
+
+fn peer_result(results: &Results<'_>) -> Result<String> {
+    let (small, _) = results.extremes("backlog")?;
+    let attempts = results
+        .selected(&format!("backlog={small}"))
+        .find_map(attempts);
+    let attempts = attempts.context("no resync was recorded")?;
+    let last = attempts.last().context("no resync was recorded")?;
+
+    let resyncs = full_resyncs(attempts.len() as f64);
+    Ok(match last.text.as_str() {
+        WAS_PARTIAL => "needs only a partial resync with the smallest backlog".to_owned(),
+        WAS_FULL => format!("catches up after {resyncs} with the smallest backlog"),
+        _ => format!(
+            "starts {resyncs} in {:.0} seconds with the smallest backlog, and does not catch up",
+            last.to / 1e3
+        ),
+    })
 }
 
 #[cfg(test)]
@@ -106,7 +194,7 @@ mod tests {
             (SENT, 2.0 + 5.0 * full),
             (FULL, full),
             (OVERFLOWS, (full - 1.0).max(0.0)),
-            (MISSED, 1.5),
+            (CATCH_UP, 4.0),
         ];
         steady_metrics(
             &format!("keys=5k bytes=1k missed=1500k backlog={backlog}"),
@@ -127,8 +215,20 @@ mod tests {
     }
 
     #[test]
-    fn heading_names_the_resyncs_that_were_counted() {
-        let expected = "Backlog of 8 MB: full resync (1.5 MB missed, 5 MB of values)";
-        assert_eq!(heading(&row("8M", 1.0)), expected);
+    fn endless_resync_is_shown_although_its_row_is_invalid() {
+        let span = |text: &str, from, to| Span {
+            lane: String::new(),
+            text: text.to_owned(),
+            from,
+            to,
+        };
+        let attempts = vec![span(WAS_ABORTED, 0.0, 2e3), span(WAS_UNFINISHED, 2e3, 4e3)];
+        let mut row = row("100k", 2.0);
+        row.episodes = vec![attempts; 6];
+        row.invalidate("the replica has not caught up");
+
+        assert_eq!(lane(&row).unwrap().outcome, "2 tries, not caught up");
+        let sentence = peer_result(&Results(&[row])).unwrap();
+        assert!(sentence.starts_with("starts 2 full resyncs in 4 seconds"));
     }
 }

@@ -2,45 +2,116 @@
 
 use anyhow::Result;
 
-use super::{Figure, Lesson, Results, Verdict};
+use super::peers::variant;
+use super::{Figure, Lesson, Peers, Results, Verdict, server_name};
 use crate::benchmarks::replication::write_loss::{LAG, LATENCY, LOST};
 use crate::record::Row;
+use crate::report::timeline::{Lane, LaneGroup, Lanes, Segment, Tone};
 
 pub(super) static LESSON: Lesson = Lesson {
     name: "consistency",
     title: "Strong, weak and eventual consistency",
-    claim: "With strong consistency a write waits for replicas, so it is slow but survives the primary; with weak \
-        consistency it is acknowledged at once and can be lost. With eventual consistency the primary hands it to a log \
-        such as Kafka and replies at once, and the replicas get it later.",
-    method: "Clients write at a fixed rate to a primary with two replicas. Each hop between servers, or to the log, \
-        has the same delay. Then the primary's machine fails: data in flight are lost, and the most advanced replica is \
-        promoted. Strong means acknowledged by a majority (replication-mode quorum). An \
-        append-only log in the memory of the benchmark stands in for Kafka. The primary does not wait for that log, \
-        so writes on their way to it are lost too. The bars are medians.",
-    command: "write-loss server=dovetail ack=quorum,async,log delay=10 rate=1k clients=100 seconds=0.4",
+    question: "Should the primary reply before or after its replicas have the write?",
+    explanation: &[
+        "A write takes time to reach a replica. If the primary replies at once, the client does not wait, but the \
+         write is lost if the primary dies before it gets through. This is **weak** consistency, or asynchronous \
+         replication, and it is how Redis works by default.",
+        "For **strong** consistency, the primary replies only when a majority of the servers, a **quorum**, has the \
+         write. Redis has no such mode, but a client can send `WAIT` after a write to wait for replicas itself.",
+        "In the third design, the primary replies at once and hands the write to a separate log service, such as \
+         Kafka. The replicas read the log at their own pace, and **eventually** all have the same data.",
+    ],
+    diagram: include_str!("../../../docs/figures/lesson-consistency.svg"),
+    listing: None,
+    experiment: "Clients send 1,000 writes per second to a primary with two replicas. Every network hop between \
+        servers takes 10 ms. Then the primary's machine fails, a replica takes over, and we count the acknowledged \
+        writes that it does not have.",
+    caption: "The life of one write, from the medians of all writes. On the right: acknowledged writes that were lost \
+        in the failure.",
+    why: &[
+        "Waiting for a replica takes one round trip: 10 ms there and 10 ms back. Replying at once saves that time, \
+         but the last 10 ms of writes are always still on their way. At 1,000 writes per second, that is about ten \
+         writes.",
+        "The log doubles the delay to the replicas, because a write makes two hops. It does not prevent the loss, \
+         because the primary does not wait for the log either. Its benefit is that the primary sends each write only \
+         once, however many replicas there are.",
+        "`WAIT` loses nothing here because the experiment promotes the most up-to-date replica. It is still weaker \
+         than a quorum: other clients can read the write before any replica has it, and a real failover can pick a \
+         replica that missed it.",
+    ],
+    code: &[
+        (
+            "Holding back replies until replicas confirm",
+            "engine/core/src/client/delayed_replies.rs",
+        ),
+        (
+            "Counting the confirmations",
+            "backends/src/replication/ack_count.rs",
+        ),
+        ("The `WAIT` command", "engine/core/src/replication/wait.rs"),
+        (
+            "The log that stands in for Kafka",
+            "benches/src/benchmarks/replication/log.rs",
+        ),
+    ],
+    method: "A proxy delays all data between the servers, and drops the data in flight when the primary fails. The \
+        clients have no delay. The quorum is Dovetail's `replication-mode quorum`, and the log is kept in the memory \
+        of the benchmark. Redis and Valkey have neither, so they run only the other two cases.",
+    command: "write-loss server=dovetail ack=quorum,wait,async,log delay=10 rate=1k clients=100 seconds=0.4",
     full_command: "write-loss ack=quorum,all,wait,async,log delay=1,5,20 rate=10k clients=1k seconds=3",
-    figure: Figure::BarsPerRow {
-        title: "milliseconds after a client has sent a write",
-        bars: &[(LATENCY, "acknowledged"), (LAG, "visible on a replica")],
-        heading,
-    },
+    peers: Peers::One,
+    seconds: 3.5,
+    figure: Figure::Timeline(timeline),
     table: &[LATENCY, LAG, LOST],
     verdict,
+    peer_result,
 };
 
-fn heading(row: &Row) -> String {
-    let name = match row.system.rsplit(' ').next().unwrap_or_default() {
-        "quorum" => "strong (majority)",
-        "async" => "weak (async)",
-        "log" => "eventual (log)",
-        other => other,
+/// The values of the parameter `ack`, with their headings.
+const MODES: [(&str, &str); 4] = [
+    ("async", "Weak: the primary replies at once"),
+    ("quorum", "Strong: the primary waits for a majority"),
+    ("wait", "WAIT: the client waits for one replica"),
+    ("log", "Eventual: the write travels through a log"),
+];
+
+fn timeline(results: &Results<'_>) -> Lanes {
+    let group = |(ack, title): (&str, &str)| {
+        let rows = results.0.iter().filter(|row| variant(row) == ack);
+        LaneGroup {
+            title: title.to_owned(),
+            lanes: rows.filter_map(lane).collect(),
+        }
     };
-    let delay = row.scenario.text_of("delay");
-    let lost = row.value_of(LOST).unwrap_or(f64::NAN);
-    let rate = row.scenario.u32_of("rate");
-    format!(
-        "{name}: a failure loses {lost} acknowledged writes ({rate} per second, {delay} ms per hop)"
-    )
+    Lanes {
+        axis: "milliseconds since the client sent the write",
+        legend: &[
+            (Tone::Normal, "the client waits for OK"),
+            (
+                Tone::Bad,
+                "the client has its OK, but no replica has the write",
+            ),
+        ],
+        groups: MODES.map(group).into(),
+    }
+}
+
+fn lane(row: &Row) -> Option<Lane> {
+    if row.invalid.is_some() {
+        return None;
+    }
+    let (replied, replicated) = (row.value_of(LATENCY)?, row.value_of(LAG)?);
+    let mut segments = Vec::new();
+    if replicated > replied {
+        segments.push(Segment::new(replied, replicated, Tone::Bad).labelled("not replicated yet"));
+    }
+    segments.push(Segment::new(0.0, replied, Tone::Normal).labelled("waiting"));
+    Some(Lane {
+        name: server_name(row),
+        outcome: format!("{:.0} writes lost", row.value_of(LOST)?),
+        segments,
+        ..Lane::default()
+    })
 }
 
 /// Compares the latency, the replica lag and the lost writes of the three kinds of consistency.
@@ -51,7 +122,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     };
     let (strong, _, strong_lost) = samples("quorum")?;
     let (weak, weak_lag, weak_lost) = samples("async")?;
-    let (eventual, eventual_lag, eventual_lost) = samples("log")?;
+    let (eventual, eventual_lag, _) = samples("log")?;
 
     let checks = [
         ("strong is slower than weak", strong.exceeds(weak, 2.0)),
@@ -68,14 +139,22 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     ];
 
     let evidence = format!(
-        "A write took {strong} ms with strong, {weak} ms with weak and {eventual} ms with eventual consistency. It was \
-         visible on a replica after {weak_lag} ms directly, and after {eventual_lag} ms through the log. Acknowledged \
-         writes lost in a failure: strong at most {}, weak {}, eventual {}.",
-        strong_lost.max(),
-        weak_lost.median(),
-        eventual_lost.median()
+        "Waiting for a majority makes a write take {strong} ms instead of {weak} ms, and a failure then loses {:.0} \
+         acknowledged writes instead of {:.0}.",
+        strong_lost.median(),
+        weak_lost.median()
     );
     Ok(Verdict::of(&checks, evidence))
+}
+
+fn peer_result(results: &Results<'_>) -> Result<String> {
+    Ok(format!(
+        "replies in {} ms and loses {:.0} writes; with `WAIT` it takes {} ms and loses {:.0}",
+        results.sample("async", LATENCY)?,
+        results.sample("async", LOST)?.median(),
+        results.sample("wait", LATENCY)?,
+        results.sample("wait", LOST)?.median()
+    ))
 }
 
 #[cfg(test)]

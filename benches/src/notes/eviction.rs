@@ -2,9 +2,12 @@
 
 use anyhow::Result;
 
-use super::{Figure, Lesson, Results, Verdict};
+use super::peers::variant;
+use super::{Figure, Lesson, Peers, Place, Results, Verdict};
 use crate::benchmarks::cache::{EVICTED_WITH_TTL, EVICTED_WITHOUT_TTL, REFUSED, WITH_TTL};
 use crate::benchmarks::eviction::HIT_RATIO;
+use crate::record::Row;
+use crate::server::Kind;
 
 const ALLKEYS: [&str; 2] = ["allkeys-lru", "allkeys-random"];
 const VOLATILE: [&str; 3] = ["volatile-lru", "volatile-random", "volatile-ttl"];
@@ -13,32 +16,77 @@ const SHARES: [u32; 3] = [0, 50, 100];
 
 pub(super) static LESSON: Lesson = Lesson {
     name: "eviction",
-    title: "Eviction: six policies, on keys with and without a TTL",
-    claim: "When memory is full, noeviction refuses writes, the allkeys policies evict any key, and the volatile \
-        policies evict only keys with a TTL. So once keys without a TTL have filled the memory, a volatile policy \
-        refuses writes too, and the cache keeps what is no longer needed.",
-    method: "A client reads keys, and writes each one that it misses. Nine of ten reads go to a small set of hot keys, \
-        which changes twenty times. A tenth of all keys fit into maxmemory. with-ttl is the percentage of keys that are \
-        written with a TTL. It is one day, so no key expires.",
+    title: "Eviction: when memory is full",
+    question: "Memory is full, and a client writes another key. What has to go?",
+    explanation: &[
+        "Redis is often used as a **cache**: the application looks for a value there first, and after a miss it \
+         fetches the value from a slower database and stores it. The share of lookups that find their value is the \
+         **hit ratio**.",
+        "When the data reaches the limit `maxmemory`, a policy decides what happens. `noeviction`, the default, \
+         refuses the write. The `allkeys` policies **evict** (delete) some other key to make room. The `volatile` \
+         policies do too, but only consider keys that have a TTL.",
+        "The second half of the name says which key goes: the least recently used (`lru`), a `random` one, or the one \
+         closest to expiring (`ttl`).",
+    ],
+    diagram: include_str!("../../../docs/figures/lesson-eviction.svg"),
+    listing: None,
+    experiment: "A client uses the server as a cache that holds only a small part of the keys. Nine of ten reads go \
+        to a few popular keys, and which keys are popular keeps changing. We give a TTL to all of the keys, to half of \
+        them, or to none.",
+    caption: "Longer bars are better. The chart shows Dovetail. The tables also have the case without any TTL, and \
+        the other servers.",
+    why: &[
+        "You might expect a `volatile` policy to work half as well when half of the keys have a TTL. Instead it is \
+         almost as bad as `noeviction`. Every eviction removes a key with a TTL, but half of the new keys have none and \
+         stay forever. Soon they fill the memory, nothing can be evicted, and the cache is stuck with keys that are no \
+         longer popular.",
+        "So for a pure cache, choose an `allkeys` policy. Among those, `lru` beats `random` because it rarely evicts \
+         a popular key. Redis records the time of the last use only to the second, so in a run this short its `lru` is \
+         little better than `random`.",
+    ],
+    code: &[
+        ("Making room before a write", "engine/core/src/evict.rs"),
+        (
+            "The table of eviction policies",
+            "backends/src/eviction/mod.rs",
+        ),
+        ("LRU by sampling", "backends/src/eviction/sampled.rs"),
+    ],
+    method: "The client reads keys, and writes each one that it misses. The popular keys change twenty times. The TTL \
+        is one day, so no key expires. All servers get the same `maxmemory`, which holds about a tenth of the keys. \
+        Their own overhead differs, so do not compare the hit ratios of different servers here.",
     command: "cache server=dovetail \
-        policy=noeviction,volatile-lru,volatile-random,volatile-ttl,allkeys-lru,allkeys-random with-ttl=0,50,100 \
+        policy=noeviction,volatile-lru,volatile-random,volatile-ttl,allkeys-lru,allkeys-random with-ttl=100,50,0 \
         trace=shift keys=5k requests=16k bytes=1k rate=200k",
-    full_command: "cache \
-        policy=noeviction,volatile-lru,volatile-random,volatile-ttl,allkeys-lru,allkeys-random with-ttl=0,50,100 \
-        trace=shift keys=100k requests=400k bytes=1k",
+    full_command: "cache policy=noeviction,volatile-lru,volatile-random,volatile-ttl,allkeys-lru,allkeys-random \
+        with-ttl=0,50,100 trace=shift keys=100k requests=400k bytes=1k",
+    peers: Peers::One,
+    seconds: 2.5,
     figure: Figure::Bars {
         metric: HIT_RATIO,
-        heading: |scenario| {
-            format!(
-                "{} % of the keys have a TTL; the hot keys keep changing",
-                scenario.text_of(WITH_TTL)
-            )
-        },
-        remark: |row| (row.value_of(REFUSED)? > 0.0).then(|| "refuses writes".to_owned()),
+        title: "Hit ratio, %",
+        place,
     },
     table: &[HIT_RATIO, REFUSED, EVICTED_WITH_TTL, EVICTED_WITHOUT_TTL],
     verdict,
+    peer_result,
 };
+
+fn place(_: &Results<'_>, row: &Row) -> Option<Place> {
+    if row.kind == Kind::Peer {
+        return None;
+    }
+    let group = match row.scenario.text_of(WITH_TTL) {
+        "0" => return None,
+        "100" => "All keys have a TTL".to_owned(),
+        share => format!("Only {share} % of the keys have a TTL"),
+    };
+    let mut bar = variant(row).to_owned();
+    if row.value_of(REFUSED)? > 0.0 {
+        bar += " (refuses writes)";
+    }
+    Some(Place { group, bar })
+}
 
 /// Checks which policies refuse writes, and which keys they evict, with and without TTLs.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
@@ -82,24 +130,35 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
             never(&VOLATILE, &SHARES, EVICTED_WITHOUT_TTL)?,
         ),
         (
-            "they take every write if all keys have a TTL",
+            "volatile policies take every write if all keys have a TTL",
             never(&VOLATILE, &[100], REFUSED)?,
         ),
-        ("otherwise they refuse writes and lose hits", stops),
+        (
+            "volatile policies refuse writes if some keys have no TTL",
+            stops,
+        ),
     ];
 
     let hits = |policy, share| sample(policy, share, HIT_RATIO);
     let evidence = format!(
-        "The hit ratio of volatile-lru is {} % if no key has a TTL, {} % if half of them have one, and {} % if all have. \
-         With half, it refuses {} % of the writes; allkeys-lru then has a hit ratio of {} %, and noeviction of {} %.",
-        hits("volatile-lru", 0)?,
-        hits("volatile-lru", 50)?,
+        "`volatile-lru` has a hit ratio of {} % when all keys have a TTL and {} % when half of them do, where \
+         `allkeys-lru` reaches {} %.",
         hits("volatile-lru", 100)?,
-        sample("volatile-lru", 50, REFUSED)?,
+        hits("volatile-lru", 50)?,
         hits("allkeys-lru", 50)?,
-        hits("noeviction", 50)?,
     );
     Ok(Verdict::of(&checks, evidence))
+}
+
+fn peer_result(results: &Results<'_>) -> Result<String> {
+    let sample =
+        |share: u32, metric| results.sample(&format!("volatile-lru {WITH_TTL}={share}"), metric);
+    Ok(format!(
+        "with `volatile-lru` goes from {} % to {} %, and then refuses {} % of the writes",
+        sample(100, HIT_RATIO)?,
+        sample(50, HIT_RATIO)?,
+        sample(50, REFUSED)?
+    ))
 }
 
 #[cfg(test)]

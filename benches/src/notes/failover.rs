@@ -2,38 +2,146 @@
 
 use anyhow::Result;
 
-use super::{Figure, Lesson, Results, Verdict};
-use crate::benchmarks::replication::failover::{DETECTED, DOWNTIME, ELECTED, PROMOTED, SUSPECTED};
+use super::results::{rounded, rounds};
+use super::{Figure, Lesson, Peers, Results, Verdict, server_name};
+use crate::benchmarks::replication::failover::{
+    AFTER_DETECTION, DETECTED, DOWNTIME, ELECTED, PROMOTED, SUSPECTED,
+};
+use crate::measure::{Interval, Stats};
+use crate::record::Row;
+use crate::report::timeline::{Lane, Lanes, Segment, Tone};
 
 pub(super) static LESSON: Lesson = Lesson {
     name: "failover",
-    title: "Failover by three sentinels",
-    claim: "When a primary dies, the sentinels agree that it is down, elect a leader, and promote a replica, and clients \
-        ask them for the new address. Most of the downtime is the wait for down-after-milliseconds.",
-    method: "Three sentinels with a quorum of two watch a primary with two replicas. The primary is killed between two of \
-        their PINGs, at another moment in each round. They count from its last reply, so they can agree sooner than \
-        down-after-milliseconds after the kill. The steps are the first +odown, +elected-leader and +promoted-slave that \
-        a sentinel publishes. A client tries to write every 5 ms. All run on one machine, with no network delay.",
-    command: "failover server=dovetail down-after=500,1k,2k parallel=yes",
+    title: "Failover with Sentinel",
+    question: "The primary dies. How long until clients can write again?",
+    explanation: &[
+        "Replacing a dead primary with one of its replicas is called a **failover**. In Redis, separate processes \
+         called **sentinels** do this. Each sends the primary a `PING` every second. When it has had no reply for a set \
+         time, `down-after-milliseconds`, it suspects that the primary is down.",
+        "One sentinel could be wrong, for example because its own network is broken. So several must agree. They then \
+         elect a leader, which promotes one replica to be the new primary. Clients ask the sentinels for the new \
+         address.",
+    ],
+    diagram: include_str!("../../../docs/figures/lesson-failover.svg"),
+    listing: None,
+    experiment: "Three sentinels watch a primary with two replicas. We kill the primary, and record each step until a \
+        client has written to the new one. Each server runs with its own sentinels.",
+    caption: "Each step has its median length. The error bar shows how much the total varies from round to round, \
+        mostly with the moment of the kill.",
+    why: &[
+        "Most of the downtime is deliberate. A dead server looks just like a slow one, so the sentinels have to wait. \
+         A shorter timeout gives a faster failover, but also more false alarms.",
+        "The wait can be shorter than the timeout, because the sentinels count from the last reply, which came up to \
+         a second before the kill. Differences between servers in this first step are mostly chance.",
+        "The steps after it do differ. The sentinels of Redis and Valkey advance on a timer, about ten times a \
+         second, and learn that the promotion has worked from a status query that they send once a second. Dovetail's \
+         sentinels take each step as soon as the reply to the previous one arrives.",
+    ],
+    code: &[
+        (
+            "Agreeing that the primary is down",
+            "server/sentinel/src/election/down.rs",
+        ),
+        ("Electing the leader", "server/sentinel/src/election/mod.rs"),
+        (
+            "Choosing the replica",
+            "server/sentinel/src/group/selection.rs",
+        ),
+        (
+            "The steps of a failover",
+            "server/sentinel/src/failover/attempt.rs",
+        ),
+    ],
+    method: "Two of the three sentinels must agree. The primary is killed between two `PING`s, at a different moment \
+        in each round. The steps end at the first `+odown` and `+elected-leader` events that a sentinel publishes, and \
+        at the first write of a client that tries every 5 ms. All processes run on one machine, with no network delay.",
+    command: "failover server=dovetail down-after=2k,4k parallel=yes",
     full_command: "failover down-after=1k,5k,30k parallel=yes",
-    figure: Figure::BarsPerRow {
-        title: "milliseconds after the primary was killed",
-        bars: &[
-            (DETECTED, "two sentinels agree"),
-            (ELECTED, "a leader is elected"),
-            (PROMOTED, "a replica is promoted"),
-            (DOWNTIME, "a client writes again"),
-        ],
-        heading: |row| {
-            format!(
-                "down-after-milliseconds {}, counted from the last PING reply before the kill",
-                row.scenario.u32_of("down-after")
-            )
-        },
-    },
-    table: &[SUSPECTED, DETECTED, ELECTED, PROMOTED, DOWNTIME],
+    peers: Peers::Newest,
+    seconds: 4.0,
+    figure: Figure::Timeline(timeline),
+    table: &[
+        SUSPECTED,
+        DETECTED,
+        ELECTED,
+        PROMOTED,
+        DOWNTIME,
+        AFTER_DETECTION,
+    ],
     verdict,
+    peer_result,
 };
+
+/// The metric at which each step ends, and the colour of the step.
+const STEPS: [(&str, Tone); 3] = [
+    (DETECTED, Tone::Idle),
+    (ELECTED, Tone::Warning),
+    (DOWNTIME, Tone::Normal),
+];
+
+fn timeline(results: &Results<'_>) -> Lanes {
+    let title = |row: &Row| {
+        let seconds = row.scenario.number_of("down-after") / 1e3;
+        format!("Timeout of {seconds} s")
+    };
+    Lanes {
+        axis: "seconds since the primary was killed",
+        legend: &[
+            (Tone::Idle, "waiting until two sentinels agree"),
+            (Tone::Warning, "electing a leader"),
+            (Tone::Normal, "promoting a replica, until the first write"),
+        ],
+        groups: results.lanes_by("down-after", title, lane),
+    }
+}
+
+/// The median time from the metric `from` to the metric `to`. The difference of their medians would mostly show the
+/// noise of the first step.
+fn median_between(row: &Row, from: &str, to: &str) -> f64 {
+    let pairs = rounds(row, from).iter().zip(rounds(row, to));
+    Stats::of(pairs.map(|(from, to)| to - from)).median
+}
+
+fn lane(row: &Row) -> Option<Lane> {
+    if row.invalid.is_some() {
+        return None;
+    }
+    let mut end = row.value_of(DETECTED)? / 1e3;
+    let mut segments = vec![Segment::new(0.0, end, STEPS[0].1)];
+    for pair in STEPS.windows(2) {
+        let ((from, _), (to, tone)) = (pair[0], pair[1]);
+        let start = end;
+        end += median_between(row, from, to) / 1e3;
+        segments.push(Segment::new(start, end, tone));
+    }
+
+    let interval = Interval::of_median(rounds(row, DOWNTIME));
+    Some(Lane {
+        name: server_name(row),
+        outcome: format!(
+            "{} ms after agreeing",
+            rounded(median_between(row, DETECTED, DOWNTIME))
+        ),
+        segments,
+        end_range: interval.map(|interval| (interval.low / 1e3, interval.high / 1e3)),
+        ..Lane::default()
+    })
+}
+
+/// The downtime with the longest timeout, and how much of it came after the sentinels had agreed.
+fn downtime(results: &Results<'_>) -> Result<String> {
+    let (_, long) = results.extremes("down-after")?;
+    let selector = format!("down-after={long}");
+    let total = results.sample(&selector, DOWNTIME)?.median();
+    let row = results.selected(&selector).next();
+    let rest = row.map_or(0.0, |row| median_between(row, DETECTED, DOWNTIME));
+    Ok(format!(
+        "{} s, of which {} ms come after the sentinels agree",
+        rounded(total / 1e3),
+        rounded(rest)
+    ))
+}
 
 /// Checks that the detection of the failure takes most of the downtime.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
@@ -55,10 +163,14 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     ];
 
     let evidence = format!(
-        "With down-after-milliseconds {short}, the sentinels agreed after {quickly_detected} ms, and a client wrote to \
-         the promoted replica after {quick} ms. With {long}, that took {detected} and {slow} ms."
+        "With the longer timeout, clients cannot write for {}.",
+        downtime(results)?
     );
     Ok(Verdict::of(&checks, evidence))
+}
+
+fn peer_result(results: &Results<'_>) -> Result<String> {
+    Ok(format!("is down for {}", downtime(results)?))
 }
 
 #[cfg(test)]

@@ -2,7 +2,8 @@
 
 use anyhow::Result;
 
-use super::{Figure, Lesson, Results, Verdict};
+use super::peers::backend_name;
+use super::{Figure, Lesson, Peers, Results, Verdict};
 use crate::benchmarks::persistence::snapshots::{
     DURATION, EXTRA_MB, EXTRA_PERCENT, FORK_TIME, WRITTEN,
 };
@@ -10,28 +11,60 @@ use crate::benchmarks::persistence::snapshots::{
 pub(super) static LESSON: Lesson = Lesson {
     name: "fork",
     title: "Snapshots: fork and copy-on-write",
-    claim: "A forked child writes the snapshot and shares all pages with the server, so without writes it needs almost \
-        no memory. The kernel copies each page that a client changes meanwhile (copy-on-write), so the extra memory \
-        grows with the write rate.",
-    method: "BGSAVE runs while SETs overwrite random keys at a fixed rate. The chart shows the peak memory of the server \
-        and its child, above that before the snapshot. Dovetail's child frees the pages that it has saved, so the \
-        memory does not double, as it can in Redis. With slices there is no fork: the server saves the old value of a \
-        key before it changes it, and needs a few MB of buffers at any rate. The fork time is how long all clients \
-        wait for the kernel to copy the page tables.",
+    question: "How can a server save all its data to disk while clients keep changing it?",
+    explanation: &[
+        "Memory is lost when the server stops, so Redis saves **snapshots**: files with all the data as it was at one \
+         instant. To take one without stopping, it calls `fork`, which creates a child process with the same memory. \
+         The child writes the file, and the parent goes on serving clients.",
+        "`fork` does not copy the data. Both processes share the same memory, in **pages** of 4 kB. Only when the \
+         parent changes a page does the kernel copy it, so that the child still sees the old contents. This is called \
+         **copy-on-write**.",
+    ],
+    diagram: include_str!("../../../docs/figures/lesson-fork.svg"),
+    listing: None,
+    experiment: "A server with 250,000 keys takes a snapshot while a client overwrites random keys at a fixed rate. \
+        We measure how much extra memory the server and its child need. Dovetail also runs with a second method, \
+        `slices`, which does not fork.",
+    caption: "Lower is better. Where the error bars of two lines overlap, the difference may be noise.",
+    why: &[
+        "Changing a value of 100 bytes copies a whole page, so a few thousand scattered writes copy megabytes. The \
+         more writes arrive before the child finishes, the more pages exist twice. In the worst case the memory \
+         doubles, which is why Redis servers need spare memory. Dovetail's child releases the pages that it has already \
+         saved, so later writes to them copy nothing.",
+        "With `slices`, the server writes the snapshot itself, a little at a time between requests. Before it changes \
+         a key that it has not saved yet, it saves the old value. That takes a few megabytes of buffers even without \
+         writes, but the cost hardly grows with the write rate.",
+    ],
+    code: &[
+        (
+            "Starting and finishing a snapshot",
+            "engine/core/src/persistence/bgsave.rs",
+        ),
+        ("The forked child", "backends/src/child.rs"),
+        (
+            "Snapshots in slices, without a fork",
+            "engine/core/src/persistence/forkless.rs",
+        ),
+    ],
+    method: "The command `BGSAVE` starts the snapshot. The chart shows the peak memory of the server and its child, \
+        minus the memory before the snapshot. The fork time in the tables is how long all clients wait while the \
+        kernel copies the page tables.",
     command: "snapshots server=dovetail snapshot=fork,slices rate=0,25k,50k,100k keys=250k seconds=0.02",
     full_command: "snapshots snapshot=fork,slices rate=0,5k,25k,50k,100k keys=5M",
+    peers: Peers::Newest,
+    seconds: 2.3,
     figure: Figure::Lines {
         metric: EXTRA_MB,
-        x: (
-            "rate",
-            "offered SETs per second during a snapshot of 250,000 keys",
-        ),
+        x: ("rate", "writes per second during the snapshot"),
+        y_title: "extra memory, MB",
         log_x: false,
         log_y: false,
-        marks: |_| Vec::new(),
+        name: backend_name,
+        marks: &[],
     },
     table: &[EXTRA_MB, EXTRA_PERCENT, FORK_TIME, WRITTEN, DURATION],
     verdict,
+    peer_result,
 };
 
 /// Extra memory below this percentage of the RSS counts as almost none.
@@ -52,8 +85,6 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
         lowest.map_or(most, |scenario| scenario.text_of("rate")),
         EXTRA_PERCENT,
     )?;
-    let slices = sample("slices", most, EXTRA_MB)?;
-    let fork_time = sample("fork", "0", FORK_TIME)?;
 
     let checks = [
         (
@@ -65,10 +96,19 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     ];
 
     let evidence = format!(
-        "A forked snapshot needs {quiet} % more memory without writes, and {busy} % with {most} offered SETs per second; in \
-         slices it needs {slices} MB at that rate. The fork stops the server for {fork_time} us."
+        "A forked snapshot needs {quiet} % more memory when nobody writes, and {busy} % more at {most} writes per second."
     );
     Ok(Verdict::of(&checks, evidence))
+}
+
+fn peer_result(results: &Results<'_>) -> Result<String> {
+    let (_, most) = results.extremes("rate")?;
+    let extra = |rate: &str| results.sample(&format!("rate={rate}"), EXTRA_PERCENT);
+    Ok(format!(
+        "needs {} % more without writes and {} % more at that rate",
+        extra("0")?,
+        extra(most)?
+    ))
 }
 
 #[cfg(test)]
@@ -77,15 +117,11 @@ mod tests {
     use crate::notes::{Support, steady_row};
 
     fn support(quiet: f64, busy: f64) -> Support {
-        let mut rows = [
+        let rows = [
             steady_row("rate=0", "fork", EXTRA_PERCENT, quiet),
             steady_row("rate=3k", "fork", EXTRA_PERCENT, f64::midpoint(quiet, busy)),
             steady_row("rate=9k", "fork", EXTRA_PERCENT, busy),
-            steady_row("rate=9k", "slices", EXTRA_MB, 5.0),
         ];
-        rows[0]
-            .metrics
-            .extend(steady_row("", "", FORK_TIME, 900.0).metrics);
         verdict(&Results(&rows)).unwrap().support
     }
 

@@ -2,35 +2,106 @@
 
 use anyhow::Result;
 
-use super::{Figure, Lesson, Results, Verdict};
+use super::peers::variant;
+use super::results::rounded;
+use super::{Figure, Lesson, Peers, Place, Results, Verdict, server_name};
 use crate::benchmarks::persistence::fsync::{CPU, LOST, LOST_MS, THROUGHPUT};
+use crate::record::Row;
 
 pub(super) static LESSON: Lesson = Lesson {
     name: "fsync",
-    title: "appendfsync: no, everysec and always",
-    claim: "The mode 'always' syncs the AOF before it replies, so it is the slowest, and a power failure takes no \
-        acknowledged write. 'everysec' loses up to about a second of writes, and 'no', which leaves the moment to the \
-        kernel, is the fastest and loses the most.",
-    method: "The power failure is emulated: during 10,000 SETs per second the server is killed, its files are cut to what \
-        a completed fsync has covered, and it starts again. This happens 1 to 2 s after the first write, at another \
-        moment in each round. So the bar of 'no' is the whole run; in a longer one, the kernel's own writeback limits it \
-        to about 30 s. The throughput is measured apart, with 50 clients, and depends on the disk.",
+    title: "The append-only file and fsync",
+    question: "The server has replied OK, and then the power fails. Is the write still there?",
+    explanation: &[
+        "A snapshot misses everything that was written after it. So Redis can also append every write command to a \
+         log, the **append-only file** (AOF), and replay it after a restart.",
+        "But writing to a file only puts the data into the kernel's **page cache**, which is in memory. The data is \
+         safe once the system call `fsync` has forced it to the disk, and that is slow. The setting `appendfsync` \
+         chooses when to call it: before each reply (`always`), once a second (`everysec`), or never, which leaves the \
+         timing to the kernel (`no`).",
+    ],
+    diagram: include_str!("../../../docs/figures/lesson-fsync.svg"),
+    listing: None,
+    experiment: "For each setting, we measure how many writes per second 50 clients achieve. In a second run we \
+        emulate a power failure during 10,000 writes per second, and count the writes that Dovetail had acknowledged \
+        with OK but no longer has.",
+    caption: "Longer bars are faster. Each label says how many acknowledged writes Dovetail lost. Bars whose error \
+        bars overlap may differ only by noise.",
+    why: &[
+        "You might expect `no` to be clearly faster than `everysec`. It is not, because `everysec` calls `fsync` on a \
+         background thread, and no client waits for it. It limits the loss to about a second at almost no cost, which \
+         is why it is the default.",
+        "With `always`, every client waits for the disk. It is still much faster than one `fsync` per write would be, \
+         because all writes that arrive together share one call. This is called **group commit**. The gap depends \
+         heavily on the disk.",
+        "Here `no` loses every write since the start, because the power fails within two seconds. In a longer run, \
+         Linux would write the data out by itself after about 30 seconds.",
+    ],
+    code: &[
+        (
+            "Handing each batch of writes to the AOF",
+            "engine/core/src/persistence/aof.rs",
+        ),
+        (
+            "When to write, sync and reply",
+            "backends/src/persistence/aof/open_aof.rs",
+        ),
+        (
+            "`fsync` with group commit",
+            "backends/src/persistence/aof/syncs.rs",
+        ),
+    ],
+    method: "To emulate the power failure, the benchmark kills the server, cuts its files back to what a completed \
+        `fsync` has covered, and restarts it. This happens 1 to 2 seconds after the first write, at a different moment \
+        in each round. It needs a record of the server's `fsync` calls, so it works only for Dovetail.",
     // With the warm-up, 0.9 s reach beyond the first second, so that they include one fsync of `everysec`.
     command: "fsync server=dovetail keys=10k seconds=0.9 uptime=1",
     full_command: "fsync keys=1M seconds=5 uptime=20",
+    peers: Peers::One,
+    seconds: 4.7,
     figure: Figure::Bars {
-        metric: LOST_MS,
-        heading: |_| {
-            "The failure comes 1 to 2 s after the start, so 'no' loses all writes so far".to_owned()
-        },
-        remark: |row| Some(format!("{:.0}k SETs/s", row.value_of(THROUGHPUT)?)),
+        metric: THROUGHPUT,
+        title: "Thousand writes per second",
+        place,
     },
-    table: &[LOST, THROUGHPUT, CPU],
+    table: &[THROUGHPUT, LOST, LOST_MS, CPU],
     verdict,
+    peer_result,
 };
 
 /// About a second: the interval of `everysec`, and time for the fsync itself.
 const ABOUT_A_SECOND_MS: f64 = 1500.0;
+
+/// `everysec` counts as cheap unless `no` is significantly faster by this factor.
+const CHEAP: f64 = 1.25;
+
+fn place(results: &Results<'_>, row: &Row) -> Option<Place> {
+    let mode = variant(row);
+    let group = match results.selected(mode).find_map(|row| row.value_of(LOST)) {
+        Some(lost) => format!("{mode}: {} writes lost", rounded(lost)),
+        None => mode.to_owned(),
+    };
+    row.value_of(THROUGHPUT)?;
+    let bar = server_name(row);
+    Some(Place { group, bar })
+}
+
+/// Compares the speed of `always` and `everysec` with `no`, without presenting noise as a difference.
+fn speeds(results: &Results<'_>) -> Result<[String; 2]> {
+    let no = results.sample("no", THROUGHPUT)?;
+    let speed = |mode| -> Result<String> {
+        let sample = results.sample(mode, THROUGHPUT)?;
+        Ok(if no.exceeds(sample, 1.0) {
+            format!(
+                "{:.0} % slower than `no`",
+                100.0 * (1.0 - sample.median() / no.median())
+            )
+        } else {
+            "not measurably slower than `no`".to_owned()
+        })
+    };
+    Ok([speed("always")?, speed("everysec")?])
+}
 
 /// Checks that a mode that syncs more often is slower, and loses fewer writes.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
@@ -40,7 +111,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
         Ok([no?, everysec?, always?])
     };
     let [no_ms, everysec_ms, _] = of_modes(LOST_MS)?;
-    let [no_lost, everysec_lost, always_lost] = of_modes(LOST)?;
+    let [_, _, always_lost] = of_modes(LOST)?;
     let [no, everysec, always] = of_modes(THROUGHPUT)?;
     let longest_ms = everysec_ms.max();
     let most_lost = always_lost.max();
@@ -56,15 +127,22 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
             "'always' is the slowest",
             everysec.exceeds(always, 1.0) && no.exceeds(always, 1.0),
         ),
-        ("'no' is faster than 'everysec'", no.exceeds(everysec, 1.0)),
+        ("'everysec' costs little", !no.exceeds(everysec, CHEAP)),
     ];
 
+    let [always_speed, everysec_speed] = speeds(results)?;
     let evidence = format!(
-        "'no' loses {no_lost} acknowledged writes ({no_ms} ms), 'everysec' {everysec_lost} ({everysec_ms} ms; \
-         {longest_ms:.0} ms in the worst round), and 'always' {most_lost:.0} in its worst round. They do {no}, {everysec} \
-         and {always} thousand SETs per second."
+        "`always` loses {most_lost:.0} writes and is {always_speed}, while `everysec` loses up to {longest_ms:.0} ms of \
+         writes and is {everysec_speed}."
     );
     Ok(Verdict::of(&checks, evidence))
+}
+
+fn peer_result(results: &Results<'_>) -> Result<String> {
+    let [always, everysec] = speeds(results)?;
+    Ok(format!(
+        "with `always` is {always}, and with `everysec` it is {everysec}"
+    ))
 }
 
 #[cfg(test)]
@@ -87,7 +165,7 @@ mod tests {
 
     #[test]
     fn verdict_follows_the_measurements() {
-        let falling = [9.0, 7.0, 3.0];
+        let falling = [9.0, 8.0, 3.0];
         assert_eq!(
             judged([1500.0, 500.0, 0.0], falling).support,
             Support::Confirmed
@@ -96,6 +174,18 @@ mod tests {
             judged([1500.0, 500.0, 0.1], falling).unsupported,
             ["'always' loses nothing"]
         );
-        assert_eq!(judged([2000.0; 3], [9.0; 3]).support, Support::NotConfirmed);
+        let costly = [9.0, 3.0, 3.0];
+        assert_eq!(judged([2000.0; 3], costly).support, Support::NotConfirmed);
+    }
+
+    #[test]
+    fn noise_between_no_and_everysec_is_no_difference() {
+        let verdict = judged([1500.0, 500.0, 0.0], [9.0, 8.9, 3.0]);
+        assert_eq!(verdict.support, Support::Confirmed);
+        assert!(
+            verdict
+                .evidence
+                .ends_with("not measurably slower than `no`.")
+        );
     }
 }

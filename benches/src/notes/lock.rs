@@ -2,34 +2,152 @@
 
 use anyhow::Result;
 
-use super::{Figure, Lesson, Results, Verdict};
-use crate::benchmarks::replication::lock::{GET_DEL, SCRIPT, TWO_HOLDERS, WRONG};
+use super::results::rounded;
+use super::{Figure, Lesson, Listing, Peers, Results, Verdict};
+use crate::benchmarks::replication::lock::{
+    FIRST_PAUSES, GET_DEL, SCRIPT, SECOND_WORKS, TWO_HOLDERS, WRONG, WRONG_DELETE,
+};
+use crate::record::row::Span;
+use crate::report::timeline::{Lane, LaneGroup, Lanes, Segment, Tone};
+use crate::server::Kind;
 
 pub(super) static LESSON: Lesson = Lesson {
     name: "lock",
-    title: "Releasing a lock: GET and DEL, or a script",
-    claim: "If a client checks its lock with GET and then sends DEL, the lock can expire in between, and the DEL removes \
-        the lock of the next holder. A script compares and deletes in one step, so it never does.",
-    method: "Two clients compete for each lock with SET NX PX. A holder works for a random time, sometimes for longer \
-        than the TTL, sends GET, pauses, and releases the lock. Both kinds of release use GETDEL, so the server's reply \
-        says whose token was deleted. The TTL is only 10 ms, to make a rare race frequent. The script does not prevent \
-        two holders: a client that outlives its TTL works on while the next one has the lock. That takes a fencing token \
-        which the protected resource checks.",
-    command: "lock server=dovetail pause=0,1,2,4 ttl=10 work=12 seconds=0.3",
-    full_command: "lock pause=0,0.5,1,2,4 ttl=10 work=12 seconds=5",
-    figure: Figure::Lines {
-        metric: WRONG,
-        x: (
-            "pause",
-            "pause between the GET and the release, ms; the lock has a TTL of only 10 ms",
+    title: "Releasing a lock safely",
+    question: "Why does it take a script to release a lock?",
+    explanation: &[
+        "Programs on different machines can use a key as a **lock**, so that only one of them works on something at a \
+         time. A client takes the lock with `SET lock my-token NX PX 10`. `NX` sets the key only if it does not exist. \
+         `PX 10` gives it a TTL of 10 ms, so that a client that crashes cannot hold it forever. The **token** is a \
+         value that only this client uses.",
+        "To release the lock, the client must delete the key, but only if it still holds its own token. The obvious \
+         way is a `GET` to check, and then a `DEL`. But the lock can expire between the two, and another client can \
+         take it. The `DEL` then removes that client's lock.",
+    ],
+    diagram: include_str!("../../../docs/figures/lesson-lock.svg"),
+    listing: Some(Listing {
+        introduction: "The fix is to send both steps as one Lua script, with `EVAL script 1 lock my-token`. The server \
+            runs a script from start to finish without running any other command:",
+        code: RELEASE_SCRIPT,
+    }),
+    experiment: "Two clients compete for each lock. The holder works for up to 12 ms, checks its token, pauses for 4 \
+        ms, and releases the lock with `DEL` or with the script. The pause stands for a slow network or a garbage \
+        collection.",
+    caption: "Two real races recorded on Dovetail. In both, A's lock expires during its pause, and B takes the lock.",
+    why: &[
+        "`GET` and `DEL` are two commands, so anything can happen between them. Without the pause the race is rare, \
+         which makes the bug easy to miss in tests. The script is **atomic**: no other command runs between its check \
+         and its delete. It finds B's token and leaves the lock alone.",
+        "The script does not solve everything. A client that works for longer than the TTL loses the lock without \
+         noticing, and then two clients work at once. The tables count this as \"two holders\", and it happens with \
+         both kinds of release. To be safe, the protected resource must reject the old holder, for example by checking \
+         a number that grows with each acquisition (a **fencing token**).",
+    ],
+    code: &[
+        (
+            "Running a script as one step",
+            "engine/core/src/scripting/eval.rs",
         ),
-        log_x: false,
-        log_y: false,
-        marks: |_| Vec::new(),
-    },
+        (
+            "The clients of this experiment",
+            "benches/src/benchmarks/replication/lock.rs",
+        ),
+    ],
+    method: "The TTL is only 10 ms, to make a rare race frequent. Both kinds of release use `GETDEL` in place of \
+        `DEL`, so that the reply says whose token was deleted. The client with the script also sends the `GET`, \
+        although it does not need it, so that only the last command differs. The times are taken by the clients.",
+    command: "lock server=dovetail pause=0,4 ttl=10 work=12 seconds=0.3",
+    full_command: "lock pause=0,0.5,1,2,4 ttl=10 work=12 seconds=5",
+    peers: Peers::Newest,
+    seconds: 1.4,
+    figure: Figure::Timeline(timeline),
     table: &[WRONG, TWO_HOLDERS],
     verdict,
+    peer_result,
 };
+
+const RELEASE_SCRIPT: &str = "\
+-- KEYS[1] is the lock, and ARGV[1] is my token.
+if redis.call('get', KEYS[1]) == ARGV[1] then
+    return redis.call('del', KEYS[1])
+end
+return 0";
+
+/// One recorded race for each kind of release, with the longest pause.
+fn timeline(results: &Results<'_>) -> Lanes {
+    let group = |(release, title): (&str, &str)| {
+        let (_, longest) = results.extremes("pause").ok()?;
+        let selector = format!("{release} pause={longest}");
+        let row = results
+            .selected(&selector)
+            .find(|row| row.kind != Kind::Peer)?;
+        let wrong = rounded(row.value_of(WRONG)?);
+        Some(LaneGroup {
+            title: format!("{title}: {wrong} % of the holders delete another client's lock"),
+            lanes: lanes_of(row.episodes.first()?, row.scenario.number_of("ttl"))?,
+        })
+    };
+    let releases = [(GET_DEL, "GET, then DEL"), (SCRIPT, "Script")];
+    Lanes {
+        axis: "milliseconds since client A took the lock",
+        legend: &[
+            (Tone::Normal, "client A"),
+            (Tone::Good, "client B"),
+            (Tone::Warning, "A's pause between GET and release"),
+            (Tone::Bad, "B has lost its lock"),
+        ],
+        groups: releases.into_iter().filter_map(group).collect(),
+    }
+}
+
+/// The lanes of both clients, and between them the contents of the lock, whose TTL is `ttl` milliseconds.
+fn lanes_of(race: &[Span], ttl: f64) -> Option<Vec<Lane>> {
+    let span = |text: &str| race.iter().find(|span| span.text == text);
+    let (pause, second) = (span(FIRST_PAUSES)?, span(SECOND_WORKS)?);
+    let lane = |name: &str, outcome: &str, segments| Lane {
+        name: name.to_owned(),
+        outcome: outcome.to_owned(),
+        segments,
+        ..Lane::default()
+    };
+
+    let first = vec![
+        Segment::new(0.0, pause.from, Tone::Normal).labelled("works, then GET"),
+        Segment::new(pause.from, pause.to, Tone::Warning).labelled("pauses"),
+    ];
+    let first_token = Segment::new(0.0, ttl.min(second.from), Tone::Normal)
+        .labelled("A's token, until it expires");
+    let held_until = |end| Segment::new(second.from, end, Tone::Good);
+
+    Some(if span(WRONG_DELETE).is_some() {
+        let held = held_until(pause.to);
+        let unprotected = Segment::new(pause.to, second.to, Tone::Bad).labelled("no lock");
+        vec![
+            lane("Client A", "deletes B's lock", first),
+            lane(
+                "The lock",
+                "free for anyone to take",
+                vec![first_token, held.labelled("B's")],
+            ),
+            lane(
+                "Client B",
+                "works on unprotected",
+                vec![held.labelled("works"), unprotected],
+            ),
+        ]
+    } else {
+        let held = held_until(second.to);
+        vec![
+            lane("Client A", "deletes nothing", first),
+            lane(
+                "The lock",
+                "stays with B",
+                vec![first_token, held.labelled("B's token")],
+            ),
+            lane("Client B", "finishes safely", vec![held.labelled("works")]),
+        ]
+    })
+}
 
 /// Checks that GET and DEL delete the locks of other clients, and that the script never does.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
@@ -44,19 +162,31 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
 
     let checks = [
         (
-            "GET and DEL delete the locks of others",
+            "GET and DEL delete the locks of other clients",
             two_steps.median() > 0.0,
         ),
-        ("the script never does", script == 0.0),
+        (
+            "the script spares the locks of other clients",
+            script == 0.0,
+        ),
     ];
 
     let evidence = format!(
-        "With a pause of {longest} ms, GET and DEL deleted another client's lock after {two_steps} % of the \
-         acquisitions. The script did so after {script:.1} % in its worst round of any pause. Even with the script, {} % \
-         of the holders found another client in their lock at the end of their work.",
-        sample(SCRIPT, longest, TWO_HOLDERS)?
+        "With a pause of {longest} ms, {two_steps} % of the holders delete another client's lock with `GET` and `DEL`, \
+         and {} % do so with the script, even in its worst round.",
+        rounded(script)
     );
     Ok(Verdict::of(&checks, evidence))
+}
+
+fn peer_result(results: &Results<'_>) -> Result<String> {
+    let (_, longest) = results.extremes("pause")?;
+    let wrong = |release| results.sample(&format!("{release} pause={longest}"), WRONG);
+    Ok(format!(
+        "has {} % with `GET` and `DEL`, and {} % with the script",
+        wrong(GET_DEL)?,
+        rounded(wrong(SCRIPT)?.max())
+    ))
 }
 
 #[cfg(test)]

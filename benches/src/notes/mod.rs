@@ -1,7 +1,8 @@
-//! `dovetail-bench notes`: an experiment for each lesson of the study notes from which Dovetail grew.
+//! `dovetail-bench notes`: eleven lessons on how Redis works, each with an experiment.
 //!
-//! A [`Lesson`] adds no way of measuring. It names the command of an ordinary benchmark, chooses one chart, and
-//! judges its claim by the rows. `report::lessons` shows the result.
+//! A [`Lesson`] adds no way of measuring. It explains a mechanism, names the command of an ordinary benchmark, chooses
+//! one chart, and computes its result from the rows. `report::lessons` lays it out. The record holds only measurements,
+//! so texts and charts can change without a new run.
 
 mod backlog;
 mod consistency;
@@ -11,14 +12,16 @@ mod failover;
 mod fork;
 mod fsync;
 mod lock;
+mod peers;
 mod pipelining;
 mod pollers;
 mod recovery;
 mod results;
 
-use crate::parameters::Scenario;
 use crate::record::Row;
+use crate::report::timeline::Lanes;
 
+pub(crate) use self::peers::{Peers, server_name};
 pub(crate) use self::results::Results;
 
 /// The name of the suite.
@@ -42,25 +45,49 @@ pub(crate) static LESSONS: &[&Lesson] = &[
     &lock::LESSON,
 ];
 
-/// A claim of the notes, and the experiment that tests it.
+/// A mechanism, and the experiment that shows it. The texts may contain `code` and **bold** words, as in Markdown.
 #[derive(Debug)]
 pub(crate) struct Lesson {
     /// The name for `--name`.
     pub(crate) name: &'static str,
     pub(crate) title: &'static str,
-    /// The claim of the notes, in two sentences.
-    pub(crate) claim: &'static str,
-    /// A description of the measurement and its conditions.
+    pub(crate) question: &'static str,
+    /// Paragraphs on the mechanism, for a reader who does not know Redis.
+    pub(crate) explanation: &'static [&'static str],
+    /// The SVG file `docs/figures/lesson-NAME.svg`.
+    pub(crate) diagram: &'static str,
+    pub(crate) listing: Option<Listing>,
+    /// What the experiment does, in a few sentences.
+    pub(crate) experiment: &'static str,
+    /// How to read the chart.
+    pub(crate) caption: &'static str,
+    /// Paragraphs that explain the result, above all its surprises.
+    pub(crate) why: &'static [&'static str],
+    /// Links to the implementation: a description, and a path from the root of the repository.
+    pub(crate) code: &'static [(&'static str, &'static str)],
+    /// The details of the measurement.
     pub(crate) method: &'static str,
-    /// A benchmark with its parameters. All rounds together take under half a minute, and need no peer.
+    /// A benchmark with its parameters, for Dovetail alone.
     pub(crate) command: &'static str,
     /// The same experiment at full size.
     pub(crate) full_command: &'static str,
+    pub(crate) peers: Peers,
+    /// The approximate seconds of one round for each server, or for each of Dovetail's backends that `command` lists.
+    pub(crate) seconds: f64,
     pub(crate) figure: Figure,
-    /// The metrics in the table below the chart.
+    /// The metrics in the folded tables.
     pub(crate) table: &'static [&'static str],
-    /// Judges the claim. An error says which measurement is missing, invalid or too short for a verdict.
+    /// Judges the rows of Dovetail. An error says which measurement is missing, invalid or too short for a verdict.
     pub(crate) verdict: fn(&Results<'_>) -> anyhow::Result<Verdict>,
+    /// Sums up the rows of one other server, as a sentence without its subject and its full stop.
+    pub(crate) peer_result: fn(&Results<'_>) -> anyhow::Result<String>,
+}
+
+/// A Lua script that a lesson shows.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Listing {
+    pub(crate) introduction: &'static str,
+    pub(crate) code: &'static str,
 }
 
 /// The one chart of a lesson. All its values share one scale.
@@ -72,35 +99,39 @@ pub(crate) enum Figure {
         metric: &'static str,
         /// The parameter on the horizontal axis, and the title of that axis with its unit.
         x: (&'static str, &'static str),
+        y_title: &'static str,
         /// A logarithmic axis cannot show 0.
         log_x: bool,
         log_y: bool,
+        /// The name of a row's system in the legend.
+        name: fn(&Row) -> String,
         /// Vertical lines, each with its position and its label.
-        marks: fn(&Results<'_>) -> Vec<(f64, String)>,
+        marks: &'static [(f64, &'static str)],
     },
-    /// A group of bars for each scenario, with a bar for each system.
+    /// Groups of bars.
     Bars {
         /// The label of the metric.
         metric: &'static str,
-        heading: fn(&Scenario) -> String,
-        /// An optional remark on a row. It follows the name of its bar.
-        remark: fn(&Row) -> Option<String>,
-    },
-    /// A group of bars for each row, under a heading that says what else happened in that row.
-    BarsPerRow {
-        /// The quantity that the bars show, with their common unit.
+        /// The quantity that the bars show, with its unit.
         title: &'static str,
-        /// The label of each metric, and the name of its bar.
-        bars: &'static [(&'static str, &'static str)],
-        heading: fn(&Row) -> String,
+        /// Where a row appears; `None` leaves it to the tables.
+        place: fn(&Results<'_>, &Row) -> Option<Place>,
     },
+    Timeline(fn(&Results<'_>) -> Lanes),
 }
 
-/// Whether the measurements support a claim.
+/// The heading of a group of bars, and the name of one bar in it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Place {
+    pub(crate) group: String,
+    pub(crate) bar: String,
+}
+
+/// Whether the measurements support the lesson.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Support {
     Confirmed,
-    /// Some parts of the claim are confirmed, and others are not.
+    /// Some parts of the lesson are confirmed, and others are not.
     Partly,
     NotConfirmed,
 }
@@ -109,14 +140,14 @@ pub(crate) enum Support {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Verdict {
     pub(crate) support: Support,
-    /// The measured values that decide it, in sentences that are true whatever the support is.
+    /// The measured values that decide it, in one sentence that is true whatever the support is.
     pub(crate) evidence: String,
-    /// The parts of the claim that the measurements do not support.
+    /// The parts of the lesson that the measurements do not support.
     pub(crate) unsupported: Vec<&'static str>,
 }
 
 impl Verdict {
-    /// Each check is a part of the claim in a few words, and whether the measurements support it.
+    /// Each check is a part of the lesson as a short clause, and whether the measurements support it.
     pub(crate) fn of(checks: &[(&'static str, bool)], evidence: String) -> Self {
         let failed = checks.iter().filter(|(_, holds)| !holds);
         let unsupported: Vec<&str> = failed.map(|(part, _)| *part).collect();
@@ -182,6 +213,21 @@ mod tests {
         for lesson in LESSONS {
             let verdict = (lesson.verdict)(&Results(&[]));
             assert!(verdict.is_err(), "{}", lesson.name);
+            let of_peer = (lesson.peer_result)(&Results(&[]));
+            assert!(of_peer.is_err(), "{}", lesson.name);
+        }
+    }
+
+    #[test]
+    fn lessons_link_to_files_that_exist_and_embed_their_own_diagram() {
+        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        for lesson in LESSONS {
+            assert!(!lesson.code.is_empty(), "{}", lesson.name);
+            for (_, path) in lesson.code {
+                assert!(root.join(path).is_file(), "{}: {path}", lesson.name);
+            }
+            let file = root.join(format!("docs/figures/lesson-{}.svg", lesson.name));
+            assert_eq!(std::fs::read_to_string(file).unwrap(), lesson.diagram);
         }
     }
 }

@@ -2,27 +2,64 @@
 
 use anyhow::Result;
 
-use super::{Figure, Lesson, Results, Verdict};
+use super::results::rounded;
+use super::{Figure, Lesson, Peers, Results, Verdict, server_name};
 use crate::benchmarks::requests::{CPU, THROUGHPUT};
 
 pub(super) static LESSON: Lesson = Lesson {
     name: "pipelining",
     title: "Pipelining",
-    claim: "A client that waits for each reply gets one request through per round trip, however fast the server is. \
-        A pipeline sends many requests per round trip, so it multiplies the throughput by up to its depth.",
-    method: "One client sends GETs through a proxy that delays them, and their replies. The proxy's own time comes on top \
-        of that delay. Both axes are logarithmic.",
+    question: "The server needs only microseconds for a request. Why does my client get so few through?",
+    explanation: &[
+        "A request has to travel to the server, and its reply has to travel back. This **round trip** takes from a \
+         fraction of a millisecond within a data centre to many milliseconds between cities. A client that waits for \
+         each reply before it sends the next request spends nearly all its time waiting for the network.",
+        "With **pipelining**, the client sends a batch of requests without waiting, and then reads all the replies, \
+         which arrive in the same order. The whole batch costs one round trip.",
+    ],
+    diagram: include_str!("../../../docs/figures/lesson-pipelining.svg"),
+    listing: None,
+    experiment: "One client sends `GET` requests in pipelines of 1, 10 and 100, through a proxy that adds a delay to \
+        the network.",
+    caption: "Higher is better. Both axes are logarithmic. Lines of different servers with the same pipeline can hide \
+        each other.",
+    why: &[
+        "With a round trip of 10 ms, only 100 round trips fit into a second, however fast the server is. That is why \
+         it hardly matters here which server runs. The only way to get more done on one connection is to put more \
+         requests into each trip.",
+        "Pipelining also saves the server work, because it reads and answers a whole batch with a few system calls. \
+         It only helps when the requests do not depend on each other's replies. A pipeline is not a transaction either: \
+         commands of other clients can run in the middle of it.",
+    ],
+    code: &[
+        (
+            "Finding all complete requests in the input",
+            "engine/core/src/client/read.rs",
+        ),
+        ("Running them as a batch", "engine/core/src/client/batch.rs"),
+        (
+            "Sending the replies together",
+            "engine/core/src/client/reply.rs",
+        ),
+    ],
+    method: "The proxy delays both the requests and the replies. Its own time comes on top of that delay, which \
+        matters most for the shortest round trip.",
     command: "requests server=dovetail rtt=0.1,1,10 pipeline=1,10,100 clients=1 keys=1k seconds=0.1",
     full_command: "requests server=dovetail rtt=0.1,0.3,1,3,10,30,100 pipeline=1,10,100,1k clients=1 seconds=2",
+    peers: Peers::One,
+    seconds: 1.9,
     figure: Figure::Lines {
         metric: THROUGHPUT,
-        x: ("rtt", "added round-trip time, ms"),
+        x: ("rtt", "round-trip time, ms"),
+        y_title: "thousand requests per second",
         log_x: true,
         log_y: true,
-        marks: |_| Vec::new(),
+        name: server_name,
+        marks: &[],
     },
     table: &[THROUGHPUT, CPU],
     verdict,
+    peer_result,
 };
 
 /// Checks that the round trip limits a client, and that a pipeline multiplies its throughput.
@@ -49,10 +86,24 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     let times = pipelined.median() / single.median();
     let per_second = 1e3 * single.median();
     let evidence = format!(
-        "With a round trip of {far} ms, one request at a time gives {per_second:.0} requests per second, and a \
-         pipeline of {deepest} gives {times:.0} times as many."
+        "With a round trip of {far} ms, a client gets {per_second:.0} requests per second one at a time, and {times:.0} \
+         times as many in pipelines of {deepest}."
     );
     Ok(Verdict::of(&checks, evidence))
+}
+
+fn peer_result(results: &Results<'_>) -> Result<String> {
+    let (_, far) = results.extremes("rtt")?;
+    let (_, deepest) = results.extremes("pipeline")?;
+    let rate = |depth: &str| -> Result<String> {
+        let thousands = results.sample(&format!("rtt={far} pipeline={depth}"), THROUGHPUT)?;
+        Ok(rounded(1e3 * thousands.median()))
+    };
+    Ok(format!(
+        "goes from {} to {} requests per second",
+        rate("1")?,
+        rate(deepest)?
+    ))
 }
 
 #[cfg(test)]

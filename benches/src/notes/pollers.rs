@@ -2,29 +2,58 @@
 
 use anyhow::Result;
 
-use super::{Figure, Lesson, Results, Verdict};
+use super::peers::backend_name;
+use super::{Figure, Lesson, Peers, Results, Verdict};
 use crate::benchmarks::requests::CPU;
 
 pub(super) static LESSON: Lesson = Lesson {
     name: "pollers",
     title: "I/O multiplexing: select, poll, epoll and io_uring",
-    claim: "select and poll hand the kernel every connection on each call, so a request costs more as idle connections \
-        are added, and select cannot watch descriptors above 1,023. epoll and io_uring keep the list in the kernel, so \
-        idle connections cost them nothing.",
-    method: "One client sends GETs, one at a time, while other connections are open and silent. The chart shows the CPU \
-        time of the server, in user space and in the kernel. Both axes are logarithmic. A rise of less than half counts \
-        as none.",
+    question: "How can one thread serve thousands of connections?",
+    explanation: &[
+        "At any moment, most connections are idle. The server cannot wait on one of them, because a request could \
+         arrive on any other. So it asks the kernel which connections have data, serves those, and asks again. This \
+         cycle is the **event loop**, and watching many connections at once is called **I/O multiplexing**.",
+        "Linux offers four ways to ask. With `select` and `poll`, the server passes the whole list of connections on \
+         every call, and the kernel checks each one. With `epoll` and `io_uring`, the server registers each connection \
+         once, and the kernel reports only those that are ready.",
+    ],
+    diagram: include_str!("../../../docs/figures/lesson-pollers.svg"),
+    listing: None,
+    experiment: "One client sends `GET` requests, one at a time, while more and more other connections stay open and \
+        send nothing. We measure how much CPU time the server spends on each request.",
+    caption: "Lower is better. A flat line means that idle connections cost nothing. Both axes are logarithmic.",
+    why: &[
+        "`select` and `poll` walk the whole list to find the one connection that has data, so ten times as many \
+         connections means about ten times as much work. The line for `select` ends early because its list is a bitmap \
+         with room for only 1,024 file descriptors.",
+        "Redis and Valkey use `epoll` on Linux. The newer `io_uring` gains little here: it saves system calls by \
+         submitting many operations together, and a single client gives it nothing to batch.",
+    ],
+    code: &[
+        ("The `select` backend", "backends/src/poller/select.rs"),
+        ("The `poll` backend", "backends/src/poller/poll.rs"),
+        ("The `epoll` backend", "backends/src/poller/epoll.rs"),
+        ("The `io_uring` backend", "backends/src/poller/io_uring.rs"),
+    ],
+    method: "The CPU time includes the time that the server spends in the kernel. A cost counts as unchanged unless \
+        it rises significantly, and by more than half. Containers often forbid `io_uring`; its line is then missing.",
     command: "requests server=dovetail poller=all idle=1,10,100,900,5k clients=1 keys=1k seconds=0.04",
     full_command: "requests server=dovetail poller=all idle=1,10,100,900,5k,9k clients=1 seconds=2",
+    peers: Peers::Newest,
+    seconds: 1.1,
     figure: Figure::Lines {
         metric: CPU,
         x: ("idle", "idle connections"),
+        y_title: "CPU time per request, microseconds",
         log_x: true,
         log_y: true,
-        marks: |_| vec![(1024.0, "limit of select: FD_SETSIZE is 1,024".to_owned())],
+        name: backend_name,
+        marks: &[(1024.0, "select stops at 1,024")],
     },
     table: &[CPU],
     verdict,
+    peer_result,
 };
 
 /// A cost counts as unchanged unless it grows significantly by this factor.
@@ -54,21 +83,29 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     ];
 
     // Containers often forbid io_uring.
-    let mut ring = "io_uring is not available, so the verdict does not cover it".to_owned();
     if is_measured("io_uring") {
         checks.push((
             "idle connections cost io_uring nothing",
             is_flat("io_uring")?,
         ));
-        ring = format!("io_uring needs {} us", cpu("io_uring", many)?);
     }
 
     let times = poll.median() / epoll.median();
     let evidence = format!(
-        "With {many} idle connections a request costs poll {poll} us, {times:.0} times the {epoll} us of epoll; \
-         {ring}. With 900, select needs {select} us."
+        "With {many} idle connections, a request costs {poll} microseconds with `poll` and {epoll} with `epoll`, so \
+         `poll` needs {times:.0} times as much CPU time."
     );
     Ok(Verdict::of(&checks, evidence))
+}
+
+fn peer_result(results: &Results<'_>) -> Result<String> {
+    let (few, many) = results.extremes("idle")?;
+    let cpu = |idle: &str| results.sample(&format!("idle={idle}"), CPU);
+    Ok(format!(
+        "needs {} microseconds with {few} idle connection and {} with {many}",
+        cpu(few)?,
+        cpu(many)?
+    ))
 }
 
 #[cfg(test)]

@@ -2,32 +2,82 @@
 
 use anyhow::Result;
 
-use super::{Figure, Lesson, Results, Verdict};
+use super::peers::variant;
+use super::{Figure, Lesson, Peers, Place, Results, Verdict, server_name};
 use crate::benchmarks::persistence::recovery::{CPU, SIZE, TIME};
+use crate::record::Row;
 
 pub(super) static LESSON: Lesson = Lesson {
     name: "recovery",
-    title: "Recovery from RDB, AOF and hybrid",
-    claim: "An AOF keeps every write, so it outgrows the data and loads more slowly than a snapshot, until a rewrite \
-        reduces it to the present data. A hybrid AOF is rewritten as a snapshot, so it then loads faster than one that \
-        is rewritten as commands.",
-    method: "150,000 keys are written 5 times each, so all bars recover the same data; every key is checked. The server \
-        restarts before the first AOF rewrite, when aof and hybrid hold the same commands, and right after it. A \
-        snapshot has no rewrite, and is the same in both groups. The time runs from the start of the process to its \
-        first PONG, with the files in the page cache.",
-    command: "recovery server=dovetail keys=150k writes=5",
+    title: "Restarting from a snapshot or a log",
+    question: "After a restart, which file brings the data back fastest?",
+    explanation: &[
+        "A snapshot (an **RDB** file) holds each key once, in a compact binary format. The append-only file holds \
+         every write ever made, including those that were overwritten later, and the server has to run them all again.",
+        "To keep the AOF from growing forever, the server **rewrites** it from time to time: it replaces the history \
+         with the current data. It can write that data as commands, one per key, or in the snapshot format. The second \
+         kind is called a **hybrid** AOF, and is the default in Redis. In both cases, new writes are appended as \
+         commands.",
+    ],
+    diagram: include_str!("../../../docs/figures/lesson-recovery.svg"),
+    listing: None,
+    experiment: "We write 100,000 keys five times each, restart the server from each kind of file, and measure the \
+        time until it answers. All four files restore exactly the same data.",
+    caption: "Shorter bars are better. The first and the last case load the same format, so expect only noise between \
+        them.",
+    why: &[
+        "The full AOF is the slowest because it replays five commands for each key, and four of them are wasted. A \
+         rewrite removes those four. The snapshot format is faster still, because the server inserts the keys directly \
+         instead of parsing and running a command for each.",
+        "A hybrid AOF is no faster than a snapshot: right after a rewrite, it is one. Its advantage is that it also \
+         keeps the writes that come later. Before its first rewrite it holds the same commands as a plain AOF, so the \
+         chart leaves that case out.",
+    ],
+    code: &[
+        (
+            "Loading the data at startup",
+            "engine/core/src/persistence/load/mod.rs",
+        ),
+        (
+            "The AOF and its hybrid form",
+            "backends/src/persistence/aof/mod.rs",
+        ),
+        (
+            "Rewriting the AOF",
+            "backends/src/persistence/aof/rewrite.rs",
+        ),
+    ],
+    method: "The time runs from the start of the process to its first reply to `PING`, with the files in the page \
+        cache. Every key is checked afterwards. The tables also have the two cases that repeat others: a hybrid AOF \
+        before its first rewrite, and the snapshot a second time. They show how large the noise is.",
+    command: "recovery server=dovetail keys=100k writes=5",
     full_command: "recovery keys=2M writes=5",
+    peers: Peers::One,
+    seconds: 4.5,
     figure: Figure::Bars {
         metric: TIME,
-        heading: |scenario| match scenario.text_of("restart") {
-            "before-rewrite" => "Before an AOF rewrite".to_owned(),
-            _ => "After an AOF rewrite".to_owned(),
-        },
-        remark: |row| Some(format!("{:.0} MB", row.value_of(SIZE)?)),
+        title: "Seconds until the server answers",
+        place,
     },
     table: &[TIME, CPU, SIZE],
     verdict,
+    peer_result,
 };
+
+/// Leaves out the two cases that load the same file as another one, because they would differ only by noise.
+fn place(_: &Results<'_>, row: &Row) -> Option<Place> {
+    let group = match (variant(row), row.scenario.text_of("restart")) {
+        ("rdb", "before-rewrite") => "Snapshot (RDB)",
+        ("aof", "before-rewrite") => "AOF with every write",
+        ("aof", "after-rewrite") => "AOF rewritten as commands",
+        ("hybrid", "after-rewrite") => "AOF rewritten as a snapshot (hybrid)",
+        _ => return None,
+    };
+    Some(Place {
+        group: group.to_owned(),
+        bar: server_name(row),
+    })
+}
 
 /// Compares the sizes and the load times of the four kinds of files.
 fn verdict(results: &Results<'_>) -> Result<Verdict> {
@@ -40,7 +90,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
         ])
     };
     let [rdb, aof, rewritten, hybrid] = of_files(TIME)?;
-    let [rdb_mb, aof_mb, rewritten_mb, hybrid_mb] = of_files(SIZE)?;
+    let [_, aof_mb, rewritten_mb, _] = of_files(SIZE)?;
 
     let checks = [
         (
@@ -62,10 +112,19 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     ];
 
     let evidence = format!(
-        "The snapshot has {rdb_mb} MB and loads in {rdb} s; the AOF has {aof_mb} MB and needs {aof} s. Rewritten as \
-         commands it has {rewritten_mb} MB and needs {rewritten} s; as hybrid, {hybrid_mb} MB and {hybrid} s."
+        "The full AOF takes {:.1} times as long to load as a snapshot ({aof} s against {rdb} s), and a hybrid rewrite \
+         brings it down to {hybrid} s.",
+        aof.median() / rdb.median()
     );
     Ok(Verdict::of(&checks, evidence))
+}
+
+fn peer_result(results: &Results<'_>) -> Result<String> {
+    Ok(format!(
+        "needs {} s for the full AOF and {} s for the snapshot",
+        results.sample("aof restart=before-rewrite", TIME)?,
+        results.sample("rdb restart=before-rewrite", TIME)?
+    ))
 }
 
 #[cfg(test)]

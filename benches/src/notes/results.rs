@@ -5,8 +5,9 @@ use std::fmt;
 use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::measure::{MIN_ROUNDS, Stats, is_noise};
-use crate::record::Row;
-use crate::report::{number, thousands};
+use crate::record::{Row, distinct};
+use crate::report::thousands;
+use crate::report::timeline::{Lane, LaneGroup};
 
 /// All rows of one experiment.
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +43,28 @@ impl<'a> Results<'a> {
         Ok(Sample(&found.values))
     }
 
+    /// The lanes of a timeline: a group for each value of `param`, whose `title` is made from its first row.
+    pub(crate) fn lanes_by(
+        self,
+        param: &str,
+        title: fn(&Row) -> String,
+        lane: fn(&Row) -> Option<Lane>,
+    ) -> Vec<LaneGroup> {
+        let group = |value: &str| {
+            let rows = || {
+                self.0
+                    .iter()
+                    .filter(|row| row.scenario.text_of(param) == value)
+            };
+            Some(LaneGroup {
+                title: title(rows().next()?),
+                lanes: rows().filter_map(lane).collect(),
+            })
+        };
+        let values = distinct(self.0.iter().map(|row| row.scenario.text_of(param)));
+        values.into_iter().filter_map(group).collect()
+    }
+
     /// The smallest and the largest value of a numeric parameter, as they are written in a selector.
     pub(crate) fn extremes(&self, param: &str) -> Result<(&'a str, &'a str)> {
         let rows = || {
@@ -55,6 +78,31 @@ impl<'a> Results<'a> {
         let (least, most) = ends.with_context(|| format!("no row has the parameter '{param}'"))?;
         Ok((least.scenario.text_of(param), most.scenario.text_of(param)))
     }
+}
+
+/// The values of a metric in each round; empty if the row does not have it.
+pub(super) fn rounds<'a>(row: &'a Row, metric: &str) -> &'a [f64] {
+    let found = row.metrics.iter().find(|one| one.label == metric);
+    found.map_or(&[], |metric| &metric.values)
+}
+
+/// The index of the round in which `metric` had its median. Timelines show that round.
+pub(super) fn median_round(row: &Row, metric: &str) -> Option<usize> {
+    let values = rounds(row, metric);
+    let mut order = Vec::from_iter(0..values.len());
+    order.sort_by(|&one, &other| values[one].total_cmp(&values[other]));
+    order.get(order.len() / 2).copied()
+}
+
+/// Formats a value for a sentence: with two significant digits, or as a whole number if it has more.
+pub(super) fn rounded(value: f64) -> String {
+    let decimals = match value.abs() {
+        size if size == 0.0 || size >= 9.95 => 0,
+        size if size >= 0.995 => 1,
+        size if size >= 0.0995 => 2,
+        _ => 3,
+    };
+    thousands(&format!("{value:.decimals$}"))
 }
 
 fn selects(word: &str, row: &Row) -> bool {
@@ -85,7 +133,7 @@ impl Sample<'_> {
 
 impl fmt::Display for Sample<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&thousands(&number(self.median())))
+        f.write_str(&rounded(self.median()))
     }
 }
 

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::row::{Curve, MetricKind, Plot, Row};
-use crate::measure::Machine;
+use crate::measure::{DISTURBING_PERCENT, Machine};
 use crate::parameters::{Parameters, Scenario, shell_line, texts_of};
 use crate::report::read_text;
 use crate::server::SystemVersion;
@@ -49,6 +49,9 @@ pub(crate) struct Section {
     pub(crate) seconds: f64,
     /// The number of rounds: how often the measurement was made.
     pub(crate) runs: u32,
+    /// For each round, the percentage of the machine's CPU time that other programs used meanwhile.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) other_load: Vec<f64>,
     pub(crate) rows: Vec<Row>,
     /// The traces that were replayed.
     pub(crate) traces: Vec<TraceStats>,
@@ -116,9 +119,10 @@ impl Section {
         }
     }
 
-    /// Adds the rows, traces and remarks of `other`.
+    /// Adds the rows, load, traces and remarks of `other`.
     pub(crate) fn add_results(&mut self, other: Self) {
         other.rows.into_iter().for_each(|row| self.add_row(row));
+        self.other_load.extend(other.other_load);
         add_new(&mut self.traces, other.traces);
         add_new(&mut self.remarks, other.remarks);
     }
@@ -140,6 +144,19 @@ impl Section {
         self.runs = self.runs.min(other.runs);
         self.add_results(other);
         Ok(())
+    }
+
+    /// A warning if other programs used much of the machine during some rounds.
+    pub(crate) fn load_warning(&self) -> Option<String> {
+        let loads = self.other_load.iter().copied();
+        let disturbed = Vec::from_iter(loads.filter(|&load| load > DISTURBING_PERCENT));
+        let highest = disturbed.iter().copied().reduce(f64::max)?;
+        Some(format!(
+            "Other programs disturbed {} of {} rounds, using up to {highest:.0} % of the machine's CPU time. Repeat the \
+             measurement on an idle machine before you rely on its timings.",
+            disturbed.len(),
+            self.runs
+        ))
     }
 
     /// The command that measures all systems in one scenario again.

@@ -36,6 +36,9 @@ pub(crate) struct Row {
     /// The shortest example of each anomaly.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) timelines: Vec<Timeline>,
+    /// What happened when, for the timelines of the lessons. A round adds at most one episode.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) episodes: Vec<Vec<Span>>,
 }
 
 /// Operations that show an anomaly. The last one has the reply that no order explains.
@@ -60,7 +63,7 @@ pub(crate) struct Span {
     pub(crate) lane: String,
     /// The request and its reply.
     pub(crate) text: String,
-    /// The times of both, in milliseconds since the fault began.
+    /// The times of both, in milliseconds since the fault or the episode began.
     pub(crate) from: f64,
     pub(crate) to: f64,
 }
@@ -152,6 +155,7 @@ impl Row {
             notes: Vec::new(),
             curves: Vec::new(),
             timelines: Vec::new(),
+            episodes: Vec::new(),
         }
     }
 
@@ -265,6 +269,7 @@ impl Row {
         for timeline in again.timelines {
             self.draw_timeline(timeline);
         }
+        self.episodes.extend(again.episodes);
         self.invalid = self.invalid.take().or(again.invalid);
         add_new(&mut self.notes, again.notes);
     }

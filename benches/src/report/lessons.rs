@@ -1,18 +1,40 @@
-//! The results of `dovetail-bench notes`: for each lesson the claim, one chart, the verdict, and how to repeat it.
+//! The results of `dovetail-bench notes` as a lecture: a page, a Markdown document, and a summary for the terminal.
+//!
+//! Each lesson has the same parts: the question, the mechanism with its diagram, one chart, the result, the reasons,
+//! links to the code, and the folded method and tables.
+
+use std::path::Path;
+
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::bars::{self, Group};
 use super::blocks::{block_of, shortened};
 use super::chart::Chart;
 use super::comparison::comparison_by;
-use super::page::{Page, chart_file};
-use super::{Table, capital, curves, overview};
-use crate::notes::{self, Figure, Lesson, Results, Support};
-use crate::record::{Record, Section, distinct};
+use super::page::{Page, chart_file, escape};
+use super::{Table, curves, overview};
+use crate::notes::{self, Figure, LESSONS, Lesson, Results, Support, server_name};
+use crate::parameters::Scenario;
+use crate::record::{Record, Row, Section, distinct};
 use crate::server::Kind;
 
 const TITLE: &str = "How Redis works, measured";
-const INTRODUCTION: &str = "Dovetail grew out of study notes on how Redis works. Each experiment tests one of their claims \
-    on Dovetail's backends. The runs are short, so trust the shapes and ratios more than the absolute values.";
+const INTRODUCTION: [&str; 2] = [
+    "Redis is a database server that keeps its data in memory. Programs, its **clients**, connect over the network and \
+     send commands: `SET name Ada` stores a value under a key, and `GET name` reads it back. One thread runs all \
+     commands, one after the other. That makes Redis simple and fast, but whenever this thread is busy, every client \
+     waits.",
+    "Each lesson explains one mechanism, and then measures it. The experiments run on Dovetail, a Redis-compatible \
+     server whose parts can be swapped. Where Redis or Valkey (a fork of Redis) is installed, it runs alongside. The \
+     runs are short, so trust the shapes and ratios more than the absolute values.",
+];
+const COMMAND: &str = "cargo run --release -p dovetail-bench -- notes";
+const FOLDED: &str = "Method, tables and commands";
+
+/// The path from `docs` to the root of the repository.
+const ROOT_FROM_DOCS: &str = "..";
+/// The characters of a path that have another meaning in a link.
+const UNSAFE_IN_LINK: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'%').add(b'?');
 
 /// One lesson with its results.
 #[derive(Debug)]
@@ -23,8 +45,20 @@ pub(super) struct Experiment<'a> {
 
 enum Picture {
     Lines(Box<Chart>),
-    /// The label of a metric, and its bars.
+    /// The title of the chart, and its bars.
     Bars(&'static str, Vec<Group>),
+    /// A complete SVG image.
+    Timeline(String),
+}
+
+/// What a run has shown. All texts may contain inline Markdown.
+struct Outcome {
+    /// One sentence on Dovetail, or the reason why there is none.
+    result: String,
+    /// One sentence for each other server.
+    peers: Vec<String>,
+    /// Reasons to doubt the result.
+    warnings: Vec<String>,
 }
 
 /// The experiments of a record; `None` unless it is a run of `notes` alone.
@@ -39,67 +73,101 @@ pub(super) fn experiments(record: &Record) -> Option<Vec<Experiment<'_>>> {
 }
 
 impl Experiment<'_> {
-    /// The verdict in a few words, and its evidence.
-    fn verdict(&self) -> (&'static str, String) {
-        let verdict = match (self.lesson.verdict)(&Results(&self.section.rows)) {
-            Ok(verdict) => verdict,
-            Err(error) => return ("No verdict", format!("{}.", capital(&error.to_string()))),
-        };
-        let mut evidence = verdict.evidence;
-        if !verdict.unsupported.is_empty() {
-            evidence += &format!(" Not supported: {}.", verdict.unsupported.join("; "));
-        }
-        let word = match verdict.support {
-            Support::Confirmed => "Confirmed",
-            Support::Partly => "Partly confirmed",
-            Support::NotConfirmed => "Not confirmed",
-        };
-        (word, evidence)
+    /// The title with the lesson's number, which stays the same when only some lessons have run.
+    fn heading(&self) -> String {
+        format!("{}. {}", self.number(), self.lesson.title)
     }
 
-    /// `None` if the metric of the chart was not measured.
+    fn number(&self) -> usize {
+        let is_earlier = |other: &&&Lesson| other.name != self.lesson.name;
+        1 + LESSONS.iter().take_while(is_earlier).count()
+    }
+
+    /// Judges each server by its own rows, so that no server can change the result of another.
+    fn outcome(&self) -> Outcome {
+        let rows = self.section.rows.iter().cloned();
+        let (of_peers, of_dovetail): (Vec<Row>, Vec<Row>) =
+            rows.partition(|row| row.kind == Kind::Peer);
+
+        let mut warnings = Vec::from_iter(self.section.load_warning());
+        let result = match (self.lesson.verdict)(&Results(&of_dovetail)) {
+            Ok(verdict) => {
+                let missing = verdict.unsupported.join("; ");
+                match verdict.support {
+                    Support::Confirmed => {}
+                    Support::Partly => warnings.push(format!(
+                        "This run agrees with the lesson only in part. It did not show that {missing}."
+                    )),
+                    Support::NotConfirmed => warnings.push(format!(
+                        "This run contradicts the lesson. It did not show that {missing}."
+                    )),
+                }
+                verdict.evidence
+            }
+            Err(error) => format!("This run gives no result: {error}."),
+        };
+
+        let sentence = |name: String| {
+            let rows = of_peers.iter().filter(|row| server_name(row) == name);
+            match (self.lesson.peer_result)(&Results(&Vec::from_iter(rows.cloned()))) {
+                Ok(predicate) => format!("**{name}** {predicate}."),
+                Err(error) => format!("**{name}** has no result: {error}."),
+            }
+        };
+        let names = distinct(of_peers.iter().map(server_name));
+        Outcome {
+            result,
+            peers: names.into_iter().map(sentence).collect(),
+            warnings,
+        }
+    }
+
+    /// `None` if the values of the chart were not measured.
     fn picture(&self) -> Option<Picture> {
-        let mut rows = shortened(self.section).0;
+        let results = Results(&self.section.rows);
         match self.lesson.figure {
+            Figure::Timeline(lanes) => lanes(&results)
+                .svg(self.lesson.caption)
+                .map(Picture::Timeline),
             Figure::Bars {
                 metric,
-                heading,
-                remark,
-            } => {
-                for row in &mut rows {
-                    let remark = remark(row).map(|text| format!(" ({text})"));
-                    row.system.extend(remark);
-                }
-                let comparison = comparison_by(&rows, metric)?;
-                let mut groups = bars::groups(&comparison);
-                for (group, line) in groups.iter_mut().zip(&comparison.lines) {
-                    group.title = heading(&line.scenario);
-                }
-                Some(Picture::Bars(metric, groups))
-            }
-            Figure::BarsPerRow {
                 title,
-                bars,
-                heading,
+                place,
             } => {
-                let mut groups = bars::groups_of_rows(&self.section.rows, bars, heading);
-                // The names of the systems say nothing more, unless peers take part.
-                if rows.iter().all(|row| row.kind != Kind::Peer) {
-                    groups.iter_mut().for_each(|group| group.note.clear());
-                }
-                (!groups.is_empty()).then_some(Picture::Bars(title, groups))
+                // A comparison has a group for each scenario, and a bar for each system.
+                let placed = |row: &Row| {
+                    let place = place(&results, row)?;
+                    Some(Row {
+                        scenario: Scenario(vec![("group".to_owned(), place.group)]),
+                        system: place.bar,
+                        ..row.clone()
+                    })
+                };
+                let rows = Vec::from_iter(self.section.rows.iter().filter_map(placed));
+                let mut groups = bars::groups(&comparison_by(&rows, metric)?);
+                // A lesson compares mechanisms, so the speedup over other servers would distract.
+                groups.iter_mut().for_each(|group| group.note.clear());
+                Some(Picture::Bars(title, groups))
             }
             Figure::Lines {
                 metric,
-                x: (param, title),
+                x: (param, x_title),
+                y_title,
                 log_x,
                 log_y,
+                name,
                 marks,
             } => {
+                let mut rows = shortened(self.section).0;
+                for (row, original) in rows.iter_mut().zip(&self.section.rows) {
+                    row.system = name(original);
+                }
                 let comparison = comparison_by(&rows, metric)?;
                 let mut chart = curves::all_in_one(&comparison, param, log_x, log_y)?;
-                title.clone_into(&mut chart.x.title);
-                chart.marks = marks(&Results(&self.section.rows));
+                x_title.clone_into(&mut chart.x.title);
+                y_title.clone_into(&mut chart.y.title);
+                chart.marks = Vec::from_iter(marks.iter().map(|&(x, text)| (x, text.to_owned())));
+                chart.width = 760.0;
                 Some(Picture::Lines(Box::new(chart)))
             }
         }
@@ -118,10 +186,20 @@ impl Experiment<'_> {
         tables.collect()
     }
 
-    /// The warnings about missing or invalid results, and the notes of the rows.
+    /// The load of the machine, the reasons for missing or invalid results, and the notes of the rows.
     fn caveats(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        let loads = self.section.other_load.iter();
+        let loads = Vec::from_iter(loads.map(|percent| format!("{percent:.0} %")));
+        if !loads.is_empty() {
+            let loads = loads.join(", ");
+            lines.push(format!(
+                "CPU time used by other programs, round by round: {loads}."
+            ));
+        }
+
+        lines.extend(overview::caveats(self.section));
         let rows = shortened(self.section).0;
-        let mut lines = overview::caveats(self.section);
         for note in distinct(rows.iter().flat_map(|row| &row.notes)) {
             let noted = rows.iter().filter(|row| row.notes.contains(note));
             let systems = distinct(noted.map(|row| row.system.as_str())).join(", ");
@@ -130,129 +208,334 @@ impl Experiment<'_> {
         lines
     }
 
-    fn full_command(&self) -> String {
-        format!("dovetail-bench {} --rounds 10", self.lesson.full_command)
+    /// The commands that repeat the experiment, each with its introduction.
+    fn commands(&self) -> [(&'static str, String); 2] {
+        let full = format!("dovetail-bench {} --rounds 10", self.lesson.full_command);
+        [
+            ("The command of this run:", self.section.command.clone()),
+            ("The same experiment at full size:", full),
+        ]
     }
 
     /// The chart as an SVG file, with its name.
     pub(super) fn chart_file(&self) -> Option<(String, String)> {
         let svg = match self.picture()? {
             Picture::Lines(chart) => chart_file(&chart),
-            Picture::Bars(metric, groups) => bars::wide_file(&capital(metric), &groups),
+            Picture::Bars(title, groups) => bars::wide_file(title, &groups),
+            Picture::Timeline(svg) => svg,
         };
         Some((format!("notes-{}.svg", self.lesson.name), svg))
     }
 
-    /// Appends the lesson to the page: claim, picture, verdict, and the folded tables.
-    fn add_to(&self, page: &mut Page, number: usize) {
+    /// Appends the lesson to the page. Links to the code begin with `root`.
+    fn add_to(&self, page: &mut Page, root: &str) {
         let lesson = self.lesson;
-        page.heading(&format!("{number}. {}", lesson.title));
-        page.statement("Claim", lesson.claim);
-        match self.picture() {
-            Some(Picture::Lines(chart)) => page.chart(&chart),
-            Some(Picture::Bars(metric, groups)) => page.bars(&capital(metric), &groups),
-            None => {}
+        let heading = escape(&self.heading());
+        page.html(&format!("<h2 id=\"{}\">{heading}</h2>\n", lesson.name));
+        page.html(&styled("question", lesson.question));
+        page.html(&paragraphs(lesson.explanation));
+        let diagram = lesson.diagram;
+        page.html(&format!(
+            "<figure><div class=\"picture\">\n{diagram}</div></figure>\n"
+        ));
+        if let Some(listing) = lesson.listing {
+            page.html(&paragraphs(&[listing.introduction]));
+            page.code(listing.code);
         }
 
-        let (label, evidence) = self.verdict();
-        page.statement(label, &evidence);
-        page.text(lesson.method);
-        for line in self.caveats() {
-            page.text(&line);
+        page.caption("The experiment");
+        page.html(&paragraphs(&[lesson.experiment]));
+        if let Some(picture) = self.picture() {
+            page.html("<figure><div class=\"picture\">\n");
+            match picture {
+                Picture::Lines(chart) => page.chart(&chart),
+                Picture::Bars(title, groups) => page.bars(title, &groups),
+                Picture::Timeline(svg) => page.html(&svg),
+            }
+            let caption = inline(lesson.caption);
+            page.html(&format!(
+                "</div><figcaption>{caption}</figcaption></figure>\n"
+            ));
         }
 
-        page.folded("The values, and the command of this run", |page| {
+        let outcome = self.outcome();
+        page.html(&styled(
+            "result",
+            &format!("**Result.** {}", outcome.result),
+        ));
+        for warning in &outcome.warnings {
+            page.html(&styled("disturbed", &format!("**Warning.** {warning}")));
+        }
+        if !outcome.peers.is_empty() {
+            page.html(&paragraphs(&[&outcome.peers.join(" ")]));
+        }
+
+        page.caption("Why");
+        page.html(&paragraphs(lesson.why));
+
+        page.caption("In Dovetail's code");
+        page.html("<ul>\n");
+        for (what, path) in lesson.code {
+            let what = inline(what);
+            page.html(&format!("<li><a href=\"{root}/{path}\">{what}</a></li>\n"));
+        }
+        page.html("</ul>\n");
+
+        page.folded(FOLDED, |page| {
+            page.html(&paragraphs(&[lesson.method]));
+            for line in self.caveats() {
+                page.text(&line);
+            }
             for (caption, table) in self.tables() {
                 page.caption(&caption);
                 page.table(&table);
             }
-            page.code(&self.section.command);
+            for (introduction, command) in self.commands() {
+                page.caption(introduction);
+                page.code(&command);
+            }
         });
-        page.text("At full size:");
-        page.code(&self.full_command());
     }
 
-    /// The lesson for a document that lies beside the folder `figures`.
-    pub(super) fn markdown(&self, number: usize) -> String {
-        let Lesson {
-            title,
-            claim,
-            method,
-            ..
-        } = self.lesson;
-        let mut text = format!("\n## {number}. {title}\n\n**Claim.** {claim}\n\n");
+    /// The lesson for a document in `docs`.
+    pub(super) fn markdown(&self) -> String {
+        let lesson = self.lesson;
+        let image = |file: &str, alt: &str| {
+            let alt = format!("{alt}: {}", lesson.title);
+            format!("<img src=\"figures/{file}\" width=\"760\" alt=\"{alt}\">")
+        };
+
+        let mut blocks = vec![
+            format!("## {}", self.heading()),
+            format!("*{}*", lesson.question),
+            lesson.explanation.join("\n\n"),
+            image(&format!("lesson-{}.svg", lesson.name), "Diagram"),
+        ];
+        if let Some(listing) = lesson.listing {
+            blocks.push(format!(
+                "{}\n\n```lua\n{}\n```",
+                listing.introduction, listing.code
+            ));
+        }
+
+        blocks.push(format!("### The experiment\n\n{}", lesson.experiment));
         if let Some((file, _)) = self.chart_file() {
-            text += &format!("<img src=\"figures/{file}\" width=\"800\" alt=\"{title}\">\n\n");
+            blocks.extend([image(&file, "Chart"), lesson.caption.to_owned()]);
+        }
+        let outcome = self.outcome();
+        blocks.push(format!("> **Result.** {}", outcome.result));
+        let warnings = outcome.warnings.iter();
+        blocks.extend(warnings.map(|warning| format!("**Warning.** {warning}")));
+        if !outcome.peers.is_empty() {
+            blocks.push(outcome.peers.join(" "));
         }
 
-        let (label, evidence) = self.verdict();
-        text += &format!("**{label}.** {evidence}\n\n{method}\n\n");
-        for line in self.caveats() {
-            text += &format!("{line}\n\n");
-        }
+        let link = |(what, path): &(&str, &str)| format!("- [{what}]({ROOT_FROM_DOCS}/{path})");
+        let links = Vec::from_iter(lesson.code.iter().map(link)).join("\n");
+        blocks.push(format!("### Why\n\n{}", lesson.why.join("\n\n")));
+        blocks.push(format!("### In Dovetail's code\n\n{links}"));
 
-        text += "<details><summary>The values, and the command of this run</summary>\n\n";
+        blocks.push(format!(
+            "<details><summary>{FOLDED}</summary>\n\n{}",
+            lesson.method
+        ));
+        blocks.extend(self.caveats());
         for (caption, table) in self.tables() {
-            text += &format!("{caption}:\n\n{}\n", table.markdown());
+            blocks.push(format!("{caption}:\n\n{}", table.markdown().trim_end()));
         }
-        let quick = &self.section.command;
-        let full = self.full_command();
-        text + &format!("    {quick}\n\n</details>\n\nAt full size:\n\n    {full}\n")
+        for (introduction, command) in self.commands() {
+            blocks.push(format!("{introduction}\n\n    {command}"));
+        }
+        format!("\n{}\n\n</details>\n", blocks.join("\n\n"))
     }
 }
 
-/// The verdicts, for the terminal.
+/// Converts the inline Markdown of the lessons, `code` and **bold**, to HTML.
+fn inline(markdown: &str) -> String {
+    let mut html = escape(markdown);
+    for (delimiter, element) in [("`", "code"), ("**", "b")] {
+        let part = |(index, text): (usize, &str)| match index % 2 {
+            0 => text.to_owned(),
+            _ => format!("<{element}>{text}</{element}>"),
+        };
+        html = html.split(delimiter).enumerate().map(part).collect();
+    }
+    html
+}
+
+fn paragraphs(texts: &[&str]) -> String {
+    let paragraph = |text: &&str| format!("<p>{}</p>\n", inline(text));
+    texts.iter().map(paragraph).collect()
+}
+
+fn styled(class: &str, text: &str) -> String {
+    format!("<p class=\"{class}\">{}</p>\n", inline(text))
+}
+
+/// The results, for the terminal.
 pub(super) fn text(experiments: &[Experiment<'_>]) -> String {
-    let line = |experiment: &Experiment<'_>| {
-        let (word, evidence) = experiment.verdict();
-        format!("\n{}\n  {word}. {evidence}\n", experiment.lesson.title)
-    };
-    experiments.iter().map(line).collect()
+    let mut text = String::new();
+    for experiment in experiments {
+        let outcome = experiment.outcome();
+        text += &format!("\n{}\n  {}\n", experiment.heading(), outcome.result);
+        for line in outcome.peers.iter().chain(&outcome.warnings) {
+            text += &format!("  {line}\n");
+        }
+    }
+    text.replace("**", "")
 }
 
+/// Sentences on the machine, the servers and the load of a run. They depend only on the record.
+pub(super) fn conditions(record: &Record) -> Vec<String> {
+    let machine = &record.machine;
+    let versions = distinct(record.systems.iter().map(|system| system.version.as_str()));
+    let mut sentences = vec![format!(
+        "Measured on {} ({}, {} cores, Linux {}) with {}.",
+        machine.date(),
+        machine.cpu,
+        machine.cores,
+        machine.kernel,
+        versions.join(", ")
+    )];
+
+    let loads = record.sections.iter().flat_map(|one| &one.other_load);
+    if let Some(highest) = loads.copied().reduce(f64::max) {
+        sentences.push(format!(
+            "In the busiest round, other programs used {highest:.0} % of the machine's CPU time."
+        ));
+    }
+    sentences
+}
+
+/// The page of a run on the reader's machine. It may be written anywhere, so it links to the sources of this build.
 pub(super) fn page(record: &Record, experiments: &[Experiment<'_>]) -> String {
+    let benches = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = benches.parent().unwrap_or(benches).to_string_lossy();
+    let root = format!("file://{}", utf8_percent_encode(&root, UNSAFE_IN_LINK));
+
+    let mut conditions = conditions(record);
+    if cfg!(debug_assertions) {
+        conditions.push("This is a debug build, so the timings are not meaningful.".to_owned());
+    }
+    lecture(experiments, &conditions, &escape(&root))
+}
+
+/// The page for `docs/notes.html`.
+pub(super) fn published_page(record: &Record, experiments: &[Experiment<'_>]) -> String {
+    lecture(experiments, &conditions(record), ROOT_FROM_DOCS)
+}
+
+fn lecture(experiments: &[Experiment<'_>], conditions: &[String], root: &str) -> String {
     let mut page = Page::new(TITLE);
-    page.text(INTRODUCTION);
-    overview::add_conditions(&mut page, record);
-    let mut summary = Table::new(&["experiment", "verdict"]);
-    for (experiment, number) in experiments.iter().zip(1..) {
-        let title = format!("{number}. {}", experiment.lesson.title);
-        summary.row(vec![title, experiment.verdict().0.to_owned()]);
+    page.html(&paragraphs(&INTRODUCTION));
+    page.html(&styled("small", &conditions.join(" ")));
+
+    page.html("<nav id=\"contents\" aria-label=\"Contents\"><ol>\n");
+    for experiment in experiments {
+        let lesson = experiment.lesson;
+        page.html(&format!(
+            "<li value=\"{}\"><a href=\"#{}\">{}</a><span>{}</span></li>\n",
+            experiment.number(),
+            lesson.name,
+            escape(lesson.title),
+            inline(lesson.question)
+        ));
     }
-    page.table(&summary);
-    for (experiment, number) in experiments.iter().zip(1..) {
-        experiment.add_to(&mut page, number);
+    page.html("</ol></nav>\n");
+
+    for experiment in experiments {
+        experiment.add_to(&mut page, root);
+        page.html("<p class=\"small\"><a href=\"#contents\">Back to the contents</a></p>\n");
     }
-    page.caption("How to read this page");
-    page.text(overview::METHOD);
-    page.render()
+
+    page.heading("Run the experiments yourself");
+    page.text("In a clone of Dovetail's repository, this command measures your machine and writes this page:");
+    page.code(COMMAND);
+    page.html(&styled("small", overview::METHOD));
+    page.render_with_style(include_str!("lessons.css"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::benchmarks::requests::CPU;
+    use crate::benchmarks::requests::THROUGHPUT;
     use crate::record::row::row;
 
-    #[test]
-    fn page_has_one_chart_and_no_verdict_from_one_round() {
-        let rows =
-            ["idle=1", "idle=900"].map(|scenario| row(scenario, "dovetail-poll", CPU, &[1.0]));
+    /// A run of the lesson on pipelining, in which a pipeline helps Dovetail and does not help Redis.
+    fn record(rounds: usize) -> Record {
+        let mut rows = Vec::new();
+        for (rtt, depth) in [(1.0, 1.0), (10.0, 1.0), (10.0, 100.0)] {
+            let scenario = format!("rtt={rtt} pipeline={depth}");
+            for (system, rate) in [("redis-8.8.0", 7.0), ("dovetail-epoll", depth / rtt)] {
+                rows.push(row(&scenario, system, THROUGHPUT, &vec![rate; rounds]));
+            }
+        }
         let section = Section {
-            name: "pollers".to_owned(),
+            name: "pipelining".to_owned(),
             is_lesson: true,
-            rows: rows.into(),
+            runs: 6,
+            rows,
             ..Section::default()
         };
-        let record = Record {
+        Record {
             sections: vec![section],
             ..Record::default()
-        };
-        let page = overview::page(&record);
-        assert_eq!(page.matches("<svg").count(), 1);
+        }
+    }
+
+    #[test]
+    fn lesson_has_its_parts_in_order() {
+        let record = record(6);
+        let page = published_page(&record, &experiments(&record).unwrap());
+        let mut rest = page.as_str();
+        for part in [
+            "<a href=\"#pipelining\">",
+            "<h2 id=\"pipelining\">10. ",
+            "class=\"question\"",
+            "class=\"diagram\"",
+            "<h3>The experiment",
+            "<svg",
+            "<b>Result.</b>",
+            "<h3>Why",
+            "<a href=\"../engine/",
+            "<details>",
+            "<table>",
+        ] {
+            rest = rest.split_once(part).expect(part).1;
+        }
+    }
+
+    #[test]
+    fn peers_do_not_change_the_result_of_dovetail() {
+        let text = overview::text(&record(6));
+        assert!(text.contains("100 times as many"), "{text}");
         assert!(
-            page.contains("<b>No verdict.</b> It needs at least 5 rounds."),
-            "{page}"
+            text.contains("Redis 8.8 goes from 7,000 to 7,000"),
+            "{text}"
         );
+        assert!(!text.contains("did not show"), "{text}");
+    }
+
+    #[test]
+    fn one_round_gives_no_result() {
+        let page = overview::page(&record(1));
+        assert!(page.contains("no result: it needs at least 5 rounds."));
+    }
+
+    #[test]
+    fn only_a_disturbed_lesson_gets_a_warning() {
+        let page = |loads: [f64; 2]| {
+            let mut record = record(6);
+            record.sections[0].other_load = loads.into();
+            overview::page(&record)
+        };
+        assert!(!page([2.0, 5.0]).contains("Warning."));
+        assert!(page([2.0, 60.0]).contains("disturbed 1 of 6 rounds, using up to 60 %"));
+    }
+
+    #[test]
+    fn inline_markdown_is_converted_and_escaped() {
+        let html = inline("**a** `b < c`");
+        assert_eq!(html, "<b>a</b> <code>b &lt; c</code>");
     }
 }

@@ -11,7 +11,7 @@ mod lessons;
 pub(crate) mod overview;
 mod page;
 mod spec;
-mod timeline;
+pub(crate) mod timeline;
 mod traces;
 
 use std::fs;
@@ -49,7 +49,7 @@ pub(crate) fn write_text(path: &Path, text: &str) -> Result<()> {
 }
 
 /// The text with a capital letter at the beginning.
-fn capital(text: &str) -> String {
+pub(crate) fn capital(text: &str) -> String {
     let mut letters = text.chars();
     let first = letters.next().map(|letter| letter.to_ascii_uppercase());
     first.into_iter().chain(letters).collect()

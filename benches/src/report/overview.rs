@@ -73,6 +73,7 @@ pub(super) fn remarks(section: &Section) -> Vec<String> {
         .iter()
         .find_map(|stats| attribution(&stats.trace));
     lines.extend(notice.map(str::to_owned));
+    lines.extend(section.load_warning());
     lines.extend(caveats(section));
     lines
 }

@@ -83,13 +83,6 @@ impl Page {
         self.element("p", text);
     }
 
-    /// Appends a paragraph that begins with a few bold words.
-    pub(super) fn statement(&mut self, lead: &str, text: &str) {
-        let lead = escape(lead);
-        let text = escape(text);
-        self.body += &format!("<p class=\"statement\"><b>{lead}.</b> {text}</p>\n");
-    }
-
     /// Appends what `fill` adds, hidden until the reader opens it.
     pub(super) fn folded(&mut self, summary: &str, fill: impl FnOnce(&mut Self)) {
         self.body += "<details>";
@@ -145,6 +138,17 @@ impl Page {
         if !pictures.is_empty() {
             self.body += &format!("<div class=\"{class}\">\n{pictures}</div>\n");
         }
+    }
+
+    /// Appends HTML as it is. The caller must have escaped its text.
+    pub(super) fn html(&mut self, html: &str) {
+        self.body += html;
+    }
+
+    /// Like [`Self::render`], with a second style sheet that takes precedence.
+    pub(super) fn render_with_style(&self, style: &str) -> String {
+        let end_of_head = format!("<style>\n{style}</style>\n</head>");
+        self.render().replacen("</head>", &end_of_head, 1)
     }
 
     pub(super) fn code(&mut self, text: &str) {

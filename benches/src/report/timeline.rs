@@ -1,7 +1,11 @@
-//! Time lines as SVG: one bar for each operation, from its request to its reply.
+//! Timelines as SVG.
 //!
-//! Only the order of the events matters, and their distances differ by a factor of thousands. So they are spaced evenly.
+//! [`Lanes`] are drawn to scale, for the lessons. The operations of an anomaly are spaced evenly instead, because only
+//! their order matters, and their distances differ by a factor of thousands.
 
+mod lanes;
+
+pub(crate) use self::lanes::{Lane, LaneGroup, Lanes, Segment, Tone};
 use super::page::escape;
 use super::{capital, chart};
 use crate::record::row::Timeline;

@@ -14,7 +14,7 @@ use anyhow::{Result, bail};
 use dovetail_testkit::value::write_request;
 
 use self::schedule::{Clock, Schedule, unix_ms};
-pub(crate) use self::watch::{DELETED, PREEMPTED, STALE, STALL};
+pub(crate) use self::watch::{DELETED, LATENCY_CURVE, PREEMPTED, STALE, STALL};
 use self::watch::{PERMANENT_KEY, Watch};
 use super::common::{BYTES, CORES, KEYS, growth_of_each};
 use crate::load::{Client, key_name, value};

@@ -26,6 +26,8 @@ pub(crate) const STALL: &str = "max stall in server CPU time during expiry, ms";
 pub(crate) const PREEMPTED: &str = "server preempted in that stall, ms";
 pub(crate) const DELETED: &str = "time to delete all expired keys, s";
 pub(crate) const STALE: &str = "max stale keys, k";
+/// The title of the curve with the slowest GET of each interval, in microseconds.
+pub(crate) const LATENCY_CURVE: &str = "max GET latency over time";
 
 /// The time between two DBSIZE commands, and between two INFO commands, in seconds.
 const KEYS_EVERY_S: f64 = 0.01;
@@ -182,10 +184,9 @@ impl Watch {
         row.draw_curve(&whole, false, left.clone());
         left.retain(|&(at, _)| at <= shown_until);
         row.draw_curve(&plot("keys left", "keys left", false), false, left);
-        let title = "max GET latency over time";
         let longest = Plot {
             is_apart: true,
-            ..plot(title, "latency, us", true)
+            ..plot(LATENCY_CURVE, "latency, us", true)
         };
         row.draw_curve(&longest, false, self.longest.points());
     }

@@ -36,7 +36,7 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
 
 pub(crate) const DOWNTIME: &str = "write downtime, ms";
 const AFTER_SUSPICION: &str = "write downtime after the first suspicion, ms";
-const AFTER_DETECTION: &str = "downtime after detection ms";
+pub(crate) const AFTER_DETECTION: &str = "downtime after detection ms";
 pub(crate) const SUSPECTED: &str = "suspected ms";
 pub(crate) const DETECTED: &str = "detected ms";
 pub(crate) const ELECTED: &str = "elected ms";

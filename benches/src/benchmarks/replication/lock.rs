@@ -15,6 +15,7 @@ use crate::benchmarks::common::{CORES, SECONDS};
 use crate::load::Client;
 use crate::parameters::{Parameter, Role};
 use crate::record::Row;
+use crate::record::row::Span;
 use crate::round::{Benchmark, Trial};
 use crate::server::Server;
 
@@ -61,6 +62,12 @@ pub(crate) const WRONG_COUNT: &str = "wrong deletes";
 pub(crate) const TWO_HOLDERS: &str = "two holders %";
 pub(crate) const ACQUISITIONS: &str = "acquisitions";
 
+/// The texts of the spans in a row's episodes, each of which is one race between two clients.
+pub(crate) const FIRST_WORKS: &str = "the first holder works";
+pub(crate) const FIRST_PAUSES: &str = "the first holder pauses before its release";
+pub(crate) const SECOND_WORKS: &str = "the second holder works";
+pub(crate) const WRONG_DELETE: &str = "the release deletes the second holder's lock";
+
 /// The usual compare-and-delete script, with GETDEL for DEL.
 const COMPARE_AND_DELETE: &str =
     "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('getdel', KEYS[1]) end";
@@ -102,6 +109,50 @@ impl Counts {
     }
 }
 
+/// One acquisition of a lock, with the times at which its client got each reply.
+#[derive(Clone, Copy, Debug)]
+struct Holding {
+    taken: Instant,
+    checked: Instant,
+    released: Instant,
+    /// The GET found the holder's own token.
+    was_still_own: bool,
+    /// The release deleted the token of another client.
+    deleted_other: bool,
+}
+
+/// Finds a race among the holdings of one lock: the lock expires between the first holder's GET and its release, and a
+/// second holder is at work when that release arrives. Of several, it returns the one in which that work lasts longest.
+fn find_race(plan: Plan, holdings: &[Holding]) -> Option<Vec<Span>> {
+    let ttl = Duration::from_millis(plan.ttl_ms.into());
+    let is_race = |first: &Holding, second: &Holding| {
+        first.was_still_own
+            && (first.deleted_other || plan.uses_script)
+            && (first.checked..first.released).contains(&second.taken)
+            && (first.released..second.taken + ttl).contains(&second.checked)
+    };
+    let pairs = holdings.windows(2).map(|pair| (pair[0], pair[1]));
+    let races = pairs.filter(|(first, second)| is_race(first, second));
+    let (first, second) = races.max_by_key(|(first, second)| second.checked - first.released)?;
+
+    let millis = |time: Instant| 1e3 * (time - first.taken).as_secs_f64();
+    let span = |lane: &str, text: &str, from, to| Span {
+        lane: lane.to_owned(),
+        text: text.to_owned(),
+        from: millis(from),
+        to: millis(to),
+    };
+    let mut spans = vec![
+        span("A", FIRST_WORKS, first.taken, first.checked),
+        span("A", FIRST_PAUSES, first.checked, first.released),
+        span("B", SECOND_WORKS, second.taken, second.checked),
+    ];
+    if first.deleted_other {
+        spans.push(span("A", WRONG_DELETE, first.released, first.released));
+    }
+    Some(spans)
+}
+
 /// Lets clients compete for the locks, and reports how often one deletes the lock of another.
 fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let scenario = trial.scenario;
@@ -122,10 +173,19 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     };
     let threads: Vec<_> = clients.into_iter().enumerate().map(start).collect();
     let mut all = Vec::new();
-    for thread in threads {
+    let mut locks = vec![Vec::new(); scenario.usize_of("locks")];
+    for (number, thread) in threads.into_iter().enumerate() {
         let ended = thread.join();
-        all.push(ended.map_err(|_| anyhow!("a client has panicked"))??);
+        let (counts, holdings) = ended.map_err(|_| anyhow!("a client has panicked"))??;
+        all.push(counts);
+        locks[number / CLIENTS_PER_LOCK].extend(holdings);
     }
+
+    for holdings in &mut locks {
+        holdings.sort_by_key(|holding: &Holding| holding.taken);
+    }
+    let race = locks.iter().find_map(|holdings| find_race(plan, holdings));
+    row.episodes.extend(race);
 
     let sum = |count: fn(&Counts) -> u32| f64::from(all.iter().map(count).sum::<u32>());
     let acquisitions = sum(|counts| counts.acquisitions);
@@ -142,38 +202,82 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
 }
 
 /// Takes and releases a lock again and again, as the client with this number.
-fn compete(plan: Plan, number: usize, mut client: Client, mut rng: SmallRng) -> Result<Counts> {
+fn compete(
+    plan: Plan,
+    number: usize,
+    mut client: Client,
+    mut rng: SmallRng,
+) -> Result<(Counts, Vec<Holding>)> {
     let key = format!("lock:{}", number / CLIENTS_PER_LOCK);
     let ttl = plan.ttl_ms.to_string();
     let mut counts = Counts::default();
+    let mut holdings = Vec::new();
 
     // Each client tries at least once, however late its thread begins.
     let mut is_first = true;
     while std::mem::take(&mut is_first) || Instant::now() < plan.end {
         let token = format!("{number}:{}", counts.acquisitions);
-        let taken = client.call(&["SET", &key, &token, "NX", "PX", &ttl])?;
-        if !taken.is_null() {
+        let reply = client.call(&["SET", &key, &token, "NX", "PX", &ttl])?;
+        if !reply.is_null() {
+            let taken = Instant::now();
             thread::sleep(plan.work.mul_f64(rng.random()));
             // The script needs no GET. It is sent anyway, so that the variants differ only in their last command.
             let found = client.call(&["GET", &key])?;
+            let checked = Instant::now();
+            let was_still_own = found.bytes() == Some(token.as_bytes());
+
             thread::sleep(plan.pause);
             let deleted = if plan.uses_script {
                 client.call(&["EVAL", COMPARE_AND_DELETE, "1", &key, &token])?
-            } else if found.bytes() == Some(token.as_bytes()) {
+            } else if was_still_own {
                 client.call(&["GETDEL", &key])?
             } else {
                 Value::NullBulk
             };
+
             counts.count(&token, &found, &deleted);
+            holdings.push(Holding {
+                taken,
+                checked,
+                released: Instant::now(),
+                was_still_own,
+                deleted_other: deleted
+                    .bytes()
+                    .is_some_and(|holder| holder != token.as_bytes()),
+            });
         }
         thread::sleep(RETRY);
     }
-    Ok(counts)
+    Ok((counts, holdings))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn race_needs_a_second_holder_between_the_check_and_the_release() {
+        let start = Instant::now();
+        let at = |millis| start + Duration::from_millis(millis);
+        let holding = |taken, checked| Holding {
+            taken: at(taken),
+            checked: at(checked),
+            released: at(checked + 4),
+            was_still_own: true,
+            deleted_other: false,
+        };
+        let plan = Plan {
+            uses_script: true,
+            ttl_ms: 10,
+            work: Duration::ZERO,
+            pause: Duration::ZERO,
+            end: start,
+        };
+        assert_eq!(find_race(plan, &[holding(0, 5), holding(11, 19)]), None);
+        let race = find_race(plan, &[holding(0, 9), holding(11, 19)]).unwrap();
+        let texts = Vec::from_iter(race.iter().map(|span| span.text.as_str()));
+        assert_eq!(texts, [FIRST_WORKS, FIRST_PAUSES, SECOND_WORKS]);
+    }
 
     #[test]
     fn only_the_token_of_another_client_counts_as_a_fault() {

@@ -14,6 +14,7 @@ use crate::benchmarks::common::{self, BYTES, CORES, KEYS, megabytes};
 use crate::load::{Client, OpenLoop, Request, Requests, SET, wait_until};
 use crate::parameters::{Parameter, Scenario};
 use crate::record::Row;
+use crate::record::row::Span;
 use crate::round::{Benchmark, Trial};
 use crate::server::await_idle;
 
@@ -59,6 +60,13 @@ pub(crate) const PARTIAL: &str = "partial resyncs";
 pub(crate) const MISSED: &str = "missed MB";
 pub(crate) const BACKLOG: &str = "backlog MB";
 pub(crate) const OVERFLOWS: &str = "buffer overflows";
+pub(crate) const CATCH_UP: &str = "catch-up s";
+
+/// The texts of the spans in a row's episodes: how each attempt to resync went.
+pub(crate) const WAS_PARTIAL: &str = "partial resync";
+pub(crate) const WAS_FULL: &str = "full resync";
+pub(crate) const WAS_ABORTED: &str = "aborted full resync";
+pub(crate) const WAS_UNFINISHED: &str = "unfinished resync";
 
 /// The counters of the primary in `INFO stats`, with the labels of their metrics.
 const COUNTERS: [(&str, &str); 3] = [
@@ -141,7 +149,8 @@ fn outage(prepared: (Group, Requests), row: &mut Row) -> Result<()> {
     };
     let begin = Instant::now();
     replica.follow(addr_of(&link))?;
-    let has_caught_up = catch_up(&scenario, &mut primary, &mut replica)?;
+    let full_before = before.integer("sync_full")?;
+    let attempts = catch_up(&scenario, &mut primary, &mut replica, full_before)?;
     let seconds = begin.elapsed().as_secs_f64();
     row.lower_is_better(SENT, megabytes(link.carried_by_all(Direction::FromServer)));
     let after = primary.info("stats")?;
@@ -158,8 +167,9 @@ fn outage(prepared: (Group, Requests), row: &mut Row) -> Result<()> {
     }
     row.detail(MISSED, megabytes(missed));
     row.detail(BACKLOG, backlog.ok().map(megabytes));
-    row.detail("catch-up s", seconds);
-    if !has_caught_up {
+    row.detail(CATCH_UP, seconds);
+    row.episodes.push(attempts.spans());
+    if !attempts.has_caught_up {
         let timeout = scenario.text_of("timeout");
         row.invalidate(format!(
             "the replica has not caught up after {timeout} s: bytes, resyncs and time are lower bounds"
@@ -178,13 +188,51 @@ fn write_missed(scenario: &Scenario, primary: &mut Client) -> Result<()> {
     primary.send_each(count, |number, out| set.write_numbered(number % keys, out))
 }
 
-/// Waits until the replica has applied all that the primary had when the link came up. Returns false after the
-/// parameter `timeout`. A link that is up is not enough: a replica in a resync loop loads one snapshot after the other.
-fn catch_up(scenario: &Scenario, primary: &mut Client, replica: &mut Client) -> Result<bool> {
+/// The attempts of a replica to catch up. Times are milliseconds since it was told to reconnect.
+#[derive(Debug, Default)]
+struct Attempts {
+    /// When each full resync began.
+    full_resyncs: Vec<f64>,
+    end: f64,
+    has_caught_up: bool,
+}
+
+impl Attempts {
+    /// One span for each attempt. A full resync was aborted if another one follows it.
+    fn spans(&self) -> Vec<Span> {
+        let span = |text: &str, from, to| Span {
+            lane: "replica".to_owned(),
+            text: text.to_owned(),
+            from,
+            to,
+        };
+        let pairs = self.full_resyncs.windows(2);
+        let mut spans = Vec::from_iter(pairs.map(|pair| span(WAS_ABORTED, pair[0], pair[1])));
+
+        let last_full = self.full_resyncs.last().copied();
+        let text = match last_full {
+            _ if !self.has_caught_up => WAS_UNFINISHED,
+            Some(_) => WAS_FULL,
+            None => WAS_PARTIAL,
+        };
+        spans.push(span(text, last_full.unwrap_or(0.0), self.end));
+        spans
+    }
+}
+
+/// Waits until the replica has applied all that the primary had when the link came up, or until the parameter `timeout`
+/// has passed. A link that is up is not enough: a replica in a resync loop loads one snapshot after the other.
+/// `full_before` is the primary's count of full resyncs before the replica reconnected.
+fn catch_up(
+    scenario: &Scenario,
+    primary: &mut Client,
+    replica: &mut Client,
+    full_before: u64,
+) -> Result<Attempts> {
     let timeout = scenario.duration_of("timeout");
     let begin = Instant::now();
     let mut target = None;
-    let mut has_caught_up = false;
+    let mut attempts = Attempts::default();
     wait_until(timeout + SYNC_TIMEOUT, "the replica is behind", || {
         target = if replica.has_primary()? {
             Some(target.map_or_else(|| offset(primary), Ok)?)
@@ -192,9 +240,34 @@ fn catch_up(scenario: &Scenario, primary: &mut Client, replica: &mut Client) -> 
             None
         };
         if let Some(target) = target {
-            has_caught_up = offset(replica)? >= target;
+            attempts.has_caught_up = offset(replica)? >= target;
         }
-        Ok(has_caught_up || begin.elapsed() > timeout)
+
+        let full = primary.info("stats")?.integer("sync_full")?;
+        let begun = usize::try_from(full.saturating_sub(full_before))?;
+        attempts.end = 1e3 * begin.elapsed().as_secs_f64();
+        attempts.full_resyncs.resize(begun, attempts.end);
+        Ok(attempts.has_caught_up || begin.elapsed() > timeout)
     })?;
-    Ok(has_caught_up)
+    Ok(attempts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_attempt_is_a_span_that_says_how_it_ended() {
+        let texts = |full_resyncs: &[f64], has_caught_up| {
+            let attempts = Attempts {
+                full_resyncs: full_resyncs.to_vec(),
+                end: 9.0,
+                has_caught_up,
+            };
+            Vec::from_iter(attempts.spans().into_iter().map(|span| span.text))
+        };
+        assert_eq!(texts(&[], true), [WAS_PARTIAL]);
+        assert_eq!(texts(&[1.0, 2.0], true), [WAS_ABORTED, WAS_FULL]);
+        assert_eq!(texts(&[1.0, 2.0], false), [WAS_ABORTED, WAS_UNFINISHED]);
+    }
 }

@@ -73,7 +73,7 @@ fn generated(root: &Path) -> Result<Texts> {
     let report = record("run")?;
     let notes = record("notes")?;
     let spec = record("spec")?;
-    ensure_one_build(&[&report, &notes, &spec])?;
+    ensure_one_build(&[&report, &spec])?;
 
     let mut files = Texts::new();
     let mut markers = highlights::tables(&report, &mut files)?;
@@ -206,12 +206,14 @@ fn specification(record: &Record, files: &mut Texts) -> Result<String> {
     Ok(text + &summary.markdown())
 }
 
-/// The lessons of a run of `notes`. Adds their charts to `files`.
+/// The lessons of a run of `notes`. Adds their charts and their page to `files`.
 fn all_lessons(record: &Record, files: &mut Texts) -> Result<String> {
     let experiments = lessons::experiments(record).context("notes.json is no run of `notes`")?;
-    let mut text = measured_on(record);
-    for (experiment, number) in experiments.iter().zip(1..) {
-        text += &experiment.markdown(number);
+    let page = lessons::published_page(record, &experiments);
+    files.push(("docs/notes.html".to_owned(), page));
+    let mut text = lessons::conditions(record).join(" ") + "\n";
+    for experiment in &experiments {
+        text += &experiment.markdown();
         let chart = experiment.chart_file();
         files.extend(chart.map(|(name, svg)| (format!("docs/figures/{name}"), svg)));
     }
