@@ -147,7 +147,7 @@ fn time_left(seconds: Option<f64>) -> String {
 fn duration(seconds: f64) -> String {
     match crate::parameters::rounded_down(seconds.round()) {
         seconds @ ..60 => format!("{seconds} s"),
-        seconds @ ..3600 => format!("{} min {} s", seconds / 60, seconds % 60),
+        seconds @ 60..3600 => format!("{} min {} s", seconds / 60, seconds % 60),
         seconds => format!("{} h {} min", seconds / 3600, seconds % 3600 / 60),
     }
 }

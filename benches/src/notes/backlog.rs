@@ -29,7 +29,7 @@ pub(super) static LESSON: Lesson = Lesson {
     experiment: "A replica of a 5 MB dataset misses 1.5 MB of writes. It then reconnects over a link of 10 MB per \
         second, while clients write another 1 MB per second. We try three backlog sizes, with the output buffer \
         limited to only 0.1 MB.",
-    caption: "Each block is one attempt to resync, in the median round. We stop waiting after four seconds.",
+    caption: "Each block is one attempt to resync, in the median round. We stop waiting after three seconds.",
     why: &[
         "The 8 MB backlog still holds the missed writes, so a partial resync is enough. The 1 MB backlog does not, so \
          the whole dataset is sent. That can succeed at the first attempt, because the buffer limit is never lower than \
@@ -38,8 +38,8 @@ pub(super) static LESSON: Lesson = Lesson {
          next attempt, so it can fail in the same way, forever. This is the **endless resync**, and Redis 7.0 shows it. \
          The cure is a larger backlog or a higher buffer limit.",
         "Dovetail remembers that an attempt overflowed, and lets the next one exceed the limit. Redis 8 can send the \
-         new writes over a second connection during the snapshot, so that the replica buffers them too. That adds room, \
-         but the room still has a limit.",
+         new writes over a second connection during the snapshot, so that the replica buffers them too. That adds room, but does \
+         not remove the limit. Valkey has the same feature, but it is off by default.",
     ],
     code: &[
         ("The backlog", "engine/core/src/replication/backlog.rs"),
@@ -57,11 +57,11 @@ pub(super) static LESSON: Lesson = Lesson {
         low on both servers, to provoke the overflow with little data. The tables mark a replica that never caught up \
         as INVALID, because its values are only lower bounds.",
     command: "resync server=dovetail keys=5k bytes=1k missed=1500k backlog=8M,1M,100k rate=1k bandwidth=10M \
-        buffer=100k timeout=4 parallel=yes",
+        buffer=100k timeout=3",
     full_command: "resync keys=200k bytes=1k missed=60M backlog=4M,40M,80M,320M rate=10k bandwidth=100M buffer=4M \
         timeout=20",
     peers: Peers::NewestAndOldest,
-    seconds: 2.2,
+    seconds: 4.5,
     figure: Figure::Timeline(timeline),
     table: &[CATCH_UP, SENT, PARTIAL, FULL, OVERFLOWS],
     verdict,

@@ -36,8 +36,7 @@ pub(super) static LESSON: Lesson = Lesson {
     caption: "Longer bars are better. The chart shows Dovetail. The tables also have the case without any TTL, and \
         the other servers.",
     why: &[
-        "You might expect a `volatile` policy to work half as well when half of the keys have a TTL. Instead it is \
-         almost as bad as `noeviction`. Every eviction removes a key with a TTL, but half of the new keys have none and \
+        "You might expect a `volatile` policy to work half as well when half of the keys have a TTL. Instead it ends up like `noeviction`. Every eviction removes a key with a TTL, but half of the new keys have none and \
          stay forever. Soon they fill the memory, nothing can be evicted, and the cache is stuck with keys that are no \
          longer popular.",
         "So for a pure cache, choose an `allkeys` policy. Among those, `lru` beats `random` because it rarely evicts \
@@ -57,7 +56,7 @@ pub(super) static LESSON: Lesson = Lesson {
         Their own overhead differs, so do not compare the hit ratios of different servers here.",
     command: "cache server=dovetail \
         policy=noeviction,volatile-lru,volatile-random,volatile-ttl,allkeys-lru,allkeys-random with-ttl=100,50,0 \
-        trace=shift keys=5k requests=16k bytes=1k rate=200k",
+        trace=shift keys=5k requests=16k bytes=4k rate=200k",
     full_command: "cache policy=noeviction,volatile-lru,volatile-random,volatile-ttl,allkeys-lru,allkeys-random \
         with-ttl=0,50,100 trace=shift keys=100k requests=400k bytes=1k",
     peers: Peers::One,

@@ -27,14 +27,13 @@ pub(super) static LESSON: Lesson = Lesson {
     listing: None,
     experiment: "Three sentinels watch a primary with two replicas. We kill the primary, and record each step until a \
         client has written to the new one. Each server runs with its own sentinels.",
-    caption: "Each step has its median length. The error bar shows how much the total varies from round to round, \
-        mostly with the moment of the kill.",
+    caption: "Each step has its median length. The error bar shows how much the total varies from round to round.",
     why: &[
         "Most of the downtime is deliberate. A dead server looks just like a slow one, so the sentinels have to wait. \
          A shorter timeout gives a faster failover, but also more false alarms.",
-        "The wait can be shorter than the timeout, because the sentinels count from the last reply, which came up to \
-         a second before the kill. Differences between servers in this first step are mostly chance.",
-        "The steps after it do differ. The sentinels of Redis and Valkey advance on a timer, about ten times a \
+        "Dovetail's wait can be shorter than the timeout, because its sentinels count from the last reply, which \
+         came up to a second before the kill. How much shorter is a matter of chance.",
+        "The steps after the agreement differ more. The sentinels of Redis and Valkey advance on a timer, about ten times a \
          second, and learn that the promotion has worked from a status query that they send once a second. Dovetail's \
          sentinels take each step as soon as the reply to the previous one arrives.",
     ],
@@ -56,10 +55,10 @@ pub(super) static LESSON: Lesson = Lesson {
     method: "Two of the three sentinels must agree. The primary is killed between two `PING`s, at a different moment \
         in each round. The steps end at the first `+odown` and `+elected-leader` events that a sentinel publishes, and \
         at the first write of a client that tries every 5 ms. All processes run on one machine, with no network delay.",
-    command: "failover server=dovetail down-after=2k,4k parallel=yes",
+    command: "failover server=dovetail down-after=1k,3k parallel=yes",
     full_command: "failover down-after=1k,5k,30k parallel=yes",
     peers: Peers::Newest,
-    seconds: 4.0,
+    seconds: 3.8,
     figure: Figure::Timeline(timeline),
     table: &[
         SUSPECTED,

@@ -49,10 +49,10 @@ pub(super) static LESSON: Lesson = Lesson {
     method: "The command `BGSAVE` starts the snapshot. The chart shows the peak memory of the server and its child, \
         minus the memory before the snapshot. The fork time in the tables is how long all clients wait while the \
         kernel copies the page tables.",
-    command: "snapshots server=dovetail snapshot=fork,slices rate=0,25k,50k,100k keys=250k seconds=0.02",
+    command: "snapshots server=dovetail snapshot=fork,slices rate=0,30k,60k keys=250k seconds=0.02",
     full_command: "snapshots snapshot=fork,slices rate=0,5k,25k,50k,100k keys=5M",
     peers: Peers::Newest,
-    seconds: 2.3,
+    seconds: 1.8,
     figure: Figure::Lines {
         metric: EXTRA_MB,
         x: ("rate", "writes per second during the snapshot"),

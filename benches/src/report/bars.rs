@@ -6,8 +6,6 @@
 use super::comparison::{Comparison, Line, Score};
 use super::page::escape;
 use super::{INVALID, number, thousands};
-use crate::measure::{Interval, Stats};
-use crate::record::Row;
 use crate::server::Kind;
 
 /// The heights in pixels of a group's title, and of one bar with the space below it.
@@ -105,40 +103,6 @@ pub(super) fn groups(comparison: &Comparison) -> Vec<Group> {
         }];
     }
 
-    share_scale(&mut groups);
-    groups
-}
-
-/// One group for each row, all on one scale. `bars` has the label of each metric, and the name of its bar.
-pub(super) fn groups_of_rows(
-    rows: &[Row],
-    bars: &[(&str, &str)],
-    heading: fn(&Row) -> String,
-) -> Vec<Group> {
-    let group = |row: &Row| {
-        let bar = |&(label, name): &(&str, &str)| {
-            let values = &row.metrics.iter().find(|one| one.label == label)?.values;
-            Some(Bar {
-                name: name.to_owned(),
-                value: Stats::of(values.iter().copied()).median,
-                range: Interval::of_median(values).map(|interval| (interval.low, interval.high)),
-                is_invalid: row.invalid.is_some(),
-                is_dovetail: matches!(row.kind, Kind::Dovetail(_)),
-            })
-        };
-        Group {
-            // A heading may quote values, which mean nothing in an invalid row.
-            title: match row.invalid {
-                Some(_) => INVALID.to_owned(),
-                None => heading(row),
-            },
-            note: row.system.clone(),
-            scale: None,
-            bars: bars.iter().filter_map(bar).collect(),
-        }
-    };
-
-    let mut groups: Vec<Group> = rows.iter().map(group).collect();
     share_scale(&mut groups);
     groups
 }

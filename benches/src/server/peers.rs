@@ -74,7 +74,12 @@ fn versioned_name(program: &Path) -> Option<String> {
     let output = Command::new(program).arg("--version").output().ok()?;
     let text = String::from_utf8_lossy(&output.stdout);
     let version = version_in(&text)?;
-    let product = program.file_name()?.to_str()?.strip_suffix("-server")?;
+    // Valkey also installs itself under the name `redis-server`.
+    let product = if text.starts_with("Valkey") {
+        "valkey"
+    } else {
+        program.file_name()?.to_str()?.strip_suffix("-server")?
+    };
     Some(format!("{product}-{version}"))
 }
 
