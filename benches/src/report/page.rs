@@ -83,6 +83,13 @@ impl Page {
         self.element("p", text);
     }
 
+    /// Appends a paragraph that begins with a few bold words.
+    pub(super) fn statement(&mut self, lead: &str, text: &str) {
+        let lead = escape(lead);
+        let text = escape(text);
+        self.body += &format!("<p class=\"statement\"><b>{lead}.</b> {text}</p>\n");
+    }
+
     /// Appends what `fill` adds, hidden until the reader opens it.
     pub(super) fn folded(&mut self, summary: &str, fill: impl FnOnce(&mut Self)) {
         self.body += "<details>";
