@@ -49,7 +49,7 @@ pub(super) static LESSON: Lesson = Lesson {
     method: "The command `BGSAVE` starts the snapshot. The chart shows the peak memory of the server and its child, \
         minus the memory before the snapshot. The fork time in the tables is how long all clients wait while the \
         kernel copies the page tables.",
-    command: "snapshots server=dovetail snapshot=fork,slices rate=0,30k,60k keys=250k seconds=0.02",
+    command: "snapshots server=dovetail snapshot=fork,slices rate=0,10k,50k keys=250k seconds=0.02",
     full_command: "snapshots snapshot=fork,slices rate=0,5k,25k,50k,100k keys=5M",
     peers: Peers::Newest,
     seconds: 1.8,

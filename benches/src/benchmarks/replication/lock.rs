@@ -122,7 +122,7 @@ struct Holding {
 }
 
 /// Finds a race among the holdings of one lock: the lock expires between the first holder's GET and its release, and a
-/// second holder is at work when that release arrives. Of several, it returns the one in which that work lasts longest.
+/// second holder is at work when that release arrives. Of several, it returns the one that is easiest to see.
 fn find_race(plan: Plan, holdings: &[Holding]) -> Option<Vec<Span>> {
     let ttl = Duration::from_millis(plan.ttl_ms.into());
     let is_race = |first: &Holding, second: &Holding| {
@@ -133,7 +133,10 @@ fn find_race(plan: Plan, holdings: &[Holding]) -> Option<Vec<Span>> {
     };
     let pairs = holdings.windows(2).map(|pair| (pair[0], pair[1]));
     let races = pairs.filter(|(first, second)| is_race(first, second));
-    let (first, second) = races.max_by_key(|(first, second)| second.checked - first.released)?;
+    let overlap = |(first, second): &(Holding, Holding)| {
+        (first.released - second.taken).min(second.checked - first.released)
+    };
+    let (first, second) = races.max_by_key(overlap)?;
 
     let millis = |time: Instant| 1e3 * (time - first.taken).as_secs_f64();
     let span = |lane: &str, text: &str, from, to| Span {
