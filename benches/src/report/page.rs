@@ -147,6 +147,17 @@ impl Page {
         }
     }
 
+    /// Appends HTML as it is. The caller must have escaped its text.
+    pub(super) fn html(&mut self, html: &str) {
+        self.body += html;
+    }
+
+    /// Like [`Self::render`], with a second style sheet that takes precedence.
+    pub(super) fn render_with_style(&self, style: &str) -> String {
+        let end_of_head = format!("<style>\n{style}</style>\n</head>");
+        self.render().replacen("</head>", &end_of_head, 1)
+    }
+
     pub(super) fn code(&mut self, text: &str) {
         self.element("pre", text);
     }
