@@ -171,6 +171,11 @@ fn bullmq_runs_jobs_and_their_children(setup: &Setup) -> Result<()> {
     check(node, "job_flows.js", &[setup.start()?], &[])
 }
 
+fn bullmq_loses_no_job_beside_a_cache(setup: &Setup) -> Result<()> {
+    let node = node_program("bullmq")?;
+    check(node, "queue_beside_cache.js", &[setup.start()?], &[])
+}
+
 fn express_servers_share_sessions(setup: &Setup) -> Result<()> {
     let node = node_program("connect-redis")?;
     check(node, "sessions.js", &[setup.start()?], &[])
@@ -182,6 +187,7 @@ fn socket_io_servers_share_messages(setup: &Setup) -> Result<()> {
 }
 
 one_poller!(
+    bullmq_loses_no_job_beside_a_cache,
     redisvl_and_langchain_retrieve_with_a_real_model,
     llama_index_retrieves_with_a_real_model,
 );

@@ -17,6 +17,7 @@ mod directives;
 mod document;
 mod error;
 mod events;
+mod eviction;
 mod facility;
 mod get_set;
 mod lists;
@@ -62,6 +63,7 @@ pub use directives::{all, find};
 pub use document::{render_default_conf, render_ignored, render_markdown};
 pub use error::{BusPortError, ConfigError, SetError, UnknownBackend, Unsupported};
 pub use events::EventClasses;
+pub use eviction::{DatabasePolicies, ParameterSetting, PolicyParameters};
 pub use facility::Facility;
 pub use get_set::{Changes, matching};
 pub use lists::{

@@ -472,11 +472,21 @@ pub(crate) fn has_eviction_work(server: &ServerState) -> bool {
     server.keyspace.has_unregistered_keys() || (server.eviction.is_pending && may_go_on)
 }
 
+/// Tells the keyspace how much memory counts towards `maxmemory`. It derives the capacities of the policies from that.
+pub(crate) fn note_used_memory(ctx: &mut ServerCtx<'_>) {
+    let uncounted = ctx.transient_memory() + ctx.keyspace.idle_memory();
+    let used = ctx.host.used_memory().saturating_sub(uncounted);
+    ctx.keyspace.set_used_memory(used);
+}
+
 /// Checks the limit periodically, because the dataset can also grow without a command that checks it.
 pub(crate) fn check_memory_limit(server: &mut ServerState) {
     // Visit all keys once an hour, to convert the access clocks of idle keys before they wrap around.
     let cycles_per_hour = server.config.network.hz.clamp(1, 500) * 3600;
     server.keyspace.refresh_clocks(cycles_per_hour);
+    if server.keyspace.can_evict() {
+        note_used_memory(&mut server.ctx());
+    }
     server.keyspace.tidy_policies(TIDY_PER_CYCLE);
     server.keyspace.sweep_labels(TIDY_PER_CYCLE);
     if server.config.memory.maxmemory.bytes == 0 {

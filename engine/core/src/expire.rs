@@ -373,6 +373,7 @@ fn expires_by_removal(replication: &Replication) -> bool {
 pub(crate) fn follow_config(ctx: &mut ServerCtx<'_>) {
     ctx.keyspace
         .set_notify(ctx.config.observe.notify_keyspace_events);
+    crate::evict::note_used_memory(ctx);
     ctx.keyspace.configure(ctx.config);
     update_expiry(ctx);
 }

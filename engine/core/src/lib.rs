@@ -189,6 +189,8 @@ impl Engine {
         options
             .register_backends()
             .map_err(StartError::UnknownBackend)?;
+        dovetail_dataset::keyspace::resolve_policy_config(&mut options.config, options.policies)
+            .map_err(StartError::Eviction)?;
 
         let http_clients = HttpClients::new(options.http_endpoints);
         let mut server = ServerState::new(options)?;

@@ -14,6 +14,8 @@ mod delayed_replies;
 mod directives;
 mod element_expire_times;
 mod evict;
+mod evict_by_database;
+mod evict_notices;
 mod expiry;
 mod flush;
 mod framing;

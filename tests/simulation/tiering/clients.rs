@@ -39,8 +39,8 @@ pub(super) enum Outcome {
     /// A command has failed because of the disk or of memory, with this error. The second text is that of
     /// `INFO tiered` just after it. The flag is set for a transaction.
     Refused(String, String, bool),
-    /// A key was evicted. The flag says whether it had no deadline.
-    Evicted(String, bool),
+    /// A key of this database was evicted. The flag says whether it had no deadline.
+    Evicted(u32, String, bool),
 }
 
 struct Client {
@@ -139,6 +139,7 @@ impl Clients {
                 ];
                 let replies = self.twin.ask_all(self.twin_admin, &commands);
                 Ok(Some(Outcome::Evicted(
+                    db,
                     key,
                     replies[1] == Value::Integer(-1),
                 )))

@@ -83,3 +83,20 @@ fn volatile_ttl_evicts_exactly_the_keys_that_expire_first() {
     assert!(evicted > 100, "{evicted} keys are evicted");
     rig.expect_values(evicted..300);
 }
+
+#[test]
+fn a_full_disk_costs_no_key_of_a_protected_database() {
+    let mut rig = Rig::new("maxmemory-policy-db 1 allkeys-s3fifo\ntiered-max-disk 500kb");
+    rig.fill(0..50);
+    rig.spill_all();
+    rig.ask("SELECT 1");
+    rig.fill(0..400);
+    let evicted = rig.metric("evicted_keys");
+    assert!(evicted > 100, "{evicted} keys are evicted");
+
+    // The protected database takes its room from the cache.
+    rig.ask("SELECT 0");
+    rig.fill(50..80);
+    assert!(rig.metric("evicted_keys") > evicted);
+    rig.expect_values(0..80);
+}

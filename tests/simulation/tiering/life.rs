@@ -39,6 +39,9 @@ pub(super) enum Ending {
     Shutdown,
 }
 
+/// The start of the command that gives database 1 its own policy. A space would end the argument.
+const SET_SECOND_POLICY: &str = "CONFIG SET maxmemory-policy-db 1\t";
+
 /// The keys that a process may have changed without telling a client.
 #[derive(Debug, Default)]
 pub(super) struct Uncertain(BTreeSet<String>);
@@ -62,6 +65,8 @@ pub(super) struct Life {
     /// The values of `maxmemory-policy` and `maxmemory`.
     policy: String,
     maxmemory: u64,
+    /// The policy of database 1, once `maxmemory-policy-db` has set it.
+    second_policy: Option<String>,
     /// The data and the time of each BGSAVE that has begun, until they are compared with its file.
     begun: VecDeque<(Contents, Micros)>,
     /// The file of each BGSAVE that has ended; `None` if it has failed.
@@ -98,6 +103,7 @@ impl Life {
             clients,
             leaver: None,
             policy: "noeviction".to_owned(),
+            second_policy: None,
             maxmemory,
             begun: VecDeque::new(),
             saved: VecDeque::new(),
@@ -221,7 +227,8 @@ impl Life {
         let command = match rng.below(12) {
             0 => format!("CONFIG SET maxmemory {maxmemory}"),
             1 => format!("CONFIG SET tiered-policy {}", pick(rng, &TIERED_POLICIES)),
-            2..5 => format!("CONFIG SET maxmemory-policy {}", pick(rng, policies)),
+            2..4 => format!("CONFIG SET maxmemory-policy {}", pick(rng, policies)),
+            4 => format!("{SET_SECOND_POLICY}{}", pick(rng, policies)),
             5..7 => "BGREWRITEAOF".to_owned(),
             7 => pick(rng, &["SAVE", "DEBUG RELOAD"]).to_owned(),
             _ => "BGSAVE".to_owned(),
@@ -341,6 +348,8 @@ impl Life {
                     self.search_again();
                 } else if let Some(policy) = command.strip_prefix("CONFIG SET maxmemory-policy ") {
                     policy.clone_into(&mut self.policy);
+                } else if let Some(policy) = command.strip_prefix(SET_SECOND_POLICY) {
+                    self.second_policy = Some(policy.to_owned());
                 } else if let Some(bytes) = command.strip_prefix("CONFIG SET maxmemory ") {
                     self.maxmemory = bytes.parse().expect("a number");
                 } else if reply == Value::Simple(b"Background saving started".to_vec()) {
@@ -371,14 +380,16 @@ impl Life {
                     Err(format!("{info}an error without a reason: {error}"))
                 }
             }
-            Outcome::Evicted(key, had_no_deadline) => {
+            Outcome::Evicted(db, key, had_no_deadline) => {
                 run.note(&format!("evicted: {key}"));
-                let is_allowed = self.policy.starts_with("allkeys")
-                    || (self.policy.starts_with("volatile") && !had_no_deadline);
+                let own_policy = self.second_policy.as_ref().filter(|_| db == 1);
+                let policy = own_policy.unwrap_or(&self.policy);
+                let is_allowed = policy.starts_with("allkeys")
+                    || (policy.starts_with("volatile") && !had_no_deadline);
                 if is_allowed {
                     Ok(())
                 } else {
-                    Err(format!("{key} is evicted under {}", self.policy))
+                    Err(format!("{key} is evicted under {policy}"))
                 }
             }
         }
@@ -517,10 +528,11 @@ impl Life {
         let mut uncertain = Uncertain(words.map(str::to_owned).collect());
         // A request of the last iteration may have evicted keys, and the process exits before it sends the notifications.
         if ending != Ending::Shutdown || !uncertain.0.is_empty() {
-            let policy = &self.server.engine.config().memory.maxmemory_policy;
-            uncertain
-                .0
-                .extend((*policy != "noeviction").then(|| "evictions".to_owned()));
+            let memory = &self.server.engine.config().memory;
+            let mut own_policies = memory.maxmemory_policy_db.0.values();
+            let evicts = memory.maxmemory_policy != "noeviction"
+                || own_policies.any(|it| it != "noeviction");
+            uncertain.0.extend(evicts.then(|| "evictions".to_owned()));
         }
         self.server.kill();
         if ending == Ending::PowerFailure {

@@ -6,7 +6,7 @@
 //!
 //! 1. Each reply is that of a server without tiering, or an error with a reason: the disk has failed or is at its
 //!    limit, or no value is left to spill.
-//! 2. Only keys that `maxmemory-policy` allows are evicted, and none while the disk has failed.
+//! 2. Only keys that the policy of their database allows are evicted, and none while the disk has failed.
 //! 3. Acknowledged writes outlive the process as configured. Snapshots and replicas have all values.
 //! 4. No client waits while the server sleeps, and the server comes to rest whatever faults the disk has.
 //! 5. When the faults have ended, writes work again, and memory is within its limit.

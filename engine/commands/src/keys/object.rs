@@ -53,12 +53,12 @@ fn encoding(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Runs OBJECT FREQ. Errors: `maxmemory-policy` is not an LFU policy, or `tiered-policy` has replaced it.
+/// Runs OBJECT FREQ. Errors: the policy of the database is not an LFU policy, or `tiered-policy` has replaced it.
 fn freq(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let Some(frequency) = look_up(ctx, args, Db::frequency) else {
         return Ok(());
     };
-    if !ctx.keyspace.has_lfu_policy() {
+    if !ctx.keyspace.has_lfu_policy(ctx.db) {
         return refuse(
             "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please \
              note that when switching between policies at runtime LRU and LFU data will take some \
@@ -72,13 +72,13 @@ fn freq(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Runs OBJECT IDLETIME. Errors: `maxmemory-policy` is an LFU or a hyperbolic policy.
+/// Runs OBJECT IDLETIME. Errors: the policy of the database is an LFU or a hyperbolic policy.
 fn idletime(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let Some(idle) = look_up(ctx, args, Db::idle_secs) else {
         return Ok(());
     };
 
-    if ctx.keyspace.has_lfu_policy() {
+    if ctx.keyspace.has_lfu_policy(ctx.db) {
         return refuse(
             "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that \
              when switching between policies at runtime LRU and LFU data will take some time to \

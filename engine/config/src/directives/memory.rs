@@ -4,6 +4,7 @@ use super::{COUNT, int, memory};
 use crate::backend::{BackendName, Selector};
 use crate::choice::{ExpiryCycle, choice};
 use crate::directive::group;
+use crate::eviction::{DatabasePolicies, PolicyParameters};
 use crate::memory_limit::MemoryLimit;
 use crate::setting::{Kind, Secret};
 
@@ -20,11 +21,24 @@ group! {
 
         /// Which keys the server evicts at the memory limit: the least recently used (lru,
         /// exact-lru) or modified (lrm), the least frequently used (lfu, hyperbolic, tinylfu, wtinylfu), old keys that were not used
-        /// again (sieve, s3fifo, arc, lirs), those that expire soonest (ttl), or random ones. `allkeys` policies
+        /// again (clock, sieve, s3fifo, 2q, slru, arc, lirs), those with the fewest hits per byte (gdsf, lhd),
+        /// those that expire soonest (ttl), or random ones. `allkeys` policies
         /// consider every key, `volatile` policies only keys with a TTL. `noeviction` evicts
         /// nothing and refuses writes.
         maxmemory_policy: BackendName = "noeviction".into(),
         "maxmemory-policy", Kind::Backend(Selector::MaxmemoryPolicy), Mutable, Live;
+
+        /// Eviction policies for single databases, for example `0 noeviction 1 allkeys-s3fifo`. All other databases use
+        /// `maxmemory-policy`. A write to any database evicts keys from the databases that allow it. Several lines in a
+        /// file add up.
+        maxmemory_policy_db: DatabasePolicies = DatabasePolicies::default(),
+        "maxmemory-policy-db", Kind::List { shape: "pairs of database number and policy" }, Mutable, Live;
+
+        /// Parameters of eviction policies, for example `2q.kin=0.1 2q.kout=0.5`. A name without a policy, such as `kin`,
+        /// refers to the policies in use, and the server stores it with their names. The parameters also apply to
+        /// `tiered-policy`. Several lines in a file add up.
+        maxmemory_policy_parameters: PolicyParameters = PolicyParameters::default(),
+        "maxmemory-policy-parameters", Kind::List { shape: "name=value or policy.name=value, for each parameter" }, Mutable, Live;
 
         /// How many random keys the server compares to find one to evict.
         maxmemory_samples: u32 = 5,

@@ -42,8 +42,8 @@ group! {
         page_size: u32 = 4096,
         "tiered-page-size", int(0, 1 << 20), Mutable, Live;
 
-        /// The eviction policy that chooses the values to move to disk. `auto` takes the one in
-        /// `maxmemory-policy`, or `wtinylfu` if that is `noeviction` or `volatile-ttl`.
+        /// The eviction policy that chooses the values to move to disk. `auto` takes the eviction policy of
+        /// each database, or `wtinylfu` if that is `noeviction` or `volatile-ttl`.
         policy: BackendName = BackendName::AUTO.into(),
         "tiered-policy", Kind::Backend(Selector::TieredPolicy), Mutable, Live;
 

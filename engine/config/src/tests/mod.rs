@@ -3,6 +3,7 @@
 use super::*;
 use std::collections::BTreeMap;
 
+mod eviction;
 mod files;
 mod rewriting;
 mod values;

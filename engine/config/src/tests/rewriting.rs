@@ -5,7 +5,7 @@ use super::files::load;
 use super::*;
 
 /// The rewritten text of the file `old` after CONFIG SET with `changes`.
-fn rewritten(old: &str, changes: &[(&str, &str)]) -> String {
+pub(super) fn rewritten(old: &str, changes: &[(&str, &str)]) -> String {
     let mut config = load(old).unwrap();
     for (name, value) in changes {
         set(&mut config, name, value).unwrap();

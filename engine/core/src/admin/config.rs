@@ -11,7 +11,7 @@ use dovetail_command::{CmdError, Group, Outcome};
 use dovetail_config::{
     Apply, Changes, Config, Directive, Effect, Kind, Mutability, SetError, Visibility, matching,
 };
-use dovetail_dataset::keyspace::KeyspaceStats;
+use dovetail_dataset::keyspace::{KeyspaceStats, resolve_policy_config};
 use dovetail_resp::Args;
 use dovetail_seam::log_event;
 use std::borrow::Borrow;
@@ -299,6 +299,10 @@ fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     {
         changes.revert(ctx.config);
         return Err(refused(SetError::refused(name, why)));
+    }
+    if let Err(error) = resolve_policy_config(ctx.config, ctx.keyspace.available_policies()) {
+        changes.revert(ctx.config);
+        return Err(refused(SetError::refused(error.directive, error.reason)));
     }
 
     // Setting the name of a certificate file again asks the server to read the file again.

@@ -323,7 +323,9 @@ fn memory_full(view: &CheckInput<'_, '_>) -> Option<String> {
     let maxmemory = memory.maxmemory.bytes;
     let tier = view.ctx.keyspace.tier();
     let used = used.saturating_sub(tier.map_or(0, |tier| tier.buffer_memory() as u64));
-    let is_near = view.ctx.keyspace.maxmemory_policy().is_none() && used > maxmemory / 20 * 19;
+    // A cache in another database gives way to the protected keys.
+    let used = used.saturating_sub(view.ctx.keyspace.evictable_memory());
+    let is_near = view.ctx.keyspace.protects_keys() && used > maxmemory / 20 * 19;
     (maxmemory > 0 && is_near).then(|| {
         let percent = used * 100 / maxmemory;
         format!("Memory is at {percent}% of maxmemory; when it is full, writes get errors")

@@ -57,7 +57,7 @@ pub(super) fn full(view: &CheckInput<'_, '_>) -> Option<String> {
     const REMEDY: &str = "Raise tiered-max-disk, delete keys, or choose another maxmemory-policy";
     let tier = view.ctx.keyspace.tier()?;
     let config = &view.ctx.config;
-    let refuses = view.ctx.keyspace.maxmemory_policy().is_none();
+    let refuses = view.ctx.keyspace.protects_all_keys();
     if tier.refusal() == Some(Refusal::Full)
         && (refuses || view.growth(|counters| counters.out_of_memory).is_some())
     {
@@ -121,7 +121,7 @@ pub(super) fn without_maxmemory(view: &CheckInput<'_, '_>) -> Option<String> {
     (config.memory.maxmemory.bytes == 0 && !config.tiered.spill_all).then(|| text.to_owned())
 }
 
-/// Not reported if `maxmemory-policy` may evict keys: the operator of a cache accepts their loss.
+/// Not reported if each database with keys has an eviction policy: the operator of a cache accepts their loss.
 pub(super) fn unsaved(view: &CheckInput<'_, '_>) -> Option<String> {
     let ctx = view.ctx;
     let config = &view.ctx.config;
@@ -130,7 +130,7 @@ pub(super) fn unsaved(view: &CheckInput<'_, '_>) -> Option<String> {
     let is_copied = ctx.server.replication.is_replica()
         || ctx.server.replication.replicas().count() > 0
         || !ctx.server.replication.links().is_empty();
-    let is_cache = view.ctx.keyspace.maxmemory_policy().is_some();
+    let is_cache = !view.ctx.keyspace.protects_keys();
     let text = "A restart loses all data, also the cold values on disk: this server saves nothing and has no \
                 replica. Set appendonly yes or save points, or add a replica";
     (!is_saved && !is_copied && !is_cache && !config.tiered.spill_all).then(|| text.to_owned())

@@ -81,7 +81,7 @@ pub(crate) fn memory_of_keys(ctx: &ServerCtx<'_>) -> u64 {
 pub(crate) fn reason_to_stop_replica(ctx: &mut ServerCtx<'_>) -> Option<Refusal> {
     let refusal = ctx.keyspace.tier()?.refusal()?;
     let memory = &ctx.config.memory;
-    let evicts = ctx.may_evict() && ctx.keyspace.maxmemory_policy().is_some();
+    let evicts = ctx.may_evict() && !ctx.keyspace.protects_all_keys();
     let ends_by_itself = refusal == Refusal::Busy || (refusal == Refusal::Full && evicts);
     let tolerated = (memory.maxmemory.bytes / REPLICA_EXCESS_SHARE).max(REPLICA_EXCESS_MIN);
     (ctx.server.replication.is_replica() && !ends_by_itself && ctx.excess_memory() > tolerated)

@@ -91,6 +91,9 @@ fn allocator(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
         memory.maxmemory.bytes,
     );
     out.export_label("maxmemory_policy", memory.maxmemory_policy.as_str());
+    for (db, policy) in &memory.maxmemory_policy_db.0 {
+        out.put(format_args!("maxmemory_policy_db{db}"), policy.as_str());
+    }
 
     out.export(
         gauge("allocator_allocated").named("allocator_allocated_bytes"),

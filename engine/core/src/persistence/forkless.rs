@@ -15,7 +15,7 @@ use super::write_dataset::{SnapshotOptions, unreadable_value, write_head};
 use bytes::Bytes;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_dataset::keyspace::cold::{CheckpointWriter, ColdSnapshot, FrozenValue, Tier};
-use dovetail_dataset::keyspace::{DatasetCapture, Entry, Keyspace};
+use dovetail_dataset::keyspace::{DatasetCapture, Entry, Keyspace, UsageReader};
 use dovetail_dataset::rdb::{BlockPosition, ModuleBlock, Usage, Writer};
 use dovetail_dataset::value::write_position::PartStart;
 use dovetail_lua::Functions;
@@ -61,15 +61,14 @@ struct Encoded {
     db: Option<DbIndex>,
     /// How many keys each database has, and how many of them have an expire time.
     sizes: Vec<(u64, u64)>,
-    usage_of: Box<dyn Fn(Entry<'_>) -> Option<Usage>>,
+    usage: UsageReader,
     /// The writer of a long value that is partly encoded, and where its next part begins.
     long: Option<(Writer<Pieces>, PartStart)>,
     /// The first one is being encoded if `streaming` is set.
     frozen: VecDeque<Frozen>,
     streaming: Option<Streaming>,
-    /// The values that are cold when their records are captured. They are encoded after the hot ones, with `cold_usage`.
+    /// The values that are cold when their records are captured. They are encoded after the hot ones.
     cold: Option<Rc<ColdSnapshot>>,
-    cold_usage: Option<Usage>,
     /// Set instead of `cold` if the snapshot is a checkpoint.
     checkpoint: Option<CheckpointWriter>,
     tier: Option<Rc<Tier>>,
@@ -106,18 +105,20 @@ impl Encoded {
             .as_ref()
             .and_then(|tier| FrozenValue::of(tier, entry))
         {
-            let usage = (self.usage_of)(entry);
+            let usage = self.usage.of(db, entry);
             self.frozen.push_back(Frozen { db, usage, value });
             return;
         }
         let cold = match &self.cold {
             Some(cold) if entry.is_cold() => Rc::clone(cold),
             _ => {
-                self.key(db, entry, (self.usage_of)(entry));
+                self.key(db, entry, self.usage.of(db, entry));
                 return;
             }
         };
-        let taken = cold.take(db, entry, &mut |entry| self.key(db, entry, self.cold_usage));
+        let taken = cold.take(db, entry, &mut |entry| {
+            self.key(db, entry, self.usage.of_cold(db))
+        });
         self.failure = self.failure.take().or(taken.err());
     }
 
@@ -201,7 +202,7 @@ impl Encoded {
             return Scanned::End;
         };
         let scanned = cold.scan(Scanner::Slices, &mut |db, entry| {
-            self.key(db, entry, self.cold_usage)
+            self.key(db, entry, self.usage.of_cold(db))
         });
         scanned.unwrap_or_else(|error| {
             self.failure = Some(error);
@@ -233,7 +234,7 @@ impl Encoded {
         };
 
         self.steps += 1;
-        let usage = (self.usage_of)(entry);
+        let usage = self.usage.of(db, entry);
         if let Some(next) = long.key_part(entry, usage, from) {
             self.long = Some((long, next));
             return false;
@@ -362,12 +363,11 @@ impl Slices {
             rest: RawData::default(),
             db: None,
             sizes: sizes.collect(),
-            usage_of: Box::new(keyspace.usage_reader()),
+            usage: keyspace.usage_reader(),
             long: None,
             frozen: VecDeque::new(),
             streaming: None,
             cold: options.cold.clone(),
-            cold_usage: keyspace.usage_of_cold(),
             checkpoint,
             tier: keyspace.tier().cloned(),
             failure: None,

@@ -292,16 +292,16 @@ fn write_database(
     }
     writer.select(index.0.into(), db.len() as u64, db.with_ttl() as u64)?;
 
-    let usage_of = keyspace.usage_reader();
+    let usage = keyspace.usage_reader();
     let mut write = |entry: Entry<'_>| {
         // A hot value stays hot, although the store may have its copy.
         if entry.copy().is_none() && checkpoint.write_key(writer, index, entry)? {
             return Ok(());
         }
-        write_hot_key(writer, entry, usage_of(entry))
+        write_hot_key(writer, entry, usage.of(index, entry))
     };
 
-    if keyspace.records_usage() {
+    if usage.is_recorded(index) {
         keyspace.walk_with_clocks(index, &mut write)
     } else {
         keyspace.walk(index, AfterVisit::Keep, &mut write)

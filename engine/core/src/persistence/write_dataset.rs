@@ -403,24 +403,26 @@ fn write_snapshot<S: Sink<Error = SeamError>>(
         Vec::new()
     };
     let keys = dataset.keys_in(&databases);
-    let clocks = if dataset.keyspace.records_usage() {
-        AccessClocks::Included
-    } else {
-        AccessClocks::Omitted
-    };
+    let usage = dataset.keyspace.usage_reader();
     for index in databases {
-        let usage_of = dataset.keyspace.usage_reader();
+        let clocks = if usage.is_recorded(index) {
+            AccessClocks::Included
+        } else {
+            AccessClocks::Omitted
+        };
         let db = dataset.keyspace.peek_db(index);
         writer.select(index.0.into(), db.len() as u64, db.with_ttl() as u64)?;
-        let mut write = |entry: Entry<'_>| write_hot_key(&mut writer, entry, usage_of(entry));
+        let mut write =
+            |entry: Entry<'_>| write_hot_key(&mut writer, entry, usage.of(index, entry));
         dataset.each(index, clocks, &mut write)?;
     }
 
-    let cold_usage = dataset.keyspace.usage_of_cold();
+    let mut cold_usage = None;
     dataset.each_cold(&mut |select, entry| {
         if let Some(index) = select {
             // The zeros stand for the numbers of keys and of TTLs, which were given above.
             writer.select(u64::from(index.0), 0, 0)?;
+            cold_usage = usage.of_cold(index);
         }
         writer.key(entry, cold_usage)
     })?;

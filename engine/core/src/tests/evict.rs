@@ -5,7 +5,8 @@ use super::*;
 use dovetail_base::DbIndex;
 use dovetail_dataset::keyspace::Evicted;
 use dovetail_seam::eviction::{
-    Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyEntry, PolicyMemory, Touch, Victim,
+    Candidate, Candidates, EvictionPolicy, Locator, Parameter, Pick, PolicyEntry, PolicyMemory,
+    Touch, Victim,
 };
 use dovetail_seam::host::{
     AllocatorHost, ConfigHost, ForkHost, LogHost, NetworkHost, ProcessHost, ProcessStats,
@@ -117,11 +118,16 @@ impl EvictionPolicy for Queue {
     }
 }
 
+/// Only lets `maxmemory-policy-parameters` have a valid value.
+const MARK: Parameter = Parameter::integer("mark", 1, 1..=9, "");
+
 const ROW: PolicyEntry = PolicyEntry::new("random", |_| Box::new(EvictRandom));
 
 pub(super) static ROWS: [PolicyEntry; 4] = [
     ROW,
-    PolicyEntry::new("sieve", |_| Box::<Queue>::default()).enters(),
+    PolicyEntry::new("sieve", |_| Box::<Queue>::default())
+        .enters()
+        .with_parameters(&[MARK]),
     PolicyEntry::new("lfu", ROW.open).touch(Touch::Frequency),
     PolicyEntry::new("hyperbolic", ROW.open).touch(Touch::Age),
 ];

@@ -5,6 +5,7 @@
 
 use super::{Rig, delayed_replies, evict, wire};
 use crate::{Engine, EngineOptions};
+use dovetail_base::DbIndex;
 use dovetail_commands::FAMILIES;
 use dovetail_config::{Config, ConfigSource, Directive, Kind, Mutability, Selector, all, text};
 use dovetail_seam::host::HostError;
@@ -16,6 +17,8 @@ const SAMPLES: &[(&str, &str)] = &[
     ("metrics-bind", "127.0.0.2"),
     ("bind-source-addr", "127.0.0.2"),
     ("client-output-buffer-limit", "normal 1mb 512kb 5"),
+    ("maxmemory-policy-db", "0 allkeys-lfu 1 volatile-random"),
+    ("maxmemory-policy-parameters", "sieve.mark=2"),
     ("oom-score-adj-values", "1 2 3"),
     ("locale-collate", "C"),
     ("redis-version", "7.4.2"),
@@ -126,7 +129,7 @@ fn options(config: Config) -> EngineOptions {
 fn state_of(engine: &Engine) -> [(&'static str, String); 6] {
     let server = &engine.server;
     let keyspace = &server.keyspace;
-    let policy = keyspace.maxmemory_policy().map(|policy| policy.name);
+    let policy = [0, 1].map(|db| keyspace.maxmemory_policy(DbIndex(db)).map(|it| it.name));
     let expiry = (
         keyspace.keeps_expired,
         keyspace.expires_by_removal(),

@@ -8,6 +8,7 @@
 use crate::rdb::Usage;
 use dovetail_memory::{AccessBits, EntryRef};
 use dovetail_seam::eviction::Touch;
+use std::borrow::Borrow;
 use std::cell::Cell;
 
 /// This bit of a key's access clock is set if the clock counts hours instead of seconds.
@@ -154,20 +155,136 @@ impl<T> AccessFields for EntryRef<'_, T> {
     }
 }
 
-/// Updates a key's eviction data (access clock and mark) on every access, as the eviction policy requires.
+/// The part of an [`AccessTracker`] that all databases share: the time, the settings of LFU, and random numbers.
 #[derive(Debug)]
-pub struct AccessTracker {
+pub struct SharedAccess {
     /// Monotonic time in units of 1/65,536 s.
     now: Cell<u64>,
     /// The value to store in the access clock of a key that is used now.
     clock: Cell<u16>,
-    touch: Cell<Touch>,
     /// `lfu-log-factor`.
     log_factor: Cell<u32>,
     /// `lfu-decay-time`.
     decay_minutes: Cell<u32>,
     random: Cell<u64>,
 }
+
+impl Default for SharedAccess {
+    fn default() -> Self {
+        Self::new(0)
+    }
+}
+
+impl SharedAccess {
+    pub(super) fn new(seed: u64) -> Self {
+        Self {
+            now: Cell::default(),
+            clock: Cell::default(),
+            log_factor: Cell::new(10),
+            decay_minutes: Cell::new(1),
+            random: Cell::new(seed | 1),
+        }
+    }
+
+    /// The tracker of a database whose policy asks for `touch`.
+    #[inline(always)]
+    pub(super) const fn tracker(&self, touch: Touch) -> DbAccess<'_> {
+        AccessTracker {
+            shared: self,
+            touch: Cell::new(touch),
+        }
+    }
+
+    pub(super) fn set_now(&self, micros: u64) {
+        let fraction = ((micros % 1_000_000) << FRACTION_BITS) / 1_000_000;
+        let now = ((micros / 1_000_000) << FRACTION_BITS) | fraction;
+        debug_assert!(
+            now >= self.now.get(),
+            "keys would seem to be used in the future"
+        );
+        self.now.set(now);
+        self.clock.set(current_clock(micros / 1_000_000));
+    }
+
+    #[inline]
+    pub(super) fn now_secs(&self) -> u64 {
+        self.now.get() >> FRACTION_BITS
+    }
+
+    /// Sets the values of `lfu-log-factor` and `lfu-decay-time`.
+    pub(super) fn set_lfu(&self, log_factor: u32, decay_minutes: u32) {
+        self.log_factor.set(log_factor);
+        self.decay_minutes.set(decay_minutes);
+    }
+
+    /// The key's LFU counter, reduced for the time since its last use (`lfu-decay-time`).
+    pub(super) fn frequency(&self, entry: &impl AccessFields) -> u16 {
+        (entry.mark() & COUNTER_MASK).saturating_sub(self.decay(entry))
+    }
+
+    /// How many periods of `lfu-decay-time` have passed since the last use of the key.
+    #[inline]
+    fn decay(&self, entry: &impl AccessFields) -> u16 {
+        let minutes = idle_secs(entry.clock(), self.now_secs()) / 60;
+        let falls = minutes.checked_div(u64::from(self.decay_minutes.get()));
+        u16::try_from(falls.unwrap_or(0)).unwrap_or(u16::MAX)
+    }
+
+    /// Returns the LFU `counter` after one more hit. As in Redis, the higher it is, the less likely it is to grow.
+    fn incremented_frequency(&self, counter: u16) -> u16 {
+        debug_assert!(
+            counter <= COUNTER_MASK,
+            "{counter} is more than the counter of Redis can hold"
+        );
+        let above = counter.saturating_sub(FREQUENCY_INITIAL);
+        let odds = f64::from(above) * f64::from(self.log_factor.get()) + 1.0;
+        let grows = counter < COUNTER_MASK && self.random_fraction() * odds < 1.0;
+        counter + u16::from(grows)
+    }
+
+    /// The logarithmic hit counter after one more hit. Correct on average, because it rounds randomly.
+    fn incremented_hits(&self, counter: u16) -> u16 {
+        let hits = (f64::from(counter) / STEPS_PER_DOUBLING).exp2();
+        let exact = (hits + 1.0).log2() * STEPS_PER_DOUBLING;
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "between 0 and 65"
+        )]
+        let incremented_hits = (exact + self.random_fraction()) as u16;
+        incremented_hits.clamp(counter, HITS_MASK)
+    }
+
+    /// Returns the next 64 pseudo-random bits.
+    fn bits(&self) -> u64 {
+        let mut x = self.random.get();
+        debug_assert_ne!(x, 0, "this generator would return 0 forever");
+        x ^= x << 13;
+        x ^= x >> 7;
+        x ^= x << 17;
+        self.random.set(x);
+        x.wrapping_mul(0x2545_f491_4f6c_dd1d)
+    }
+
+    /// A random number from 0 to below 1.
+    fn random_fraction(&self) -> f64 {
+        #[expect(clippy::cast_precision_loss, reason = "53 bits")]
+        let whole = (self.bits() >> 11) as f64;
+        whole / (1_u64 << 53) as f64
+    }
+}
+
+/// Updates a key's eviction data (access clock and mark) on every access, as the eviction policy requires.
+///
+/// The tracker of a simulated cache owns its [`SharedAccess`]. Each database has its own policy, and borrows the rest.
+#[derive(Debug)]
+pub struct AccessTracker<S = SharedAccess> {
+    shared: S,
+    touch: Cell<Touch>,
+}
+
+/// The tracker of one database.
+pub(super) type DbAccess<'a> = AccessTracker<&'a SharedAccess>;
 
 impl Default for AccessTracker {
     fn default() -> Self {
@@ -180,37 +297,14 @@ impl AccessTracker {
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
-            now: Cell::default(),
-            clock: Cell::default(),
+            shared: SharedAccess::new(seed),
             touch: Cell::new(Touch::Clock),
-            log_factor: Cell::new(10),
-            decay_minutes: Cell::new(1),
-            random: Cell::new(seed | 1),
         }
     }
 
     /// Sets the current time, in monotonic microseconds.
     pub fn set_now(&self, micros: u64) {
-        let fraction = ((micros % 1_000_000) << FRACTION_BITS) / 1_000_000;
-        let now = ((micros / 1_000_000) << FRACTION_BITS) | fraction;
-        debug_assert!(
-            now >= self.now.get(),
-            "keys would seem to be used in the future"
-        );
-        self.now.set(now);
-        self.clock.set(current_clock(micros / 1_000_000));
-    }
-
-    /// The current time in units of 1/65,536 s.
-    #[must_use]
-    pub fn now(&self) -> u64 {
-        self.now.get()
-    }
-
-    /// The current time in seconds.
-    #[must_use]
-    pub fn now_secs(&self) -> u64 {
-        self.now.get() >> FRACTION_BITS
+        self.shared.set_now(micros);
     }
 
     /// Sets how an access updates a key's eviction data, and the values of `lfu-log-factor` and `lfu-decay-time`.
@@ -222,8 +316,26 @@ impl AccessTracker {
             );
         }
         self.touch.set(touch);
-        self.log_factor.set(log_factor);
-        self.decay_minutes.set(decay_minutes);
+        self.shared.set_lfu(log_factor, decay_minutes);
+    }
+}
+
+impl<S: Borrow<SharedAccess>> AccessTracker<S> {
+    #[inline(always)]
+    fn shared(&self) -> &SharedAccess {
+        self.shared.borrow()
+    }
+
+    /// The current time in units of 1/65,536 s.
+    #[must_use]
+    pub fn now(&self) -> u64 {
+        self.shared().now.get()
+    }
+
+    /// The current time in seconds.
+    #[must_use]
+    pub fn now_secs(&self) -> u64 {
+        self.shared().now_secs()
     }
 
     /// The access clock and the mark (eviction data) that a new key starts with.
@@ -232,12 +344,12 @@ impl AccessTracker {
     pub fn initial_bits(&self) -> AccessBits {
         let mark = match self.touch.get() {
             Touch::Clock | Touch::Count { .. } | Touch::Call => 0,
-            Touch::FineClock | Touch::FineClockOfWrites => low_u16(self.now.get()),
+            Touch::FineClock | Touch::FineClockOfWrites => low_u16(self.shared().now.get()),
             Touch::Frequency => FREQUENCY_INITIAL,
-            Touch::Age => low_u16(self.now.get()) & !HITS_MASK,
+            Touch::Age => low_u16(self.shared().now.get()) & !HITS_MASK,
         };
         AccessBits {
-            clock: self.clock.get(),
+            clock: self.shared().clock.get(),
             mark,
         }
     }
@@ -297,36 +409,39 @@ impl AccessTracker {
 
     #[inline]
     fn set_fine_clock(&self, entry: &impl AccessFields) {
-        entry.set_clock(self.clock.get());
-        entry.set_mark(low_u16(self.now.get()));
+        entry.set_clock(self.shared().clock.get());
+        entry.set_mark(low_u16(self.shared().now.get()));
     }
 
     /// Updates the key's eviction data (access clock and mark) after a read. Runs `call_policy` under [`Touch::Call`].
     #[inline]
     pub fn touch(&self, entry: &impl AccessFields, call_policy: impl FnOnce()) {
         match self.touch.get() {
-            Touch::Clock => entry.set_clock(self.clock.get()),
+            Touch::Clock => entry.set_clock(self.shared().clock.get()),
             Touch::FineClock => self.set_fine_clock(entry),
             Touch::FineClockOfWrites => {}
             // The low bits of the mark count hits up to `most`, which is also their bit mask.
             Touch::Count { most } => {
-                entry.set_clock(self.clock.get());
+                entry.set_clock(self.shared().clock.get());
                 let mark = entry.mark();
                 entry.set_mark(mark + u16::from(mark & most < most));
             }
             Touch::Frequency => {
-                entry.set_mark(self.incremented_frequency(self.frequency(entry)));
-                entry.set_clock(self.clock.get());
+                entry.set_mark(
+                    self.shared()
+                        .incremented_frequency(self.shared().frequency(entry)),
+                );
+                entry.set_clock(self.shared().clock.get());
             }
             // The low bits count hits logarithmically. The clock and the other bits keep the
             // creation time.
             Touch::Age => {
                 let mark = entry.mark();
-                let counter = self.incremented_hits(mark & HITS_MASK);
+                let counter = self.shared().incremented_hits(mark & HITS_MASK);
                 entry.set_mark((mark & !HITS_MASK) | counter);
             }
             Touch::Call => {
-                entry.set_clock(self.clock.get());
+                entry.set_clock(self.shared().clock.get());
                 // The mark shows that a key was used before it entered the policy, or after it was chosen.
                 entry.set_mark(entry.mark().wrapping_add(1));
                 call_policy();
@@ -345,60 +460,9 @@ impl AccessTracker {
         self.touch.get() == Touch::Frequency
     }
 
-    /// The key's LFU counter, reduced for the time since its last use (`lfu-decay-time`).
-    pub(super) fn frequency(&self, entry: &impl AccessFields) -> u16 {
-        (entry.mark() & COUNTER_MASK).saturating_sub(self.decay(entry))
-    }
-
-    /// How many periods of `lfu-decay-time` have passed since the last use of the key.
-    #[inline]
-    fn decay(&self, entry: &impl AccessFields) -> u16 {
-        let minutes = idle_secs(entry.clock(), self.now_secs()) / 60;
-        let falls = minutes.checked_div(u64::from(self.decay_minutes.get()));
-        u16::try_from(falls.unwrap_or(0)).unwrap_or(u16::MAX)
-    }
-
-    /// Returns the LFU `counter` after one more hit. As in Redis, the higher it is, the less likely it is to grow.
-    fn incremented_frequency(&self, counter: u16) -> u16 {
-        debug_assert!(
-            counter <= COUNTER_MASK,
-            "{counter} is more than the counter of Redis can hold"
-        );
-        let above = counter.saturating_sub(FREQUENCY_INITIAL);
-        let odds = f64::from(above) * f64::from(self.log_factor.get()) + 1.0;
-        let grows = counter < COUNTER_MASK && self.random_fraction() * odds < 1.0;
-        counter + u16::from(grows)
-    }
-
-    /// The logarithmic hit counter after one more hit. Correct on average, because it rounds randomly.
-    fn incremented_hits(&self, counter: u16) -> u16 {
-        let hits = (f64::from(counter) / STEPS_PER_DOUBLING).exp2();
-        let exact = (hits + 1.0).log2() * STEPS_PER_DOUBLING;
-        #[expect(
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "between 0 and 65"
-        )]
-        let incremented_hits = (exact + self.random_fraction()) as u16;
-        incremented_hits.clamp(counter, HITS_MASK)
-    }
-
     /// Returns the next 64 pseudo-random bits.
     pub fn bits(&self) -> u64 {
-        let mut x = self.random.get();
-        debug_assert_ne!(x, 0, "this generator would return 0 forever");
-        x ^= x << 13;
-        x ^= x >> 7;
-        x ^= x << 17;
-        self.random.set(x);
-        x.wrapping_mul(0x2545_f491_4f6c_dd1d)
-    }
-
-    /// A random number from 0 to below 1.
-    fn random_fraction(&self) -> f64 {
-        #[expect(clippy::cast_precision_loss, reason = "53 bits")]
-        let whole = (self.bits() >> 11) as f64;
-        whole / (1_u64 << 53) as f64
+        self.shared().bits()
     }
 
     /// The priority of a key for eviction if the least recently used key goes first: the highest rank is evicted.
@@ -416,9 +480,11 @@ impl AccessTracker {
     pub(super) fn rank_by_frequency(&self, entry: &impl AccessFields) -> u64 {
         const RECENCY_BITS: u32 = 48;
         let hits = match self.touch.get() {
-            Touch::Frequency => self.frequency(entry),
+            Touch::Frequency => self.shared().frequency(entry),
             // A policy lowers only the counts of the values that it can spill. All others must fall with time.
-            Touch::Count { most } => (entry.mark() & most).saturating_sub(self.decay(entry)),
+            Touch::Count { most } => {
+                (entry.mark() & most).saturating_sub(self.shared().decay(entry))
+            }
             _ => 0,
         };
         let recency = self.rank_by_recency(entry).min((1 << RECENCY_BITS) - 1);
@@ -480,7 +546,7 @@ mod tests {
 
     #[test]
     fn logarithmic_hit_counter_is_correct_on_average() {
-        let access = AccessTracker::new(7);
+        let access = SharedAccess::new(7);
         for hits in [1_u32, 10, 100, 1000] {
             let mut sum = 0.0;
             for _ in 0..200 {

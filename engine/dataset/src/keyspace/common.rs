@@ -1,6 +1,7 @@
 //! State that all databases share: the time, unprocessed changes of keys, and values that wait to be freed.
 
-use super::access::AccessTracker;
+use super::access::SharedAccess;
+use super::capacity::MemoryUse;
 use super::changes::{Change, Changes, EventClasses, KeyEvent};
 use super::cold::Tier;
 use super::labels::LabelIndex;
@@ -32,8 +33,10 @@ pub(super) struct Common {
     pub(super) clock: Rc<Cell<u64>>,
     /// Set if a hash or set may still store an expired field or member.
     pub(super) has_expired_elements: Cell<bool>,
-    /// Updates the eviction data of a key on every access.
-    pub(super) access: AccessTracker,
+    /// The time and the settings with which an access updates the eviction data of a key.
+    pub(super) access: SharedAccess,
+    /// The memory from which the capacities of the eviction policies are estimated.
+    pub(super) memory_use: Cell<MemoryUse>,
     /// The changes that the databases have noted, and that the executor has not read yet.
     pub(super) changes: Changes,
     /// The number of changes to the dataset since the server started.
@@ -60,7 +63,7 @@ pub(super) struct Common {
 impl Common {
     pub(super) fn new(seed: u64) -> Self {
         Self {
-            access: AccessTracker::new(seed),
+            access: SharedAccess::new(seed),
             ..Self::default()
         }
     }

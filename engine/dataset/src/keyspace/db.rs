@@ -4,7 +4,7 @@
 //! watch the key; 3. reading changes nothing but the access clock.
 //! Cost: a lookup is one search in the store. A change is two searches while any key has a TTL.
 
-use super::access;
+use super::access::{self, DbAccess};
 use super::changes::Observers;
 use super::cold::paged_value;
 use super::common::Common;
@@ -18,6 +18,7 @@ use dovetail_base::hash_slot::slot_of;
 use dovetail_base::{ConnId, DbIndex};
 use dovetail_memory::{Body, EntryMut, EntryRef, Lookup, NewBody, PageSource, Store, VacantEntry};
 use dovetail_seam::cold::Handle;
+use dovetail_seam::eviction::Touch;
 use dovetail_seam::value_type::{ModuleType, ModuleValue};
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -88,7 +89,7 @@ pub struct Db {
     pub(super) store: Store<Value>,
     pub(super) hasher: KeyHasher,
     pub(super) common: Rc<Common>,
-    index: DbIndex,
+    pub(super) index: DbIndex,
     /// The clients that watch, are blocked on, or cache keys of this database.
     pub(super) observers: Observers,
     hits: Cell<u64>,
@@ -97,6 +98,8 @@ pub struct Db {
     pub(super) ttl_mean_ms: f64,
     /// The eviction policy of this database.
     pub(super) evictor: Option<Evictor>,
+    /// How that policy wants a hit to be recorded. It is not in `evictor`, so that a lookup needs no test for `None`.
+    pub(super) touch: Touch,
     labels: LabelIndex,
 }
 
@@ -118,6 +121,7 @@ impl Db {
             misses: Cell::default(),
             ttl_mean_ms: 0.0,
             evictor: None,
+            touch: Touch::Clock,
             labels: LabelIndex::default(),
         }
     }
@@ -166,6 +170,12 @@ impl Db {
 
     pub(super) fn store_mut(&mut self) -> &mut Store<Value> {
         &mut self.store
+    }
+
+    /// Updates and reads the eviction data of keys, as the policy of this database requires.
+    #[inline(always)]
+    pub(super) fn access(&self) -> DbAccess<'_> {
+        self.common.access.tracker(self.touch)
     }
 
     /// Prefetches the bucket that a lookup of `hash` reads first.
@@ -250,8 +260,7 @@ impl Db {
     pub fn find(&self, key: &Key<'_>) -> Option<Entry<'_>> {
         let entry = self.peek(key)?;
         if self.common.touching.get() {
-            self.common
-                .access
+            self.access()
                 .touch(&entry, || report_hit(self.evictor.as_ref(), key.hash));
         }
         Some(entry)
@@ -276,7 +285,7 @@ impl Db {
         let Some(entry) = entry else {
             return false;
         };
-        self.common.access.touch(&entry, report);
+        self.access().touch(&entry, report);
         true
     }
 
@@ -284,13 +293,13 @@ impl Db {
     /// use.
     #[must_use]
     pub fn tracks_idle_time(&self) -> bool {
-        self.common.access.tracks_idle_time()
+        self.access().tracks_idle_time()
     }
 
     /// Whether OBJECT FREQ works: keys have LFU counters only if the policy in force needs them.
     #[must_use]
     pub fn counts_frequency(&self) -> bool {
-        self.common.access.counts_frequency()
+        self.access().counts_frequency()
     }
 
     /// The idle time of a key in seconds. Only meaningful if [`Self::tracks_idle_time`] is true.
@@ -309,7 +318,7 @@ impl Db {
     /// current policy does not track this kind of usage.
     pub fn set_usage(&self, key: &Key<'_>, usage: Usage) {
         if let Some(entry) = self.peek(key) {
-            self.common.access.restore_access(&entry, usage);
+            self.access().restore_access(&entry, usage);
         }
     }
 
@@ -365,9 +374,12 @@ impl Db {
             return None;
         }
         if self.common.touching.get() {
-            self.common.access.touch_written(&entry.as_ref(), || {
-                report_hit(self.evictor.as_ref(), key.hash)
-            });
+            self.common
+                .access
+                .tracker(self.touch)
+                .touch_written(&entry.as_ref(), || {
+                    report_hit(self.evictor.as_ref(), key.hash)
+                });
         }
         Some(entry)
     }
@@ -385,16 +397,18 @@ impl Db {
                     "a write finds an expired key"
                 );
                 if self.common.touching.get() {
-                    access.touch_written(&entry.as_ref(), || {
-                        report_hit(self.evictor.as_ref(), key.hash)
-                    });
+                    access
+                        .tracker(self.touch)
+                        .touch_written(&entry.as_ref(), || {
+                            report_hit(self.evictor.as_ref(), key.hash)
+                        });
                 }
                 Lookup::Occupied(entry)
             }
             // Creating a key counts as its first use.
             Lookup::Vacant(vacant) => {
                 debug_assert_eq!(key.hash, self.hasher.hash(key.bytes), "{LOST}");
-                Lookup::Vacant(vacant.with_access(access.initial_bits()))
+                Lookup::Vacant(vacant.with_access(access.tracker(self.touch).initial_bits()))
             }
         }
     }
@@ -477,9 +491,12 @@ impl Db {
                 // CLIENT NO-TOUCH turns `touching` off, but a created key still needs an access
                 // time.
                 if self.common.touching.get() || stored == Stored::Created {
-                    self.common.access.touch_written(&entry.as_ref(), || {
-                        report_hit(self.evictor.as_ref(), key.hash)
-                    });
+                    self.common
+                        .access
+                        .tracker(self.touch)
+                        .touch_written(&entry.as_ref(), || {
+                            report_hit(self.evictor.as_ref(), key.hash)
+                        });
                 }
                 // With its first TTL, the key enters a volatile eviction policy as a new key, so
                 // its earlier hits must not count.
@@ -487,10 +504,13 @@ impl Db {
                     && matches!(expire_time, ExpireTime::At(_))
                     && self.evictor.as_ref().is_some_and(Evictor::is_volatile)
                 {
-                    self.common.access.clear_policy_hits(&entry.as_ref());
+                    self.common
+                        .access
+                        .tracker(self.touch)
+                        .clear_policy_hits(&entry.as_ref());
                 }
                 if stored == Stored::Created {
-                    self.observers.expired_found(key.bytes);
+                    self.note_expired_overwritten(key);
                 }
             }
             Lookup::Vacant(vacant) => {
@@ -499,7 +519,7 @@ impl Db {
                     ExpireTime::At(time) => Some(time),
                     ExpireTime::Clear | ExpireTime::Keep => None,
                 };
-                let access_bits = self.common.access.initial_bits();
+                let access_bits = self.common.access.tracker(self.touch).initial_bits();
                 vacant.with_access(access_bits).insert(tag, body, time);
                 stored = Stored::Created;
             }
@@ -516,6 +536,13 @@ impl Db {
         }
         self.changed(key.bytes);
         stored
+    }
+
+    /// Notes that a write has reused the record of an expired key.
+    #[cold]
+    fn note_expired_overwritten(&mut self, key: &Key<'_>) {
+        self.observers.expired_found(key.bytes);
+        self.renew_in_policy(key);
     }
 
     /// Writes a module value, whether the key exists or not. A small value is packed into the record.
@@ -606,7 +633,7 @@ impl Db {
                 && self.evictor.as_ref().is_some_and(Evictor::is_volatile)
                 && let Some(entry) = self.store.find(key.hash, key.bytes)
             {
-                self.common.access.clear_policy_hits(&entry);
+                self.access().clear_policy_hits(&entry);
             }
             self.common.note_expire_time(self.index, key.bytes, at);
         }
@@ -778,6 +805,7 @@ impl Db {
         std::mem::swap(&mut self.store, &mut other.store);
         std::mem::swap(&mut self.ttl_mean_ms, &mut other.ttl_mean_ms);
         std::mem::swap(&mut self.evictor, &mut other.evictor);
+        std::mem::swap(&mut self.touch, &mut other.touch);
         std::mem::swap(&mut self.labels, &mut other.labels);
     }
 

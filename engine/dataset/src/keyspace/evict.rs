@@ -1,10 +1,16 @@
-//! Eviction: which policy is in force, and from which database the next key is evicted.
+//! Eviction: which policy is in force in each database, and from which database the next key is evicted.
 //!
-//! Not here: the policy of one database (`evictor`).
+//! Databases with the same policy form a group, in which the victim with the highest rank goes first. The ranks of
+//! different policies cannot be compared, so the largest group loses a key (max-min fairness).
+//! Not here: the policy of one database (`evictor`), and the meaning of the directives (`policy_config`).
 
 use super::access::refreshed_clock;
+use super::capacity::{MemoryUse, count_among};
 use super::common::Common;
 use super::evictor::NEW_KEYS_AT_ONCE;
+use super::policy_config::{
+    Choice, PerDatabase, configured_policies, parameters_of, running_policy,
+};
 use super::{Db, Entry};
 use crate::value::Value;
 use dovetail_base::DbIndex;
@@ -13,6 +19,7 @@ use dovetail_memory::{Among, Store};
 use dovetail_seam::eviction::{
     EvictionPolicy, Pick, PolicyEntry, PolicySettings, Scope, Touch, Victim,
 };
+use std::cmp::Reverse;
 use std::rc::Rc;
 
 /// In each event loop iteration, at least 1/128 of the queued new keys are registered with the eviction policy, so that
@@ -22,6 +29,9 @@ const NEW_KEYS_SHARE: usize = 128;
 /// candidates, so it needs more samples than a policy.
 const IDLE_SAMPLES_MIN: u32 = 16;
 const IDLE_SAMPLES_MAX: u32 = 64;
+
+/// One call of [`Eviction::tidy`] samples the sizes of keys in at most this many databases.
+const SAMPLED_DATABASES_MAX: usize = 32;
 
 /// When the eviction policy is replaced, its state is freed later instead of at once if it has more bytes than this.
 const POLICY_LARGE_BYTES: usize = 256 << 10;
@@ -51,11 +61,19 @@ impl Policy {
         }
     }
 
+    const fn choice(&self) -> Choice {
+        Choice {
+            scope: self.scope,
+            entry: self.entry,
+        }
+    }
+
     /// Whether this and `other` are the same eviction policy, so that CONFIG SET need not rebuild the policy's
     /// state.
     fn can_continue(&self, other: &Self) -> bool {
         std::ptr::eq(self.entry, other.entry)
             && self.among() == other.among()
+            && self.settings.parameters == other.settings.parameters
             && (self.entry.enters || self.settings == other.settings)
     }
 
@@ -75,28 +93,6 @@ pub enum Evicted {
     OutOfSteps,
     /// There is no key that may be evicted.
     Nothing,
-}
-
-/// The policy among `policies` that a value of `maxmemory-policy` selects. `None` for `noeviction`.
-fn find_policy(
-    policies: &'static [PolicyEntry],
-    value: &str,
-) -> Option<(Scope, &'static PolicyEntry)> {
-    [Scope::AllKeys, Scope::Volatile]
-        .into_iter()
-        .find_map(|scope| {
-            let name = value.strip_prefix(scope.prefix())?;
-            Some((scope, policies.iter().find(|row| row.name == name)?))
-        })
-}
-
-/// The name of the policy that chooses the values to spill.
-fn spilling_policy<'a>(tiered: &'a BackendName, evicting: Option<&PolicyEntry>) -> &'a str {
-    match (tiered.as_str(), evicting) {
-        (BackendName::AUTO, Some(entry)) if !entry.volatile_only => entry.name,
-        (BackendName::AUTO, _) => "wtinylfu",
-        (named, _) => named,
-    }
 }
 
 /// How [`Eviction::evict_idle`] imitates a policy, whose own state knows only the hot keys.
@@ -119,9 +115,19 @@ impl Ranking {
             Touch::Count { .. } | Touch::Frequency | Touch::Age => Self::Frequency,
         }
     }
+
+    /// The number of keys to compare in a database in which `policy` runs.
+    fn samples(self, policy: Option<&Policy>) -> u32 {
+        match self {
+            Self::Random | Self::Ttl => 1,
+            Self::Recency | Self::Frequency => policy
+                .map_or(0, |policy| policy.settings.samples)
+                .clamp(IDLE_SAMPLES_MIN, IDLE_SAMPLES_MAX),
+        }
+    }
 }
 
-fn among(scope: Scope) -> Among {
+pub(super) fn among(scope: Scope) -> Among {
     match scope {
         Scope::AllKeys => Among::All,
         Scope::Volatile => Among::WithTtl,
@@ -131,10 +137,14 @@ fn among(scope: Scope) -> Among {
 /// The state of eviction that all databases share.
 pub(super) struct Eviction {
     common: Rc<Common>,
-    /// The eviction policy in force.
-    pub(super) policy: Option<Policy>,
-    /// `maxmemory-policy`, which says what [`Self::evict_idle`] may evict.
-    pub(super) configured: Option<(Scope, &'static PolicyEntry)>,
+    /// The policy in force in each database.
+    pub(super) running: PerDatabase<Option<Policy>>,
+    /// The eviction policy of each database, even if it is not in force. It says what [`Self::evict_idle`] may evict.
+    pub(super) configured: PerDatabase<Option<Choice>>,
+    /// Set if different policies are in force.
+    is_mixed: bool,
+    /// Set if a policy in force must learn of new keys.
+    has_entering_policy: bool,
     /// All available eviction policies.
     pub(super) policies: &'static [PolicyEntry],
     /// Seed for the random choices of policies.
@@ -157,8 +167,10 @@ impl Eviction {
     pub(super) fn new(seed: u64, common: Rc<Common>) -> Self {
         Self {
             common,
-            policy: None,
-            configured: None,
+            running: PerDatabase::default(),
+            configured: PerDatabase::default(),
+            is_mixed: false,
+            has_entering_policy: false,
             policies: &[],
             seed,
             evicted_key: Vec::new(),
@@ -170,32 +182,24 @@ impl Eviction {
         }
     }
 
-    /// Puts `maxmemory-policy` and its settings from `memory` into force in all of `dbs`. `tiered` is
-    /// `tiered-policy` if there is a store for cold values.
+    /// Puts the policies and their settings from `memory` into force in all of `dbs`. `tiered` is `tiered-policy` if
+    /// there is a store for cold values.
     pub(super) fn configure<'a>(
         &mut self,
         memory: &Memory,
         tiered: Option<&BackendName>,
         dbs: impl Iterator<Item = &'a mut Db>,
     ) {
-        self.configured = find_policy(self.policies, memory.maxmemory_policy.as_str());
-        // With tiering, the running policy chooses values to spill, among all keys.
-        // `maxmemory-policy` then only says which keys `evict_idle` may evict.
-        let selected = match tiered {
-            Some(tiered) => {
-                let name = spilling_policy(tiered, self.configured.map(|(_, entry)| entry));
-                let entry = self.policies.iter().find(|row| row.name == name);
-                entry.map(|entry| (Scope::AllKeys, entry))
-            }
-            None => self.configured,
-        };
-
-        // Without `maxmemory` no policy runs, except for LFU, which still counts accesses.
-        let wanted = selected.and_then(|(scope, entry)| {
-            let is_wanted = memory.maxmemory.bytes > 0 || entry.touch == Touch::Frequency;
+        self.configured = configured_policies(memory, self.policies);
+        let running = self.configured.map(|evicting| {
+            let Choice { scope, entry } = running_policy(*evicting, tiered, self.policies)?;
             let mut settings = PolicySettings::new(entry, self.seed);
             settings.samples = memory.maxmemory_samples;
             settings.decay_minutes = memory.lfu_decay_time_minutes;
+            settings.parameters = parameters_of(entry, &memory.maxmemory_policy_parameters);
+
+            // Without `maxmemory` no policy runs, except for LFU, which still counts accesses.
+            let is_wanted = memory.maxmemory.bytes > 0 || entry.touch == Touch::Frequency;
             is_wanted.then_some(Policy {
                 entry,
                 scope,
@@ -204,26 +208,15 @@ impl Eviction {
                 log_factor: memory.lfu_log_factor,
             })
         });
+        self.set_running(running);
 
-        // Keep the policy's state if the policy stays the same. Otherwise rebuild it.
-        let can_continue = match (wanted, self.policy) {
-            (Some(wanted), Some(present)) => wanted.can_continue(&present),
-            (wanted, present) => wanted.is_none() && present.is_none(),
-        };
-        if can_continue {
-            self.policy = wanted;
-            self.configure_access_tracker();
-        } else {
-            self.change_policy(wanted, dbs);
-        }
-    }
-
-    fn configure_access_tracker(&self) {
         let access = &self.common.access;
-        match self.policy {
-            Some(it) => access.set_touch(it.entry.touch, it.log_factor, it.settings.decay_minutes),
-            None => access.set_touch(Touch::Clock, 10, 1),
-        }
+        access.set_lfu(memory.lfu_log_factor, memory.lfu_decay_time_minutes);
+        self.common.memory_use.set(MemoryUse {
+            limit: memory.maxmemory.bytes,
+            ..self.common.memory_use.get()
+        });
+        dbs.for_each(|db| self.apply(db));
     }
 
     /// Replaces the eviction policy of all of `dbs` by `policy`. `None` turns eviction off.
@@ -232,16 +225,48 @@ impl Eviction {
         policy: Option<Policy>,
         dbs: impl Iterator<Item = &'a mut Db>,
     ) {
-        let before = std::mem::replace(&mut self.policy, policy);
-        self.configure_access_tracker();
-        if let (Some(policy), Some(before)) = (policy, before)
-            && policy.can_reuse_marks(&before)
+        self.set_running(PerDatabase::uniform(policy));
+        if let Some(policy) = policy {
+            let access = &self.common.access;
+            access.set_lfu(policy.log_factor, policy.settings.decay_minutes);
+        }
+        dbs.for_each(|db| self.replace(policy, db));
+    }
+
+    fn set_running(&mut self, running: PerDatabase<Option<Policy>>) {
+        let policies = || running.values().flatten();
+        let first = policies().next().map(Policy::choice);
+        self.is_mixed = policies().any(|policy| Some(policy.choice()) != first);
+        self.has_entering_policy = policies().any(|policy| policy.entry.enters);
+        self.running = running;
+    }
+
+    /// The policy that must run in the database with this number.
+    pub(super) fn policy_of(&self, index: DbIndex) -> Option<Policy> {
+        *self.running.get(index)
+    }
+
+    /// Gives `db` the policy of its number. If it has that policy already, the policy keeps its state.
+    pub(super) fn apply(&mut self, db: &mut Db) {
+        match (self.policy_of(db.index), db.policy()) {
+            (None, None) => {}
+            (Some(wanted), Some(present)) if wanted.can_continue(present) => {
+                db.continue_policy(wanted);
+            }
+            (wanted, _) => self.replace(wanted, db),
+        }
+    }
+
+    /// Gives `db` a new instance of `policy`, which uses the marks of the keys if it can.
+    fn replace(&mut self, policy: Option<Policy>, db: &mut Db) {
+        if let (Some(policy), Some(before)) = (policy, db.policy())
+            && policy.can_reuse_marks(before)
         {
-            dbs.for_each(|db| db.reopen_policy(policy));
+            db.reopen_policy(policy);
             return;
         }
         self.has_unregistered_keys = true;
-        dbs.for_each(|db| self.install(policy, db));
+        self.install(policy, db);
     }
 
     /// Gives `db` a new, empty instance of `policy`. If its old instance is large, that is freed later.
@@ -259,25 +284,38 @@ impl Eviction {
         dbs: impl Iterator<Item = &'a mut Db>,
         mut steps: u32,
     ) -> bool {
-        let enters = self.policy.is_some_and(|policy| policy.entry.enters);
-        if self.has_unregistered_keys || enters {
+        if self.has_unregistered_keys || self.has_entering_policy {
             self.has_unregistered_keys = false;
             for db in dbs {
                 let waiting = db.store().new_keys();
                 let most = NEW_KEYS_AT_ONCE.max(waiting / NEW_KEYS_SHARE);
-                self.has_unregistered_keys |= db.register_keys(self.policy, &mut steps, most);
+                self.has_unregistered_keys |= db.register_keys(&mut steps, most);
             }
         }
         self.has_unregistered_keys
     }
 
-    /// Makes the eviction policies drop their entries for deleted keys, in about `steps` steps of work.
+    /// Whether a policy is in force in some database.
+    pub(super) fn is_running(&self) -> bool {
+        self.running.values().any(Option::is_some)
+    }
+
+    /// Makes the eviction policies drop their entries for deleted keys, in about `steps` steps of work, and updates
+    /// their capacities.
     pub(super) fn tidy(&mut self, dbs: &mut [Db], mut steps: u32) {
-        let Some(policy) = self.policy else {
+        if !self.is_running() {
             return;
-        };
+        }
+
+        let mut sampled = 0;
         for index in databases_from(self.next_tidy_db, dbs.len()) {
-            dbs[index].tidy(policy.among(), &mut steps);
+            let db = &mut dbs[index];
+            db.tidy(&mut steps);
+            if sampled < SAMPLED_DATABASES_MAX {
+                sampled += usize::from(!db.is_empty());
+                db.sample_sizes();
+            }
+            db.update_capacity();
         }
         self.next_tidy_db = (self.next_tidy_db + 1) % dbs.len();
     }
@@ -314,103 +352,85 @@ impl Eviction {
             Err(none) => return none,
         };
         let db = &mut dbs[index.index()];
-        let among = self.policy.map_or(Among::All, |policy| policy.among());
+        let among = db.policy().map_or(Among::All, Policy::among);
         if db.evict_at(victim.key, among, &mut self.evicted_key) {
             on_evicted(index, &self.evicted_key);
         }
-        self.choose_ahead(db, steps);
+        db.choose_ahead(steps);
         Evicted::Key(index)
     }
 
-    /// Forgets the candidate of `db`, which was evicted or spilled. Chooses the next one now, so that its record is in
-    /// the CPU cache by the time it is needed.
-    pub(super) fn choose_ahead(&self, db: &mut Db, steps: &mut u32) {
-        db.forget_candidate(self.policy.is_some_and(|policy| policy.spills));
-        if let Some(policy) = self.policy.filter(|policy| policy.entry.picks_ahead()) {
-            db.candidate(policy, steps);
-        }
-    }
-
-    /// The number of keys that [`Self::evict_idle`] compares in each database.
-    fn idle_samples(&self, ranking: Ranking) -> u32 {
-        match (ranking, self.policy) {
-            (Ranking::Random | Ranking::Ttl, _) => 1,
-            (_, Some(policy)) => policy
-                .settings
-                .samples
-                .clamp(IDLE_SAMPLES_MIN, IDLE_SAMPLES_MAX),
-            (_, None) => IDLE_SAMPLES_MIN,
-        }
-    }
-
-    /// Like [`Self::evict`], while the policy chooses values to spill and so knows only the hot ones. Evicts the key that
-    /// `maxmemory-policy` values least among some random ones, hot or cold; under `volatile-ttl`, the next to expire.
+    /// Like [`Self::evict`], while the policies choose values to spill and so know only the hot ones. The size of a cold
+    /// value is not known, so the group of databases with the most evictable keys loses one.
     pub(super) fn evict_idle(
         &mut self,
         dbs: &mut [Db],
         steps: &mut u32,
         on_evicted: impl FnOnce(DbIndex, &[u8]),
     ) -> Evicted {
-        let Some((scope, policy)) = self.configured else {
+        let groups = largest_first(dbs.iter().filter_map(|db| {
+            let choice = (*self.configured.get(db.index))?;
+            let keys = count_among(db.store(), among(choice.scope));
+            (keys > 0).then_some((choice, keys))
+        }));
+        let Some(&(choice, _)) = groups.first() else {
+            *steps = 0;
             return Evicted::Nothing;
         };
-
-        let ranking = Ranking::of(policy);
-        let samples = self.idle_samples(ranking);
-
-        let access = &self.common.access;
-        let mut best = None;
-        let mut has_keys = false;
-        // The highest rank is evicted. `bits` is a random number, and `!` makes the earliest expire
-        // time the highest rank.
-        let rank_of = |entry: &Entry<'_>| match ranking {
-            Ranking::Random => access.bits(),
-            Ranking::Ttl => !entry.expire_time().unwrap_or(u64::MAX),
-            Ranking::Recency => access.rank_by_recency(entry),
-            Ranking::Frequency => access.rank_by_frequency(entry),
-        };
-
-        for (index, db) in (0..).map(DbIndex).zip(dbs.iter_mut()) {
-            let store = &mut db.store;
-            if store.is_empty() || (scope == Scope::Volatile && store.with_ttl() == 0) {
-                continue;
-            }
-            has_keys = true;
-            for _ in 0..samples {
-                let entry = match (scope, ranking) {
-                    (_, Ranking::Ttl) => store.nearest_expire_time(steps),
-                    (Scope::AllKeys, _) => store.sample(access.bits()),
-                    (Scope::Volatile, _) => store.sample_with_ttl(access.bits()),
-                };
-                let Some(entry) = entry else { continue };
-                // Of two equal keys the cold one goes, because the policy has preferred the other one before.
-                let rank = (rank_of(&entry), entry.is_cold());
-                if best.is_none_or(|(best_rank, _, _)| rank > best_rank) {
-                    best = Some((rank, index, db.hasher.hash(entry.key())));
-                }
-            }
-            *steps = steps.saturating_sub(samples);
-        }
-
-        let Some((_, index, hash)) = best else {
+        let Some((index, hash)) = self.find_idle(choice, dbs, steps) else {
             *steps = 0;
-            return if has_keys {
-                Evicted::OutOfSteps
-            } else {
-                Evicted::Nothing
-            };
+            return Evicted::OutOfSteps;
         };
 
         let locator = Store::<Value>::locator(hash);
-        if dbs[index.index()].evict_at(locator, among(scope), &mut self.evicted_key) {
+        if dbs[index.index()].evict_at(locator, among(choice.scope), &mut self.evicted_key) {
             on_evicted(index, &self.evicted_key);
         }
         Evicted::Key(index)
     }
 
-    /// Chooses the next key to evict or spill: the candidate with the highest rank among all
-    /// databases. The policy offers it again until it is forgotten or used. The search subtracts
-    /// its work from the budget `steps`.
+    /// The key that `choice` values least among some random ones of its databases, hot or cold; under `volatile-ttl`,
+    /// the next to expire. Returns the database and the hash of the key.
+    fn find_idle(&self, choice: Choice, dbs: &mut [Db], steps: &mut u32) -> Option<(DbIndex, u64)> {
+        let ranking = Ranking::of(choice.entry);
+        let mut best = None;
+        for db in dbs {
+            let has_keys = count_among(db.store(), among(choice.scope)) > 0;
+            if !has_keys || *self.configured.get(db.index) != Some(choice) {
+                continue;
+            }
+
+            let access = self.common.access.tracker(db.touch);
+            // The highest rank is evicted. `bits` is a random number, and `!` makes the earliest expire
+            // time the highest rank.
+            let rank_of = |entry: &Entry<'_>| match ranking {
+                Ranking::Random => access.bits(),
+                Ranking::Ttl => !entry.expire_time().unwrap_or(u64::MAX),
+                Ranking::Recency => access.rank_by_recency(entry),
+                Ranking::Frequency => access.rank_by_frequency(entry),
+            };
+
+            let samples = ranking.samples(db.policy());
+            for _ in 0..samples {
+                let entry = match (choice.scope, ranking) {
+                    (_, Ranking::Ttl) => db.store.nearest_expire_time(steps),
+                    (Scope::AllKeys, _) => db.store.sample(access.bits()),
+                    (Scope::Volatile, _) => db.store.sample_with_ttl(access.bits()),
+                };
+                let Some(entry) = entry else { continue };
+                // Of two equal keys the cold one goes, because the policy has preferred the other one before.
+                let rank = (rank_of(&entry), entry.is_cold());
+                if best.is_none_or(|(best_rank, _, _)| rank > best_rank) {
+                    best = Some((rank, db.index, db.hasher.hash(entry.key())));
+                }
+            }
+            *steps = steps.saturating_sub(samples);
+        }
+        best.map(|(_, index, hash)| (index, hash))
+    }
+
+    /// Chooses the next key to evict or spill. The policy offers it again until it is forgotten or used. The search
+    /// subtracts its work from the budget `steps`.
     ///
     /// # Errors
     /// `OutOfSteps` if a search ended early and may succeed later, and `Nothing` otherwise.
@@ -419,19 +439,40 @@ impl Eviction {
         dbs: &mut [Db],
         steps: &mut u32,
     ) -> Result<(DbIndex, Victim), Evicted> {
-        let policy = self.policy.ok_or(Evicted::Nothing)?;
-        let mut best: Option<(usize, Victim)> = None;
+        if !self.is_mixed {
+            return self.choose_in_group(dbs, |_| true, steps);
+        }
+
+        let filled = dbs.iter().filter(|db| !db.is_empty());
+        let sizes = filled.filter_map(|db| Some((db.policy()?.choice(), db.policy_bytes())));
+        for (choice, _) in largest_first(sizes) {
+            match self.choose_in_group(dbs, |policy| policy.choice() == choice, steps) {
+                Err(Evicted::Nothing) => {}
+                chosen => return chosen,
+            }
+        }
+        Err(Evicted::Nothing)
+    }
+
+    /// The candidate with the highest rank among the databases whose policy `is_member` selects.
+    fn choose_in_group(
+        &mut self,
+        dbs: &mut [Db],
+        is_member: impl Fn(&Policy) -> bool,
+        steps: &mut u32,
+    ) -> Result<(DbIndex, Victim), Evicted> {
+        let mut best: Option<(DbIndex, Victim)> = None;
         let mut is_out_of_steps = false;
         let mut first = None;
         for index in databases_from(self.next_evict_db, dbs.len()) {
             let db = &mut dbs[index];
-            if db.is_empty() {
+            if db.is_empty() || !db.policy().is_some_and(&is_member) {
                 continue;
             }
             first.get_or_insert(index);
-            match db.candidate(policy, steps) {
+            match db.candidate(steps) {
                 Pick::Victim(victim) if best.is_none_or(|(_, best)| victim.rank > best.rank) => {
-                    best = Some((index, victim));
+                    best = Some((db.index, victim));
                 }
                 Pick::OutOfSteps => is_out_of_steps = true,
                 _ => {}
@@ -441,13 +482,13 @@ impl Eviction {
         self.next_evict_db = first.map_or(0, |first| (first + 1) % dbs.len());
 
         match best {
-            Some((index, victim)) => Ok((DbIndex(u32::try_from(index).unwrap_or(0)), victim)),
+            Some(chosen) => Ok(chosen),
             None if is_out_of_steps => Err(Evicted::OutOfSteps),
             None => Err(Evicted::Nothing),
         }
     }
 
-    /// Asserts that each database uses the current eviction policy, and that keys which the policy does not know yet
+    /// Asserts that each database uses its eviction policy, and that keys which the policy does not know yet
     /// will be registered in later event loop iterations.
     pub(super) fn check(&self, dbs: &[Db]) {
         let count = dbs.len();
@@ -460,9 +501,9 @@ impl Eviction {
 
         for db in dbs {
             assert_eq!(
-                db.evictor.is_some(),
-                self.policy.is_some(),
-                "whether a database has a policy"
+                db.policy().map(Policy::choice),
+                self.policy_of(db.index).as_ref().map(Policy::choice),
+                "the policy of a database"
             );
             assert!(
                 self.has_unregistered_keys || !db.has_unregistered_keys(),
@@ -470,6 +511,19 @@ impl Eviction {
             );
         }
     }
+}
+
+/// Adds up the `sizes` of the databases that have the same policy, and sorts the sums in descending order.
+fn largest_first(sizes: impl Iterator<Item = (Choice, u64)>) -> Vec<(Choice, u64)> {
+    let mut groups: Vec<(Choice, u64)> = Vec::new();
+    for (choice, size) in sizes {
+        match groups.iter_mut().find(|(other, _)| *other == choice) {
+            Some((_, sum)) => *sum += size,
+            None => groups.push((choice, size)),
+        }
+    }
+    groups.sort_by_key(|(_, size)| Reverse(*size));
+    groups
 }
 
 /// All databases in order, beginning with `from`.

@@ -1,9 +1,10 @@
-//! The eviction policy of one database: tells the policy of new keys, asks it for the next victim, and removes that key.
+//! The eviction policy of one database: tells the policy which keys come and go, asks it for the next victim, and removes that key.
 
-use super::Db;
-use super::access::AccessTracker;
+use super::access::DbAccess;
+use super::capacity::Capacity;
 use super::cold::may_spill;
 use super::evict::Policy;
+use super::{Db, Key};
 use crate::value::{Value, object_in_memory};
 use ahash::RandomState;
 use dovetail_memory::{Among, EntryRef, NewKeys, Store};
@@ -29,6 +30,9 @@ const REFUSED_MAX: usize = 4 * NEW_KEYS_AT_ONCE;
 pub(super) struct Evictor {
     /// In a cell, because a read reports its hit through a shared reference.
     policy: RefCell<Box<dyn EvictionPolicy>>,
+    /// The entry and the settings from which `policy` was opened.
+    opened_as: Policy,
+    capacity: Capacity,
     /// The next key to evict, and its eviction data when it was chosen. A key that was used since is not evicted.
     candidate: Option<(Victim, Candidate)>,
     /// Random positions of the next two samples. Their records are already being prefetched.
@@ -62,6 +66,24 @@ impl Evictor {
         }
     }
 
+    /// Tells the policy of all keys that have left. This must precede each call that gives it a key: a key that was
+    /// deleted and created again would otherwise be removed after it has entered.
+    #[inline]
+    fn report_departures(&mut self, store: &mut Store<Value>) {
+        while let Some(key) = store.take_departure() {
+            if self.has_picked(key) {
+                self.candidate = None;
+            } else {
+                self.policy.get_mut().remove(key);
+            }
+        }
+    }
+
+    /// Whether `key` is the next victim, which the policy no longer tracks.
+    fn has_picked(&self, key: Locator) -> bool {
+        self.candidate.is_some_and(|(victim, _)| victim.key == key)
+    }
+
     /// The memory of the policy, and of the keys that it has refused.
     pub(super) fn memory(&self) -> PolicyMemory {
         let mut memory = self.policy.borrow().memory();
@@ -74,7 +96,7 @@ impl Evictor {
     fn register_existing_keys(
         &mut self,
         store: &mut Store<Value>,
-        access: &AccessTracker,
+        access: &DbAccess<'_>,
         among: Among,
         steps: &mut u32,
     ) {
@@ -98,7 +120,7 @@ impl Evictor {
         &mut self,
         new: Candidate,
         store: &mut Store<Value>,
-        access: &AccessTracker,
+        access: &DbAccess<'_>,
         hasher: &RandomState,
         among: Among,
     ) {
@@ -153,7 +175,7 @@ impl std::fmt::Debug for Evictor {
 /// The keys of one database that its policy may evict.
 struct EvictableKeys<'a> {
     store: &'a mut Store<Value>,
-    access: &'a AccessTracker,
+    access: &'a DbAccess<'a>,
     hasher: &'a RandomState,
     among: Among,
     weighs: bool,
@@ -172,7 +194,7 @@ fn locator(hasher: &RandomState, entry: EntryRef<'_, Value>) -> Locator {
 }
 
 fn candidate(
-    access: &AccessTracker,
+    access: &DbAccess<'_>,
     entry: EntryRef<'_, Value>,
     key: Locator,
     weighs: bool,
@@ -187,7 +209,7 @@ fn candidate(
 }
 
 /// The memory that evicting a key frees: its record, and the value if that is too large for the record.
-fn size_of_key(entry: EntryRef<'_, Value>) -> u32 {
+pub(super) fn size_of_key(entry: EntryRef<'_, Value>) -> u32 {
     let outside = object_in_memory(entry).map_or(0, Value::estimated_memory);
     u32::try_from(entry.record_bytes().saturating_add(outside)).unwrap_or(u32::MAX)
 }
@@ -348,6 +370,11 @@ impl Db {
         evictor.is_some_and(|evictor| evictor.has_unregistered_keys)
     }
 
+    /// The policy that runs in this database.
+    pub(super) fn policy(&self) -> Option<&Policy> {
+        self.evictor.as_ref().map(|evictor| &evictor.opened_as)
+    }
+
     /// Replaces the policy, and returns the old one.
     pub(super) fn set_policy(&mut self, policy: Option<Policy>) -> Option<Box<dyn EvictionPolicy>> {
         debug_assert!(
@@ -371,11 +398,17 @@ impl Db {
             _ => NewKeys::Unnamed,
         };
         self.store_mut().set_marks(marks, new_keys);
+        if policy.is_some_and(|policy| policy.entry.removes) {
+            self.store.queue_departures();
+        }
+        self.touch = policy.map_or(Touch::Clock, |policy| policy.entry.touch);
 
         // An empty store has no keys to register: its records get their eviction data when they are created.
         let has_unregistered_keys = self.store().segments() > 0;
         let evictor = policy.map(|policy| Evictor {
             policy: RefCell::new((policy.entry.open)(policy.settings)),
+            opened_as: policy,
+            capacity: Capacity::new(policy.among(), policy.settings.seed),
             candidate: None,
             next_samples: [1, 2].map(|n| Cell::new(policy.settings.seed ^ n)),
             has_unregistered_keys,
@@ -387,7 +420,9 @@ impl Db {
             weighs: policy.entry.weighs,
             among: policy.among(),
         });
-        std::mem::replace(&mut self.evictor, evictor).map(|old| old.policy.into_inner())
+        let old = std::mem::replace(&mut self.evictor, evictor);
+        self.update_capacity();
+        old.map(|old| old.policy.into_inner())
     }
 
     /// Replaces the eviction policy, but keeps the eviction data (the mark) of each key.
@@ -398,54 +433,98 @@ impl Db {
             evictor.candidate = None;
             evictor.weighs = policy.entry.weighs;
             evictor.among = policy.among();
+            evictor.capacity = Capacity::new(policy.among(), policy.settings.seed);
+        }
+        self.continue_policy(policy);
+    }
+
+    /// Keeps the running policy with its state, under the settings of `policy`.
+    pub(super) fn continue_policy(&mut self, policy: Policy) {
+        if let Some(evictor) = &mut self.evictor {
+            evictor.opened_as = policy;
+        }
+        self.update_capacity();
+    }
+
+    /// Estimates the capacity again, and tells the policy if it has changed noticeably.
+    pub(super) fn update_capacity(&mut self) {
+        let memory = self.common.memory_use.get();
+        if let Some(evictor) = &mut self.evictor
+            && let Some(bytes) = evictor.capacity.update(&self.store, memory)
+        {
+            evictor.policy.get_mut().set_capacity(bytes);
         }
     }
 
-    /// Tells the eviction policy about up to `new_keys` new keys and, after a change of policy, about existing
-    /// keys. Returns whether keys are left to register.
-    pub(super) fn register_keys(
-        &mut self,
-        policy: Option<Policy>,
-        steps: &mut u32,
-        new_keys: usize,
-    ) -> bool {
+    /// Improves the estimate of the size of the keys with another sample.
+    pub(super) fn sample_sizes(&mut self) {
+        if let Some(evictor) = &mut self.evictor {
+            evictor.capacity.sample(&self.store);
+        }
+    }
+
+    /// The estimated memory of the keys from which the policy chooses, in the units of [`Candidate::bytes`].
+    pub(super) fn policy_bytes(&self) -> u64 {
+        let evictor = self.evictor.as_ref();
+        evictor.map_or(0, |evictor| evictor.capacity.bytes_of_keys(&self.store))
+    }
+
+    /// Tells a policy that asks for removals that `key` has expired and was created again, although its record stayed.
+    pub(super) fn renew_in_policy(&mut self, key: &Key<'_>) {
+        if self.policy().is_some_and(|policy| policy.entry.removes)
+            && let Some(entry) = self.store.find(key.hash, key.bytes)
+        {
+            entry.set_mark(self.access().initial_bits().mark);
+            self.store.renew_at(Store::<Value>::locator(key.hash));
+        }
+    }
+
+    /// Tells the eviction policy about the keys that have left, about up to `new_keys` new keys and, after a change of
+    /// policy, about existing keys. Returns whether keys are left to register.
+    pub(super) fn register_keys(&mut self, steps: &mut u32, new_keys: usize) -> bool {
         let store = &mut self.store;
-        let common = &*self.common;
+        let access = self.common.access.tracker(self.touch);
         let Some(evictor) = &mut self.evictor else {
             // Eviction is off now, so only the keys' eviction data (their marks) has to be removed.
             return !store.update_marks(steps, &mut |_, _| {});
         };
 
-        let among = policy.map_or(Among::All, |policy| policy.among());
+        let among = evictor.among;
+        evictor.report_departures(store);
         if evictor.has_unregistered_keys {
-            evictor.register_existing_keys(store, &common.access, among, steps);
+            evictor.register_existing_keys(store, &access, among, steps);
         }
 
         if store.new_keys() > 0 {
             let mut tidy_steps = 0;
-            let reports_hits = policy.is_some_and(|policy| policy.entry.touch == Touch::Call);
+            let reports_hits = self.touch == Touch::Call;
+            let removes = evictor.opened_as.entry.removes;
             for _ in 0..new_keys {
                 let Some(key) = store.take_new_key() else {
                     break;
                 };
                 // Each new key pays for some cleanup of the policy's entries for deleted keys.
                 tidy_steps += TIDY_STEPS;
+                // A key can be queued twice. If the next victim entered again, the policy would never hear that it left.
+                if removes && evictor.has_picked(key) {
+                    continue;
+                }
                 let Some(entry) = store.find_at(key, among) else {
                     continue;
                 };
 
-                let new = candidate(&common.access, entry, key, evictor.weighs);
+                let new = candidate(&access, entry, key, evictor.weighs);
                 // Keep the hits that the key got since it was created. The hit that has fetched a
                 // value is its first use in memory, and does not count: otherwise one pass over all
                 // keys would look like reuse.
                 let hits = match entry.copy() {
                     Some(_) => 0,
-                    None => common.access.policy_hits(new.mark),
+                    None => access.policy_hits(new.mark),
                 };
                 // While memory is full, a policy with admission control may refuse a key without
                 // hits.
                 if evictor.admits && evictor.is_full && hits == 0 {
-                    evictor.admit(new, store, &common.access, self.hasher.state(), among);
+                    evictor.admit(new, store, &access, self.hasher.state(), among);
                     continue;
                 }
 
@@ -455,45 +534,47 @@ impl Db {
                     policy.hit(key);
                 }
             }
-            self.tidy(among, &mut tidy_steps);
+            self.tidy(&mut tidy_steps);
         }
 
         self.has_unregistered_keys() || self.store.new_keys() > 0
     }
 
     /// Makes the eviction policy drop its entries for deleted keys.
-    pub(super) fn tidy(&mut self, among: Among, steps: &mut u32) {
+    pub(super) fn tidy(&mut self, steps: &mut u32) {
         let Some(evictor) = &mut self.evictor else {
             return;
         };
+        evictor.report_departures(&mut self.store);
         let mut keys = EvictableKeys {
             store: &mut self.store,
-            access: &self.common.access,
+            access: &self.common.access.tracker(self.touch),
             hasher: self.hasher.state(),
-            among,
+            among: evictor.among,
             weighs: evictor.weighs,
             next_samples: &evictor.next_samples,
         };
         evictor.policy.get_mut().tidy(&mut keys, steps);
     }
 
-    /// Chooses the next key to evict from this database, or to spill if `policy.spills`. Subtracts
+    /// Chooses the next key to evict from this database, or to spill if its policy spills. Subtracts
     /// the work from the budget `steps`.
-    pub(super) fn candidate(&mut self, policy: Policy, steps: &mut u32) -> Pick {
-        self.register_keys(Some(policy), steps, NEW_KEYS_AT_ONCE);
+    pub(super) fn candidate(&mut self, steps: &mut u32) -> Pick {
+        self.register_keys(steps, NEW_KEYS_AT_ONCE);
         let Some(evictor) = &mut self.evictor else {
             return Pick::Nothing;
         };
+        let spills = evictor.opened_as.spills;
         // No value in memory is worth moving to the cold store.
-        if policy.spills && self.store.cold_counts().movable == 0 {
+        if spills && self.store.cold_counts().movable == 0 {
             return Pick::Nothing;
         }
 
         let mut keys = EvictableKeys {
             store: &mut self.store,
-            access: &self.common.access,
+            access: &self.common.access.tracker(self.touch),
             hasher: self.hasher.state(),
-            among: policy.among(),
+            among: evictor.among,
             weighs: evictor.weighs,
             next_samples: &evictor.next_samples,
         };
@@ -521,14 +602,14 @@ impl Db {
 
         // Remember the victim's present state, so that the next call can tell whether it was used.
         if let Pick::Victim(victim) = pick
-            && let Some(entry) = keys.store.find_at(victim.key, policy.among())
+            && let Some(entry) = keys.store.find_at(victim.key, keys.among)
         {
             entry.prefetch();
             if !evictor.offers_refused {
                 let when_chosen = candidate(keys.access, entry, victim.key, keys.weighs);
                 evictor.candidate = Some((victim, when_chosen));
             }
-            if policy.spills && !may_spill(entry) {
+            if spills && !may_spill(entry) {
                 // This value must stay in memory. If it stayed the candidate, it could win against the candidates of
                 // other databases again and again.
                 self.pass_over_candidate();
@@ -538,16 +619,18 @@ impl Db {
         pick
     }
 
-    /// Forgets the key that [`Self::candidate`] has chosen, because it is evicted or spilled.
-    pub(super) fn forget_candidate(&mut self, is_spilled: bool) {
+    /// Forgets the key that [`Self::candidate`] has chosen, because it was evicted or spilled. Chooses the next one now,
+    /// so that its record is in the CPU cache by the time it is needed.
+    pub(super) fn choose_ahead(&mut self, steps: &mut u32) {
         let Some(evictor) = &mut self.evictor else {
             return;
         };
+        // While the victim is still known, its own departure is not reported.
+        evictor.report_departures(&mut self.store);
+        evictor.take_offered();
         evictor.is_full = true;
-        if let Some(gone) = evictor.take_offered()
-            && is_spilled
-        {
-            self.store.requeue_at(gone.key);
+        if evictor.opened_as.entry.picks_ahead() {
+            self.candidate(steps);
         }
     }
 
@@ -562,7 +645,7 @@ impl Db {
             && evictor.enters
         {
             // With its old time, `exact-lru` would offer the same key again and again.
-            let clock = self.common.access.now();
+            let clock = self.common.access.tracker(self.touch).now();
             let kept = Candidate {
                 clock,
                 ..when_chosen

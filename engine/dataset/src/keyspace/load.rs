@@ -186,7 +186,7 @@ impl Keyspace {
                 counts.carried.extend(carried);
             }
 
-            let access_bits = common.access.initial_bits_for(loaded.usage);
+            let access_bits = db.access().initial_bits_for(loaded.usage);
             let bytes = loaded.key;
             let tag = loaded.tag;
             let Lookup::Vacant(vacant) = db.store.entry(hash, bytes) else {
@@ -226,7 +226,7 @@ impl Keyspace {
             let common = Rc::clone(&self.common);
             let mut db = Db::new(index, pages, self.hasher.clone(), common);
             // Set the policy before loading, so that the keys get the access frequencies stored in the snapshot.
-            db.set_policy(self.eviction.policy);
+            db.set_policy(self.eviction.policy_of(index));
             db
         });
         self.async_load = new.collect();
@@ -342,8 +342,7 @@ mod tests {
         let key = keyspace.key(b"popular");
         let target = keyspace.load_target(DB);
         let access = target
-            .common
-            .access
+            .access()
             .initial_bits_for(Some(Usage::Frequency(200)));
         match target.store_mut().entry(key.hash, key.bytes) {
             Lookup::Vacant(vacant) => {

@@ -1,15 +1,13 @@
 //! Keeps the memory of the keyspace small: eviction, lazy free, and active defrag.
 
-use super::access::{RECENT_SECS, idle_secs};
+use super::capacity::{MemoryUse, count_among};
 use super::cold::Tier;
-use super::evict::{Evicted, Policy};
+use super::evict::{Evicted, Policy, among};
 use super::evictor::NEW_KEYS_AT_ONCE;
-use super::{Keyspace, SlowestRemovals};
-use crate::rdb::Usage;
-use crate::value::Value;
+use super::{Db, Keyspace, SlowestRemovals};
 use dovetail_base::DbIndex;
 use dovetail_config::{Config, EventClasses};
-use dovetail_memory::{ColdCounts, EntryRef};
+use dovetail_memory::ColdCounts;
 use dovetail_seam::cold::Refusal;
 use dovetail_seam::eviction::{PolicyEntry, PolicyMemory, Touch};
 use std::rc::Rc;
@@ -20,8 +18,25 @@ impl Keyspace {
         self.eviction.policies = policies;
     }
 
-    /// Applies the policy and the limits of tiering in `config`. Without `maxmemory` nothing is evicted, but the LFU
-    /// counters are maintained, because OBJECT FREQ shows them.
+    /// The eviction policies from which `maxmemory-policy` can choose.
+    #[must_use]
+    pub const fn available_policies(&self) -> &'static [PolicyEntry] {
+        self.eviction.policies
+    }
+
+    /// Sets the bytes that count towards `maxmemory`. The capacities of the eviction policies follow with the next
+    /// [`Self::configure`] or [`Self::tidy_policies`].
+    pub fn set_used_memory(&mut self, used: u64) {
+        let memory = &self.common.memory_use;
+        memory.set(MemoryUse {
+            used,
+            ..memory.get()
+        });
+    }
+
+    /// Applies the policies and the limits of tiering in `config`. Without `maxmemory` nothing is evicted, but the LFU
+    /// counters are maintained, because OBJECT FREQ shows them. Call
+    /// [`resolve_policy_config`](super::resolve_policy_config) first.
     pub fn configure(&mut self, config: &Config) {
         let tiered = self.tier.as_ref().map(|_| &config.tiered.policy);
         let dbs = self.dbs.iter_mut().chain(&mut self.async_load);
@@ -53,37 +68,65 @@ impl Keyspace {
         sum
     }
 
-    /// The policy that `maxmemory-policy` selects, even if it is not in force. `None` for `noeviction`.
+    /// The eviction policy of a database, even if it is not in force. `None` for `noeviction`.
     #[must_use]
-    #[inline]
-    pub fn maxmemory_policy(&self) -> Option<&'static PolicyEntry> {
-        self.eviction.configured.map(|(_, entry)| entry)
+    pub fn maxmemory_policy(&self, db: DbIndex) -> Option<&'static PolicyEntry> {
+        self.eviction.configured.get(db).map(|choice| choice.entry)
     }
 
-    /// Whether `maxmemory-policy` is an LFU policy, which tracks how often a key is used instead of when.
+    /// Whether a database has an LFU policy, which tracks how often a key is used instead of when.
     #[must_use]
-    pub fn has_lfu_policy(&self) -> bool {
-        self.maxmemory_policy()
+    pub fn has_lfu_policy(&self, db: DbIndex) -> bool {
+        self.maxmemory_policy(db)
             .is_some_and(|policy| policy.touch == Touch::Frequency)
     }
 
-    /// Changes the eviction policy. Unless the new policy can use the per-key data of the old one, existing keys are
+    /// Whether the server is more than a cache: all databases have `noeviction`, or one with keys has.
+    #[must_use]
+    pub fn protects_keys(&self) -> bool {
+        let is_protected = |db: &Db| self.maxmemory_policy(db.index).is_none();
+        self.iter().all(is_protected) || self.iter().any(|db| !db.is_empty() && is_protected(db))
+    }
+
+    /// Estimates the bytes that evicting all evictable keys would free.
+    #[must_use]
+    pub fn evictable_memory(&self) -> u64 {
+        let bytes = |db: &Db| {
+            let choice = (*self.eviction.configured.get(db.index))?;
+            if self.tier.is_none() {
+                return Some(db.policy_bytes());
+            }
+            // The running policy knows only the values that can be spilled.
+            let per_key = db.store().total_memory().checked_div(db.len())? as u64;
+            Some(per_key * count_among(db.store(), among(choice.scope)))
+        };
+        self.iter().filter_map(bytes).sum()
+    }
+
+    /// Whether `noeviction` leaves no key to evict.
+    #[must_use]
+    pub fn protects_all_keys(&self) -> bool {
+        self.protects_keys() && self.evictable_memory() == 0
+    }
+
+    /// Changes the eviction policy of all databases. Unless the new policy can use the per-key data of the old one, existing keys are
     /// registered with it over several event loop iterations.
     pub fn set_policy(&mut self, policy: Option<Policy>) {
         self.eviction
             .change_policy(policy, self.dbs.iter_mut().chain(&mut self.async_load));
     }
 
-    /// The name of the policy in force, such as `lru`. With a tier, it chooses the values to spill.
+    /// The name of the policy in force, such as `lru`, in the databases that have none of their own. With a tier, it
+    /// chooses the values to spill.
     #[must_use]
     pub fn policy_name(&self) -> Option<&'static str> {
-        self.eviction.policy.map(|policy| policy.entry.name)
+        self.eviction.running.usual.map(|policy| policy.entry.name)
     }
 
-    /// Whether an eviction policy is in force.
+    /// Whether an eviction policy is in force in some database.
     #[must_use]
     pub fn can_evict(&self) -> bool {
-        self.eviction.policy.is_some()
+        self.eviction.is_running()
     }
 
     /// Tells the eviction policy about new keys and, after a change of policy, about existing keys. Runs once an event
@@ -100,7 +143,7 @@ impl Keyspace {
     pub fn register_new_keys(&mut self, index: DbIndex) {
         let db = &mut self.dbs[index.index()];
         if db.store().new_keys() > NEW_KEYS_AT_ONCE {
-            db.register_keys(self.eviction.policy, &mut 0, NEW_KEYS_AT_ONCE);
+            db.register_keys(&mut 0, NEW_KEYS_AT_ONCE);
         }
     }
 
@@ -110,8 +153,8 @@ impl Keyspace {
         self.eviction.has_unregistered_keys
     }
 
-    /// Makes the eviction policies drop their entries for deleted keys, in about `steps` steps. Runs periodically,
-    /// because otherwise only adding keys triggers this cleanup.
+    /// Makes the eviction policies drop their entries for deleted keys, in about `steps` steps, and updates their
+    /// capacities. Runs periodically, because otherwise only adding keys triggers this cleanup.
     pub fn tidy_policies(&mut self, steps: u32) {
         self.eviction.tidy(&mut self.dbs, steps);
     }
@@ -130,7 +173,7 @@ impl Keyspace {
     }
 
     /// Evicts the best candidate of all databases, within about `steps` steps. With a tier, the policy chooses the values
-    /// to spill instead, and this evicts by `maxmemory-policy` among all keys.
+    /// to spill instead, and this evicts by the eviction policies among hot and cold keys.
     pub fn evict(&mut self, steps: &mut u32) -> Evicted {
         let is_noted = self.needs_removals(EventClasses::EVICTED);
         let on_evicted = |db, key: &[u8]| {
@@ -164,39 +207,6 @@ impl Keyspace {
             sum.sketch += memory.sketch;
         }
         sum
-    }
-
-    /// Whether `maxmemory-policy` is an LRU or LFU policy. Snapshots then store each key's idle time or LFU counter.
-    #[must_use]
-    pub fn records_usage(&self) -> bool {
-        let policy = self.maxmemory_policy();
-        policy.is_some_and(|policy| matches!(policy.touch, Touch::FineClock | Touch::Frequency))
-    }
-
-    /// Returns a function that reads the usage to store with a key in a snapshot: its LFU counter under an LFU
-    /// policy, its idle time under an LRU one, else nothing.
-    pub fn usage_reader(&self) -> impl Fn(EntryRef<'_, Value>) -> Option<Usage> + use<> {
-        let common = Rc::clone(&self.common);
-        let is_recorded = self.records_usage();
-        let is_lfu = self.has_lfu_policy();
-        move |entry| {
-            let access = &common.access;
-            if is_lfu {
-                let frequency = u8::try_from(access.frequency(&entry));
-                return Some(Usage::Frequency(frequency.unwrap_or(u8::MAX)));
-            }
-            is_recorded.then(|| Usage::Idle(idle_secs(entry.access_clock(), access.now_secs())))
-        }
-    }
-
-    /// The usage to store with a cold value in a snapshot: it counts as long unused, so that a server which loads the
-    /// snapshot keeps the other values in memory.
-    #[must_use]
-    pub fn usage_of_cold(&self) -> Option<Usage> {
-        if self.has_lfu_policy() {
-            return Some(Usage::Frequency(0));
-        }
-        self.records_usage().then_some(Usage::Idle(RECENT_SECS))
     }
 
     /// Bytes that the databases hold but do not use, such as the space of removed records.

@@ -4,6 +4,7 @@
 //! Not here: commands (`commands`), the storage of records (`dovetail-memory`).
 
 pub mod access;
+mod capacity;
 mod capture;
 mod changes;
 mod check;
@@ -24,7 +25,9 @@ mod memory;
 mod modules;
 mod own_expire_times;
 mod past;
+mod policy_config;
 mod slots;
+mod usage;
 mod waiters;
 mod watch;
 
@@ -44,6 +47,8 @@ use flushed::FlushedStores;
 pub use key::{Key, KeyHasher};
 pub use load::{Duplicate, Expired, LoadCounts};
 pub use past::ReadTime;
+pub use policy_config::{PolicyConfigError, resolve_policy_config};
+pub use usage::UsageReader;
 pub use watch::Watched;
 
 use crate::value::{ElementHasher, Value};
@@ -501,7 +506,7 @@ impl Keyspace {
         self.common.count_changes(1);
     }
 
-    /// Swaps the contents of two databases.
+    /// Swaps the contents of two databases. Each number keeps its eviction policy.
     pub fn swap(&mut self, a: DbIndex, b: DbIndex) {
         if a == b {
             return;
@@ -510,6 +515,8 @@ impl Keyspace {
         let high = a.index().max(b.index());
         let (left, right) = self.dbs.split_at_mut(high);
         left[low].swap_contents(&mut right[0]);
+        self.eviction.apply(&mut left[low]);
+        self.eviction.apply(&mut right[0]);
         self.common.count_changes(1);
     }
 
@@ -521,7 +528,7 @@ impl Keyspace {
         if let Some(store) = db.take_contents(Rc::clone(&self.pages)) {
             self.flushed.add(store);
             self.tier.iter().for_each(|tier| tier.note_flush());
-            self.eviction.install(self.eviction.policy, db);
+            self.eviction.install(self.eviction.policy_of(index), db);
         }
         self.common.count_changes(removed as u64);
         debug_assert!(db.is_empty(), "keys are left");

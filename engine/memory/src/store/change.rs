@@ -9,7 +9,7 @@ use crate::inner_expire_times::Earliest;
 use crate::record::{Kind, NewBody, Plan, RecordMut, Stub};
 use crate::segment::{Segment, SlotPos};
 use crate::slab::{EntryId, Room};
-use crate::table::{AccessBits, NewKeys};
+use crate::table::{AccessBits, Mobility, NewKeys};
 
 /// The result of looking up a key for writing.
 #[derive(Debug)]
@@ -219,12 +219,19 @@ impl<'a, T> EntryMut<'a, T> {
         self.reshape(&old, &old.without_copy(), expire_time, Room::Exact);
     }
 
-    /// Updates the counters and the queue of new entries after the record has changed its layout.
+    /// Updates the counters and the queues of the eviction policy after the record has changed its layout.
     #[inline]
     fn count_reshaped(&mut self, old: &Plan, new: &Plan) {
-        if self.store.table.count_reshaped(old, new) {
-            let locator = self.segment().locator(self.pos);
-            self.store.table.note_new_key(NewKeys::Movable, locator);
+        match self.store.table.count_reshaped(old, new) {
+            Mobility::Unchanged => {}
+            Mobility::Gained => {
+                let locator = self.segment().locator(self.pos);
+                self.store.table.note_new_key(NewKeys::Movable, locator);
+            }
+            Mobility::Lost => {
+                let locator = self.segment().locator(self.pos);
+                self.store.table.note_departure(NewKeys::Movable, locator);
+            }
         }
     }
 
@@ -249,9 +256,7 @@ impl<'a, T> EntryMut<'a, T> {
                 let new = old.with_ttl(word.is_some());
                 self.reshape(&old, &new, word, Room::Exact);
                 if word.is_none() {
-                    // A volatile eviction policy tracks one key per locator. Tell it of another key
-                    // with a TTL that shares this locator, if there is one.
-                    self.store.table.requeue_with_ttl_at(locator);
+                    self.store.table.note_departure(NewKeys::WithTtl, locator);
                 }
             }
         }

@@ -190,6 +190,7 @@ impl<T> Store<T> {
         if let Some(groups) = &mut self.groups {
             groups.remove(&self.table, found, pos);
         }
+        self.table.note_removal(found.slot(pos).id(), locator);
         let freed = self.table.free_record(found.slot(pos).id());
         self.expire_times.forget(freed.had_ttl);
         self.inner_expire_times.count(freed.tag, 0);
@@ -252,10 +253,22 @@ impl<T> Store<T> {
         self.table.update_marks(steps, visit)
     }
 
-    /// Queues the entry at `locator` as new, if there is one of the kind that is queued. A policy tracks only one of the
-    /// keys that share a locator, so it must learn of the next when one leaves. Removals do this by themselves.
-    pub fn requeue_at(&mut self, locator: Locator) {
-        self.table.requeue_at(locator);
+    /// Until the next [`Self::set_marks`], also queues each entry that departs: it was of the kind that is queued as new,
+    /// and is removed, loses its expire time, or stops being movable.
+    pub fn queue_departures(&mut self) {
+        self.table.queue_departures();
+    }
+
+    /// Takes the oldest locator from the queue of departures. Take all of them before any new entry: a key that was
+    /// removed and inserted again is in both queues.
+    #[inline]
+    pub fn take_departure(&mut self) -> Option<Locator> {
+        self.table.take_departure()
+    }
+
+    /// Queues the entry at `locator` as if it had been removed and inserted again.
+    pub fn renew_at(&mut self, locator: Locator) {
+        self.table.renew_at(locator);
     }
 
     /// Takes the oldest locator from the queue of new entries. Its entry may have been removed from the store

@@ -9,6 +9,7 @@ use crate::hash::Probe;
 use crate::prefetch::line;
 use crate::radix_queue::Locator;
 use crate::segment::{Segment, SlotPos};
+use crate::slab::EntryId;
 
 /// Bytes of a cache line.
 const LINE: usize = 64;
@@ -35,12 +36,17 @@ impl<T> Table<T> {
 
     pub(crate) fn find_pos(&self, locator: Locator, among: Among) -> Option<(&Segment, SlotPos)> {
         let (segment, _) = self.directory.at(locator.prefix())?;
-        let pos = segment.find(Probe::of_locator(locator), |id| match among {
+        let pos = segment.find(Probe::of_locator(locator), |id| self.is_among(id, among))?;
+        Some((segment, pos))
+    }
+
+    #[inline]
+    pub(super) fn is_among(&self, id: EntryId, among: Among) -> bool {
+        match among {
             Among::All => true,
             Among::WithTtl => self.record(id).expire_time().is_some(),
             Among::Movable => self.is_movable(id),
-        })?;
-        Some((segment, pos))
+        }
     }
 
     /// Calls `visit` with the position of every entry that has this locator.

@@ -1,4 +1,4 @@
-//! Data for eviction policies: a mark of sixteen bits for each entry, and a queue of new entries.
+//! Data for eviction policies: a mark of sixteen bits for each entry, and queues of the entries that come and go.
 //!
 //! The marks exist only if the policy needs them. When the policy changes, the segments get or lose their
 //! marks one after the other, so that no command waits for all of them.
@@ -15,8 +15,9 @@ use crate::hash::PREFIX_END;
 use crate::pages::{ChunkKind, PageSource};
 use crate::radix_queue::Locator;
 use crate::segment::{Marks, MarksRef};
+use crate::slab::EntryId;
 
-/// An empty queue of new entries keeps its allocation if its capacity is at most this.
+/// An empty queue of locators keeps its allocation if its capacity is at most this.
 const NEWCOMERS_KEPT: usize = 1024;
 
 /// The access clock and the mark of an entry.
@@ -36,6 +37,8 @@ pub(super) struct Marking {
     done: u32,
     tells: NewKeys,
     new_keys: VecDeque<Locator>,
+    /// The entries that were removed, or are no longer of the kind that `tells` names. `None` unless the policy asks.
+    departures: Option<VecDeque<Locator>>,
 }
 
 impl Marking {
@@ -46,6 +49,7 @@ impl Marking {
             done: PREFIX_END,
             tells: NewKeys::Unnamed,
             new_keys: VecDeque::new(),
+            departures: None,
         }
     }
 
@@ -132,6 +136,28 @@ pub enum NewKeys {
     Movable,
 }
 
+impl NewKeys {
+    /// The entries that the policy tracks; `None` if it tracks none.
+    #[inline]
+    const fn among(self) -> Option<Among> {
+        match self {
+            Self::Unnamed => None,
+            Self::Inserted => Some(Among::All),
+            Self::WithTtl => Some(Among::WithTtl),
+            Self::Movable => Some(Among::Movable),
+        }
+    }
+}
+
+/// Takes the oldest locator of `queue`, and returns the memory that a burst has allocated.
+fn take_oldest(queue: &mut VecDeque<Locator>) -> Option<Locator> {
+    let first = queue.pop_front();
+    if queue.is_empty() && queue.capacity() > NEWCOMERS_KEPT {
+        *queue = VecDeque::new();
+    }
+    first
+}
+
 impl<T> Table<T> {
     /// Whether entries should have eviction marks. Just after they are enabled, some segments do not have them yet.
     #[inline]
@@ -147,31 +173,64 @@ impl<T> Table<T> {
         }
     }
 
-    /// See [`Store::requeue_at`](crate::Store::requeue_at).
+    /// Queues the entry at `locator` as new, if there is one of the kind that is queued. A policy tracks only one of the
+    /// keys that share a locator, so it must learn of the next when one leaves.
     #[inline]
     pub(crate) fn requeue_at(&mut self, locator: Locator) {
-        let among = match self.marking.tells {
-            NewKeys::Unnamed => return,
-            NewKeys::Inserted => Among::All,
-            NewKeys::WithTtl => Among::WithTtl,
-            NewKeys::Movable => Among::Movable,
+        let Some(among) = self.marking.tells.among() else {
+            return;
         };
         if self.find_pos(locator, among).is_some() {
             self.marking.new_keys.push_back(locator);
         }
     }
 
-    /// Like [`Self::requeue_at`], after an entry has lost its expire time.
-    pub(crate) fn requeue_with_ttl_at(&mut self, locator: Locator) {
-        if self.marking.tells == NewKeys::WithTtl {
+    /// Queues the departure of the record `id`, which is about to be removed, if the policy tracks it.
+    #[inline]
+    pub(crate) fn note_removal(&mut self, id: EntryId, locator: Locator) {
+        if self.marking.departures.is_some()
+            && let Some(among) = self.marking.tells.among()
+            && self.is_among(id, among)
+        {
+            self.queue_departure(locator);
+        }
+    }
+
+    /// Notes that an entry stays in the table, but is no longer of this kind.
+    pub(crate) fn note_departure(&mut self, kind: NewKeys, locator: Locator) {
+        if self.marking.tells == kind {
+            self.queue_departure(locator);
             self.requeue_at(locator);
         }
+    }
+
+    /// See [`Store::renew_at`](crate::Store::renew_at).
+    pub(crate) fn renew_at(&mut self, locator: Locator) {
+        self.note_departure(self.marking.tells, locator);
+    }
+
+    fn queue_departure(&mut self, locator: Locator) {
+        if let Some(departures) = &mut self.marking.departures {
+            departures.push_back(locator);
+        }
+    }
+
+    /// See [`Store::queue_departures`](crate::Store::queue_departures).
+    pub(crate) fn queue_departures(&mut self) {
+        self.marking.departures.get_or_insert_default();
+    }
+
+    /// See [`Store::take_departure`](crate::Store::take_departure).
+    #[inline]
+    pub(crate) fn take_departure(&mut self) -> Option<Locator> {
+        take_oldest(self.marking.departures.as_mut()?)
     }
 
     /// See [`Store::set_marks`](crate::Store::set_marks).
     pub(crate) fn set_marks(&mut self, wanted: bool, new_keys: NewKeys) {
         self.marking.tells = new_keys;
         self.marking.new_keys = VecDeque::new();
+        self.marking.departures = None;
         self.marking.is_on = wanted;
         self.marking.done = 0;
     }
@@ -254,12 +313,7 @@ impl<T> Table<T> {
 
     /// See [`Store::take_new_key`](crate::Store::take_new_key).
     pub(crate) fn take_new_key(&mut self) -> Option<Locator> {
-        let new_keys = &mut self.marking.new_keys;
-        let first = new_keys.pop_front();
-        if new_keys.is_empty() && new_keys.capacity() > NEWCOMERS_KEPT {
-            *new_keys = VecDeque::new();
-        }
-        first
+        take_oldest(&mut self.marking.new_keys)
     }
 
     /// The length of the queue of new entries.

@@ -33,6 +33,14 @@ pub use locate::Among;
 use marking::Marking;
 pub use marking::{AccessBits, NewKeys};
 
+/// Whether a change has made a record movable, or has ended that.
+#[derive(Clone, Copy)]
+pub(crate) enum Mobility {
+    Unchanged,
+    Gained,
+    Lost,
+}
+
 /// Two neighbouring segments merge when together they have at most this many items: a quarter of a segment.
 const MERGE_COUNT: usize = SLOTS / 4;
 /// While a segment loses items, the table tries to merge it with its neighbour once every this many removals.
@@ -306,18 +314,24 @@ impl<T> Table<T> {
         }
     }
 
-    /// Updates the counters after a record has changed its layout. Returns whether it has become movable.
+    /// Updates the counters after a record has changed its layout. Returns whether it has become movable, or the reverse.
     #[inline]
-    pub(crate) fn count_reshaped(&mut self, old: &Plan, new: &Plan) -> bool {
+    pub(crate) fn count_reshaped(&mut self, old: &Plan, new: &Plan) -> Mobility {
         self.requested += new.bytes();
         self.requested -= old.bytes();
         self.objects += usize::from(new.kind() == Kind::Object);
         self.objects -= usize::from(old.kind() == Kind::Object);
-        self.cold.as_mut().is_some_and(|cold| {
-            cold.uncount_record(old);
-            cold.count_record(new);
-            cold.is_movable(new) && !cold.is_movable(old)
-        })
+        let Some(cold) = &mut self.cold else {
+            return Mobility::Unchanged;
+        };
+
+        cold.uncount_record(old);
+        cold.count_record(new);
+        match (cold.is_movable(old), cold.is_movable(new)) {
+            (false, true) => Mobility::Gained,
+            (true, false) => Mobility::Lost,
+            _ => Mobility::Unchanged,
+        }
     }
 
     /// Puts a new record into a slot. Splits segments until a slot is free.

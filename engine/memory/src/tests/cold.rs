@@ -405,3 +405,37 @@ fn samples_of_movable_records_contain_no_others() {
     }
     assert_eq!(seen.len(), rig.store.cold_counts().movable);
 }
+
+#[test]
+fn a_record_departs_each_time_that_it_stops_being_movable() {
+    let mut store = Rig::new(0).store;
+    store.set_marks(true, NewKeys::Movable);
+    store.queue_departures();
+    let (name, body) = (key(1), || NewBody::Bytes(b"long enough"));
+    let (hash, locator) = (hash(&name), Store::<()>::locator(hash(&name)));
+    let stub = Stub {
+        handle: 7,
+        note: 0,
+        inner: None,
+    };
+    let departures =
+        |store: &mut Store<_>| std::iter::from_fn(|| store.take_departure()).collect::<Vec<_>>();
+
+    store.insert_new(hash, &name, 0, body(), None);
+    store.make_cold(locator, stub);
+    assert_eq!(departures(&mut store), [locator], "it is spilled");
+
+    assert!(store.make_hot(hash, &name, stub.handle, 0, body()));
+    assert_eq!(departures(&mut store), []);
+    store
+        .find_mut(hash, &name)
+        .unwrap()
+        .set(0, NewBody::Bytes(b"x"));
+    assert_eq!(departures(&mut store), [locator], "it shrinks");
+
+    store.find_mut(hash, &name).unwrap().remove();
+    assert_eq!(departures(&mut store), [], "it has departed already");
+    store.insert_new(hash, &name, 0, body(), None);
+    store.find_mut(hash, &name).unwrap().remove();
+    assert_eq!(departures(&mut store), [locator], "it is removed");
+}

@@ -387,7 +387,7 @@ impl CheckpointLoad {
         expired: Expired,
     ) -> Result<LoadedKeys, ColdKeyError> {
         let (db, packed) = split_db(keyspace, value)?;
-        let usage = keyspace.usage_of_cold();
+        let usage = keyspace.usage_reader().of_cold(db);
         let tier = Rc::clone(&self.tier);
         let mut tiering = TieredKeyspace { keyspace, tier };
         let counts =
@@ -403,7 +403,7 @@ impl CheckpointLoad {
         expired: Expired,
     ) -> Result<LoadedKeys, ColdKeyError> {
         let (db, packed) = split_db(keyspace, value)?;
-        let usage = keyspace.usage_of_cold();
+        let usage = keyspace.usage_reader().of_cold(db);
         let tier = Rc::clone(&self.tier);
         let mut tiering = TieredKeyspace { keyspace, tier };
         let counts = tiering.load_paged_key(db, packed, &mut self.claims, expired, usage)?;

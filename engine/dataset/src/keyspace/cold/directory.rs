@@ -356,8 +356,8 @@ impl TieredKeyspace<'_> {
             .modules
             .borrow_mut()
             .note_value(saved.tag, &body);
-        let access_bits = keyspace.common.access.initial_bits_for(usage);
         let db = keyspace.load_target(db);
+        let access_bits = db.access().initial_bits_for(usage);
 
         let Lookup::Vacant(vacant) = db.store_mut().entry(key.hash, key.bytes) else {
             return Err(ColdKeyError::Duplicate);

@@ -275,8 +275,8 @@ impl TieredKeyspace<'_> {
                     key.renumber_type(types, keyspace)?;
                 }
 
-                let access_bits = keyspace.common.access.initial_bits_for(usage);
                 let db = keyspace.load_target(db);
+                let access_bits = db.access().initial_bits_for(usage);
                 let Lookup::Vacant(vacant) = db.store_mut().entry(hash, key.name) else {
                     return Err(ColdKeyError::Duplicate);
                 };

@@ -6,7 +6,7 @@
 
 use super::pages::{PageSpill, page_out};
 use super::{Tier, TieredKeyspace, bytes};
-use crate::keyspace::evict::{Evicted, Policy};
+use crate::keyspace::evict::Evicted;
 use crate::keyspace::{Db, Entry, Key};
 use crate::value::expiring;
 use crate::value::{TAG_MODULE, Value, module, object_in_memory};
@@ -66,15 +66,13 @@ fn movable_values(dbs: &[Db]) -> usize {
     dbs.iter().map(|db| db.store.cold_counts().movable).sum()
 }
 
-/// Estimates the steps in which `policy` sees every value of `dbs` once.
-fn steps_per_pass(policy: Option<Policy>, dbs: &[Db]) -> usize {
-    match policy {
+/// Estimates the steps in which the policy of `db` sees each of its values once.
+fn steps_per_pass(db: &Db) -> usize {
+    let store = db.store();
+    match db.policy() {
         // Such a policy is not told of new keys, and samples the table instead.
-        Some(policy) if !policy.entry.enters => {
-            let segments: usize = dbs.iter().map(|db| db.store().segments()).sum();
-            segments * policy.settings.samples as usize
-        }
-        _ => dbs.iter().map(|db| db.store().new_keys()).sum::<usize>() + movable_values(dbs),
+        Some(policy) if !policy.entry.enters => store.segments() * policy.settings.samples as usize,
+        _ => store.new_keys() + store.cold_counts().movable,
     }
 }
 
@@ -178,7 +176,7 @@ impl TieredKeyspace<'_> {
                     Spilled::Value => {
                         // If this was the last value to spill, the policy uses all steps that it gets.
                         let mut ahead = budget;
-                        keyspace.eviction.choose_ahead(db, &mut ahead);
+                        db.choose_ahead(&mut ahead);
                         *steps = steps.saturating_sub(budget - ahead);
                     }
                     Spilled::Nothing => db.pass_over_candidate(),
@@ -195,7 +193,7 @@ impl TieredKeyspace<'_> {
             tier.note_successful_search();
             return spilled;
         }
-        tier.note_failed_search(used, steps_per_pass(keyspace.eviction.policy, dbs));
+        tier.note_failed_search(used, dbs.iter().map(steps_per_pass).sum());
         if tier.has_given_up.get() {
             Spilled::Nothing
         } else {

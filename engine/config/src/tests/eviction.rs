@@ -1,0 +1,71 @@
+//! The syntax of `maxmemory-policy-db` and `maxmemory-policy-parameters`.
+
+use super::files::load;
+use super::rewriting::rewritten;
+use super::*;
+
+const BY_DB: &str = "maxmemory-policy-db";
+const PARAMETERS: &str = "maxmemory-policy-parameters";
+
+#[test]
+fn lines_add_up_until_an_empty_one_and_config_set_replaces_all() {
+    for (name, lines, expected) in [
+        (
+            BY_DB,
+            ["2 allkeys-lru 1 x", "0 NoEviction 1 y"],
+            "0 noeviction 1 y 2 allkeys-lru",
+        ),
+        (BY_DB, ["2 allkeys-lru", "\"\""], ""),
+        (
+            PARAMETERS,
+            ["\"kin=0.1  2Q.kout=1\"", "kin=2.5e-1"],
+            "2q.kout=1 kin=0.25",
+        ),
+    ] {
+        let text = lines.map(|line| format!("{name} {line}")).join("\n");
+        assert_eq!(value_of(&load(&text).unwrap(), name), expected);
+    }
+
+    let mut config = load("maxmemory-policy-db 0 noeviction").unwrap();
+    set(&mut config, BY_DB, "1 allkeys-lru").unwrap();
+    assert_eq!(value_of(&config, BY_DB), "1 allkeys-lru");
+}
+
+#[test]
+fn malformed_values_are_refused() {
+    for (name, value, reason) in [
+        (BY_DB, "0", "must be pairs"),
+        (BY_DB, "noeviction 0", "must be pairs"),
+        (BY_DB, "-1 noeviction", "must be pairs"),
+        (
+            BY_DB,
+            "1 noeviction 1 allkeys-lru",
+            "database 1 is named twice",
+        ),
+        (PARAMETERS, "kin", "must be name=number"),
+        (PARAMETERS, "kin=much", "must be name=number"),
+        (PARAMETERS, "kin=nan", "must be name=number"),
+        (PARAMETERS, "2q.=1", "must be name=number"),
+    ] {
+        let error = set(&mut Config::default(), name, value).unwrap_err();
+        assert!(error.to_string().contains(reason), "{value}: {error}");
+    }
+}
+
+#[test]
+fn config_rewrite_keeps_both_directives() {
+    let old = "maxmemory-policy-db 0 noeviction\nmaxmemory-policy-db 1 allkeys-lru\n";
+    let new = rewritten(
+        old,
+        &[(BY_DB, "3 volatile-ttl"), (PARAMETERS, "2q.kin=0.1")],
+    );
+    assert!(
+        new.starts_with("maxmemory-policy-db 3 volatile-ttl\n"),
+        "{new}"
+    );
+    assert!(
+        new.ends_with("maxmemory-policy-parameters 2q.kin=0.1\n"),
+        "{new}"
+    );
+    assert!(!rewritten(old, &[(BY_DB, "")]).contains("noeviction"));
+}
