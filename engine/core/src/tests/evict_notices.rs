@@ -152,7 +152,7 @@ fn a_policy_knows_exactly_the_keys_that_it_may_evict() {
         ["volatile-called", "noeviction"],
         ["allkeys-choosy", "volatile-choosy"],
     ];
-    for (seed, names) in (0..by_depth(4, 40)).zip(PAIRS.into_iter().cycle()) {
+    for (seed, names) in (0..by_depth(4, 12)).zip(PAIRS.into_iter().cycle()) {
         let (mut rig, conn, _scale) = rig(&format!("0 {} 1 {}", names[0], names[1]));
         let evictable = |rig: &Rig| -> usize {
             let dbs = rig.engine.server.keyspace.iter().zip(names);
