@@ -113,7 +113,7 @@ pub(crate) struct CompareArgs {
     /// Write the HTML report to this file [default: compare.html; notes.html for notes]
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
-    /// Also write each chart as SVG, and each table as CSV and LaTeX, into this directory
+    /// Also write each chart as SVG and PDF, and each table as CSV and LaTeX, into this directory
     #[arg(long, value_name = "DIR")]
     pub(crate) export: Option<PathBuf>,
 }

@@ -1,7 +1,6 @@
 //! A description of the machine, for the JSON record of a measurement.
 
 use std::fs;
-use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
@@ -23,7 +22,10 @@ pub(crate) struct Machine {
     pub(crate) huge_pages: String,
     /// The load average of the last minute when the measurement began.
     pub(crate) load_average: f64,
-    /// The commit of the working directory, with `-dirty` if files were changed.
+    /// The version of Dovetail. Empty in old records.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) version: String,
+    /// The commit from which this program was built, with `-dirty` if its sources were changed.
     pub(crate) commit: Option<String>,
     /// Seconds since 1970.
     pub(crate) unix_secs: u64,
@@ -49,7 +51,8 @@ impl Machine {
             congestion_control: read("/proc/sys/net/ipv4/tcp_congestion_control"),
             huge_pages: bracketed(&read("/sys/kernel/mm/transparent_hugepage/enabled")),
             load_average: load_average.and_then(Result::ok).unwrap_or(0.0),
-            commit: commit(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            commit: option_env!("DOVETAIL_BUILT_FROM").map(str::to_owned),
             unix_secs: age.map_or(0, |age| age.as_secs()),
         }
     }
@@ -74,9 +77,15 @@ impl Machine {
         Ok(())
     }
 
-    pub(crate) fn short_commit(&self) -> &str {
-        let commit = self.commit.as_deref().unwrap_or("unknown");
-        commit.get(..12).unwrap_or(commit)
+    /// Names the code that measured, such as "Dovetail 0.1.0, commit 6f7ca6a9b1c2-dirty".
+    pub(crate) fn source(&self) -> String {
+        let name = format!("Dovetail {}", self.version);
+        let name = name.trim_end();
+        let Some(commit) = &self.commit else {
+            return name.to_owned();
+        };
+        let (id, marker) = commit.split_at(commit.find('-').unwrap_or(commit.len()));
+        format!("{name}, commit {id:.12}{marker}")
     }
 
     /// The day of the measurement in UTC, such as 2026-12-21.
@@ -116,18 +125,6 @@ fn bracketed(text: &str) -> String {
     text.split(['[', ']']).nth(1).unwrap_or_default().to_owned()
 }
 
-fn commit() -> Option<String> {
-    let git = |args: &[&str]| {
-        let mut git = Command::new("git");
-        let output = git.arg("--no-optional-locks").args(args).output().ok()?;
-        let text = String::from_utf8_lossy(&output.stdout);
-        output.status.success().then(|| text.trim().to_owned())
-    };
-    let commit = git(&["rev-parse", "--verify", "-q", "HEAD"])?;
-    let changes = git(&["status", "--porcelain", "--untracked-files=no"])?;
-    Some(commit + if changes.is_empty() { "" } else { "-dirty" })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -138,6 +135,20 @@ mod tests {
         assert!(!machine.kernel.is_empty());
         assert!(machine.cores > 0);
         assert!(machine.memory > 0);
+    }
+
+    #[test]
+    fn short_commit_keeps_its_dirty_marker() {
+        let mut machine = Machine {
+            version: "0.1.0".to_owned(),
+            ..Machine::default()
+        };
+        assert_eq!(machine.source(), "Dovetail 0.1.0");
+        machine.commit = Some("0123456789abcdef-dirty".to_owned());
+        assert_eq!(
+            machine.source(),
+            "Dovetail 0.1.0, commit 0123456789ab-dirty"
+        );
     }
 
     #[test]

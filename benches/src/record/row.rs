@@ -104,7 +104,7 @@ impl MetricKind {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Curve {
     pub(crate) plot: Plot,
-    /// True if the points are computed instead of measured. The line is then dashed.
+    /// True if the points are computed instead of measured. The line is then dotted.
     pub(crate) is_computed: bool,
     /// The points of each round.
     pub(crate) rounds: Vec<Vec<(f64, f64)>>,

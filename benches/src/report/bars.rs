@@ -1,27 +1,29 @@
-//! Bar charts as SVG: one group of bars for each scenario, and one bar for each server.
+//! Bar charts: one group of bars for each scenario, and one bar for each server.
 //!
-//! Positions are percentages of the width and the text has a fixed size, so a chart is readable at any
-//! width. On a page the style sheet gives the colours; a file of its own contains them.
+//! The bars are horizontal and start at 0. Each is labelled with its name and its value, so none needs its colour.
 
+use plotters::style::text_anchor::HPos;
+
+use super::axis::{Axis, Ruler};
+use super::canvas::{
+    ACCENT, Canvas, Colour, Figure, Font, Foot, Frame, GRID, INK, LINE, RULE, SOFT, TICK_LABELS,
+};
+use super::chart::HALF;
 use super::comparison::{Comparison, Line, Score};
-use super::page::escape;
 use super::{INVALID, number, thousands};
 use crate::measure::{Interval, Stats};
 use crate::record::Row;
 use crate::server::Kind;
 
-/// The heights in pixels of a group's title, and of one bar with the space below it.
-const TITLE: usize = 24;
-const BAR: usize = 19;
-/// The space below each group of bars in an SVG file, in pixels.
-const GAP: usize = 10;
-/// The minimum width of the column of server names, and the width of a letter, in pixels.
-const NAMES: usize = 122;
-const LETTER: usize = 7;
-/// The width of the column of values, in pixels.
-const VALUES: usize = 48;
-/// The part of the width that the longest bar takes, in percent.
-const LONGEST: f64 = 50.0;
+/// The height of a bar, and of a bar with the space around it, in pixels.
+const BAR: f64 = 13.0;
+const ROW: f64 = 18.0;
+/// The space between groups and between columns.
+const GAP: f64 = 8.0;
+/// The shortest axis. A figure with long names grows to make room for it.
+const MIN_AXIS: f64 = 110.0;
+/// The width of a figure that spans a document.
+const DOCUMENT: f64 = 800.0;
 
 /// The bars of one scenario.
 #[derive(Clone, Debug, PartialEq)]
@@ -39,15 +41,12 @@ pub(crate) struct Group {
 pub(crate) struct Scale {
     /// The value at the end of the longest bar.
     most: f64,
-    /// The length of the longest name.
-    letters: usize,
 }
 
 impl Scale {
-    fn of<'a>(bars: impl Iterator<Item = &'a Bar> + Clone) -> Self {
+    fn of<'a>(bars: impl Iterator<Item = &'a Bar>) -> Self {
         Self {
-            most: bars.clone().map(|bar| bar.ends().1).fold(0.0, f64::max),
-            letters: bars.map(|bar| bar.name.len()).max().unwrap_or(0),
+            most: bars.map(|bar| bar.ends().1).fold(0.0, f64::max),
         }
     }
 }
@@ -65,10 +64,16 @@ pub(crate) struct Bar {
     pub(crate) is_dovetail: bool,
 }
 
-/// The colours of an SVG file: for text, remarks, Dovetail's bars and the bars of other servers.
-pub(super) type Theme = [&'static str; 4];
-pub(super) const LIGHT: Theme = ["#1f2328", "#59636e", "#56a7d8", "#aeb8c2"];
-const DARK: Theme = ["#f0f6fc", "#9198a1", "#4db2ee", "#59636e"];
+/// The colours that an SVG file uses in place of those for white paper.
+pub(super) type Theme = &'static [(Colour, &'static str)];
+pub(super) const LIGHT: Theme = &[];
+const DARK: Theme = &[
+    (INK, "#f0f6fc"),
+    (SOFT, "#9198a1"),
+    (GRID, "#2a3038"),
+    (RULE, "#59636e"),
+    (ACCENT, "#2f86c0"),
+];
 
 /// One group of bars for each scenario, all on one scale. Its remark says how many times better Dovetail is than the
 /// best other server. If there is only one system, the scenarios are the bars of a single group.
@@ -159,68 +164,151 @@ impl Bar {
         }
         self.range.unwrap_or((self.value, self.value))
     }
+
+    fn shown_value(&self) -> String {
+        if self.is_invalid {
+            return INVALID.to_owned();
+        }
+        thousands(&number(self.value))
+    }
+
+    fn draw(&self, canvas: &Canvas<'_>, frame: &Frame, y: f64) {
+        canvas.text(&self.name, (0.0, y), HPos::Left, Font::Regular, INK);
+        // Beside the error bar, the value would be read as its end.
+        let end = (frame.left - GAP, y);
+        canvas.text(&self.shown_value(), end, HPos::Right, Font::Regular, INK);
+        if self.is_invalid {
+            return;
+        }
+
+        let colour = if self.is_dovetail { ACCENT } else { RULE };
+        let corner = (frame.x_of(self.value), y + BAR / 2.0);
+        canvas.rectangle((frame.left, y - BAR / 2.0), corner, colour);
+        if let Some((low, high)) = self.range.filter(|(low, high)| low < high) {
+            whisker(canvas, (frame.x_of(low), frame.x_of(high)), y);
+        }
+    }
+}
+
+/// Draws a horizontal line with a cap at each end.
+pub(super) fn whisker(canvas: &Canvas<'_>, (from, to): (f64, f64), y: f64) {
+    canvas.line(&[(from, y), (to, y)], INK, 1.0);
+    for x in [from, to] {
+        canvas.line(&[(x, y - 3.0), (x, y + 3.0)], INK, 1.0);
+    }
 }
 
 impl Group {
-    fn height(&self) -> usize {
-        TITLE + BAR * self.bars.len()
+    fn most(&self) -> f64 {
+        self.scale
+            .unwrap_or_else(|| Scale::of(self.bars.iter()))
+            .most
     }
+}
 
-    /// An SVG element for a page.
-    pub(super) fn svg(&self) -> String {
-        let height = self.height();
-        let label = escape(&self.title);
-        let bars = self.draw();
-        format!(
-            "<svg class=\"bars\" width=\"100%\" height=\"{height}\" role=\"img\" \
-             aria-label=\"{label}\">\n{bars}</svg>\n"
-        )
-    }
+/// A group with its place in a figure.
+struct Panel<'a> {
+    group: &'a Group,
+    title: Vec<String>,
+    frame: Frame,
+    foot: Foot,
+}
 
-    /// The SVG elements of the group: its title and note, and each bar with its name and value.
-    fn draw(&self) -> String {
-        let title = escape(&self.title);
-        let note = escape(&self.note);
-        let mut out = format!(
-            "<text class=\"title\" y=\"15\">{title}</text>\
-             <text class=\"note\" x=\"100%\" y=\"15\" text-anchor=\"end\">{note}</text>\n"
-        );
+impl Panel<'_> {
+    fn draw(&self, canvas: &Canvas<'_>, width: f64) {
+        let Self { group, frame, .. } = self;
+        let top = frame.top - LINE * self.title.len() as f64;
+        canvas.paragraph(&self.title, top, Font::Bold, INK);
+        let end = (width, frame.top - LINE / 2.0);
+        canvas.text(&group.note, end, HPos::Right, Font::Regular, SOFT);
 
-        let Scale { most, letters } = self.scale.unwrap_or_else(|| Scale::of(self.bars.iter()));
-        let names = NAMES.max(letters * LETTER + GAP) + VALUES;
-        let percent = |value: f64| {
-            if most > 0.0 {
-                LONGEST * value.max(0.0) / most
-            } else {
-                0.0
-            }
-        };
-
-        for (bar, index) in self.bars.iter().zip(0..) {
-            let top = TITLE + BAR * index;
-            let (low, high) = bar.ends();
-            let (length, value) = if bar.is_invalid {
-                (0.0, INVALID.to_owned())
-            } else {
-                (bar.value, thousands(&number(bar.value)))
-            };
-            let [share, low, high] = [length, low, high].map(percent);
-            let range = bar.range.map_or_else(String::new, |_| {
-                format!("<line class=\"range\" stroke=\"#000\" x1=\"{low:.1}%\" x2=\"{high:.1}%\" y1=\"7\" y2=\"7\"/>")
-            });
-
-            let class = if bar.is_dovetail { "dovetail" } else { "other" };
-            let y = top + 11;
-            let name = escape(&bar.name);
-            // Beside the error bar, the value would be read as its end.
-            out += &format!(
-                "<text y=\"{y}\">{name}</text><g transform=\"translate({names} {top})\">\
-                 <rect class=\"{class}\" width=\"{share:.1}%\" height=\"14\" rx=\"2\"/>{range}\
-                 <text x=\"-8\" y=\"11\" text-anchor=\"end\">{value}</text></g>\n"
-            );
+        canvas.axes(frame, self.foot);
+        for (index, bar) in group.bars.iter().enumerate() {
+            bar.draw(canvas, frame, frame.top + ROW * (index as f64 + 0.5));
         }
-        out
     }
+}
+
+/// The texts around the groups of a figure. Each can be empty.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Titles<'a> {
+    pub(super) heading: &'a str,
+    /// A remark below the heading.
+    pub(super) about: &'a str,
+    /// The metric with its unit.
+    pub(super) axis: &'a str,
+}
+
+/// Draws the groups below each other, at least `width` pixels wide. Neighbours with the same scale share an axis.
+pub(super) fn figure(titles: Titles<'_>, groups: &[Group], width: f64) -> Figure {
+    let bars = || groups.iter().flat_map(|group| &group.bars);
+    let names = Font::Regular.widest(bars().map(|bar| &bar.name));
+    let left = names + Font::Regular.widest(bars().map(Bar::shown_value)) + 2.5 * GAP;
+    let width = width.max(left + MIN_AXIS + 2.0 * GAP).ceil();
+    let right = width - 2.0 * GAP;
+
+    let heading = Font::Bold.wrap(titles.heading, width);
+    let about = Font::Regular.wrap(titles.about, width);
+    let mut y = LINE * (heading.len() + about.len()) as f64;
+    let mut panels = Vec::new();
+    for (index, group) in groups.iter().enumerate() {
+        let mut title =
+            Font::Bold.wrap(&group.title, width - Font::Regular.width(&group.note) - GAP);
+        if title.is_empty() && !group.note.is_empty() {
+            title.push(String::new());
+        }
+        let gap = if y > 0.0 { GAP } else { 0.0 };
+        let top = y + gap + LINE * title.len() as f64;
+        let bottom = top + ROW * group.bars.len().max(1) as f64;
+
+        let is_shared = groups
+            .get(index + 1)
+            .is_some_and(|next| next.scale.is_some() && next.scale == group.scale);
+        let (foot, below) = match (is_shared, titles.axis) {
+            (true, _) => (Foot::Shared, 0.0),
+            (false, "") => (Foot::Axis, TICK_LABELS),
+            (false, _) => (Foot::Axis, TICK_LABELS + LINE),
+        };
+        y = bottom + below;
+
+        let axis = Axis::from_zero(titles.axis, [group.most()]);
+        let frame = Frame {
+            left,
+            right,
+            top,
+            bottom,
+            x: Ruler::horizontal(&axis, right - left, 0.0),
+            y: Ruler::blank(),
+        };
+        panels.push(Panel {
+            group,
+            title,
+            frame,
+            foot,
+        });
+    }
+
+    let label = if titles.heading.is_empty() {
+        titles.axis
+    } else {
+        titles.heading
+    };
+    Figure::draw(label, (width, y + 2.0), |canvas| {
+        canvas.paragraph(&heading, 0.0, Font::Bold, INK);
+        canvas.paragraph(&about, LINE * heading.len() as f64, Font::Regular, SOFT);
+        for panel in &panels {
+            panel.draw(canvas, width);
+        }
+    })
+}
+
+/// A figure without a heading, whose axis shows `metric`.
+pub(super) fn of_metric(metric: &str, groups: &[Group], width: f64) -> Figure {
+    let titles = Titles {
+        axis: metric,
+        ..Titles::default()
+    };
+    figure(titles, groups, width)
 }
 
 /// The paths and texts of the two files that show a chart in the documentation, on a light and on a dark background.
@@ -236,45 +324,22 @@ pub(super) fn files(
     })
 }
 
-/// A complete SVG file with a title, a line about the values, and all groups below each other.
-pub(super) fn file(title: &str, about: &str, groups: &[Group], theme: Theme) -> String {
-    file_of_width(400, title, about, groups, theme)
+/// A transparent SVG file with a heading, a line about the values, and all groups below each other.
+pub(super) fn file(heading: &str, about: &str, groups: &[Group], theme: Theme) -> String {
+    let titles = Titles {
+        heading,
+        about,
+        axis: "",
+    };
+    let svg = figure(titles, groups, HALF).file_on("none");
+    theme.iter().fold(svg, |svg, (colour, other)| {
+        svg.replace(&colour.hex(), other)
+    })
 }
 
 /// A file for the whole width of a document. It has a white background, so that it is readable on a dark one.
-pub(super) fn wide_file(title: &str, groups: &[Group]) -> String {
-    let svg = file_of_width(800, title, "", groups, LIGHT);
-    svg.replacen("<style>", "<style>svg{background:#fff}", 1)
-}
-
-/// A complete SVG file with a heading, and the groups one below the other.
-fn file_of_width(width: usize, title: &str, about: &str, groups: &[Group], theme: Theme) -> String {
-    const HEAD: usize = 52;
-    // The plot leaves a gap between two pictures that are shown side by side.
-    let plot = width - 20;
-    let heights = groups.iter().map(|group| group.height() + GAP);
-    let height = HEAD + heights.sum::<usize>();
-
-    let [ink, soft, dovetail, other] = theme;
-    let title = escape(title);
-    let about = escape(about);
-    let mut out = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\" \
-         viewBox=\"0 0 {width} {height}\" role=\"img\" aria-label=\"{title}\">\n<style>\
-         text{{font:13px system-ui,-apple-system,'Segoe UI',sans-serif;fill:{ink}}}\
-         .head{{font-size:16px;font-weight:600}}.title{{font-weight:600}}.note{{fill:{soft}}}\
-         line{{stroke:{ink};stroke-width:1.5}}.dovetail{{fill:{dovetail}}}.other{{fill:{other}}}</style>\n\
-         <text class=\"head\" y=\"16\">{title}</text><text class=\"note\" y=\"35\">{about}</text>\n"
-    );
-
-    let mut top = HEAD;
-    for group in groups {
-        let height = group.height();
-        let bars = group.draw();
-        out += &format!("<svg y=\"{top}\" width=\"{plot}\" height=\"{height}\">\n{bars}</svg>\n");
-        top += height + GAP;
-    }
-    out + "</svg>\n"
+pub(super) fn wide_file(metric: &str, groups: &[Group]) -> String {
+    of_metric(metric, groups, DOCUMENT).file()
 }
 
 #[cfg(test)]
@@ -299,48 +364,80 @@ mod tests {
         }
     }
 
+    fn svg(groups: &[Group]) -> String {
+        of_metric("time, s", groups, HALF).file()
+    }
+
+    /// The length of each bar, in percent of the first.
+    fn lengths(svg: &str) -> Vec<f64> {
+        let document = roxmltree::Document::parse(svg).unwrap();
+        let bars = document
+            .descendants()
+            .filter(|node| node.has_tag_name("rect"));
+        let widths: Vec<f64> = bars
+            .map(|bar| bar.attribute("width").unwrap().parse().unwrap())
+            .collect();
+        widths
+            .iter()
+            .map(|width| (100.0 * width / widths[0]).round())
+            .collect()
+    }
+
     #[test]
-    fn longest_bar_takes_half_of_the_width() {
-        let svg = group().svg();
-        assert!(svg.contains("class=\"dovetail\" width=\"25.0%\""), "{svg}");
-        assert!(svg.contains("class=\"other\" width=\"50.0%\""), "{svg}");
-        assert!(svg.contains("get &amp; set"), "{svg}");
+    fn bars_start_at_zero_and_have_names_values_and_an_axis() {
+        let svg = svg(&[group()]);
+        assert_eq!(lengths(&svg), [100.0, 200.0]);
+        for text in [
+            ">get &amp; set<",
+            ">redis<",
+            ">2.00<",
+            ">0<",
+            ">1.5<",
+            ">Time (s)<",
+        ] {
+            assert!(svg.contains(text), "{text} in {svg}");
+        }
     }
 
     #[test]
     fn file_contains_its_colours_and_refers_to_no_other() {
         let [light, dark] = [LIGHT, DARK].map(|theme| file("t", "a", &[group()], theme));
-        assert_ne!(light, dark);
-        assert_eq!(
-            light.matches("<svg").count(),
-            light.matches("</svg>").count()
+        assert!(light.contains(&INK.hex()));
+        assert!(
+            Colour::all().all(|colour| !dark.contains(&colour.hex())),
+            "{dark}"
         );
         assert!(!light.contains("href") && !light.contains("url("));
     }
 
     #[test]
-    fn range_of_the_measurements_is_drawn_over_the_bar() {
+    fn axis_reaches_the_end_of_the_error_bar() {
         let mut group = group();
+        assert!(!svg(&[group.clone()]).contains(">4<"));
         group.bars[1].range = Some((1.0, 4.0));
-        let svg = group.svg();
-        assert!(svg.contains("x1=\"12.5%\" x2=\"50.0%\""), "{svg}");
-        assert!(svg.contains("class=\"other\" width=\"25.0%\""), "{svg}");
+        assert!(svg(&[group]).contains(">4<"));
     }
 
     #[test]
-    fn groups_share_one_scale_and_invalid_rows_have_no_bar() {
+    fn groups_share_one_axis_and_invalid_rows_have_no_bar() {
         let rows = [("n=a", "x", 1.0), ("n=a", "y", 99.0), ("n=b", "x", 4.0)];
         let mut rows = rows.map(|(name, system, value)| row(name, system, "s", &[value]));
         rows[1].invalidate("errors");
-        let svg = groups(&comparisons(&rows)[0])[0].svg();
-        assert!(svg.contains("width=\"12.5%\""), "{svg}");
-        assert!(svg.contains(">INVALID<") && !svg.contains("99"), "{svg}");
+        let svg = svg(&groups(&comparisons(&rows)[0]));
+        assert_eq!(lengths(&svg), [100.0, 400.0]);
+        assert_eq!(svg.matches(">Time (s)<").count(), 1);
+        assert!(svg.contains(">INVALID<") && !svg.contains(">99"), "{svg}");
+    }
+
+    #[test]
+    fn groups_with_their_own_scales_have_their_own_axes() {
+        assert_eq!(svg(&[group(), group()]).matches(">Time (s)<").count(), 2);
     }
 
     #[test]
     fn bars_without_values_have_no_width() {
         let mut empty = group();
         empty.bars.iter_mut().for_each(|bar| bar.value = 0.0);
-        assert!(empty.svg().contains("width=\"0.0%\""));
+        assert_eq!(svg(&[empty]).matches(" width=\"0\"").count(), 2);
     }
 }

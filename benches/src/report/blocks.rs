@@ -2,6 +2,7 @@
 //! the exported files all show these blocks.
 
 use super::bars::{self, Group};
+use super::boxes::BoxPlot;
 use super::chart::Chart;
 use super::comparison::{Comparison, comparisons};
 use super::spec::Summary;
@@ -20,6 +21,7 @@ pub(super) struct Block {
     pub(super) caption: String,
     pub(super) bars: Vec<Group>,
     pub(super) charts: Vec<Chart>,
+    pub(super) boxes: Vec<BoxPlot>,
     pub(super) timeline: Option<Timeline>,
     /// The table that people see in the report.
     pub(super) table: Option<Table>,
@@ -99,8 +101,9 @@ pub(super) fn blocks(section: &Section) -> Vec<Block> {
         blocks.push(Block::new("traces", Some(table)));
     }
     if let Some(all) = traces::over_traces(&rows, &common) {
-        let mut block = Block::of_comparison(&all, traces::distribution_table(&all));
-        block.caption += "; each trace counts once, and lines go from the best to the worst trace";
+        let mut block = Block::new(&all.label, Some(traces::distribution_table(&all)));
+        block.boxes = traces::box_plots(&all);
+        block.caption += "; each trace counts once";
         blocks.push(block);
     }
 

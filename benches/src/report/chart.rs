@@ -1,45 +1,45 @@
-//! Line charts as SVG, for a page that defines their colours.
+//! Line charts. Each series has its own colour, marker and dashes, so that a chart can be read in greyscale.
 //!
-//! Values have the units of the data. Lengths are pixels in the coordinates of the picture.
+//! Values have the units of the data. Lengths are pixels.
 
-use std::iter::successors;
+use plotters::style::text_anchor::HPos;
 
-use super::page::escape;
+use super::axis::Ruler;
+pub(crate) use super::axis::{Axis, decades};
+use super::canvas::{
+    Canvas, Colour, Figure, Font, Foot, Frame, INK, LINE, PALETTE, PAPER, Point, SOFT, TICK_LABELS,
+};
 
-/// The width of a full-width chart, and of a chart that may be shown beside another.
+/// The width of a full-width chart, and of a chart that fits beside another or into a column of a paper.
 pub(crate) const WIDE: f64 = 900.0;
 pub(crate) const HALF: f64 = 400.0;
-/// Margins around the plot, in pixels. The height of the legend is added to the top margin.
-const LEFT: f64 = 74.0;
-const RIGHT: f64 = 18.0;
-const BOTTOM: f64 = 40.0;
-const TOP: f64 = 14.0;
-/// The height of a row in the legend, and the width of a letter there.
-const LEGEND_ROW: f64 = 20.0;
-const LETTER: f64 = 7.2;
-/// The approximate number of ticks on an axis.
-const TICKS: f64 = 6.0;
 /// The number of colours that a page defines, as `--c0` and so on.
-pub(crate) const COLOURS: usize = 8;
+pub(crate) const COLOURS: usize = PALETTE.len();
 
-#[derive(Clone, Debug)]
-pub(crate) struct Axis {
-    /// The title, with the unit.
-    pub(crate) title: String,
-    /// Whether the axis is logarithmic. It does not show values of 0 and below.
-    pub(crate) is_log: bool,
-    /// The first and last value. Charts that are compared must have the same range.
-    pub(crate) range: (f64, f64),
-    /// The values that get a label on the axis. If this is empty, round numbers get labels.
-    pub(crate) marked: Vec<f64>,
-    /// Formats the value at a tick.
-    pub(crate) label: fn(f64) -> String,
-}
+/// The space between the parts of a chart.
+const GAP: f64 = 8.0;
+/// The length of the sample of a line in the legend.
+const SAMPLE: f64 = 38.0;
+const LINE_WIDTH: f64 = 1.5;
+/// The lengths of dashes and gaps that the series use in turn. `None` is a solid line.
+const PATTERNS: [Option<(f64, f64)>; 4] =
+    [None, Some((6.0, 3.0)), Some((11.0, 3.0)), Some((3.0, 2.0))];
+const DOTS: (f64, f64) = (1.3, 3.0);
+/// A long line without confidence intervals gets about this many markers.
+const MARKERS: f64 = 7.0;
+/// A line with at most this many points has a marker at each.
+const FEW_POINTS: usize = 10;
+
+/// The corners of the markers.
+const SQUARE: &[Point] = &[(-0.85, -0.85), (0.85, -0.85), (0.85, 0.85), (-0.85, 0.85)];
+const TRIANGLE: &[Point] = &[(0.0, -1.3), (1.15, 0.7), (-1.15, 0.7)];
+pub(super) const DIAMOND: &[Point] = &[(0.0, -1.2), (1.2, 0.0), (0.0, 1.2), (-1.2, 0.0)];
 
 #[derive(Clone, Debug)]
 pub(crate) struct Series {
     pub(crate) name: String,
-    /// The index of the line's colour. Indices beyond the last colour reuse the colours with dashed lines.
+    /// The index of the line's colour, marker and dashes. Indices from [`COLOURS`] on reuse the colours and markers
+    /// with a dotted line.
     pub(crate) colour: usize,
     pub(crate) points: Vec<(f64, f64)>,
     /// The confidence interval at each point, if the points are medians.
@@ -47,15 +47,100 @@ pub(crate) struct Series {
 }
 
 impl Series {
-    fn class(&self) -> String {
-        let dashes = if self.colour < COLOURS { "" } else { " dashes" };
-        format!("line c{}{dashes}", self.colour % COLOURS)
+    fn ink(&self) -> Colour {
+        PALETTE[self.colour % COLOURS]
     }
+
+    /// A dotted line without intervals is a reference or a projection, so it has no measured points to mark.
+    fn has_markers(&self) -> bool {
+        self.colour < COLOURS || !self.ranges.is_empty()
+    }
+
+    /// Draws the line, the error bars and the markers. `turn` goes from 0 to 1 over the series of the chart.
+    fn draw(&self, canvas: &Canvas<'_>, frame: &Frame, turn: f64) {
+        let pieces = self.pieces(frame);
+        for piece in pieces.iter().filter(|piece| piece.len() > 1) {
+            self.draw_line(canvas, piece);
+        }
+
+        for (&point, &(low, high)) in self.points.iter().zip(&self.ranges) {
+            let Some((x, y)) = position(frame, point) else {
+                continue;
+            };
+            let (bottom, top) = (frame.y_of(low), frame.y_of(high));
+            if bottom > top {
+                canvas.line(&[(x, bottom), (x, top)], self.ink(), 0.9);
+                for end in [bottom, top] {
+                    canvas.line(&[(x - 2.5, end), (x + 2.5, end)], self.ink(), 0.9);
+                }
+            }
+            self.draw_marker(canvas, (x, y));
+        }
+
+        if self.ranges.is_empty() && self.has_markers() {
+            // Each series starts at another place, so that lines on top of each other all show their markers.
+            let spacing = (frame.right - frame.left) / MARKERS;
+            let mut next = frame.left + turn * spacing;
+            for piece in &pieces {
+                for &point in piece {
+                    if point.0 >= next || piece.len() == 1 || self.points.len() <= FEW_POINTS {
+                        self.draw_marker(canvas, point);
+                        next += spacing * (((point.0 - next) / spacing).floor() + 1.0);
+                    }
+                }
+            }
+        }
+    }
+
+    /// The positions of the points. A point that cannot be drawn ends a piece of the line.
+    fn pieces(&self, frame: &Frame) -> Vec<Vec<Point>> {
+        let positions = Vec::from_iter(self.points.iter().map(|&point| position(frame, point)));
+        let pieces = positions
+            .split(Option::is_none)
+            .filter(|piece| !piece.is_empty());
+        pieces
+            .map(|piece| piece.iter().flatten().copied().collect())
+            .collect()
+    }
+
+    fn draw_line(&self, canvas: &Canvas<'_>, points: &[Point]) {
+        let pattern = match self.colour {
+            ..COLOURS => PATTERNS[self.colour % PATTERNS.len()],
+            _ => Some(DOTS),
+        };
+        match pattern {
+            Some(pattern) => canvas.dashes(points, self.ink(), LINE_WIDTH, pattern),
+            None => canvas.line(points, self.ink(), LINE_WIDTH),
+        }
+    }
+
+    /// Draws one of four shapes, filled or hollow. Series with the same dashes get different shapes.
+    fn draw_marker(&self, canvas: &Canvas<'_>, centre: Point) {
+        let index = self.colour % COLOURS;
+        let shape = |radius, colour| match index {
+            0 | 5 => canvas.disc(centre, radius, colour),
+            1 | 4 => canvas.polygon(centre, SQUARE, radius, colour),
+            2 | 7 => canvas.polygon(centre, TRIANGLE, radius, colour),
+            _ => canvas.polygon(centre, DIAMOND, radius, colour),
+        };
+        if index.is_multiple_of(2) {
+            shape(3.6, self.ink());
+        } else {
+            shape(4.3, self.ink());
+            shape(2.7, PAPER);
+        }
+    }
+}
+
+/// The position of a point; `None` if it is outside of the horizontal axis or cannot be drawn.
+fn position(frame: &Frame, (x, y): (f64, f64)) -> Option<Point> {
+    let is_visible = frame.x.axis.contains(x) && frame.y.axis.fraction(y).is_some();
+    is_visible.then(|| (frame.x_of(x), frame.y_of(y)))
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Chart {
-    /// The text that screen readers use.
+    /// The heading of a file, and the text that screen readers use.
     pub(crate) title: String,
     /// The width with margins.
     pub(crate) width: f64,
@@ -69,215 +154,202 @@ pub(crate) struct Chart {
     pub(crate) marks: Vec<(f64, String)>,
 }
 
-impl Axis {
-    /// The position of a value, from 0 to 1 within the range; `None` if it cannot be drawn.
-    fn fraction(&self, value: f64) -> Option<f64> {
-        let (from, to) = self.range;
-        let fraction = if self.is_log {
-            (value / from).ln() / (to / from).ln()
-        } else {
-            (value - from) / (to - from)
-        };
-        fraction.is_finite().then_some(fraction)
-    }
-
-    /// The position and the escaped label of each tick that can be drawn.
-    fn labels(&self) -> Vec<(f64, String)> {
-        let labelled = |tick| Some((self.fraction(tick)?, escape(&(self.label)(tick))));
-        self.ticks().into_iter().filter_map(labelled).collect()
-    }
-
-    /// The values that get a grid line: the marked ones, or else powers of ten or round steps.
-    fn ticks(&self) -> Vec<f64> {
-        if !self.marked.is_empty() {
-            return self.marked.clone();
-        }
-        let (from, to) = self.range;
-        if self.is_log {
-            let first = 10_f64.powf(from.log10().ceil());
-            let ticks = successors(Some(first), |tick| Some(tick * 10.0)).take(100);
-            return ticks
-                .take_while(|&tick| tick <= to * (1.0 + 1e-9))
-                .collect();
-        }
-        let step = round_step((to - from) / TICKS);
-        let ticks = (0..100).map(|index| ((from / step).ceil() + f64::from(index)) * step);
-        ticks.take_while(|&tick| tick <= to + step * 1e-9).collect()
-    }
-}
-
-/// The smallest of 1, 2, 5, 10, 20, ... (and 0.5, 0.2, ...) that is not less than `step`.
-fn round_step(step: f64) -> f64 {
-    let power = 10_f64.powf(step.log10().floor());
-    let mut steps = [1.0, 2.0, 5.0].into_iter().map(|digit| digit * power);
-    let round = steps.find(|&round| round >= step * (1.0 - 1e-9));
-    round.unwrap_or(10.0 * power)
-}
-
 impl Chart {
-    /// Draws the legend, the grid, the marks and the series.
+    /// An element for a page, which shows the title itself.
     pub(crate) fn svg(&self) -> String {
-        let legend = self.legend_rows();
-        let top = TOP + LEGEND_ROW * legend.len() as f64;
-        let height = top + self.height + BOTTOM;
-        let width = self.width;
-        let title = escape(&self.title);
-        let mut out = format!(
-            "<svg class=\"chart\" viewBox=\"0 0 {width} {height}\" role=\"img\" aria-label=\"{title}\">\n"
-        );
-
-        for (row, names) in legend.iter().enumerate() {
-            let middle = 12.0 + LEGEND_ROW * row as f64;
-            for &(series, x) in names {
-                let class = series.class();
-                let name = escape(&series.name);
-                let text_x = x + 24.0;
-                let text_y = middle + 4.0;
-                out += &format!(
-                    "<path class=\"{class}\" d=\"M{x} {middle}h18\"/><text x=\"{text_x}\" y=\"{text_y}\">{name}</text>\n"
-                );
-            }
-        }
-
-        self.draw_grid(top, &mut out);
-        for (value, label) in &self.marks {
-            let Some((x, _)) = self.position(*value, self.y.range.0, top) else {
-                continue;
-            };
-            let (anchor, text_x) = if x > width / 2.0 {
-                ("end ", x - 6.0)
-            } else {
-                ("", x + 6.0)
-            };
-            let length = self.height;
-            let text_y = top + 14.0;
-            let label = escape(label);
-            out += &format!(
-                "<path class=\"mark\" d=\"M{x:.1} {top}v{length}\"/>\
-                 <text class=\"{anchor}note\" x=\"{text_x:.1}\" y=\"{text_y}\">{label}</text>\n"
-            );
-        }
-
-        for series in &self.series {
-            self.draw_series(series, top, &mut out);
-        }
-        out + "</svg>\n"
+        self.figure("").element()
     }
 
-    /// Draws the line of a series, and each point with its range. The shape of the points differs from series to
-    /// series, so that the lines can be told apart in print.
-    fn draw_series(&self, series: &Series, top: f64, out: &mut String) {
-        let class = series.class();
-        let name = escape(&series.name);
-        let path = self.path(series, top);
-        if !path.is_empty() {
-            *out += &format!("<path class=\"{class}\" d=\"{path}\"><title>{name}</title></path>\n");
-        }
+    /// An SVG file. It has the title as its heading, unless the axis or the legend says the same.
+    pub(super) fn file(&self) -> String {
+        let is_repeated = self.title == self.y.title
+            || self.series.iter().any(|series| series.name == self.title);
+        let heading = if is_repeated { "" } else { &self.title };
+        self.figure(heading).file()
+    }
 
-        let shape = match series.colour % 4 {
-            0 => "m-4 0a4 4 0 1 0 8 0a4 4 0 1 0 -8 0",
-            1 => "m-3.5 -3.5h7v7h-7z",
-            2 => "m0 -4.5l4.5 8h-9z",
-            _ => "m0 -5l5 5l-5 5l-5 -5z",
+    /// Draws, from top to bottom: the heading, the legend, the labels of the marks, and the plot.
+    fn figure(&self, heading: &str) -> Figure {
+        let legend = Legend::new(&self.series, self.width);
+        let width = self.width.max(legend.width());
+        let heading = Font::Bold.wrap(heading, width);
+        let legend_top = LINE * heading.len() as f64 + 2.0;
+
+        let mut frame = self.frame(width);
+        let marks = place_marks(&self.marks, &frame, width);
+        let rows = marks.iter().map(|mark| mark.row + 1).max().unwrap_or(0);
+        let top = legend_top + LINE * (legend.rows() + rows) as f64 + GAP;
+        frame.top += top;
+        frame.bottom += top;
+
+        let label = if self.title.is_empty() {
+            &self.y.title
+        } else {
+            &self.title
         };
-        for (&(x, y), &(low, high)) in series.points.iter().zip(&series.ranges) {
-            let positions = [y, low.max(self.y.range.0), high].map(|y| self.position(x, y, top));
-            if let [Some((x, middle)), Some((_, low)), Some((_, high))] = positions {
-                *out += &format!(
-                    "<path class=\"{class}\" d=\"M{x:.1} {low:.1}V{high:.1}\"/>\
-                     <path class=\"{class} point\" d=\"M{x:.1} {middle:.1}{shape}\"/>\n"
-                );
+        let height = frame.bottom + TICK_LABELS + LINE + 2.0;
+        Figure::draw(label, (width, height), |canvas| {
+            canvas.paragraph(&heading, 0.0, Font::Bold, INK);
+            legend.draw(canvas, (frame.left.min(width - legend.width()), legend_top));
+            canvas.axes(&frame, Foot::Axis);
+            draw_marks(canvas, &marks, &frame);
+            for (index, series) in self.series.iter().enumerate() {
+                series.draw(canvas, &frame, index as f64 / self.series.len() as f64);
             }
-        }
+        })
     }
 
-    /// The coordinates of a point in the picture; `None` if it is outside of the horizontal axis or cannot be drawn.
-    fn position(&self, x: f64, y: f64, top: f64) -> Option<(f64, f64)> {
-        let (x, y) = self.x.fraction(x).zip(self.y.fraction(y))?;
-        if !(-1e-9..=1.0 + 1e-9).contains(&x) {
-            return None;
-        }
-        let x = LEFT + (self.width - RIGHT - LEFT) * x;
-        Some((x, top + self.height * (1.0 - y.clamp(0.0, 1.0))))
-    }
+    /// The plot at the top of the figure, with margins for the labels of the axes.
+    fn frame(&self, width: f64) -> Frame {
+        // The title of the vertical axis can overhang the plot a little.
+        let height = self
+            .height
+            .max(Font::Regular.width(&self.y.shown_title()) - 2.0 * LINE);
+        let y = Ruler::vertical(&self.y, height);
+        let left = LINE + y.label_width() + GAP;
+        let overhang = Ruler::horizontal(&self.x, width, 0.0).label_width() / 2.0;
+        let right = width - overhang.max(GAP);
 
-    /// Draws the grid lines with their labels, and the axes with their titles.
-    fn draw_grid(&self, top: f64, out: &mut String) {
-        let bottom = top + self.height;
-        let right = self.width - RIGHT;
-        for (fraction, label) in self.y.labels() {
-            let y = bottom - self.height * fraction;
-            let text_x = LEFT - 8.0;
-            let text_y = y + 4.0;
-            *out += &format!(
-                "<path class=\"grid\" d=\"M{LEFT} {y:.1}H{right}\"/>\
-                 <text class=\"end\" x=\"{text_x}\" y=\"{text_y:.1}\">{label}</text>\n"
-            );
+        Frame {
+            left,
+            right,
+            top: 0.0,
+            bottom: height,
+            // The inset keeps the first markers off the vertical axis.
+            x: Ruler::horizontal(&self.x, right - left, GAP),
+            y,
         }
-
-        for (fraction, label) in self.x.labels() {
-            let x = LEFT + (right - LEFT) * fraction;
-            let text_y = bottom + 17.0;
-            *out += &format!(
-                "<path class=\"grid\" d=\"M{x:.1} {top}V{bottom}\"/>\
-                 <text class=\"middle\" x=\"{x:.1}\" y=\"{text_y}\">{label}</text>\n"
-            );
-        }
-
-        let below = bottom + 34.0;
-        let middle = top + self.height / 2.0;
-        let x_title = escape(&self.x.title);
-        let y_title = escape(&self.y.title);
-        *out += &format!(
-            "<path class=\"axis\" d=\"M{LEFT} {top}V{bottom}H{right}\"/>\
-             <text class=\"end note\" x=\"{right}\" y=\"{below}\">{x_title}</text>\
-             <text class=\"middle note\" transform=\"translate(14 {middle}) rotate(-90)\">{y_title}</text>\n"
-        );
-    }
-
-    /// The path of a line. It is interrupted at points that cannot be drawn, and stays within the plot.
-    fn path(&self, series: &Series, top: f64) -> String {
-        let mut path = String::new();
-        let mut letter = 'M';
-        for &(x, y) in &series.points {
-            let position = self.position(x, y, top);
-            path.extend(position.map(|(x, y)| format!("{letter}{x:.1} {y:.1}")));
-            letter = if position.is_some() { 'L' } else { 'M' };
-        }
-        path
-    }
-
-    /// The rows of the legend. Each lists its series with their horizontal positions.
-    fn legend_rows(&self) -> Vec<Vec<(&Series, f64)>> {
-        let mut rows: Vec<Vec<(&Series, f64)>> = Vec::new();
-        let mut x = self.width;
-        for series in &self.series {
-            let width = 46.0 + LETTER * series.name.len() as f64;
-            if x + width > self.width - RIGHT {
-                rows.push(Vec::new());
-                x = LEFT;
-            }
-            if let Some(row) = rows.last_mut() {
-                row.push((series, x));
-            }
-            x += width;
-        }
-        rows
     }
 }
 
-/// The range of all values above 0, extended to powers of ten; `None` if there are no such values.
-pub(crate) fn decades(values: impl IntoIterator<Item = f64>) -> Option<(f64, f64)> {
-    let values = values.into_iter().filter(|value| *value > 0.0);
-    let (from, to) = values.fold((f64::INFINITY, 0.0_f64), |(from, to), value| {
-        (value.min(from), value.max(to))
-    });
-    if to <= 0.0 {
-        return None;
+/// The names of the series in a table, each with a sample of its line and its marker.
+struct Legend<'a> {
+    series: &'a [Series],
+    /// The width of each column.
+    columns: Vec<f64>,
+}
+
+impl<'a> Legend<'a> {
+    /// The legend with the fewest rows that fits into `width`.
+    fn new(series: &'a [Series], width: f64) -> Self {
+        let with_rows = |rows: usize| {
+            let count = series.len().div_ceil(rows).max(1);
+            let column = |first: usize| {
+                let names = series
+                    .iter()
+                    .skip(first)
+                    .step_by(count)
+                    .map(|one| &one.name);
+                SAMPLE + Font::Regular.widest(names) + 2.0 * GAP
+            };
+            let columns = (0..count).map(column).collect();
+            Self { series, columns }
+        };
+        let fitting = (1..series.len())
+            .map(with_rows)
+            .find(|legend| legend.width() <= width);
+        fitting.unwrap_or_else(|| with_rows(series.len().max(1)))
     }
-    let from = from.log10().floor();
-    let to = to.log10().ceil();
-    Some((10_f64.powf(from), 10_f64.powf(to.max(from + 1.0))))
+
+    fn width(&self) -> f64 {
+        self.columns.iter().sum::<f64>() - GAP
+    }
+
+    fn rows(&self) -> usize {
+        self.series.len().div_ceil(self.columns.len())
+    }
+
+    fn draw(&self, canvas: &Canvas<'_>, (left, top): Point) {
+        for (row, entries) in self.series.chunks(self.columns.len()).enumerate() {
+            let y = top + LINE * (row as f64 + 0.5);
+            let mut x = left;
+            for (series, width) in entries.iter().zip(&self.columns) {
+                series.draw_line(canvas, &[(x, y), (x + SAMPLE, y)]);
+                if series.has_markers() {
+                    series.draw_marker(canvas, (x + SAMPLE / 2.0, y));
+                }
+                let start = (x + SAMPLE + GAP / 2.0, y);
+                canvas.text(&series.name, start, HPos::Left, Font::Regular, INK);
+                x += width;
+            }
+        }
+    }
+}
+
+/// A vertical line whose label has a place above the plot.
+#[derive(Debug)]
+struct Mark<'a> {
+    label: &'a str,
+    x: f64,
+    /// The left and right end of the label.
+    span: (f64, f64),
+    /// The row of the label, counted upwards from the plot.
+    row: usize,
+}
+
+/// Puts each label to the right of its line, or to the left if the figure ends there. A label goes above all labels
+/// that it would touch, so close marks form a staircase.
+fn place_marks<'a>(marks: &'a [(f64, String)], frame: &Frame, width: f64) -> Vec<Mark<'a>> {
+    let visible = marks
+        .iter()
+        .filter(|(value, _)| frame.x.axis.contains(*value));
+    let mut marks = Vec::from_iter(visible.map(|(value, label)| {
+        let x = frame.x_of(*value);
+        let length = Font::Regular.width(label) + GAP;
+        let start = if x + length > width {
+            (x - length).max(0.0)
+        } else {
+            x
+        };
+        let span = (start, start + length);
+        Mark {
+            label,
+            x,
+            span,
+            row: 0,
+        }
+    }));
+
+    // A label must be placed after the lines that it passes over: first those that point left, from the left, and
+    // then the others, from the right.
+    let order = |mark: &Mark<'_>| {
+        if mark.span.0 < mark.x {
+            mark.x
+        } else {
+            2.0 * width - mark.x
+        }
+    };
+    marks.sort_by(|one, other| order(one).total_cmp(&order(other)));
+    for index in 0..marks.len() {
+        let (from, to) = marks[index].span;
+        let touched = marks[..index]
+            .iter()
+            .filter(|other| other.span.0 < to && from < other.span.1);
+        marks[index].row = touched.map(|other| other.row + 1).max().unwrap_or(0);
+    }
+    marks
+}
+
+fn draw_marks(canvas: &Canvas<'_>, marks: &[Mark<'_>], frame: &Frame) {
+    let top_of = |mark: &Mark<'_>| frame.top - LINE * (mark.row + 1) as f64;
+    for mark in marks {
+        let ends = [(mark.x, top_of(mark) + 2.0), (mark.x, frame.bottom)];
+        canvas.dashes(&ends, SOFT, 0.9, (4.0, 3.0));
+    }
+
+    // Labels that point at each other can still meet a line, so they cover it.
+    for mark in marks {
+        let (from, to) = (mark.span.0 + GAP / 2.0, mark.span.1 - GAP / 2.0);
+        let top = top_of(mark);
+        canvas.rectangle((from, top + 1.0), (to, top + LINE - 1.0), PAPER);
+        let y = top + LINE / 2.0;
+        let (point, anchor) = if mark.span.0 < mark.x {
+            ((to, y), HPos::Right)
+        } else {
+            ((from, y), HPos::Left)
+        };
+        canvas.text(mark.label, point, anchor, Font::Regular, SOFT);
+    }
 }
 
 /// Formats a number with `k`, `M` or `G` for thousands, millions and billions.
@@ -309,43 +381,30 @@ pub(crate) fn plain(value: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::record::distinct;
 
-    fn axis(is_log: bool, range: (f64, f64)) -> Axis {
-        Axis {
+    fn chart(points: Vec<(f64, f64)>) -> Chart {
+        let axis = |is_log, range| Axis {
             title: "t".to_owned(),
             is_log,
             range,
             marked: Vec::new(),
             label: plain,
-        }
-    }
-
-    fn chart(points: Vec<(f64, f64)>) -> Chart {
+        };
         Chart {
-            title: "a <b>".to_owned(),
-            width: WIDE,
+            title: "title".to_owned(),
+            width: HALF,
             height: 100.0,
             x: axis(false, (0.0, 10.0)),
             y: axis(true, (1.0, 100.0)),
             series: vec![Series {
-                name: "x & y".to_owned(),
-                colour: 9,
+                name: "name".to_owned(),
+                colour: 0,
                 points,
                 ranges: Vec::new(),
             }],
-            marks: vec![(5.0, "limit".to_owned())],
+            marks: Vec::new(),
         }
-    }
-
-    #[test]
-    fn ticks_are_round_numbers_within_the_range() {
-        let ticks = [-1.0, 0.0, 1.0, 2.0, 3.0, 4.0];
-        assert_eq!(axis(false, (-1.0, 4.6)).ticks(), ticks);
-        assert_eq!(axis(true, (10.0, 1000.0)).ticks(), [10.0, 100.0, 1000.0]);
-        assert_eq!(
-            [0.7, 1.0, 3.0, 60.0].map(round_step),
-            [1.0, 1.0, 5.0, 100.0]
-        );
     }
 
     #[test]
@@ -353,52 +412,75 @@ mod tests {
         let chart = chart(vec![
             (0.0, 1.0),
             (1.0, 0.0),
-            (2.0, 100.0),
+            (2.0, 10.0),
             (3.0, 1e9),
             (11.0, 1.0),
         ]);
-        let path = chart.path(&chart.series[0], 0.0);
-        assert_eq!(path.matches('M').count(), 2, "{path}");
-        assert_eq!(path, "M74.0 100.0M235.6 0.0L316.4 0.0");
+        let pieces = chart.series[0].pieces(&chart.frame(HALF));
+        let heights =
+            |piece: &Vec<Point>| Vec::from_iter(piece.iter().map(|point| point.1.round()));
+        assert_eq!(
+            Vec::from_iter(pieces.iter().map(heights)),
+            [vec![100.0], vec![50.0, 0.0]]
+        );
     }
 
     #[test]
-    fn chart_names_its_lines_and_escapes_text() {
-        let svg = chart(vec![(0.0, 1.0), (1.0, 2.0)]).svg();
-        for text in [
-            "aria-label=\"a &lt;b&gt;\"",
-            "x &amp; y",
-            "class=\"line c1 dashes\"",
-            ">limit<",
-        ] {
-            assert!(svg.contains(text), "{text} in {svg}");
-        }
-        assert_eq!(svg.matches("<text").count(), svg.matches("</text>").count());
+    fn only_a_file_shows_the_title() {
+        let chart = chart(vec![(0.0, 1.0), (1.0, 2.0)]);
+        assert!(chart.file().contains(">title<") && !chart.svg().contains(">title<"));
     }
 
     #[test]
-    fn medians_are_drawn_with_their_ranges() {
-        let mut chart = chart(vec![(0.0, 10.0), (10.0, 10.0)]);
+    fn each_median_and_the_legend_have_a_marker() {
+        let mut chart = chart(vec![(0.0, 10.0), (0.1, 10.0)]);
         chart.series[0].ranges = vec![(1.0, 100.0), (10.0, 10.0)];
-        chart.x.marked = vec![0.0, 10.0];
         let svg = chart.svg();
-        assert_eq!(svg.matches(" point\"").count(), 2, "{svg}");
-        assert!(svg.contains("M74.0 134.0V34.0"), "{svg}");
-        assert_eq!(chart.x.ticks(), [0.0, 10.0]);
+        assert_eq!(svg.matches("<circle").count(), 3, "{svg}");
+
+        chart.series[0].ranges[0] = (10.0, 10.0);
+        let lines = |svg: &str| svg.matches("<polyline").count();
+        assert_eq!(
+            lines(&svg) - lines(&chart.svg()),
+            3,
+            "an error bar has two caps"
+        );
+    }
+
+    #[test]
+    fn all_series_differ_in_the_legend_without_their_colours() {
+        let in_grey = |colour| {
+            let mut chart = chart(vec![]);
+            chart.series[0].colour = colour;
+            chart.series[0].ranges = vec![(1.0, 1.0)];
+            chart.svg().replace(&chart.series[0].ink().hex(), "")
+        };
+        assert_eq!(distinct((0..2 * COLOURS).map(in_grey)).len(), 2 * COLOURS);
     }
 
     #[test]
     fn long_legend_has_several_rows() {
-        let mut chart = chart(vec![]);
-        chart.series = vec![chart.series[0].clone(); 30];
-        assert!(chart.legend_rows().len() > 1);
+        let series = vec![chart(vec![]).series.remove(0); 30];
+        let legend = Legend::new(&series, HALF);
+        assert!(legend.width() <= HALF && legend.columns.len() > 1);
+        assert!(legend.rows() * legend.columns.len() >= 30);
     }
 
     #[test]
-    fn ranges_reach_the_next_powers_of_ten() {
-        assert_eq!(decades([30.0, 0.0, 2_000.0]), Some((10.0, 10_000.0)));
-        assert_eq!(decades([10.0]), Some((10.0, 100.0)));
-        assert_eq!(decades([0.0]), None);
+    fn labels_of_close_marks_do_not_overlap_and_stay_in_the_figure() {
+        let marks =
+            [0.0, 0.1, 0.1, 5.0, 9.9, 10.0, 11.0].map(|x| (x, "the primary fails".to_owned()));
+        let placed = place_marks(&marks, &chart(vec![]).frame(HALF), HALF);
+        assert_eq!(placed.len(), 6);
+        for (index, one) in placed.iter().enumerate() {
+            assert!(one.span.0 >= 0.0 && one.span.1 <= HALF, "{one:?}");
+            for other in placed[..index].iter().filter(|other| other.row == one.row) {
+                assert!(
+                    other.span.1 <= one.span.0 || one.span.1 <= other.span.0,
+                    "{placed:?}"
+                );
+            }
+        }
     }
 
     #[test]

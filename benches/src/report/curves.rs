@@ -32,16 +32,12 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
     let first = values[0];
     let last = values[values.len() - 1];
     let x = Axis {
-        title: match param.as_str() {
-            "cache" => "cache size, % of the working set".to_owned(),
-            _ => param.clone(),
-        },
+        title: axis_title(param).to_owned(),
         is_log: first > 0.0 && last / first >= WIDE_RANGE,
         range: (first, last),
         marked: values,
         label: short,
     };
-    let y = from_zero("", drawn_values(comparison));
 
     let title = |line: &Line| line.scenario.only(|other| other != param).short_name();
     let chart = |name: String| {
@@ -54,13 +50,14 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
             line_of(system, colour, selected, system, param)
         };
         let systems = comparison.system_names().into_iter();
+        let series = Vec::from_iter(systems.enumerate().map(series));
         Chart {
-            series: systems.enumerate().map(series).collect(),
+            y: Axis::fitted(&comparison.label, drawn_values(&series)),
+            series,
             title: name,
             width: HALF,
             height: 210.0,
             x: x.clone(),
-            y: y.clone(),
             marks: Vec::new(),
         }
     };
@@ -69,19 +66,21 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
     Some(titles.into_iter().map(chart).collect())
 }
 
-/// Plots `lines` against the parameter `rate`. The line of a system is dashed where it is saturated. Latencies have a
+/// The title of an axis that shows a parameter, with its unit.
+fn axis_title(param: &str) -> &str {
+    match param {
+        "cache" => "cache size, % of the working set",
+        "idle" => "idle connections",
+        "pipeline" => "pipeline depth, requests",
+        "bytes" => "value size, bytes",
+        other => other,
+    }
+}
+
+/// Plots `lines` against the parameter `rate`. The line of a system is dotted where it is saturated. Latencies have a
 /// logarithmic axis.
 fn against_load(comparison: &Comparison, title: String, lines: &[&Line]) -> Chart {
     let rate = |line: &&Line| line.scenario.number_of("rate");
-    let mut y = from_zero("", drawn_values(comparison));
-    if comparison.label.ends_with("latency, us")
-        && let Some(range) = decades(drawn_values(comparison))
-    {
-        y.is_log = true;
-        y.range = range;
-        y.label = micros;
-    }
-
     let mut series = Vec::new();
     for (colour, system) in comparison.system_names().into_iter().enumerate() {
         let mut solid = line_of(system, colour, lines.iter().copied(), system, "rate");
@@ -90,39 +89,46 @@ fn against_load(comparison: &Comparison, title: String, lines: &[&Line]) -> Char
                 .is_some_and(|score| score.is_saturated)
         };
         let saturated = Vec::from_iter(lines.iter().filter(is_saturated).map(rate));
-        let is_dashed = |point: &(f64, f64)| saturated.contains(&point.0) && !point.1.is_nan();
-        let mut dashed = Series {
+        let is_dotted = |point: &(f64, f64)| saturated.contains(&point.0) && !point.1.is_nan();
+        let mut dotted = Series {
             name: format!("{system}, saturated"),
             colour: colour % COLOURS + COLOURS,
             ..solid.clone()
         };
 
-        for (index, point) in dashed.points.iter_mut().enumerate() {
-            // The dashes begin at the neighbours of a saturated point.
+        for (index, point) in dotted.points.iter_mut().enumerate() {
+            // The dots begin at the neighbours of a saturated point.
             let mut around = solid
                 .points
                 .iter()
                 .take(index + 2)
                 .skip(index.saturating_sub(1));
-            if !around.any(is_dashed) {
+            if !around.any(is_dotted) {
                 point.1 = f64::NAN;
             }
         }
-        let has_dashes = solid.points.iter().any(is_dashed);
-        for point in solid.points.iter_mut().filter(|point| is_dashed(point)) {
+        let has_dots = solid.points.iter().any(is_dotted);
+        for point in solid.points.iter_mut().filter(|point| is_dotted(point)) {
             point.1 = f64::NAN;
         }
         series.push(solid);
-        if has_dashes {
-            series.push(dashed);
+        if has_dots {
+            series.push(dotted);
         }
+    }
+
+    let mut y = Axis::fitted(&comparison.label, drawn_values(&series));
+    if comparison.label.ends_with("latency, us")
+        && let Some(range) = decades(drawn_values(&series))
+    {
+        y = logarithmic(y, range);
     }
 
     Chart {
         width: if title.is_empty() { WIDE } else { HALF },
         height: 240.0,
         title,
-        x: from_zero("offered load, requests/s", lines.iter().map(rate)),
+        x: Axis::from_zero("offered load, requests/s", lines.iter().map(rate)),
         y,
         series,
         marks: Vec::new(),
@@ -144,13 +150,6 @@ pub(super) fn all_in_one(
         return None;
     };
 
-    let mut y = from_zero(&comparison.label, drawn_values(comparison));
-    if log_y {
-        y.is_log = true;
-        y.range = decades(drawn_values(comparison))?;
-        y.label = |value| thousands(&plain(value));
-    }
-
     let rest = |line: &Line| line.scenario.only(|other| other != param).short_name();
     let systems = comparison.system_names();
     let mut series = Vec::new();
@@ -166,8 +165,12 @@ pub(super) fn all_in_one(
         }
     }
 
+    let mut y = Axis::fitted(&comparison.label, drawn_values(&series));
+    if log_y {
+        y = logarithmic(y, decades(drawn_values(&series))?);
+    }
     let x = Axis {
-        title: param.to_owned(),
+        title: axis_title(param).to_owned(),
         is_log: log_x,
         range: (first, last),
         marked: values,
@@ -184,10 +187,27 @@ pub(super) fn all_in_one(
     })
 }
 
-/// The ends of all error bars that a chart of the comparison has.
-fn drawn_values(comparison: &Comparison) -> impl Iterator<Item = f64> {
-    let valid = comparison.all_scores().filter(|score| !score.is_invalid);
-    valid.flat_map(|score| <[f64; 2]>::from(score.error_bar()))
+/// The heights of all points of the lines, and of the ends of their error bars.
+fn drawn_values(lines: &[Series]) -> Vec<f64> {
+    let mut values = Vec::new();
+    for line in lines {
+        for (index, &(_, y)) in line.points.iter().enumerate() {
+            if !y.is_nan() {
+                let (low, high) = line.ranges.get(index).copied().unwrap_or((y, y));
+                values.extend([y, low, high]);
+            }
+        }
+    }
+    values
+}
+
+fn logarithmic(axis: Axis, range: (f64, f64)) -> Axis {
+    Axis {
+        is_log: true,
+        range,
+        label: |value| thousands(&plain(value)),
+        ..axis
+    }
 }
 
 /// The line of one system through `lines`, along the parameter `param`.
@@ -243,18 +263,6 @@ fn through(name: &str, colour: usize, mut points: Vec<Point>) -> Series {
     }
 }
 
-/// An axis from zero to the largest measurement, so that a small difference does not look large.
-fn from_zero(title: &str, values: impl Iterator<Item = f64>) -> Axis {
-    let most = values.fold(0.0, f64::max);
-    Axis {
-        title: title.to_owned(),
-        is_log: false,
-        range: (0.0, if most > 0.0 { 1.05 * most } else { 1.0 }),
-        marked: Vec::new(),
-        label: if most >= 1e4 { short } else { plain },
-    }
-}
-
 /// Draws the curves that the rows contain. Returns groups of charts, each with its title.
 pub(super) fn of_benchmark(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
     // Each curve with its row, and with the plot and the scenario that select its group of charts.
@@ -283,7 +291,7 @@ pub(super) fn of_benchmark(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
                     .flat_map(|(row, curve, _)| points_of(curve, row.invalid.is_some()));
                 let mut line = through(system, colour % COLOURS, points.collect());
                 if is_computed {
-                    // A computed line has the colour of the measured one, but is dashed.
+                    // A computed line has the colour of the measured one, but is dotted.
                     line.colour += COLOURS;
                     line.name += ", projected";
                 }
@@ -332,14 +340,21 @@ fn charts(plot: &Plot, lines: Vec<Series>) -> Vec<Chart> {
     let points = || lines.iter().flat_map(|line| &line.points);
     let across = Stats::of(points().map(|point| point.0));
     let x = Axis {
-        range: (across.low, across.high.max(across.low + 1.0)),
-        ..from_zero(&plot.x, std::iter::empty())
+        range: (
+            across.low,
+            if across.high > across.low {
+                across.high
+            } else {
+                across.low + 1.0
+            },
+        ),
+        ..Axis::from_zero(&plot.x, [across.high])
     };
 
-    let mut y = from_zero(&plot.y, points().map(|point| point.1));
+    let mut y = Axis::fitted(&plot.y, drawn_values(&lines));
     if plot.is_log {
-        y.is_log = true;
-        y.range = decades(points().map(|point| point.1.max(1.0))).unwrap_or((1.0, 10.0));
+        let range = decades(points().map(|point| point.1.max(1.0)));
+        y = logarithmic(y, range.unwrap_or((1.0, 10.0)));
     }
     if let Some(title) = plot.y.strip_suffix(", us") {
         y.title = title.to_owned();
@@ -356,8 +371,19 @@ fn charts(plot: &Plot, lines: Vec<Series>) -> Vec<Chart> {
         marks: Vec::new(),
     };
     if plot.is_apart {
-        let apart = lines.chunks(1).map(|one| chart(&one[0].name, 110.0, one));
-        return apart.collect();
+        // A line that is alone needs no dashes, which would hide its details.
+        let alone = |line: &Series| {
+            let colour = line.colour - line.colour % COLOURS;
+            chart(
+                &line.name,
+                110.0,
+                &[Series {
+                    colour,
+                    ..line.clone()
+                }],
+            )
+        };
+        return lines.iter().map(alone).collect();
     }
     if lines.is_empty() {
         return Vec::new();
@@ -401,12 +427,13 @@ mod tests {
         rows[1].invalidate("errors");
         let chart = all_in_one(&comparisons(&rows)[0], "n", false, false).unwrap();
         assert_eq!(chart.series[0].name, "a (1 INVALID)");
-        assert_eq!(chart.svg().matches(" point\"").count(), 2);
+        // The legend has a marker, too.
+        assert_eq!(chart.svg().matches("<circle").count(), 3);
         assert!(chart.y.range.1 < 2.0);
     }
 
     #[test]
-    fn latency_against_load_is_logarithmic_and_dashed_where_saturated() {
+    fn latency_against_load_is_logarithmic_and_dotted_where_saturated() {
         let points = [("rate=1k", 20.0), ("rate=2k", 50.0), ("rate=3k", 9e4)];
         let mut rows = points.map(|(rate, us)| row(rate, "a", "p99 latency, us", &[us]));
         rows[2].total(crate::record::row::SATURATED_ROUNDS, 1.0);
@@ -418,6 +445,22 @@ mod tests {
             "a, saturated: [(1000.0, NaN), (2000.0, 50.0), (3000.0, 90000.0)]",
         ];
         assert_eq!(Vec::from_iter(chart.series.iter().map(drawn)), expected);
+    }
+
+    #[test]
+    fn each_trace_has_an_axis_that_fits_its_values() {
+        let mut rows = Vec::new();
+        for (trace, least) in [("a", 20.0), ("b", 80.0)] {
+            for size in [1.0, 2.0, 3.0] {
+                let scenario = format!("trace={trace} cache={size}");
+                rows.push(row(&scenario, "lru", "hit ratio, %", &[least + size]));
+            }
+        }
+        let charts = of_comparison(&comparisons(&rows)[0]).unwrap();
+        let ranges = charts
+            .iter()
+            .map(|chart| (chart.y.range.0.round(), chart.y.range.1.round()));
+        assert_eq!(Vec::from_iter(ranges), [(21.0, 23.0), (81.0, 83.0)]);
     }
 
     #[test]

@@ -1,21 +1,28 @@
-//! The results as files for a paper: charts as SVG, tables as CSV and LaTeX.
+//! The results as files for a paper: charts as SVG and PDF, tables as CSV and LaTeX.
 
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 
-use super::bars;
-use super::blocks::blocks;
+use super::bars::{self, Titles};
+use super::blocks::{blocks, shortened};
+use super::chart::HALF;
 use super::lessons::{self, Experiment};
-use super::page::{chart_file, svg_file};
-use super::{Table, capital, timeline, write_text};
+use super::page::svg_file;
+use super::{Table, capital, pdf, timeline, write_bytes, write_text};
 use crate::record::{Record, Section};
+
+/// The tallest plot in a figure that is one column wide, in pixels.
+const HEIGHT: f64 = 190.0;
+
+/// The most lines of bars and titles in one figure. More would not fit on a page.
+const MAX_ROWS: usize = 42;
 
 /// Writes the files of all sections into an existing folder.
 pub(crate) fn write(folder: &Path, record: &Record) -> Result<()> {
     let experiments = lessons::experiments(record).unwrap_or_default();
     for (name, svg) in experiments.iter().filter_map(Experiment::chart_file) {
-        write_text(&folder.join(name), &svg)?;
+        write_file(&folder.join(name), &svg)?;
     }
     for section in &record.sections {
         let mut taken = Vec::new();
@@ -26,7 +33,20 @@ pub(crate) fn write(folder: &Path, record: &Record) -> Result<()> {
                 name.push('_');
             }
             taken.push((name.clone(), ending));
-            write_text(&folder.join(format!("{name}.{ending}")), &text)?;
+            write_file(&folder.join(format!("{name}.{ending}")), &text)?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes a file. A figure in SVG also gets a PDF file of the same name.
+fn write_file(path: &Path, text: &str) -> Result<()> {
+    write_text(path, text)?;
+    if path.extension().is_some_and(|ending| ending == "svg") {
+        let converted =
+            pdf::from_svg(text).with_context(|| format!("converting {}", path.display()))?;
+        if let Some(bytes) = converted {
+            write_bytes(&path.with_extension("pdf"), &bytes)?;
         }
     }
     Ok(())
@@ -37,6 +57,12 @@ type File = (String, &'static str, String);
 
 /// The files of a section: each table as CSV and LaTeX, and each picture as SVG.
 fn files(section: &Section) -> Vec<File> {
+    // The heading of the figures that have none of their own.
+    let heading = match shortened(section).1.given("trace") {
+        Some(trace) => trace.to_owned(),
+        None => capital(&section.title),
+    };
+
     let mut files = Vec::new();
     for block in blocks(section) {
         let title = &block.title;
@@ -47,9 +73,23 @@ fn files(section: &Section) -> Vec<File> {
             files.push((title.clone(), "tex", latex));
         }
 
-        if !block.bars.is_empty() {
-            let svg = bars::file("", &capital(title), &block.bars, bars::LIGHT);
-            files.push((title.clone(), "svg", svg));
+        let rows = block.bars.iter().map(|group| group.bars.len() + 2).max();
+        let groups_per_file = (MAX_ROWS / rows.unwrap_or(1)).max(1);
+        for (groups, part) in block.bars.chunks(groups_per_file).zip(1..) {
+            let titles = Titles {
+                heading: &heading,
+                about: "",
+                axis: title,
+            };
+            let name = if part == 1 {
+                title.clone()
+            } else {
+                format!("{title} part {part}")
+            };
+            files.push((name, "svg", bars::figure(titles, groups, HALF).file()));
+        }
+        for plot in &block.boxes {
+            files.push((format!("{title} {}", plot.name), "svg", plot.file()));
         }
         if let Some(timeline) = &block.timeline {
             files.push((
@@ -60,13 +100,15 @@ fn files(section: &Section) -> Vec<File> {
         }
 
         for mut chart in block.charts {
-            // A file has no caption as the page does, so put the title on the vertical axis.
-            if chart.y.title.is_empty() {
-                chart.y.title.clone_from(title);
-                chart.height = 280.0;
+            let name = format!("{title} {}", chart.title);
+            if block.table.is_none() {
+                chart.title = capital(title);
+            } else if chart.title.is_empty() {
+                chart.title.clone_from(&heading);
             }
-            let title = format!("{title} {}", chart.title);
-            files.push((title, "svg", chart_file(&chart)));
+            chart.width = HALF;
+            chart.height = chart.height.min(HEIGHT);
+            files.push((name, "svg", chart.file()));
         }
     }
     files
@@ -151,15 +193,32 @@ mod tests {
     }
 
     #[test]
+    fn bars_that_would_not_fit_on_a_page_continue_in_another_file() {
+        let pair =
+            |index| ["a", "b"].map(|system| row(&format!("w=w{index}"), system, "hits, %", &[1.0]));
+        let files = files(&Section {
+            rows: (0..15).flat_map(pair).collect(),
+            ..Section::default()
+        });
+        let [.., (_, _, first), (name, _, second)] = &files[..] else {
+            panic!("{files:?}");
+        };
+        assert_eq!(name, "hits, % part 2");
+        assert_eq!(
+            first.matches("<rect").count() + second.matches("<rect").count(),
+            30
+        );
+    }
+
+    #[test]
     fn bars_and_curves_need_no_page() {
-        for (sizes, shape) in [
-            (&["1"][..], "<rect"),
-            (&["1", "3", "10"], ".c0{stroke:#0072b2}"),
-        ] {
+        for (sizes, shape) in [(&["1"][..], "<rect"), (&["1", "3", "10"], "<circle")] {
             let (_, ending, svg) = files_of(sizes).remove(2);
             assert!(ending == "svg" && svg.starts_with("<svg xmlns="), "{svg}");
             assert!(svg.contains(shape) && !svg.contains("var("), "{svg}");
             assert_eq!(svg.matches("<svg").count(), svg.matches("</svg>").count());
+            assert!(svg.contains(">Hits (%)<"), "{svg}");
+            assert!(pdf::from_svg(&svg).unwrap().is_some());
         }
     }
 }

@@ -1,7 +1,10 @@
 //! Output: tables on the terminal, the HTML page, and files for papers and for the documentation.
 
+mod axis;
 mod bars;
 mod blocks;
+mod boxes;
+mod canvas;
 mod chart;
 mod comparison;
 mod curves;
@@ -10,6 +13,7 @@ pub(crate) mod export;
 mod lessons;
 pub(crate) mod overview;
 mod page;
+mod pdf;
 mod spec;
 mod timeline;
 mod traces;
@@ -43,8 +47,12 @@ pub(crate) fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T
 
 /// Writes a text file. The file appears only when it is complete.
 pub(crate) fn write_text(path: &Path, text: &str) -> Result<()> {
+    write_bytes(path, text.as_bytes())
+}
+
+fn write_bytes(path: &Path, bytes: &[u8]) -> Result<()> {
     let unfinished = path.with_extension("unfinished");
-    fs::write(&unfinished, text).with_context(|| format!("writing {}", unfinished.display()))?;
+    fs::write(&unfinished, bytes).with_context(|| format!("writing {}", unfinished.display()))?;
     fs::rename(&unfinished, path).with_context(|| format!("writing {}", path.display()))
 }
 

@@ -23,7 +23,7 @@ const SPEEDUP: &str = "\"speedup\" is the ratio between Dovetail and the best ot
 /// A description of the machine, and warnings about it.
 pub(crate) fn about(machine: &Machine) -> Vec<String> {
     let date = machine.date();
-    let commit = machine.short_commit();
+    let source = machine.source();
     let cpu = &machine.cpu;
     let cores = machine.cores;
     let kernel = &machine.kernel;
@@ -31,7 +31,7 @@ pub(crate) fn about(machine: &Machine) -> Vec<String> {
     let average = machine.load_average;
 
     let mut lines = vec![format!(
-        "{date}: {cpu}, {cores} cores, {memory:.0} GB of memory, Linux {kernel}, commit {commit}."
+        "{date}: {cpu}, {cores} cores, {memory:.0} GB of memory, Linux {kernel}; {source}."
     )];
 
     if cfg!(debug_assertions) {

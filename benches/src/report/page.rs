@@ -1,27 +1,28 @@
 //! An HTML page with text, tables and charts. It needs no other files, and is light or dark as the
 //! reader's system prefers.
 
-use super::bars::Group;
+use super::bars::{self, Group};
 use super::blocks::Block;
-use super::chart::Chart;
+use super::boxes::BoxPlot;
+use super::canvas::Colour;
+use super::chart::{Chart, HALF, WIDE};
 use super::{Table, timeline};
 
-/// The style sheet. The colours of lines can be distinguished by colour-blind readers; their number
-/// must be `chart::COLOURS`.
+/// The style sheet. Its light colours must be those of `canvas::Colour`.
 const STYLE: &str = "\
 :root{color-scheme:light dark;--paper:#ffffff;--ink:#1b1f24;--soft:#5b6570;--grid:#e4e8ec;\
 --rule:#aab3bd;--c0:#0072b2;--c1:#d55e00;--c2:#009e73;--c3:#b8478f;--c4:#8a6d00;--c5:#56789a;\
---c6:#6b4fbb;--c7:#4d4d4d}
+--c6:#6b4fbb;--c7:#4d4d4d;--accent:#3d96d1}
 @media screen and (prefers-color-scheme:dark){:root{--paper:#14181d;--ink:#e6e9ed;--soft:#9aa5b1;\
 --grid:#2a3038;--rule:#55606c;--c0:#4db2ee;--c1:#ff9248;--c2:#35cf9f;--c3:#ee8fcb;--c4:#e0c341;\
---c5:#9fc1e3;--c6:#b3a0ff;--c7:#c9c9c9}}
+--c5:#9fc1e3;--c6:#b3a0ff;--c7:#c9c9c9;--accent:#2f86c0}}
 body{margin:0 auto;max-width:1000px;padding:24px 20px 60px;background:var(--paper);\
 color:var(--ink);font:15px/1.5 system-ui,sans-serif}
 h1{font-size:24px;margin:0 0 4px}h2{font-size:19px;margin:40px 0 4px}\
 h3{font-size:15px;margin:26px 0 2px}h4{font-size:13px;margin:4px 0}
 p{margin:4px 0 10px;color:var(--soft)}
 p.statement{color:var(--ink);margin:10px 0}summary{color:var(--soft);cursor:pointer;margin:4px 0}
-.stack{margin:10px 0 16px}.stack svg{display:block;margin-bottom:6px}
+svg.figure{display:block;width:100%;height:auto;margin:8px 0}
 .wide{overflow-x:auto}
 table{border-collapse:collapse;font-size:13px;font-variant-numeric:tabular-nums;white-space:nowrap}
 th,td{padding:4px 9px;text-align:right;border-bottom:1px solid var(--grid)}
@@ -34,13 +35,8 @@ svg.chart{display:block;width:100%;height:auto}
 .chart path{fill:none}
 .groups{display:grid;gap:20px 32px;\
 grid-template-columns:repeat(auto-fill,minmax(min(100%,400px),1fr));margin:12px 0 18px}
-.bars{overflow:visible}.bars text{fill:var(--ink);font:12px system-ui,sans-serif}
-.bars text.title{font-weight:600;font-size:13px}.bars text.note{fill:var(--soft)}
-.dovetail{fill:var(--c0);opacity:.65}.other{fill:var(--rule)}
-.bars line.range{stroke:var(--ink);stroke-width:1.5}
 .charts{display:grid;gap:12px 28px;\
 grid-template-columns:repeat(auto-fill,minmax(min(100%,400px),1fr));margin:10px 0 16px}
-.chart path.point{fill:var(--paper)}
 .parts>div:empty{display:none}.parts>div{min-width:0}
 .two{display:grid;gap:0 28px;grid-template-columns:repeat(auto-fill,minmax(min(100%,400px),1fr))}
 @media print{body{max-width:none;padding:0;font-size:10pt}pre{border:1px solid var(--grid)}\
@@ -102,10 +98,9 @@ impl Page {
         self.body += &chart.svg();
     }
 
-    /// Appends groups of bars below each other.
+    /// Appends groups of bars below each other. `title` names the metric and its unit.
     pub(super) fn bars(&mut self, title: &str, groups: &[Group]) {
-        self.element("h4", title);
-        self.grid("stack", groups.iter().map(Group::svg).collect());
+        self.body += &bars::of_metric(title, groups, WIDE).element();
     }
 
     /// Appends blocks: in two columns if `are_small` is set and the page is wide enough, and otherwise in one.
@@ -115,10 +110,10 @@ impl Page {
         for block in blocks {
             self.body += "</div>\n<div>";
             self.caption(&block.caption);
-            self.grid(
-                "groups",
-                block.bars.iter().map(|group| group.svg()).collect(),
-            );
+            let groups = block.bars.chunks(1);
+            let bars = groups.map(|group| bars::of_metric(&block.title, group, HALF).element());
+            let boxes = block.boxes.iter().map(BoxPlot::svg);
+            self.grid("groups", bars.chain(boxes).collect());
             if let Some(timeline) = &block.timeline {
                 self.body += &timeline::svg(&block.title, timeline);
             }
@@ -175,21 +170,29 @@ impl Page {
     pub(crate) fn render(&self) -> String {
         let title = &self.title;
         let body = &self.body;
+        let colours: String = Colour::all().map(follow_theme).collect();
         format!(
             "<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
              <meta name=\"viewport\" content=\"width=device-width\">\n<title>{title}</title>\n\
-             <style>\n{STYLE}</style>\n</head>\n<body>\n<h1>{title}</h1>\n{body}</body>\n</html>\n"
+             <style>\n{STYLE}{colours}</style>\n</head>\n<body>\n<h1>{title}</h1>\n{body}</body>\n</html>\n"
         )
     }
 }
 
-/// A chart as an SVG file with the light colours of the page. It uses no CSS variables, because few programs other
-/// than browsers support them.
-pub(super) fn chart_file(chart: &Chart) -> String {
-    svg_file(&chart.svg())
+/// The CSS rules that make a colour of the figures follow the theme of the page.
+fn follow_theme(colour: Colour) -> String {
+    let (hex, variable) = (colour.hex(), colour.variable());
+    let rule = |paint| format!(".figure [{paint}=\"{hex}\"]{{{paint}:var(--{variable})}}");
+    format!("{}{}\n", rule("fill"), rule("stroke"))
 }
 
-/// The same for any picture that uses the styles of charts.
+/// A chart as an SVG file.
+pub(super) fn chart_file(chart: &Chart) -> String {
+    chart.file()
+}
+
+/// A picture that uses the classes of the style sheet, as an SVG file with the light colours of the page. It uses no
+/// CSS variables, because few programs other than browsers support them.
 pub(super) fn svg_file(svg: &str) -> String {
     let starts = [".chart", ".grid", ".mark", ".line", ".c0"];
     let is_for_charts = |line: &&str| starts.iter().any(|start| line.starts_with(start));
@@ -236,8 +239,12 @@ mod tests {
 
     #[test]
     fn every_colour_is_defined_in_both_themes() {
+        for colour in Colour::all() {
+            let name = format!("--{}:", colour.variable());
+            assert_eq!(STYLE.matches(&name).count(), 2);
+            assert!(STYLE.contains(&(name + &colour.hex().to_lowercase())));
+        }
         for colour in 0..COLOURS {
-            assert_eq!(STYLE.matches(&format!("--c{colour}:#")).count(), 2);
             assert_eq!(STYLE.matches(&format!(".c{colour}{{")).count(), 1);
         }
     }

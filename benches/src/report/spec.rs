@@ -334,7 +334,7 @@ impl<'a> Summary<'a> {
             series: vec![
                 series("equal CPU time", 15, vec![(0.0, 1.0), (count, 1.0)]),
                 series(
-                    "CPU time of the best other server / that of Dovetail",
+                    "best other server's CPU time / Dovetail's",
                     0,
                     (0..).zip(speedups).flat_map(step).collect(),
                 ),

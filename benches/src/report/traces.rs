@@ -1,12 +1,12 @@
 //! Summaries over all traces: their statistics, and how each policy compares with FIFO and Belady.
 
-use super::comparison::{Comparison, comparisons};
+use super::boxes::{BoxPlot, Distribution};
+use super::comparison::{Comparison, Line, Score, comparisons};
 use super::{Table, optional};
 use crate::benchmarks::eviction::{
     ABOVE_FIFO, AGAINST_FIFO, BELOW_BELADY, CPU, GAP, MEMORY, MOST_STEPS,
 };
-use crate::measure::{Interval, Stats};
-use crate::parameters::Scenario;
+use crate::parameters::{Scenario, number};
 use crate::record::{Row, Section, distinct};
 use crate::trace::TraceStats;
 
@@ -79,19 +79,39 @@ pub(super) fn over_traces(rows: &[Row], common: &Scenario) -> Option<Comparison>
     // Sort by cache size: the first trace may lack the small sizes, which would then come last.
     let size = |row: &Row| row.scenario.number_of("cache");
     merged.rows.sort_by(|a, b| size(a).total_cmp(&size(b)));
-    let mut all = comparisons(&merged.rows).pop()?;
-
-    // The values are traces, not rounds: the error bar covers all of them.
-    for score in all.lines.iter_mut().flat_map(|line| &mut line.scores) {
-        let Stats { low, high, .. } = score.stats;
-        score.interval = Some(Interval {
-            low,
-            high,
-            level: 1.0,
-        });
-    }
+    let all = comparisons(&merged.rows).pop()?;
     let has_several = all.all_scores().any(|score| score.values.len() > 1);
     has_several.then_some(all)
+}
+
+/// A box plot of the results from [`over_traces`] for each cache size.
+pub(super) fn box_plots(all: &Comparison) -> Vec<BoxPlot> {
+    let policy = |score: &Score| {
+        let values = (!score.is_invalid).then(|| Distribution::of(&score.values));
+        (score.system.clone(), values)
+    };
+    let plot = |line: &Line| {
+        let traces = line.scores.iter().map(|score| score.values.len()).max();
+        let traces = match traces.unwrap_or(0) {
+            1 => "1 trace".to_owned(),
+            count => format!("{count} traces"),
+        };
+        let others = line.scenario.only(|param| param != "cache").short_name();
+        let size = line.scenario.given("cache").map(|size| match number(size) {
+            Some(_) => format!("cache size {size} %"),
+            None => format!("cache size {size}"),
+        });
+        let parts = [traces, size.unwrap_or_default(), others];
+        let parts = Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty()));
+        BoxPlot {
+            name: line.scenario.short_name(),
+            title: parts.join(", "),
+            metric: AGAINST_FIFO,
+            baseline: 100.0,
+            boxes: line.scores.iter().map(policy).collect(),
+        }
+    };
+    all.lines.iter().map(plot).collect()
 }
 
 /// Makes a table with the mean and the percentiles of each policy's results from [`over_traces`].
@@ -110,16 +130,20 @@ pub(super) fn distribution_table(all: &Comparison) -> Table {
     ]);
     for line in &all.lines {
         for score in &line.scores {
-            let mut values = score.values.clone();
-            values.sort_by(f64::total_cmp);
-            let count = values.len();
-            let rank = |percent: usize| values[(count * percent).div_ceil(100).max(1) - 1];
-            let mean = values.iter().sum::<f64>() / count as f64;
-            let median = score.stats.median;
-            let metrics = [mean, rank(0), rank(10), median, rank(90), rank(100)];
+            let values = &score.values;
+            let spread = Distribution::of(values);
+            let rank = |percent| spread.percentile(percent);
+            let metrics = [
+                spread.mean(),
+                rank(0),
+                rank(10),
+                rank(50),
+                rank(90),
+                rank(100),
+            ];
 
             let mut cells = vec![line.scenario.short_name(), score.system.clone()];
-            cells.push(count.to_string());
+            cells.push(values.len().to_string());
             cells.extend(metrics.map(|value| optional(Some(value))));
             let worse = values.iter().filter(|&&value| value > 100.0);
             cells.push(worse.count().to_string());
@@ -198,8 +222,9 @@ mod tests {
     fn each_trace_counts_once_with_its_median() {
         assert_eq!(misses(90..91), None);
         let all = misses((83..102).chain([152]).rev()).unwrap();
-        let expected = "cache 10|lru|20|95.00|83.00|84.00|92.50|100.00|152.00|2";
+        let expected = "cache 10|lru|20|95.00|83.00|84.50|92.50|100.50|152.00|2";
         assert_eq!(distribution_table(&all).rows[1].join("|"), expected);
+        assert_eq!(box_plots(&all)[0].title, "20 traces, cache size 10 %");
     }
 
     #[test]

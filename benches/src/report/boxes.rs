@@ -1,0 +1,173 @@
+//! Box plots: how a metric is distributed over many traces, with one box for each policy.
+//!
+//! The boxes show the percentiles with which Yang et al. compare policies in "FIFO queues are all you need for cache
+//! eviction" (SOSP 2023).
+
+use plotters::style::text_anchor::HPos;
+
+use super::INVALID;
+use super::axis::{Axis, Ruler};
+use super::bars::whisker;
+use super::canvas::{Canvas, Figure, Font, Foot, Frame, INK, LINE, PAPER, RULE, SOFT, TICK_LABELS};
+use super::chart::{DIAMOND, HALF};
+
+/// The height of a box, and of a box with the space around it, in pixels.
+const BOX: f64 = 14.0;
+const ROW: f64 = 22.0;
+const GAP: f64 = 8.0;
+const KEY: &str = "Box: p25 to p75. Whiskers: p10 to p90. Line: median. Diamond: mean. Dots: traces beyond the whiskers.";
+
+/// One or more values, sorted.
+#[derive(Clone, Debug)]
+pub(super) struct Distribution(Vec<f64>);
+
+impl Distribution {
+    pub(super) fn of(values: &[f64]) -> Self {
+        let mut values = values.to_vec();
+        values.sort_by(f64::total_cmp);
+        Self(values)
+    }
+
+    /// The value of the nearest rank, or the mean of two values if the percentile falls exactly between them. This is
+    /// definition 2 of Hyndman and Fan (1996). It treats both ends alike, even with few values.
+    pub(super) fn percentile(&self, percent: usize) -> f64 {
+        let count = self.0.len();
+        let below = (count * percent).div_ceil(100).max(1) - 1;
+        let above = (count * percent / 100).min(count - 1);
+        f64::midpoint(self.0[below], self.0[above])
+    }
+
+    pub(super) fn mean(&self) -> f64 {
+        self.0.iter().sum::<f64>() / self.0.len() as f64
+    }
+
+    fn draw(&self, canvas: &Canvas<'_>, frame: &Frame, y: f64) {
+        let [p10, p25, p75, p90] =
+            [10, 25, 75, 90].map(|percent| frame.x_of(self.percentile(percent)));
+        let (top, bottom) = (y - BOX / 2.0, y + BOX / 2.0);
+        whisker(canvas, (p10, p90), y);
+        canvas.rectangle((p25, top), (p75, bottom), RULE);
+        let outline = [
+            (p25, y),
+            (p25, top),
+            (p75, top),
+            (p75, bottom),
+            (p25, bottom),
+            (p25, y),
+        ];
+        canvas.line(&outline, INK, 0.9);
+
+        let median = frame.x_of(self.percentile(50));
+        canvas.line(&[(median, top), (median, bottom)], INK, 2.2);
+        let mean = (frame.x_of(self.mean()), y);
+        canvas.polygon(mean, DIAMOND, 3.8, INK);
+        canvas.polygon(mean, DIAMOND, 2.5, PAPER);
+
+        let all = self.0.iter().map(|&value| frame.x_of(value));
+        for x in all.filter(|x| !(p10..=p90).contains(x)) {
+            canvas.disc((x, y), 1.6, INK);
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct BoxPlot {
+    /// Distinguishes the plot from the others of its block in the names of files.
+    pub(super) name: String,
+    pub(super) title: String,
+    /// The title of the axis, with the unit.
+    pub(super) metric: &'static str,
+    /// The value that gets a dashed line for comparison.
+    pub(super) baseline: f64,
+    /// The name of each box, and its values unless they are invalid.
+    pub(super) boxes: Vec<(String, Option<Distribution>)>,
+}
+
+impl BoxPlot {
+    /// An element for a page.
+    pub(super) fn svg(&self) -> String {
+        self.figure().element()
+    }
+
+    pub(super) fn file(&self) -> String {
+        self.figure().file()
+    }
+
+    fn figure(&self) -> Figure {
+        let left = Font::Regular.widest(self.boxes.iter().map(|(name, _)| name)) + GAP;
+        let width = HALF.max(left + HALF / 2.0);
+        let right = width - 2.0 * GAP;
+        let heading = Font::Bold.wrap(&self.title, width);
+        let key = Font::Regular.wrap(KEY, width);
+
+        let valid = self.boxes.iter().filter_map(|(_, values)| values.as_ref());
+        let values = valid.flat_map(|values| values.0.iter().copied());
+        let axis = Axis::fitted(self.metric, values.chain([self.baseline]));
+        let top = LINE * heading.len() as f64 + GAP / 2.0;
+        let frame = Frame {
+            left,
+            right,
+            top,
+            bottom: top + ROW * self.boxes.len() as f64,
+            x: Ruler::horizontal(&axis, right - left, 0.0),
+            y: Ruler::blank(),
+        };
+
+        let key_top = frame.bottom + TICK_LABELS + LINE + GAP / 2.0;
+        let height = key_top + LINE * key.len() as f64;
+        Figure::draw(&self.title, (width, height), |canvas| {
+            canvas.paragraph(&heading, 0.0, Font::Bold, INK);
+            canvas.axes(&frame, Foot::Axis);
+            let x = frame.x_of(self.baseline);
+            canvas.dashes(&[(x, top), (x, frame.bottom)], SOFT, 0.9, (4.0, 3.0));
+
+            for (index, (name, values)) in self.boxes.iter().enumerate() {
+                let y = top + ROW * (index as f64 + 0.5);
+                canvas.text(name, (left - GAP, y), HPos::Right, Font::Regular, INK);
+                match values {
+                    Some(values) => values.draw(canvas, &frame, y),
+                    None => canvas.text(INVALID, (left + GAP, y), HPos::Left, Font::Regular, SOFT),
+                }
+            }
+            canvas.paragraph(&key, key_top, Font::Regular, SOFT);
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn twenty() -> Distribution {
+        Distribution::of(&Vec::from_iter((81..=100).rev().map(f64::from)))
+    }
+
+    #[test]
+    fn percentiles_are_symmetric() {
+        let percentiles = [0, 10, 25, 75, 90, 100].map(|percent| twenty().percentile(percent));
+        assert_eq!(percentiles, [81.0, 82.5, 85.5, 95.5, 98.5, 100.0]);
+        let three = Distribution::of(&[1.0, 2.0, 9.0]);
+        assert_eq!(
+            [25, 50, 75].map(|percent| three.percentile(percent)),
+            [1.0, 2.0, 9.0]
+        );
+    }
+
+    #[test]
+    fn values_beyond_the_whiskers_are_dots_and_invalid_ones_have_no_box() {
+        let plot = BoxPlot {
+            name: String::new(),
+            title: "20 traces".to_owned(),
+            metric: "misses, %",
+            baseline: 100.0,
+            boxes: vec![("lru".to_owned(), Some(twenty())), ("lfu".to_owned(), None)],
+        };
+        let svg = plot.svg();
+        assert_eq!(svg.matches("<circle").count(), 4, "{svg}");
+        assert_eq!(svg.matches("<rect").count(), 1, "{svg}");
+        assert!(
+            svg.contains(">INVALID<") && svg.contains(">Misses (%)<"),
+            "{svg}"
+        );
+    }
+}
