@@ -102,7 +102,7 @@ fn files(section: &Section) -> Vec<File> {
         for mut chart in block.charts {
             let name = format!("{title} {}", chart.title);
             if block.table.is_none() {
-                chart.title = capital(title);
+                chart.title.clone_from(&block.caption);
             } else if chart.title.is_empty() {
                 chart.title.clone_from(&heading);
             }

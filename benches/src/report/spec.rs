@@ -316,7 +316,7 @@ impl<'a> Summary<'a> {
         // Each scenario is a step of the same width.
         let step = |(rank, speedup): (u32, f64)| [rank, rank + 1].map(|x| (f64::from(x), speedup));
         Some(Chart {
-            title: "speedup in each scenario".to_owned(),
+            title: "Speedup in each scenario".to_owned(),
             width: WIDE,
             height: 280.0,
             x: axis(
