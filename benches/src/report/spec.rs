@@ -316,7 +316,7 @@ impl<'a> Summary<'a> {
         // Each scenario is a step of the same width.
         let step = |(rank, speedup): (u32, f64)| [rank, rank + 1].map(|x| (f64::from(x), speedup));
         Some(Chart {
-            title: "speedup in each scenario".to_owned(),
+            title: "Speedup in each scenario".to_owned(),
             width: WIDE,
             height: 280.0,
             x: axis(
@@ -334,7 +334,7 @@ impl<'a> Summary<'a> {
             series: vec![
                 series("equal CPU time", 15, vec![(0.0, 1.0), (count, 1.0)]),
                 series(
-                    "CPU time of the best other server / that of Dovetail",
+                    "best other server's CPU time / Dovetail's",
                     0,
                     (0..).zip(speedups).flat_map(step).collect(),
                 ),
