@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 
+use crate::benchmarks::eviction::sweep;
 use crate::benchmarks::{CATALOG, INTERNAL, Listed};
 use crate::compare::suite::{self, REPORT, SUITES};
 use crate::load::workload;
@@ -9,6 +10,7 @@ use crate::notes::NOTES;
 use crate::parameters::{Parameters, texts_of, values_of};
 use crate::plugins;
 use crate::report::print_text;
+use crate::round::Benchmark;
 use crate::server::Programs;
 use crate::server::variants;
 
@@ -85,8 +87,24 @@ pub(crate) fn parameters(names: &[String]) -> Result<()> {
             if benchmark.has_servers {
                 print_text(&format!("  {}", variants::help()));
             }
+            policy_parameters(benchmark);
             print_text("");
         }
     }
     Ok(())
+}
+
+/// Prints the parameters of the eviction policies, if the benchmark can sweep them.
+fn policy_parameters(benchmark: &Benchmark) {
+    let all = sweep::available(benchmark);
+    if !all.is_empty() {
+        print_text(
+            "\nParameters of policies. Give several values to compare them; the name of the policy is optional.",
+        );
+    }
+    for (name, parameter) in all {
+        let default = format!("{name}={}", parameter.default);
+        let (help, min, max) = (parameter.help, parameter.min, parameter.max);
+        print_text(&format!("  {default:<24} {help} ({min} to {max})"));
+    }
 }

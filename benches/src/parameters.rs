@@ -89,6 +89,11 @@ pub(crate) fn number(text: &str) -> Option<f64> {
     Some(digits.parse::<f64>().ok()? * factor)
 }
 
+/// The nearest whole number, if only a rounding error is between them: `1.1k` may not come out as exactly 1100.
+fn whole(value: f64) -> Option<f64> {
+    ((value - value.round()).abs() < 1e-3).then(|| value.round())
+}
+
 /// Writes a number with the largest unit that divides it, so that equal numbers are equal texts.
 fn with_unit(value: f64) -> String {
     let mut units = [(1e9, "G"), (1e6, "M"), (1e3, "k")].into_iter();
@@ -129,6 +134,8 @@ enum Values {
     /// The value must be a whole number between this minimum and this maximum.
     Integer(f64, f64),
     Number(f64, f64),
+    /// The value must be a whole number, or a percentage below 100 such as `20%`.
+    CountOrPercent,
     /// The value must be one of the names that this function returns.
     OneOf(fn() -> Vec<&'static str>),
     Text,
@@ -159,6 +166,14 @@ impl Parameter {
         Self {
             values: Values::Integer(1.0, u32::MAX as f64),
             ..Self::text(name, default, help)
+        }
+    }
+
+    /// A parameter without a default whose values are parts of something. See [`Scenario::part_of`].
+    pub(crate) const fn count_or_percent(name: &'static str, help: &'static str) -> Self {
+        Self {
+            values: Values::CountOrPercent,
+            ..Self::text(name, "", help)
         }
     }
 
@@ -229,6 +244,17 @@ impl Parameter {
         let (min, max, is_integer) = match self.values {
             Values::Integer(min, max) => (min, max, true),
             Values::Number(min, max) => (min, max, false),
+            Values::CountOrPercent => {
+                let checked = match text.strip_suffix('%') {
+                    Some(percent) => number(percent)
+                        .filter(|&percent| percent < 100.0)
+                        .map(|percent| format!("{percent}%")),
+                    None => number(text).and_then(whole).map(with_unit),
+                };
+                return checked.with_context(|| {
+                    format!("{param}={text} is neither a whole number such as 100k nor a percentage such as 20%")
+                });
+            }
             Values::Text => return Ok(text.to_owned()),
             Values::OneOf(names) => {
                 let names = names();
@@ -239,8 +265,6 @@ impl Parameter {
             }
         };
 
-        // Allow a small rounding error: in floating point, `1.1k` may not come out as exactly 1100.
-        let whole = |value: f64| ((value - value.round()).abs() < 1e-3).then(|| value.round());
         let value = number(text).and_then(|value| {
             if is_integer {
                 whole(value)
@@ -286,6 +310,20 @@ impl Scenario {
 
     pub(crate) fn usize_of(&self, param: &str) -> usize {
         self.u32_of(param) as usize
+    }
+
+    /// The value of the parameter `param`, which is a count or a percentage of `total`.
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "the cast saturates"
+    )]
+    pub(crate) fn part_of(&self, param: &str, total: u64) -> u64 {
+        let part = match self.text_of(param).strip_suffix('%').and_then(number) {
+            Some(percent) => total as f64 * percent / 100.0,
+            None => self.number_of(param),
+        };
+        part as u64
     }
 
     /// The value of the parameter `param`, which is in seconds, as a duration.

@@ -5,6 +5,7 @@
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::Deserialize;
 
+use crate::benchmarks::eviction::sweep;
 use crate::benchmarks::{self, cache};
 use crate::notes::{self, LESSONS, Lesson, NOTES};
 use crate::parameters::{Parameter, Parameters, Role, parse_parameters, values_of};
@@ -221,7 +222,9 @@ impl Invocation {
     /// The given parameters that choose or configure servers: those that the benchmark itself does not define.
     pub(crate) fn server_parameters(&self) -> Parameters {
         let mut params = self.given.clone();
-        params.retain(|(param, _)| declared(self.benchmark, param).is_none());
+        params.retain(|(param, _)| {
+            declared(self.benchmark, param).is_none() && !sweep::is_swept(self.benchmark, param)
+        });
         params
     }
 
@@ -255,7 +258,9 @@ fn declared(benchmark: &Benchmark, name: &str) -> Option<&'static Parameter> {
 }
 
 fn understands(benchmark: &Benchmark, param: &str) -> bool {
-    declared(benchmark, param).is_some() || (benchmark.has_servers && variants::is_known(param))
+    declared(benchmark, param).is_some()
+        || (benchmark.has_servers && variants::is_known(param))
+        || sweep::is_swept(benchmark, param)
 }
 
 /// The error message for a parameter that the benchmark does not accept. It lists the valid ones.
@@ -264,6 +269,17 @@ fn unknown_parameter(benchmark: &Benchmark, param: &str) -> String {
     let title = benchmark.title;
     let spec = spec.join(", ");
     let mut text = format!("'{param}' is not a parameter of '{title}'. Its parameters are {spec}.");
+    let of_policies = Vec::from_iter(
+        sweep::available(benchmark)
+            .into_iter()
+            .map(|(name, _)| name),
+    );
+    if !of_policies.is_empty() {
+        text += &format!(
+            " The parameters of policies are {}.",
+            of_policies.join(", ")
+        );
+    }
     if benchmark.has_servers {
         text += &format!(" {}", variants::help());
         text.extend(variants::similar(param).map(|other| format!(" Did you mean {other}?")));

@@ -68,11 +68,10 @@ pub(super) fn remarks(section: &Section) -> Vec<String> {
     if !common.0.is_empty() {
         lines.push(format!("Fixed parameters: {common}."));
     }
-    let notice = section
-        .traces
-        .iter()
-        .find_map(|stats| attribution(&stats.trace));
-    lines.extend(notice.map(str::to_owned));
+    let traces = section.traces.iter();
+    lines.extend(traces.clone().filter_map(|stats| stats.reading()));
+    let notices = distinct(traces.filter_map(|stats| attribution(&stats.trace)));
+    lines.extend(notices.into_iter().map(str::to_owned));
     lines.extend(caveats(section));
     lines
 }

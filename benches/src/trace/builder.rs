@@ -1,9 +1,8 @@
 //! Turns the records of any format into a [`Trace`]: numbers the keys, and collects the statistics.
 
-use std::collections::HashMap;
-
 use anyhow::{Result, ensure};
 
+use super::numbering::Numbering;
 use super::spool::Writer;
 use super::stats::Operations;
 use super::{NEVER, Op, Request, Trace, TraceStats};
@@ -22,11 +21,12 @@ pub(super) struct Record {
     pub(super) ttl: u32,
 }
 
-/// The statistics of a key, from the requests so far.
+/// How many accesses wait while their slots in the table of keys are prefetched.
+const BATCH: usize = 64;
+
+/// The state of a key in a trace with operations, after the requests so far.
 #[derive(Clone, Copy, Default)]
 struct Key {
-    /// Saturates.
-    requests: u32,
     /// The size of the object after the last write, as far as it is known.
     size: u32,
     largest: u32,
@@ -34,15 +34,24 @@ struct Key {
     ttl: u32,
 }
 
+/// Takes either accesses or records with operations, never both.
 pub(super) struct Builder {
     spool: Writer,
     /// The most requests to take.
     limit: u64,
-    numbers: HashMap<u64, u32>,
+    requests: u64,
+    numbering: Numbering,
+    /// The keys and sizes of the accesses that are not in the spool yet.
+    batch: Vec<(u64, u32)>,
+    /// The number of accesses of size 0.
+    skipped: u64,
+    /// As [`TraceStats::bytes`].
+    bytes: u64,
+    has_sizes: bool,
+    /// Empty unless the trace has operations.
     keys: Vec<Key>,
     first_time: Option<u64>,
     operations: Operations,
-    has_operations: bool,
 }
 
 impl Builder {
@@ -50,72 +59,71 @@ impl Builder {
         Ok(Self {
             spool: Writer::new()?,
             limit: limit.unwrap_or(u64::MAX),
-            numbers: HashMap::new(),
+            requests: 0,
+            numbering: Numbering::new(),
+            batch: Vec::with_capacity(BATCH),
+            skipped: 0,
+            bytes: 0,
+            has_sizes: false,
             keys: Vec::new(),
             first_time: None,
             operations: Operations::default(),
-            has_operations: false,
         })
     }
 
     /// Whether the reader can stop.
+    #[inline]
     pub(super) fn is_full(&self) -> bool {
-        self.spool.len() >= self.limit
+        self.requests >= self.limit
     }
 
-    pub(super) fn requests(&self) -> u64 {
-        self.spool.len()
-    }
-
-    /// Adds a request of a format without operations: a read. A key keeps the size of its first request, and a size of
-    /// 0 counts as 1.
+    /// Adds a request of a format without operations: a read. One of size 0 is skipped, as in libCacheSim.
+    #[inline]
     pub(super) fn add_access(&mut self, key: u64, size: u32) -> Result<()> {
-        let number = self.number_of(key)?;
-        let size = match self.keys[number as usize].size {
-            0 => size.max(1),
-            first => first,
-        };
-        self.push(
-            number,
-            Record {
-                key,
-                op: Op::Get,
-                size,
-                time: 0,
-                ttl: 0,
-            },
-        )
+        if size == 0 {
+            self.skipped += 1;
+            return Ok(());
+        }
+
+        self.requests += 1;
+        self.numbering.prefetch(key);
+        self.batch.push((key, size));
+        if self.batch.len() == BATCH {
+            self.flush_batch()?;
+        }
+        Ok(())
+    }
+
+    fn flush_batch(&mut self) -> Result<()> {
+        for &(key, size) in &self.batch {
+            let next_number = self.numbering.keys();
+            let number = self.numbering.count(key)?;
+            if number == next_number {
+                self.bytes += u64::from(size);
+            }
+            self.has_sizes |= size != 1;
+            self.spool.push_access(number, size)?;
+        }
+        self.batch.clear();
+        Ok(())
     }
 
     /// Adds a request of a format with operations.
     pub(super) fn add(&mut self, record: Record) -> Result<()> {
-        self.has_operations = true;
-        let number = self.number_of(record.key)?;
-        self.push(number, record)
-    }
-
-    fn number_of(&mut self, key: u64) -> Result<u32> {
-        let next = u32::try_from(self.keys.len())?;
-        ensure!(
-            next < u32::MAX,
-            "has more than 4 billion keys: use a part of it"
-        );
-        let number = *self.numbers.entry(key).or_insert(next);
-        if number == next {
+        self.requests += 1;
+        let number = self.numbering.count(record.key)?;
+        let is_new = number as usize == self.keys.len();
+        if is_new {
             self.keys.push(Key::default());
         }
-        Ok(number)
-    }
 
-    /// Counts a record of the key with this number, and appends it to the spool as a request.
-    fn push(&mut self, number: u32, record: Record) -> Result<()> {
         let Record { op, size, .. } = record;
         let key = &mut self.keys[number as usize];
         let counts = &mut self.operations;
         match op {
             Op::Get => {
                 counts.reads += 1;
-                counts.cold_reads += u64::from(key.requests == 0);
+                counts.cold_reads += u64::from(is_new);
                 key.size = if size > 0 { size } else { key.size };
             }
             Op::Set | Op::Add | Op::Replace => {
@@ -131,7 +139,6 @@ impl Builder {
             Op::Delete => counts.deletes += 1,
         }
         key.largest = key.largest.max(key.size);
-        key.requests = key.requests.saturating_add(1);
 
         // Merged logs are not quite in order, but the time of a cache never runs backwards.
         let since = record
@@ -144,7 +151,7 @@ impl Builder {
         );
         counts.seconds = counts.seconds.max(u32::try_from(since)?);
 
-        self.spool.push(&Request {
+        self.spool.push_operation(&Request {
             key: number,
             op,
             size,
@@ -154,26 +161,35 @@ impl Builder {
         })
     }
 
-    /// Completes the statistics and the spool. Fails if the trace has no reads.
-    pub(super) fn finish(self, name: &str) -> Result<Trace> {
-        ensure!(self.operations.reads > 0, "has no requests that read");
-        let mut counts: Vec<u32> = self.keys.iter().map(|key| key.requests).collect();
-        counts.sort_unstable();
-        let hot = counts.iter().rev().take(counts.len().div_ceil(10));
-        let bytes = self.keys.iter().map(|key| u64::from(key.largest)).sum();
+    /// Completes the statistics and the spool. `read_as` is for [`TraceStats::read_as`]. Fails if the trace has no reads.
+    pub(super) fn finish(mut self, name: &str, mut read_as: String) -> Result<Trace> {
+        self.flush_batch()?;
+        let operations = (!self.keys.is_empty()).then_some(self.operations);
+        let reads = operations.map_or(self.requests, |operations| operations.reads);
+        ensure!(reads > 0, "has no requests that read an object");
+        for key in &self.keys {
+            self.bytes += u64::from(key.largest);
+            self.has_sizes |= key.largest != 1;
+        }
+        if self.skipped > 0 {
+            read_as += &format!(", skipping {} requests of size 0", self.skipped);
+        }
 
+        let mut counts = self.numbering.request_counts();
+        let cold_keys = counts.len() - counts.len().div_ceil(10);
+        counts.select_nth_unstable(cold_keys);
         let stats = TraceStats {
             trace: name.to_owned(),
-            requests: usize::try_from(self.spool.len())?,
+            requests: usize::try_from(self.requests)?,
             keys: counts.len(),
             one_hit_wonders: counts.iter().filter(|&&count| count == 1).count(),
-            hot_requests: hot.map(|&count| count as usize).sum(),
-            bytes: self
-                .keys
+            hot_requests: counts[cold_keys..]
                 .iter()
-                .any(|key| key.largest != 1)
-                .then_some(bytes),
-            operations: self.has_operations.then_some(self.operations),
+                .map(|&count| count as usize)
+                .sum(),
+            bytes: self.has_sizes.then_some(self.bytes),
+            operations,
+            read_as,
         };
         let spool = self.spool.finish(counts.len())?;
         Ok(Trace { stats, spool })
@@ -195,6 +211,7 @@ mod tests {
             hot_requests: 7,
             bytes: Some(40),
             operations: None,
+            read_as: String::new(),
         };
         assert_eq!(Trace::of(&keys, &[2; 20]).stats, expected);
     }

@@ -10,14 +10,16 @@ use std::io::{self, Read};
 
 use anyhow::{Result, ensure};
 
+use super::binary::u64_at;
 use super::builder::Builder;
 
-const MAGIC: &[u8; 8] = b"DVTRACE1";
+pub(super) const MAGIC: &[u8; 8] = b"DVTRACE1";
+const NAME: &str = "dvt";
 const HEADER: usize = 32;
 const RECORD: usize = 20;
 
-/// Reads an uncompressed trace. An error says what is damaged.
-pub(super) fn parse(reader: &mut dyn Read, all: &mut Builder) -> Result<()> {
+/// Reads an uncompressed trace. Returns the name of the format. An error says what is damaged.
+pub(super) fn parse(reader: &mut dyn Read, all: &mut Builder) -> Result<String> {
     let mut header = [0; HEADER];
     let length = fill(reader, &mut header)?;
     ensure!(
@@ -30,7 +32,7 @@ pub(super) fn parse(reader: &mut dyn Read, all: &mut Builder) -> Result<()> {
         "is not a trace: it begins with '{magic}' instead of 'DVTRACE1'"
     );
 
-    let [requests, keys, bytes] = [8, 16, 24].map(|at| field(&header, at));
+    let [requests, keys, bytes] = [8, 16, 24].map(|at| u64_at(&header, at));
     let largest = requests.max(keys);
     ensure!(
         largest < u64::from(u32::MAX),
@@ -42,7 +44,7 @@ pub(super) fn parse(reader: &mut dyn Read, all: &mut Builder) -> Result<()> {
     let mut time = 0;
     for index in 0..requests {
         if all.is_full() {
-            return Ok(());
+            return Ok(NAME.to_owned());
         }
         ensure!(
             fill(reader, &mut record)? == RECORD,
@@ -50,7 +52,7 @@ pub(super) fn parse(reader: &mut dyn Read, all: &mut Builder) -> Result<()> {
         );
         let (key, size) = checked(&mut sizes, index, &record)?;
         all.add_access(key, size)?;
-        let earlier = std::mem::replace(&mut time, field(&record, 8) >> 32);
+        let earlier = std::mem::replace(&mut time, u64_at(&record, 8) >> 32);
         ensure!(
             earlier <= time,
             "record {index} has an earlier time than the record before"
@@ -67,19 +69,19 @@ pub(super) fn parse(reader: &mut dyn Read, all: &mut Builder) -> Result<()> {
         (keys, bytes) == (found_keys, found_bytes),
         "has {keys} keys of {bytes} bytes in its header, but its records have {found_keys} keys of {found_bytes} bytes"
     );
-    Ok(())
+    Ok(NAME.to_owned())
 }
 
 /// The key and the size of a record, if it is valid. `sizes` has the size of each key so far.
 fn checked(sizes: &mut Vec<u32>, record: u64, bytes: &[u8; RECORD]) -> Result<(u64, u32)> {
-    let key = field(bytes, 0);
+    let key = u64_at(bytes, 0);
     let next = sizes.len() as u64;
     ensure!(
         key <= next,
         "record {record} has the new key {key}, but the next new key must be {next}"
     );
 
-    let size = u32::try_from(field(bytes, 8) & u64::from(u32::MAX))?;
+    let size = u32::try_from(u64_at(bytes, 8) & u64::from(u32::MAX))?;
     if key == next {
         sizes.push(size);
     }
@@ -92,13 +94,6 @@ fn checked(sizes: &mut Vec<u32>, record: u64, bytes: &[u8; RECORD]) -> Result<(u
         "record {record} is neither a read nor a write"
     );
     Ok((key, size))
-}
-
-/// Reads eight bytes as a number.
-pub(super) fn field(bytes: &[u8], at: usize) -> u64 {
-    let mut number = [0; 8];
-    number.copy_from_slice(&bytes[at..at + 8]);
-    u64::from_le_bytes(number)
 }
 
 /// Reads until the buffer is full or the input ends. Returns the number of bytes read.

@@ -1,43 +1,58 @@
 //! Traces of cache requests: built in, read from files, or generated.
 
+mod binary;
 mod builder;
-mod foreign;
+mod files;
 mod format;
+mod input;
+mod numbering;
 mod production;
 mod spool;
 mod stats;
 pub(crate) mod synthetic;
+mod text;
 mod zstd;
 
-use std::fs::{self, File};
-use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 
 use self::builder::Builder;
-use self::foreign::Columns;
+use self::files::Folder;
+pub(crate) use self::files::Format;
+use self::input::Input;
 use self::spool::Spool;
 pub(crate) use self::stats::TraceStats;
 use self::synthetic::{SHAPES, Synthetic};
-use self::zstd::Frames;
+pub(crate) use self::text::TextOptions;
 use crate::record::add_new;
+use crate::report::print_text;
 
 /// The traces that are built into this program. They are licensed under CC BY 4.0, see
 /// `benches/traces/ATTRIBUTION.md`.
 static BUILT_IN: &[(&str, &[u8])] = &[
     ("web12", include_bytes!("../../traces/web12.dvt.zst")),
     ("orm-busy", include_bytes!("../../traces/orm-busy.dvt.zst")),
+    (
+        "cloudphysics",
+        include_bytes!("../../traces/cloudphysics-io.dvt.zst"),
+    ),
 ];
 
 /// The notice that the licence of a trace requires wherever the trace is used.
 pub(crate) fn attribution(trace: &str) -> Option<&'static str> {
-    let is_built_in = BUILT_IN.iter().any(|(name, _)| *name == trace);
-    is_built_in.then_some(ATTRIBUTION)
+    match trace {
+        "web12" | "orm-busy" => Some(
+            "web12 and orm-busy: cache2k benchmark traces, copyright headissue GmbH, Jens Wilke, CC BY 4.0, keys \
+             renumbered",
+        ),
+        "cloudphysics" => Some(
+            "cloudphysics: a block trace by CloudPhysics (Waldspurger et al., FAST 2015), CC BY 4.0, keys renumbered, \
+             one size per key",
+        ),
+        _ => None,
+    }
 }
-
-const ATTRIBUTION: &str = "web12 and orm-busy: cache2k benchmark traces, copyright headissue GmbH, Jens Wilke, CC BY 4.0, \
-     keys renumbered";
 
 /// The position of a request that never comes.
 pub(crate) const NEVER: u64 = u64::MAX >> 8;
@@ -70,8 +85,17 @@ pub(crate) struct Request {
     pub(crate) time: u32,
     /// The TTL of the key's last write, in seconds; 0 for none.
     pub(crate) ttl: u32,
-    /// The position of the next read that would find this object, or [`NEVER`].
+    /// The position of the next read that would find this object, or [`NEVER`]. Set only under
+    /// [`Lookahead::NextRead`].
     pub(crate) next_read: u64,
+}
+
+/// What a replay needs to know about the future.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Lookahead {
+    Nothing,
+    /// [`Request::next_read`], which costs one more pass over the trace.
+    NextRead,
 }
 
 /// A sequence of requests to a cache. They are in a file, not in memory.
@@ -93,28 +117,38 @@ impl Trace {
         Ok(selection.load()?.remove(0))
     }
 
+    /// A trace that reads objects, each given by its key and its size.
+    pub(crate) fn of_accesses(
+        name: &str,
+        accesses: impl Iterator<Item = (u32, u32)>,
+    ) -> Result<Self> {
+        let mut builder = Builder::new(None)?;
+        for (key, size) in accesses {
+            builder.add_access(key.into(), size)?;
+        }
+        builder.finish(name, String::new())
+    }
+
     /// A trace that reads `keys`, without sizes.
     pub(crate) fn of_keys(name: &str, keys: &[u32]) -> Result<Self> {
-        let mut builder = Builder::new(None)?;
-        keys.iter()
-            .try_for_each(|&key| builder.add_access(key.into(), 1))?;
-        builder.finish(name)
+        Self::of_accesses(name, keys.iter().map(|&key| (key, 1)))
     }
 
     /// A trace with only the first `limit` reads of this one. Each object has the size of [`Self::largest_sizes`].
     pub(crate) fn reads_with_sizes(&self, limit: usize) -> Result<Self> {
         let sizes = self.largest_sizes()?;
-        let mut builder = Builder::new(None)?;
-        for key in self.read_keys()?.into_iter().take(limit) {
-            builder.add_access(key.into(), sizes[key as usize])?;
-        }
-        builder.finish(self.name())
+        let keys = self.read_keys()?.into_iter().take(limit);
+        // A key that only missed in the traced cache has no size, but its reads still count.
+        Self::of_accesses(
+            self.name(),
+            keys.map(|key| (key, sizes[key as usize].max(1))),
+        )
     }
 
     /// For each key, the largest size that a request gives its object, in bytes.
     pub(crate) fn largest_sizes(&self) -> Result<Vec<u32>> {
         let mut sizes = vec![0; self.distinct()];
-        self.each_chunk(|requests| {
+        self.each_chunk(Lookahead::Nothing, |requests| {
             for request in requests {
                 let size = &mut sizes[request.key as usize];
                 *size = request.size.max(*size);
@@ -156,14 +190,18 @@ impl Trace {
     }
 
     /// Calls `visit` with all requests in order, some thousands at a time.
-    pub(crate) fn each_chunk(&self, visit: impl FnMut(&[Request]) -> Result<()>) -> Result<()> {
-        self.spool.each_chunk(visit)
+    pub(crate) fn each_chunk(
+        &self,
+        lookahead: Lookahead,
+        visit: impl FnMut(&[Request]) -> Result<()>,
+    ) -> Result<()> {
+        self.spool.each_chunk(lookahead, visit)
     }
 
     /// The key of each read. They are in memory, so the trace should have been loaded with a limit.
     pub(crate) fn read_keys(&self) -> Result<Vec<u32>> {
         let mut keys = Vec::new();
-        self.each_chunk(|requests| {
+        self.each_chunk(Lookahead::Nothing, |requests| {
             keys.extend(
                 requests
                     .iter()
@@ -204,28 +242,32 @@ impl Trace {
 impl Trace {
     /// A trace that reads `keys`, whose objects have `sizes`.
     pub(crate) fn of(keys: &[u32], sizes: &[u32]) -> Self {
-        let mut builder = Builder::new(None).expect("a temporary file");
-        for &key in keys {
-            builder
-                .add_access(key.into(), sizes[key as usize])
-                .expect("room");
-        }
-        builder.finish("t").expect("requests")
+        let accesses = keys.iter().map(|&key| (key, sizes[key as usize]));
+        Self::of_accesses("t", accesses).expect("a temporary file")
     }
 
     pub(crate) fn of_csv(text: &str) -> Self {
-        Self::parsed(|all| foreign::csv(&mut text.as_bytes(), None, all)).expect("a valid trace")
+        let (dialect, options) = (text::Dialect::Any, TextOptions::default());
+        Self::parsed(|all| text::read(&mut text.as_bytes(), dialect, options, all))
+            .expect("a valid trace")
     }
 
-    fn parsed(read: impl FnOnce(&mut Builder) -> Result<()>) -> Result<Self> {
+    fn parsed(read: impl FnOnce(&mut Builder) -> Result<String>) -> Result<Self> {
         let mut builder = Builder::new(None)?;
-        read(&mut builder)?;
-        builder.finish("t")
+        let read_as = read(&mut builder)?;
+        builder.finish("t", read_as)
+    }
+
+    fn keys_and_sizes(&self) -> Vec<(u32, u32)> {
+        let requests = self.requests().into_iter();
+        requests
+            .map(|request| (request.key, request.size))
+            .collect()
     }
 
     fn requests(&self) -> Vec<Request> {
         let mut all = Vec::new();
-        let read = self.each_chunk(|requests| {
+        let read = self.each_chunk(Lookahead::NextRead, |requests| {
             all.extend(requests);
             Ok(())
         });
@@ -238,15 +280,16 @@ impl Trace {
 const MIN_OBJECTS: u64 = 40;
 
 /// The user's choice of the cache traces to load.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TraceSelection {
     /// A directory with further trace files.
     pub(crate) folder: Option<PathBuf>,
     /// The names of the traces, or paths of files. If empty, all traces in `folder` are used, or without a folder
     /// all built-in and generated ones.
     pub(crate) names: Vec<String>,
-    /// The columns to read from CSV files, for files whose first line does not name them.
-    pub(crate) columns: Option<Columns>,
+    /// The format of all files. Without it, their names tell their formats.
+    pub(crate) format: Option<Format>,
+    pub(crate) text: TextOptions,
     /// The most requests to take from a file or a built-in trace.
     pub(crate) limit: Option<u64>,
     /// The number of keys and requests, and the seed, for generated traces.
@@ -254,109 +297,90 @@ pub(crate) struct TraceSelection {
 }
 
 impl TraceSelection {
-    /// Loads the traces. A file of the directory replaces a built-in or generated trace of the same name.
-    /// Fails if a file is damaged, the directory has no traces, or a name is unknown.
+    /// Loads the traces, and prints how each file was read. A file of the directory replaces a built-in or generated trace
+    /// of the same name. Fails if a file is damaged or ambiguous, a name is unknown, or an option applies to no file.
     pub(crate) fn load(&self) -> Result<Vec<Trace>> {
-        let files = self.folder.as_deref().map_or(Ok(Vec::new()), files)?;
-        let mut known: Vec<&str> = files.iter().map(|(name, _)| name.as_str()).collect();
+        let folder = match &self.folder {
+            Some(path) => Folder::list(path, self.format)?,
+            None => Folder::default(),
+        };
+        if !folder.unknown.is_empty() {
+            let files = folder.unknown.join(", ");
+            print_text(&format!(
+                "Skipped {files}: the names tell no format. Pass format= to read them."
+            ));
+        }
+
+        let mut known: Vec<&str> = folder
+            .traces
+            .iter()
+            .map(|(name, _)| name.as_str())
+            .collect();
         add_new(&mut known, BUILT_IN.iter().map(|(name, _)| *name));
         add_new(&mut known, SHAPES.map(|(name, _)| name));
-
-        let load = |name: &str| {
-            if let Some((_, path)) = files.iter().find(|(other, _)| other == name) {
-                self.read(name, path)
-            } else if let Some((_, bytes)) = BUILT_IN.iter().find(|(other, _)| *other == name) {
-                let mut all = Builder::new(self.limit)?;
-                format::parse(&mut BufReader::new(Frames::new(*bytes)), &mut all)?;
-                all.finish(name)
-            } else if let Some(shape) = SHAPES.iter().find(|(other, _)| *other == name) {
-                self.synthetic.make(*shape)
-            } else if Path::new(name).is_dir() {
-                bail!("{name} is a folder: for all its traces, write traces={name} ")
-            } else if name.contains(['/', '.']) || Path::new(name).exists() {
-                self.read(name, Path::new(name))
-            } else {
-                let known = known.join(", ");
-                bail!("no trace is called '{name}'; there are {known}, and files by their path")
-            }
+        let names = match (self.names.len(), folder.traces.len()) {
+            (0, 0) => known.clone(),
+            (0, files) => known[..files].to_vec(),
+            _ => self.names.iter().map(String::as_str).collect(),
         };
 
-        match (self.names.len(), files.len()) {
-            (0, 0) => known.iter().map(|name| load(name)).collect(),
-            (0, _) => files.iter().map(|(name, _)| load(name)).collect(),
-            _ => self.names.iter().map(|name| load(name)).collect(),
+        let mut traces = Vec::new();
+        let mut formats = Vec::new();
+        for name in names {
+            let path =
+                if let Some((_, path)) = folder.traces.iter().find(|(other, _)| other == name) {
+                    path.as_path()
+                } else if let Some(trace) = self.without_file(name)? {
+                    traces.push(trace);
+                    continue;
+                } else if Path::new(name).is_dir() {
+                    bail!("{name} is a folder: for all its traces, write traces={name} ")
+                } else if name.contains(['/', '.']) || Path::new(name).exists() {
+                    Path::new(name)
+                } else {
+                    let known = known.join(", ");
+                    bail!("no trace is called '{name}'; there are {known}, and files by their path")
+                };
+
+            let (trace, format) =
+                files::read(name, path, self).with_context(|| path.display().to_string())?;
+            if let Some(reading) = trace.stats.reading() {
+                print_text(&reading);
+            }
+            traces.push(trace);
+            formats.push(format);
         }
+
+        ensure!(
+            self.format.is_none() || !formats.is_empty(),
+            "format= applies to files, but all traces are built in or generated"
+        );
+        let has_text = formats
+            .iter()
+            .any(|format| matches!(format, Format::Text(_)));
+        ensure!(
+            self.text == TextOptions::default() || has_text,
+            "columns= and header= apply to text files, but none of the traces is one"
+        );
+        Ok(traces)
     }
 
-    fn read(&self, name: &str, path: &Path) -> Result<Trace> {
-        let read = || {
-            let mut reader: Box<dyn BufRead> = Box::new(BufReader::new(File::open(path)?));
-            if path.extension().is_some_and(|end| end == "zst") {
-                reader = Box::new(BufReader::new(Frames::new(reader)));
-            }
+    /// The built-in or generated trace with this name, if there is one.
+    fn without_file(&self, name: &str) -> Result<Option<Trace>> {
+        if let Some((_, bytes)) = BUILT_IN.iter().find(|(other, _)| *other == name) {
             let mut all = Builder::new(self.limit)?;
-            match Format::of(path) {
-                Some((_, Format::Dvt)) => format::parse(&mut reader, &mut all)?,
-                Some((_, Format::Csv)) => foreign::csv(&mut reader, self.columns, &mut all)?,
-                Some((_, Format::OracleGeneral)) => foreign::oracle_general(&mut reader, &mut all)?,
-                None => bail!("its name does not tell its format: {FILE_NAMES}"),
-            }
-            all.finish(name)
-        };
-        read().with_context(|| path.display().to_string())
-    }
-}
-
-/// The supported patterns of file names, for error messages.
-const FILE_NAMES: &str = "NAME.csv, NAME.sort, NAME.oracleGeneral or NAME.dvt, each also with .zst";
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Format {
-    /// Dovetail's own format, `.dvt`.
-    Dvt,
-    /// Lines of text with columns.
-    Csv,
-    /// The binary format of the public collections of traces.
-    OracleGeneral,
-}
-
-impl Format {
-    /// Derives the name of a trace and its format from the name of its file.
-    pub(crate) fn of(path: &Path) -> Option<(String, Self)> {
-        let file = path.file_name()?.to_str()?;
-        let file = file.strip_suffix(".zst").unwrap_or(file);
-        let file = file.strip_suffix(".bin").unwrap_or(file);
-        match file.rsplit_once('.')? {
-            (name, "dvt") => Some((name.to_owned(), Self::Dvt)),
-            // Twitter's traces have names such as `cluster52.sort.zst`.
-            (name, "csv" | "sort") => Some((name.to_owned(), Self::Csv)),
-            // Published file names may have further suffixes, as in `cluster52.oracleGeneral.sample10.zst`.
-            _ => {
-                let (name, rest) = file.split_once(".oracleGeneral")?;
-                Some((format!("{name}{rest}"), Self::OracleGeneral))
-            }
+            format::parse(&mut Input::open(*bytes)?.reader, &mut all)?;
+            return all.finish(name, String::new()).map(Some);
         }
+        let shape = SHAPES.iter().find(|(other, _)| *other == name);
+        shape.map(|shape| self.synthetic.make(*shape)).transpose()
     }
-}
-
-/// The traces in a directory, sorted by name.
-fn files(folder: &Path) -> Result<Vec<(String, PathBuf)>> {
-    let shown = folder.display();
-    let mut files = Vec::new();
-    for entry in fs::read_dir(folder).with_context(|| format!("reading {shown}"))? {
-        let path = entry.with_context(|| format!("reading {shown}"))?.path();
-        files.extend(Format::of(&path).map(|(name, _)| (name, path)));
-    }
-    files.sort();
-    if let Some(pair) = files.windows(2).find(|pair| pair[0].0 == pair[1].0) {
-        bail!("{shown} contains the trace {} twice", pair[0].0);
-    }
-    ensure!(!files.is_empty(), "{shown} contains no trace: {FILE_NAMES}");
-    Ok(files)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn folder(name: &str) -> PathBuf {
@@ -392,7 +416,11 @@ mod tests {
         assert_eq!((by_path[0].name(), by_path.len()), (path.as_str(), 1));
         fs::remove_dir_all(&folder).unwrap();
         assert_eq!(own[0].requests(), small().requests());
-        assert!(unknown.to_string().contains("web12, orm-busy, zipf"));
+        assert!(
+            unknown
+                .to_string()
+                .contains("web12, orm-busy, cloudphysics, zipf")
+        );
     }
 
     #[test]
@@ -419,23 +447,58 @@ not read
     }
 
     #[test]
-    fn name_of_a_file_tells_the_format_and_the_name_of_the_trace() {
-        for (file, expected) in [
-            ("a/keys.dvt.zst", Some(("keys", Format::Dvt))),
-            ("w.1.csv", Some(("w.1", Format::Csv))),
+    fn format_reads_files_of_any_name_and_is_checked_against_their_contents() {
+        let folder = folder("format");
+        fs::write(folder.join("queries"), "a b\nc\na b\n").unwrap();
+        fs::write(folder.join("own"), format::encode(&small())).unwrap();
+        fs::write(folder.join("zeros.csv"), [0; 24]).unwrap();
+        let load = |file: &str, format: &str| {
+            let selection = TraceSelection {
+                names: vec![file.replace('@', &folder.display().to_string())],
+                format: Format::named(format),
+                ..TraceSelection::default()
+            };
+            match selection.load() {
+                Ok(traces) => format!("{:?}", traces[0].keys_and_sizes()),
+                Err(error) => format!("{error:#}"),
+            }
+        };
+
+        let results = [
+            (load("@/queries", "txt"), "[(0, 1), (1, 1), (0, 1)]"),
+            (load("@/own", ""), "[(0, 5), (1, 7), (0, 5)]"),
             (
-                "w44.oracleGeneral.bin.zst",
-                Some(("w44", Format::OracleGeneral)),
+                load("@/queries", ""),
+                "does not tell its format: pass format=",
             ),
             (
-                "c.oracleGeneral.sample10.zst",
-                Some(("c.sample10", Format::OracleGeneral)),
+                load("@/queries", "twitter"),
+                "line 1: has fewer than the 7 columns",
             ),
-            ("README.md", None),
-        ] {
-            let expected = expected.map(|(name, format)| (name.to_owned(), format));
-            assert_eq!(Format::of(Path::new(file)), expected);
+            (
+                load("@/own", "oracleGeneral"),
+                "has the header of another format",
+            ),
+            (load("@/zeros.csv", ""), "is not text: pass format="),
+            (load("cloudphysics", "csv"), "format= applies to files"),
+        ];
+        fs::remove_dir_all(&folder).unwrap();
+        for (result, part) in results {
+            assert!(result.contains(part), "{result}");
         }
+    }
+
+    #[test]
+    fn folder_tells_apart_formats_of_one_trace_and_names_unknown_files() {
+        let path = folder("mixed");
+        for file in ["a.csv", "a.txt", "b.lcs.zst", "c.dat", "README.txt"] {
+            fs::write(path.join(file), "").unwrap();
+        }
+        let folder = Folder::list(&path, None).unwrap();
+        fs::remove_dir_all(&path).unwrap();
+        let names = Vec::from_iter(folder.traces.iter().map(|(name, _)| name));
+        assert_eq!(names, ["a.csv", "a.txt", "b"]);
+        assert_eq!(folder.unknown, ["c.dat"]);
     }
 
     #[test]
@@ -478,8 +541,12 @@ not read
 
     #[test]
     fn built_in_traces_are_complete() {
-        let traces = ["web12", "orm-busy"].map(|name| Trace::named(name, usize::MAX).unwrap());
+        let traces = ["web12", "orm-busy", "cloudphysics"]
+            .map(|name| Trace::named(name, usize::MAX).unwrap());
         let sums = traces.map(|trace| (trace.stats.requests, trace.distinct()));
-        assert_eq!(sums, [(95_607, 13_756), (5_000_000, 76_349)]);
+        assert_eq!(
+            sums,
+            [(95_607, 13_756), (5_000_000, 76_349), (113_872, 48_974)]
+        );
     }
 }

@@ -30,13 +30,13 @@ pub(super) enum Layout {
 
 impl Layout {
     /// Recognizes the format by the cells of the first line.
-    pub(super) fn of(cells: &[&[u8]]) -> Option<Self> {
+    pub(super) fn of(cells: &[String]) -> Option<Self> {
         if let [_, _, _, _, _, .., op, _] = cells
-            && operation(op).is_ok()
+            && operation(op.as_bytes()).is_ok()
         {
             return Some(Self::Twitter);
         }
-        let column = |name: &str| cells.iter().position(|cell| *cell == name.as_bytes());
+        let column = |name: &str| cells.iter().position(|cell| cell == name);
         Some(Self::Meta {
             key: column("key")?,
             op: column("op")?,
@@ -46,6 +46,28 @@ impl Layout {
             ttl: column("ttl"),
             op_time: column("op_time"),
         })
+    }
+
+    /// Says how the lines are read.
+    pub(super) fn description(self) -> String {
+        let (publisher, key, sizes) = match self {
+            Self::Twitter => ("Twitter", 1, vec![2, 3]),
+            Self::Meta {
+                key,
+                size,
+                key_size,
+                ..
+            } => ("Meta", key, key_size.into_iter().chain([size]).collect()),
+        };
+        let sizes: Vec<String> = sizes
+            .iter()
+            .map(|index| format!("column {}", index + 1))
+            .collect();
+        format!(
+            "{publisher}'s format with operations, with keys from column {} and sizes from {}",
+            key + 1,
+            sizes.join(" plus ")
+        )
     }
 
     /// The request of a line, and how often it occurs in a row.

@@ -13,11 +13,35 @@ pub(crate) struct TraceStats {
     pub(crate) one_hit_wonders: usize,
     /// The number of requests for the most requested tenth of the keys.
     pub(crate) hot_requests: usize,
-    /// The size of all objects in bytes, each at its largest; `None` if they have no sizes.
+    /// The size of all objects in bytes; `None` if they have no sizes. An object counts with its first size, as in
+    /// libCacheSim. In a trace with operations, where that is often unknown, it counts with its largest size.
     pub(crate) bytes: Option<u64>,
     /// `None` if the format has no operations, so that each request is a read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) operations: Option<Operations>,
+    /// The format of the file, and the source of keys and sizes. Empty for a built-in or generated trace.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) read_as: String,
+}
+
+impl TraceStats {
+    /// A sentence that lets the user check how a file was read. `None` if the trace is not from a file.
+    pub(crate) fn reading(&self) -> Option<String> {
+        let Self {
+            trace,
+            read_as,
+            requests,
+            keys,
+            ..
+        } = self;
+        let bytes = self
+            .bytes
+            .map(|bytes| format!(" of {bytes} bytes in total"));
+        let bytes = bytes.unwrap_or_default();
+        (!read_as.is_empty()).then(|| {
+            format!("Read {trace} as {read_as}: {requests} requests for {keys} objects{bytes}.")
+        })
+    }
 }
 
 /// The numbers of requests of each kind.

@@ -31,7 +31,7 @@ pub(crate) const SHAPES: [Shape; 3] = [
     ("shift", Synthetic::shift),
 ];
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Synthetic {
     /// The number of keys to choose from.
     pub(crate) keys: u32,

@@ -5,6 +5,9 @@ use std::io::{self, BufRead, Read};
 use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
+/// Publishers compress with `zstd --long`, whose window can be this large.
+const WINDOW_BYTES_MAX: u64 = 1 << 31;
+
 /// A reader that decompresses all zstd frames of its source, one after the other.
 pub(super) struct Frames<R> {
     source: R,
@@ -14,9 +17,11 @@ pub(super) struct Frames<R> {
 
 impl<R: BufRead> Frames<R> {
     pub(super) fn new(source: R) -> Self {
+        let mut frame = FrameDecoder::new();
+        frame.set_max_window_size(WINDOW_BYTES_MAX);
         Self {
             source,
-            frame: FrameDecoder::new(),
+            frame,
             is_in_frame: false,
         }
     }

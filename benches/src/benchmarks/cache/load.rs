@@ -46,6 +46,8 @@ pub(super) struct CacheLoad<'a> {
     pub(super) values: Values,
     /// The percentage of the keys that are written with a TTL.
     pub(super) ttl_percent: u32,
+    /// The number of GETs at the start whose hits do not count.
+    pub(super) warm_up: usize,
     /// The most requests that are sent together.
     pub(super) depth: usize,
     /// Requests per second; infinite for no limit.
@@ -54,7 +56,7 @@ pub(super) struct CacheLoad<'a> {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Answered {
-    /// GETs that hit.
+    /// GETs after the warm-up that hit.
     pub(super) hits: u64,
     /// The SETs that have succeeded, without and with a TTL. Each has created a key.
     pub(super) stored: [u64; 2],
@@ -121,11 +123,11 @@ impl CacheLoad<'_> {
                     _ => answered.stored[usize::from(self.has_ttl(key))] += 1,
                 }
             }
-            for &key in &self.keys[from..next] {
+            for (position, &key) in (from..).zip(&self.keys[from..next]) {
                 match client.answer()? {
                     Value::Error(error) => answered.fail(&error),
                     Value::NullBulk => missed.push(key),
-                    _ => answered.hits += 1,
+                    _ => answered.hits += u64::from(position >= self.warm_up),
                 }
             }
         }
@@ -186,11 +188,12 @@ mod tests {
         addr
     }
 
-    fn run(keys: &[u32], depth: usize, refused: Option<u32>) -> Answered {
+    fn run(keys: &[u32], warm_up: usize, depth: usize, refused: Option<u32>) -> Answered {
         let load = CacheLoad {
             keys,
             values: Values::new(vec![1; 4]),
             ttl_percent: 50,
+            warm_up,
             depth,
             rate: f64::INFINITY,
         };
@@ -201,14 +204,19 @@ mod tests {
     #[test]
     fn batched_gets_have_the_same_hits_as_single_gets() {
         for depth in [1, 2, 3, 16] {
-            let answered = run(&[0, 1, 0, 2, 2, 1, 3, 0], depth, None);
+            let answered = run(&[0, 1, 0, 2, 2, 1, 3, 0], 0, depth, None);
             assert_eq!((answered.hits, answered.stored), (4, [2, 2]), "{depth}");
         }
     }
 
     #[test]
+    fn hits_of_the_warm_up_do_not_count() {
+        assert_eq!(run(&[0, 1, 0, 1, 0], 3, 2, None).hits, 2);
+    }
+
+    #[test]
     fn refused_writes_are_no_failures() {
-        let answered = run(&[0, 1, 0, 1], 2, Some(1));
+        let answered = run(&[0, 1, 0, 1], 0, 2, Some(1));
         assert_eq!((answered.hits, answered.refused), (1, 2));
         assert_eq!((answered.stored, answered.failed.errors), ([0, 1], 0));
     }

@@ -8,20 +8,24 @@ mod load;
 use std::net::ToSocketAddrs as _;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use dovetail_backends::eviction::POLICIES;
 use dovetail_seam::eviction::Scope;
 use dovetail_testkit::value::write_request;
 
 use self::load::{Answered, CacheLoad, Values};
 use super::common::{CORES, PIPELINE, megabytes, put_errors, values_beside};
+use super::eviction::loaded::Loaded;
 use super::eviction::replay::{Policy, Settings};
+use super::eviction::sweep::{self, Variant};
 use super::eviction::{
-    self, COLUMNS, HIT_RATIO, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES, trace_of,
+    COLUMNS, FORMAT, HEADER, HIT_RATIO, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES, WARM_UP,
+    trace_of, warm_up_of,
 };
 use crate::load::{Client, key_name};
 use crate::measure::Process;
-use crate::parameters::{Parameter, Role, number, values_of};
-use crate::record::Row;
+use crate::parameters::{Parameter, Role, Scenario, number, values_of};
+use crate::plugins;
+use crate::record::{Row, distinct};
+use crate::report::print_text;
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Kind, System};
 use crate::trace::Trace;
@@ -76,8 +80,11 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         )
         .with_role(Role::List),
         Parameter::switch("flush", "allow a running server that has keys"),
+        WARM_UP,
         TRACES,
+        FORMAT,
         COLUMNS,
+        HEADER,
         TRACE_KEYS,
         TRACE_REQUESTS,
         CORES,
@@ -112,6 +119,8 @@ const SPEED: &str = "speed";
 /// Measures in three passes: the memory that each trace needs without a limit, the highest rate of
 /// each server, and then the hit ratio of each policy, with one `maxmemory` and rate for all.
 fn round(round: &mut Round) -> Result<()> {
+    let policies = policies(values_of(&round.params, "policy"));
+    let variants = sweep::variants_of(round.benchmark, &round.params, &policies)?;
     let traces = load_reads(round)?;
     let live = values_of(&round.params, "live");
     if !live.is_empty() && values_of(&round.params, "server").is_empty() {
@@ -119,8 +128,9 @@ fn round(round: &mut Round) -> Result<()> {
     }
     let running = live.iter().map(|text| running_server(text));
     round.systems.extend(running);
-    let policies = policies(values_of(&round.params, "policy"));
+    let contenders = contenders(&round.systems, &variants)?;
 
+    print_text("Step 1 of 3: measuring how much memory the keys take in each server");
     round.measure_each(|trial, row| {
         with_cache(trial, |client, _| {
             fill(trial, client, trace_of(trial, &traces)?, row)
@@ -131,6 +141,7 @@ fn round(round: &mut Round) -> Result<()> {
         return Ok(());
     }
 
+    print_text("Step 2 of 3: choosing a request rate that every server can sustain");
     round.measure_each(|trial, row| {
         let trace = trace_of(trial, &traces)?;
         let maxmemory = maxmemory(trial, &sizes)?;
@@ -153,38 +164,45 @@ fn round(round: &mut Round) -> Result<()> {
     })?;
     let speeds = std::mem::take(&mut round.results.rows);
 
-    round.set_values("policy", policies);
-    round.split_systems_by("policy");
+    let rate_of = |scenario: &Scenario| {
+        let rows = speeds.iter().filter(|row| row.scenario == *scenario);
+        let slowest = rows.filter_map(|row| row.value_of(SPEED)).reduce(f64::min);
+        number(scenario.text_of("rate")).or(slowest.map(|rate| RATE_SHARE * rate))
+    };
+
+    round.systems = contenders.iter().map(|one| one.system.clone()).collect();
+    announce_replays(round, &traces, rate_of);
     round.measure_each(|trial, row| {
-        let slowest = values_beside(row, &speeds, SPEED, |_| true).reduce(f64::min);
-        let rate = number(trial.scenario.text_of("rate")).or(slowest.map(|rate| RATE_SHARE * rate));
-        let rate = rate.context("no server has any of the policies")?;
+        let contender = contenders
+            .iter()
+            .find(|one| one.system.name == trial.system.name);
+        let Contender {
+            server, variant, ..
+        } = contender.context("the system is unknown")?;
+        let rate = rate_of(trial.scenario).context("no server has any of the policies")?;
         let trace = trace_of(trial, &traces)?;
         let maxmemory = maxmemory(trial, &sizes)?;
 
         with_cache(trial, |client, process| {
-            limit(client, maxmemory, &trial.system.variant)?;
+            limit(client, maxmemory, &variant.policy)?;
             measure(trial, client, process, trace, rate, row)
         })?;
         row.detail("maxmemory", maxmemory);
 
-        let name = |other: &Row| format!("{} {}", other.system, trial.system.variant);
-        let is_same = |other: &Row| name(other) == trial.system.name;
+        let is_same = |other: &Row| other.system == *server;
         let growth = values_beside(row, &sizes, GROWTH, is_same).next();
         let empty = values_beside(row, &sizes, EMPTY, is_same).next();
         let share = growth
             .zip(empty)
             .map(|(growth, empty)| (maxmemory - empty) / growth);
-        simulate(trial, trace, share, row)?;
+        simulate(trial, variant, trace, share, row)?;
         row.detail("B/key", growth.map(|bytes| bytes / trace.distinct() as f64));
         Ok(())
     })?;
 
     round.derive_detail("points above best peer", |row, all| {
-        let is_same_policy_peer = |peer: &Row| {
-            peer.kind == Kind::Peer
-                && peer.system.rsplit(' ').next() == row.system.rsplit(' ').next()
-        };
+        let is_same_policy_peer =
+            |peer: &Row| peer.kind == Kind::Peer && policy_setting(peer) == policy_setting(row);
         Some(
             row.value_of(HIT_RATIO)?
                 - values_beside(row, all, HIT_RATIO, is_same_policy_peer).reduce(f64::max)?,
@@ -193,13 +211,83 @@ fn round(round: &mut Round) -> Result<()> {
     Ok(())
 }
 
+fn policy_setting(row: &Row) -> Option<&String> {
+    row.settings
+        .iter()
+        .find(|setting| setting.starts_with("policy="))
+}
+
+/// A server with a policy.
+struct Contender {
+    system: System,
+    /// The name of the server without the policy.
+    server: String,
+    variant: Variant,
+}
+
+/// Pairs each server with each variant of the policies. Only Dovetail has parameters, so a peer runs each policy once.
+fn contenders(servers: &[System], variants: &[Variant]) -> Result<Vec<Contender>> {
+    let is_swept = variants.iter().any(|variant| variant.values.is_some());
+    ensure!(
+        !is_swept || servers.iter().any(|server| server.kind != Kind::Peer),
+        "the parameters of policies apply only to a Dovetail server that the benchmark starts: add server=dovetail"
+    );
+
+    let plain = distinct(
+        variants
+            .iter()
+            .map(|variant| Variant::plain(&variant.policy)),
+    );
+    let mut all = Vec::new();
+    for server in servers {
+        let own = if server.kind == Kind::Peer {
+            &plain
+        } else {
+            variants
+        };
+        for variant in own {
+            let mut system = match variant.values {
+                Some(_) => {
+                    server.with_options(["--maxmemory-policy-parameters", &variant.directive()])
+                }
+                None => server.clone(),
+            };
+            system.name = format!("{} {}", server.name, variant.name());
+            system.settings.push(format!("policy={}", variant.policy));
+            system.settings.extend_from_slice(&variant.settings);
+            all.push(Contender {
+                system,
+                server: server.name.clone(),
+                variant: variant.clone(),
+            });
+        }
+    }
+    Ok(all)
+}
+
+/// Says how long the measurements will take. They run at fixed rates, so that is known in advance.
+fn announce_replays(round: &Round, traces: &[Trace], rate_of: impl Fn(&Scenario) -> Option<f64>) {
+    let seconds_of = |scenario: &Scenario| {
+        let trace = traces
+            .iter()
+            .find(|trace| trace.name() == scenario.text_of("trace"))?;
+        Some(trace.stats.requests as f64 / rate_of(scenario)?)
+    };
+    let scenarios = round.scenarios();
+    let replays = scenarios.len() * round.systems.len();
+    let seconds = scenarios.iter().filter_map(seconds_of).sum::<f64>() * round.systems.len() as f64;
+    print_text(&format!(
+        "Step 3 of 3: measuring hit ratios (replays: {replays}, at least {seconds:.0} s in total)"
+    ));
+}
+
 /// Loads the reads of the traces. They keep their sizes unless the parameter `bytes` replaces them.
 fn load_reads(round: &mut Round) -> Result<Vec<Trace>> {
     let gets = round.scenarios()[0].u32_of("gets");
     let has_one_size = !values_of(&round.params, "bytes").is_empty();
-    let mut traces = eviction::load_traces(round, Some(gets))?;
 
-    for trace in &mut traces {
+    let mut all = Vec::new();
+    for trace in &Loaded::for_round(round, Some(gets))?.traces {
         if trace.stats.operations.is_some() {
             let remark = format!(
                 "{}: only its reads are sent; miss-ratio replays all operations",
@@ -207,17 +295,19 @@ fn load_reads(round: &mut Round) -> Result<Vec<Trace>> {
             );
             round.results.remarks.push(remark);
         }
-        *trace = if trace.has_sizes() && !has_one_size {
+        let mut reads = if trace.has_sizes() && !has_one_size {
             trace.reads_with_sizes(gets as usize)?
         } else {
             let mut keys = trace.read_keys()?;
             keys.truncate(gets as usize);
             Trace::of_keys(trace.name(), &keys)?
         };
+        reads.stats.read_as.clone_from(&trace.stats.read_as);
+        all.push(reads);
     }
 
-    round.results.traces = traces.iter().map(|trace| trace.stats.clone()).collect();
-    Ok(traces)
+    round.results.traces = all.iter().map(|trace| trace.stats.clone()).collect();
+    Ok(all)
 }
 
 /// Whether `policy` is a whole value of `maxmemory-policy`, and not only the name of an algorithm.
@@ -230,7 +320,10 @@ pub(crate) fn is_directive_value(policy: &str) -> bool {
 fn policies(given: &[String]) -> Vec<String> {
     let mut names: Vec<&str> = given.iter().map(String::as_str).collect();
     if names.is_empty() {
-        let rows = POLICIES.iter().filter(|row| !row.volatile_only);
+        let rows = plugins::backends()
+            .eviction_policies()
+            .iter()
+            .filter(|row| !row.volatile_only);
         names.extend(rows.map(|row| row.name));
     }
     let complete = |name: &str| {
@@ -358,6 +451,7 @@ fn cache_load<'a>(
         keys,
         values: values_of_keys(trial, trace)?,
         ttl_percent: trial.scenario.u32_of(WITH_TTL),
+        warm_up: usize::try_from(warm_up_of(trial.scenario, trace)?)?,
         depth: trial.scenario.usize_of("pipeline"),
         rate,
     })
@@ -365,7 +459,13 @@ fn cache_load<'a>(
 
 /// Adds the hit ratios that the simulator gets with a cache as large as the server's. `share` is the part of all objects
 /// that fits into the server's `maxmemory`.
-fn simulate(trial: Trial<'_>, trace: &Trace, share: Option<f64>, row: &mut Row) -> Result<()> {
+fn simulate(
+    trial: Trial<'_>,
+    variant: &Variant,
+    trace: &Trace,
+    share: Option<f64>,
+    row: &mut Row,
+) -> Result<()> {
     let capacity = if trace.has_sizes() {
         share.map(|share| share * trace.footprint() as f64)
     } else {
@@ -381,15 +481,22 @@ fn simulate(trial: Trial<'_>, trace: &Trace, share: Option<f64>, row: &mut Row) 
     )]
     let capacity = capacity.max(1.0) as u64;
 
-    let mut columns = vec![("LRU hit %", "exact-lru"), ("Belady hit %", "belady")];
+    let mut columns = vec![
+        ("LRU hit %", "exact-lru", None),
+        ("Belady hit %", "belady", None),
+    ];
     // A peer's policy of the same name is other code, and the simulated keys have no TTLs.
-    let own = trial.system.variant.as_str();
+    let own = variant.policy.as_str();
     if trial.system.kind != Kind::Peer && own.starts_with(Scope::AllKeys.prefix()) {
-        columns.insert(0, ("simulated hit %", own));
+        columns.insert(0, ("simulated hit %", own, variant.values));
     }
-    for (label, policy) in columns {
-        let policy = Policy::named(policy)?;
-        let outcome = policy.replay(trace, capacity, &Settings::DEFAULT, trial.seed)?;
+    for (label, policy, parameters) in columns {
+        let settings = Settings {
+            parameters,
+            warm_up: warm_up_of(trial.scenario, trace)?,
+            ..Settings::DEFAULT
+        };
+        let outcome = Policy::named(policy)?.replay(trace, capacity, &settings, trial.seed)?;
         row.detail(label, 100.0 * outcome.hits as f64 / outcome.reads as f64);
     }
     Ok(())
@@ -410,11 +517,13 @@ fn measure(
     let evicted_before = evicted(client)?;
     let gets = trace.read_keys()?;
     let before = usage()?;
-    let answered = cache_load(trial, trace, &gets, rate)?.send_all(client)?;
+    let load = cache_load(trial, trace, &gets, rate)?;
+    let answered = load.send_all(client)?;
+    let counted = (gets.len() - load.warm_up) as f64;
     let requests = gets.len() as f64;
     let both = usage()?.zip(before);
 
-    row.higher_is_better(HIT_RATIO, 100.0 * answered.hits as f64 / requests);
+    row.higher_is_better(HIT_RATIO, 100.0 * answered.hits as f64 / counted);
     row.lower_is_better(
         "server CPU time per GET, including SETs on a miss, us",
         both.map(|(after, before)| 1e6 * (after.cpu - before.cpu) / requests),
@@ -457,8 +566,9 @@ mod tests {
     use std::io::{Read as _, Write as _};
     use std::net::TcpListener;
 
+    use dovetail_seam::eviction::ParameterValues;
+
     use super::*;
-    use crate::parameters::Scenario;
     use crate::server::Testbed;
 
     fn error_with(text: &str) -> String {
@@ -473,6 +583,32 @@ mod tests {
             is_first: true,
         };
         with_cache(trial, |_, _| Ok(())).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn only_dovetail_runs_each_variant_of_a_policy() {
+        let variants = ["kin=0.1", "kin=0.2"].map(|setting| Variant {
+            settings: vec![setting.to_owned()],
+            values: Some(ParameterValues::default()),
+            ..Variant::plain("allkeys-2q")
+        });
+        let servers = [
+            System::new("dovetail", Kind::Dovetail(String::new()), []),
+            System::new("redis", Kind::Peer, []),
+        ];
+        let all = contenders(&servers, &variants).unwrap();
+        let names = Vec::from_iter(all.iter().map(|one| one.system.name.as_str()));
+        assert_eq!(
+            names,
+            [
+                "dovetail allkeys-2q kin=0.1",
+                "dovetail allkeys-2q kin=0.2",
+                "redis allkeys-2q"
+            ]
+        );
+        let options = r#"["--maxmemory-policy-parameters", "2q.kin=0.2"]"#;
+        assert!(format!("{:?}", all[1].system).contains(options));
+        assert!(contenders(&servers[1..], &variants).is_err());
     }
 
     #[test]

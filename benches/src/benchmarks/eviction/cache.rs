@@ -1,32 +1,40 @@
 //! A simulated cache made of arrays. Policies see the same interface as in the server.
 //!
 //! The arrays are indexed by the keys of a trace. Policies expect the bits of a hash, so each key
-//! also gets a locator: its number, mapped by a reversible function that depends on the seed.
+//! also gets a locator: its number, mapped by a reversible function.
 //! Access clocks and marks use the engine's own code.
 
 use std::cell::Cell;
 
 use dovetail_dataset::keyspace::access::{AccessFields, AccessTracker, refreshed_clock};
+use dovetail_memory::prefetch;
 use dovetail_seam::eviction::{Candidate, Candidates, Locator, Scope, Touch};
 
 use super::expiry::ExpiryHeap;
 use super::replay::Settings;
 
-const NOT_CACHED: u32 = u32::MAX;
 const MASK: u64 = (1 << Locator::BITS) - 1;
 const HALF_BITS: u32 = Locator::BITS / 2;
 const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
-/// Seconds between two updates of the access clocks of all keys, which keep these clocks from overflowing.
-const AGING_SECS: u64 = 3600;
+/// The inverse of [`FACTOR`] modulo 2^64.
+const INVERSE: u64 = 0xf1de_83e1_9937_733d;
+/// Keeps the locator of key 0 from being 0.
+const SALT: u64 = FACTOR & MASK;
+/// Microseconds between two updates of the access clocks of all keys, which keep these clocks from overflowing.
+const AGING_MICROS: u64 = 3600 * 1_000_000;
 
-/// The eviction data of one key: its LRU or LFU clock, and sixteen bits that the policy may use freely.
+/// All that a request needs to know about a key, so that it touches only one cache line.
 #[derive(Clone, Debug, Default)]
-struct KeyAccess {
+struct Slot {
+    /// The LRU or LFU clock.
     clock: Cell<u16>,
+    /// Sixteen bits that the policy may use freely.
     mark: Cell<u16>,
+    /// The size of the object; 0 if it is not cached.
+    size: u32,
 }
 
-impl AccessFields for KeyAccess {
+impl AccessFields for Slot {
     fn clock(&self) -> u16 {
         self.clock.get()
     }
@@ -44,56 +52,58 @@ impl AccessFields for KeyAccess {
     }
 }
 
-/// Converts key numbers to locators (bits of a hash) and back.
-#[derive(Clone, Copy, Debug)]
-struct LocatorMap {
-    salt: u64,
-    inverse: u64,
+#[inline]
+fn locator_of(key: u32) -> Locator {
+    let mut bits = u64::from(key) ^ SALT;
+    for _ in 0..2 {
+        bits = bits.wrapping_mul(FACTOR) & MASK;
+        bits ^= bits >> HALF_BITS;
+    }
+    Locator::from_bits(bits)
 }
 
-impl LocatorMap {
-    fn new(seed: u64) -> Self {
-        // Newton's method for the inverse of an odd number modulo 2^64: each step doubles the
-        // number of correct bits.
-        let step = |inverse: u64, _| {
-            let rest = 2_u64.wrapping_sub(FACTOR.wrapping_mul(inverse));
-            inverse.wrapping_mul(rest)
-        };
-        Self {
-            salt: seed.wrapping_mul(FACTOR) & MASK,
-            inverse: (0..6).fold(FACTOR, step),
-        }
+/// The inverse of [`locator_of`]. The result is arbitrary if there is no such key.
+#[inline]
+fn key_of(locator: Locator) -> usize {
+    let mut bits = locator.bits();
+    for _ in 0..2 {
+        bits ^= bits >> HALF_BITS;
+        bits = bits.wrapping_mul(INVERSE) & MASK;
+    }
+    usize::try_from(bits ^ SALT).unwrap_or(usize::MAX)
+}
+
+/// The cached keys without gaps, to draw random ones from. Keeping this list costs cache misses, so it stays empty until a
+/// policy takes its first sample.
+#[derive(Debug)]
+struct SampledKeys {
+    is_in_use: bool,
+    keys: Vec<u32>,
+    /// The position of each cached key in `keys`.
+    positions: Vec<u32>,
+}
+
+impl SampledKeys {
+    fn push(&mut self, key: u32) {
+        self.positions[key as usize] = u32::try_from(self.keys.len()).unwrap_or(u32::MAX);
+        self.keys.push(key);
     }
 
-    fn locator_of(self, key: u32) -> Locator {
-        let mut bits = u64::from(key) ^ self.salt;
-        for _ in 0..2 {
-            bits = bits.wrapping_mul(FACTOR) & MASK;
-            bits ^= bits >> HALF_BITS;
+    fn remove(&mut self, key: u32) {
+        let hole = self.positions[key as usize];
+        self.keys.swap_remove(hole as usize);
+        if let Some(&moved) = self.keys.get(hole as usize) {
+            self.positions[moved as usize] = hole;
         }
-        Locator::from_bits(bits)
-    }
-
-    /// Converts a locator (the hash bits by which policies name a key) back to the key's number. The result is
-    /// arbitrary if there is no such key.
-    fn key_of(self, locator: Locator) -> usize {
-        let mut bits = locator.bits();
-        for _ in 0..2 {
-            bits ^= bits >> HALF_BITS;
-            bits = bits.wrapping_mul(self.inverse) & MASK;
-        }
-        usize::try_from(bits ^ self.salt).unwrap_or(usize::MAX)
     }
 }
 
 #[derive(Debug)]
 pub(super) struct Cache {
-    key_access: Vec<KeyAccess>,
-    /// The size of each key's object, if it is cached.
-    sizes: Vec<u32>,
-    /// The position of each key in `cached_keys`; [`NOT_CACHED`] if it is not there.
-    positions: Vec<u32>,
-    cached_keys: Vec<u32>,
+    slots: Vec<Slot>,
+    /// The number of cached keys.
+    keys: usize,
+    sampled: SampledKeys,
     expiring: ExpiryHeap,
     /// The keys that may be evicted; `None` under `noeviction`.
     scope: Option<Scope>,
@@ -101,9 +111,8 @@ pub(super) struct Cache {
     /// The part of `used` that may not be evicted.
     pinned: u64,
     access: AccessTracker,
-    locators: LocatorMap,
-    /// The hour in which the access clocks of all keys were last updated.
-    aged: u64,
+    /// When the access clocks of all keys must be updated next, in microseconds.
+    next_aging: u64,
 }
 
 impl Cache {
@@ -119,17 +128,19 @@ impl Cache {
         let access = AccessTracker::new(seed.wrapping_mul(FACTOR));
         access.set_touch(touch, settings.log_factor, settings.decay_minutes);
         Self {
-            key_access: vec![KeyAccess::default(); keys],
-            sizes: vec![0; keys],
-            positions: vec![NOT_CACHED; keys],
-            cached_keys: Vec::with_capacity(keys),
+            slots: vec![Slot::default(); keys],
+            keys: 0,
+            sampled: SampledKeys {
+                is_in_use: false,
+                keys: Vec::with_capacity(keys),
+                positions: vec![0; keys],
+            },
             expiring: ExpiryHeap::new(keys),
             scope,
             used: 0,
             pinned: 0,
             access,
-            locators: LocatorMap::new(seed),
-            aged: 0,
+            next_aging: AGING_MICROS,
         }
     }
 
@@ -140,7 +151,7 @@ impl Cache {
 
     /// The number of cached keys.
     pub(super) fn keys(&self) -> usize {
-        self.cached_keys.len()
+        self.keys
     }
 
     /// The size of the objects that may not be evicted, without that of `key`.
@@ -155,20 +166,30 @@ impl Cache {
     #[inline]
     pub(super) fn set_now(&mut self, micros: u64) {
         self.access.set_now(micros);
-        let secs = self.access.now_secs();
-        if secs / AGING_SECS != self.aged {
-            self.aged = secs / AGING_SECS;
-            for &key in &self.cached_keys {
-                let fields = &self.key_access[key as usize];
-                fields.clock.set(refreshed_clock(fields.clock.get(), secs));
-            }
+        if micros >= self.next_aging {
+            self.next_aging = (micros + 1).next_multiple_of(AGING_MICROS);
+            self.age_clocks();
         }
+    }
+
+    #[cold]
+    fn age_clocks(&self) {
+        let secs = self.access.now_secs();
+        for slot in self.slots.iter().filter(|slot| slot.size > 0) {
+            slot.clock.set(refreshed_clock(slot.clock.get(), secs));
+        }
+    }
+
+    /// A hint that a request for this key follows soon.
+    #[inline]
+    pub(super) fn prefetch(&self, key: u32) {
+        prefetch(&self.slots[key as usize]);
     }
 
     /// The size of a key's object; `None` if it is not cached.
     #[inline]
     pub(super) fn size_of(&self, key: u32) -> Option<u32> {
-        (self.positions[key as usize] != NOT_CACHED).then(|| self.sizes[key as usize])
+        Some(self.slots[key as usize].size).filter(|&size| size > 0)
     }
 
     pub(super) fn expire_time(&self, key: u32) -> Option<u32> {
@@ -196,8 +217,8 @@ impl Cache {
     /// Records a read or a write of a cached key. Runs `call_policy` if the policy wants to hear of it.
     #[inline]
     pub(super) fn touch(&self, key: u32, is_write: bool, call_policy: impl FnOnce(Locator)) {
-        let fields = &self.key_access[key as usize];
-        let call_policy = || call_policy(self.locators.locator_of(key));
+        let fields = &self.slots[key as usize];
+        let call_policy = || call_policy(locator_of(key));
         if is_write {
             self.access.touch_written(fields, call_policy);
         } else {
@@ -205,54 +226,74 @@ impl Cache {
         }
     }
 
-    /// Adds a key that is not cached.
+    /// Adds a key that is not cached. `size` must not be 0.
+    #[inline]
     pub(super) fn insert(&mut self, key: u32, size: u32, expire_time: Option<u32>) {
         let initial_bits = self.access.initial_bits();
-        let fields = &self.key_access[key as usize];
-        fields.clock.set(initial_bits.clock);
-        fields.mark.set(initial_bits.mark);
-        self.positions[key as usize] = u32::try_from(self.cached_keys.len()).unwrap_or(NOT_CACHED);
-        self.cached_keys.push(key);
+        let slot = &self.slots[key as usize];
+        slot.clock.set(initial_bits.clock);
+        slot.mark.set(initial_bits.mark);
+        self.keys += 1;
+        if self.sampled.is_in_use {
+            self.sampled.push(key);
+        }
         self.change(key, size, expire_time);
     }
 
     /// Sets the size and the expire time of a cached key.
+    #[inline]
     pub(super) fn change(&mut self, key: u32, size: u32, expire_time: Option<u32>) {
         self.pinned = self.pinned_beside(key);
         if !self.may_evict(expire_time.is_some()) {
             self.pinned += u64::from(size);
         }
-        let old = std::mem::replace(&mut self.sizes[key as usize], size);
+        let old = std::mem::replace(&mut self.slots[key as usize].size, size);
         self.used = self.used - u64::from(old) + u64::from(size);
         self.expiring.set(key, expire_time);
     }
 
     /// Removes a cached key.
+    #[inline]
     pub(super) fn remove(&mut self, key: u32) {
         self.change(key, 0, None);
-        let hole = std::mem::replace(&mut self.positions[key as usize], NOT_CACHED);
-        self.cached_keys.swap_remove(hole as usize);
-        if let Some(&moved) = self.cached_keys.get(hole as usize) {
-            self.positions[moved as usize] = hole;
+        self.keys -= 1;
+        if self.sampled.is_in_use {
+            self.sampled.remove(key);
         }
     }
 
     /// A cached key in the form that policies get.
+    #[inline]
     pub(super) fn shown(&self, key: u32) -> Candidate {
-        let fields = &self.key_access[key as usize];
+        let slot = &self.slots[key as usize];
         Candidate {
-            key: self.locators.locator_of(key),
-            mark: fields.mark.get(),
-            clock: self.access.last_access(fields),
-            bytes: self.sizes[key as usize],
+            key: locator_of(key),
+            mark: slot.mark.get(),
+            clock: self.access.last_access(slot),
+            bytes: slot.size,
         }
     }
 
     /// The key with this locator, if it is cached and may be evicted.
+    #[inline]
     pub(super) fn evictable(&self, locator: Locator) -> Option<u32> {
-        let position = *self.positions.get(self.locators.key_of(locator))?;
-        let key = *self.cached_keys.get(position as usize)?;
-        self.is_evictable(key).then_some(key)
+        let index = key_of(locator);
+        let is_cached = self.slots.get(index)?.size > 0;
+        let key = u32::try_from(index).ok()?;
+        (is_cached && self.is_evictable(key)).then_some(key)
+    }
+
+    /// All cached keys, in no particular order.
+    fn sampled_keys(&mut self) -> &[u32] {
+        if !self.sampled.is_in_use {
+            self.sampled.is_in_use = true;
+            for (slot, key) in self.slots.iter().zip(0..) {
+                if slot.size > 0 {
+                    self.sampled.push(key);
+                }
+            }
+        }
+        &self.sampled.keys
     }
 }
 
@@ -263,7 +304,7 @@ impl Candidates for Cache {
 
     fn count(&self) -> usize {
         match self.scope {
-            Some(Scope::AllKeys) => self.cached_keys.len(),
+            Some(Scope::AllKeys) => self.keys,
             Some(Scope::Volatile) => self.expiring.all().len(),
             None => 0,
         }
@@ -273,9 +314,15 @@ impl Candidates for Cache {
         Some(self.shown(self.evictable(locator)?))
     }
 
+    fn prefetch_next(&self, _soon: Locator, later: Locator) {
+        if let Some(slot) = self.slots.get(key_of(later)) {
+            prefetch(slot);
+        }
+    }
+
     fn set_mark(&mut self, locator: Locator, mark: u16) {
         if let Some(key) = self.evictable(locator) {
-            self.key_access[key as usize].mark.set(mark);
+            self.slots[key as usize].mark.set(mark);
         }
     }
 
@@ -283,7 +330,7 @@ impl Candidates for Cache {
         let wide = u128::from(self.access.bits()) * self.count() as u128;
         let at = usize::try_from(wide >> 64).unwrap_or(0);
         let key = match self.scope? {
-            Scope::AllKeys => *self.cached_keys.get(at)?,
+            Scope::AllKeys => *self.sampled_keys().get(at)?,
             Scope::Volatile => self.expiring.all().get(at)?.1,
         };
         Some(self.shown(key))
@@ -305,11 +352,8 @@ mod tests {
 
     #[test]
     fn locator_is_converted_back_to_its_key() {
-        for seed in [0, 1, u64::MAX] {
-            let locators = LocatorMap::new(seed);
-            for key in (0..3_000).chain(u32::MAX - 9..=u32::MAX) {
-                assert_eq!(locators.key_of(locators.locator_of(key)), key as usize);
-            }
+        for key in (0..3_000).chain(u32::MAX - 9..=u32::MAX) {
+            assert_eq!(key_of(locator_of(key)), key as usize);
         }
     }
 

@@ -40,6 +40,7 @@ impl ExpiryHeap {
     }
 
     /// Sets or removes the expire time of a key.
+    #[inline]
     pub(super) fn set(&mut self, key: u32, time: Option<u32>) {
         if let Some(at) = self.position_of(key) {
             self.positions[key as usize] = ABSENT;

@@ -1,6 +1,6 @@
 //! Miss-ratio curves of eviction policies: traces are replayed through all policies in this process.
 //!
-//! The cache starts empty, and all reads count. After a miss, the object is stored, as a look-aside client would.
+//! The cache starts empty, and all reads after the warm-up count. After a miss, the object is stored, as a look-aside client would.
 
 #[cfg(test)]
 mod agreement;
@@ -8,44 +8,54 @@ mod cache;
 mod expiry;
 #[cfg(test)]
 mod libcachesim;
+pub(super) mod loaded;
 pub(crate) mod reference;
 pub(super) mod replay;
 mod served;
+pub(crate) mod sweep;
 
 use std::sync::LazyLock;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use dovetail_seam::eviction::{Scope, maxmemory_policies};
 
+use self::loaded::Loaded;
 use self::reference::REFERENCES;
-use self::replay::{Policy, Settings};
+use self::replay::{Outcome, Policy, Settings};
+use self::sweep::Variant;
 use super::common::{CORES, values_beside};
 use crate::parameters::{Parameter, Role, Scenario, owned, rounded_down, values_of};
 use crate::plugins;
 use crate::record::{Row, distinct};
 use crate::round::{Benchmark, Round, Trial};
 use crate::server::{Kind, System};
-use crate::trace::synthetic::Synthetic;
-use crate::trace::{Trace, TraceSelection};
+use crate::trace::{Format, Trace};
 
 /// The parameters that choose traces.
 pub(super) const TRACE: Parameter = Parameter::text(
     "trace",
     "web12",
-    "files, traces in the directory, web12, orm-busy, or synthetic: zipf, scan, shift",
+    "files, traces in the directory, web12, orm-busy, cloudphysics, or synthetic: zipf, scan, shift",
 )
 .with_role(Role::Data);
-pub(super) const TRACES: Parameter = Parameter::text(
-    "traces",
+pub(super) const TRACES: Parameter = Parameter::text("traces", "", "a directory with trace files")
+    .with_role(Role::Setting)
+    .instead_of("trace");
+pub(super) const FORMAT: Parameter = Parameter::text(
+    "format",
     "",
-    "a directory with traces: CSV (also of Twitter and Meta), oracleGeneral or dvt",
+    "the format of trace files whose names do not tell it",
 )
-.with_role(Role::Setting)
-.instead_of("trace");
+.one_of(Format::names)
+.with_role(Role::Setting);
+pub(super) const HEADER: Parameter = Parameter::switch(
+    "header",
+    "whether text files begin with a header; default: detected",
+);
 pub(super) const COLUMNS: Parameter = Parameter::text(
     "columns",
     "",
-    "the columns of CSV files, from 1: KEY or KEY:SIZE",
+    "the columns of text files, from 1: KEY or KEY:SIZE",
 )
 .with_role(Role::Setting);
 pub(super) const TRACE_KEYS: Parameter =
@@ -59,19 +69,35 @@ pub(super) const TRACE_REQUESTS: Parameter = Parameter::integer(
 )
 .with_role(Role::Setting);
 
+pub(super) const WARM_UP: Parameter = Parameter::count_or_percent(
+    "warm-up",
+    "requests that fill the cache but do not count, such as 100k or 20%; default: none",
+);
+
+/// A trace with more requests than this is long: by default it gets no `belady`, which is slow, and deterministic policies
+/// replay it only once.
+const LONG_TRACE: usize = 5_000_000;
+
 pub(super) static BENCHMARK: Benchmark = Benchmark {
     name: "miss-ratio",
     title: "Miss-ratio curves of eviction policies",
-    text: "Trace-driven simulation, in-process, with the policy code of the server. fifo and belady are baselines; \
-        belady is the offline optimum, unless objects have sizes or TTLs. cache is the cache size in percent of the \
+    text: "Trace-driven simulation, in-process, with the policy code of the server. belady is the offline optimum, \
+        unless objects have sizes or TTLs. cache is the cache size in percent of the \
         working set.",
     params: &[
         Parameter::text(
             "policy",
             "",
-            "policies, in addition to fifo and belady; default: all for all keys",
+            "policies to compare; default: all that can evict any key",
         )
         .one_of(policy_names)
+        .with_role(Role::List),
+        Parameter::text(
+            "baselines",
+            "",
+            "policies to add for comparison; default: fifo, and belady unless a trace has over 5M requests",
+        )
+        .one_of(|| vec!["fifo", "belady", "none"])
         .with_role(Role::List),
         TRACE,
         Parameter::text(
@@ -80,6 +106,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
             "cache size, in percent of the working set",
         )
         .within(0.0001, 100.0),
+        WARM_UP,
         Parameter::integer(
             "rate",
             "10k",
@@ -94,7 +121,9 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         )
         .within(0.0, 1e9),
         TRACES,
+        FORMAT,
         COLUMNS,
+        HEADER,
         TRACE_KEYS,
         TRACE_REQUESTS,
         CORES,
@@ -131,45 +160,58 @@ fn policy_names() -> Vec<&'static str> {
     names
 }
 
-/// Describes a policy as a system to measure. Reference policies are not ranked, because some of them cannot be
-/// beaten.
-fn system_of(policy: &str) -> System {
-    let kind = if REFERENCES.iter().any(|row| row.0 == policy) {
-        Kind::Null(policy.to_owned())
+/// Describes a policy as a system to measure. Belady's algorithm is not ranked, because no real cache can run it.
+fn system_of(variant: &Variant) -> System {
+    let name = variant.name();
+    let kind = if variant.policy == "belady" {
+        Kind::Null(name.clone())
     } else {
-        Kind::Dovetail(policy.to_owned())
+        Kind::Dovetail(name.clone())
     };
-    System::new(policy, kind, [])
+    let mut system = System::new(&name, kind, []);
+    system.settings.clone_from(&variant.settings);
+    system
 }
 
-/// Loads the traces that the round's parameters choose, and sets the parameter `trace` to their names.
-/// `limit` is the most requests to take from a file, unless the parameter `requests` allows fewer.
-pub(super) fn load_traces(round: &mut Round, limit: Option<u32>) -> Result<Vec<Trace>> {
-    let scenario = round.scenarios().remove(0);
-    let default = Synthetic::default();
-    let whole = |param| scenario.given(param).map(|_| scenario.u32_of(param));
-    let selection = TraceSelection {
-        folder: scenario.given("traces").map(Into::into),
-        names: values_of(&round.params, "trace").to_vec(),
-        columns: scenario.given("columns").map(str::parse).transpose()?,
-        limit: whole("requests")
-            .into_iter()
-            .chain(limit)
-            .min()
-            .map(u64::from),
-        synthetic: Synthetic {
-            keys: whole("keys").unwrap_or(default.keys),
-            requests: whole("requests").map_or(default.requests, |count| count as usize),
-            seed: round.seed,
-        },
-    };
+/// The policies that the user has asked for, or else all. `belady` is left to [`baselines_of`].
+fn policies_of(round: &Round) -> Vec<String> {
+    let given = values_of(&round.params, "policy");
+    if !given.is_empty() {
+        return given.to_vec();
+    }
+    let mut all = policies_for_all_keys();
+    all.retain(|&name| name != "belady");
+    owned(&all)
+}
 
-    let traces = selection.load()?;
-    round.set_values(
-        "trace",
-        traces.iter().map(|trace| trace.name().to_owned()).collect(),
+/// The policies that are added to those of the user.
+fn baselines_of(round: &Round, traces: &[Trace]) -> Vec<String> {
+    match values_of(&round.params, "baselines") {
+        [] if traces.iter().any(is_long) => owned(&["fifo"]),
+        [] => owned(&["fifo", "belady"]),
+        given => given
+            .iter()
+            .filter(|name| *name != "none")
+            .cloned()
+            .collect(),
+    }
+}
+
+fn is_long(trace: &Trace) -> bool {
+    trace.stats.requests > LONG_TRACE
+}
+
+/// The number of requests that the parameter `warm-up` stands for. Fails if none would be left.
+pub(super) fn warm_up_of(scenario: &Scenario, trace: &Trace) -> Result<u64> {
+    let requests = trace.stats.requests as u64;
+    let warm_up = scenario.part_of(WARM_UP.name, requests);
+    ensure!(
+        warm_up < requests,
+        "warm-up={} leaves none of the {requests} requests of {}: choose a shorter one, such as warm-up=20%",
+        scenario.text_of(WARM_UP.name),
+        trace.name()
     );
-    Ok(traces)
+    Ok(warm_up)
 }
 
 /// Finds the trace that the measurement's parameter `trace` names.
@@ -186,24 +228,44 @@ fn millionths(scenario: &Scenario) -> u32 {
 
 /// Replays each trace through each policy, and relates the results to FIFO and to Belady's optimum.
 fn round(round: &mut Round) -> Result<()> {
-    let traces = load_traces(round, None)?;
+    // A typing error should show before a large trace is read.
+    let policies = policies_of(round);
+    let mut variants = sweep::variants_of(round.benchmark, &round.params, &policies)?;
+
+    let loaded = Loaded::for_round(round, None)?;
+    let traces = &loaded.traces;
     round.results.traces = traces.iter().map(|trace| trace.stats.clone()).collect();
     let sizes: Vec<u32> = round.scenarios().iter().map(millionths).collect();
-    for trace in &traces {
+    for trace in traces {
         let too_small = sizes.iter().filter(|&&size| trace.capacity(size).is_none());
         let remark = too_small.max().map(|&size| trace.why_too_small(size));
         round.results.remarks.extend(remark);
     }
 
-    if values_of(&round.params, "policy").is_empty() {
-        round.set_values("policy", owned(&policies_for_all_keys()));
-    }
-    let given = values_of(&round.params, "policy").iter();
-    let policies = distinct(given.map(String::as_str).chain(["fifo", "belady"]));
-    round.systems = policies.into_iter().map(system_of).collect();
+    variants.extend(
+        baselines_of(round, traces)
+            .iter()
+            .map(|name| Variant::plain(name)),
+    );
+    let variants = distinct(variants);
+    round.systems = variants.iter().map(system_of).collect();
+    round.measure_each(|trial, row| {
+        let variant = variants
+            .iter()
+            .find(|variant| variant.name() == trial.system.name);
+        measure(
+            trial,
+            variant.context("the policy is unknown")?,
+            &loaded,
+            row,
+        )
+    })?;
+    relate_to_baselines(round);
+    Ok(())
+}
 
-    round.measure_each(|trial, row| measure(trial, trace_of(trial, &traces)?, row))?;
-
+/// Adds the results that compare a policy with `fifo`, `belady` and `random`, as far as those have run.
+fn relate_to_baselines(round: &mut Round) {
     let value_of_policy = |row: &Row, all: &[Row], policy: &str, label: &str| {
         values_beside(row, all, label, |other| other.system == policy).next()
     };
@@ -232,25 +294,55 @@ fn round(round: &mut Round) -> Result<()> {
             row.metrics[1..].rotate_right(1);
         }
     }
-    Ok(())
 }
 
 /// Replays the trace through the trial's policy. The row stays empty if the cache is too small.
-fn measure(trial: Trial<'_>, trace: &Trace, row: &mut Row) -> Result<()> {
+fn measure(trial: Trial<'_>, variant: &Variant, loaded: &Loaded, row: &mut Row) -> Result<()> {
     let scenario = trial.scenario;
-    let policy = Policy::named(&trial.system.name)?;
+    let trace = trace_of(trial, &loaded.traces)?;
+    let policy = Policy::named(&variant.policy)?;
     let Some(capacity) = trace.capacity(millionths(scenario)) else {
         return Ok(());
     };
-
     let settings = Settings {
         rate: scenario.u32_of("rate"),
         samples: scenario.u32_of("samples"),
         log_factor: scenario.u32_of("lfu-log-factor"),
         decay_minutes: scenario.u32_of("lfu-decay-time"),
+        parameters: variant.values,
+        warm_up: warm_up_of(scenario, trace)?,
     };
-    let outcome = policy.replay(trace, capacity, &settings, trial.seed)?;
 
+    let system = &trial.system.name;
+    let remembered = loaded.remembered(system, scenario);
+    let outcome = match remembered {
+        Some(outcome) => outcome,
+        None => policy.replay(trace, capacity, &settings, trial.seed)?,
+    };
+    ensure!(
+        outcome.reads > 0,
+        "no read follows the warm-up: choose a shorter one"
+    );
+
+    // Another round would only measure the CPU time again. That is not reported for the reference policies.
+    let is_worth_repeating = outcome.cost.is_some() && !is_long(trace);
+    if trial.is_first && !is_worth_repeating && policy.is_deterministic(&settings)? {
+        loaded.remember(system, scenario, outcome);
+    }
+
+    put_counts(row, trace, capacity, &outcome);
+    if remembered.is_none() && outcome.cost.is_some() {
+        row.lower_is_better(CPU, outcome.run_ns as f64 / trace.stats.requests as f64);
+    }
+    put_cost(row, trace, policy, &outcome);
+    if variant.policy == "belady" && (trace.has_sizes() || trace.has_ttls()) {
+        row.note("no bound: objects have sizes or TTLs");
+    }
+    Ok(())
+}
+
+/// Adds the miss ratios, and the counts behind them.
+fn put_counts(row: &mut Row, trace: &Trace, capacity: u64, outcome: &Outcome) {
     let percent = |part: u64, whole: u64| 100.0 * part as f64 / whole as f64;
     row.lower_is_better(
         MISS_RATIO,
@@ -277,29 +369,57 @@ fn measure(trial: Trial<'_>, trace: &Trace, row: &mut Row) -> Result<()> {
         "fills of unknown TTL, %",
         (unknown > 0).then(|| percent(unknown, outcome.fills)),
     );
+}
 
-    if trial.system.name == "belady" && (trace.has_sizes() || trace.has_ttls()) {
-        row.note("no bound: objects have sizes or TTLs");
+/// Adds the memory and the steps of a policy of the server, and notes on keys that it could not evict.
+fn put_cost(row: &mut Row, trace: &Trace, policy: Policy, outcome: &Outcome) {
+    let (Policy::Served(entry, scope), Some(cost)) = (policy, outcome.cost) else {
+        return;
+    };
+    if scope == Scope::Volatile && !trace.has_ttls() {
+        row.note("no key has a TTL, so none is evicted");
     }
-    if let (Policy::Served(entry, scope), Some(cost)) = (policy, outcome.cost) {
-        if scope == Scope::Volatile && !trace.has_ttls() {
-            row.note("no key has a TTL, so none is evicted");
-        }
-        if scope == Scope::Volatile && unknown > 0 {
-            row.note(
-                "keys that are read before their first write get no TTL, and cannot be evicted",
-            );
-        }
+    if scope == Scope::Volatile && outcome.fills_of_unknown_ttl > 0 {
+        row.note("keys that are read before their first write get no TTL, and cannot be evicted");
+    }
 
-        let has_marks = entry.marks();
-        let per_key = |bytes: u64| {
-            bytes as f64 / outcome.cached_keys as f64 + if has_marks { 2.0 } else { 0.0 }
+    let has_marks = entry.marks();
+    let per_key =
+        |bytes: u64| bytes as f64 / outcome.cached_keys as f64 + if has_marks { 2.0 } else { 0.0 };
+    row.lower_is_better(MEMORY, per_key(cost.bytes));
+    row.detail("peak B/key", per_key(cost.bytes_peak));
+    row.highest("p99.9 steps", cost.steps_p999 as f64);
+    row.highest(MOST_STEPS, cost.steps_max as f64);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::compare::suite;
+    use crate::parameters::parse_parameters;
+
+    #[test]
+    fn only_belady_is_left_out_of_the_ranking() {
+        let is_ranked = |name| !system_of(&Variant::plain(name)).kind.is_null();
+        assert_eq!(
+            ["fifo", "exact-lfu", "lru", "belady"].map(is_ranked),
+            [true, true, true, false]
+        );
+    }
+
+    #[test]
+    fn warm_up_is_a_count_or_a_percentage_and_leaves_some_requests() {
+        let trace = Trace::of(&[0; 2000], &[1]);
+        let warm_up = |text: &str| {
+            let params = parse_parameters([format!("warm-up={text}").as_str()])?;
+            let invocation = suite::invocations(suite::named("miss-ratio")?, &params)?.remove(0);
+            let value = values_of(&invocation.params, "warm-up").concat();
+            warm_up_of(&Scenario(vec![("warm-up".to_owned(), value)]), &trace)
         };
-        row.lower_is_better(CPU, outcome.run_ns as f64 / trace.stats.requests as f64);
-        row.lower_is_better(MEMORY, per_key(cost.bytes));
-        row.detail("peak B/key", per_key(cost.bytes_peak));
-        row.highest("p99.9 steps", cost.steps_p999 as f64);
-        row.highest(MOST_STEPS, cost.steps_max as f64);
+        let valid = ["0", "1.5k", "12.5%"].map(|text| warm_up(text).unwrap());
+        assert_eq!(valid, [0, 1500, 250]);
+        for wrong in ["2k", "100%", "0.2", "-1%", "half"] {
+            assert!(warm_up(wrong).is_err(), "{wrong}");
+        }
     }
-    Ok(())
 }

@@ -1,107 +1,173 @@
 //! Reference policies that servers do not offer: FIFO, exact LFU, and Belady's optimum, which needs
 //! to know the future.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use anyhow::{Context as _, Result};
 
 use super::cache::Cache;
 use super::replay::Chooser;
-use crate::trace::Request;
+use crate::trace::{Lookahead, Request};
 
 /// The key with the lowest rank is evicted.
 type Rank = (u64, u64);
 
 /// A reference policy.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Reference {
-    /// The rank of a key after a request at a position of the trace, given its rank before if it was cached.
-    rank: fn(Option<Rank>, &Request, u64) -> Rank,
-    /// If true, a new key is added before room is made for it, so the policy may evict that key itself.
-    pub(super) may_bypass: bool,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reference {
+    /// Evicts the oldest key.
+    Fifo,
+    Ranked(Order),
 }
 
-/// Evicts the oldest key.
-const FIFO: Reference = Reference {
-    rank: |before, _, position| before.unwrap_or((0, position)),
-    may_bypass: false,
-};
+/// The order in which a [`Ranking`] evicts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    /// Evicts the key with the fewest uses since it was added. Among equals, it evicts the least recently used key.
+    FewestUses,
+    /// Evicts the key whose next read is furthest in the future.
+    FurthestRead {
+        /// If true, a new key is added before room is made for it, so the policy may evict that key itself.
+        may_bypass: bool,
+    },
+}
 
-/// Evicts the key with the fewest uses since it was added. Among equals, it evicts the least recently used key.
-const EXACT_LFU: Reference = Reference {
-    rank: |before, _, position| (before.map_or(1, |(uses, _)| uses + 1), position),
-    may_bypass: false,
-};
+const EXACT_LFU: Reference = Reference::Ranked(Order::FewestUses);
 
-/// Evicts the key whose next read is furthest in the future, which may be the new key itself. If all objects have
-/// the same size and no TTL, no policy can have more hits. Otherwise it is a good policy, but no bound.
-pub(super) const BELADY: Reference = Reference {
-    rank: |_, request, _| (!request.next_read, 0),
-    may_bypass: true,
-};
+/// If all objects have the same size and no TTL, no policy can have more hits. Otherwise it is a good policy, but no bound.
+pub(super) const BELADY: Reference = Reference::Ranked(Order::FurthestRead { may_bypass: true });
 
 /// The reference policies, with their names on the command line and in tables.
-pub(crate) const REFERENCES: [(&str, Reference); 3] =
-    [("fifo", FIFO), ("exact-lfu", EXACT_LFU), ("belady", BELADY)];
+pub(crate) const REFERENCES: [(&str, Reference); 3] = [
+    ("fifo", Reference::Fifo),
+    ("exact-lfu", EXACT_LFU),
+    ("belady", BELADY),
+];
 
 impl Reference {
     /// The same policy, but it must store each new key.
     #[cfg(test)]
     pub(super) fn without_bypass(self) -> Self {
-        Self {
-            may_bypass: false,
-            ..self
+        match self {
+            BELADY => Self::Ranked(Order::FurthestRead { may_bypass: false }),
+            _ => self,
         }
     }
 }
 
-/// The cached keys in the order of a reference policy.
+/// The cached keys, oldest first. A key that is deleted keeps its place as a stale entry, which saves a linked list.
+pub(super) struct Fifo {
+    queue: VecDeque<u32>,
+    /// The number of stale entries of each key. They come before its valid entry, if it has one.
+    stale_of_key: Vec<u32>,
+    stale: usize,
+}
+
+impl Fifo {
+    pub(super) fn new(keys: usize) -> Self {
+        Self {
+            queue: VecDeque::new(),
+            stale_of_key: vec![0; keys],
+            stale: 0,
+        }
+    }
+
+    /// Removes the oldest entry. Returns its key, unless it is stale.
+    fn pop(&mut self) -> Option<u32> {
+        let key = self.queue.pop_front()?;
+        if self.stale == 0 || self.stale_of_key[key as usize] == 0 {
+            return Some(key);
+        }
+        self.stale_of_key[key as usize] -= 1;
+        self.stale -= 1;
+        None
+    }
+}
+
+impl Chooser for Fifo {
+    fn enter(&mut self, _: &mut Cache, request: &Request, _: u64) {
+        self.queue.push_back(request.key);
+    }
+
+    fn leave(&mut self, _: &Cache, key: u32) {
+        self.stale_of_key[key as usize] += 1;
+        self.stale += 1;
+
+        // If keys expire before they are evicted, nothing else would remove their entries.
+        if self.stale > self.queue.len() / 2 {
+            for _ in 0..self.queue.len() {
+                let valid = self.pop();
+                self.queue.extend(valid);
+            }
+        }
+    }
+
+    fn pick(&mut self, cache: &mut Cache) -> Result<u32> {
+        /// How many evictions ahead the slot of a key is prefetched.
+        const AHEAD: usize = 8;
+        if let Some(&later) = self.queue.get(AHEAD) {
+            cache.prefetch(later);
+        }
+        let victim = (0..self.queue.len()).find_map(|_| self.pop());
+        victim.context("the cache is empty")
+    }
+}
+
+/// The cached keys, sorted by their ranks.
 pub(super) struct Ranking {
-    reference: Reference,
-    order: BTreeSet<(Rank, u32)>,
+    order: Order,
+    sorted: BTreeSet<(Rank, u32)>,
     /// The rank of each key, if it is cached.
     ranks: Vec<Rank>,
 }
 
 impl Ranking {
-    pub(super) fn new(reference: Reference, keys: usize) -> Self {
+    pub(super) fn new(order: Order, keys: usize) -> Self {
         Self {
-            reference,
-            order: BTreeSet::new(),
+            order,
+            sorted: BTreeSet::new(),
             ranks: vec![(0, 0); keys],
         }
     }
 
-    fn set_rank(&mut self, key: u32, rank: Rank) {
-        self.ranks[key as usize] = rank;
-        self.order.insert((rank, key));
+    /// Ranks the key of a request. `before` is its rank so far, or zeros if it is new.
+    fn rank(&mut self, request: &Request, position: u64, before: Rank) {
+        let rank = match self.order {
+            Order::FewestUses => (before.0 + 1, position),
+            Order::FurthestRead { .. } => (!request.next_read, 0),
+        };
+        self.ranks[request.key as usize] = rank;
+        self.sorted.insert((rank, request.key));
     }
 }
 
 impl Chooser for Ranking {
-    fn picks_ahead(&self) -> bool {
-        !self.reference.may_bypass
-    }
-
-    fn enter(&mut self, _: &mut Cache, request: &Request, position: u64) {
-        self.set_rank(request.key, (self.reference.rank)(None, request, position));
-    }
-
-    fn hit(&mut self, cache: &Cache, request: &Request, position: u64) {
-        let before = self.ranks[request.key as usize];
-        let rank = (self.reference.rank)(Some(before), request, position);
-        if rank != before {
-            self.leave(cache, request.key);
-            self.set_rank(request.key, rank);
+    fn lookahead(&self) -> Lookahead {
+        match self.order {
+            Order::FewestUses => Lookahead::Nothing,
+            Order::FurthestRead { .. } => Lookahead::NextRead,
         }
     }
 
+    fn picks_ahead(&self) -> bool {
+        self.order != Order::FurthestRead { may_bypass: true }
+    }
+
+    fn enter(&mut self, _: &mut Cache, request: &Request, position: u64) {
+        self.rank(request, position, (0, 0));
+    }
+
+    fn hit(&mut self, cache: &Cache, request: &Request, position: u64) {
+        self.leave(cache, request.key);
+        self.rank(request, position, self.ranks[request.key as usize]);
+    }
+
     fn leave(&mut self, _: &Cache, key: u32) {
-        self.order.remove(&(self.ranks[key as usize], key));
+        self.sorted.remove(&(self.ranks[key as usize], key));
     }
 
     fn pick(&mut self, _: &mut Cache) -> Result<u32> {
-        Ok(self.order.pop_first().context("the cache is empty")?.1)
+        Ok(self.sorted.pop_first().context("the cache is empty")?.1)
     }
 }
 
@@ -199,6 +265,18 @@ mod tests {
         let trace = trace(&[0, 1, 0, 2, 0, 1]);
         let hits = REFERENCES.map(|(_, reference)| replay(reference, &trace, 2).hits);
         assert_eq!(hits, [1, 2, 3]);
+    }
+
+    #[test]
+    fn fifo_treats_a_deleted_key_as_new() {
+        let requests = "get a,get b,get c,delete a,get a,get d,get a,get c,delete c,delete d,get b,get c,get d,get b";
+        let line = |request: &str| {
+            let (op, key) = request.split_once(' ').unwrap();
+            format!("0,{key},0,1,0,{op},0\n")
+        };
+        let trace = Trace::of_csv(&requests.split(',').map(line).collect::<String>());
+        let outcome = replay(Reference::Fifo, &trace, 3);
+        assert_eq!((outcome.hits, outcome.evictions), (3, 2));
     }
 
     #[test]

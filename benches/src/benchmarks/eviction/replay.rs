@@ -1,14 +1,19 @@
 //! Replays one trace through one policy at one cache size: reads, writes, deletes and expiry.
 
 use anyhow::{Context as _, Result, bail};
-use dovetail_seam::eviction::{NO_EVICTION, PolicyEntry, Scope, Touch};
+use dovetail_seam::eviction::{NO_EVICTION, ParameterValues, PolicyEntry, Scope, Touch};
 
 use super::cache::Cache;
-use super::reference::{REFERENCES, Ranking, Reference};
+use super::reference::{Fifo, REFERENCES, Ranking, Reference};
 use super::served::{Cost, Served};
 use crate::measure::thread_cpu_ns;
 use crate::plugins;
-use crate::trace::{Op, Request, Trace};
+use crate::trace::synthetic::{SHAPES, Synthetic};
+use crate::trace::{Lookahead, Op, Request, Trace};
+
+/// How many requests ahead the slot of a key is prefetched.
+const PREFETCH_DISTANCE: usize = 16;
+const MICROS_PER_SEC: u64 = 1_000_000;
 
 /// The settings of the policies, and the request rate that drives the simulated clock.
 #[derive(Clone, Copy, Debug)]
@@ -20,6 +25,10 @@ pub(crate) struct Settings {
     pub(crate) log_factor: u32,
     /// `lfu-decay-time`.
     pub(crate) decay_minutes: u32,
+    /// The parameters of the policy; `None` for its defaults.
+    pub(crate) parameters: Option<ParameterValues>,
+    /// The number of requests at the start that fill the cache, but do not count in the [`Outcome`].
+    pub(crate) warm_up: u64,
 }
 
 impl Settings {
@@ -30,6 +39,8 @@ impl Settings {
         samples: 5,
         log_factor: 10,
         decay_minutes: 1,
+        parameters: None,
+        warm_up: 0,
     };
 }
 
@@ -52,7 +63,7 @@ pub(crate) struct Outcome {
     pub(crate) fills_of_unknown_ttl: u64,
     /// Keys in the cache at the end.
     pub(crate) cached_keys: u64,
-    /// The CPU time of cache and policy, without that for reading the trace.
+    /// The CPU time of the whole replay, including the warm-up. Parsing the trace is not part of it.
     pub(crate) run_ns: u64,
     /// The cost of the policy; `None` for those that servers do not have.
     pub(crate) cost: Option<Cost>,
@@ -121,21 +132,58 @@ impl Policy {
             ),
             Self::Reference(reference) => {
                 let cache = cache(Some(Scope::AllKeys), Touch::Clock);
-                run(
-                    &mut Ranking::new(reference, keys),
-                    cache,
-                    trace,
-                    capacity,
-                    settings,
-                )
+                match reference {
+                    Reference::Fifo => run(&mut Fifo::new(keys), cache, trace, capacity, settings),
+                    Reference::Ranked(order) => run(
+                        &mut Ranking::new(order, keys),
+                        cache,
+                        trace,
+                        capacity,
+                        settings,
+                    ),
+                }
             }
         }
+    }
+
+    /// Whether the seed has no effect on the policy. Policies do not declare that, so a short trace is replayed with
+    /// several seeds. Its objects have sizes, so different choices are very unlikely to give the same outcome.
+    pub(crate) fn is_deterministic(self, settings: &Settings) -> Result<bool> {
+        const CAPACITY: u64 = 100_000;
+        let Self::Served(entry, _) = self else {
+            return Ok(true);
+        };
+        let synthetic = Synthetic {
+            keys: 2_000,
+            requests: 10_000,
+            seed: 1,
+        };
+        let keys = synthetic.make(SHAPES[0])?.read_keys()?;
+        let trace = Trace::of_accesses(
+            "probe",
+            keys.iter().map(|&key| (key, key * 7919 % 1000 + 1)),
+        )?;
+
+        // The keys have no TTLs, so a policy that needs them fails, and counts as random.
+        let policy = Self::Served(entry, Scope::AllKeys);
+        let settings = Settings {
+            warm_up: 0,
+            ..*settings
+        };
+        let [first, second, third] = [1, 2, 3].map(|seed| {
+            let outcome = policy.replay(&trace, CAPACITY, &settings, seed).ok()?;
+            Some((outcome.hits, outcome.hit_bytes, outcome.evictions))
+        });
+        Ok(first.is_some() && first == second && first == third)
     }
 }
 
 /// The interface through which a replay drives an eviction policy. `position` is that of the
 /// request in the trace.
 pub(super) trait Chooser {
+    fn lookahead(&self) -> Lookahead {
+        Lookahead::Nothing
+    }
     /// Whether room is made before a new key enters. Otherwise it is made afterwards.
     fn picks_ahead(&self) -> bool {
         true
@@ -148,7 +196,7 @@ pub(super) trait Chooser {
     fn enter(&mut self, _cache: &mut Cache, _request: &Request, _position: u64) {}
     /// The request reads or writes a cached key.
     fn hit(&mut self, _cache: &Cache, _request: &Request, _position: u64) {}
-    /// The key was deleted, or has expired.
+    /// The key was deleted, has expired, or may no longer be evicted.
     fn leave(&mut self, _cache: &Cache, _key: u32) {}
     fn pick(&mut self, cache: &mut Cache) -> Result<u32>;
     /// Wraps the replay of some requests.
@@ -166,7 +214,7 @@ impl Chooser for Nobody {
     }
 }
 
-/// Serves all requests of the trace from `cache`. Only the serving counts as CPU time.
+/// Serves all requests of the trace from `cache`.
 fn run(
     chooser: &mut impl Chooser,
     cache: Cache,
@@ -182,7 +230,9 @@ fn run(
     let mut run = Run {
         cache,
         capacity,
-        rate: settings.rate.max(1).into(),
+        clock: Clock::new(settings.rate),
+        warm_up: settings.warm_up,
+        has_ttls: trace.has_ttls(),
         has_times: trace.has_times(),
         is_unwritten: vec![true; tracked_keys],
         position: 0,
@@ -190,25 +240,65 @@ fn run(
         outcome: Outcome::default(),
     };
 
-    trace.each_chunk(|requests| {
+    let began = thread_cpu_ns();
+    trace.each_chunk(chooser.lookahead(), |requests| {
         chooser.metered(|chooser| {
-            let began = thread_cpu_ns();
-            requests
-                .iter()
-                .try_for_each(|request| run.serve(chooser, request))?;
-            run.outcome.run_ns += thread_cpu_ns().saturating_sub(began);
+            for (index, request) in requests.iter().enumerate() {
+                if let Some(later) = requests.get(index + PREFETCH_DISTANCE) {
+                    run.cache.prefetch(later.key);
+                }
+                run.serve(chooser, request)?;
+            }
             Ok(())
         })
     })?;
 
+    run.outcome.run_ns = thread_cpu_ns().saturating_sub(began);
     run.outcome.cached_keys = run.cache.keys() as u64;
     Ok(run.outcome)
+}
+
+/// The time of each request at a fixed rate. It adds up the intervals, because a division would take as long as a hit.
+struct Clock {
+    /// Requests per second.
+    rate: u64,
+    /// The interval between two requests: whole microseconds, and a rest in units of 1 / `rate` microseconds.
+    interval: (u64, u64),
+    /// The time of the next request, in the same form.
+    next: (u64, u64),
+}
+
+impl Clock {
+    fn new(rate: u32) -> Self {
+        let rate = u64::from(rate.max(1));
+        Self {
+            rate,
+            interval: (MICROS_PER_SEC / rate, MICROS_PER_SEC % rate),
+            next: (0, 0),
+        }
+    }
+
+    /// The time of the next request, in microseconds since the first.
+    #[inline]
+    fn tick(&mut self) -> u64 {
+        let now = self.next.0;
+        let (micros, rest) = (now + self.interval.0, self.next.1 + self.interval.1);
+        self.next = if rest < self.rate {
+            (micros, rest)
+        } else {
+            (micros + 1, rest - self.rate)
+        };
+        now
+    }
 }
 
 struct Run {
     cache: Cache,
     capacity: u64,
-    rate: u64,
+    clock: Clock,
+    /// As [`Settings::warm_up`].
+    warm_up: u64,
+    has_ttls: bool,
     has_times: bool,
     /// For each key, whether no write has shown its TTL yet. Empty if the trace has no TTLs.
     is_unwritten: Vec<bool>,
@@ -220,19 +310,21 @@ struct Run {
 
 impl Run {
     /// Advances the clock, deletes expired keys, and executes one request. A miss fills the cache.
+    #[inline]
     fn serve(&mut self, chooser: &mut impl Chooser, request: &Request) -> Result<()> {
         let Request { key, op, size, .. } = *request;
-        let micros = self.position * 1_000_000 / self.rate;
+        let micros = self.clock.tick();
         self.cache.set_now(micros);
-        self.now = if self.has_times {
-            request.time
-        } else {
-            u32::try_from(micros / 1_000_000)?
-        };
-
-        while let Some(expired) = self.cache.expired(self.now) {
-            self.delete(chooser, expired);
-            self.outcome.expired += 1;
+        if self.has_ttls {
+            self.now = if self.has_times {
+                request.time
+            } else {
+                u32::try_from(micros / MICROS_PER_SEC)?
+            };
+            while let Some(expired) = self.cache.expired(self.now) {
+                self.delete(chooser, expired);
+                self.outcome.expired += 1;
+            }
         }
 
         if op == Op::Get {
@@ -275,6 +367,9 @@ impl Run {
         }
 
         self.position += 1;
+        if self.position == self.warm_up {
+            self.outcome = Outcome::default();
+        }
         Ok(())
     }
 
@@ -336,8 +431,10 @@ impl Run {
         chooser.hit(&self.cache, request, self.position);
         let was_evictable = self.cache.is_evictable(key);
         self.cache.change(key, size, expire_time);
-        if !was_evictable && self.cache.may_evict(expire_time.is_some()) {
-            chooser.enter(&mut self.cache, request, self.position);
+        match (was_evictable, self.cache.is_evictable(key)) {
+            (false, true) => chooser.enter(&mut self.cache, request, self.position),
+            (true, false) => chooser.leave(&self.cache, key),
+            _ => {}
         }
         self.evict_down_to(chooser, self.capacity)
     }
@@ -355,12 +452,14 @@ impl Run {
 #[cfg(test)]
 mod tests {
     use dovetail_backends::eviction::POLICIES;
-    use dovetail_seam::eviction::maxmemory_policies;
+    use dovetail_seam::eviction::{
+        Candidate, Candidates, EvictionPolicy, Locator, Parameter, Pick, PolicyMemory, Victim,
+        maxmemory_policies,
+    };
     use rand::rngs::SmallRng;
     use rand::{Rng as _, SeedableRng as _};
 
     use super::*;
-    use crate::trace::synthetic::{SHAPES, Synthetic};
 
     fn replay(name: &str, trace: &Trace, capacity: u64, seed: u64) -> Outcome {
         let replay = |policy: Policy| policy.replay(trace, capacity, &Settings::DEFAULT, seed);
@@ -434,6 +533,113 @@ mod tests {
         assert_eq!(hits("random", 1), hits("random", 1));
         assert_ne!(hits("random", 1), hits("random", 2));
         assert_eq!(hits("sieve", 1), hits("sieve", 2));
+    }
+
+    #[test]
+    fn policies_that_draw_random_numbers_are_told_from_the_others() {
+        let is_deterministic = |name| {
+            Policy::named(name)
+                .unwrap()
+                .is_deterministic(&Settings::DEFAULT)
+                .unwrap()
+        };
+        assert_eq!(
+            ["fifo", "exact-lru", "volatile-sieve", "s3fifo"].map(is_deterministic),
+            [true; 4]
+        );
+        assert_eq!(
+            ["random", "lru", "lfu", "volatile-ttl"].map(is_deterministic),
+            [false; 4]
+        );
+    }
+
+    #[test]
+    fn clock_does_not_drift() {
+        for rate in [1, 7, 10_000, 3_000_001] {
+            let mut clock = Clock::new(rate);
+            assert!(
+                (0..1000)
+                    .all(|position| clock.tick() == position * MICROS_PER_SEC / u64::from(rate))
+            );
+        }
+    }
+
+    #[test]
+    fn warm_up_fills_the_cache_but_does_not_count() {
+        let trace = Trace::of(&[0, 1, 2, 1, 2, 0], &[1; 3]);
+        let settings = Settings {
+            warm_up: 3,
+            ..Settings::DEFAULT
+        };
+        let outcome = Policy::named("fifo")
+            .unwrap()
+            .replay(&trace, 2, &settings, 1)
+            .unwrap();
+        assert_eq!((outcome.reads, outcome.hits, outcome.evictions), (3, 2, 1));
+    }
+
+    /// Evicts the key at a position of its list. It relies on `remove`: a stale victim fails the replay.
+    struct Nth {
+        position: usize,
+        keys: Vec<Locator>,
+    }
+
+    const POSITION: Parameter = Parameter::integer("position", 0, 0..=1, "");
+    static NTH: PolicyEntry = PolicyEntry::new("nth", |settings| {
+        let position = settings.parameters.get_integer(POSITION) as usize;
+        Box::new(Nth {
+            position,
+            keys: Vec::new(),
+        })
+    })
+    .removes()
+    .with_parameters(&[POSITION]);
+
+    impl EvictionPolicy for Nth {
+        fn enter(&mut self, resident: Candidate) -> u16 {
+            self.keys.push(resident.key);
+            0
+        }
+
+        fn remove(&mut self, key: Locator) {
+            self.keys.retain(|other| *other != key);
+        }
+
+        fn pick(&mut self, _: &mut dyn Candidates, _: &mut u32) -> Pick {
+            let key = self.keys.remove(self.position);
+            Pick::Victim(Victim { key, rank: 0 })
+        }
+
+        fn memory(&self) -> PolicyMemory {
+            PolicyMemory::default()
+        }
+    }
+
+    #[test]
+    fn policy_gets_its_parameters() {
+        let trace = Trace::of(&[0, 1, 2, 0], &[1; 3]);
+        let hits = [0.0, 1.0].map(|position| {
+            let mut values = ParameterValues::defaults(NTH.parameters);
+            values.set("position", position).unwrap();
+            let settings = Settings {
+                parameters: Some(values),
+                ..Settings::DEFAULT
+            };
+            Policy::Served(&NTH, Scope::AllKeys)
+                .replay(&trace, 2, &settings, 1)
+                .unwrap()
+                .hits
+        });
+        assert_eq!(hits, [0, 1]);
+    }
+
+    #[test]
+    fn volatile_policy_is_told_when_a_key_loses_its_ttl() {
+        let trace = script("0 set a 5 9, 0 set b 5 9, 1 set a 5 0, 2 set c 5 9, 3 get a 5 0");
+        let outcome = Policy::Served(&NTH, Scope::Volatile)
+            .replay(&trace, 10, &Settings::DEFAULT, 1)
+            .unwrap();
+        assert_eq!((outcome.hits, outcome.evictions), (1, 1));
     }
 
     #[test]

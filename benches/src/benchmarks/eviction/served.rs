@@ -70,6 +70,9 @@ impl Served {
         let mut policy_settings = PolicySettings::new(entry, seed);
         policy_settings.samples = settings.samples;
         policy_settings.decay_minutes = settings.decay_minutes;
+        if let Some(parameters) = settings.parameters {
+            policy_settings.parameters = parameters;
+        }
         let mut policy = (entry.open)(policy_settings);
         policy.set_capacity(capacity);
 
@@ -152,6 +155,7 @@ impl Chooser for Served {
         self.policy.tidy(cache, &mut { TIDY_STEPS });
     }
 
+    #[inline]
     fn hit(&mut self, cache: &Cache, request: &Request, _: u64) {
         cache.touch(request.key, request.op != Op::Get, |key| {
             self.policy.hit(key)

@@ -1,0 +1,219 @@
+//! Finds trace files, tells their formats, and reads them.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+
+use super::builder::Builder;
+use super::input::Input;
+use super::text::{self, Dialect};
+use super::{Trace, TraceSelection, binary, format};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Format {
+    Text(Dialect),
+    OracleGeneral,
+    Lcs,
+    Vscsi,
+    /// Dovetail's own format.
+    Dvt,
+}
+
+/// The values of the parameter `format`.
+const FORMATS: [(&str, Format); 7] = [
+    ("csv", Format::Text(Dialect::Any)),
+    ("txt", Format::Text(Dialect::WholeLines)),
+    ("twitter", Format::Text(Dialect::Twitter)),
+    ("oracleGeneral", Format::OracleGeneral),
+    ("lcs", Format::Lcs),
+    ("vscsi", Format::Vscsi),
+    ("dvt", Format::Dvt),
+];
+
+impl Format {
+    pub(crate) fn names() -> Vec<&'static str> {
+        FORMATS.map(|(name, _)| name).into()
+    }
+
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        let found = FORMATS.iter().find(|(known, _)| *known == name);
+        found.map(|&(_, format)| format)
+    }
+
+    /// Derives the name of a trace and its format from the name of its file.
+    fn of_file_name(file: &str) -> Option<(String, Self)> {
+        let file = file.strip_suffix(".zst").unwrap_or(file);
+        let file = file.strip_suffix(".bin").unwrap_or(file);
+        let (stem, extension) = file.rsplit_once('.').unwrap_or((file, ""));
+        let format = match extension {
+            "dvt" => Self::Dvt,
+            "lcs" => Self::Lcs,
+            "vscsi" | "vscsitrace" => Self::Vscsi,
+            "csv" | "tsv" | "txt" => Self::Text(Dialect::Any),
+            "sort" => Self::Text(Dialect::Twitter),
+            _ if is_name_of_twitter(file) => {
+                return Some((file.to_owned(), Self::Text(Dialect::Twitter)));
+            }
+            // Published names can go on, as in `cluster52.oracleGeneral.sample10.zst`.
+            _ => {
+                let (name, rest) = file.split_once(".oracleGeneral")?;
+                return Some((format!("{name}{rest}"), Self::OracleGeneral));
+            }
+        };
+        Some((stem.to_owned(), format))
+    }
+
+    /// The format of a file that begins with a magic number.
+    fn of_contents(head: &[u8]) -> Option<Self> {
+        if head.starts_with(format::MAGIC) {
+            return Some(Self::Dvt);
+        }
+        head.starts_with(&binary::LCS_MAGIC).then_some(Self::Lcs)
+    }
+}
+
+/// Whether this is a name such as `cluster001`, `cluster52.0` or `cluster52.sort.sample10`.
+fn is_name_of_twitter(file: &str) -> bool {
+    let Some(rest) = file.strip_prefix("cluster") else {
+        return false;
+    };
+    let is_number = |part: &str| part.parse::<u32>().is_ok();
+    rest.split('.')
+        .all(|part| part == "sort" || is_number(part.trim_start_matches("sample")))
+}
+
+fn format_remedy() -> String {
+    format!("pass format= with one of {}", Format::names().join(", "))
+}
+
+/// Reads the file at `path` as the trace `name`. Also returns the format that it has.
+pub(super) fn read(name: &str, path: &Path, selection: &TraceSelection) -> Result<(Trace, Format)> {
+    let file = File::open(path)?;
+    let bar = progress(name, file.metadata()?.len())?;
+    let Input { head, mut reader } = Input::open(bar.wrap_read(file))?;
+
+    let by_contents = Format::of_contents(&head);
+    ensure!(
+        by_contents.is_none() || selection.format.is_none() || by_contents == selection.format,
+        "has the header of another format: leave out format="
+    );
+    let file_name = path.file_name().unwrap_or_default().to_string_lossy();
+    let by_name = Format::of_file_name(&file_name).map(|(_, format)| format);
+    let Some(format) = by_contents.or(selection.format).or(by_name) else {
+        bail!("its name does not tell its format: {}", format_remedy());
+    };
+
+    let mut all = Builder::new(selection.limit)?;
+    let read_as = match format {
+        Format::Text(dialect) => {
+            ensure!(!head.contains(&0), "is not text: {}", format_remedy());
+            text::read(&mut reader, dialect, selection.text, &mut all)?
+        }
+        Format::OracleGeneral => binary::oracle_general(&mut reader, &mut all)?,
+        Format::Lcs => binary::lcs(&mut reader, &mut all)?,
+        Format::Vscsi => binary::vscsi(&head, &mut reader, &mut all)?,
+        Format::Dvt => format::parse(&mut reader, &mut all)?,
+    };
+    Ok((all.finish(name, read_as)?, format))
+}
+
+/// A progress bar on standard error, for reading a file of `bytes`.
+fn progress(name: &str, bytes: u64) -> Result<ProgressBar> {
+    let template = "[{elapsed_precise}] {bar:30} {percent:>3}% {eta} left, reading {wide_msg}";
+    Ok(ProgressBar::new(bytes)
+        .with_style(ProgressStyle::with_template(template)?)
+        .with_message(name.to_owned())
+        .with_finish(ProgressFinish::AndClear))
+}
+
+/// The files of a directory.
+#[derive(Debug, Default)]
+pub(super) struct Folder {
+    /// The name and the path of each trace, sorted by name.
+    pub(super) traces: Vec<(String, PathBuf)>,
+    /// The files whose names do not tell a format.
+    pub(super) unknown: Vec<String>,
+}
+
+impl Folder {
+    /// Lists a directory. With a `format`, every file is a trace, apart from documents and hidden files.
+    pub(super) fn list(path: &Path, format: Option<Format>) -> Result<Self> {
+        let shown = path.display();
+        let mut found = Vec::new();
+        let mut folder = Self::default();
+        for entry in fs::read_dir(path).with_context(|| format!("reading {shown}"))? {
+            let entry = entry.with_context(|| format!("reading {shown}"))?;
+            let file = entry.file_name().to_string_lossy().into_owned();
+            match Format::of_file_name(&file) {
+                _ if is_document(&file) => {}
+                Some((name, _)) => found.push((name, file)),
+                None if entry.path().is_dir() => {}
+                None if format.is_some() => found.push((file.clone(), file)),
+                None => folder.unknown.push(file),
+            }
+        }
+        ensure!(
+            !found.is_empty(),
+            "{shown} contains no trace whose name tells its format: {}",
+            format_remedy()
+        );
+
+        // If a trace is there in several formats, only the whole file names tell them apart.
+        for (name, file) in &found {
+            let is_unique = found.iter().filter(|(other, _)| other == name).count() == 1;
+            let name = if is_unique { name } else { file };
+            folder.traces.push((name.clone(), path.join(file)));
+        }
+        folder.traces.sort();
+        folder.unknown.sort();
+        Ok(folder)
+    }
+}
+
+/// Whether a file is hidden, describes the traces, or has the results of a benchmark.
+fn is_document(file: &str) -> bool {
+    let (starts, ends) = ([".", "README", "LICENSE"], [".md", ".html", ".json"]);
+    starts.iter().any(|start| file.starts_with(start)) || ends.iter().any(|end| file.ends_with(end))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_of_a_file_tells_the_format_and_the_name_of_the_trace() {
+        for (file, name, format) in [
+            ("keys.dvt.zst", "keys", "dvt"),
+            ("w.1.csv", "w.1", "csv"),
+            ("cloudPhysicsIO.txt", "cloudPhysicsIO", "csv"),
+            ("cloudPhysicsIO.vscsi", "cloudPhysicsIO", "vscsi"),
+            (
+                "cloudPhysicsIO.vscsi.lcs.zst",
+                "cloudPhysicsIO.vscsi",
+                "lcs",
+            ),
+            ("w44.oracleGeneral.bin.zst", "w44", "oracleGeneral"),
+            (
+                "cluster52.oracleGeneral.sample10.zst",
+                "cluster52.sample10",
+                "oracleGeneral",
+            ),
+            ("cluster001", "cluster001", "twitter"),
+            ("cluster52.0.zst", "cluster52.0", "twitter"),
+            ("cluster52.sort.zst", "cluster52", "twitter"),
+            (
+                "cluster52.sort.sample10.zst",
+                "cluster52.sort.sample10",
+                "twitter",
+            ),
+        ] {
+            let expected = (name.to_owned(), Format::named(format).unwrap());
+            assert_eq!(Format::of_file_name(file), Some(expected));
+        }
+        for file in ["README.md", "cluster", "clusters.zst", "trace.bin"] {
+            assert_eq!(Format::of_file_name(file), None, "{file}");
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Opens the bytes of a trace, and decompresses them if zstd has compressed them.
+
+use std::io::{BufRead, BufReader, Cursor, Read};
+
+use anyhow::{Result, bail};
+
+use super::zstd::Frames;
+
+/// The size of the read buffers: large enough to save system calls, and small enough for the CPU cache.
+const BUFFER_BYTES: usize = 128 * 1024;
+/// How many bytes are examined to recognize a format.
+const HEAD_BYTES: u64 = 4096;
+
+/// The decompressed contents of a trace file.
+pub(super) struct Input<'a> {
+    /// A copy of the first bytes. `reader` yields them too.
+    pub(super) head: Vec<u8>,
+    pub(super) reader: Box<dyn BufRead + 'a>,
+}
+
+impl<'a> Input<'a> {
+    /// Recognizes compression by the first bytes, whatever the file is called. Fails for any but zstd.
+    pub(super) fn open(source: impl Read + 'a) -> Result<Self> {
+        let raw = Self::peek(source)?;
+        let program = match raw.head[..] {
+            // A frame with data, or a skippable frame, which `pzstd` writes first.
+            [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
+                return Self::peek(Frames::new(raw.reader));
+            }
+            [0x1f, 0x8b, 0x08, ..] => "gzip",
+            [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => "xz",
+            [b'B', b'Z', b'h', _, b'1', b'A', b'Y', ..] => "bzip2",
+            [b'P', b'K', 3, 4, ..] => "zip",
+            _ => return Ok(raw),
+        };
+        bail!("is compressed with {program}: decompress it, or compress it with zstd instead")
+    }
+
+    fn peek(mut source: impl Read + 'a) -> Result<Self> {
+        let mut head = Vec::new();
+        source.by_ref().take(HEAD_BYTES).read_to_end(&mut head)?;
+        let whole = Cursor::new(head.clone()).chain(source);
+        let reader = Box::new(BufReader::with_capacity(BUFFER_BYTES, whole));
+        Ok(Self { head, reader })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn unpacked(bytes: &[u8]) -> Result<Vec<u8>> {
+        let mut all = Vec::new();
+        Input::open(bytes)?.reader.read_to_end(&mut all)?;
+        Ok(all)
+    }
+
+    #[test]
+    fn zstd_is_recognized_also_after_a_skippable_frame_and_with_a_large_window() {
+        let skipped = b"\x50\x2a\x4d\x18\x01\0\0\0x";
+        let with_window_of_256_mib = b"\x28\xb5\x2f\xfd\x00\x90\x11\0\0cd";
+        assert_eq!(unpacked(with_window_of_256_mib).unwrap(), b"cd");
+        assert_eq!(
+            unpacked(&[&skipped[..], with_window_of_256_mib].concat()).unwrap(),
+            b"cd"
+        );
+        assert_eq!(unpacked(b"plain").unwrap(), b"plain");
+    }
+
+    #[test]
+    fn other_compression_is_named() {
+        let error = unpacked(b"\x1f\x8b\x08\0").unwrap_err().to_string();
+        assert!(error.starts_with("is compressed with gzip"), "{error}");
+    }
+}
