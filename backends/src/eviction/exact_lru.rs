@@ -4,8 +4,7 @@
 //! key's clock, not the queue. When an entry comes up and its key was used since, the entry is queued again
 //! with the new time.
 
-use super::queue;
-use super::sized_queue;
+use super::kit;
 use dovetail_seam::eviction::{
     Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyMemory, RadixQueue, Victim,
 };
@@ -112,13 +111,13 @@ impl EvictionPolicy for ExactLru {
         if *steps == 0 {
             Pick::OutOfSteps
         } else {
-            sized_queue::any_key(keys, steps)
+            kit::any_key(keys, steps)
         }
     }
 
     fn tidy(&mut self, keys: &mut dyn Candidates, steps: &mut u32) {
         let is_idle = self.to_compact.is_empty() && self.seen.is_empty();
-        if is_idle && queue::needs_compaction(self.queue.len(), keys.count()) {
+        if is_idle && kit::needs_compaction(self.queue.len(), keys.count()) {
             self.start_compaction(keys.count());
         }
         self.compact(keys, steps);

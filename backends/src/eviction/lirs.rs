@@ -1,132 +1,174 @@
 //! LIRS, the low inter-reference recency set (Jiang and Zhang, SIGMETRICS 2002).
 //!
-//! 99 % of the keys are LIR keys, which are not evicted. The others are HIR keys, and wait in a queue for their
+//! LIR keys take most of the cache, and are not evicted. The others are HIR keys, and wait in a queue for their
 //! eviction. A HIR key that is used again while it is in the stack becomes LIR, even if it was evicted meanwhile. The
 //! least recently used LIR key then becomes HIR.
 //!
 //! The stack of the paper holds the keys that were used since the least recently used LIR key. Here each entry has
 //! the number of its last use instead, so no hit has to prune a long stack.
 //!
-//! Two things differ from the paper. The cache size is unknown until the first eviction, so all keys are LIR until
-//! then. And the stack remembers at most as many evicted keys as there are keys.
+//! Two things differ from the paper. The lists are measured in bytes. And the evicted keys that the stack remembers
+//! are at most as large as the cache.
 
-use super::lists::{Id, Lists};
-use super::sized_queue;
-use dovetail_seam::eviction::{Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyMemory};
+use super::kit::{self, Capacity, Id, Lists, share_of};
+use dovetail_seam::eviction::{
+    Candidate, Candidates, EvictionPolicy, Locator, Parameter, Pick, PolicyEntry, PolicyMemory,
+    PolicySettings, Touch,
+};
 
-const LIR: u8 = 0;
-const HIR: u8 = 1;
-const GHOSTS: u8 = 2;
-/// One in this many keys is a HIR key.
-const HIR_DIVISOR: usize = 100;
-/// The most ghost entries that an eviction drops. It adds one, and may lower the limit by one.
-const TRIM_STEPS: u32 = 4;
+const HIR_SHARE: Parameter = Parameter::real(
+    "hir",
+    0.01,
+    0.0..=0.9,
+    "the share of the cache for HIR keys",
+);
 
-/// The policy `lirs`.
-#[derive(Debug, Default)]
-pub(super) struct Lirs {
+pub(super) const ENTRY: PolicyEntry = PolicyEntry::new("lirs", open)
+    .touch(Touch::Call)
+    .removes()
+    .weighs()
+    .with_parameters(&[HIR_SHARE]);
+
+const LIR: usize = 0;
+const HIR: usize = 1;
+const GHOSTS: usize = 2;
+/// The most LIR keys that one use demotes. A large key can displace more; the next eviction demotes those.
+const DEMOTIONS_MAX: usize = 16;
+
+struct Lirs {
     /// Each entry has the value of `uses` at its last use.
-    lists: Lists<u64, 2, 3>,
+    lists: Lists<2, 1, u64>,
     uses: u64,
-    /// The most LIR keys; `None` before the first eviction.
-    lir_limit: Option<usize>,
+    capacity: Capacity,
+    /// The size of the key that has entered since the last eviction. It is no part of the cache size.
+    newest_bytes: u64,
+    /// The most bytes of LIR keys.
+    lir_limit: u64,
+    hir_share: f64,
+}
+
+fn open(settings: PolicySettings) -> Box<dyn EvictionPolicy> {
+    Box::new(Lirs {
+        lists: Lists::default(),
+        uses: 0,
+        capacity: Capacity::default(),
+        newest_bytes: 0,
+        lir_limit: u64::MAX,
+        hir_share: settings.parameters.get(HIR_SHARE),
+    })
 }
 
 impl Lirs {
+    fn update_lir_limit(&mut self) {
+        let held = self
+            .lists
+            .resident_bytes()
+            .saturating_sub(self.newest_bytes);
+        let size = self.capacity.bytes(held);
+        self.lir_limit = size.saturating_sub(share_of(size, self.hir_share).max(1));
+    }
+
     fn is_in_stack(&self, id: Id) -> bool {
         let bottom = self.lists.front(LIR);
         bottom.is_some_and(|bottom| self.lists.data(id) >= self.lists.data(bottom))
     }
 
-    /// The list for a key that is not in the stack.
-    fn list_of_new_keys(&self) -> u8 {
-        let has_room = self
-            .lir_limit
-            .is_none_or(|limit| self.lists.len(LIR) < limit);
+    /// The list for a key of this size that is not in the stack.
+    fn list_of_new_key(&self, bytes: u32) -> usize {
+        let has_room = self.lists.bytes(LIR) + u64::from(bytes.max(1)) <= self.lir_limit;
         if has_room { LIR } else { HIR }
     }
 
-    /// Records a use of a key that has an entry.
-    fn reuse(&mut self, id: Id) {
-        let list = if self.is_in_stack(id) {
-            LIR
-        } else {
-            self.list_of_new_keys()
-        };
-        self.uses += 1;
-        self.lists.set_data(id, self.uses);
-        self.lists.move_to(list, id);
-        self.demote();
-    }
-
-    /// Makes the least recently used LIR key a HIR key, if there are too many. Returns whether there were.
+    /// Makes the least recently used LIR key a HIR key, if the LIR keys are too large. Returns whether they were.
     fn demote(&mut self) -> bool {
-        let is_over = self
-            .lir_limit
-            .is_some_and(|limit| self.lists.len(LIR) > limit);
+        let is_over = self.lists.bytes(LIR) > self.lir_limit;
         if is_over && let Some(bottom) = self.lists.front(LIR) {
             self.lists.move_to(HIR, bottom);
         }
         is_over
     }
 
+    fn demote_some(&mut self) {
+        for _ in 0..DEMOTIONS_MAX {
+            if !self.demote() {
+                return;
+            }
+        }
+    }
+
     /// Drops the ghost entries that have left the stack, or are too many. They are in the order of their last uses.
     fn trim(&mut self, steps: &mut u32) {
-        while *steps > 0
-            && let Some(oldest) = self.lists.front(GHOSTS)
-            && (self.lists.ghosts() > self.lists.residents() || !self.is_in_stack(oldest))
+        let size = self.capacity.bytes(self.lists.resident_bytes());
+        while let Some(oldest) = self.lists.front(GHOSTS)
+            && (self.lists.ghost_bytes() > size || !self.is_in_stack(oldest))
+            && kit::take_step(steps)
         {
             self.lists.remove(oldest);
-            *steps -= 1;
         }
     }
 }
 
 impl EvictionPolicy for Lirs {
     fn enter(&mut self, new: Candidate) -> u16 {
-        match self.lists.find(new.key) {
-            Some((id, GHOSTS)) => self.reuse(id),
-            known => {
-                // A known key was deleted and is created again.
-                if let Some((id, _)) = known {
-                    self.lists.remove(id);
-                }
-                self.uses += 1;
-                self.lists.push(self.list_of_new_keys(), new.key, self.uses);
-            }
-        }
+        let list = match self.lists.find(new.key) {
+            Some((id, GHOSTS)) if self.is_in_stack(id) => LIR,
+            _ => self.list_of_new_key(new.bytes),
+        };
+        self.uses += 1;
+        self.lists.insert(list, &new, self.uses);
+        self.newest_bytes = new.bytes.max(1).into();
+        self.demote_some();
         0
     }
 
     fn hit(&mut self, key: Locator) {
-        if let Some((id, LIR | HIR)) = self.lists.find(key) {
-            self.reuse(id);
-        }
+        let Some((id, LIR | HIR)) = self.lists.find(key) else {
+            return;
+        };
+        let list = if self.is_in_stack(id) {
+            LIR
+        } else {
+            self.list_of_new_key(self.lists.size(id))
+        };
+        self.uses += 1;
+        self.lists.set_data(id, self.uses);
+        self.lists.move_to(list, id);
+        self.demote_some();
     }
 
-    /// Picks the oldest HIR key (high inter-reference recency), after demoting the LIR keys that
-    /// exceed their limit. Each attempt costs one of the budget `steps`.
+    fn remove(&mut self, key: Locator) {
+        self.lists.remove_resident(key);
+    }
+
+    fn set_capacity(&mut self, bytes: u64) {
+        self.capacity.set(bytes);
+        self.update_lir_limit();
+    }
+
+    /// Picks the oldest HIR key, after demoting the LIR keys that exceed their limit.
     fn pick(&mut self, keys: &mut dyn Candidates, steps: &mut u32) -> Pick {
-        while *steps > 0 {
-            *steps -= 1;
-            // Of the keys that stay after this eviction, one in `HIR_DIVISOR` is HIR, at least one.
-            let size = self.lists.residents().saturating_sub(1);
-            self.lir_limit = Some(size.saturating_sub((size / HIR_DIVISOR).max(1)));
+        while kit::take_step(steps) {
+            if self.lists.residents() == 0 {
+                return kit::any_key(keys, steps);
+            }
+            self.capacity.note_full();
+            self.update_lir_limit();
             if self.demote() {
                 continue;
             }
 
-            let Some(oldest) = self.lists.front(HIR) else {
-                return sized_queue::any_key(keys, steps);
-            };
-            if let Some(victim) = self.lists.victim(oldest, keys) {
+            // If the capacity is overestimated, all keys can be LIR keys.
+            if let Some(oldest) = self.lists.front(HIR).or_else(|| self.lists.front(LIR))
+                && let Some(victim) = self.lists.victim(oldest, keys)
+            {
                 // An evicted key that is in the stack is remembered, so that its next use shows its reuse distance.
                 if self.is_in_stack(oldest) {
                     self.lists.move_to(GHOSTS, oldest);
                 } else {
                     self.lists.remove(oldest);
                 }
-                self.trim(&mut { TRIM_STEPS });
+                self.newest_bytes = 0;
+                self.trim(&mut { kit::TRIM_STEPS });
                 return Pick::Victim(victim);
             }
         }
@@ -135,7 +177,7 @@ impl EvictionPolicy for Lirs {
 
     fn tidy(&mut self, keys: &mut dyn Candidates, steps: &mut u32) {
         self.trim(steps);
-        self.lists.sweep(keys, steps);
+        self.lists.tidy(keys, steps);
     }
 
     fn memory(&self) -> PolicyMemory {

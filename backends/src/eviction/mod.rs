@@ -4,20 +4,24 @@
 //! an entry for each key. An entry has a tag that must match the key's mark: an entry of a key that was
 //! deleted, or deleted and created again, does not match and is skipped. List-based policies hear of
 //! each hit, and move the key in a linked list at once.
+//!
+//! [`kit`] has the parts that they are made of, for policies in other crates too. `clock.rs` is the one to read first.
+
+pub mod kit;
 
 mod arc;
+mod clock;
 mod exact_lru;
-mod ghosts;
+mod gdsf;
+mod lhd;
 mod lirs;
-mod lists;
 mod nearest;
-mod queue;
 mod s3fifo;
 mod sampled;
 mod sieve;
-mod sized_queue;
-mod sketch;
+mod slru;
 mod tinylfu;
+mod two_queues;
 mod wtinylfu;
 
 use dovetail_seam::eviction::{PolicyEntry, Touch};
@@ -42,26 +46,15 @@ pub static POLICIES: &[PolicyEntry] = &[
     PolicyEntry::new("exact-lru", |_| Box::new(exact_lru::ExactLru::default()))
         .touch(Touch::FineClock)
         .enters(),
-    PolicyEntry::new("sieve", |_| Box::new(sieve::Sieve::default()))
-        .touch(Touch::Count { most: sieve::HITS })
-        .enters(),
-    PolicyEntry::new("s3fifo", |_| Box::new(s3fifo::S3Fifo::default()))
-        .touch(Touch::Count { most: s3fifo::HITS })
-        .enters()
-        .weighs(),
-    PolicyEntry::new("wtinylfu", |_| Box::new(wtinylfu::WTinyLfu::default()))
-        .touch(Touch::Count {
-            most: wtinylfu::HITS,
-        })
-        .enters()
-        .weighs(),
-    PolicyEntry::new("arc", |_| Box::new(arc::Arc::default()))
-        .touch(Touch::Call)
-        .enters(),
-    PolicyEntry::new("lirs", |_| Box::new(lirs::Lirs::default()))
-        .touch(Touch::Call)
-        .enters(),
-    PolicyEntry::new("tinylfu", |_| Box::new(tinylfu::TinyLfu::default()))
-        .touch(Touch::Call)
-        .admits(),
+    sieve::ENTRY,
+    s3fifo::ENTRY,
+    wtinylfu::ENTRY,
+    arc::ENTRY,
+    lirs::ENTRY,
+    tinylfu::ENTRY,
+    clock::ENTRY,
+    two_queues::ENTRY,
+    slru::ENTRY,
+    gdsf::ENTRY,
+    lhd::ENTRY,
 ];

@@ -1,6 +1,6 @@
 //! The policy `ttl`: evicts the key that expires next. The keyspace's expiry index finds it exactly.
 
-use super::sized_queue::victim;
+use super::kit::victim;
 use dovetail_seam::eviction::{Candidates, EvictionPolicy, Pick, PolicyMemory};
 
 /// The policy `ttl`.

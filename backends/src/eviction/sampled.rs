@@ -2,7 +2,7 @@
 //!
 //! The pool holds sixteen candidates. A candidate keeps the score that it had when it was sampled.
 
-use super::sized_queue;
+use super::kit;
 use dovetail_seam::eviction::{
     Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyMemory, PolicySettings, Victim,
 };
@@ -15,7 +15,7 @@ pub(super) struct Random;
 
 impl EvictionPolicy for Random {
     fn pick(&mut self, keys: &mut dyn Candidates, steps: &mut u32) -> Pick {
-        match sized_queue::any_key(keys, steps) {
+        match kit::any_key(keys, steps) {
             Pick::Victim(victim) => Pick::Victim(Victim { rank: 0, ..victim }),
             none => none,
         }

@@ -3,32 +3,43 @@
 //! From the time that memory is full, a sketch counts the requests for all keys. A new key is admitted only if it was
 //! requested more often than the least recently used key, which it would displace.
 
-use super::lists::Lists;
-use super::sized_queue;
-use super::sketch::Sketch;
-use dovetail_seam::eviction::{Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyMemory};
+use super::kit::{self, Lists, Sketch};
+use dovetail_seam::eviction::{
+    Candidate, Candidates, EvictionPolicy, Locator, Parameter, Pick, PolicyEntry, PolicyMemory,
+    PolicySettings, Touch,
+};
 
-const LRU: u8 = 0;
+const PERIOD: Parameter = Parameter::integer(
+    "period",
+    15,
+    1..=1000,
+    "the accesses per cached key after which all counts are halved",
+);
 
-/// The policy `tinylfu`.
-#[derive(Debug, Default)]
-pub(super) struct TinyLfu {
-    lists: Lists<(), 1, 1>,
+pub(super) const ENTRY: PolicyEntry = PolicyEntry::new("tinylfu", open)
+    .touch(Touch::Call)
+    .admits()
+    .removes()
+    .with_parameters(&[PERIOD]);
+
+const LRU: usize = 0;
+
+struct TinyLfu {
+    lists: Lists<1>,
     sketch: Sketch,
 }
 
-impl TinyLfu {
-    /// Counts a request for `key`.
-    fn count(&mut self, key: Locator) {
-        self.sketch.age(1, self.lists.residents());
-        self.sketch.raise(key, self.sketch.count(key) + 1);
-    }
+fn open(settings: PolicySettings) -> Box<dyn EvictionPolicy> {
+    Box::new(TinyLfu {
+        lists: Lists::default(),
+        sketch: Sketch::new(settings.parameters.get_integer(PERIOD)),
+    })
 }
 
 impl EvictionPolicy for TinyLfu {
     fn admit(&mut self, new: Candidate, keys: &mut dyn Candidates) -> bool {
         self.sketch.fit(self.lists.residents());
-        self.count(new.key);
+        self.sketch.record(new.key, self.lists.residents());
         let Some(oldest) = self.lists.front(LRU) else {
             return true;
         };
@@ -37,25 +48,25 @@ impl EvictionPolicy for TinyLfu {
     }
 
     fn enter(&mut self, new: Candidate) -> u16 {
-        match self.lists.find(new.key) {
-            Some((id, _)) => self.lists.move_to(LRU, id),
-            None => self.lists.push(LRU, new.key, ()),
-        }
+        self.lists.insert(LRU, &new, ());
         0
     }
 
     fn hit(&mut self, key: Locator) {
         if let Some((id, _)) = self.lists.find(key) {
             self.lists.move_to(LRU, id);
-            self.count(key);
+            self.sketch.record(key, self.lists.residents());
         }
     }
 
+    fn remove(&mut self, key: Locator) {
+        self.lists.remove_resident(key);
+    }
+
     fn pick(&mut self, keys: &mut dyn Candidates, steps: &mut u32) -> Pick {
-        while *steps > 0 {
-            *steps -= 1;
+        while kit::take_step(steps) {
             let Some(oldest) = self.lists.front(LRU) else {
-                return sized_queue::any_key(keys, steps);
+                return kit::any_key(keys, steps);
             };
             if let Some(victim) = self.lists.victim(oldest, keys) {
                 self.lists.remove(oldest);
@@ -66,7 +77,7 @@ impl EvictionPolicy for TinyLfu {
     }
 
     fn tidy(&mut self, keys: &mut dyn Candidates, steps: &mut u32) {
-        self.lists.sweep(keys, steps);
+        self.lists.tidy(keys, steps);
         self.sketch.refit(self.lists.residents());
     }
 

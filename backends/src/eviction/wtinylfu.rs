@@ -10,30 +10,52 @@
 //! the main part. If such a key is created again, it would have been a hit had its part been larger, so that
 //! part grows a little. This needs no hit rates and no periods to compare.
 
-use super::ghosts::Ghosts;
-use super::queue::{self, QueueEntry};
-use super::sized_queue::{self, Serial};
-use super::sketch::Sketch;
+use super::kit::{self, Ghosts, Queues, Sketch, share_of};
 use dovetail_seam::eviction::{
-    Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyMemory, Victim,
+    Candidate, Candidates, EvictionPolicy, Locator, Parameter, Pick, PolicyEntry, PolicyMemory,
+    PolicySettings, Victim,
 };
 
-const HIT_BITS: u32 = 4;
-/// The highest hit count that is stored with a key.
-pub(super) const HITS: u16 = (1 << HIT_BITS) - 1;
-/// A queue entry's tag has three fields: the key's serial number, its use count, and the sketch's halving round.
-const SERIAL_BITS: u32 = u16::BITS - HIT_BITS;
-const COUNT_BITS: u32 = 6;
-const ROUND_BITS: u32 = sized_queue::TAG_BITS - SERIAL_BITS - COUNT_BITS;
+const WINDOW_SHARE: Parameter = Parameter::real(
+    "window",
+    0.1,
+    0.01..=0.9,
+    "the window's share of the cache at the start",
+);
+const ADAPT: Parameter = Parameter::real(
+    "adapt",
+    1.0,
+    0.0..=100.0,
+    "how fast the window adapts; 0 keeps its size",
+);
+const PROTECTED_SHARE: Parameter = Parameter::real(
+    "protected",
+    0.8,
+    0.0..=1.0,
+    "the share of the main part for protected keys",
+);
 
-/// The value of `share` that means 100 % of the bytes.
-const SHARE_WHOLE: u64 = 1 << 32;
-const SHARE_INITIAL: u64 = SHARE_WHOLE / 10;
-const SHARE_MIN: u64 = SHARE_WHOLE / 100;
-const SHARE_MAX: u64 = SHARE_WHOLE / 10 * 9;
+pub(super) const ENTRY: PolicyEntry = PolicyEntry::new("wtinylfu", open)
+    .touch(PartQueues::TOUCH)
+    .enters()
+    .weighs()
+    .with_parameters(&[WINDOW_SHARE, ADAPT, PROTECTED_SHARE]);
+
+const WINDOW: usize = 0;
+const PROBATION: usize = 1;
+const PROTECTED: usize = 2;
+
+type PartQueues = Queues<3, 4>;
+
+/// The data of a queue entry has two fields: the key's use count, and the sketch's halving round.
+const COUNT_BITS: u32 = 6;
+const ROUND_BITS: u32 = PartQueues::DATA_BITS - COUNT_BITS;
+/// All counts are halved once in this many accesses per key.
+const SKETCH_PERIOD: u32 = 15;
+
 /// When the window's size adapts, a miss on a key evicted from the main part weighs this many times as much as one
 /// on a key evicted from the window. The window evicts more keys, and they are requested again sooner.
-const MAIN_WEIGHT: u64 = 2;
+const MAIN_WEIGHT: f64 = 2.0;
 /// The window and the main part each remember `keys / GHOSTS_DIVISOR` evicted keys, where `keys` are the stored
 /// keys.
 const GHOSTS_DIVISOR: usize = 5;
@@ -41,40 +63,35 @@ const GHOSTS_DIVISOR: usize = 5;
 /// part without a comparison of use counts.
 const WINDOW_SLACK_DIVISOR: u64 = 100;
 
-type SizedQueue = sized_queue::SizedQueue<HIT_BITS>;
-
-/// The policy `wtinylfu`.
-#[derive(Debug)]
-pub(super) struct WTinyLfu {
-    window: SizedQueue,
-    probation: SizedQueue,
-    protected: SizedQueue,
+struct WTinyLfu {
+    queues: PartQueues,
     sketch: Sketch,
     /// The keys recently evicted from the window.
     window_ghosts: Ghosts,
     /// The keys recently evicted from the main part.
     main_ghosts: Ghosts,
-    serial: Serial<HIT_BITS>,
-    /// The window's share of all bytes; [`SHARE_WHOLE`] means 100 %.
-    share: u64,
-    /// The index of the queue from which stale entries are being removed. The queues take turns.
-    turn: usize,
+    window_share: f64,
+    adapt: f64,
+    protected_share: f64,
 }
 
-impl Default for WTinyLfu {
-    fn default() -> Self {
-        Self {
-            window: SizedQueue::default(),
-            probation: SizedQueue::default(),
-            protected: SizedQueue::default(),
-            sketch: Sketch::default(),
-            window_ghosts: Ghosts::default(),
-            main_ghosts: Ghosts::default(),
-            serial: Serial::default(),
-            share: SHARE_INITIAL,
-            turn: 0,
-        }
-    }
+fn open(settings: PolicySettings) -> Box<dyn EvictionPolicy> {
+    Box::new(WTinyLfu {
+        queues: PartQueues::default(),
+        sketch: Sketch::new(SKETCH_PERIOD),
+        window_ghosts: Ghosts::default(),
+        main_ghosts: Ghosts::default(),
+        window_share: settings.parameters.get(WINDOW_SHARE),
+        adapt: settings.parameters.get(ADAPT),
+        protected_share: settings.parameters.get(PROTECTED_SHARE),
+    })
+}
+
+/// A key that is or was in a queue, and its use count.
+#[derive(Clone, Copy)]
+struct Counted {
+    key: Candidate,
+    count: u32,
 }
 
 /// The lowest `bits` bits of a number.
@@ -83,112 +100,93 @@ fn low_bits(number: u32, bits: u32) -> u32 {
 }
 
 impl WTinyLfu {
-    fn len(&self) -> usize {
-        self.window.len() + self.probation.len() + self.protected.len()
-    }
-
-    fn bytes(&self) -> u64 {
-        self.window.bytes + self.probation.bytes + self.protected.bytes
-    }
-
     /// How many evicted keys the window and the main part each remember.
     fn span(&self) -> usize {
-        self.len() / GHOSTS_DIVISOR
+        self.queues.total_len() / GHOSTS_DIVISOR
     }
 
-    fn entry(&self, key: Locator, serial: u32, count: u32) -> QueueEntry {
-        let count = count.min((1 << COUNT_BITS) - 1);
+    /// The data of a queue entry with this use count.
+    fn pack(&self, count: u32) -> u32 {
         let round = low_bits(self.sketch.rounds(), ROUND_BITS);
-        let tag = round << COUNT_BITS | count;
-        QueueEntry::new(key, tag << SERIAL_BITS | low_bits(serial, SERIAL_BITS))
+        round << COUNT_BITS | count.min((1 << COUNT_BITS) - 1)
     }
 
-    /// Returns the use count stored in a queue entry, aged: halved as often as the sketch was halved since then.
-    fn counted(&self, entry: QueueEntry) -> u32 {
-        let tag = entry.tag() >> SERIAL_BITS;
-        let rounds = self.sketch.rounds().wrapping_sub(tag >> COUNT_BITS);
-        low_bits(tag, COUNT_BITS) >> low_bits(rounds, ROUND_BITS).min(COUNT_BITS)
+    /// The use count in the data of a queue entry, halved as often as the sketch was halved since it was stored.
+    fn unpack(&self, data: u32) -> u32 {
+        let rounds = self.sketch.rounds().wrapping_sub(data >> COUNT_BITS);
+        low_bits(data, COUNT_BITS) >> low_bits(rounds, ROUND_BITS).min(COUNT_BITS)
     }
 
-    /// Builds a new queue entry whose use count includes the key's recent hits. Returns it and the number of hits.
-    fn collect_hits(
-        &mut self,
-        keys: &mut dyn Candidates,
-        entry: QueueEntry,
-        candidate: &Candidate,
-    ) -> (QueueEntry, u32) {
-        let hits = u32::from(SizedQueue::hits(candidate));
+    fn push(&mut self, queue: usize, counted: Counted) {
+        self.queues
+            .push_with_data(queue, &counted.key, self.pack(counted.count));
+    }
+
+    /// Takes the first key of a queue, and moves its recent hits to its use count. Also returns whether it had any.
+    fn pop(&mut self, queue: usize, keys: &mut dyn Candidates) -> Option<(Counted, bool)> {
+        let (key, data) = self.queues.pop_with_data(queue, keys)?;
+        let hits = u32::from(self.queues.hits(&key));
         if hits > 0 {
-            SizedQueue::clear_hits(keys, candidate);
-            self.sketch.age(hits, self.len());
+            self.queues.set_hits(keys, &key, 0);
+            self.sketch.age(hits, self.queues.total_len());
         }
-        let count = self.counted(entry) + hits;
-        (self.entry(candidate.key, entry.tag(), count), hits)
+        let count = self.unpack(data) + hits;
+        Some((Counted { key, count }, hits > 0))
     }
 
     /// If the new key `key` was evicted recently, grows the part (window or main) that evicted it.
     fn adapt_window(&mut self, key: Locator) {
-        let was_window = self.window_ghosts.take(key);
-        let was_main = self.main_ghosts.take(key);
-        let step = SHARE_WHOLE / (self.len() as u64).max(1);
+        let was_window = self.window_ghosts.take(key, 1);
+        let was_main = self.main_ghosts.take(key, 1);
+        let step = self.adapt / self.queues.total_len().max(1) as f64;
         if was_window {
-            self.share = (self.share + step).min(SHARE_MAX);
+            self.window_share = (self.window_share + step).min(WINDOW_SHARE.max);
         } else if was_main {
-            let less = self.share.saturating_sub(step * MAIN_WEIGHT);
-            self.share = less.max(SHARE_MIN);
+            self.window_share = (self.window_share - step * MAIN_WEIGHT).max(WINDOW_SHARE.min);
         }
     }
 
     /// The size limit of the window (the queue of new keys), in bytes.
     fn window_limit(&self) -> u64 {
-        let wide = u128::from(self.bytes()) * u128::from(self.share) / u128::from(SHARE_WHOLE);
-        u64::try_from(wide).unwrap_or(u64::MAX)
+        share_of(self.queues.total_bytes(), self.window_share)
     }
 
     /// Does one step of the search for a key to evict. Returns the key if the step found one.
     fn step(&mut self, keys: &mut dyn Candidates) -> Option<Victim> {
-        let main = self.probation.bytes + self.protected.bytes;
-        let is_full = self.protected.bytes > main / 5 * 4 || self.probation.len() == 0;
-        if is_full && self.protected.len() > 0 {
-            self.step_protected(keys);
+        let protected = self.queues.bytes(PROTECTED);
+        let main = self.queues.bytes(PROBATION) + protected;
+        let has_probation = self.queues.len(PROBATION) > 0;
+        let is_full = protected > share_of(main, self.protected_share) || !has_probation;
+        if is_full && self.queues.len(PROTECTED) > 0 {
+            let (first, was_used) = self.pop(PROTECTED, keys)?;
+            self.push(if was_used { PROTECTED } else { PROBATION }, first);
             return None;
         }
-        let main_victim = if self.probation.len() > 0 {
+
+        let main_victim = if has_probation {
             Some(self.main_victim(keys)?)
         } else {
             None
         };
-        let is_window_full = self.window.len() > 0 && self.window.bytes > self.window_limit();
+        let is_window_full =
+            self.queues.len(WINDOW) > 0 && self.queues.bytes(WINDOW) > self.window_limit();
         match main_victim {
             Some(first) if !is_window_full => Some(self.evict_from_main(keys, first)),
             _ => self.step_window(keys, main_victim),
         }
     }
 
-    /// Requeues the first key of the protected queue if it was used; otherwise moves it to the probation queue.
-    fn step_protected(&mut self, keys: &mut dyn Candidates) {
-        let Some((entry, candidate)) = self.protected.pop(keys) else {
-            return;
-        };
-        let (entry, hits) = self.collect_hits(keys, entry, &candidate);
-        if hits > 0 {
-            self.protected.push(entry, candidate.bytes);
-        } else {
-            self.probation.push(entry, candidate.bytes);
-        }
-    }
-
     /// Returns the first key on probation if it was not used. Otherwise moves it to the protected queue and returns
     /// `None`.
-    fn main_victim(&mut self, keys: &mut dyn Candidates) -> Option<(QueueEntry, Candidate)> {
-        let next = self.probation.front(keys);
-        if next.is_some_and(|(_, candidate)| SizedQueue::hits(&candidate) == 0) {
-            return next;
+    fn main_victim(&mut self, keys: &mut dyn Candidates) -> Option<Counted> {
+        if let Some((key, data)) = self.queues.front(PROBATION, keys)
+            && self.queues.hits(&key) == 0
+        {
+            let count = self.unpack(data);
+            return Some(Counted { key, count });
         }
-        if let Some((entry, candidate)) = self.probation.pop(keys) {
-            let (entry, _) = self.collect_hits(keys, entry, &candidate);
-            self.protected.push(entry, candidate.bytes);
-        }
+        let (used, _) = self.pop(PROBATION, keys)?;
+        self.push(PROTECTED, used);
         None
     }
 
@@ -197,69 +195,63 @@ impl WTinyLfu {
     fn step_window(
         &mut self,
         keys: &mut dyn Candidates,
-        main_victim: Option<(QueueEntry, Candidate)>,
+        main_victim: Option<Counted>,
     ) -> Option<Victim> {
-        let (entry, candidate) = self.window.pop(keys)?;
-        let (entry, hits) = self.collect_hits(keys, entry, &candidate);
-        if hits > 0 {
-            self.window.push(entry, candidate.bytes);
+        let (first, was_used) = self.pop(WINDOW, keys)?;
+        if was_used {
+            self.push(WINDOW, first);
             return None;
         }
 
         // If the window is well above its limit, or has no rival, a key that was used before moves to the
         // main part without an eviction.
-        let count = self.counted(entry);
-        let limit =
-            self.window_limit() + self.bytes() / WINDOW_SLACK_DIVISOR + u64::from(candidate.bytes);
-        let main_has_room = main_victim.is_none() || self.window.bytes > limit;
-        if main_has_room && count > 1 {
-            self.probation.push(entry, candidate.bytes);
+        let slack = self.queues.total_bytes() / WINDOW_SLACK_DIVISOR + u64::from(first.key.bytes);
+        let main_has_room =
+            main_victim.is_none() || self.queues.bytes(WINDOW) > self.window_limit() + slack;
+        if main_has_room && first.count > 1 {
+            self.push(PROBATION, first);
             return None;
         }
 
         match main_victim {
-            Some(loser) if count > self.counted(loser.0) => {
+            Some(loser) if first.count > loser.count => {
                 let victim = self.evict_from_main(keys, loser);
-                self.probation.push(entry, candidate.bytes);
+                self.push(PROBATION, first);
                 Some(victim)
             }
             _ => {
                 // The window's key loses. Remember its use count, and that it was just evicted.
-                self.sketch.raise(candidate.key, count);
-                self.window_ghosts.insert(candidate.key, self.span());
-                Some(sized_queue::victim(&candidate))
+                let span = self.span();
+                self.sketch.raise(first.key.key, first.count);
+                self.window_ghosts
+                    .insert(first.key.key, 1, span as u64, span);
+                Some(kit::victim(&first.key))
             }
         }
     }
 
-    /// Evicts `first`, which is the first entry of the probation queue with its key.
-    fn evict_from_main(&mut self, keys: &dyn Candidates, first: (QueueEntry, Candidate)) -> Victim {
-        let (entry, candidate) = first;
-        self.probation.pop(keys);
-        self.sketch.raise(candidate.key, self.counted(entry));
-        self.main_ghosts.insert(candidate.key, self.span());
-        sized_queue::victim(&candidate)
+    /// Evicts `first`, which is the first key of the probation queue.
+    fn evict_from_main(&mut self, keys: &dyn Candidates, first: Counted) -> Victim {
+        self.queues.pop(PROBATION, keys);
+        let span = self.span();
+        self.sketch.raise(first.key.key, first.count);
+        self.main_ghosts.insert(first.key.key, 1, span as u64, span);
+        kit::victim(&first.key)
     }
 }
 
 impl EvictionPolicy for WTinyLfu {
-    fn enter(&mut self, candidate: Candidate) -> u16 {
-        self.sketch.age(1, self.len());
-        let count = self.sketch.count(candidate.key) + 1;
-        self.sketch.raise(candidate.key, count);
-        self.adapt_window(candidate.key);
-        let (serial, mark) = self.serial.next();
-        let entry = self.entry(candidate.key, serial, count);
-        self.window.push(entry, candidate.bytes);
-        mark
+    fn enter(&mut self, new: Candidate) -> u16 {
+        let count = self.sketch.record(new.key, self.queues.total_len());
+        self.adapt_window(new.key);
+        self.queues.enter_with_data(WINDOW, &new, self.pack(count))
     }
 
     fn pick(&mut self, keys: &mut dyn Candidates, steps: &mut u32) -> Pick {
-        self.sketch.fit(self.len());
-        while *steps > 0 {
-            *steps -= 1;
-            if self.len() == 0 {
-                return sized_queue::any_key(keys, steps);
+        self.sketch.fit(self.queues.total_len());
+        while kit::take_step(steps) {
+            if self.queues.total_len() == 0 {
+                return kit::any_key(keys, steps);
             }
             if let Some(victim) = self.step(keys) {
                 return Pick::Victim(victim);
@@ -269,21 +261,18 @@ impl EvictionPolicy for WTinyLfu {
     }
 
     fn tidy(&mut self, keys: &mut dyn Candidates, steps: &mut u32) {
-        if queue::needs_compaction(self.len(), keys.count()) {
-            let parts = [&mut self.window, &mut self.probation, &mut self.protected];
-            sized_queue::compact_in_turn(parts, &mut self.turn, keys, steps);
-        }
-        self.sketch.refit(self.len());
-        self.window_ghosts.refit(self.span());
-        self.main_ghosts.refit(self.span());
+        self.queues.tidy(keys, steps);
+        self.sketch.refit(self.queues.total_len());
+        let span = self.span();
+        self.window_ghosts.tidy(span as u64, span);
+        self.main_ghosts.tidy(span as u64, span);
     }
 
     fn memory(&self) -> PolicyMemory {
-        let parts = [&self.window, &self.probation, &self.protected];
         PolicyMemory {
-            residents: parts.map(|part| part.queue.memory()).iter().sum(),
             ghosts: self.window_ghosts.memory() + self.main_ghosts.memory(),
             sketch: self.sketch.memory(),
+            ..self.queues.memory()
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::model::PolicyFixture;
 use super::traces;
-use dovetail_seam::eviction::{Locator, PolicyEntry, Scope, Touch};
+use dovetail_seam::eviction::{Locator, PolicyEntry, PolicyMemory, Scope};
 use dovetail_tests::setup::{by_depth, is_long};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -17,6 +17,7 @@ const LOOKS_BESIDE: u64 = 4096;
 
 fn filled(row: PolicyEntry, keys: u64) -> PolicyFixture {
     let mut fixture = PolicyFixture::new(row);
+    fixture.set_capacity(keys);
     (0..keys).for_each(|id| fixture.insert(id));
     fixture
 }
@@ -25,8 +26,26 @@ fn assert_few_steps(fixture: &PolicyFixture, victims: u64, hits: u64) {
     let most = victims * LOOKS_PER_VICTIM + hits * LOOKS_PER_HIT + LOOKS_BESIDE;
     assert!(
         fixture.steps_used <= most,
-        "{} looks for {victims} victims after {hits} hits",
+        "`pick` took {} steps for {victims} victims after {hits} hits. The limit is {most}: {LOOKS_PER_VICTIM} per \
+         victim, {LOOKS_PER_HIT} per hit, and {LOOKS_BESIDE} once. Cap the hit counters, and continue each search \
+         where the last one stopped.",
         fixture.steps_used
+    );
+}
+
+/// Checks that two runs have evicted the same keys in the same order.
+fn assert_same_victims(expected: &[u64], found: &[u64], cause: &str, remedy: &str) {
+    let same = expected
+        .iter()
+        .zip(found)
+        .take_while(|(one, other)| one == other)
+        .count();
+    assert!(
+        expected == found,
+        "{cause} must not change the victims, but victim {same} is key {:?} instead of {:?}. {remedy} Take random \
+         numbers only from `PolicySettings::seed`, and do not iterate over a `HashMap`.",
+        found.get(same),
+        expected.get(same)
     );
 }
 
@@ -47,10 +66,20 @@ pub fn a_named_victim_that_stays_must_be_added_again(row: PolicyEntry) {
         return;
     }
     let named: HashSet<u64> = (0..300).filter_map(|_| fixture.pick()).collect();
-    assert_eq!(named.len(), 300, "no key was named twice");
+    assert!(
+        named.len() == 300,
+        "300 calls of `pick` must return 300 different keys, but returned {}. Remove a victim from your lists \
+         before you return it: the engine does not call `remove` for it.",
+        named.len()
+    );
+
     (0..20).for_each(|id| fixture.enter(id));
     let again: HashSet<u64> = (0..20).filter_map(|_| fixture.pick()).collect();
-    assert_eq!(again, (0..20).collect());
+    assert!(
+        again == (0..20).collect(),
+        "The keys 0 to 19 entered again after they were picked, and must be the next victims, but those were \
+         {again:?}. Track each key that enters, even if you remember it as a ghost."
+    );
 }
 
 pub fn steps_per_eviction_are_limited_if_all_keys_are_hot(row: PolicyEntry) {
@@ -95,8 +124,11 @@ pub fn the_step_limit_does_not_change_the_victims(row: PolicyEntry) {
         gone
     });
     assert!(all[0].len() > 500);
-    assert_eq!(all[0], all[2]);
-    assert_eq!(all[1], all[2]);
+    for (steps, victims) in [(1, &all[0]), (7, &all[1])] {
+        let cause = format!("A budget of {steps} steps instead of 1000");
+        let remedy = "Check the budget before you take a key from a list, and keep the state of the search in the policy.";
+        assert_same_victims(&all[2], victims, &cause, remedy);
+    }
 }
 
 /// Adds, uses, changes and deletes random keys. In the end the policy must name every key in scope exactly
@@ -105,6 +137,7 @@ fn disordered(row: PolicyEntry, scope: Scope, sharers: u64, seed: u64) {
     const NAMES: u64 = 400;
     let mut fixture = PolicyFixture::with(row, scope);
     fixture.share_names(sharers);
+    fixture.set_capacity(NAMES * 2000);
     let mut random = SmallRng::seed_from_u64(seed);
     for _ in 0..by_depth(1_500, 20_000) {
         let id = random.random_range(0..NAMES);
@@ -165,14 +198,41 @@ pub fn adding_a_key_twice_equals_adding_it_once(row: PolicyEntry) {
 pub fn hits_of_keys_that_have_not_entered_are_ignored(row: PolicyEntry) {
     let all = [0, 5000].map(|strangers| {
         let mut fixture = filled(row, 300);
-        (1..=strangers).for_each(|bits| fixture.policy.hit(Locator::from_bits(bits)));
+        for stranger in (1..=strangers).map(Locator::from_bits) {
+            fixture.policy.hit(stranger);
+            if row.removes {
+                fixture.policy.remove(stranger);
+            }
+        }
         fixture.drain()
     });
-    assert_eq!(all[0], all[1]);
+    let remedy = "Return from `hit` and `remove` at once if you have no entry for the key.";
+    assert_same_victims(&all[0], &all[1], "Calls for unknown keys", remedy);
+}
+
+/// A server only estimates the capacity. The fixture checks that there is a victim as long as there is a key.
+pub fn victims_are_found_whatever_the_capacity(row: PolicyEntry) {
+    let mut fixture = PolicyFixture::new(row);
+    let capacities = [1 << 50, 0, 1, 50, 1 << 50];
+    for (capacity, seed) in capacities.into_iter().zip(1..) {
+        fixture.set_capacity(capacity);
+        for id in traces::skewed(500, seed) {
+            if !fixture.hit(id) {
+                fixture.insert(id);
+            }
+            if fixture.cache.len() > 50 {
+                fixture.evict();
+            }
+        }
+    }
+    assert_eq!(fixture.drain().len(), 50);
 }
 
 pub fn a_refused_key_may_enter_later(row: PolicyEntry) {
-    assert!(row.enters || !row.admits, "`admits` needs `enters`");
+    assert!(
+        row.enters || !row.admits,
+        "`admits` needs `enters`. Call `.admits()`, which sets both."
+    );
     let mut fixture = filled(row, 300);
     for id in (300..600).filter(|_| row.admits) {
         fixture.hit(id - 300);
@@ -188,8 +248,12 @@ pub fn a_refused_key_may_enter_later(row: PolicyEntry) {
 pub fn an_empty_database_costs_next_to_nothing(row: PolicyEntry) {
     let mut fixture = PolicyFixture::new(row);
     fixture.tidy(1000);
-    let memory = fixture.policy.memory();
-    assert!(memory.sum() < 1024, "{memory:?}");
+    let bytes = fixture.policy.memory().sum();
+    assert!(
+        bytes < 1024,
+        "The policy of an empty database takes {bytes} bytes; the limit is 1024. Allocate when the first key enters, \
+         not in the constructor or in `set_capacity`."
+    );
 }
 
 /// The memory that a policy may use for a thousand keys, and for small tables that it never shrinks.
@@ -197,7 +261,13 @@ const FOR_A_THOUSAND: usize = 128 * 1024;
 
 fn assert_small(fixture: &PolicyFixture) {
     let memory = fixture.policy.memory();
-    assert!(memory.sum() < FOR_A_THOUSAND, "{memory:?}");
+    assert!(
+        memory.sum() < FOR_A_THOUSAND,
+        "The policy takes {} bytes for 1000 keys that are often deleted; the limit is {FOR_A_THOUSAND} ({memory:?}). \
+         Declare `.removes()` and free the key's entries in `remove`, or drop the entries of deleted keys in `tidy`. \
+         Limit the ghost lists too.",
+        memory.sum()
+    );
 }
 
 pub fn memory_stays_limited_while_keys_come_and_go(row: PolicyEntry) {
@@ -264,20 +334,25 @@ pub fn memory_is_released_even_if_no_key_is_added(row: PolicyEntry) {
     }
     // A table shrinks only when it is several times too large.
     let held = fixture.policy.memory().sum();
-    assert!(held < 2 * FOR_A_THOUSAND, "{held} bytes");
+    let most = 2 * FOR_A_THOUSAND;
+    assert!(
+        held < most,
+        "The policy still takes {held} bytes after all but {ALIVE} of {keys} keys were deleted; the limit is {most}. \
+         In `tidy`, shorten the ghost lists to the number of keys that are left, and call `shrink_to_fit` on \
+         collections that are less than a quarter full. The collections of `kit` shrink by themselves."
+    );
     assert_eq!(fixture.drain().len(), alive.len());
 }
 
-/// A policy may use one word per key, and as much again for removed keys and counters. The factors, in
-/// percent, allow for partly filled blocks of lists, and for tables that are a quarter or a half larger than
-/// necessary.
-const WORD: usize = 8;
-const GROWTH_PERCENT: usize = 125;
-/// A policy that hears of hits must find and move its entry of a key, so it may use this many bytes instead of a word.
-const LINKED_ENTRY: usize = 40;
+/// The size of the cache in [`memory_of_full_cache`].
+pub(super) const FULL_CACHE_KEYS: usize = 20_000;
+/// The bytes that a policy may use per cached key, and again for ghost entries and counters. That is enough for a
+/// `HashMap` and a `BTreeMap`.
+const BYTES_PER_KEY: usize = 128;
 
-pub fn memory_per_key_and_per_remembered_key_is_limited(row: PolicyEntry) {
-    const KEYS: usize = 20_000;
+/// The memory of a policy after many evictions.
+pub(super) fn memory_of_full_cache(row: PolicyEntry) -> PolicyMemory {
+    const KEYS: usize = FULL_CACHE_KEYS;
     let mut fixture = PolicyFixture::new(row);
     let trace = traces::zipf(200_000, by_depth(80_000, 400_000), 2);
     let mut gone = Vec::new();
@@ -289,15 +364,30 @@ pub fn memory_per_key_and_per_remembered_key_is_limited(row: PolicyEntry) {
         "{} went",
         gone.len()
     );
-    let memory = fixture.policy.memory();
-    let entry = if row.touch == Touch::Call {
-        LINKED_ENTRY
-    } else {
-        WORD
-    };
+    fixture.policy.memory()
+}
+
+pub fn memory_per_key_and_per_remembered_key_is_limited(row: PolicyEntry) {
+    assert_memory_per_key(memory_of_full_cache(row), BYTES_PER_KEY, BYTES_PER_KEY);
+}
+
+/// Checks the result of [`memory_of_full_cache`] against limits in bytes per cached key.
+pub(super) fn assert_memory_per_key(
+    memory: PolicyMemory,
+    for_residents: usize,
+    for_history: usize,
+) {
+    let per_key = memory.residents.div_ceil(FULL_CACHE_KEYS);
     assert!(
-        memory.residents <= KEYS * entry * GROWTH_PERCENT / 100,
-        "{memory:?}"
+        per_key <= for_residents,
+        "The policy takes {per_key} bytes per cached key; the limit is {for_residents}. Store less for each key, or \
+         use `kit::Queues` (8 bytes) or `kit::Lists` (28 bytes)."
     );
-    assert!(memory.ghosts + memory.sketch <= KEYS * entry, "{memory:?}");
+
+    let per_key = (memory.ghosts + memory.sketch).div_ceil(FULL_CACHE_KEYS);
+    assert!(
+        per_key <= for_history,
+        "Ghost entries and sketches take {per_key} bytes per cached key; the limit is {for_history}. Remember fewer \
+         evicted keys, or use `kit::Ghosts` (7 bytes)."
+    );
 }

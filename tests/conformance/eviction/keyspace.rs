@@ -228,9 +228,16 @@ fn access(keyspace: &mut Keyspace, nth: u64, capacity: usize) -> bool {
 #[test]
 fn arc_and_lirs_have_the_hits_of_the_textbook_in_the_keyspace_too() {
     let trace = skewed(5000, 1);
-    for (name, expected) in [("arc", arc(60, &trace)), ("lirs", lirs(60, &trace))] {
+    // Without a `maxmemory`, LIRS learns the size of the cache at the first eviction.
+    for (name, expected) in [
+        ("arc", arc(60, &trace)),
+        ("lirs", lirs(60, usize::MAX, &trace)),
+    ] {
         let mut keyspace = keyspace_with(name);
-        let hits = trace.iter().filter(|&&nth| access(&mut keyspace, nth, 60));
+        // These keys have the same size: their names are equally long, and none has a TTL.
+        let hits = trace
+            .iter()
+            .filter(|&&nth| access(&mut keyspace, 3 * nth + 2001, 60));
         assert_eq!(hits.count(), expected, "{name}");
     }
 }

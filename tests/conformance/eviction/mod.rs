@@ -8,19 +8,74 @@ mod traces;
 
 #[cfg(test)]
 mod built_in {
+    use super::{cases, each};
     use dovetail_backends::eviction::POLICIES;
-    use dovetail_seam::eviction::PolicyEntry;
+    use dovetail_seam::eviction::{PolicyEntry, Touch};
+    use dovetail_tests::setup::cases_by_depth;
 
     pub(super) fn row(name: &str) -> PolicyEntry {
         *POLICIES.iter().find(|row| row.name == name).unwrap()
     }
 
-    crate::eviction_policy!(@table every_policy: POLICIES);
+    crate::eviction_policy!(@table every_policy: POLICIES =>);
+
+    /// The limits are much lower than those of the suite: a word per key, or a linked entry for a policy that hears of
+    /// hits. A quarter more allows for partly filled blocks.
+    #[test]
+    fn memory_per_key_is_as_small_as_documented() {
+        each(POLICIES, |row| {
+            let entry = match row.touch {
+                // It also has a B-tree.
+                Touch::Call if row.name == "gdsf" => 72,
+                Touch::Call => 40,
+                _ => 8,
+            };
+            cases::assert_memory_per_key(cases::memory_of_full_cache(row), entry * 5 / 4, entry);
+        });
+    }
+
+    #[test]
+    fn policies_do_not_depend_on_notice_of_deletions() {
+        let mut rows = Vec::from_iter(POLICIES.iter().copied().filter(|row| row.removes));
+        rows.iter_mut().for_each(|row| row.removes = false);
+        each(&rows, cases::deleted_and_changed_keys_do_no_harm);
+        each(&rows, cases::keys_with_the_same_hash_are_all_evicted);
+
+        let some = Vec::from_iter(cases_by_depth(2, rows));
+        each(&some, cases::memory_stays_limited_while_keys_come_and_go);
+        each(&some, cases::memory_is_released_even_if_no_key_is_added);
+    }
+
+    #[test]
+    fn each_parameter_takes_effect_and_works_at_both_ends_of_its_range() {
+        let trace = super::traces::skewed(3000, 1);
+        for row in POLICIES {
+            for parameter in row.parameters {
+                let victims = [parameter.min, parameter.max].map(|value| {
+                    let mut fixture =
+                        super::model::PolicyFixture::tuned(*row, parameter.name, value);
+                    let mut gone = Vec::new();
+                    for &id in &trace {
+                        fixture.access_with_size(id, 3, 60, &mut gone);
+                    }
+                    gone
+                });
+                assert!(
+                    victims[0] != victims[1],
+                    "{} of {}",
+                    parameter.name,
+                    row.name
+                );
+            }
+        }
+    }
 }
 #[cfg(test)]
 mod keyspace;
 #[cfg(test)]
 mod quality;
+#[cfg(test)]
+mod std_collections;
 #[cfg(test)]
 mod textbook;
 
@@ -39,9 +94,9 @@ pub fn each(rows: &[PolicyEntry], case: fn(PolicyEntry)) {
 #[macro_export]
 macro_rules! eviction_policy {
     ($($module:ident: $entry:expr);* $(;)?) => {
-        $($crate::eviction_policy!(@table $module: &[$entry]);)*
+        $($crate::eviction_policy!(@table $module: &[$entry] => memory_per_key_and_per_remembered_key_is_limited,);)*
     };
-    (@table $module:ident: $entrys:expr) => {
+    (@table $module:ident: $entrys:expr => $($more:ident,)*) => {
         mod $module {
             use super::*;
             $crate::eviction_policy!(@cases $entrys =>
@@ -54,12 +109,13 @@ macro_rules! eviction_policy {
                 keys_with_the_same_hash_are_all_evicted,
                 adding_a_key_twice_equals_adding_it_once,
                 hits_of_keys_that_have_not_entered_are_ignored,
+                victims_are_found_whatever_the_capacity,
                 a_refused_key_may_enter_later,
                 an_empty_database_costs_next_to_nothing,
                 memory_stays_limited_while_keys_come_and_go,
                 memory_stays_limited_while_the_same_keys_return,
                 memory_is_released_even_if_no_key_is_added,
-                memory_per_key_and_per_remembered_key_is_limited,
+                $($more,)*
             );
         }
     };

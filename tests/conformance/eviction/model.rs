@@ -14,6 +14,9 @@ const TIDY_STEPS: u32 = 8;
 /// After this many steps per key, plus a constant, a policy that has named no victim counts as hanging.
 const TIMEOUT: (u64, u64) = (64, 100_000);
 
+/// The capacity in bytes that a policy is told, unless a case sets another.
+const CAPACITY: u64 = 1000;
+
 /// A key of the cache.
 #[derive(Debug)]
 struct Key {
@@ -218,6 +221,10 @@ pub(super) struct PolicyFixture {
     pub(super) steps: u32,
     /// The steps used to find victims so far.
     pub(super) steps_used: u64,
+    /// The capacity that the policy was told last.
+    capacity: u64,
+    /// The size of new keys.
+    key_bytes: u32,
 }
 
 impl PolicyFixture {
@@ -232,7 +239,7 @@ impl PolicyFixture {
     }
 
     pub(super) fn with(row: PolicyEntry, scope: Scope) -> Self {
-        let settings = PolicySettings::new(row, 1);
+        let settings = PolicySettings::new(&row, 1);
         let access = AccessTracker::new(7);
         access.set_touch(row.touch, 10, settings.decay_minutes);
         let mut fixture = Self {
@@ -251,9 +258,30 @@ impl PolicyFixture {
             },
             steps: 64,
             steps_used: 0,
+            capacity: CAPACITY,
+            key_bytes: 1,
         };
+        fixture.policy.set_capacity(CAPACITY);
         fixture.advance_time(1 << 32);
         fixture
+    }
+
+    /// A fixture whose policy has another value for one parameter.
+    #[cfg(test)]
+    pub(super) fn tuned(row: PolicyEntry, parameter: &str, value: f64) -> Self {
+        let mut settings = PolicySettings::new(&row, 1);
+        settings.parameters.set(parameter, value).unwrap();
+        let mut fixture = Self::new(row);
+        fixture.policy = (row.open)(settings);
+        fixture.policy.set_capacity(CAPACITY);
+        fixture
+    }
+
+    /// Tells the policy the capacity in bytes, if it has changed.
+    pub(super) fn set_capacity(&mut self, bytes: u64) {
+        if std::mem::replace(&mut self.capacity, bytes) != bytes {
+            self.policy.set_capacity(bytes);
+        }
     }
 
     /// Gives groups of this many future keys the same locator.
@@ -269,7 +297,7 @@ impl PolicyFixture {
     /// Adds a key, with an expiry time if the policy needs one.
     pub(super) fn insert(&mut self, id: u64) {
         let expire_time = (self.cache.scope == Scope::Volatile).then_some(self.cache.now + id);
-        self.insert_with(id, 1, expire_time);
+        self.insert_with(id, self.key_bytes, expire_time);
     }
 
     pub(super) fn insert_with(&mut self, id: u64, bytes: u32, expire_time: Option<u64>) {
@@ -300,17 +328,39 @@ impl PolicyFixture {
         self.policy.tidy(&mut self.cache, &mut steps);
     }
 
-    /// Deletes a key without the policy.
+    /// Deletes a key that the policy has not picked.
     pub(super) fn delete(&mut self, id: u64) {
+        let was_in_scope = self.cache.is_in_scope(&self.cache.keys[&id]);
         self.cache.remove(id);
+        if was_in_scope {
+            self.report_removal(id);
+        }
+    }
+
+    fn report_removal(&mut self, id: u64) {
+        if self.row.removes {
+            self.policy.remove(self.cache.name(id));
+            self.enter_sharer(id);
+        }
+    }
+
+    /// A key has left, and the policy has forgotten its locator. Another key with that locator enters again.
+    fn enter_sharer(&mut self, id: u64) {
+        if let Some(sharer) = self.cache.behind(self.cache.name(id)) {
+            self.enter(sharer);
+        }
     }
 
     /// Sets or removes the expiry time of a key.
     pub(super) fn set_expire_time(&mut self, id: u64, expire_time: Option<u64>) {
-        let had = self.cache.keys[&id].expire_time.is_some();
+        let had_ttl = self.has_ttl(id);
         self.cache.set_expire_time(id, expire_time);
-        if self.cache.scope == Scope::Volatile && !had {
-            self.enter(id);
+        if self.cache.scope == Scope::Volatile {
+            match (had_ttl, expire_time) {
+                (false, Some(_)) => self.enter(id),
+                (true, None) => self.report_removal(id),
+                _ => {}
+            }
         }
     }
 
@@ -324,20 +374,51 @@ impl PolicyFixture {
         loop {
             let mut steps = self.steps;
             let pick = self.policy.pick(&mut self.cache, &mut steps);
+            assert!(
+                steps <= self.steps,
+                "`pick` raised its budget from {} to {steps} steps. Subtract with `saturating_sub` or `kit::take_step`.",
+                self.steps
+            );
             self.steps_used += u64::from(self.steps - steps);
+
             match pick {
                 Pick::Victim(victim) => {
                     let id = self.cache.behind(victim.key);
-                    return Some(id.expect("who is named is in scope"));
+                    assert!(
+                        id.is_some(),
+                        "`pick` returned {:?}, but a victim must be one of the {} keys that can be evicted. This key \
+                         was deleted, was evicted before, or has lost its TTL. Skip the keys for which `keys.find` \
+                         returns `None`. Or declare `.removes()`, forget the key in `remove`, and keep only one \
+                         entry for a key that enters twice.",
+                        victim.key,
+                        self.cache.count()
+                    );
+                    return id;
                 }
                 Pick::Nothing => {
-                    assert_eq!(self.cache.count(), 0, "there is a key in scope");
+                    let left = self.cache.count();
+                    assert!(
+                        left == 0,
+                        "`pick` returned `Pick::Nothing` with {left} keys left, but may do so only with 0. Evict even \
+                         if the keys take less than the capacity. If all your lists are empty, return \
+                         `kit::any_key(keys, steps)`."
+                    );
                     return None;
                 }
-                Pick::OutOfSteps => assert_eq!(steps, 0, "there were steps left"),
+                Pick::OutOfSteps => assert!(
+                    steps == 0,
+                    "`pick` returned `Pick::OutOfSteps` with {steps} steps left, but may do so only with 0. Search in \
+                     a loop: `while kit::take_step(steps)`."
+                ),
             }
+
+            let used = self.steps_used - began;
             let most = self.cache.len() as u64 * TIMEOUT.0 + TIMEOUT.1;
-            assert!(self.steps_used - began < most, "no victim is named");
+            assert!(
+                used < most,
+                "`pick` found no victim in {used} steps; the limit is {most}. Keep the position of the search \
+                 between calls, and lower the counter of each key that you spare."
+            );
         }
     }
 
@@ -345,6 +426,9 @@ impl PolicyFixture {
     pub(super) fn evict(&mut self) -> Option<u64> {
         let id = self.pick()?;
         self.cache.remove(id);
+        if self.row.removes {
+            self.enter_sharer(id);
+        }
         Some(id)
     }
 
@@ -355,6 +439,19 @@ impl PolicyFixture {
 
     /// Accesses a key in a cache with this capacity; returns whether it was a hit.
     pub(super) fn access(&mut self, id: u64, capacity: usize, gone: &mut Vec<u64>) -> bool {
+        self.access_with_size(id, 1, capacity, gone)
+    }
+
+    /// Like [`Self::access`], in a cache in which each key has `bytes` bytes. The capacity still counts keys.
+    pub(super) fn access_with_size(
+        &mut self,
+        id: u64,
+        bytes: u32,
+        capacity: usize,
+        gone: &mut Vec<u64>,
+    ) -> bool {
+        self.key_bytes = bytes;
+        self.set_capacity(capacity as u64 * u64::from(bytes));
         if self.hit(id) {
             return true;
         }
@@ -376,7 +473,7 @@ impl PolicyFixture {
     pub(super) fn offer(&mut self, id: u64) -> bool {
         self.advance_time(1);
         let expire_time = (self.cache.scope == Scope::Volatile).then_some(self.cache.now + id);
-        self.cache.insert(id, 1, expire_time);
+        self.cache.insert(id, self.key_bytes, expire_time);
         let is_admitted = self.policy.admit(self.cache.shown(id), &mut self.cache);
         if is_admitted {
             self.enter(id);

@@ -5,7 +5,7 @@ use super::model::hits;
 use super::traces::{drifting, pairs, scanned, skewed, zipf};
 use dovetail_tests::setup::by_depth;
 
-const REASONED: [&str; 10] = [
+const REASONED: [&str; 15] = [
     "lru",
     "lfu",
     "hyperbolic",
@@ -16,6 +16,11 @@ const REASONED: [&str; 10] = [
     "arc",
     "lirs",
     "tinylfu",
+    "clock",
+    "2q",
+    "slru",
+    "gdsf",
+    "lhd",
 ];
 
 fn percent(name: &str, capacity: usize, trace: &[u64]) -> f64 {
@@ -55,6 +60,9 @@ fn scans_do_not_evict_popular_keys() {
         "arc",
         "lirs",
         "tinylfu",
+        "2q",
+        "slru",
+        "lhd",
     ] {
         let found = percent(name, 1000, &trace);
         assert!(found > lru + 2.0, "{name}: {found:.2}% for {lru:.2}%");

@@ -95,11 +95,15 @@ pub(super) fn arc(capacity: usize, trace: &[u64]) -> usize {
     hits
 }
 
-/// LIRS with the stack, the queue and the pruning of its paper. All keys are LIR until the cache overflows, and the
-/// stack has at most `capacity` keys that are not resident.
-pub(super) fn lirs(capacity: usize, trace: &[u64]) -> usize {
+/// The most LIR keys in a cache of this capacity.
+fn lir_limit(capacity: usize) -> usize {
+    capacity - (capacity / 100).max(1)
+}
+
+/// LIRS with the stack, the queue and the pruning of its paper. The stack has at most `capacity` keys that are not
+/// resident. `limit` is the most LIR keys until the cache overflows.
+pub(super) fn lirs(capacity: usize, mut limit: usize, trace: &[u64]) -> usize {
     let [mut stack, mut queue, mut lir] = [const { Vec::new() }; 3];
-    let mut limit = usize::MAX;
     let mut hits = 0;
     for &key in trace {
         let is_hit = take(&mut lir, key) | take(&mut queue, key);
@@ -112,7 +116,7 @@ pub(super) fn lirs(capacity: usize, trace: &[u64]) -> usize {
         stack.push(key);
         let overflows = lir.len() + queue.len() > capacity;
         if overflows {
-            limit = capacity - (capacity / 100).max(1);
+            limit = lir_limit(capacity);
         }
         loop {
             let bottom = stack.iter().position(|it| lir.contains(it));
@@ -130,6 +134,37 @@ pub(super) fn lirs(capacity: usize, trace: &[u64]) -> usize {
             if ghosts.len() > capacity {
                 take(&mut stack, ghosts[0]);
             }
+        }
+    }
+    hits
+}
+
+/// 2Q as in its paper, with a quarter of the cache for A1in and half as many ghosts as keys.
+fn two_queues(capacity: usize, trace: &[u64]) -> usize {
+    let [mut a1_in, mut a1_out, mut am] = [const { Vec::new() }; 3];
+    let mut hits = 0;
+    for &key in trace {
+        if take(&mut am, key) {
+            am.push(key);
+        }
+        if am.contains(&key) || a1_in.contains(&key) {
+            hits += 1;
+            continue;
+        }
+
+        let is_back = take(&mut a1_out, key);
+        if a1_in.len() + am.len() == capacity {
+            if a1_in.len() > capacity / 4 || am.is_empty() {
+                a1_out.push(a1_in.remove(0));
+                a1_out.drain(..a1_out.len().saturating_sub(capacity / 2));
+            } else {
+                am.remove(0);
+            }
+        }
+        if is_back {
+            am.push(key)
+        } else {
+            a1_in.push(key)
         }
     }
     hits
@@ -157,10 +192,17 @@ fn arc_equals_the_textbook_algorithm() {
 
 #[test]
 fn lirs_equals_the_textbook_algorithm() {
-    agree("lirs", lirs);
+    agree("lirs", |capacity, trace| {
+        lirs(capacity, lir_limit(capacity), trace)
+    });
 }
 
 #[test]
 fn sieve_equals_the_textbook_algorithm() {
     agree("sieve", sieve);
+}
+
+#[test]
+fn two_queues_equals_the_textbook_algorithm() {
+    agree("2q", two_queues);
 }

@@ -383,7 +383,12 @@ fn each_policy_keeps_the_values_in_memory_that_are_used_all_the_time() {
         assert!(rig.metric("tiered_entries") > 100, "{policy}");
         // Without a preference, about 12 of the uses would find their value cold.
         let fetches = rig.metric("tiered_total_fetches");
-        assert!(fetches <= 2, "{policy}: {fetches} values were fetched");
+        // 2Q ignores hits until a key has left once and has come back.
+        let by_design = if policy == "2q" { 5 } else { 0 };
+        assert!(
+            fetches <= by_design + 2,
+            "{policy}: {fetches} values were fetched"
+        );
     }
 }
 

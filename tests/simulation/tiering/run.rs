@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 /// The number of events that are kept for the message of a failed run.
 const EVENTS_MAX: usize = 120;
 /// The values of `tiered-policy`.
-pub(super) const TIERED_POLICIES: [&str; 13] = [
+pub(super) const TIERED_POLICIES: [&str; 18] = [
     "auto",
     "random",
     "lru",
@@ -30,6 +30,11 @@ pub(super) const TIERED_POLICIES: [&str; 13] = [
     "arc",
     "lirs",
     "tinylfu",
+    "clock",
+    "2q",
+    "slru",
+    "gdsf",
+    "lhd",
 ];
 /// The values of `persistence-backend` for [`Storage::Checkpoints`], by their weights.
 pub(super) const BACKENDS: [&str; 6] = [

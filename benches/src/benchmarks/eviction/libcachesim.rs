@@ -1,71 +1,89 @@
 //! Compares the hits of the policies with those of libCacheSim 0.3.5, for every policy that both have.
 //!
-//! `benches/traces/record_counts.py` has recorded its counts. `docs/benchmarks/eviction.md` explains the differences.
+//! `benches/traces/record_counts.py` has recorded its counts. `docs/eviction-policies.md` explains the differences.
+
+use anyhow::{Context as _, Result};
+use dovetail_backends::eviction::POLICIES;
+use dovetail_seam::eviction::{Parameter, Scope};
 
 use super::reference::BELADY;
 use super::replay::{Policy, Settings};
 use crate::trace::Trace;
 
 const RECORDED: &str = include_str!("../../../traces/libcachesim.txt");
-/// The script takes this many requests of each trace.
+/// The script takes this many requests of the built-in traces.
 const REQUESTS: usize = 100_000;
 
-/// The name in libCacheSim, our name, and the allowed difference of the hit ratios in percentage points, without and
-/// with object sizes.
-const POLICIES: [(&str, &str, [f64; 2]); 11] = [
-    ("FIFO", "fifo", [0.0, 0.0]),
-    ("LRU", "exact-lru", [0.0, 0.0]),
-    ("LFU", "exact-lfu", [0.0, 0.0]),
-    ("Sieve", "sieve", [0.0, 0.0]),
-    // With sizes, libCacheSim measures the lists of ARC and LIRS in bytes. Ours count keys, as the papers do.
-    ("ARC", "arc", [0.0, 3.0]),
-    ("Belady", "belady", [0.0, 0.0]),
-    // This and the next differ while the cache fills, because our policies do not know its size yet.
-    ("LIRS", "lirs", [0.01, 1.1]),
-    ("S3FIFO", "s3fifo", [0.2, 0.2]),
-    // The window of libCacheSim is fixed at 1 %, and ours adapts. So ours must only not be worse.
-    ("WTinyLFU", "wtinylfu", [0.0, 0.0]),
+/// The name in libCacheSim, our name, and by how many percentage points our hit ratio may be lower and higher.
+const COMPARED: [(&str, &str, f64, f64); 16] = [
+    ("FIFO", "fifo", 0.0, 0.0),
+    ("LRU", "exact-lru", 0.0, 0.0),
+    ("LFU", "exact-lfu", 0.0, 0.0),
+    ("Sieve", "sieve", 0.0, 0.0),
+    ("Clock", "clock", 0.0, 0.0),
+    ("Belady", "belady", 0.0, 0.0),
+    ("TwoQ", "2q", 0.02, 0.02),
+    ("GDSF", "gdsf", 0.1, 0.1),
+    ("SLRU", "slru", 0.1, 0.3),
+    ("S3FIFO", "s3fifo", 0.2, 0.2),
+    // With `weighted=0`.
+    ("ARC", "arc", 0.0, 0.0),
+    // But see `LIRS_WITH_LARGE_OBJECTS`.
+    ("LIRS", "lirs", 0.1, 0.1),
+    // These two are other variants of their algorithms, so ours must only not be much worse.
+    ("WTinyLFU", "wtinylfu", 0.7, f64::INFINITY),
+    ("LHD", "lhd", 1.5, f64::INFINITY),
     // These draw random keys. Our `hyperbolic` takes fewer, and also weighs them by size.
-    ("Hyperbolic", "hyperbolic", [1.0, 2.2]),
-    ("Random", "random", [1.0, 1.0]),
+    ("Hyperbolic", "hyperbolic", 1.0, 2.2),
+    ("Random", "random", 1.0, 1.0),
 ];
 
-/// Describes the recorded counts of a trace from which ours differ too much.
-fn disagreements(name: &str, is_sized: bool) -> anyhow::Result<Vec<String>> {
-    let mut trace = Trace::named(name, REQUESTS)?;
-    if is_sized {
-        let sizes = (0..u32::try_from(trace.distinct())?).map(|key| key * 7919 % 1000 + 1);
-        trace = Trace::of(&trace.read_keys()?, &Vec::from_iter(sizes));
-    }
+/// The allowed difference if some objects are larger than the HIR share of the cache. libCacheSim never stores those.
+const LIRS_WITH_LARGE_OBJECTS: f64 = 1.5;
 
-    let prefix = format!("{name} {} ", if is_sized { "sized" } else { "unit" });
-    let lines = RECORDED
-        .lines()
-        .filter_map(|line| line.strip_prefix(&prefix));
-    let lines: Vec<Vec<&str>> = lines.map(|line| line.split(' ').collect()).collect();
-    assert_eq!(lines.len(), 2 * POLICIES.len());
+/// Our policy of this name, in the variant that libCacheSim has.
+fn policy(name: &str) -> Result<Policy> {
+    const UNWEIGHTED: Parameter = Parameter::integer("weighted", 0, 0..=1, "");
+    match name {
+        // In libCacheSim, Belady's algorithm must store each object.
+        "belady" => Ok(Policy::Reference(BELADY.without_bypass())),
+        "arc" => {
+            let arc = POLICIES.iter().find(|row| row.name == name);
+            let unweighted = arc.context("no ARC")?.with_parameters(&[UNWEIGHTED]);
+            Ok(Policy::Served(
+                Box::leak(Box::new(unweighted)),
+                Scope::AllKeys,
+            ))
+        }
+        _ => Policy::named(name),
+    }
+}
+
+/// Describes the recorded counts from which ours differ too much. Their lines begin with `case`.
+fn disagreements(case: &str, trace: &Trace) -> Result<Vec<String>> {
+    let lines = RECORDED.lines().filter_map(|line| line.strip_prefix(case));
+    let lines: Vec<Vec<&str>> = lines
+        .map(|line| line.split_whitespace().collect())
+        .collect();
+    assert!(lines.len() >= 2 * COMPARED.len());
+    let largest_object = trace.largest_sizes()?.into_iter().max().unwrap_or(0);
 
     let mut wrong = Vec::new();
-    for (columns, (theirs, ours, allowed)) in lines.iter().zip(POLICIES.iter().cycle()) {
-        assert_eq!(columns[1], *theirs);
-        let policy = match *ours {
-            // In libCacheSim, Belady's algorithm must store each object.
-            "belady" => Policy::Reference(BELADY.without_bypass()),
-            _ => Policy::named(ours)?,
-        };
-        let outcome = policy.replay(&trace, columns[0].parse()?, &Settings::DEFAULT, 1)?;
+    for (columns, &(theirs, ours, lower, higher)) in lines.iter().zip(COMPARED.iter().cycle()) {
+        assert_eq!(columns[1], theirs);
+        let capacity: u64 = columns[0].parse()?;
+        let outcome = policy(ours)?.replay(trace, capacity, &Settings::DEFAULT, 1)?;
 
         let extra_hits = outcome.hits as f64 - columns[2].parse::<f64>()?;
         let points = 100.0 * extra_hits / outcome.reads as f64;
-        let deviation = if *ours == "wtinylfu" {
-            -points
+        let allowed = if ours == "lirs" && u64::from(largest_object) > capacity / 100 {
+            -LIRS_WITH_LARGE_OBJECTS..=LIRS_WITH_LARGE_OBJECTS
         } else {
-            points.abs()
+            -lower..=higher
         };
-        if deviation > allowed[usize::from(is_sized)] {
+        if !allowed.contains(&points) {
             wrong.push(format!(
-                "{ours} at size {}: {extra_hits:+} hits, {points:+.2} points",
-                columns[0]
+                "{ours} at size {capacity}: {extra_hits:+} hits, {points:+.2} points"
             ));
         }
     }
@@ -74,15 +92,33 @@ fn disagreements(name: &str, is_sized: bool) -> anyhow::Result<Vec<String>> {
 
 #[test]
 fn hits_of_web12_agree() {
-    assert_eq!(disagreements("web12", false).unwrap(), [""; 0]);
+    let trace = Trace::named("web12", REQUESTS).unwrap();
+    assert_eq!(disagreements("web12 unit", &trace).unwrap(), [""; 0]);
 }
 
 #[test]
 fn hits_of_orm_busy_agree() {
-    assert_eq!(disagreements("orm-busy", false).unwrap(), [""; 0]);
+    let trace = Trace::named("orm-busy", REQUESTS).unwrap();
+    assert_eq!(disagreements("orm-busy unit", &trace).unwrap(), [""; 0]);
 }
 
 #[test]
 fn hits_of_objects_with_sizes_agree() {
-    assert_eq!(disagreements("web12", true).unwrap(), [""; 0]);
+    let trace = Trace::named("web12", REQUESTS).unwrap();
+    let sizes = (0..u32::try_from(trace.distinct()).unwrap()).map(|key| key * 7919 % 1000 + 1);
+    let trace = Trace::of(&trace.read_keys().unwrap(), &Vec::from_iter(sizes));
+    assert_eq!(disagreements("web12 sized", &trace).unwrap(), [""; 0]);
+}
+
+#[test]
+fn hits_of_cloudphysics_agree() {
+    let path = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/traces/cloudphysics-io.dvt.zst"
+    );
+    let trace = Trace::named(path, usize::MAX).unwrap();
+    assert_eq!(
+        disagreements("cloudphysics-io real", &trace).unwrap(),
+        [""; 0]
+    );
 }

@@ -16,24 +16,58 @@ const COUNTERS_PER_KEY: usize = 8;
 const COUNTERS_PER_WORD: usize = 16;
 /// The minimum size of the sketch, in 64-bit words of sixteen counters.
 const WORDS_MIN: usize = 64;
-/// All counters are halved once every `ROUND * keys` accesses, where `keys` is the number of stored keys.
-const ROUND: u64 = 15;
 
-/// Approximate use counts of keys.
-#[derive(Debug, Default)]
-pub(super) struct Sketch {
+/// Estimates how often each key was used recently, up to 15 times, in about five bytes for each cached key.
+///
+/// The sketch is empty and counts nothing until [`Self::fit`] gives it a size.
+///
+/// ```
+/// use dovetail_backends::eviction::kit::Sketch;
+/// use dovetail_seam::eviction::Locator;
+///
+/// let cached_keys = 1000;
+/// let mut sketch = Sketch::new(15);
+/// sketch.fit(cached_keys);
+/// for _ in 0..3 {
+///     sketch.record(Locator::from_bits(7), cached_keys);
+/// }
+/// assert_eq!(sketch.count(Locator::from_bits(7)), 3);
+/// ```
+#[derive(Debug)]
+pub struct Sketch {
+    period: u64,
     words: Vec<u64>,
     /// Index of the next word to halve.
     hand: usize,
-    /// Paces the halving: each access adds `words.len()`, and one word is halved for every `ROUND * keys` of the
+    /// Paces the halving: each access adds `words.len()`, and one word is halved for every `period * keys` of the
     /// sum.
     lag: u64,
     rounds: u32,
 }
 
 impl Sketch {
+    /// A sketch that halves all counts once in `period` accesses per cached key.
+    #[must_use]
+    pub fn new(period: u32) -> Self {
+        Self {
+            period: period.max(1).into(),
+            words: Vec::new(),
+            hand: 0,
+            lag: 0,
+            rounds: 0,
+        }
+    }
+
+    /// Counts an access to `key` in a cache of `keys` keys, and ages the sketch. Returns the key's previous count plus one.
+    pub fn record(&mut self, key: Locator, keys: usize) -> u32 {
+        self.age(1, keys);
+        let count = self.count(key) + 1;
+        self.raise(key, count);
+        count
+    }
+
     /// Resizes the sketch if it is too small or far too large for `keys` keys. A resize resets all counters.
-    pub(super) fn fit(&mut self, keys: usize) {
+    pub fn fit(&mut self, keys: usize) {
         let needed = (keys * COUNTERS_PER_KEY / COUNTERS_PER_WORD).max(WORDS_MIN);
         if self.words.len() < needed || self.words.len() > 3 * needed {
             self.words = vec![0; needed + needed / 4];
@@ -42,14 +76,15 @@ impl Sketch {
     }
 
     /// Resizes the sketch like [`Self::fit`], but does nothing if it has not been allocated yet.
-    pub(super) fn refit(&mut self, keys: usize) {
+    pub fn refit(&mut self, keys: usize) {
         if !self.words.is_empty() {
             self.fit(keys);
         }
     }
 
     /// The number of completed aging rounds. Each round halves every counter once.
-    pub(super) fn rounds(&self) -> u32 {
+    #[must_use]
+    pub fn rounds(&self) -> u32 {
         self.rounds
     }
 
@@ -69,7 +104,8 @@ impl Sketch {
     }
 
     /// The estimated use count of a key.
-    pub(super) fn count(&self, key: Locator) -> u32 {
+    #[must_use]
+    pub fn count(&self, key: Locator) -> u32 {
         if self.words.is_empty() {
             return 0;
         }
@@ -81,7 +117,7 @@ impl Sketch {
     }
 
     /// Raises the count of a key to `count`, unless it is higher already.
-    pub(super) fn raise(&mut self, key: Locator, count: u32) {
+    pub fn raise(&mut self, key: Locator, count: u32) {
         if self.words.is_empty() {
             return;
         }
@@ -96,8 +132,8 @@ impl Sketch {
     }
 
     /// Records that `accesses` more accesses have happened, and halves a proportional share of the counters.
-    pub(super) fn age(&mut self, accesses: u32, keys: usize) {
-        let round = ROUND * (keys as u64).max(1);
+    pub fn age(&mut self, accesses: u32, keys: usize) {
+        let round = self.period * (keys as u64).max(1);
         self.lag += u64::from(accesses) * self.words.len() as u64;
         while self.lag >= round {
             self.lag -= round;
@@ -114,7 +150,9 @@ impl Sketch {
         }
     }
 
-    pub(super) fn memory(&self) -> usize {
+    /// The memory of the sketch in bytes.
+    #[must_use]
+    pub fn memory(&self) -> usize {
         self.words.len() * size_of::<u64>()
     }
 }
@@ -129,7 +167,7 @@ mod tests {
 
     #[test]
     fn count_is_never_lower_than_it_was_raised_to() {
-        let mut sketch = Sketch::default();
+        let mut sketch = Sketch::new(15);
         sketch.fit(1000);
         let count = |number: u64| u32::try_from(number % 17).unwrap();
         (0..1000).for_each(|number| sketch.raise(key(number), count(number)));
@@ -140,7 +178,7 @@ mod tests {
 
     #[test]
     fn most_unused_keys_have_the_count_0() {
-        let mut sketch = Sketch::default();
+        let mut sketch = Sketch::new(15);
         sketch.fit(1000);
         (0..2000).for_each(|number| sketch.raise(key(number), 3));
         let wrong = (5000..6000).filter(|&other| sketch.count(key(other)) > 0);
@@ -149,7 +187,7 @@ mod tests {
 
     #[test]
     fn one_round_halves_every_count() {
-        let mut sketch = Sketch::default();
+        let mut sketch = Sketch::new(15);
         sketch.fit(1000);
         (0..200).for_each(|number| sketch.raise(key(number), 8));
         (0..15_000).for_each(|_| sketch.age(1, 1000));

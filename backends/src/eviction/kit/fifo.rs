@@ -8,33 +8,29 @@ use dovetail_seam::eviction::Locator;
 use std::collections::VecDeque;
 
 const BLOCK_ENTRIES: usize = 126;
-/// Queues with fewer entries than this are never compacted.
-const COMPACTION_MIN: usize = 4096;
-/// The number of bits in a queue entry that the eviction policy may use for its own data (the tag).
+/// The number of bits in a queue entry that are left beside the locator (the tag).
 pub(super) const TAG_BITS: u32 = u64::BITS - Locator::BITS;
 
-/// A key's locator and a tag of the policy, in one word.
+/// A key's locator and a tag, in one word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct QueueEntry(u64);
 
 impl QueueEntry {
     /// Packs `key` and `tag` into an entry. `tag` must fit in [`TAG_BITS`] bits.
+    #[inline]
     pub(super) fn new(key: Locator, tag: u32) -> Self {
         Self(key.bits() << TAG_BITS | u64::from(tag) & ((1 << TAG_BITS) - 1))
     }
 
+    #[inline]
     pub(super) fn key(self) -> Locator {
         Locator::from_bits(self.0 >> TAG_BITS)
     }
 
+    #[inline]
     pub(super) fn tag(self) -> u32 {
         (self.0 & ((1 << TAG_BITS) - 1)) as u32
     }
-}
-
-/// Whether a queue should be compacted: its entries outnumber the keys by far, so most of them are stale.
-pub(super) fn needs_compaction(entries: usize, keys: usize) -> bool {
-    entries > 2 * keys + COMPACTION_MIN
 }
 
 #[derive(Debug, Default)]
@@ -46,6 +42,7 @@ struct List {
 }
 
 impl List {
+    #[inline]
     fn push(&mut self, entry: QueueEntry) {
         let at = (self.front + self.len) % BLOCK_ENTRIES;
         if (self.front + self.len) / BLOCK_ENTRIES == self.blocks.len() {
@@ -56,12 +53,14 @@ impl List {
         self.len += 1;
     }
 
+    #[inline]
     fn get(&self, index: usize) -> Option<QueueEntry> {
         let at = self.front + index;
         let block = self.blocks.get(at / BLOCK_ENTRIES)?;
         (index < self.len).then(|| block[at % BLOCK_ENTRIES])
     }
 
+    #[inline]
     fn pop(&mut self) -> Option<QueueEntry> {
         self.len = self.len.checked_sub(1)?;
         let entry = self.blocks.front()?[self.front];
@@ -76,25 +75,29 @@ impl List {
 
 /// A first-in, first-out queue of keys, stored in blocks.
 #[derive(Debug, Default)]
-pub(super) struct Queue {
+pub(super) struct Fifo {
     compacted: List,
     rest: List,
 }
 
-impl Queue {
+impl Fifo {
+    #[inline]
     pub(super) fn len(&self) -> usize {
         self.compacted.len + self.rest.len
     }
 
+    #[inline]
     pub(super) fn push(&mut self, entry: QueueEntry) {
         self.rest.push(entry);
     }
 
+    #[inline]
     pub(super) fn pop(&mut self) -> Option<QueueEntry> {
         self.compacted.pop().or_else(|| self.rest.pop())
     }
 
     /// The entry that [`Self::pop`] would return after `index` others.
+    #[inline]
     pub(super) fn get(&self, index: usize) -> Option<QueueEntry> {
         match index.checked_sub(self.compacted.len) {
             Some(index) => self.rest.get(index),
