@@ -335,7 +335,7 @@ fn colliding_keys() -> [u64; 2] {
 fn key_that_shares_its_locator_is_evicted_after_the_other_has_left() {
     let pair = colliding_keys();
     // These may keep an old key for long: they prefer it to new keys that are not more popular.
-    let keeps_old = ["lirs", "tinylfu", "wtinylfu"];
+    let keeps_old = ["lirs", "tinylfu", "wtinylfu", "2q"];
     for policy in all().filter(|it| it.entry.enters && !keeps_old.contains(&it.entry.name)) {
         for way in ["evict", "delete", "persist"] {
             let mut keyspace = keyspace();

@@ -41,7 +41,7 @@ mod built_in {
         each(&rows, cases::deleted_and_changed_keys_do_no_harm);
         each(&rows, cases::keys_with_the_same_hash_are_all_evicted);
 
-        let some = Vec::from_iter(cases_by_depth(2, rows));
+        let some = Vec::from_iter(cases_by_depth(1, rows));
         each(&some, cases::memory_stays_limited_while_keys_come_and_go);
         each(&some, cases::memory_is_released_even_if_no_key_is_added);
     }

@@ -469,6 +469,17 @@ impl PolicyFixture {
         false
     }
 
+    /// The number of hits of a trace in a cache with this capacity.
+    #[cfg(test)]
+    pub(super) fn hits(mut self, capacity: usize, trace: &[u64]) -> usize {
+        let mut gone = Vec::new();
+        let found = trace.iter().filter(|id| {
+            gone.clear();
+            self.access(**id, capacity, &mut gone)
+        });
+        found.count()
+    }
+
     /// Adds a key if the policy admits it; returns whether it does.
     pub(super) fn offer(&mut self, id: u64) -> bool {
         self.advance_time(1);
@@ -482,16 +493,4 @@ impl PolicyFixture {
         }
         is_admitted
     }
-}
-
-/// The number of hits of a trace in a cache with this capacity.
-#[cfg(test)]
-pub(super) fn hits(name: &str, capacity: usize, trace: &[u64]) -> usize {
-    let mut fixture = PolicyFixture::new(super::built_in::row(name));
-    let mut gone = Vec::new();
-    let found = trace.iter().filter(|id| {
-        gone.clear();
-        fixture.access(**id, capacity, &mut gone)
-    });
-    found.count()
 }

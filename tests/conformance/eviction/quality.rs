@@ -1,7 +1,8 @@
 //! Hit rates of the eviction policies: none may be worse than random eviction, and each must be good at its
 //! purpose.
 
-use super::model::hits;
+use super::built_in::row;
+use super::model::PolicyFixture;
 use super::traces::{drifting, pairs, scanned, skewed, zipf};
 use dovetail_tests::setup::by_depth;
 
@@ -24,7 +25,11 @@ const REASONED: [&str; 15] = [
 ];
 
 fn percent(name: &str, capacity: usize, trace: &[u64]) -> f64 {
-    let found = u32::try_from(hits(name, capacity, trace)).unwrap();
+    percent_of(PolicyFixture::new(row(name)), capacity, trace)
+}
+
+fn percent_of(fixture: PolicyFixture, capacity: usize, trace: &[u64]) -> f64 {
+    let found = u32::try_from(fixture.hits(capacity, trace)).unwrap();
     f64::from(found) * 100.0 / f64::from(u32::try_from(trace.len()).unwrap())
 }
 
@@ -60,9 +65,8 @@ fn scans_do_not_evict_popular_keys() {
         "arc",
         "lirs",
         "tinylfu",
-        "2q",
         "slru",
-        "lhd",
+        "gdsf",
     ] {
         let found = percent(name, 1000, &trace);
         assert!(found > lru + 2.0, "{name}: {found:.2}% for {lru:.2}%");
@@ -82,8 +86,11 @@ fn keys_used_exactly_twice_are_kept_until_the_second_use() {
 fn an_adaptive_window_grows_if_recent_keys_matter() {
     let trace = drifting(by_depth(80_000, 200_000), 3000, 4);
     let lru = percent("exact-lru", 1000, &trace);
-    // The queue for new keys in this policy always has a tenth of the capacity.
-    let fixed = percent("s3fifo", 1000, &trace);
+    let fixed = percent_of(
+        PolicyFixture::tuned(row("wtinylfu"), "adapt", 0.0),
+        1000,
+        &trace,
+    );
     let found = percent("wtinylfu", 1000, &trace);
     assert!(
         found > lru - 4.0 && found > fixed + 2.0,

@@ -1,6 +1,7 @@
 //! Compares policies with direct implementations of the textbook algorithms.
 
-use super::model::hits;
+use super::built_in::row;
+use super::model::PolicyFixture;
 use super::traces::skewed;
 use dovetail_tests::setup::by_depth;
 use std::collections::VecDeque;
@@ -174,7 +175,7 @@ fn agree(name: &str, textbook: fn(usize, &[u64]) -> usize) {
     for seed in 1..by_depth(2, 6) {
         let trace = skewed(5000, seed);
         for capacity in [1, 2, 17, 60, 150] {
-            let found = hits(name, capacity, &trace);
+            let found = PolicyFixture::new(row(name)).hits(capacity, &trace);
             assert_eq!(found, textbook(capacity, &trace), "{capacity} keys");
         }
     }

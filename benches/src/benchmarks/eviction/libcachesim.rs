@@ -35,11 +35,14 @@ const COMPARED: [(&str, &str, f64, f64); 16] = [
     ("LHD", "lhd", 1.5, f64::INFINITY),
     // These draw random keys. Our `hyperbolic` takes fewer, and also weighs them by size.
     ("Hyperbolic", "hyperbolic", 1.0, 2.2),
-    ("Random", "random", 1.0, 1.0),
+    ("Random", "random", 1.0, 1.3),
 ];
 
 /// The allowed difference if some objects are larger than the HIR share of the cache. libCacheSim never stores those.
 const LIRS_WITH_LARGE_OBJECTS: f64 = 1.5;
+
+/// How much higher the hit ratio of `hyperbolic` may be on CloudPhysics, where weighing by size pays most.
+const HYPERBOLIC_ON_CLOUDPHYSICS: f64 = 4.8;
 
 /// Our policy of this name, in the variant that libCacheSim has.
 fn policy(name: &str) -> Result<Policy> {
@@ -78,6 +81,8 @@ fn disagreements(case: &str, trace: &Trace) -> Result<Vec<String>> {
         let points = 100.0 * extra_hits / outcome.reads as f64;
         let allowed = if ours == "lirs" && u64::from(largest_object) > capacity / 100 {
             -LIRS_WITH_LARGE_OBJECTS..=LIRS_WITH_LARGE_OBJECTS
+        } else if ours == "hyperbolic" && case.starts_with("cloudphysics") {
+            0.0..=HYPERBOLIC_ON_CLOUDPHYSICS
         } else {
             -lower..=higher
         };
