@@ -191,7 +191,7 @@ impl Ghosts {
     fn grow(&mut self, expected_keys: usize) {
         let needed = self.sets_needed(expected_keys);
         if self.sets.len() < needed {
-            self.outgrown = mem::replace(&mut self.sets, vec![[0; WAYS]; needed + needed / 2]);
+            self.outgrown = mem::replace(&mut self.sets, vec![[0; WAYS]; needed + needed / 3]);
             self.last_outgrown = self.newest;
         }
     }
