@@ -25,7 +25,8 @@ const COMPARED: [(&str, &str, f64, f64); 16] = [
     ("TwoQ", "2q", 0.02, 0.02),
     ("GDSF", "gdsf", 0.1, 0.1),
     ("SLRU", "slru", 0.1, 0.3),
-    ("S3FIFO", "s3fifo", 0.2, 0.2),
+    // Our ghost list keeps fingerprints, so its hits vary a little with the hashes of the keys.
+    ("S3FIFO", "s3fifo", 0.5, 0.5),
     // With `weighted=0`.
     ("ARC", "arc", 0.0, 0.0),
     // But see `LIRS_WITH_LARGE_OBJECTS`.
