@@ -228,9 +228,16 @@ fn access(keyspace: &mut Keyspace, nth: u64, capacity: usize) -> bool {
 #[test]
 fn arc_and_lirs_have_the_hits_of_the_textbook_in_the_keyspace_too() {
     let trace = skewed(5000, 1);
-    for (name, expected) in [("arc", arc(60, &trace)), ("lirs", lirs(60, &trace))] {
+    // Without a `maxmemory`, LIRS learns the size of the cache at the first eviction.
+    for (name, expected) in [
+        ("arc", arc(60, &trace)),
+        ("lirs", lirs(60, usize::MAX, &trace)),
+    ] {
         let mut keyspace = keyspace_with(name);
-        let hits = trace.iter().filter(|&&nth| access(&mut keyspace, nth, 60));
+        // These keys have the same size: their names are equally long, and none has a TTL.
+        let hits = trace
+            .iter()
+            .filter(|&&nth| access(&mut keyspace, 3 * nth + 2001, 60));
         assert_eq!(hits.count(), expected, "{name}");
     }
 }
@@ -328,7 +335,7 @@ fn colliding_keys() -> [u64; 2] {
 fn key_that_shares_its_locator_is_evicted_after_the_other_has_left() {
     let pair = colliding_keys();
     // These may keep an old key for long: they prefer it to new keys that are not more popular.
-    let keeps_old = ["lirs", "tinylfu", "wtinylfu"];
+    let keeps_old = ["lirs", "tinylfu", "wtinylfu", "2q"];
     for policy in all().filter(|it| it.entry.enters && !keeps_old.contains(&it.entry.name)) {
         for way in ["evict", "delete", "persist"] {
             let mut keyspace = keyspace();
