@@ -73,7 +73,7 @@ fn plugin_policy_replays_a_folder_of_traces_for_a_paper() {
     assert!(file("miss-ratio-of-fifo.svg").contains("two-choices"));
     let boxes = "paper/miss-ratio-miss-ratio-of-fifo-over-all-traces-cache-50";
     assert!(read(&folder, &format!("{boxes}.svg")).contains("two-choices"));
-    let pdf = std::fs::read(folder.join(format!("{boxes}.pdf"))).unwrap();
+    let pdf = fs::read(folder.join(format!("{boxes}.pdf"))).unwrap();
     assert!(pdf.starts_with(b"%PDF"));
     let page = read(&folder, "compare.html");
     assert!(page.contains("<svg") && page.contains("<td>68.75</td>"));
