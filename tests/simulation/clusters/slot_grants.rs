@@ -1,4 +1,4 @@
-//! Shards with asynchronous replication move slots, and something fails just after the grant.
+//! Shards with asynchronous replication move slots, and something fails or changes around the grant.
 
 use super::run;
 use super::slot_handovers::{await_reply, ensure, reply};
@@ -23,8 +23,8 @@ struct Migration {
 }
 
 impl Migration {
-    /// Runs the migration until the grant is on its way to the target.
-    fn until_grant(cluster: &mut Cluster, replicas: usize) -> Result<Self, String> {
+    /// Begins the migration, with this delay in microseconds from the source to the target.
+    fn begin(cluster: &mut Cluster, replicas: usize, delay_us: u64) -> Result<Self, String> {
         let nodes = SlotServers::new(cluster, 3, replicas, &SAFE).nodes;
         let migration = Self {
             source: nodes[0],
@@ -34,11 +34,35 @@ impl Migration {
         };
         await_reply(cluster, &[migration.source], "SET b old", "OK")?;
 
-        cluster.set_delay(migration.source, migration.target, 100_000..=100_000);
+        cluster.set_delay(migration.source, migration.target, delay_us..=delay_us);
         let id = ask(cluster, migration.target, "MYID");
         let request = format!("CLUSTER MIGRATESLOTS SLOTSRANGE {SLOTS} NODE {id}");
-        await_reply(cluster, &[migration.source], &request, "OK")?;
+        let answer = reply(cluster, migration.source, &request);
+        ensure(answer == "OK", &answer)?;
+        Ok(migration)
+    }
+
+    /// Runs the migration until the grant is on its way to the target.
+    fn until_grant(cluster: &mut Cluster, replicas: usize) -> Result<Self, String> {
+        let migration = Self::begin(cluster, replicas, 100_000)?;
         migration.await_state(cluster, "failover-granted")?;
+        Ok(migration)
+    }
+
+    /// Begins a planned failover of the source during the copy, and holds back the requests for votes.
+    /// Checks that the target does not get the slots meanwhile.
+    fn until_stalled_election(cluster: &mut Cluster) -> Result<Self, String> {
+        let migration = Self::begin(cluster, 3, 40_000)?;
+        let replica = migration.replicas[0];
+        let voters = [migration.target, migration.third];
+        cluster.set_traffic_between(&[replica], &voters, Traffic::Held);
+        let answer = reply(cluster, replica, "CLUSTER FAILOVER");
+        ensure(answer == "OK", &answer)?;
+
+        // An undisturbed migration needs less than half of this time.
+        cluster.run_for(Micros::from_millis(900));
+        let found = reply(cluster, migration.target, "SET b lost");
+        ensure(found.contains("MOVED"), &format!("the target says {found}"))?;
         Ok(migration)
     }
 
@@ -172,5 +196,51 @@ fn the_other_slots_stay_closed_if_a_third_node_takes_one() {
         cluster.repair_all();
         migration.await_state(cluster, "failed")?;
         await_reply(cluster, &[migration.source], "GET b", "old")
+    });
+}
+
+#[test]
+fn a_planned_failover_during_the_copy_ends_the_migration() {
+    run(1, &|cluster| {
+        let migration = Migration::until_stalled_election(cluster)?;
+
+        cluster.repair_all();
+        migration.await_state(cluster, "failed")?;
+        await_reply(cluster, &migration.replicas[..1], "GET b", "old")?;
+        await_reply(cluster, &[migration.target], "GET b", "MOVED")
+    });
+}
+
+#[test]
+fn a_migration_continues_when_a_planned_failover_times_out() {
+    run(1, &|cluster| {
+        let migration = Migration::until_stalled_election(cluster)?;
+        cluster.kill(migration.replicas[0], CrashKind::Power);
+
+        cluster.run_for(ALL_TIMEOUTS);
+        migration.await_state(cluster, "success")?;
+        await_reply(cluster, &[migration.target], "GET b", "old")
+    });
+}
+
+#[test]
+fn the_source_cannot_become_linearizable_until_its_grant_is_decided() {
+    run(1, &|cluster| {
+        let migration = Migration::until_grant(cluster, 0)?;
+        migration.take_over_unheard(cluster, &[migration.target])?;
+
+        let switch = "CONFIG SET replication-copies 3 replication-mode quorum";
+        let found = reply(cluster, migration.source, switch);
+        migration.ensure_closed(cluster)?;
+        ensure(found.contains("may still take over slots"), &found)?;
+        let mode = cluster.ask(migration.source, &["CONFIG", "GET", "replication-mode"]);
+        let mode = mode.and_then(|mode| mode.items()).unwrap_or_default();
+        let is_unchanged = mode.last().is_some_and(|mode| mode.text() == "async");
+        ensure(is_unchanged, &format!("{mode:?}"))?;
+
+        cluster.repair_all();
+        migration.await_state(cluster, "success")?;
+        await_reply(cluster, &[migration.source], switch, "OK")?;
+        await_reply(cluster, &[migration.target], "GET b", "new")
     });
 }

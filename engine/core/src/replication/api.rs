@@ -213,9 +213,16 @@ impl Replication {
 /// Applies CONFIG SET.
 pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result<(), SetError> {
     let replication = &mut *ctx.server.replication;
+    let was_linearizable = replication.is_linearizable();
     replication.apply(ctx.config);
     if replication.is_linearizable() {
         check_changes(ctx.config, changes)?;
+        // The new slot record would not know of the grant.
+        if !was_linearizable && ctx.server.migrations.has_open_grant() {
+            let why = "Another node may still take over slots of this node. Try again when CLUSTER \
+                GETSLOTMIGRATIONS shows that the migration has ended";
+            return Err(SetError::refused("replication-mode", why.to_owned()));
+        }
     }
     replication.update_restriction(ctx.now.monotonic, ctx.config);
     if changes.affect(Apply::ReplicaBuffers) {

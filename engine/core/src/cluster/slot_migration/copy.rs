@@ -3,6 +3,7 @@
 use super::export::Export;
 use super::paged_key::{Output, PagedKey};
 use super::transfer::{KeyPart, Place, Step, Transfer};
+use crate::client::WritePause;
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::Job;
 use crate::tiering::fetch_soon;
@@ -125,12 +126,17 @@ pub(super) fn copy_keys(server: &mut ServerState, export: &mut Export) -> Result
     }
 
     let taken = slice.finish(server);
-    if export.transfer.is_complete() {
-        export.step(server, Event::KeysQueued)?;
-    } else {
+    if !export.transfer.is_complete() {
         export.pace.rest(now, taken);
+        return Ok(());
     }
-    Ok(())
+
+    // A replica that is taking over would not know of a grant, and may have begun its election. So the
+    // export stays in the copy stage, and checks again at each tick. In later stages the takeover waits instead.
+    if server.clients.has_write_pause(WritePause::Takeover) {
+        return Ok(());
+    }
+    export.step(server, Event::KeysQueued)
 }
 
 /// Queues a key from `part` on, until the queue has `limit` bytes.

@@ -29,7 +29,7 @@ impl SlotMigrations {
     }
 
     /// Whether a replica must not replace this node now, because it would accept writes to slots that a target may take.
-    pub(in crate::cluster) fn has_open_grant(&self) -> bool {
+    pub(crate) fn has_open_grant(&self) -> bool {
         self.open_grants().next().is_some()
     }
 

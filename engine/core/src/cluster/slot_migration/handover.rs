@@ -130,10 +130,13 @@ impl Handovers {
         }
     }
 
-    /// Ends all migrations, because the data that they began with may have been replaced.
+    /// Ends the migrations, because the data that they began with may have been replaced.
     fn begin_role(&mut self, server: &mut ServerState) {
-        let running = server.migrations.running().map(|job| job.name);
-        for name in running.collect::<Vec<NodeId>>() {
+        // A grant without a slot record must run until its outcome is known: only its job keeps the slots closed.
+        // CONFIG SET refuses to change the mode meanwhile, but a restart can change it.
+        let running = server.migrations.running();
+        let ending = running.filter(|job| !job.has_handed_over() || job.source_shard.is_some());
+        for name in ending.map(|job| job.name).collect::<Vec<NodeId>>() {
             let why = "this node has got another role in its shard";
             fail_migration(server, name, why);
         }
