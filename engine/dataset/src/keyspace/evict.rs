@@ -445,13 +445,18 @@ impl Eviction {
 
         let filled = dbs.iter().filter(|db| !db.is_empty());
         let sizes = filled.filter_map(|db| Some((db.policy()?.choice(), db.policy_bytes())));
+        let spills = dbs.iter().filter_map(Db::policy).any(|it| it.spills);
+        let mut none = Evicted::Nothing;
         for (choice, _) in largest_first(sizes) {
             match self.choose_in_group(dbs, |policy| policy.choice() == choice, steps) {
                 Err(Evicted::Nothing) => {}
+                // The group has offered a value that cannot be spilled, and may have no others. An eviction waits for
+                // the largest group instead, because a smaller one would lose a key for good.
+                Err(Evicted::OutOfSteps) if spills && *steps > 0 => none = Evicted::OutOfSteps,
                 chosen => return chosen,
             }
         }
-        Err(Evicted::Nothing)
+        Err(none)
     }
 
     /// The candidate with the highest rank among the databases whose policy `is_member` selects.
