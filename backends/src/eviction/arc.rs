@@ -121,7 +121,8 @@ impl Arc {
         true
     }
 
-    /// Drops ghost entries until neither T1 with B1, nor B1 with B2, are larger than the cache.
+    /// Drops ghost entries until neither T1 with B1, nor B1 with B2, are larger than the cache, and their memory is
+    /// within its limit.
     fn trim(&mut self, steps: &mut u32) {
         if !self.is_weighted {
             let limit = self
@@ -130,6 +131,7 @@ impl Arc {
                 .saturating_mul(UNWEIGHTED_GHOSTS_MAX);
             self.lists.trim(B1, limit, steps);
             self.lists.trim(B2, limit, steps);
+            // A limit on the memory of the ghost entries would change libCacheSim's results.
             return;
         }
 
@@ -141,6 +143,7 @@ impl Arc {
         self.lists.trim(B1, size.saturating_sub(used_once), steps);
         self.lists
             .trim(B2, size.saturating_sub(self.lists.bytes(B1)), steps);
+        self.lists.limit_ghost_memory(steps);
     }
 }
 

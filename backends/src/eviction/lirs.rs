@@ -8,7 +8,7 @@
 //! the number of its last use instead, so no hit has to prune a long stack.
 //!
 //! Two things differ from the paper. The lists are measured in bytes. And the evicted keys that the stack remembers
-//! are at most as large as the cache.
+//! are at most as large as the cache, and the memory of their entries is limited too.
 
 use super::kit::{self, Capacity, Id, Lists, share_of};
 use dovetail_seam::eviction::{
@@ -105,6 +105,7 @@ impl Lirs {
         {
             self.lists.remove(oldest);
         }
+        self.lists.limit_ghost_memory(steps);
     }
 }
 

@@ -114,6 +114,8 @@ impl S3Fifo {
 
         let (limit, expected_keys) = self.ghost_limit();
         self.ghosts.insert(key.key, key.bytes, limit, expected_keys);
+        self.ghosts
+            .limit_memory(self.queues.total_len(), self.queues.total_bytes());
         Some(kit::victim(&key))
     }
 

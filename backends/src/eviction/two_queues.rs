@@ -64,6 +64,11 @@ impl TwoQueues {
     fn limit(&self, share: f64) -> u64 {
         share_of(self.capacity.bytes(self.lists.resident_bytes()), share)
     }
+
+    fn trim(&mut self, steps: &mut u32) {
+        self.lists.trim(A1_OUT, self.limit(self.kout), steps);
+        self.lists.limit_ghost_memory(steps);
+    }
 }
 
 impl EvictionPolicy for TwoQueues {
@@ -120,8 +125,7 @@ impl EvictionPolicy for TwoQueues {
                 } else {
                     self.lists.remove(oldest);
                 }
-                self.lists
-                    .trim(A1_OUT, self.limit(self.kout), &mut { kit::TRIM_STEPS });
+                self.trim(&mut { kit::TRIM_STEPS });
                 return Pick::Victim(victim);
             }
         }
@@ -129,7 +133,7 @@ impl EvictionPolicy for TwoQueues {
     }
 
     fn tidy(&mut self, keys: &mut dyn Candidates, steps: &mut u32) {
-        self.lists.trim(A1_OUT, self.limit(self.kout), steps);
+        self.trim(steps);
         self.lists.tidy(keys, steps);
     }
 

@@ -344,6 +344,43 @@ pub fn memory_is_released_even_if_no_key_is_added(row: PolicyEntry) {
     assert_eq!(fixture.drain().len(), alive.len());
 }
 
+pub fn ghosts_of_tiny_keys_do_not_displace_large_values(row: PolicyEntry) {
+    const LARGE_KEYS: u64 = 50;
+    const LARGE_BYTES: u32 = 10_000;
+    const TINY_BYTES: u32 = 32;
+    const CAPACITY: u64 = 510_000;
+    let bytes_of = |id| {
+        if id < LARGE_KEYS {
+            LARGE_BYTES
+        } else {
+            TINY_BYTES
+        }
+    };
+    let mut fixture = PolicyFixture::new(row);
+    fixture.set_capacity(CAPACITY);
+
+    // The large values are hot, and each tiny key is used once.
+    let mut held = 0;
+    for id in (LARGE_KEYS..16_000).flat_map(|tiny| [tiny % LARGE_KEYS, tiny]) {
+        if !fixture.hit(id) {
+            let expire_time = row.volatile_only.then_some(u64::MAX - id);
+            fixture.insert_with(id, bytes_of(id), expire_time);
+            held += u64::from(bytes_of(id));
+        }
+        while held > CAPACITY {
+            held -= u64::from(bytes_of(fixture.evict().unwrap()));
+        }
+    }
+
+    let ghosts = fixture.policy.memory().ghosts as u64;
+    let most = CAPACITY / 8 + (fixture.cache.len() * BYTES_PER_KEY) as u64;
+    assert!(
+        ghosts <= most,
+        "Ghost entries take {ghosts} bytes in a cache of {CAPACITY} bytes; the limit is {most}. Limit their number \
+         as well as the sizes of their keys: call `Lists::limit_ghost_memory` or `Ghosts::limit_memory`."
+    );
+}
+
 /// The size of the cache in [`memory_of_full_cache`].
 pub(super) const FULL_CACHE_KEYS: usize = 20_000;
 /// The bytes that a policy may use per cached key, and again for ghost entries and counters. That is enough for a

@@ -115,6 +115,7 @@ macro_rules! eviction_policy {
                 memory_stays_limited_while_keys_come_and_go,
                 memory_stays_limited_while_the_same_keys_return,
                 memory_is_released_even_if_no_key_is_added,
+                ghosts_of_tiny_keys_do_not_displace_large_values,
                 $($more,)*
             );
         }

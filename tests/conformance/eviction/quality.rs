@@ -54,7 +54,8 @@ fn with_popular_keys_every_policy_is_better_than_random() {
 
 #[test]
 fn scans_do_not_evict_popular_keys() {
-    let trace = scanned(&zipf(20_000, by_depth(20_000, 200_000), 1), 2000, 1000);
+    // `2q` and `lhd` learn slowly: after 20,000 accesses they are less than two points ahead.
+    let trace = scanned(&zipf(20_000, by_depth(40_000, 200_000), 1), 2000, 1000);
     let lru = percent("exact-lru", 1000, &trace);
     for name in [
         "lfu",
@@ -65,11 +66,29 @@ fn scans_do_not_evict_popular_keys() {
         "arc",
         "lirs",
         "tinylfu",
+        "2q",
         "slru",
         "gdsf",
+        "lhd",
     ] {
         let found = percent(name, 1000, &trace);
         assert!(found > lru + 2.0, "{name}: {found:.2}% for {lru:.2}%");
+    }
+}
+
+/// 2Q protects only the keys that have returned from its ghost list, so they must do that before the scan.
+#[test]
+fn scan_evicts_no_key_that_2q_has_seen_return() {
+    const HOT: u64 = 300;
+    // Fewer keys lie between two uses of a hot key than the 500 that the ghost list remembers.
+    let rounds = Vec::from_iter((0..20).flat_map(|_| 0..HOT));
+    let mut before = scanned(&rounds, 300, 150);
+    before.extend(10_000..15_000);
+    let after = Vec::from_iter(before.iter().copied().chain(0..HOT));
+
+    for (name, kept) in [("2q", 300), ("exact-lru", 0)] {
+        let hits = |trace| PolicyFixture::new(row(name)).hits(1000, trace);
+        assert_eq!(hits(&after) - hits(&before), kept, "{name}");
     }
 }
 

@@ -3,6 +3,22 @@
 /// The announced capacity is trusted while the keys of a full cache are within `1 / TOLERANCE` of it.
 const TOLERANCE: u64 = 8;
 
+/// The ghost entries that are allowed for each cached key. No built-in policy asks for more if keys have one size.
+const GHOSTS_PER_KEY: usize = 4;
+/// The ghost entries that are allowed besides, however small the cache is.
+const GHOSTS_SLACK: usize = 1024;
+/// Further ghost entries are allowed while they take at most the cached bytes divided by this.
+const GHOST_MEMORY_DIVISOR: u64 = 16;
+
+/// The most ghost entries of `entry_bytes` each for a cache that holds `keys` keys of `bytes` bytes in all.
+///
+/// Papers limit a ghost list by the sizes of the evicted keys. But an entry takes memory itself, so the ghosts of tiny
+/// keys could displace half of a cache of large values.
+pub(super) fn ghosts_max(keys: usize, bytes: u64, entry_bytes: usize) -> usize {
+    let memory = usize::try_from(bytes / GHOST_MEMORY_DIVISOR).unwrap_or(usize::MAX);
+    (GHOSTS_PER_KEY * keys + GHOSTS_SLACK).max(memory / entry_bytes)
+}
+
 /// The cache size that papers call `c`, in bytes.
 ///
 /// A simulation announces its capacity exactly. A server can only estimate it, and a list that is allowed a quarter

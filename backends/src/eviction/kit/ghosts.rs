@@ -4,6 +4,7 @@
 //! generation: a run of keys that were evicted one after the other. Only the totals of each generation are kept in
 //! order, and the oldest generation is forgotten as a whole. A full set drops its oldest entry.
 
+use super::capacity::ghosts_max;
 use dovetail_seam::eviction::Locator;
 use std::collections::VecDeque;
 use std::mem;
@@ -15,6 +16,8 @@ const GENERATIONS: u64 = 64;
 const GENERATIONS_MAX: usize = 256;
 /// The minimum size of the table, in sets.
 const SETS_MIN: usize = 64;
+/// About how much memory a key takes, with its part of the free entries.
+const BYTES_PER_KEY: usize = 7;
 
 /// An entry of the table. The fingerprint 0 marks a free entry.
 #[derive(Clone, Copy, Debug, Default)]
@@ -165,6 +168,16 @@ impl Ghosts {
         }
     }
 
+    /// Forgets the oldest keys while they take too much memory for a cache of `keys` keys and `bytes` bytes, by the rule
+    /// of [`Lists::limit_ghost_memory`](super::Lists::limit_ghost_memory). Call it after [`Self::insert`] if the
+    /// weights are sizes.
+    pub fn limit_memory(&mut self, keys: usize, bytes: u64) {
+        let most = ghosts_max(keys, bytes, BYTES_PER_KEY);
+        while self.total.keys > most && !self.generations.is_empty() {
+            self.forget_oldest();
+        }
+    }
+
     /// The memory of the ghost list in bytes.
     #[must_use]
     pub fn memory(&self) -> usize {
@@ -174,13 +187,18 @@ impl Ghosts {
 
     fn forget_beyond(&mut self, limit: u64) {
         while (self.total.weight > limit || self.generations.len() > GENERATIONS_MAX)
-            && let Some(oldest) = self.generations.pop_back()
+            && !self.generations.is_empty()
         {
-            self.total.keys -= oldest.keys;
-            self.total.weight -= oldest.weight;
-            if usize::from(self.newest.wrapping_sub(self.last_outgrown)) >= self.generations.len() {
-                self.outgrown = Vec::new();
-            }
+            self.forget_oldest();
+        }
+    }
+
+    fn forget_oldest(&mut self) {
+        let oldest = self.generations.pop_back().unwrap_or_default();
+        self.total.keys -= oldest.keys;
+        self.total.weight -= oldest.weight;
+        if usize::from(self.newest.wrapping_sub(self.last_outgrown)) >= self.generations.len() {
+            self.outgrown = Vec::new();
         }
     }
 
@@ -213,6 +231,19 @@ mod tests {
         let early = (0..8800).filter(|&n| ghosts.take(key(n), 1)).count();
         assert!(late > 850 && early < 20, "{late} and {early}");
         assert!(!ghosts.take(key(9500), 1), "a lookup forgets the key");
+    }
+
+    #[test]
+    fn tiny_keys_do_not_fill_a_cache_of_large_values() {
+        const CACHE_BYTES: u64 = 1 << 20;
+        let mut ghosts = Ghosts::default();
+        for number in 0..100_000 {
+            ghosts.insert(key(number), 16, CACHE_BYTES, 100);
+            ghosts.limit_memory(100, CACHE_BYTES);
+        }
+        let memory = ghosts.memory() as u64;
+        assert!(memory < CACHE_BYTES / 8, "{memory}");
+        assert!(ghosts.take(key(99_999), 16));
     }
 
     #[test]

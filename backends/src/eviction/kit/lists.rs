@@ -5,6 +5,7 @@
 //! insertion splits one bucket and each removal merges two. Nodes and buckets are stored in small blocks. So memory follows
 //! the number of keys, and no operation takes long.
 
+use super::capacity::ghosts_max;
 use dovetail_seam::eviction::{Candidate, Candidates, Locator, PolicyMemory, Victim};
 use std::ops::{Index, IndexMut};
 
@@ -153,6 +154,9 @@ impl<const RESIDENT: usize, const GHOST: usize, T: Copy> Default for Lists<RESID
 }
 
 impl<const RESIDENT: usize, const GHOST: usize, T: Copy> Lists<RESIDENT, GHOST, T> {
+    /// The memory of an entry: its node and its bucket.
+    const ENTRY_BYTES: usize = size_of::<Node<T>>() + size_of::<u32>();
+
     /// The number of keys in a list.
     #[must_use]
     pub fn len(&self, list: usize) -> usize {
@@ -329,6 +333,21 @@ impl<const RESIDENT: usize, const GHOST: usize, T: Copy> Lists<RESIDENT, GHOST, 
         }
     }
 
+    /// Removes the oldest entries of the longest ghost list while the ghost entries take too much memory, or until
+    /// `steps` are used up. Call it after [`Self::trim`], whose limit allows very many entries if their keys were tiny.
+    ///
+    /// Four entries per cached key and 1,024 more may stay, or as many as fit into a 16th of the cached bytes.
+    pub fn limit_ghost_memory(&mut self, steps: &mut u32) {
+        let most = ghosts_max(self.residents(), self.resident_bytes(), Self::ENTRY_BYTES);
+        while self.ghosts() > most
+            && let Some(longest) = (RESIDENT..RESIDENT + GHOST).max_by_key(|&list| self.len(list))
+            && let Some(oldest) = self.front(longest)
+            && super::take_step(steps)
+        {
+            self.remove(oldest);
+        }
+    }
+
     /// Makes the victim for an entry, which the caller then removes or moves to a ghost list.
     /// If its key is gone, removes the entry and returns `None`.
     pub fn victim(&mut self, id: Id, keys: &dyn Candidates) -> Option<Victim> {
@@ -370,7 +389,7 @@ impl<const RESIDENT: usize, const GHOST: usize, T: Copy> Lists<RESIDENT, GHOST, 
     /// The memory of the lists and their index.
     #[must_use]
     pub fn memory(&self) -> PolicyMemory {
-        let ghosts = self.ghosts() * (size_of::<Node<T>>() + size_of::<u32>());
+        let ghosts = self.ghosts() * Self::ENTRY_BYTES;
         PolicyMemory {
             residents: self.nodes.memory() + self.buckets.memory() - ghosts,
             ghosts,

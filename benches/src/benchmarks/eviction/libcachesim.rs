@@ -26,7 +26,7 @@ const COMPARED: [(&str, &str, f64, f64); 16] = [
     ("GDSF", "gdsf", 0.1, 0.1),
     ("SLRU", "slru", 0.1, 0.3),
     // Our ghost list keeps fingerprints, so its hits vary a little with the hashes of the keys.
-    ("S3FIFO", "s3fifo", 0.5, 0.5),
+    ("S3FIFO", "s3fifo", 0.35, 0.25),
     // With `weighted=0`.
     ("ARC", "arc", 0.0, 0.0),
     // But see `LIRS_WITH_LARGE_OBJECTS`.
