@@ -74,7 +74,7 @@ fn a_primary_that_restarts_without_data_gets_them_back_from_its_replica(
     })?;
     await_same_offset(&[&primary, &replica])?;
     let mut primary = restart_empty(&launch, primary)?;
-    primary.wait_log("This server has the data again that it had lost")?;
+    primary.wait_log("The lost data has been recovered")?;
     let mut client = primary.client()?;
     client.expect("GET k", "$1\r\nv\r\n")?;
     await_field(&mut client, "role", "master")?;

@@ -316,7 +316,7 @@ impl Writer<'_, '_> {
         len
     }
 
-    /// Writes a Lua value. `held` is the number of references to Lua values that the enclosing tables already hold.
+    /// Writes a Lua value. `outer_refs` is the number of references to Lua values that the enclosing tables already hold.
     fn write(&mut self, value: &Value, outer_refs: usize) {
         if self.left == 0 || self.reply.buf.is_cut() {
             return;

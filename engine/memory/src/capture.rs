@@ -1,7 +1,7 @@
 //! Forkless snapshots: captures the records of a store as they are at one instant, while the store goes on changing.
 //!
-//! Shape: to *show* a record is to pass it to the receiver of the capture. The owner of the store calls
-//! [`Store::capture_some`](crate::Store::capture_some) to show the records in small steps. Before anything changes
+//! Shape: to *capture* a record is to pass it to the receiver of the capture. The owner of the store calls
+//! [`Store::capture_some`](crate::Store::capture_some) to capture the records in small steps. Before anything changes
 //! in a home bucket whose records were not captured yet, the store captures them first. Each segment has a bit for each of
 //! its home buckets that was captured. Splitting a segment copies the bits, because a record never changes its home
 //! bucket. Long records are captured in parts, after the other records of their home bucket. A locator finds such a
@@ -9,7 +9,7 @@
 //! Invariants: 1. each record that existed at the start is captured exactly once, unchanged; 2. no later record is
 //! captured; 3. all segments before the position of the capture are captured, except for long records that are still
 //! waiting; 4. at most one record is captured in part.
-//! Cost: without a capture, one test for each change. A change shows at most the short records of one home bucket,
+//! Cost: without a capture, one test for each change. A change captures at most the short records of one home bucket,
 //! or of two small segments that it merges, and the record that changes.
 
 use std::cell::RefCell;

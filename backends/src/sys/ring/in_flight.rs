@@ -266,7 +266,7 @@ impl InFlight {
                     transferred <= buffer.capacity() - buffer.len(),
                     "the kernel stays within"
                 );
-                // SAFETY: the kernel has written `got` bytes after the old length.
+                // SAFETY: the kernel has written `transferred` bytes after the old length.
                 unsafe { buffer.set_len(buffer.len() + transferred) };
                 let outcome = Outcome::Filled(Box::new(Filled {
                     buffer,

@@ -176,7 +176,7 @@ fn accept_offer(server: &mut ServerState, offer: Offer) {
         return;
     } else {
         begin_recovery(server, &offer);
-        format!("{address} has data that this server has lost: getting them back")
+        format!("Recovering the data that this server has lost from {address}")
     };
     server.host.log(log_event::RESTART_FENCED, &line);
 
@@ -262,7 +262,7 @@ fn continue_recovery(server: &mut ServerState) {
         is_stuck && server.now.monotonic.minus(recovery.since) >= replacement_wait(server);
 
     let (event, line) = if has_all {
-        let line = "This server has the data again that it had lost: continuing as master";
+        let line = "The lost data has been recovered: continuing as master";
         (log_event::ROLE_CHANGED, line)
     } else if has_failed && !is_from_replica {
         let line =
