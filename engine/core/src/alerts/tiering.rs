@@ -67,7 +67,9 @@ pub(super) fn full(view: &CheckInput<'_, '_>) -> Option<String> {
     }
 
     let percent = (tier.sizes().live_bytes * 100).checked_div(config.tiered.max_disk)?;
-    (refuses && percent >= NEARLY_FULL_PERCENT).then(|| {
+    // A cache beside protected data may still have keys, but the warning must come before the last one is evicted.
+    let will_refuse = refuses || view.ctx.keyspace.protects_most_keys();
+    (will_refuse && percent >= NEARLY_FULL_PERCENT).then(|| {
         format!(
             "The cold values take {percent}% of tiered-max-disk; at about two thirds, writes get errors. {REMEDY}"
         )

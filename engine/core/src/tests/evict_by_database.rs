@@ -178,6 +178,18 @@ fn only_the_cache_counts_as_evictable_memory() {
 }
 
 #[test]
+fn most_keys_count_as_protected_before_the_cache_is_empty() {
+    let (mut rig, conn, _scale) = rig_with("1 allkeys-random");
+    fill(&mut rig, conn, 1, 50, 10);
+    fill(&mut rig, conn, 0, 100, 10);
+    assert!(!rig.engine.server.keyspace.protects_most_keys());
+
+    evict(&mut rig, 40);
+    assert_eq!(sizes(&rig), [100, 10]);
+    assert!(rig.engine.server.keyspace.protects_most_keys());
+}
+
+#[test]
 fn unknown_databases_and_policies_are_refused_at_the_start_and_later() {
     let (mut rig, conn, _scale) = rig_with("1 allkeys-random");
     for (value, reason) in [

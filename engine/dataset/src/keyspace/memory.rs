@@ -109,6 +109,15 @@ impl Keyspace {
         self.protects_keys() && self.evictable_memory() == 0
     }
 
+    /// Whether databases with `noeviction` hold at least nine in ten keys, so that eviction can free little.
+    #[must_use]
+    pub fn protects_most_keys(&self) -> bool {
+        let is_protected = |db: &&Db| self.maxmemory_policy(db.index).is_none();
+        let protected: usize = self.iter().filter(is_protected).map(Db::len).sum();
+        let all: usize = self.iter().map(Db::len).sum();
+        self.protects_keys() && protected * 10 >= all * 9
+    }
+
     /// Changes the eviction policy of all databases. Unless the new policy can use the per-key data of the old one, existing keys are
     /// registered with it over several event loop iterations.
     pub fn set_policy(&mut self, policy: Option<Policy>) {
