@@ -27,7 +27,7 @@ const HIGHLIGHTS: &[Highlight] = &[
     Highlight { title: "GET (CPU time, &micro;s)", section: "strings", selector: "workload=get pipeline=1", metric: CPU },
     Highlight { title: "SET, pipeline of 16 (CPU time, &micro;s)", section: "strings", selector: "workload=set pipeline=16", metric: CPU },
     Highlight { title: "ZADD, pipeline of 16 (CPU time, &micro;s)", section: "collections", selector: "workload=zadd", metric: CPU },
-    Highlight { title: "SET of 64 KiB (CPU time, &micro;s)", section: "large-values", selector: "workload=set", metric: CPU },
+    Highlight { title: "SET of 64 KiB, pipeline of 4 (CPU time, &micro;s)", section: "large-values", selector: "workload=set", metric: CPU },
     Highlight { title: "290,000 pipelined SETs per second (median latency, &micro;s)", section: "latency", selector: "rate=290k", metric: "p50 latency, us" },
     Highlight { title: "300,000 keys expire at once (longest stall, ms)", section: "expiry", selector: "jitter=0", metric: STALL },
     Highlight { title: "100-byte string (memory per key, bytes)", section: "memory", selector: "shape=str100", metric: RSS },
