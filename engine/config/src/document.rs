@@ -18,7 +18,7 @@ const CONF_HEAD: &str = "\
 # quotes around a value that is empty or contains spaces. Lines that start with # are comments. If a
 # directive appears twice, the later line wins. Memory sizes accept units: 1k is 1000 bytes and 1kb
 # is 1024 bytes, and m, mb, g and gb work the same way.
-# Every directive is also an option on the command line: --maxclients 500 --timeout 60.
+# Every directive also works as a command-line option: --maxclients 500 --timeout 60.
 #
 # By default the server saves snapshots of its data to dump.rdb in its working directory, at the save
 # points below and when it stops. It does not write an append-only file.
@@ -27,7 +27,7 @@ const CONF_HEAD: &str = "\
 ";
 
 const LATER_HEAD: &str = "
-# ---- Without effect in this version -------------------------------------------------------------
+# ---- Ignored in this version --------------------------------------------------------------------
 #
 # This version accepts the following directives, including in CONFIG GET and CONFIG SET, but they have
 # no effect yet. They are listed with their defaults.
@@ -59,8 +59,8 @@ The **effect** column tells you whether this version implements it:
 
 - *yes*: the directive works as described.
 - *later*: the server accepts the value but ignores it. The description explains why that is safe.
-- *refused*: the feature is not implemented. With any value but the default, the server refuses to
-  start and `CONFIG SET` fails.
+- *refused*: the feature is not implemented. Any non-default value prevents startup and is rejected
+  by `CONFIG SET`.
 ";
 
 /// The text of `dovetail.conf`: every directive that has an effect, with its description and default,
@@ -150,7 +150,7 @@ fn describe(out: &mut String, row: &Directive, default: &Config) {
     };
     let when = match row.mutability {
         Mutability::Mutable => "",
-        Mutability::StartOnly => "; at start only",
+        Mutability::StartOnly => "; startup only",
         Mutability::Protected => "; protected",
     };
     *out += &format!("# ({}{when}{aliases})\n", row.syntax(default));
@@ -196,7 +196,7 @@ fn markdown_row(row: &Directive, default: &Config) -> String {
     };
     let (effect, advice) = match row.effect {
         Effect::Live => ("yes", None),
-        Effect::Later(reason) => ("later", Some(format!("Meanwhile, {reason}."))),
+        Effect::Later(reason) => ("later", Some(format!("For now, {reason}."))),
         Effect::Missing(advice) => ("refused", Some(advice.to_owned())),
     };
 

@@ -250,7 +250,7 @@ fn markdown_line(row: &Row) -> String {
         spec.syntax
     );
     let instead = spec.deprecated.map_or(String::new(), |(since, instead)| {
-        format!(" Deprecated since {since}; instead: {instead}.")
+        format!(" Deprecated since {since} in favor of {instead}.")
     });
 
     let cells = [

@@ -89,7 +89,7 @@ fn check_subnets(text: &[u8]) -> Result<(), ConfigError> {
 group! {
     /// Redis Cluster, in which several servers share the keys.
     Cluster at cluster {
-        /// Whether this server is a node of a cluster.
+        /// Whether to run as a cluster node.
         cluster_enabled: bool = false,
         "cluster-enabled", Kind::Bool, StartOnly, Live;
 
@@ -117,11 +117,11 @@ group! {
         cluster_port: u16 = 0,
         "cluster-port", PORT, StartOnly, Live;
 
-        /// Whether the server refuses all commands on keys while some hash slots have no node.
+        /// Whether to refuse all commands on keys while any hash slot is not served by a node.
         cluster_require_full_coverage: bool = true,
         "cluster-require-full-coverage", Kind::Bool, Mutable(ClusterBus), Live;
 
-        /// Whether the server answers reads while the cluster is down.
+        /// Whether to serve reads while the cluster is down.
         cluster_allow_reads_when_down: bool = false,
         "cluster-allow-reads-when-down", Kind::Bool, Mutable(ClusterBus), Live;
 
@@ -129,30 +129,30 @@ group! {
         cluster_allow_pubsubshard_when_down: bool = true,
         "cluster-allow-pubsubshard-when-down", Kind::Bool, Mutable(ClusterBus), Live;
 
-        /// Whether a replica may move to another primary that has no replicas.
+        /// Whether a replica can migrate to another primary that has no replicas.
         cluster_allow_replica_migration: bool = true,
         "cluster-allow-replica-migration", Kind::Bool, Mutable(ClusterBus), Live;
 
-        /// Number of replicas that must stay with a primary when one of its replicas moves to another
+        /// Minimum number of replicas that a primary must keep when one of its replicas migrates to another
         /// primary.
         cluster_migration_barrier: u32 = 1,
         "cluster-migration-barrier", COUNT, Mutable(ClusterBus), Live;
 
-        /// Whether this replica never replaces its primary automatically.
+        /// Whether to prevent this replica from taking over automatically when its primary fails.
         cluster_replica_no_failover: bool = false,
         "cluster-replica-no-failover" | "cluster-slave-no-failover", Kind::Bool, Mutable(ClusterBus), Live;
 
-        /// A replica does not replace its primary if it has been disconnected for longer than this many node
-        /// timeouts; 0 means no limit.
+        /// A replica does not attempt a failover if it has been disconnected from its primary for longer than
+        /// this many node timeouts; 0 means no limit.
         cluster_replica_validity_factor: u32 = 10,
         "cluster-replica-validity-factor" | "cluster-slave-validity-factor", COUNT,
         Mutable(ClusterBus), Live;
 
-        /// Maximum time of a manual failover, in milliseconds.
+        /// Timeout for a manual failover, in milliseconds.
         cluster_manual_failover_timeout_ms: u32 = 5000,
         "cluster-manual-failover-timeout", int(1, i32::MAX as i64), Mutable(ClusterBus), Live;
 
-        /// Maximum number of unsent bytes on a connection between cluster nodes; 0 is no limit.
+        /// Maximum number of unsent bytes on each link between cluster nodes; 0 means no limit.
         cluster_link_sendbuf_limit: u64 = 0,
         "cluster-link-sendbuf-limit", MEMORY, Mutable(ClusterBus), Live;
 
@@ -164,35 +164,36 @@ group! {
         Kind::Checked { shape: "IP address or host name", check: check_ip_or_name },
         Mutable(ClusterBus), Live;
 
-        /// IPv4 address of this node that the cluster reports to clients.
+        /// IPv4 address that the cluster reports to clients for this node.
         cluster_announce_client_ipv4: Text = Text::default(),
         "cluster-announce-client-ipv4",
         Kind::Checked { shape: "IPv4 address", check: check_ipv4 },
         Mutable(ClusterBus), Live;
 
-        /// IPv6 address of this node that the cluster reports to clients.
+        /// IPv6 address that the cluster reports to clients for this node.
         cluster_announce_client_ipv6: Text = Text::default(),
         "cluster-announce-client-ipv6",
         Kind::Checked { shape: "IPv6 address", check: check_ipv6 },
         Mutable(ClusterBus), Live;
 
-        /// Port that this node announces to the cluster; 0 announces the real one.
+        /// Port that this node announces to the cluster. With 0, its actual port is used.
         cluster_announce_port: u16 = 0,
         "cluster-announce-port", PORT, Mutable(ClusterBus), Live;
 
-        /// TLS port that this node announces to the cluster; 0 announces the real one.
+        /// TLS port that this node announces to the cluster. With 0, its actual TLS port is used.
         cluster_announce_tls_port: u16 = 0,
         "cluster-announce-tls-port", PORT, Mutable(ClusterBus), Live;
 
-        /// Cluster bus port that this node announces to the cluster; 0 announces the real one.
+        /// Cluster bus port that this node announces to the cluster. With 0, its actual bus port is used.
         cluster_announce_bus_port: u16 = 0,
         "cluster-announce-bus-port", PORT, Mutable(ClusterBus), Live;
 
-        /// Port of this node that the cluster reports to clients; 0 reports the announced port.
+        /// Port that the cluster reports to clients for this node. With 0, the announced port is used.
         cluster_announce_client_port: u16 = 0,
         "cluster-announce-client-port", PORT, Mutable(ClusterBus), Live;
 
-        /// TLS port of this node that the cluster reports to clients; 0 reports the announced TLS port.
+        /// TLS port that the cluster reports to clients for this node. With 0, the announced TLS port is
+        /// used.
         cluster_announce_client_tls_port: u16 = 0,
         "cluster-announce-client-tls-port", PORT, Mutable(ClusterBus), Live;
 
@@ -201,11 +202,12 @@ group! {
         "cluster-announce-hostname",
         Kind::Checked { shape: "host name", check: check_hostname }, Mutable(ClusterBus), Live;
 
-        /// Name of this node for log messages.
+        /// Human-readable name for this node, used in log messages.
         cluster_announce_human_nodename: Text = Text::default(),
         "cluster-announce-human-nodename", Kind::Text, Mutable(ClusterBus), Live;
 
-        /// Which address of a node the cluster reports to clients: its IP address, its host name, or none.
+        /// Which endpoint the cluster reports to clients for each node: its IP address, its host name, or
+        /// none.
         cluster_preferred_endpoint_type: EndpointType = EndpointType::Ip,
         "cluster-preferred-endpoint-type", choice::<EndpointType>(), Mutable(ClusterBus), Live;
 
@@ -217,7 +219,7 @@ group! {
         "cluster-trusted-networks",
         Kind::Checked { shape: "IP addresses or subnets", check: check_subnets }, Mutable(ClusterBus), Live;
 
-        /// After CLUSTER FORGET, a node cannot join the cluster again for this many seconds.
+        /// Number of seconds after CLUSTER FORGET during which the node cannot rejoin the cluster.
         cluster_blacklist_ttl_secs: u64 = 60,
         "cluster-blacklist-ttl", LONG, Mutable(ClusterBus), Live;
 
@@ -226,7 +228,7 @@ group! {
         cluster_compatibility_sample_ratio: u32 = 0,
         "cluster-compatibility-sample-ratio", int(0, 100), Mutable(ClusterBus), Live;
 
-        /// Number of slot migrations that the slot migration log keeps.
+        /// Maximum number of entries in the slot migration log.
         cluster_slot_migration_log_max_len: u64 = 1000,
         "cluster-slot-migration-log-max-len" | "cluster-slot-migration-max-archived-tasks", LONG, Mutable(ClusterBus), Live;
 
@@ -251,7 +253,7 @@ group! {
         /// How long the target of a slot migration may take to catch up with the buffered changes, in milliseconds.
         cluster_slot_migration_sync_buffer_drain_timeout_ms: u64 = 60_000,
         "cluster-slot-migration-sync-buffer-drain-timeout", LONG, Mutable(ClusterBus),
-        Later("this server moves slots in another way"), Hidden;
+        Later("Dovetail migrates slots differently"), Hidden;
     }
 }
 

@@ -32,54 +32,54 @@ impl Setting for SliceSize {
 group! {
     /// The sizes up to which values keep their compact encoding.
     Encodings at encodings {
-        /// Maximum number of fields of a hash in the compact listpack encoding.
+        /// Maximum number of fields in a hash that uses the compact listpack encoding.
         hash_max_listpack_entries: u64 = 512,
         "hash-max-listpack-entries" | "hash-max-ziplist-entries", LONG, Mutable, Live;
 
-        /// Maximum number of bytes of a field or value of a hash in the compact listpack encoding.
+        /// Maximum size in bytes of a field or value in a hash that uses the compact listpack encoding.
         hash_max_listpack_value: u64 = 64,
         "hash-max-listpack-value" | "hash-max-ziplist-value", MEMORY, Mutable, Live;
 
-        /// Largest size of one node of a list: a positive number is a number of elements; -1 to -5 mean
-        /// 4, 8, 16, 32 and 64 KiB.
+        /// Maximum size of each list node. A positive value limits the number of elements. The values -1 to
+        /// -5 limit the size to 4, 8, 16, 32 and 64 KiB, respectively.
         list_max_listpack_size: i32 = -2,
         "list-max-listpack-size" | "list-max-ziplist-size",
         int(i32::MIN as i64, i32::MAX as i64), Mutable, Live;
 
-        /// How many nodes at each end of a list stay uncompressed. The server compresses the nodes
-        /// between them; 0 compresses none.
+        /// Number of nodes at each end of a list to leave uncompressed. All nodes in between are compressed.
+        /// 0 disables compression.
         list_compress_depth: u32 = 0,
         "list-compress-depth", COUNT, Mutable, Live;
 
-        /// Maximum number of members of a set of integers in the compact intset encoding.
+        /// Maximum number of members in a set of integers that uses the compact intset encoding.
         set_max_intset_entries: u64 = 512,
         "set-max-intset-entries", LONG, Mutable, Live;
 
-        /// Maximum number of members of a set in the compact listpack encoding.
+        /// Maximum number of members in a set that uses the compact listpack encoding.
         set_max_listpack_entries: u64 = 128,
         "set-max-listpack-entries", LONG, Mutable, Live;
 
-        /// Maximum number of bytes of a member of a set in the compact listpack encoding.
+        /// Maximum size in bytes of a member in a set that uses the compact listpack encoding.
         set_max_listpack_value: u64 = 64,
         "set-max-listpack-value", LONG, Mutable, Live;
 
-        /// Maximum number of members of a sorted set in the compact listpack encoding.
+        /// Maximum number of members in a sorted set that uses the compact listpack encoding.
         zset_max_listpack_entries: u64 = 128,
         "zset-max-listpack-entries" | "zset-max-ziplist-entries", LONG, Mutable, Live;
 
-        /// Maximum number of bytes of a member of a sorted set in the compact listpack encoding.
+        /// Maximum size in bytes of a member in a sorted set that uses the compact listpack encoding.
         zset_max_listpack_value: u64 = 64,
         "zset-max-listpack-value" | "zset-max-ziplist-value", MEMORY, Mutable, Live;
 
-        /// Maximum number of bytes of a HyperLogLog in the sparse encoding.
+        /// Maximum size in bytes of a HyperLogLog that uses the sparse encoding.
         hll_sparse_max_bytes: u64 = 3000,
         "hll-sparse-max-bytes", MEMORY, Mutable, Live;
 
-        /// Maximum number of bytes in one node of a stream; 0 is no limit.
+        /// Maximum size of each stream node, in bytes; 0 means no limit.
         stream_node_max_bytes: u64 = 4096,
         "stream-node-max-bytes", MEMORY, Mutable, Live;
 
-        /// Maximum number of entries in one node of a stream; 0 is no limit.
+        /// Maximum number of entries per stream node; 0 means no limit.
         stream_node_max_entries: u64 = 100,
         "stream-node-max-entries", LONG, Mutable, Live;
 
@@ -93,18 +93,18 @@ group! {
         stream_idmp_maxsize: u32 = 100,
         "stream-idmp-maxsize", int(1, 10_000), Mutable, Live;
 
-        /// Number of indexes in one slice of an array: a power of two. An array keeps the size with which it was
-        /// created or loaded.
+        /// Number of indexes per array slice, which must be a power of two. An existing array keeps the slice
+        /// size it was created or loaded with.
         array_slice_size: SliceSize = SliceSize(4096),
         "array-slice-size", int(256, 65_536), Mutable, Live;
 
-        /// Number of elements above which a sparse slice of an array becomes dense. A sparse slice needs no memory for
-        /// its holes; a dense one finds an element without a search.
+        /// A sparse array slice becomes dense when it holds more than this many elements. Sparse slices use
+        /// no memory for gaps, while dense slices can look up an element without searching.
         array_sparse_kmax: u32 = 10,
         "array-sparse-kmax", int(0, 256), Mutable, Live;
 
-        /// A dense slice of an array becomes sparse when it shrinks to this number of elements, or to `array-sparse-kmax`
-        /// if that is lower.
+        /// A dense array slice becomes sparse when it shrinks to this many elements, or to
+        /// `array-sparse-kmax` if that is lower.
         array_sparse_kmin: u32 = 5,
         "array-sparse-kmin", int(0, 256), Mutable, Live;
     }

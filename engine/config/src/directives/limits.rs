@@ -16,18 +16,18 @@ group! {
         maxclients: u32 = 10_000,
         "maxclients", int(1, u32::MAX as i64), Mutable(Process, SocketOptions), Live;
 
-        /// Number of extra connections from this machine that the server accepts at `maxclients`, so that an
-        /// operator can investigate. They can run only server and connection commands, such as INFO, CLIENT
+        /// Extra connections reserved for local clients, so that an operator can troubleshoot once
+        /// `maxclients` is reached. They can run only server and connection commands, such as INFO, CLIENT
         /// and CONFIG.
         maxclients_reserved: u32 = 3,
         "maxclients-reserved", int(0, 16), Mutable, Live;
 
-        /// Number of databases. SELECT numbers them from 0.
+        /// Number of databases. They are numbered from 0, and clients choose one with SELECT.
         databases: u32 = 16,
         "databases", int(1, i32::MAX as i64), StartOnly, Live;
 
-        /// Maximum number of bytes that a client may send without completing a request. The server
-        /// disconnects a client that exceeds this limit.
+        /// Maximum number of bytes that a client can send without completing a request. Clients that exceed
+        /// the limit are disconnected.
         client_query_buffer_limit: u64 = 1 << 30,
         "client-query-buffer-limit", memory(1 << 20), Mutable, Live;
 
@@ -41,7 +41,7 @@ group! {
         Kind::List { shape: "class, hard limit, soft limit, soft seconds; for one or more classes" },
         Mutable(ReplicaBuffers), Live;
 
-        /// Maximum number of bytes of a single argument of a request.
+        /// Maximum size of a single request argument, in bytes.
         proto_max_bulk_len: u64 = 512 << 20,
         "proto-max-bulk-len", memory(1 << 20), Mutable, Live;
 
@@ -55,13 +55,13 @@ group! {
         maxmemory_clients: MemoryOrPercent = MemoryOrPercent::Auto(0),
         "maxmemory-clients", Kind::MemoryOrPercent, Mutable, Live;
 
-        /// Maximum memory that one command can use for its work and for the reply to a read, or add beyond
-        /// maxmemory. Give it in bytes or as a percentage of maxmemory (at least 8 MB). `auto` means 10%, or
-        /// a quarter of all memory without maxmemory; 0 means no limit. A command that needs more fails and
-        /// changes nothing, but a script keeps the changes that it has already made. A command can always use
-        /// four times the size of its request and the values that it names. A script can use four times this
-        /// limit, plus the memory that is free below maxmemory. All queries that run in slices, and their
-        /// cursors, share one such limit.
+        /// Maximum memory that a single command can use for scratch space and for the reply to a read, or add
+        /// beyond maxmemory. Specify it in bytes or as a percentage of maxmemory (at least 8 MB). `auto`
+        /// means 10%, or a quarter of total memory if maxmemory is not set; 0 means no limit. A command that
+        /// needs more fails without changing anything, except that a script keeps the changes it has already
+        /// made. A command can always use four times the combined size of its request and the values it
+        /// refers to. A script can use four times this limit, plus any free memory below maxmemory. All
+        /// time-sliced queries and their cursors share a single budget of this size.
         command_max_memory: MemoryOrPercent = MemoryOrPercent::Auto(0),
         "command-max-memory", Kind::MemoryOrPercent, Mutable, Live;
 
@@ -79,8 +79,8 @@ group! {
         tracking_table_max_keys: u64 = 1_000_000,
         "tracking-table-max-keys", LONG, Mutable, Live;
 
-        /// When a script runs for more than this many milliseconds, other clients get a BUSY error; 0
-        /// never sends it.
+        /// Once a script has run for more than this many milliseconds, other clients get a BUSY error. 0
+        /// disables BUSY errors.
         busy_reply_threshold_ms: u64 = 5000,
         "busy-reply-threshold" | "lua-time-limit", LONG, Mutable, Live;
     }

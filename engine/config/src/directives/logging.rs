@@ -12,7 +12,8 @@ group! {
         loglevel: LogLevel = LogLevel::Notice,
         "loglevel", choice::<LogLevel>(), Mutable, Live;
 
-        /// File to which the server appends its log. If empty, it logs to standard output.
+        /// Path of the log file, which is opened in append mode. If empty, the server logs to standard
+        /// output.
         logfile: Text = Text::default(),
         "logfile", Kind::PlainText, StartOnly, Live;
 
@@ -21,15 +22,15 @@ group! {
         log_format: LogFormat = LogFormat::Legacy,
         "log-format", choice::<LogFormat>(), Mutable, Live;
 
-        /// Format of the time in a log line: `legacy`, `iso8601`, or `milliseconds` since 1970.
+        /// Format of log timestamps: `legacy`, `iso8601`, or `milliseconds` since the Unix epoch.
         log_timestamp_format: LogTimestamp = LogTimestamp::Legacy,
         "log-timestamp-format", choice::<LogTimestamp>(), Mutable, Live;
 
-        /// Whether the log leaves out the keys and arguments of clients.
+        /// Whether to keep keys and command arguments out of the log.
         hide_user_data_from_log: bool = false,
         "hide-user-data-from-log", Kind::Bool, Mutable, Live;
 
-        /// Whether the server logs its startup banner even if the log does not go to a terminal.
+        /// Whether to print the startup banner even when the log is not going to a terminal.
         always_show_logo: bool = false,
         "always-show-logo", Kind::Bool, StartOnly, Live;
 
@@ -37,22 +38,22 @@ group! {
         syslog_enabled: bool = false,
         "syslog-enabled", Kind::Bool, StartOnly, Live;
 
-        /// The program name of the server in syslog.
+        /// Program name to use in syslog messages.
         syslog_ident: Text = Text::from("redis"),
         "syslog-ident", Kind::PlainText, StartOnly, Live;
 
-        /// The syslog facility that the server uses.
+        /// Syslog facility to log to.
         syslog_facility: SyslogFacility = SyslogFacility::Local0,
         "syslog-facility", choice::<SyslogFacility>(), StartOnly, Live;
 
         /// Whether the server logs a report when it crashes.
         crash_log_enabled: bool = true,
         "crash-log-enabled", Kind::Bool, Mutable,
-        Later("a crash is always logged, without data of clients");
+        Later("crashes are always logged, without any client data");
 
         /// Whether the crash report includes a quick memory test.
         crash_memcheck_enabled: bool = true,
         "crash-memcheck-enabled", Kind::Bool, Mutable,
-        Later("the report of a crash has no memory test");
+        Later("crash reports never include a memory test");
     }
 }

@@ -18,47 +18,48 @@ group! {
         maxmemory: MemoryLimit = MemoryLimit { bytes: 0, is_auto: false },
         "maxmemory", Kind::OrAuto(&memory(0)), Mutable, Live;
 
-        /// Which keys the server evicts at the memory limit: the least recently used (lru,
-        /// exact-lru) or modified (lrm), the least frequently used (lfu, hyperbolic, tinylfu, wtinylfu), old keys that were not used
-        /// again (clock, sieve, s3fifo, 2q, slru, arc, lirs), those with the fewest hits per byte (gdsf, lhd),
-        /// those that expire soonest (ttl), or random ones. `allkeys` policies
-        /// consider every key, `volatile` policies only keys with a TTL. `noeviction` evicts
-        /// nothing and refuses writes.
+        /// Which keys to evict when the memory limit is reached. Policies can evict the least recently used
+        /// keys (lru, exact-lru), the least recently modified (lrm), the least frequently used (lfu,
+        /// hyperbolic, tinylfu, wtinylfu), old keys that have not been reused (clock, sieve, s3fifo, 2q,
+        /// slru, arc, lirs), keys with the fewest hits per byte (gdsf, lhd), keys closest to expiry (ttl), or
+        /// random keys. `allkeys` policies consider every key, while `volatile` policies consider only keys
+        /// with a TTL. `noeviction` refuses writes instead of evicting.
         maxmemory_policy: BackendName = "noeviction".into(),
         "maxmemory-policy", Kind::Backend(Selector::MaxmemoryPolicy), Mutable, Live;
 
-        /// Eviction policies for single databases, for example `0 noeviction 1 allkeys-s3fifo`. All other databases use
-        /// `maxmemory-policy`. A write to any database evicts keys from the databases that allow it. Several lines in a
-        /// file add up.
+        /// Per-database eviction policies, for example `0 noeviction 1 allkeys-s3fifo`. Databases that are
+        /// not listed use `maxmemory-policy`. A write to any database can evict keys from every database that
+        /// allows eviction. Multiple lines in a file are combined.
         maxmemory_policy_db: DatabasePolicies = DatabasePolicies::default(),
         "maxmemory-policy-db", Kind::List { shape: "pairs of database number and policy" }, Mutable, Live;
 
-        /// Parameters of eviction policies, for example `2q.kin=0.1 2q.kout=0.5`. A name without a policy, such as `kin`,
-        /// refers to the policies in use, and the server stores it with their names. The parameters also apply to
-        /// `tiered-policy`. Several lines in a file add up.
+        /// Tuning parameters for eviction policies, for example `2q.kin=0.1 2q.kout=0.5`. An unqualified name
+        /// such as `kin` applies to the policies currently in use, and is stored with their names as
+        /// prefixes. The parameters also apply to `tiered-policy`. Multiple lines in a file are combined.
         maxmemory_policy_parameters: PolicyParameters = PolicyParameters::default(),
         "maxmemory-policy-parameters", Kind::List { shape: "name=value or policy.name=value, for each parameter" }, Mutable, Live;
 
-        /// How many random keys the server compares to find one to evict.
+        /// Number of random keys to sample when choosing a key to evict.
         maxmemory_samples: u32 = 5,
         "maxmemory-samples", int(1, i32::MAX as i64), Mutable, Live;
 
-        /// How long an eviction may delay clients: 0 for the shortest time, 100 for as long as it needs.
+        /// How long eviction is allowed to delay clients. 0 minimizes latency, and 100 lets eviction run for
+        /// as long as it needs.
         maxmemory_eviction_tenacity: u32 = 10,
         "maxmemory-eviction-tenacity", int(0, 100), Mutable, Live;
 
-        /// How slowly the LFU counter of a key grows (LFU policies). A higher factor needs more
-        /// accesses.
+        /// Controls how quickly a key's counter grows under the LFU policies. The higher the factor, the more
+        /// accesses it takes to increase the counter.
         lfu_log_factor: u32 = 10,
         "lfu-log-factor", COUNT, Mutable, Live;
 
-        /// Number of idle minutes after which a key's LFU counter decreases by one (LFU policies); 0 turns
-        /// decay off.
+        /// Under the LFU policies, a key's counter decreases by one after this many idle minutes. 0 disables
+        /// decay.
         lfu_decay_time_minutes: u32 = 1,
         "lfu-decay-time", COUNT, Mutable, Live;
 
-        /// How active expiry finds expired keys that no client accesses: `ordered` removes them in the order
-        /// of their expiry times; `sampled` checks random keys, so some expired keys stay longer.
+        /// How active expiry finds expired keys that are never accessed. `ordered` removes them in order of
+        /// expiry time. `sampled` checks random keys, so some expired keys linger.
         expiry_cycle: ExpiryCycle = ExpiryCycle::Ordered,
         "expiry-cycle", choice::<ExpiryCycle>(), Mutable, Live;
 
@@ -67,21 +68,20 @@ group! {
         expire_jitter_percent: u32 = 0,
         "expire-jitter", int(0, 100), Mutable, Live;
 
-        /// How much CPU time the server spends on active expiry, which removes expired keys that no client accesses,
-        /// from 1 to 10.
+        /// How much CPU time to spend on active expiry, on a scale from 1 to 10. Active expiry removes
+        /// expired keys that are never accessed.
         active_expire_effort: u32 = 1,
         "active-expire-effort", int(1, 10), Mutable, Live;
 
-        /// Whether a background thread frees the memory of evicted values.
+        /// Whether to free evicted values in a background thread.
         lazyfree_lazy_eviction: bool = false,
         "lazyfree-lazy-eviction", Kind::Bool, Mutable, Live;
 
-        /// Whether a background thread frees the memory of expired values.
+        /// Whether to free expired values in a background thread.
         lazyfree_lazy_expire: bool = false,
         "lazyfree-lazy-expire", Kind::Bool, Mutable, Live;
 
-        /// Whether a background thread frees the memory of values that a command such as RENAME
-        /// overwrites.
+        /// Whether values overwritten by commands such as RENAME are freed in a background thread.
         lazyfree_lazy_server_del: bool = false,
         "lazyfree-lazy-server-del", Kind::Bool, Mutable, Live;
 
@@ -89,15 +89,15 @@ group! {
         lazyfree_lazy_user_del: bool = false,
         "lazyfree-lazy-user-del", Kind::Bool, Mutable, Live;
 
-        /// Whether FLUSHALL and FLUSHDB free memory in a background thread when the client gives neither
-        /// SYNC nor ASYNC.
+        /// Whether FLUSHALL and FLUSHDB free memory in a background thread when neither SYNC nor ASYNC is
+        /// specified.
         lazyfree_lazy_user_flush: bool = false,
         "lazyfree-lazy-user-flush", Kind::Bool, Mutable, Live;
 
         /// Whether the server uses idle time to finish rehashing.
         activerehashing: bool = true,
         "activerehashing", Kind::Bool, Mutable,
-        Later("the table of keys grows in small steps and needs no idle time");
+        Later("the key table grows incrementally and needs no idle time");
 
         /// Whether the server defragments memory. It moves values out of partly used pages in short time
         /// slices, so that it can release those pages.
@@ -108,36 +108,35 @@ group! {
         active_defrag_ignore_bytes: u64 = 10 << 20,
         "active-defrag-ignore-bytes", memory(1), Mutable, Live;
 
-        /// Percentage of fragmentation at which defragmentation starts.
+        /// Fragmentation percentage at which defragmentation starts.
         active_defrag_threshold_lower: u32 = 10,
         "active-defrag-threshold-lower", int(0, 1000), Mutable, Live;
 
-        /// Percentage of fragmentation at which defragmentation uses the most CPU time.
+        /// Fragmentation percentage at which defragmentation runs at maximum effort.
         active_defrag_threshold_upper: u32 = 100,
         "active-defrag-threshold-upper", int(0, 1000), Mutable, Live;
 
-        /// Lowest percentage of CPU time that defragmentation uses.
+        /// Minimum percentage of CPU time to spend on defragmentation.
         active_defrag_cycle_min: u32 = 1,
         "active-defrag-cycle-min", int(1, 99), Mutable, Live;
 
-        /// Highest percentage of CPU time that defragmentation uses.
+        /// Maximum percentage of CPU time to spend on defragmentation.
         active_defrag_cycle_max: u32 = 25,
         "active-defrag-cycle-max", int(1, 99), Mutable, Live;
 
-        /// Microseconds that one step of defragmentation takes.
+        /// Duration of each defragmentation step, in microseconds.
         active_defrag_cycle_us: u32 = 500,
         "active-defrag-cycle-us", int(0, 100_000), Mutable, Live;
 
-        /// Defragmentation moves collections with more elements than this in several steps. Big collections are
-        /// not moved at all yet.
+        /// Collections with more elements than this are defragmented in several steps.
         active_defrag_max_scan_fields: u64 = 1000,
         "active-defrag-max-scan-fields", int(1, i64::MAX), Mutable,
-        Later("big collections stay where they are");
+        Later("large collections are not defragmented");
 
         /// Whether the allocator returns unused memory to the system in a background thread.
         jemalloc_bg_thread: bool = true,
         "jemalloc-bg-thread", Kind::Bool, Mutable,
-        Later("the allocator returns memory without such a thread");
+        Later("the allocator releases memory without a background thread");
 
         /// Seed for hashing keys. Servers with the same version and seed return keys in the same order, so
         /// clients can continue a SCAN after a failover. Keep it secret, because an attacker who knows it can

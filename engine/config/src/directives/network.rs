@@ -15,7 +15,7 @@ const NO_RDMA_PORT: &str =
 const NO_MPTCP: &str =
     "Dovetail has no Multipath TCP. Leave this setting out: connections then use plain TCP.";
 
-const OWN_COPY_LIMIT: &str = "the server chooses which values it copies";
+const OWN_COPY_LIMIT: &str = "the server decides which values to copy";
 
 const NO_MARKS: &str = "Dovetail cannot mark its sockets yet, so rules of a firewall or of routing \
     would miss its connections. Leave this setting out, and let the rules select by port or address.";
@@ -35,14 +35,14 @@ group! {
         poller: BackendName = BackendName::AUTO.into(),
         "poller", Kind::Backend(Selector::Poller), Mutable(Poller), Live;
 
-        /// With at least this many active connections, the event loop waits a moment for more requests
-        /// and then serves them together. 0, the default, turns this off. The benefit depends on the
-        /// clients and the machine, so measure it.
+        /// When at least this many connections are active, the event loop waits briefly for more requests and
+        /// serves them as one batch. 0 (the default) disables batching. The benefit depends on your clients
+        /// and hardware, so measure it.
         io_batch_connections: u32 = 0,
         "io-batch-connections", int(0, 1_000_000), Mutable, Live;
 
-        /// How long the event loop waits for more requests, in microseconds. It stops waiting when half
-        /// of the active connections have sent something. 0 turns this off.
+        /// How long the event loop waits for a batch to fill, in microseconds. The wait ends early once half
+        /// of the active connections have sent data. 0 disables the wait.
         io_batch_grace_us: u32 = 15,
         "io-batch-grace-us", int(0, 1000), Mutable, Live;
 
@@ -53,18 +53,18 @@ group! {
         bind: Addresses = Addresses::this_machine(),
         "bind", Kind::List { shape: "up to 16 addresses" }, Mutable(Listeners), Live;
 
-        /// The TCP port to listen on; 0 for none.
+        /// TCP port to listen on. 0 disables the TCP listener.
         port: u16 = 6379,
         "port", PORT, Mutable(Listeners, ClusterBus), Live;
 
-        /// TCP port for monitoring over HTTP; 0 for none. It serves a status page at `/`, Prometheus metrics
-        /// at `/metrics`, and health checks at `/livez` and `/readyz`. HTTP clients need no password, and
-        /// never see keys, values or command arguments.
+        /// TCP port for HTTP monitoring, or 0 to disable it. It serves a status page at `/`, Prometheus
+        /// metrics at `/metrics`, and health checks at `/livez` and `/readyz`. These endpoints require no
+        /// password and never expose keys, values or command arguments.
         metrics_port: u16 = 0,
         "metrics-port", PORT, Mutable(Listeners), Live;
 
-        /// Addresses on which `metrics-port` listens, written as for `bind`. By default only programs on this
-        /// machine can connect. Every client that can connect sees the metrics of the server.
+        /// Addresses that `metrics-port` listens on, in the same format as `bind`. By default, only local
+        /// clients can connect. Anyone who can connect can read the server's metrics.
         metrics_bind: Addresses = Addresses::this_machine(),
         "metrics-bind", Kind::List { shape: "up to 16 addresses" }, Mutable(Listeners), Live;
 
@@ -74,60 +74,60 @@ group! {
         metrics_max_names: u16 = 0,
         "metrics-max-names", int(0, 1000), Mutable, Live;
 
-        /// Path of a unix socket to listen on as well; empty for none.
+        /// Path of an additional Unix socket to listen on. If empty, no socket is created.
         unixsocket: Text = Text::default(),
         "unixsocket", Kind::Text, StartOnly, Live;
 
-        /// Permissions of the unix socket, in octal; 0 uses the umask of the process.
+        /// Permissions of the Unix socket, in octal. With 0, the process's umask applies.
         unixsocketperm: u32 = 0,
         "unixsocketperm", Kind::Octal { high: 0o777 }, StartOnly, Live;
 
-        /// Group that owns the unix socket, by name or number; empty for the group of the process.
+        /// Name or ID of the group that owns the Unix socket. If empty, the process's group is used.
         unixsocketgroup: Text = Text::default(),
         "unixsocketgroup", Kind::Text, StartOnly, Live;
 
-        /// Whether the server refuses clients from other machines while no password is set.
+        /// Whether to refuse remote clients when no password is set.
         protected_mode: bool = true,
         "protected-mode", Kind::Bool, Mutable, Live;
 
-        /// How many connections may wait to be accepted. The system may have a lower limit (somaxconn
-        /// on Linux).
+        /// Maximum number of connections waiting to be accepted. The operating system may impose a lower
+        /// limit (somaxconn on Linux).
         tcp_backlog: u32 = 511,
         "tcp-backlog", COUNT, StartOnly, Live;
 
-        /// After this many seconds without traffic the system sends TCP keepalive probes to the
-        /// client; 0 sends none.
+        /// Send TCP keepalive probes to a client after this many seconds without traffic. 0 disables
+        /// keepalives.
         tcp_keepalive_secs: u32 = 300,
         "tcp-keepalive", COUNT, Mutable(SocketOptions), Live;
 
-        /// The server disconnects a client that sends nothing for this many seconds; 0 never does. This
-        /// does not apply to subscribers, replicas and blocked clients.
+        /// Close a connection after the client has been idle for this many seconds. 0 disables the timeout.
+        /// Subscribers, replicas and blocked clients are exempt.
         timeout_secs: u32 = 0,
         "timeout", COUNT, Mutable, Live;
 
-        /// How many new connections the event loop accepts per iteration. The limit keeps the server
-        /// responsive for connected clients while many new ones arrive.
+        /// Maximum number of new connections accepted per event loop iteration. This keeps the server
+        /// responsive to existing clients during a burst of new connections.
         max_new_connections_per_cycle: u32 = 10,
         "max-new-connections-per-cycle", int(1, 1000), Mutable(SocketOptions), Live;
 
-        /// How many new TLS connections the event loop accepts per iteration. The limit is lower than for
-        /// other connections because TLS handshakes are expensive.
+        /// Maximum number of new TLS connections accepted per event loop iteration. TLS handshakes are
+        /// CPU-intensive, so this limit is lower than for plain connections.
         max_new_tls_connections_per_cycle: u32 = 1,
         "max-new-tls-connections-per-cycle", int(1, 1000), Mutable(SocketOptions), Live;
 
-        /// How often per second background tasks run, such as expiring keys and closing idle clients.
-        /// Values below 1 become 1, values above 500 become 500.
+        /// How many times per second the server runs background tasks, such as expiring keys and closing idle
+        /// connections. Values are clamped to the range 1 to 500.
         hz: u32 = 10,
         "hz", Kind::Clamped { low: 1, high: 500 }, Mutable, Live;
 
-        /// Whether background tasks run more often while many clients are connected.
+        /// Whether to run background tasks more often when many clients are connected.
         dynamic_hz: bool = true,
-        "dynamic-hz", Kind::Bool, Mutable, Later("each run checks a share of all clients, however many there are");
+        "dynamic-hz", Kind::Bool, Mutable, Later("each run checks a fraction of the clients, regardless of how many are connected");
 
-        /// Number of pipelined commands whose keys the server prefetches into the CPU cache before it runs
-        /// the first one; 0 or 1 turns prefetching off.
+        /// Maximum number of pipelined commands whose keys are prefetched into the CPU cache before the first
+        /// one runs. 0 or 1 disables prefetching.
         prefetch_batch_max_size: u32 = 16,
-        "prefetch-batch-max-size", int(0, 128), Mutable, Later("the server chooses the size of its batches");
+        "prefetch-batch-max-size", int(0, 128), Mutable, Later("the server chooses its own batch size");
 
         /// Number of threads that receive requests and send replies, including the main thread, which runs
         /// the commands. The other threads are used only while the main thread is saturated, and only if they
@@ -137,18 +137,18 @@ group! {
 
         /// Whether the I/O threads also read requests.
         io_threads_do_reads: bool = false,
-        "io-threads-do-reads", Kind::Bool, StartOnly, Later("I/O threads always read and write");
+        "io-threads-do-reads", Kind::Bool, StartOnly, Later("I/O threads always handle both reads and writes");
 
-        /// Local IP address from which the server connects to other servers, such as its primary. If it is
-        /// empty or does not belong to this machine, the system chooses the address.
+        /// Source IP address for outgoing connections, such as the link to the primary. If it is empty or is
+        /// not a local address, the operating system chooses one.
         bind_source_addr: SourceAddress = SourceAddress(None),
         "bind-source-addr", Kind::Text, Mutable(SocketOptions), Live;
 
-        /// Mark on all sockets that the system can use for routing and filtering; 0 for none.
+        /// Mark to set on all sockets, for use in routing and filtering rules. 0 sets no mark.
         socket_mark_id: u32 = 0,
         "socket-mark-id", int(0, u32::MAX as i64), StartOnly, Missing(NO_MARKS);
 
-        /// Whether clients may use Multipath TCP.
+        /// Whether clients can use Multipath TCP.
         mptcp: bool = false,
         "mptcp", Kind::Bool, StartOnly, Missing(NO_MPTCP);
 
@@ -156,40 +156,40 @@ group! {
         repl_mptcp: bool = false,
         "repl-mptcp", Kind::Bool, StartOnly, Missing(NO_MPTCP);
 
-        /// Addresses to listen on for RDMA.
+        /// Addresses to listen on for RDMA connections.
         rdma_bind: Text = Text::default(),
         "rdma-bind", Kind::Text, Mutable, Later(NO_RDMA);
 
-        /// Port to listen on for RDMA; 0 for none.
+        /// Port to listen on for RDMA connections. 0 disables RDMA.
         rdma_port: u16 = 0,
         "rdma-port", PORT, Mutable, Missing(NO_RDMA_PORT);
 
-        /// Completion vector of RDMA connections; -1 lets the driver choose.
+        /// Completion vector for RDMA connections. -1 lets the driver choose.
         rdma_completion_vector: i32 = -1,
         "rdma-completion-vector", int(-1, 1024), StartOnly, Later(NO_RDMA);
 
-        /// Receive buffer of an RDMA connection, in bytes.
+        /// Size of each RDMA connection's receive buffer, in bytes.
         rdma_rx_size: u64 = 1 << 20,
         "rdma-rx-size", Kind::Memory { low: 64 << 10, high: 16 << 20 }, StartOnly, Later(NO_RDMA);
 
-        /// Name of the availability zone of this server, for clients that prefer a server nearby.
+        /// Name of this server's availability zone, so that clients can prefer a nearby server.
         availability_zone: Text = Text::default(),
         "availability-zone",
         Kind::Checked { shape: "name without spaces and commas", check: check_zone }, Mutable(ClusterBus), Live;
 
         /// Number of pipelined commands that the server parses ahead.
         lookahead: u32 = 16,
-        "lookahead", int(1, i32::MAX as i64), Mutable, Later("the server chooses the size of its batches");
+        "lookahead", int(1, i32::MAX as i64), Mutable, Later("the server chooses its own batch size");
 
-        /// Number of I/O threads from which replies refer to large values instead of copying them.
+        /// Minimum number of I/O threads at which replies reference large values instead of copying them.
         min_io_threads_avoid_copy_reply: u32 = 7,
         "min-io-threads-avoid-copy-reply", COUNT, Mutable, Later(OWN_COPY_LIMIT), Hidden;
 
-        /// Size from which replies refer to a value instead of copying it, without I/O threads.
+        /// Minimum size at which replies reference a value instead of copying it, when I/O threads are off.
         min_string_size_avoid_copy_reply: u32 = 16 << 10,
         "min-string-size-avoid-copy-reply", COUNT, Mutable, Later(OWN_COPY_LIMIT), Hidden;
 
-        /// Size from which replies refer to a value instead of copying it, with I/O threads.
+        /// Minimum size at which replies reference a value instead of copying it, when I/O threads are on.
         min_string_size_avoid_copy_reply_threaded: u32 = 64 << 10,
         "min-string-size-avoid-copy-reply-threaded", COUNT, Mutable, Later(OWN_COPY_LIMIT), Hidden;
     }

@@ -41,9 +41,9 @@ const KEEPS_SYNC_FILES: &str = "Dovetail does not delete these snapshots yet, so
 group! {
     /// Snapshots and the append-only file.
     Persistence at persistence {
-        /// When the server saves a snapshot automatically: `save 300 100` saves after 300 seconds if there
-        /// were at least 100 changes. Several pairs may be given, on one line or on several lines;
-        /// `save ""` turns automatic snapshots off.
+        /// When to save a snapshot automatically. For example, `save 300 100` saves after 300 seconds if
+        /// there have been at least 100 changes. You can give several pairs, on one line or on separate
+        /// lines. `save ""` disables automatic snapshots.
         save: SavePoints = SavePoints::standard(),
         "save", Kind::List { shape: "pairs of seconds and changes" }, Mutable, Live;
 
@@ -57,7 +57,7 @@ group! {
         snapshot_method: SnapshotMethod = SnapshotMethod::Fork,
         "snapshot-method", choice::<SnapshotMethod>(), Mutable, Live;
 
-        /// File name of the snapshot, in the directory `dir`.
+        /// Name of the snapshot file, which is stored in `dir`.
         dbfilename: Text = Text::from("dump.rdb"),
         "dbfilename", bare_name(check_dbfilename), Protected, Live;
 
@@ -77,16 +77,16 @@ group! {
         rdb_save_module_data: bool = true,
         "rdb-save-module-data", Kind::Bool, Mutable, Live;
 
-        /// Whether snapshots and replies of DUMP contain compressed strings.
+        /// Whether to compress strings in snapshots and DUMP payloads.
         rdbcompression: bool = true,
         "rdbcompression", Kind::Bool, Mutable, Live;
 
-        /// Whether the server writes a checksum at the end of a snapshot and verifies it when loading.
-        /// `replication-mode quorum` and `all` need it.
+        /// Whether to write a checksum at the end of each snapshot and verify it on load. The replication
+        /// modes `quorum` and `all` require it.
         rdbchecksum: bool = true,
         "rdbchecksum", Kind::Bool, StartOnly, Live;
 
-        /// Whether the server deletes snapshots that it made for replication only, after use.
+        /// Whether to delete snapshot files created only for replication once they have been used.
         rdb_del_sync_files: bool = false,
         "rdb-del-sync-files", Kind::Bool, Mutable, Missing(KEEPS_SYNC_FILES);
 
@@ -95,8 +95,8 @@ group! {
         rdb_save_incremental_fsync: bool = true,
         "rdb-save-incremental-fsync", Kind::Bool, Mutable, Live;
 
-        /// Whether the server refuses snapshots and payloads of RESTORE of a newer version (strict), or tries to
-        /// read them (relaxed).
+        /// Whether to reject snapshots and RESTORE payloads with a newer RDB version (strict) or try to read
+        /// them anyway (relaxed).
         rdb_version_check: RdbVersionCheck = RdbVersionCheck::Strict,
         "rdb-version-check", choice::<RdbVersionCheck>(), Mutable, Live;
 
@@ -122,21 +122,21 @@ group! {
         backend: BackendName = BackendName::AUTO.into(),
         "persistence-backend", Kind::Backend(Selector::Persistence), Mutable(Storage, PersistenceBackend), Live;
 
-        /// Prefix of the file names of the append-only file.
+        /// Base name for the files that make up the AOF.
         appendfilename: Text = Text::from("appendonly.aof"),
         "appendfilename", bare_name(check_appendfilename), StartOnly, Live;
 
-        /// Directory of the append-only file, in the directory `dir`.
+        /// Subdirectory of `dir` that holds the AOF files.
         appenddirname: Text = Text::from("appendonlydir"),
         "appenddirname", bare_name(check_appenddirname), StartOnly, Live;
 
-        /// When the server fsyncs the append-only file to disk: once per second (everysec), before each
-        /// reply (always), or never, which leaves it to the system (no).
+        /// When to fsync the append-only file: once per second (everysec), before each reply (always), or
+        /// never, leaving it to the operating system (no).
         appendfsync: AppendFsync = AppendFsync::EverySec,
         "appendfsync", choice::<AppendFsync>(), Mutable, Live;
 
-        /// Whether the server stops fsyncing the append-only file while a child process writes a snapshot
-        /// or rewrites the append-only file.
+        /// Whether to skip fsyncs of the append-only file while a child process is saving a snapshot or
+        /// rewriting the AOF.
         no_appendfsync_on_rewrite: bool = false,
         "no-appendfsync-on-rewrite", Kind::Bool, Mutable, Live;
 
@@ -149,8 +149,8 @@ group! {
         auto_aof_rewrite_min_size: u64 = 64 << 20,
         "auto-aof-rewrite-min-size", MEMORY, Mutable, Live;
 
-        /// What the server does at start when the append-only file ends with an incomplete record: `yes`
-        /// removes that record, `no` refuses to start.
+        /// What to do at startup if the append-only file ends with an incomplete record. With `yes`, the
+        /// server removes the record. With `no`, it refuses to start.
         aof_load_truncated: bool = true,
         "aof-load-truncated", Kind::Bool, Mutable, Live;
 
@@ -169,8 +169,9 @@ group! {
         aof_timestamp_enabled: bool = false,
         "aof-timestamp-enabled", Kind::Bool, Mutable, Live;
 
-        /// Whether the server writes a checksum after each batch of records in the append-only file. It
-        /// verifies the checksums when loading; Redis and Valkey ignore them. `replication-mode quorum` and `all` turn it on.
+        /// Whether to write a checksum after each batch of records in the append-only file. Dovetail verifies
+        /// these checksums on load, while Redis and Valkey ignore them. The replication modes `quorum` and
+        /// `all` enable them automatically.
         aof_checksum: bool = false,
         "aof-checksum", Kind::Bool, Mutable, Live;
 
@@ -179,8 +180,7 @@ group! {
         aof_rewrite_incremental_fsync: bool = true,
         "aof-rewrite-incremental-fsync", Kind::Bool, Mutable, Live;
 
-        /// Whether the server keeps the old files of the append-only file after a rewrite has replaced
-        /// them.
+        /// Whether to keep old AOF files after a rewrite has replaced them.
         aof_disable_auto_gc: bool = false,
         "aof-disable-auto-gc", Kind::Bool, Mutable, Live;
     }

@@ -65,7 +65,7 @@ fn check_locale(name: &[u8]) -> Result<(), ConfigError> {
 group! {
     /// The process: its directory, start, shutdown and system settings.
     Process at process {
-        /// Working directory. The server reads and writes files with relative names here.
+        /// Working directory. Relative file names are resolved against it.
         dir: Text = Text::from("./"),
         "dir", Kind::PlainText, Protected(Process, Storage), Live;
 
@@ -73,8 +73,7 @@ group! {
         daemonize: bool = false,
         "daemonize", Kind::Bool, StartOnly, Live;
 
-        /// File to which the server writes its process id. If empty, it writes one only with
-        /// `daemonize yes`.
+        /// Path of the PID file. If empty, a PID file is written only with `daemonize yes`.
         pidfile: Text = Text::default(),
         "pidfile", Kind::Text, StartOnly, Live;
 
@@ -89,7 +88,8 @@ group! {
         "redis-version",
         Kind::Checked { shape: "a version such as 8.2.0", check: |_| Ok(()) }, Mutable, Live;
 
-        /// How many seconds a shutdown waits for replicas to catch up; 0 does not wait. The last snapshot is saved meanwhile.
+        /// Maximum number of seconds to wait for replicas to catch up at shutdown. The final snapshot is
+        /// saved during the wait. 0 disables waiting.
         shutdown_timeout_secs: u32 = 10,
         "shutdown-timeout", COUNT, Mutable, Live;
 
@@ -99,26 +99,26 @@ group! {
         shutdown_on_sigint: ShutdownOptions = ShutdownOptions::default(),
         "shutdown-on-sigint", Kind::Choices(ShutdownOptions::KEYWORDS), Mutable, Live;
 
-        /// How the server shuts down on SIGTERM; takes the same values as `shutdown-on-sigint`.
+        /// How the server shuts down on SIGTERM. Accepts the same values as `shutdown-on-sigint`.
         shutdown_on_sigterm: ShutdownOptions = ShutdownOptions::default(),
         "shutdown-on-sigterm", Kind::Choices(ShutdownOptions::KEYWORDS), Mutable, Live;
 
-        /// Whether the server changes its process title, which programs such as `ps` show.
+        /// Whether to set the process title shown by tools such as `ps`.
         set_proc_title: bool = true,
         "set-proc-title", Kind::Bool, StartOnly, Live;
 
-        /// The process title. Variables: `{title}`, `{listen-addr}`, `{server-mode}`, `{port}`,
-        /// `{tls-port}`, `{unixsocket}`, `{config-file}`.
+        /// Template for the process title. The available variables are `{title}`, `{listen-addr}`,
+        /// `{server-mode}`, `{port}`, `{tls-port}`, `{unixsocket}` and `{config-file}`.
         proc_title_template: Text = Text::from("{title} {listen-addr} {server-mode}"),
         "proc-title-template",
         Kind::Checked { shape: "string with variables", check: check_title }, Mutable, Live;
 
-        /// Whether the server adjusts its out-of-memory score, by which the kernel chooses a process to
-        /// kill when memory runs out.
+        /// Whether the server adjusts its OOM score, which the kernel uses to decide which process to kill
+        /// when memory runs out.
         oom_score_adj: OomScoreAdj = OomScoreAdj::No,
         "oom-score-adj", choice::<OomScoreAdj>(), Mutable(Process), Live;
 
-        /// The out-of-memory scores of a primary, of a replica, and of a background child process.
+        /// OOM scores for a primary, a replica and a background child process, in that order.
         oom_score_adj_values: OomScores = OomScores([0, 200, 800]),
         "oom-score-adj-values", Kind::List { shape: "three integers from -2000 to 2000" },
         Mutable(Process), Live;
@@ -128,20 +128,20 @@ group! {
         disable_thp: bool = true,
         "disable-thp", Kind::Bool, StartOnly, Live;
 
-        /// CPUs on which the main thread and the I/O threads may run, such as `0,2-5,8-15:2`: numbers, ranges,
-        /// and ranges with a step. If empty, the system chooses.
+        /// Pins the main thread and the I/O threads to these CPUs. The list can contain numbers, ranges and
+        /// ranges with a step, for example `0,2-5,8-15:2`. If empty, the operating system chooses.
         server_cpulist: Text = Text::default(),
         "server-cpulist" | "server_cpulist", Kind::Text, StartOnly, Live;
 
-        /// CPUs on which background threads may run, in the same form.
+        /// Pins background threads to these CPUs, in the same format as `server-cpulist`.
         bio_cpulist: Text = Text::default(),
         "bio-cpulist" | "bio_cpulist", Kind::Text, StartOnly, Live;
 
-        /// CPUs on which a child process that rewrites the append-only file may run.
+        /// Pins the AOF rewrite child process to these CPUs.
         aof_rewrite_cpulist: Text = Text::default(),
         "aof-rewrite-cpulist" | "aof_rewrite_cpulist", Kind::Text, StartOnly, Live;
 
-        /// CPUs on which a child process that saves a snapshot may run.
+        /// Pins the snapshot child process to these CPUs.
         bgsave_cpulist: Text = Text::default(),
         "bgsave-cpulist" | "bgsave_cpulist", Kind::Text, StartOnly, Live;
 
@@ -149,20 +149,20 @@ group! {
         /// that do the same.
         locale_collate: Text = Text::default(),
         "locale-collate", Kind::Checked { shape: "empty, C, POSIX or C.UTF-8", check: check_locale }, Mutable,
-        Later("SORT compares bytes, as these locales do");
+        Later("SORT always uses byte order, which matches these locales");
 
-        /// Names of startup warnings that do not stop the server.
+        /// Names of warnings that should not prevent startup.
         ignore_warnings: Text = Text::default(),
-        "ignore-warnings", Kind::PlainText, Mutable, Later("no warning stops the start");
+        "ignore-warnings", Kind::PlainText, Mutable, Later("warnings never prevent startup");
 
-        /// Whether INFO and HELLO call the server Redis, for tools that require this name.
+        /// Whether INFO and HELLO identify the server as Redis, for tools that check the name.
         extended_redis_compatibility: bool = false,
         "extended-redis-compatibility", Kind::Bool, Mutable,
-        Later("INFO and HELLO name the version of Redis anyway");
+        Later("INFO and HELLO always report a Redis version");
 
-        /// Whether the commands of vector sets never use other threads.
+        /// Whether to force vector set commands to run on the main thread.
         vset_force_single_threaded_execution: bool = false,
-        "vset-force-single-threaded-execution", Kind::Bool, Mutable, Later("they never use other threads");
+        "vset-force-single-threaded-execution", Kind::Bool, Mutable, Later("vector set commands always run on the main thread");
     }
 }
 

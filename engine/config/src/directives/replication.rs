@@ -21,20 +21,20 @@ fn check_log_name(name: &[u8]) -> Result<(), ConfigError> {
 group! {
     /// Replication between a primary and its replicas.
     Replication at replication {
-        /// Host and port of the primary that this server replicates. Without it, this server is a primary.
+        /// Host and port of the primary to replicate from. If unset, this server is a primary.
         replicaof: ReplicaOf = ReplicaOf(None),
         "replicaof" | "slaveof", Kind::List { shape: "host and port" }, StartOnly, Live;
 
-        /// User name with which a replica authenticates to its primary.
+        /// User name that a replica uses to authenticate to its primary.
         masteruser: Text = Text::default(),
         "masteruser" | "primaryuser", Kind::Text, Mutable, Live;
 
-        /// Password with which a replica authenticates to its primary.
+        /// Password that a replica uses to authenticate to its primary.
         masterauth: Secret = Secret::default(),
         "masterauth" | "primaryauth", Kind::Secret, Mutable, Live;
 
-        /// Whether a replica answers reads, possibly with old data, while it has no link to its primary or
-        /// is still synchronizing.
+        /// Whether a replica serves possibly stale reads while it is disconnected from its primary or still
+        /// synchronizing.
         replica_serve_stale_data: bool = true,
         "replica-serve-stale-data" | "slave-serve-stale-data", Kind::Bool, Mutable, Live;
 
@@ -43,23 +43,24 @@ group! {
         replica_read_only: bool = true,
         "replica-read-only" | "slave-read-only", Kind::Bool, Mutable, Live;
 
-        /// Whether the primary sends snapshots to replicas directly, without writing a file first (diskless replication).
+        /// Whether the primary streams snapshots directly to replicas instead of writing them to disk first
+        /// (diskless replication).
         repl_diskless_sync: bool = true,
         "repl-diskless-sync", Kind::Bool, Mutable, Live;
 
-        /// Seconds that a primary waits for more replicas before it starts a diskless full
+        /// Number of seconds that a primary waits for more replicas to arrive before starting a diskless full
         /// resync.
         repl_diskless_sync_delay_secs: u32 = 5,
         "repl-diskless-sync-delay", COUNT, Mutable, Live;
 
-        /// The primary stops waiting for more replicas as soon as this many are ready; 0 always waits the
-        /// full time.
+        /// Start a diskless full resync as soon as this many replicas are waiting. With 0, the primary always
+        /// waits for the full delay.
         repl_diskless_sync_max_replicas: u32 = 0,
         "repl-diskless-sync-max-replicas", COUNT, Mutable, Live;
 
-        /// How a replica that has data loads a snapshot from its primary: `swapdb` loads it into memory and
-        /// serves the old data until it is complete; the other values write it to a file first. A replica
-        /// without data always loads the snapshot directly.
+        /// How a replica that already holds data loads a snapshot from its primary. `swapdb` loads it
+        /// straight into memory and keeps serving the old data until loading finishes. All other values write
+        /// it to disk first. An empty replica always loads the snapshot directly.
         repl_diskless_load: DisklessLoad = DisklessLoad::Disabled,
         "repl-diskless-load", choice::<DisklessLoad>(), Mutable(Storage), Live;
 
@@ -69,30 +70,30 @@ group! {
         replica_min_keys_percent: u32 = 50,
         "replica-min-keys-percent", int(0, 100), Mutable, Live;
 
-        /// Seconds between two PINGs from the primary to its replicas.
+        /// Interval between PINGs from the primary to its replicas, in seconds.
         repl_ping_replica_period_secs: u32 = 10,
         "repl-ping-replica-period" | "repl-ping-slave-period", int(1, i32::MAX as i64),
         Mutable, Live;
 
-        /// After this many seconds without data from the other side, a primary or replica closes the
-        /// replication connection.
+        /// A primary or replica closes the replication link after receiving no data on it for this many
+        /// seconds.
         repl_timeout_secs: u32 = 60,
         "repl-timeout", int(1, i32::MAX as i64), Mutable, Live;
 
-        /// Whether the system uses Nagle's algorithm for replicas, which saves bandwidth and adds latency.
+        /// Whether to use Nagle's algorithm on replica connections, which saves bandwidth but adds latency.
         repl_disable_tcp_nodelay: bool = false,
         "repl-disable-tcp-nodelay", Kind::Bool, Mutable,
         Later("packets to replicas are never delayed");
 
-        /// Size of the replication backlog: the recent writes that a replica can fetch in a partial
-        /// resync, instead of a full resync. `auto` derives the size from the rate of writes and the
-        /// duration of snapshots: at least 1mb, at most 1% of the memory, and above 64mb never more than the
-        /// dataset uses.
+        /// Size of the replication backlog, which holds recent writes so that a replica can catch up with a
+        /// partial resync instead of a full one. `auto` derives the size from the write rate and the time
+        /// that snapshots take. The result is at least 1mb and at most 1% of memory, and it exceeds 64mb only
+        /// up to the size of the dataset.
         repl_backlog_size: OrAuto<u64> = OrAuto(None),
         "repl-backlog-size", Kind::OrAuto(&memory(1)), Mutable(ReplicaBuffers), Live;
 
-        /// The primary frees the replication backlog when it has had no replica for this many seconds; 0
-        /// never frees it.
+        /// The primary frees the replication backlog after this many seconds without any replicas. 0 keeps it
+        /// forever.
         repl_backlog_ttl_secs: u64 = 3600,
         "repl-backlog-ttl", LONG, Mutable, Live;
 
@@ -105,20 +106,20 @@ group! {
         replica_announced: bool = true,
         "replica-announced", Kind::Bool, Mutable, Live;
 
-        /// IP address that a replica announces to its primary; empty announces the real one.
+        /// IP address that a replica announces to its primary. If empty, its actual address is used.
         replica_announce_ip: Text = Text::default(),
         "replica-announce-ip" | "slave-announce-ip", Kind::Text, Mutable, Live;
 
-        /// Port that a replica announces to its primary; 0 announces the real one.
+        /// Port that a replica announces to its primary. With 0, its actual port is used.
         replica_announce_port: u16 = 0,
         "replica-announce-port" | "slave-announce-port", PORT, Mutable, Live;
 
-        /// A primary refuses writes while it has fewer replicas than this whose lag is within
-        /// `min-replicas-max-lag`; 0 turns this off.
+        /// A primary refuses writes unless at least this many replicas have a lag within
+        /// `min-replicas-max-lag`. 0 disables the check.
         min_replicas_to_write: u32 = 0,
         "min-replicas-to-write" | "min-slaves-to-write", COUNT, Mutable, Live;
 
-        /// A replica counts for `min-replicas-to-write` if its last acknowledgement is at most this
+        /// A replica counts toward `min-replicas-to-write` only if its last acknowledgement is at most this
         /// many seconds old.
         min_replicas_max_lag_secs: u32 = 10,
         "min-replicas-max-lag" | "min-slaves-max-lag", COUNT, Mutable, Live;
@@ -128,11 +129,12 @@ group! {
         replica_ignore_maxmemory: bool = true,
         "replica-ignore-maxmemory" | "slave-ignore-maxmemory", Kind::Bool, Mutable, Live;
 
-        /// In Redis, whether a replica frees its old data in the background before a full resync. This server always does.
+        /// In Redis, whether a replica frees its old data in the background before a full resync. Dovetail
+        /// always does, regardless of this setting.
         replica_lazy_flush: bool = false,
         "replica-lazy-flush" | "slave-lazy-flush", Kind::Bool, Mutable, Live;
 
-        /// Whether a replica continues when it cannot write its files; otherwise it exits.
+        /// Whether a replica keeps running, rather than exiting, when it cannot write to disk.
         replica_ignore_disk_write_errors: bool = true,
         "replica-ignore-disk-write-errors", Kind::Bool, Mutable, Missing(REPLICAS_CONTINUE);
 
@@ -144,9 +146,9 @@ group! {
         propagation_error_behavior: PropagationError = PropagationError::Ignore,
         "propagation-error-behavior", choice::<PropagationError>(), Mutable, Live;
 
-        /// Which servers must have a write before the client gets its reply: only the primary (async), a
-        /// majority of all copies (quorum), or all copies (all). With quorum and all, the shard is linearizable; all its
-        /// servers need the same mode. See docs/consistency.md.
+        /// Which servers must have a write before the client gets a reply: only the primary (async), a
+        /// majority of the copies (quorum), or every copy (all). In the quorum and all modes, the shard is
+        /// linearizable, and all of its servers must use the same mode. See docs/consistency.md.
         replication_mode: BackendName = "async".into(),
         "replication-mode", Kind::Backend(Selector::AckPolicy), Mutable, Live;
 
@@ -167,20 +169,22 @@ group! {
         quorum_replica_reads: bool = false,
         "quorum-replica-reads", Kind::Bool, Mutable, Live;
 
-        /// In the replication modes quorum and all: the file in `dir` in which the server stores its ID and its vote. Each
-        /// server needs its own. Do not edit it, copy it, or restore it from a backup.
+        /// File in `dir` where the server stores its ID and its vote, in the replication modes quorum and
+        /// all. Each server needs its own file. Do not edit it, copy it, or restore it from a backup.
         quorum_config_file: Text = Text::from("quorum.conf"),
         "quorum-config-file", Kind::PlainText, StartOnly, Live;
 
-        /// The client gets an error if too few copies have confirmed its request after this many milliseconds.
+        /// How long to wait for enough copies to acknowledge a request before returning an error to the
+        /// client, in milliseconds.
         repl_ack_timeout_ms: u32 = 1000,
         "repl-ack-timeout-ms", int(1, i32::MAX as i64), Mutable, Live;
 
-        /// If the process of a primary with replicas was suspended for more than this many milliseconds,
-        /// another server may have been promoted. The primary then refuses writes until it hears from a
-        /// replica or Sentinel, for one second at most. 0 turns this off. `auto` is 0 for the built-in
-        /// replication modes: async loses such writes anyway, and quorum and all never acknowledge them. It is 2000 for a
-        /// mode from another crate that waits for less than a majority.
+        /// If a primary with replicas is suspended for more than this many milliseconds, another server may
+        /// have been promoted in the meantime. The primary therefore refuses writes for up to one second,
+        /// until it hears from a replica or Sentinel. 0 disables the guard. `auto` means 0 for the built-in
+        /// replication modes, because async loses such writes anyway, and quorum and all never acknowledge
+        /// them. It means 2000 for a mode from another crate that waits for fewer than a majority of the
+        /// copies.
         stall_guard_ms: OrAuto<u32> = OrAuto(None),
         "stall-guard-ms", Kind::OrAuto(&COUNT), Mutable, Live;
 
@@ -189,11 +193,11 @@ group! {
         "dual-channel-replication-enabled", Kind::Bool, Mutable,
         Later("one connection carries both");
 
-        /// Maximum number of bytes of new writes that a replica buffers while it loads a snapshot; 0
-        /// uses the output buffer limit of replicas.
+        /// Maximum size in bytes of the new writes that a replica buffers while loading a snapshot. With 0,
+        /// the replica output buffer limit applies.
         replica_full_sync_buffer_limit: u64 = 0,
         "replica-full-sync-buffer-limit", MEMORY, Mutable,
-        Later("the primary keeps these writes, within its own limit");
+        Later("the primary buffers these writes, subject to its own limit");
 
         /// The NATS JetStream or Kafka brokers to replicate through, as a comma-separated list of
         /// `nats://host:port` or `kafka://host:port`. A primary publishes its changes there, and servers with
@@ -212,8 +216,9 @@ group! {
         replication_link: BackendName = BackendName::NONE.into(),
         "replication-link", Kind::Backend(Selector::Link), StartOnly, Live;
 
-        /// Whether data is being imported. The server does not expire or evict keys meanwhile, and refuses writes at
-        /// `maxmemory`. A client that has sent CLIENT IMPORT-SOURCE ON also sees and changes keys whose TTL has passed.
+        /// Enable this while importing data. The server then stops expiring and evicting keys, and refuses
+        /// writes once it reaches `maxmemory`. Clients that have sent CLIENT IMPORT-SOURCE ON can also read
+        /// and modify keys whose TTL has passed.
         import_mode: bool = false,
         "import-mode", Kind::Bool, Mutable, Live;
     }

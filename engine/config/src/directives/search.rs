@@ -18,11 +18,11 @@ group! {
         default_scorer: Scorer = Scorer::Standard,
         "search-default-scorer", choice::<Scorer>(), Mutable, Live;
 
-        /// A prefix in a query, such as `fo*`, must have at least this many bytes.
+        /// Minimum length in bytes of a query prefix such as `fo*`.
         min_prefix: u64 = 2,
         "search-min-prefix", int(1, i64::MAX), Mutable, Live;
 
-        /// A prefix, a pattern or a fuzzy term in a query expands to at most this many terms.
+        /// Maximum number of terms that a prefix, pattern or fuzzy term in a query can expand to.
         max_prefix_expansions: u64 = 200,
         "search-max-prefix-expansions", int(1, i64::MAX), Mutable, Live;
 
@@ -36,11 +36,11 @@ group! {
         max_aggregate_results: i64 = -1,
         "search-max-aggregate-results", int(-1, i64::MAX), Mutable, Live;
 
-        /// A query without the option TIMEOUT fails after this many milliseconds; 0 is no limit.
+        /// Queries that do not specify TIMEOUT fail after this many milliseconds; 0 means no limit.
         timeout_ms: u64 = 0,
         "search-timeout", LONG, Mutable, Live;
 
-        /// What a query replies when it exceeds its timeout.
+        /// What to return when a query times out.
         on_timeout: OnSearchTimeout = OnSearchTimeout::Fail,
         "search-on-timeout", choice::<OnSearchTimeout>(), Mutable, Missing(NO_PARTIAL_RESULTS);
     }

@@ -71,32 +71,32 @@ fn is_unrestricted_default_user(argv: &[&[u8]]) -> bool {
 group! {
     /// Passwords, users and permissions.
     Security at security {
-        /// Password that clients must send with AUTH before other commands. If empty, no password is
+        /// Password that clients must send with AUTH before running other commands. If empty, no password is
         /// required.
         requirepass: Secret = Secret::default(),
         "requirepass", Kind::Secret, Mutable(DefaultUser), Live;
 
-        /// Whether CONFIG SET may change protected directives, such as `dir`: `no`, `yes`, or `local` for
-        /// clients on this machine only.
+        /// Whether CONFIG SET can change protected directives such as `dir`: `no`, `yes`, or `local` to allow
+        /// it for local clients only.
         enable_protected_configs: Permission = Permission::No,
         "enable-protected-configs", choice::<Permission>(), StartOnly, Live;
 
-        /// Whether clients may use DEBUG: `no`, `yes`, or `local` for clients on this machine only.
+        /// Whether clients can run DEBUG: `no`, `yes`, or `local` to allow it for local clients only.
         enable_debug_command: Permission = Permission::No,
         "enable-debug-command", choice::<Permission>(), StartOnly, Live;
 
-        /// Whether clients may load modules with MODULE. The modules of this server are compiled into it.
+        /// Whether clients can load modules with the MODULE command. Dovetail's modules are compiled in.
         enable_module_command: Permission = Permission::No,
         "enable-module-command", choice::<Permission>(), StartOnly,
         Later("MODULE cannot load anything");
 
-        /// Renames a command; the new name `""` disables it.
+        /// Renames a command. To disable a command, rename it to `""`.
         rename_command: Renames = Renames::default(),
         "rename-command", Kind::Checked { shape: "name and new name", check: |_| Ok(()) },
         StartOnly, Live, FileOnly;
 
-        /// Defines a user: the name, and the rules that ACL SETUSER takes. CONFIG REWRITE updates these
-        /// lines.
+        /// Defines a user, given as a name followed by rules in ACL SETUSER syntax. CONFIG REWRITE keeps
+        /// these lines up to date.
         users: Declarations = Declarations::default(),
         "user", Kind::Checked { shape: "name and rules", check: |_| Ok(()) },
         StartOnly, Live, FileOnly;
@@ -107,11 +107,12 @@ group! {
         aclfile: Text = Text::default(),
         "aclfile", Kind::PlainText, StartOnly, Live;
 
-        /// Number of entries that ACL LOG keeps. A lower number applies from the next entry on.
+        /// Maximum number of entries in the ACL LOG. If you lower it, the log is trimmed when the next entry
+        /// is added.
         acllog_max_len: u64 = 128,
         "acllog-max-len", LONG, Mutable, Live;
 
-        /// Whether new users may use all pub/sub channels (allchannels) or none (resetchannels).
+        /// Whether new users can access all pub/sub channels (allchannels) or none (resetchannels).
         acl_pubsub_default: PubsubDefault = PubsubDefault::ResetChannels,
         "acl-pubsub-default", choice::<PubsubDefault>(), Mutable, Live;
     }

@@ -9,61 +9,62 @@ use crate::setting::{Kind, Setting, Source, single};
 group! {
     /// The defaults and limits of Bloom and cuckoo filters.
     Sketches at sketches {
-        /// The format of new Bloom filters. Redis and Valkey cannot read each other's filters, so choose `valkey`
-        /// if replicas or files go to Valkey. Existing filters of both formats work with either value. With
-        /// `valkey`, the commands also reply as Valkey's do.
+        /// Format for new Bloom filters. Redis and Valkey cannot read each other's filters, so choose
+        /// `valkey` if you replicate to Valkey or load your files into it. Existing filters in either format
+        /// work regardless of this setting. With `valkey`, command replies also match Valkey's.
         bf_format: BloomFormat = BloomFormat::Redis,
         "bf-format", choice::<BloomFormat>(), Mutable, Live;
 
-        /// The false positive rate of a Bloom filter that is created without one.
+        /// Default false positive rate for new Bloom filters.
         bf_error_rate: Fraction = Fraction(0.01),
         "bf-error-rate" | "bf.bloom-fp-rate", FRACTION, Mutable, Live;
 
-        /// The capacity, in items, of a Bloom filter that is created without one.
+        /// Default capacity of new Bloom filters, in items.
         bf_initial_size: u64 = 100,
         "bf-initial-size" | "bf.bloom-capacity", int(1, 1 << 30), Mutable, Live;
 
-        /// The default factor by which each new sub-filter of a Bloom filter holds more items than the one before.
-        /// With 0, filters do not grow.
+        /// Default growth factor for Bloom filters. Each new sub-filter holds this many times as many items
+        /// as the previous one. With 0, filters do not grow.
         bf_expansion_factor: u32 = 2,
         "bf-expansion-factor" | "bf.bloom-expansion", int(0, 32_768), Mutable, Live;
 
-        /// For new Bloom filters in Valkey's format: the factor by which each new sub-filter has a lower false positive
-        /// rate than the one before.
+        /// Ratio of each new sub-filter's false positive rate to the previous sub-filter's. Applies to new
+        /// Bloom filters in Valkey's format.
         bf_tightening_ratio: Fraction = Fraction(0.5),
         "bf.bloom-tightening-ratio", FRACTION, Mutable, Live;
 
-        /// For new Bloom filters in Valkey's format: whether each gets a random seed for its hash function.
+        /// Whether each new Bloom filter in Valkey's format gets a random hash seed.
         bf_use_random_seed: bool = true,
         "bf.bloom-use-random-seed", Kind::Bool, Mutable, Live;
 
-        /// Maximum number of bytes of one Bloom filter in Valkey's format.
+        /// Maximum size in bytes of a single Bloom filter in Valkey's format.
         bf_memory_usage_limit: u64 = 128 << 20,
         "bf.bloom-memory-usage-limit", MEMORY, Mutable, Live;
 
-        /// Whether Valkey defragments the memory of Bloom filters.
+        /// In Valkey, whether Bloom filters are defragmented.
         bf_defrag_enabled: bool = true,
         "bf.bloom-defrag-enabled", Kind::Bool, Mutable,
-        Later("the tables of filters are never moved in memory");
+        Later("filter tables are never moved in memory");
 
-        /// The capacity, in items, of a cuckoo filter that is created without one.
+        /// Default capacity of new cuckoo filters, in items.
         cf_initial_size: u64 = 1024,
         "cf-initial-size", int(2, 1 << 30), Mutable, Live;
 
-        /// The default number of items in each bucket of a cuckoo filter.
+        /// Default number of items per cuckoo filter bucket.
         cf_bucket_size: u16 = 2,
         "cf-bucket-size", int(1, 255), Mutable, Live;
 
-        /// The default number of items that a cuckoo filter moves to make room for a new one, before it grows.
+        /// Default number of items that a cuckoo filter relocates to make room for a new item before it grows
+        /// instead.
         cf_max_iterations: u16 = 20,
         "cf-max-iterations", int(1, 65_535), Mutable, Live;
 
-        /// The default factor by which each new sub-filter of a cuckoo filter is larger than the one before. With 0,
-        /// filters do not grow.
+        /// Default growth factor for cuckoo filters. Each new sub-filter is this many times the size of the
+        /// previous one. With 0, filters do not grow.
         cf_expansion_factor: u16 = 1,
         "cf-expansion-factor", int(0, 32_768), Mutable, Live;
 
-        /// The number of sub-filters at which a cuckoo filter accepts no more items.
+        /// A cuckoo filter stops accepting items once it has this many sub-filters.
         cf_max_expansions: u16 = 32,
         "cf-max-expansions", int(1, 65_535), Mutable, Live;
     }

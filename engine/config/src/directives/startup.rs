@@ -101,51 +101,52 @@ const NO_PEER_NAME: &str = "Dovetail compares certificates with the host that it
 group! {
     /// Lines of configuration files that perform an action instead of setting a value.
     Startup at startup {
-        /// Reads another configuration file here. The name may be a pattern. Later lines override the
-        /// lines of that file.
+        /// Includes another configuration file at this point. The name can be a glob pattern. Later lines
+        /// override the included settings.
         include: Declarations = Declarations::default(),
         "include", Kind::Checked { shape: "file name or pattern", check: |_| Ok(()) },
         StartOnly, Live, FileOnly;
 
-        /// Names a module that Redis or Valkey would load. JSON, Bloom and time series are built into this server, and the
-        /// arguments of their lines set the directives `bf-*`, `cf-*` and `ts-*`. The other modules that come with Redis 8,
-        /// Redis Stack and Valkey's bundle are skipped, and the log says so. The server does not start with any other.
+        /// Specifies a module that Redis or Valkey would load. JSON, Bloom and time series support is built
+        /// into Dovetail, and the arguments for those modules are mapped to the `bf-*`, `cf-*` and `ts-*`
+        /// directives. Other modules that ship with Redis 8, Redis Stack or the Valkey bundle are skipped
+        /// with a log message. Any other module prevents startup.
         loadmodule: Declarations = Declarations::default(),
         "loadmodule", Kind::Checked { shape: "file name and arguments", check: refuse_unknown_module },
         StartOnly, Live, FileOnly;
 
-        /// Directives of the modules that come with Redis 8, Redis Stack and Valkey's bundle. A `*` stands for the rest
-        /// of the name.
+        /// Directives for modules that ship with Redis 8, Redis Stack or the Valkey bundle. `*` matches the
+        /// rest of the name.
         of_modules: Declarations = Declarations::default(),
         "search-*" | "search.*" | "vset-*" | "json.*" | "redisgears_2.*", ANY_ARGUMENTS,
-        StartOnly, Later("this server lacks these modules, or these settings of them"), FileOnly;
+        StartOnly, Later("Dovetail does not implement these modules or settings"), FileOnly;
 
-        /// Configures Sentinel; allowed only in a configuration file of Sentinel.
+        /// Configures Sentinel. Allowed only in a Sentinel configuration file.
         sentinel: Declarations = Declarations::default(),
         "sentinel", Kind::Checked { shape: "words", check: refuse_sentinel },
         StartOnly, Live, FileOnly;
 
-        /// Directives of old Redis versions that have no effect any more.
+        /// Obsolete directives from older Redis versions, which Redis or Valkey also ignore.
         obsolete: Declarations = Declarations::default(),
         "list-max-ziplist-entries" | "list-max-ziplist-value" | "lua-replicate-commands" | "events-per-io-thread", ANY_ARGUMENTS,
-        StartOnly, Later("Redis or Valkey ignore them too"), FileOnly;
+        StartOnly, Later("these obsolete directives are accepted for compatibility only"), FileOnly;
 
         /// Directives from newer versions of Redis and Valkey. They tune features that Dovetail implements
         /// differently, or apply only to commands that Dovetail does not have.
         foreign: Declarations = Declarations::default(),
         "off-cpu-tracking" | "hash-min-template-entries" | "hash-max-template-entries" | "maxmemory-scripts"
             | "priority-subnets" | "priority-preemptive-poll-interval-us" | "backupdirname" | "backup-sealed-ttl", ANY_ARGUMENTS,
-        StartOnly, Later("the server works as well without them"), FileOnly;
+        StartOnly, Later("Dovetail does not need these directives"), FileOnly;
 
-        /// A file that Redis 8.10 loads at its start. Only an empty name is accepted.
+        /// In Redis 8.10, a file to load at startup. Only an empty value is accepted.
         preload_file: Text = Text::default(),
         "preload-file", Kind::Text, StartOnly, Missing(NO_PRELOAD), Hidden;
 
-        /// A second certificate of Valkey 9.2. Only an empty name is accepted.
+        /// In Valkey 9.2, a second certificate. Only an empty value is accepted.
         tls_alt_cert_file: Text = Text::default(),
         "tls-alt-cert-file" | "tls-alt-key-file", Kind::Text, StartOnly, Missing(NO_SECOND_CERTIFICATE), Hidden;
 
-        /// The name that Redis 8.10 expects in the certificates of other servers. Only an empty one is accepted.
+        /// In Redis 8.10, the name expected in other servers' certificates. Only an empty value is accepted.
         tls_expected_peer_name: Text = Text::default(),
         "tls-expected-peer-name", Kind::Text, StartOnly, Missing(NO_PEER_NAME), Hidden;
     }

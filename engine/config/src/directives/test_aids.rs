@@ -31,7 +31,7 @@ group! {
         watchdog_period_ms: u32 = 0,
         "watchdog-period", int(0, i32::MAX as i64), Mutable, Live, Hidden;
 
-        /// Whether the threads of `io-threads` serve all clients also if there is little to do.
+        /// Whether the I/O threads serve all clients even under light load.
         io_threads_always_active: bool = false,
         "io-threads-always-active", Kind::Bool, Mutable(SocketOptions), Live, Hidden;
 
@@ -58,17 +58,18 @@ group! {
         repl_rdb_channel: bool = false,
         "repl-rdb-channel", Kind::Bool, Mutable, Later("one connection carries both"), Hidden;
 
-        /// The longest time between two pings to a cluster node, in milliseconds. 0 chooses it by the size of the cluster.
+        /// Maximum interval between pings to a cluster node, in milliseconds. With 0, it depends on the
+        /// cluster size.
         cluster_ping_interval_ms: u32 = 0,
         "cluster-ping-interval", Kind::Clamped { low: 0, high: i32::MAX as i64 }, Mutable(ClusterBus),
         Live, Hidden;
 
-        /// The percentage of the nodes of a cluster about which each message of the bus gossips.
+        /// Percentage of the cluster's nodes included in the gossip section of each bus message.
         cluster_message_gossip_perc: u32 = 10,
         "cluster-message-gossip-perc", int(1, 100), Mutable(ClusterBus), Later("the server chooses that number"), Hidden;
 
-        /// A text that tests add to the reports of crashes.
+        /// Text that tests add to crash reports.
         debug_context: Text = Text::default(),
-        "debug-context", Kind::Text, Mutable, Later("reports do not have it"), Hidden;
+        "debug-context", Kind::Text, Mutable, Later("crash reports do not include it"), Hidden;
     }
 }

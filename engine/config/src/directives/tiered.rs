@@ -21,9 +21,9 @@ group! {
         dir: Text = Text::from("tiered"),
         "tiered-dir", Kind::PlainText, StartOnly, Live;
 
-        /// How cold values are compressed on disk. `zstd` saves more space than `lz4`, takes several times the CPU
-        /// time, and needs a server that was built with it. Values that shrink by less than an eighth are stored as
-        /// they are. A change applies to the values that are written from then on.
+        /// Compression algorithm for cold values on disk. `zstd` saves more space than `lz4`, but uses
+        /// several times as much CPU and must be included in the build. Values that would shrink by less than
+        /// an eighth are stored uncompressed. Changing this setting affects only values written afterward.
         compression: Compression = Compression::Lz4,
         "tiered-compression", choice::<Compression>(), Mutable, Live;
 
@@ -32,8 +32,8 @@ group! {
         max_disk: u64 = 0,
         "tiered-max-disk", MEMORY, Mutable, Live;
 
-        /// Strings and small collections below this many bytes stay in memory, because moving them would free
-        /// too little.
+        /// Strings and small collections below this size in bytes stay in memory, because moving them would
+        /// save too little.
         min_value_size: u32 = 64,
         "tiered-min-value-size", int(0, 2048), StartOnly, Live;
 
@@ -44,12 +44,12 @@ group! {
         page_size: u32 = 4096,
         "tiered-page-size", int(0, 1 << 20), Mutable, Live;
 
-        /// The eviction policy that chooses the values to move to disk. `auto` takes the eviction policy of
-        /// each database, or `wtinylfu` if that is `noeviction` or `volatile-ttl`.
+        /// Eviction policy used to choose which values move to disk. `auto` uses each database's eviction
+        /// policy, or `wtinylfu` if that policy is `noeviction` or `volatile-ttl`.
         policy: BackendName = BackendName::AUTO.into(),
         "tiered-policy", Kind::Backend(Selector::TieredPolicy), Mutable, Live;
 
-        /// For tests: the server moves all values to disk after each request, whatever `maxmemory` is.
+        /// For testing only. Moves all values to disk after every request, regardless of `maxmemory`.
         spill_all: bool = false,
         "tiered-spill-all", Kind::Bool, Mutable, Live, Hidden;
     }

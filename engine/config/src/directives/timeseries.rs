@@ -9,47 +9,48 @@ use crate::setting::{Kind, Text};
 group! {
     /// The defaults of time series.
     TimeSeries at timeseries {
-        /// A new time series keeps samples that are up to this many milliseconds older than its newest
-        /// one; 0 keeps all. The option RETENTION overrides it.
+        /// Default retention period for new time series, in milliseconds, measured from the newest sample. 0
+        /// keeps all samples. The RETENTION option overrides it.
         retention_ms: u64 = 0,
         "ts-retention-policy", LONG, Mutable, Live;
 
-        /// Maximum number of bytes in one chunk of a new time series, rounded down to a multiple of 8. The
-        /// option CHUNK_SIZE overrides it.
+        /// Default maximum chunk size for new time series, in bytes, rounded down to a multiple of 8. The
+        /// CHUNK_SIZE option overrides it.
         chunk_size_bytes: u32 = 4096,
         "ts-chunk-size-bytes", int(48, 1 << 20), Mutable, Live;
 
-        /// How a time series without a DUPLICATE_POLICY of its own treats a second sample with the same
-        /// timestamp.
+        /// How to handle a sample with a duplicate timestamp when the time series has no DUPLICATE_POLICY of
+        /// its own.
         duplicate_policy: DuplicatePolicy = DuplicatePolicy::Block,
         "ts-duplicate-policy", choice::<DuplicatePolicy>(), Mutable, Live;
 
-        /// The encoding of the time series that `ts-compaction-policy` creates.
+        /// Encoding for time series created by `ts-compaction-policy`.
         encoding: ChunkEncoding = ChunkEncoding::Compressed,
         "ts-encoding", choice::<ChunkEncoding>(), Mutable, Live;
 
-        /// Under the duplicate policy `last`, a new time series ignores a sample that is at most this many
-        /// milliseconds after its newest one, if the values are close too. The option IGNORE overrides it.
+        /// With the duplicate policy `last`, a new time series ignores samples that are at most this many
+        /// milliseconds newer than its latest sample and also close to it in value. The IGNORE option
+        /// overrides this setting.
         ignore_max_time_diff: u64 = 0,
         "ts-ignore-max-time-diff", LONG, Mutable, Live;
 
-        /// The largest difference of values at which `ts-ignore-max-time-diff` applies.
+        /// Maximum difference in value for a sample to be ignored under `ts-ignore-max-time-diff`.
         ignore_max_val_diff: Text = Text::from("0"),
         "ts-ignore-max-val-diff",
         Kind::Checked { shape: "number, at least 0", check: |text| parse_difference(text).map(drop) },
         Mutable, Live;
 
-        /// The compaction rules of a time series that TS.ADD, TS.INCRBY or TS.DECRBY creates, separated by
-        /// `;`. A rule is `aggregator:bucket:retention`, optionally followed by `:alignment`, such as
+        /// Compaction rules for time series created by TS.ADD, TS.INCRBY or TS.DECRBY, separated by `;`. Each
+        /// rule has the form `aggregator:bucket:retention`, optionally followed by `:alignment`, for example
         /// `avg:1M:30d`. The units are `m` (milliseconds), `s`, `M` (minutes), `h` and `d`.
         compaction_policy: Text = Text::default(),
         "ts-compaction-policy",
         Kind::Checked { shape: "rules such as avg:1M:30d", check: |text| parse_compactions(text).map(drop) },
         Mutable, Live;
 
-        /// Number of threads with which Redis queries the time series of other cluster nodes.
+        /// In Redis, the number of threads used to query time series on other cluster nodes.
         num_threads: u32 = 3,
-        "ts-num-threads", int(1, 16), StartOnly, Later("queries by label answer for the keys of one node");
+        "ts-num-threads", int(1, 16), StartOnly, Later("label queries cover only the local node's keys");
     }
 }
 

@@ -11,50 +11,51 @@ const NO_DH: &str = "Dovetail exchanges keys over elliptic curves (ECDHE), which
 group! {
     /// Encrypted connections (TLS).
     Tls at tls {
-        /// Port to listen on for TLS connections; 0 for none. It needs `tls-cert-file` and `tls-key-file`, and unless
-        /// `tls-auth-clients` is `no`, also `tls-ca-cert-file` or `tls-ca-cert-dir`. With `port 0` the server accepts
-        /// encrypted connections only.
+        /// Port to listen on for TLS connections, or 0 to disable it. Requires `tls-cert-file` and
+        /// `tls-key-file`. Unless `tls-auth-clients` is `no`, it also requires `tls-ca-cert-file` or
+        /// `tls-ca-cert-dir`. To accept only encrypted connections, also set `port 0`.
         tls_port: u16 = 0,
         "tls-port", PORT, Mutable(Certificates, Listeners, ClusterBus), Live;
 
-        /// File with the server's certificate in PEM format, followed by those of intermediate CAs.
+        /// PEM file containing the server's certificate, followed by any intermediate CA certificates.
         tls_cert_file: Text = Text::default(),
         "tls-cert-file", Kind::Text, Mutable(Certificates), Live;
 
-        /// File with the private key of the server's certificate: RSA, ECDSA or Ed25519.
+        /// File containing the private key for the server's certificate (RSA, ECDSA or Ed25519).
         tls_key_file: Text = Text::default(),
         "tls-key-file", Kind::Text, Mutable(Certificates), Live;
 
-        /// Password of the private key.
+        /// Passphrase for `tls-key-file`.
         tls_key_file_pass: Secret = Secret::default(),
         "tls-key-file-pass", Kind::Secret, Mutable(Certificates), Live;
 
-        /// File with the certificate that this server uses for connections to other servers; empty for
-        /// `tls-cert-file`.
+        /// File containing the certificate to present when connecting to other servers. If empty,
+        /// `tls-cert-file` is used.
         tls_client_cert_file: Text = Text::default(),
         "tls-client-cert-file", Kind::Text, Mutable(Certificates), Live;
 
-        /// File with the private key of that certificate.
+        /// File containing the private key for `tls-client-cert-file`.
         tls_client_key_file: Text = Text::default(),
         "tls-client-key-file", Kind::Text, Mutable(Certificates), Live;
 
-        /// Password of that private key.
+        /// Passphrase for `tls-client-key-file`.
         tls_client_key_file_pass: Secret = Secret::default(),
         "tls-client-key-file-pass", Kind::Secret, Mutable(Certificates), Live;
 
-        /// File with the certificates of trusted certificate authorities.
+        /// File containing trusted CA certificates.
         tls_ca_cert_file: Text = Text::default(),
         "tls-ca-cert-file", Kind::Text, Mutable(Certificates), Live;
 
-        /// Directory with the certificates of trusted certificate authorities.
+        /// Directory containing trusted CA certificates.
         tls_ca_cert_dir: Text = Text::default(),
         "tls-ca-cert-dir", Kind::Text, Mutable(Certificates), Live;
 
-        /// File with Diffie-Hellman parameters.
+        /// File containing Diffie-Hellman parameters.
         tls_dh_params_file: Text = Text::default(),
         "tls-dh-params-file", Kind::Text, Mutable(Certificates), Missing(NO_DH);
 
-        /// Whether clients must present a certificate; `optional` verifies one if the client presents it.
+        /// Whether clients must present a certificate. With `optional`, a certificate is not required, but is
+        /// verified if presented.
         tls_auth_clients: TlsAuthClients = TlsAuthClients::Yes,
         "tls-auth-clients", choice::<TlsAuthClients>(), Mutable(Certificates), Live;
 
@@ -64,8 +65,9 @@ group! {
         tls_auth_clients_user: TlsClientUser = TlsClientUser::Off,
         "tls-auth-clients-user", choice::<TlsClientUser>(), Mutable(Certificates), Live;
 
-        /// Whether this server connects to its primary with TLS. `replicaof` then names the TLS port. For a sentinel:
-        /// whether it connects to servers and other sentinels with TLS.
+        /// Whether to use TLS when connecting to the primary. If enabled, `replicaof` must point to the
+        /// primary's TLS port. On a sentinel, this setting applies to connections to servers and other
+        /// sentinels.
         tls_replication: bool = false,
         "tls-replication", Kind::Bool, Mutable(Certificates), Live;
 
@@ -74,26 +76,28 @@ group! {
         tls_cluster: bool = false,
         "tls-cluster", Kind::Bool, Mutable(Certificates, ClusterBus), Live;
 
-        /// Whether this server checks that the certificate of another server contains the host name or address by
-        /// which it connects. Otherwise it accepts every certificate of a trusted authority, as Redis does. Turn it
-        /// on if that authority also issues certificates to others. Sentinel connects by address, so certificates
-        /// then need the addresses.
+        /// Whether to verify that another server's certificate matches the host name or address used to reach
+        /// it. If disabled, any certificate signed by a trusted CA is accepted, as in Redis. Enable it if
+        /// that CA also issues certificates to other parties. Sentinel connects by IP address, so the
+        /// certificates must then include those addresses.
         tls_check_hostnames: bool = false,
         "tls-check-hostnames", Kind::Bool, Mutable(Certificates), Live;
 
-        /// Allowed versions of TLS, separated by spaces: `TLSv1.2` and `TLSv1.3`, which are also the default.
+        /// Space-separated list of allowed TLS versions. `TLSv1.2` and `TLSv1.3` are supported, and both are
+        /// allowed by default.
         tls_protocols: Text = Text::default(),
         "tls-protocols", Kind::Text, Mutable(Certificates), Live;
 
-        /// Allowed ciphers of TLS 1.2, as OpenSSL names them; empty allows all that are secure.
+        /// Allowed TLS 1.2 ciphers, using OpenSSL names. If empty, all secure ciphers are allowed.
         tls_ciphers: Text = Text::default(),
         "tls-ciphers", Kind::Text, Mutable(Certificates), Live;
 
-        /// Allowed cipher suites of TLS 1.3; empty allows all.
+        /// Allowed TLS 1.3 cipher suites. If empty, all are allowed.
         tls_ciphersuites: Text = Text::default(),
         "tls-ciphersuites", Kind::Text, Mutable(Certificates), Live;
 
-        /// Allowed key exchange groups, separated by colons: `X25519`, `P-256` and `P-384`; empty allows all.
+        /// Colon-separated list of allowed key exchange groups, chosen from `X25519`, `P-256` and `P-384`. If
+        /// empty, all are allowed.
         tls_groups: Text = Text::default(),
         "tls-groups", Kind::Text, Mutable(Certificates), Live;
 
@@ -101,14 +105,14 @@ group! {
         tls_prefer_server_ciphers: bool = false,
         "tls-prefer-server-ciphers", Kind::Bool, Mutable(Certificates), Live;
 
-        /// Whether clients may resume a TLS session.
+        /// Whether clients can resume TLS sessions.
         tls_session_caching: bool = true,
         "tls-session-caching", Kind::Bool, Mutable(Certificates), Live;
 
-        /// Number of TLS sessions that the server keeps for clients to resume; 0 is no limit.
+        /// Maximum number of TLS sessions cached for resumption; 0 means no limit.
         tls_session_cache_size: u32 = 20_480,
         "tls-session-cache-size", COUNT, Mutable(Certificates),
-        Later("clients keep their sessions themselves, in encrypted tickets");
+        Later("sessions are stored on the client, in encrypted tickets");
 
         /// Minimum number of seconds for which a client can resume a TLS session. The server discards the key
         /// after twice this time.
