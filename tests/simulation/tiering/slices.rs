@@ -65,7 +65,6 @@ fn expect_equal_replies(add: &str, commands: &[&str]) {
         let command = with_element(template, 2_345);
         let blocking_reads = rig.metric("tiered_blocking_reads");
         let spills = rig.metric("tiered_total_stashes_skipped");
-        let pages = rig.metric("tiered_pages");
         let found = in_fixed_order(&command, &rig.ask(&command));
         let expected = in_fixed_order(&command, &plain.ask(conn, &command));
         assert!(!expected.is_error(), "{template}: {expected}");
@@ -76,18 +75,8 @@ fn expect_equal_replies(add: &str, commands: &[&str]) {
         );
         // Pages that come into memory push others out.
         let spills = rig.metric("tiered_total_stashes_skipped") - spills;
-        // A search of a list reads those nodes at once that were paged out after it had passed them.
-        let paged_out = spills + rig.metric("tiered_pages").saturating_sub(pages);
-        let allowed = if template.starts_with("LPOS") {
-            paged_out
-        } else {
-            0
-        };
         let blocking_reads = rig.metric("tiered_blocking_reads") - blocking_reads;
-        assert!(
-            blocking_reads <= allowed,
-            "{template}: {blocking_reads} reads, {paged_out} pages"
-        );
+        assert_eq!(blocking_reads, 0, "{template} has blocked all clients");
         assert!(spills <= 32, "{template} has pushed out {spills} pages");
     }
     assert_eq!(

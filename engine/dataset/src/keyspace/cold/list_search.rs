@@ -1,7 +1,8 @@
 //! Searches a list that has cold pages for an element, in slices, while other clients may change it: LPOS, LREM and LINSERT.
 //!
 //! Shape: a page never changes, so the matches in it are remembered. A first walk reads the pages in slices. Its result does not count,
-//! because nodes may have moved meanwhile. A second walk has the result at once, and reads only what the first has missed.
+//! because nodes may have moved meanwhile. The search then catches up with the nodes that were paged out after the walk had passed them.
+//! A second walk has the result at once, and reads only what is still missing.
 
 use super::slices::{Pause, Slices};
 use crate::value::list::{End, List};
@@ -9,6 +10,9 @@ use crate::value::{Item, item_of};
 use dovetail_base::map::{Map, map};
 use dovetail_seam::cold::{ColdResult, Handle};
 use dovetail_seam::value_type::Page;
+
+/// A search pauses at most this often to catch up, so that it ends even if other clients keep replacing pages.
+const CATCH_UPS_MAX: u32 = 64;
 
 /// The parameters of a search.
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +52,12 @@ pub struct ListSearch {
     searched_pages: Map<Handle, (Page, Vec<usize>)>,
     /// `None` after the first walk.
     passed: Option<Passed>,
+    /// How many nodes the first walk has passed in all. 0 until it ends.
+    reach: usize,
+    /// How often the search has paused to catch up.
+    catch_ups: u32,
+    /// The first page that the last of those pauses has asked for.
+    awaited: Option<Handle>,
 }
 
 impl ListSearch {
@@ -58,10 +68,13 @@ impl ListSearch {
             slices,
             searched_pages: map(0),
             passed: Some(Passed::default()),
+            reach: 0,
+            catch_ups: 0,
+            awaited: None,
         }
     }
 
-    /// Does a slice of the first walk, if the search `may_pause`. Returns `None` if [`Self::matches`] comes next.
+    /// Does a slice of the first walk or of catching up, if the search `may_pause`. Returns `None` if [`Self::matches`] comes next.
     ///
     /// # Errors
     /// When a page cannot be read.
@@ -71,15 +84,16 @@ impl ListSearch {
         query: &ListQuery<'_>,
         may_pause: bool,
     ) -> ColdResult<Option<Pause>> {
-        let Some(mut passed) = self.passed.take() else {
-            return Ok(None);
-        };
-        if !may_pause {
+        let first_walk = self.passed.take();
+        if !self.slices.begin(may_pause) {
             return Ok(None);
         }
-        self.slices.begin(may_pause);
+        let Some(mut passed) = first_walk else {
+            return self.catch_up(list, query);
+        };
         if self.walk(list, query, &mut passed, &mut |_| {})? {
-            return Ok(None);
+            self.reach = passed.nodes;
+            return self.catch_up(list, query);
         }
 
         self.passed = Some(passed);
@@ -87,6 +101,37 @@ impl ListSearch {
         let next = (passed.nodes..list.nodes()).take(1 + self.searched_pages.len());
         let next = next.filter_map(|passed| list.node(list.node_from(query.end, passed)).1);
         Ok(Some(self.slices.pause(next)))
+    }
+
+    /// Searches the pages of those nodes that were still in memory when the first walk passed them.
+    fn catch_up(&mut self, list: &List, query: &ListQuery<'_>) -> ColdResult<Option<Pause>> {
+        if self.catch_ups == CATCH_UPS_MAX {
+            return Ok(None);
+        }
+
+        let missed: Vec<(usize, &Page)> = (0..self.reach.min(list.nodes()))
+            .map(|passed| list.node_from(query.end, passed))
+            .filter_map(|node| Some((node, list.node(node).1?)))
+            .filter(|(_, page)| !self.searched_pages.contains_key(&page.handle()))
+            .collect();
+
+        for (done, &(node, page)) in missed.iter().enumerate() {
+            // The first read after a pause blocks if it is not under way, so that must be the page that was asked for.
+            let may_read = done > 0 || self.awaited == Some(page.handle());
+            if may_read
+                && self
+                    .positions(list, node, item_of(query.element))?
+                    .is_some()
+            {
+                continue;
+            }
+
+            self.catch_ups += 1;
+            self.awaited = Some(page.handle());
+            let next = missed[done..].iter().map(|&(_, page)| page);
+            return Ok(Some(self.slices.pause(next)));
+        }
+        Ok(None)
     }
 
     /// The matches in the order of the search. All clients wait for the pages that are not searched yet.
