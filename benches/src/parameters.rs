@@ -134,6 +134,8 @@ enum Values {
     /// The value must be a whole number between this minimum and this maximum.
     Integer(f64, f64),
     Number(f64, f64),
+    /// Like `Number`, but the value can end in `%`.
+    Percent(f64, f64),
     /// The value must be a whole number, or a percentage below 100 such as `20%`.
     CountOrPercent,
     /// The value must be one of the names that this function returns.
@@ -193,6 +195,12 @@ impl Parameter {
         self
     }
 
+    /// Allows only percentages from `least` to `most`, with or without `%`.
+    pub(crate) const fn percent_within(mut self, least: f64, most: f64) -> Self {
+        self.values = Values::Percent(least, most);
+        self
+    }
+
     /// Allows only the values that `names` returns.
     pub(crate) const fn one_of(mut self, names: fn() -> Vec<&'static str>) -> Self {
         self.values = Values::OneOf(names);
@@ -243,12 +251,13 @@ impl Parameter {
         let param = self.name;
         let (min, max, is_integer) = match self.values {
             Values::Integer(min, max) => (min, max, true),
-            Values::Number(min, max) => (min, max, false),
+            Values::Number(min, max) | Values::Percent(min, max) => (min, max, false),
             Values::CountOrPercent => {
-                let checked = match text.strip_suffix('%') {
-                    Some(percent) => number(percent)
-                        .filter(|&percent| percent < 100.0)
-                        .map(|percent| format!("{percent}%")),
+                let checked = match text.strip_suffix('%').and_then(number) {
+                    Some(100.0..) => {
+                        bail!("{param}={text} leaves nothing to measure: choose less than 100%")
+                    }
+                    Some(percent) => Some(format!("{percent}%")),
                     None => number(text).and_then(whole).map(with_unit),
                 };
                 return checked.with_context(|| {
@@ -265,7 +274,11 @@ impl Parameter {
             }
         };
 
-        let value = number(text).and_then(|value| {
+        let digits = match self.values {
+            Values::Percent(..) => text.strip_suffix('%').unwrap_or(text),
+            _ => text,
+        };
+        let value = number(digits).and_then(|value| {
             if is_integer {
                 whole(value)
             } else {
@@ -420,5 +433,22 @@ mod tests {
     fn arguments_with_spaces_are_quoted() {
         let params = ["a=b,c", "it's", "x y"].map(str::to_owned);
         assert_eq!(shell_line(&params), "a=b,c 'it'\\''s' 'x y'");
+    }
+
+    #[test]
+    fn only_percentages_take_a_percent_sign() {
+        let values = owned(&["10%", "10", "0.5%"]);
+        let cache = Parameter::text("cache", "", "");
+        assert_eq!(
+            cache.percent_within(0.1, 100.0).checked(&values).unwrap(),
+            ["10", "0.5"]
+        );
+        assert!(cache.within(0.1, 100.0).checked(&values).is_err());
+
+        let error = Parameter::count_or_percent("warm-up", "").checked(&owned(&["100%"]));
+        assert_eq!(
+            error.unwrap_err().to_string(),
+            "warm-up=100% leaves nothing to measure: choose less than 100%"
+        );
     }
 }

@@ -135,6 +135,12 @@ impl Section {
             self.options.join(" ")
         );
         ensure_common_scenario(&self.rows, &other.rows)?;
+        for there in std::mem::take(&mut other.traces) {
+            match self.traces.iter().find(|here| here.trace == there.trace) {
+                Some(here) => ensure_same_trace(here, &there)?,
+                None => self.traces.push(there),
+            }
+        }
         for (param, values) in std::mem::take(&mut other.compared) {
             match self.compared.iter_mut().find(|(known, _)| *known == param) {
                 Some((_, known)) => add_new(known, values),
@@ -186,6 +192,20 @@ pub(crate) fn distinct<T: PartialEq>(items: impl IntoIterator<Item = T>) -> Vec<
     list
 }
 
+/// Fails if two runs have replayed different requests under one name.
+fn ensure_same_trace(here: &TraceStats, there: &TraceStats) -> Result<()> {
+    let size = |stats: &TraceStats| format!("{} requests for {} keys", stats.requests, stats.keys);
+    ensure!(
+        here.has_same_requests(there),
+        "the trace {} differs: it has {} there, and a different sequence of {} here. Measure both runs with the same \
+         file and --seed, or give the traces different names",
+        here.trace,
+        size(there),
+        size(here)
+    );
+    Ok(())
+}
+
 /// Fails if two runs have no scenario in common. The error names the parameters in which the most similar scenarios differ.
 fn ensure_common_scenario<'a>(here: &'a [Row], there: &'a [Row]) -> Result<()> {
     let beside =
@@ -209,6 +229,7 @@ fn ensure_common_scenario<'a>(here: &'a [Row], there: &'a [Row]) -> Result<()> {
 mod tests {
     use super::row::row;
     use super::*;
+    use crate::trace::Trace;
 
     fn record(poller: &str, keys: u32) -> Record {
         let section = Section {
@@ -295,6 +316,27 @@ mod tests {
             change(&mut other);
             let error = record("epoll", 5).join_run(other).unwrap_err().to_string();
             assert!(error.starts_with(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn traces_of_one_name_must_have_the_same_requests() {
+        let run = |text: &str| {
+            let mut run = record("epoll", 5);
+            run.sections[0].traces = vec![Trace::of_csv(text).stats];
+            serde_json::from_str::<Record>(&serde_json::to_string(&run).unwrap()).unwrap()
+        };
+        let mut all = run("a\nb\na\n");
+        all.join_run(run("key\nx\ny\nx\n")).unwrap();
+        assert_eq!(all.sections[0].traces.len(), 1);
+
+        // Only the checksum shows another order. Older results are compared by their statistics.
+        let reordered = run("a\na\nb\n");
+        let mut older = run("a\nb\nc\n");
+        older.sections[0].traces[0].checksum = None;
+        for other in [reordered, older] {
+            let error = all.clone().join_run(other).unwrap_err().to_string();
+            assert!(error.starts_with("the trace t differs"), "{error}");
         }
     }
 }

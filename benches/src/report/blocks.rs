@@ -7,6 +7,7 @@ use super::chart::Chart;
 use super::comparison::{Comparison, comparisons};
 use super::spec::Summary;
 use super::{INVALID, Table, capital, curves, number, timeline, traces};
+use crate::benchmarks::eviction::{BYTE_MISS_RATIO, HIT_RATIO, MISS_RATIO};
 use crate::measure::Stats;
 use crate::parameters::Scenario;
 use crate::record::row::Timeline;
@@ -107,11 +108,16 @@ pub(super) fn blocks(section: &Section) -> Vec<Block> {
         blocks.push(block);
     }
 
-    blocks.extend(
-        comparisons(&rows)
-            .iter()
-            .map(|comparison| block_of(comparison, &common)),
-    );
+    for comparison in comparisons(&rows) {
+        let mut block = block_of(&comparison, &common);
+        if [MISS_RATIO, BYTE_MISS_RATIO, HIT_RATIO].contains(&comparison.label.as_str()) {
+            let prefix = &section.rows[0].system[..common_prefix(&section.rows)];
+            block
+                .charts
+                .extend(curves::of_sweeps(&comparison, &common, prefix));
+        }
+        blocks.push(block);
+    }
     for (title, charts) in curves::of_benchmark(&rows) {
         blocks.push(Block {
             charts,
@@ -163,15 +169,29 @@ fn caption(comparison: &Comparison) -> String {
     }
 }
 
-/// A table with a line for each system in each scenario. It has all parameters of the scenario, and unrounded numbers.
+/// A table with a line for each system in each scenario. It has all parameters of the scenario, the numeric ones of the
+/// system, and unrounded numbers.
 fn exact_values(comparison: &Comparison, common: &Scenario) -> Table {
     let scenarios = comparison.lines.iter().map(|line| &line.scenario);
     let pairs = scenarios.chain([common]).flat_map(|scenario| &scenario.0);
     let params = distinct(pairs.map(|(param, _)| param.as_str()));
-    let last = [
-        "system", "median", "lowest", "highest", "rounds", "CI low", "CI high", "valid",
-    ];
-    let mut table = Table::new(&[&["row"], &params[..], &last].concat());
+    let settings = comparison.setting_names();
+    // A policy can have a parameter with the same name as one of the benchmark.
+    let heading = |name: &String| {
+        if params.contains(&name.as_str()) {
+            format!("{name} of system")
+        } else {
+            name.clone()
+        }
+    };
+    let headings = Vec::from_iter(settings.iter().map(heading));
+
+    let mut header = [&["row"], &params[..], &["system"]].concat();
+    header.extend(headings.iter().map(String::as_str));
+    header.extend([
+        "median", "lowest", "highest", "rounds", "CI low", "CI high", "valid",
+    ]);
+    let mut table = Table::new(&header);
 
     for line in &comparison.lines {
         for score in &line.scores {
@@ -182,6 +202,11 @@ fn exact_values(comparison: &Comparison, common: &Scenario) -> Table {
                 cells.push(value.map_or(text.to_owned(), |value| value.to_string()));
             }
             cells.push(score.system.clone());
+            let own = score.numeric_settings();
+            for name in &settings {
+                let value = crate::parameters::number(own.text_of(name));
+                cells.push(value.map(|value| value.to_string()).unwrap_or_default());
+            }
             let Stats { median, low, high } = score.stats;
             let values = [median, low, high, score.values.len() as f64];
             cells.extend(values.map(|value| value.to_string()));
@@ -271,5 +296,60 @@ mod tests {
                 "set, clients 2|a (INVALID)|-|generator-bound"
             ]
         );
+    }
+
+    /// The block of miss ratios for systems such as `2q kin=0.1`. The first has 10 %, the second 11 %, and so on.
+    fn swept(systems: &[&str]) -> Block {
+        let row = |(misses, system): (u32, &&str)| Row {
+            settings: system.split(' ').skip(1).map(str::to_owned).collect(),
+            ..row(
+                "trace=web12 cache=10",
+                system,
+                MISS_RATIO,
+                &[f64::from(misses)],
+            )
+        };
+        let section = Section {
+            rows: (10..).zip(systems).map(row).collect(),
+            ..Section::default()
+        };
+        blocks(&section).remove(0)
+    }
+
+    #[test]
+    fn swept_parameter_becomes_an_axis_and_a_column() {
+        let systems = ["2q kin=0.5", "2q kin=0.1", "2q kin=0.25", "fifo"];
+        let block = swept(&systems);
+        let [chart] = &block.charts[..] else {
+            panic!("{:?}", block.charts);
+        };
+        assert_eq!(chart.title, "web12, cache 10, by kin");
+        let lines = chart
+            .series
+            .iter()
+            .map(|line| format!("{}: {:?}", line.name, line.points));
+        let expected = [
+            "2q: [(0.1, 11.0), (0.25, 12.0), (0.5, 10.0)]",
+            "fifo: [(0.1, 13.0), (0.5, 13.0)]",
+        ];
+        assert_eq!(Vec::from_iter(lines), expected);
+        assert!(chart.file().contains(">Parameter kin<"));
+
+        let table = block.exact.unwrap();
+        let column = Vec::from_iter(table.rows.iter().map(|cells| cells[4].as_str()));
+        assert_eq!(column, ["kin", "0.5", "0.1", "0.25", ""]);
+
+        assert_eq!(swept(&systems[..3]).charts[0].series[0].name, "2q");
+        assert!(swept(&systems[1..]).charts.is_empty());
+    }
+
+    #[test]
+    fn each_value_of_another_swept_parameter_has_its_own_line() {
+        let pair = |kin| [1, 2].map(|kout| format!("2q kin={kin} kout={kout}"));
+        let systems = [1, 2, 3].map(pair).concat();
+        let charts = swept(&Vec::from_iter(systems.iter().map(String::as_str))).charts;
+        let lines = charts.iter().flat_map(|chart| &chart.series);
+        let lines = Vec::from_iter(lines.map(|line| (line.name.as_str(), line.points.len())));
+        assert_eq!(lines, [("2q kout=1", 3), ("2q kout=2", 3)]);
     }
 }

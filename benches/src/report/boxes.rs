@@ -15,7 +15,9 @@ use super::chart::{DIAMOND, HALF};
 const BOX: f64 = 14.0;
 const ROW: f64 = 22.0;
 const GAP: f64 = 8.0;
-const KEY: &str = "Box: p25 to p75. Whiskers: p10 to p90. Line: median. Diamond: mean. Dots: traces beyond the whiskers.";
+const KEY_WITH_DOTS: &str = "Box: p25 to p75. Whiskers: p10 to p90. Line: median. Diamond: mean. Dots: traces beyond the whiskers.";
+const KEY_WITHOUT_DOTS: &str =
+    "Box: p25 to p75. Whiskers: minimum to maximum. Line: median. Diamond: mean.";
 
 /// One or more values, sorted.
 #[derive(Clone, Debug)]
@@ -39,6 +41,12 @@ impl Distribution {
 
     pub(super) fn mean(&self) -> f64 {
         self.0.iter().sum::<f64>() / self.0.len() as f64
+    }
+
+    /// Whether any value is beyond the whiskers. That takes at least ten values.
+    fn has_dots(&self) -> bool {
+        let whiskers = self.percentile(10)..=self.percentile(90);
+        self.0.iter().any(|value| !whiskers.contains(value))
     }
 
     fn draw(&self, canvas: &Canvas<'_>, frame: &Frame, y: f64) {
@@ -93,12 +101,22 @@ impl BoxPlot {
         self.figure().file()
     }
 
+    /// The footnote that explains the elements.
+    fn key(&self) -> &'static str {
+        let mut valid = self.boxes.iter().filter_map(|(_, values)| values.as_ref());
+        if valid.any(Distribution::has_dots) {
+            KEY_WITH_DOTS
+        } else {
+            KEY_WITHOUT_DOTS
+        }
+    }
+
     fn figure(&self) -> Figure {
         let left = Font::Regular.widest(self.boxes.iter().map(|(name, _)| name)) + GAP;
         let width = HALF.max(left + HALF / 2.0);
         let right = width - 2.0 * GAP;
         let heading = Font::Bold.wrap(&self.title, width);
-        let key = Font::Regular.wrap(KEY, width);
+        let key = Font::Regular.wrap(self.key(), width);
 
         let valid = self.boxes.iter().filter_map(|(_, values)| values.as_ref());
         let values = valid.flat_map(|values| values.0.iter().copied());
@@ -169,5 +187,24 @@ mod tests {
             svg.contains(">INVALID<") && svg.contains(">Misses (%)<"),
             "{svg}"
         );
+    }
+
+    #[test]
+    fn footnote_explains_only_what_is_drawn() {
+        let svg = |traces: u32| {
+            let values = Distribution::of(&Vec::from_iter((0..traces).map(f64::from)));
+            let plot = BoxPlot {
+                name: String::new(),
+                title: "traces".to_owned(),
+                metric: "misses, %",
+                baseline: 100.0,
+                boxes: vec![("lru".to_owned(), Some(values))],
+            };
+            plot.svg()
+        };
+        let parts =
+            |traces| ["<circle", "Dots:", "p90", "maximum"].map(|part| svg(traces).contains(part));
+        assert_eq!(parts(9), [false, false, false, true]);
+        assert_eq!(parts(10), [true, true, true, false]);
     }
 }

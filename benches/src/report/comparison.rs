@@ -104,6 +104,14 @@ impl Comparison {
         distinct(self.all_scores().map(|score| score.system.as_str()))
     }
 
+    /// The names of the numeric parameters that any of the systems has.
+    pub(super) fn setting_names(&self) -> Vec<String> {
+        let settings = self
+            .all_scores()
+            .flat_map(|score| score.numeric_settings().0);
+        distinct(settings.map(|(name, _)| name))
+    }
+
     /// How many times better the first score is than the second.
     fn times_better(&self, one: &Score, other: &Score) -> Option<f64> {
         if self.is_higher_better() {
@@ -212,6 +220,15 @@ impl Comparison {
 }
 
 impl Score {
+    /// The compared parameters of the system that are numbers, such as `kin=0.1`.
+    pub(super) fn numeric_settings(&self) -> Scenario {
+        let mut settings = Scenario::from(self.settings.clone());
+        settings
+            .0
+            .retain(|(_, value)| crate::parameters::number(value).is_some());
+        settings
+    }
+
     /// Why the value is only a lower bound.
     pub(super) fn limit(&self) -> Option<&'static str> {
         let saturated = self.is_saturated.then_some("saturated");

@@ -2,7 +2,7 @@
 //! record.
 
 use super::chart::{Axis, COLOURS, Chart, HALF, Series, WIDE, decades, micros, plain, short};
-use super::comparison::{Comparison, Line};
+use super::comparison::{Comparison, Line, Score};
 use super::{INVALID, thousands};
 use crate::measure::{Interval, Stats};
 use crate::parameters::{Scenario, number};
@@ -29,15 +29,7 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
     let most = numbers.max_by_key(|(_, values)| values.len());
     let (param, values) = most.filter(|(_, values)| values.len() >= POINTS)?;
 
-    let first = values[0];
-    let last = values[values.len() - 1];
-    let x = Axis {
-        title: axis_title(param).to_owned(),
-        is_log: first > 0.0 && last / first >= WIDE_RANGE,
-        range: (first, last),
-        marked: values,
-        label: short,
-    };
+    let x = axis_through(axis_title(param), values);
 
     let title = |line: &Line| line.scenario.only(|other| other != param).short_name();
     let chart = |name: String| {
@@ -64,6 +56,94 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
 
     let titles = distinct(lines().map(title));
     Some(titles.into_iter().map(chart).collect())
+}
+
+/// A horizontal axis with a tick at each of the values, which must be sorted and not empty.
+fn axis_through(title: &str, values: Vec<f64>) -> Axis {
+    let first = values[0];
+    let last = values[values.len() - 1];
+    Axis {
+        title: title.to_owned(),
+        is_log: first > 0.0 && last / first >= WIDE_RANGE,
+        range: (first, last),
+        marked: values,
+        label: |value| {
+            if value < 1.0 {
+                value.to_string()
+            } else {
+                short(value)
+            }
+        },
+    }
+}
+
+/// Plots a comparison over each parameter of the systems that has enough values, such as `kin` of the policy `2q`: a
+/// chart for each scenario. `common` has the parameters that all scenarios share, and `prefix` is the beginning that was
+/// cut from the names of the systems.
+pub(super) fn of_sweeps(comparison: &Comparison, common: &Scenario, prefix: &str) -> Vec<Chart> {
+    let mut charts = Vec::new();
+    for param in comparison.setting_names() {
+        for line in &comparison.lines {
+            let value = |score: &Score| number(score.numeric_settings().given(&param)?);
+            let mut values = distinct(line.scores.iter().filter_map(value));
+            if values.len() < POINTS {
+                continue;
+            }
+            values.sort_by(f64::total_cmp);
+
+            let mut scenario = common.only(|other| other == "trace");
+            scenario.0.extend_from_slice(&line.scenario.0);
+            scenario.0.extend(common.only(|other| other == "cache").0);
+
+            let x = axis_through(&format!("parameter {param}"), values);
+            let series = lines_of_sweep(line, &param, x.range, prefix);
+            charts.push(Chart {
+                title: format!("{}, by {param}", scenario.short_name()),
+                width: HALF,
+                height: 210.0,
+                x,
+                y: Axis::fitted(&comparison.label, drawn_values(&series)),
+                series,
+                marks: Vec::new(),
+            });
+        }
+    }
+    charts
+}
+
+/// Joins the systems that differ only in `param` into one line. A system without that parameter gets a flat, dotted line
+/// across `range`.
+fn lines_of_sweep(line: &Line, param: &str, range: (f64, f64), prefix: &str) -> Vec<Series> {
+    let setting = format!("{param}=");
+    let name_of = |score: &Score| {
+        let name = format!("{prefix}{}", score.system);
+        let words = name.split(' ').filter(|word| !word.starts_with(&setting));
+        Vec::from_iter(words).join(" ")
+    };
+
+    let mut series = Vec::new();
+    for name in distinct(line.scores.iter().map(name_of)) {
+        let colour = series.len() % COLOURS;
+        let mut points = Vec::new();
+        // Joined runs can have a policy both with and without the parameter.
+        let mut flat = None;
+        for score in line.scores.iter().filter(|score| name_of(score) == name) {
+            let at = |x| Point::new(x, score.stats.median, score.error_bar(), score.is_invalid);
+            match score.numeric_settings().given(param).and_then(number) {
+                Some(value) => points.push(at(value)),
+                None => flat = Some(vec![at(range.0), at(range.1)]),
+            }
+        }
+
+        if !points.is_empty() {
+            series.push(through(&name, series.len(), points));
+        }
+        series.extend(flat.map(|ends| Series {
+            ranges: Vec::new(),
+            ..through(&name, colour + COLOURS, ends)
+        }));
+    }
+    series
 }
 
 /// The title of an axis that shows a parameter, with its unit.

@@ -70,7 +70,7 @@ pub(super) fn remarks(section: &Section) -> Vec<String> {
     }
     let traces = section.traces.iter();
     lines.extend(traces.clone().filter_map(|stats| stats.reading()));
-    let notices = distinct(traces.filter_map(|stats| attribution(&stats.trace)));
+    let notices = distinct(traces.filter_map(attribution));
     lines.extend(notices.into_iter().map(str::to_owned));
     lines.extend(section.load_warning());
     lines.extend(caveats(section));

@@ -52,6 +52,16 @@ pub(super) struct Builder {
     keys: Vec<Key>,
     first_time: Option<u64>,
     operations: Operations,
+    /// As [`TraceStats::checksum`].
+    checksum: u64,
+}
+
+/// Adds two numbers to a checksum. This runs for each request, so it takes only one multiplication.
+#[inline]
+fn mixed(checksum: u64, high: u32, low: u32) -> u64 {
+    const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
+    let word = u64::from(high) << 32 | u64::from(low);
+    (checksum.rotate_left(23) ^ word).wrapping_mul(GOLDEN_RATIO)
 }
 
 impl Builder {
@@ -68,6 +78,7 @@ impl Builder {
             keys: Vec::new(),
             first_time: None,
             operations: Operations::default(),
+            checksum: 0,
         })
     }
 
@@ -102,6 +113,7 @@ impl Builder {
                 self.bytes += u64::from(size);
             }
             self.has_sizes |= size != 1;
+            self.checksum = mixed(self.checksum, number, size);
             self.spool.push_access(number, size)?;
         }
         self.batch.clear();
@@ -151,6 +163,9 @@ impl Builder {
         );
         counts.seconds = counts.seconds.max(u32::try_from(since)?);
 
+        for (high, low) in [(number, size), (counts.seconds, key.ttl), (0, op as u32)] {
+            self.checksum = mixed(self.checksum, high, low);
+        }
         self.spool.push_operation(&Request {
             key: number,
             op,
@@ -190,6 +205,7 @@ impl Builder {
             bytes: self.has_sizes.then_some(self.bytes),
             operations,
             read_as,
+            checksum: Some(self.checksum),
         };
         let spool = self.spool.finish(counts.len())?;
         Ok(Trace { stats, spool })
@@ -203,6 +219,7 @@ mod tests {
     #[test]
     fn rare_and_hot_keys_are_counted() {
         let keys: Vec<u32> = (0..20).chain([3, 3, 3, 9, 9, 5]).collect();
+        let stats = Trace::of(&keys, &[2; 20]).stats;
         let expected = TraceStats {
             trace: "t".to_owned(),
             requests: 26,
@@ -212,8 +229,9 @@ mod tests {
             bytes: Some(40),
             operations: None,
             read_as: String::new(),
+            checksum: stats.checksum,
         };
-        assert_eq!(Trace::of(&keys, &[2; 20]).stats, expected);
+        assert_eq!(stats, expected);
     }
 
     #[test]

@@ -9,7 +9,10 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use super::builder::Builder;
 use super::input::Input;
 use super::text::{self, Dialect};
-use super::{Trace, TraceSelection, binary, format};
+use super::{Trace, TraceSelection, TraceStats, binary, format};
+
+/// In a trace with more requests than this, some key must repeat.
+const FEW_REQUESTS: usize = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
@@ -116,7 +119,29 @@ pub(super) fn read(name: &str, path: &Path, selection: &TraceSelection) -> Resul
         Format::Vscsi => binary::vscsi(&head, &mut reader, &mut all)?,
         Format::Dvt => format::parse(&mut reader, &mut all)?,
     };
-    Ok((all.finish(name, read_as)?, format))
+    let is_cut = all.is_full();
+    let trace = all.finish(name, read_as)?;
+
+    // Such a trace says nothing about a cache. Most likely, its keys are really row numbers or times.
+    let TraceStats { requests, keys, .. } = trace.stats;
+    if requests > FEW_REQUESTS && keys == requests {
+        let remedy = match format {
+            Format::Text(_) => {
+                "name the column with the keys, as in columns=2 or columns=2:3 with sizes"
+            }
+            _ => "check that the file has this format, or pass format=",
+        };
+        let more = if is_cut {
+            ", or read more of its requests"
+        } else {
+            ""
+        };
+        let read_as = &trace.stats.read_as;
+        bail!(
+            "no key repeats in {requests} requests, so every policy would always miss. It was read as {read_as}: {remedy}{more}"
+        );
+    }
+    Ok((trace, format))
 }
 
 /// A progress bar on standard error, for reading a file of `bytes`.

@@ -39,9 +39,13 @@ static BUILT_IN: &[(&str, &[u8])] = &[
     ),
 ];
 
-/// The notice that the licence of a trace requires wherever the trace is used.
-pub(crate) fn attribution(trace: &str) -> Option<&'static str> {
-    match trace {
+/// The notice that the licence of a trace requires wherever the trace is used. A file gets none, even if it has the
+/// name of a built-in trace.
+pub(crate) fn attribution(stats: &TraceStats) -> Option<&'static str> {
+    if !stats.read_as.is_empty() {
+        return None;
+    }
+    match stats.trace.as_str() {
         "web12" | "orm-busy" => Some(
             "web12 and orm-busy: cache2k benchmark traces, copyright headissue GmbH, Jens Wilke, CC BY 4.0, keys \
              renumbered",
@@ -416,6 +420,8 @@ mod tests {
         assert_eq!((by_path[0].name(), by_path.len()), (path.as_str(), 1));
         fs::remove_dir_all(&folder).unwrap();
         assert_eq!(own[0].requests(), small().requests());
+        assert_eq!(attribution(&own[0].stats), None);
+        assert!(attribution(&Trace::named("web12", 10).unwrap().stats).is_some());
         assert!(
             unknown
                 .to_string()
@@ -499,6 +505,34 @@ not read
         let names = Vec::from_iter(folder.traces.iter().map(|(name, _)| name));
         assert_eq!(names, ["a.csv", "a.txt", "b"]);
         assert_eq!(folder.unknown, ["c.dat"]);
+    }
+
+    #[test]
+    fn file_in_which_no_key_repeats_is_refused() {
+        let folder = folder("unique");
+        let lines = Vec::from_iter((0..200).map(|row| format!("{row},{},512\n", row % 7)));
+        fs::write(
+            folder.join("rows.csv"),
+            format!("id,offset,size\n{}", lines.concat()),
+        )
+        .unwrap();
+        fs::write(
+            folder.join("keys.csv"),
+            format!("row,key,size\n{}", lines.concat()),
+        )
+        .unwrap();
+        let [rows, keys] = ["rows", "keys"].map(|name| load(&folder, name));
+        fs::remove_dir_all(&folder).unwrap();
+
+        assert_eq!(keys.unwrap()[0].distinct(), 7);
+        let error = format!("{:#}", rows.unwrap_err());
+        for part in [
+            "no key repeats in 200 requests",
+            "column 1 (id)",
+            "columns=2",
+        ] {
+            assert!(error.contains(part), "{error}");
+        }
     }
 
     #[test]

@@ -22,9 +22,29 @@ pub(crate) struct TraceStats {
     /// The format of the file, and the source of keys and sizes. Empty for a built-in or generated trace.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) read_as: String,
+    /// A checksum of the requests in their order. It does not depend on the format or the names of keys. Older results
+    /// have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) checksum: Option<u64>,
 }
 
 impl TraceStats {
+    /// Whether both traces have the same requests, as far as their statistics tell.
+    pub(crate) fn has_same_requests(&self, other: &Self) -> bool {
+        let counts = |stats: &Self| {
+            let popularity = (stats.one_hit_wonders, stats.hot_requests);
+            (
+                stats.requests,
+                stats.keys,
+                popularity,
+                stats.bytes,
+                stats.operations,
+            )
+        };
+        let checksums = self.checksum.zip(other.checksum);
+        counts(self) == counts(other) && checksums.is_none_or(|(one, other)| one == other)
+    }
+
     /// A sentence that lets the user check how a file was read. `None` if the trace is not from a file.
     pub(crate) fn reading(&self) -> Option<String> {
         let Self {

@@ -15,13 +15,27 @@ use super::builder::Builder;
 use super::production::Layout;
 
 /// The names by which a header marks the column of keys.
-const KEY_NAMES: &[&str] = &["key", "obj_id", "object_id", "object", "id", "lbn"];
+const KEY_NAMES: &[&str] = &["key", "obj_id", "object_id", "object", "id", BLOCK_NUMBER];
 /// The names by which a header marks the column of sizes.
 const SIZE_NAMES: &[&str] = &["size", "obj_size", "object_size"];
 /// A column with one of these in its name may have sizes, so it is not ignored without asking.
 const SIZE_HINTS: &[&str] = &["size", "bytes", "len"];
+/// The names of columns that make a line more than a read. They are not ignored without asking either.
+const OPERATION_NAMES: &[&str] = &[
+    "op",
+    "operation",
+    "opcode",
+    "op_type",
+    "cmd",
+    "command",
+    "method",
+    "verb",
+    "ttl",
+];
+/// The name of the keys in a block trace. It has no deletes or TTLs, and a cache treats its writes like its reads.
+const BLOCK_NUMBER: &str = "lbn";
 /// The possible separators of columns. The reader takes the first of them that it finds in the first line.
-const SEPARATORS: &[u8] = b",\t; ";
+const SEPARATORS: &[u8] = b",\t;| ";
 /// How many lines, apart from comments, decide how a file is read.
 const SAMPLE_LINES: usize = 20;
 /// Spreadsheets begin their files with this.
@@ -214,7 +228,12 @@ fn plan(lines: &[Vec<u8>], dialect: Dialect, options: TextOptions) -> Result<Pla
     let columns = match options.columns {
         Some(columns) => columns,
         None if width == 1 => Columns { key: 0, size: None },
-        None => named_columns(names.as_deref().unwrap_or_default(), width)?,
+        None => {
+            let names = names.as_deref().unwrap_or_default();
+            let columns = named_columns(names, width)?;
+            ensure_only_reads(names, columns)?;
+            columns
+        }
     };
     let last = columns.key.max(columns.size.unwrap_or(0));
     ensure!(last < width, "has no column {}, only {width}", last + 1);
@@ -300,6 +319,24 @@ fn named_columns(names: &[String], width: usize) -> Result<Columns> {
     )
 }
 
+/// Fails if the header names operations or TTLs, which `columns` would ignore.
+fn ensure_only_reads(names: &[String], columns: Columns) -> Result<()> {
+    let mut ignored = Vec::from_iter(names.iter().map(String::as_str));
+    ignored.retain(|name| is_among(OPERATION_NAMES, name));
+    if ignored.is_empty() || names[columns.key].eq_ignore_ascii_case(BLOCK_NUMBER) {
+        return Ok(());
+    }
+
+    let size = columns.size.map(|index| format!(":{}", index + 1));
+    bail!(
+        "has columns that would be ignored ({}): pass columns={}{} to treat every line as a read. To replay writes, \
+         deletes and TTLs, convert it to Twitter's format: time,key,key size,value size,client,operation,TTL",
+        ignored.join(", "),
+        columns.key + 1,
+        size.unwrap_or_default()
+    )
+}
+
 fn describe(columns: Columns, names: Option<&[String]>, width: usize, skipped: usize) -> String {
     let column = |index: usize| match names {
         Some(names) => format!("column {} ({})", index + 1, names[index]),
@@ -313,7 +350,18 @@ fn describe(columns: Columns, names: Option<&[String]>, width: usize, skipped: u
         Some(index) => format!("sizes from {}", column(index)),
         None => "no sizes".to_owned(),
     };
-    format!("text, with {keys} and {sizes}, from line {}", skipped + 1)
+    let text = format!("text, with {keys} and {sizes}, from line {}", skipped + 1);
+
+    let unused = (0..width).filter(|&index| index != columns.key && Some(index) != columns.size);
+    let name = |index: usize| names.map_or_else(|| column(index), |names| names[index].clone());
+    let ignored = Vec::from_iter(unused.map(name));
+    if ignored.is_empty() {
+        return text;
+    }
+    format!(
+        "{text} (every line is a read; ignored: {})",
+        ignored.join(", ")
+    )
 }
 
 impl Lines {
@@ -434,6 +482,7 @@ mod tests {
             ),
             ("# made, today\nkey,size\n7,5\n8,6\n7,5\n", "", [5, 6, 5]),
             ("0\ta\t\t5\n0\tb\t\t6\n1\ta\t\t5\n", "2:4", [5, 6, 5]),
+            ("time|key|size\n1|a|5\n2|b|6\n3|a|5\n", "", [5, 6, 5]),
             ("page size\na  5\nb 6 \na 5\n", "1", [1, 1, 1]),
             ("when,block\n1,a\n2,b\n3,a\n", "2", [1, 1, 1]),
             ("verb,page\nget,a\nget,b\nget,a\n", "2 yes", [1, 1, 1]),
@@ -492,6 +541,29 @@ mod tests {
         ] {
             let error = format!("{:#}", parsed(text, given).unwrap_err());
             assert!(error.contains(part), "{error}");
+        }
+    }
+
+    #[test]
+    fn operations_are_ignored_only_on_request_or_in_a_block_trace() {
+        let text = "key,op,size,ttl\na,get,5,9\na,delete,5,9\n";
+        let error = parsed(text, "").unwrap_err().to_string();
+        assert!(
+            error.contains("(op, ttl): pass columns=1:3 to treat every line as a read"),
+            "{error}"
+        );
+
+        for (text, given, ignored) in [
+            (text, "1:3", "ignored: op, ttl)"),
+            (
+                "version,time,op,size,lbn\n1,7,2a,512,9\n",
+                "",
+                "ignored: version, time, op)",
+            ),
+            ("1,a,get\n", "2", "ignored: column 1, column 3)"),
+        ] {
+            let read_as = parsed(text, given).unwrap().stats.read_as;
+            assert!(read_as.ends_with(ignored), "{read_as}");
         }
     }
 }

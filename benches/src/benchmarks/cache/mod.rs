@@ -48,7 +48,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
             "10",
             "maxmemory, in percent of what the working set takes in the most compact peer",
         )
-        .within(0.0001, 1e4),
+        .percent_within(0.0001, 1e4),
         Parameter::integer("maxmemory", "", "the memory limit in bytes")
             .within(1.0, 1e13)
             .instead_of("share"),

@@ -105,7 +105,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
             "0.3,1,3,10,30",
             "cache size, in percent of the working set",
         )
-        .within(0.0001, 100.0),
+        .percent_within(0.0001, 100.0),
         WARM_UP,
         Parameter::integer(
             "rate",
@@ -142,7 +142,8 @@ pub(crate) const BELOW_BELADY: &str = "points below Belady";
 pub(crate) const GAP: &str = "gap closed %";
 pub(crate) const MOST_STEPS: &str = "max steps";
 pub(crate) const HIT_RATIO: &str = "hit ratio, %";
-const MISS_RATIO: &str = "miss ratio, %";
+pub(crate) const MISS_RATIO: &str = "miss ratio, %";
+pub(crate) const BYTE_MISS_RATIO: &str = "byte miss ratio, %";
 
 /// The policies that may evict any key, by their names without `allkeys-`, and the reference policies.
 fn policies_for_all_keys() -> Vec<&'static str> {
@@ -350,7 +351,7 @@ fn put_counts(row: &mut Row, trace: &Trace, capacity: u64, outcome: &Outcome) {
     );
     if trace.has_sizes() {
         let missed = outcome.read_bytes - outcome.hit_bytes;
-        row.lower_is_better("byte miss ratio, %", percent(missed, outcome.read_bytes));
+        row.lower_is_better(BYTE_MISS_RATIO, percent(missed, outcome.read_bytes));
     }
     row.detail(HIT_RATIO, percent(outcome.hits, outcome.reads));
     row.detail("capacity", capacity as f64);

@@ -3,7 +3,7 @@
 //! A plain name such as `kin` applies to each policy that has that parameter. A qualified name such as `2q.kin` applies
 //! to one policy, and takes precedence there.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail};
 use dovetail_seam::eviction::{Parameter, ParameterValues, PolicyEntry, Scope};
 
 use crate::parameters::{Parameters, number};
@@ -131,19 +131,34 @@ fn combine(
         all.extend(variants);
     }
 
-    for (name, _) in swept {
-        let owners = parameters_of(entries)
-            .filter(|(entry, parameter)| {
-                name == parameter.name || *name == qualified(entry, parameter)
-            })
-            .map(|(entry, _)| entry.name);
-        ensure!(
-            used.contains(&name),
-            "'{name}' would have no effect. It is a parameter of {}: add that to policy=, and set the parameter only once",
-            owners.collect::<Vec<_>>().join(" and ")
-        );
+    if let Some((name, _)) = swept.iter().find(|(name, _)| !used.contains(&name)) {
+        bail!(why_unused(entries, policies, name));
     }
     Ok(all)
+}
+
+/// The message for a swept parameter that none of `policies` has taken.
+fn why_unused(entries: &[PolicyEntry], policies: &[String], name: &str) -> String {
+    let mut owners = Vec::new();
+    for (entry, parameter) in parameters_of(entries) {
+        let full_name = qualified(entry, parameter);
+        if name != parameter.name && name != full_name {
+            continue;
+        }
+        if policies
+            .iter()
+            .any(|policy| without_scope(policy) == entry.name)
+        {
+            return format!(
+                "'{name}' would have no effect, because '{full_name}' overrides it: leave out one of them"
+            );
+        }
+        owners.push(entry.name);
+    }
+    format!(
+        "'{name}' would have no effect. It is a parameter of {}: add that to policy=",
+        owners.join(" and ")
+    )
 }
 
 /// Copies each of the variants once for each value in `texts`.
@@ -234,7 +249,10 @@ mod tests {
                 "parts=2",
                 "'parts' would have no effect. It is a parameter of two:",
             ),
-            ("share=0.1 one.share=0.2", "'share' would have no effect"),
+            (
+                "share=0.1 one.share=0.2",
+                "'share' would have no effect, because 'one.share' overrides it",
+            ),
         ] {
             let error = format!("{:#}", swept(&["one", "plain"], text).unwrap_err());
             assert!(error.contains(part), "{error}");
