@@ -9,7 +9,7 @@ use crate::benchmarks::replication::resync::{
 };
 use crate::record::Row;
 use crate::record::row::Span;
-use crate::report::timeline::{Lane, Lanes, Segment, Tone};
+use crate::report::timeline::{Lane, Lanes, Segment, TimeScale, Tone};
 
 pub(super) static LESSON: Lesson = Lesson {
     name: "backlog",
@@ -22,24 +22,28 @@ pub(super) static LESSON: Lesson = Lesson {
          the primary sends just those writes: a **partial resync**. Otherwise it must send a snapshot of all the data: \
          a **full resync**.",
         "New writes keep arriving while the snapshot is on its way, and wait in an **output buffer**. If that buffer \
-         exceeds its limit, the primary drops the connection, and the replica has to start over.",
+         exceeds its limit, the primary drops the connection, and the replica has to start over. The buffer can \
+         always hold at least as much as the backlog, so a larger backlog also raises this limit.",
     ],
     diagram: include_str!("../../../docs/figures/lesson-backlog.svg"),
     listing: None,
     experiment: "A replica of a 5 MB dataset misses 1.5 MB of writes. It then reconnects over a link of 10 MB per \
-        second, while clients write another 1 MB per second. We try three backlog sizes, with the output buffer \
-        limited to only 0.1 MB.",
+        second, while clients write another 1 MB per second. We try three backlog sizes. The buffer limit is set to \
+        only 0.1 MB, so in effect the backlog size is the limit.",
     caption: "Each block is one attempt to resync, in the median round. We stop waiting after three seconds.",
     why: &[
-        "The 8 MB backlog still holds the missed writes, so a partial resync is enough. The 1 MB backlog does not, so \
-         the whole dataset is sent. That can succeed at the first attempt, because the buffer limit is never lower than \
-         the backlog size.",
-        "With the smallest backlog, the buffer overflows before the snapshot has arrived. Nothing has changed for the \
-         next attempt, so it can fail in the same way, forever. This is the **endless resync**, and Redis 7.0 shows it. \
-         The cure is a larger backlog or a higher buffer limit.",
+        "The 8 MB backlog still holds the missed writes, so a partial resync is enough. The 1 MB backlog does not, \
+         so the whole dataset is sent. That takes about half a second, and the 0.5 MB of writes that arrive \
+         meanwhile fit into the buffer.",
+        "With the smallest backlog, the buffer overflows before the snapshot has arrived. Nothing has changed for \
+         the next attempt, so it can fail in the same way, forever. This is the **endless resync**. In the published \
+         run, both Redis 7.0 and Valkey 9.1 are caught in it. The cure is a larger backlog or a higher buffer limit.",
         "Dovetail remembers that an attempt overflowed, and lets the next one exceed the limit. Redis 8 can send the \
-         new writes over a second connection during the snapshot, so that the replica buffers them too. That adds room, but does \
-         not remove the limit. Valkey has the same feature, but it is off by default.",
+         new writes over a second connection during the snapshot, so that the replica buffers them too. That adds \
+         room, but does not remove the limit. Valkey has the same feature, but it is off by default.",
+        "Valkey 9.1 needs about a second for a full resync, twice as long as the others. The link is not the reason: \
+         it takes as long without a bandwidth limit, and uses little CPU time meanwhile. It probably waits for a \
+         timer that fires once a second, but we did not measure the cause.",
     ],
     code: &[
         ("The backlog", "engine/core/src/replication/backlog.rs"),
@@ -76,6 +80,7 @@ fn timeline(results: &Results<'_>) -> Lanes {
     };
     Lanes {
         axis: "seconds since the replica reconnected",
+        time_scale: TimeScale::Shared,
         legend: &[
             (Tone::Good, "partial resync"),
             (Tone::Normal, "full resync"),

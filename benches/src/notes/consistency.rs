@@ -6,7 +6,7 @@ use super::peers::variant;
 use super::{Figure, Lesson, Peers, Results, Verdict, server_name};
 use crate::benchmarks::replication::write_loss::{LAG, LATENCY, LOST};
 use crate::record::Row;
-use crate::report::timeline::{Lane, LaneGroup, Lanes, Segment, Tone};
+use crate::report::timeline::{Lane, LaneGroup, Lanes, Segment, TimeScale, Tone};
 
 pub(super) static LESSON: Lesson = Lesson {
     name: "consistency",
@@ -19,7 +19,12 @@ pub(super) static LESSON: Lesson = Lesson {
         "For **strong** consistency, the primary replies only when a majority of the servers, a **quorum**, has the \
          write. Redis has no such mode, but a client can send `WAIT` after a write to wait for replicas itself.",
         "In the third design, the primary replies at once and hands the write to a separate log service, such as \
-         Kafka. The replicas read the log at their own pace, and **eventually** all have the same data.",
+         Kafka. The replicas read the log at their own pace. This gives **eventual** consistency: a write that has \
+         reached the log will reach every replica in the end, even if the primary dies.",
+        "Eventual consistency thus adds one promise to weak consistency: the copies will agree in the end. It does \
+         not say when. With both, a replica can return an old value, and a write that has not left the primary can \
+         be lost. Redis's replicas also catch up as long as their primary lives, so the two differ little in \
+         practice.",
     ],
     diagram: include_str!("../../../docs/figures/lesson-consistency.svg"),
     listing: None,
@@ -35,9 +40,12 @@ pub(super) static LESSON: Lesson = Lesson {
         "The log doubles the delay to the replicas, because a write makes two hops. It does not prevent the loss, \
          because the primary does not wait for the log either. Its benefit is that the primary sends each write only \
          once, however many replicas there are.",
-        "`WAIT` loses nothing here because the experiment promotes the most up-to-date replica. It is still weaker \
-         than a quorum: other clients can read the write before any replica has it, and a real failover can pick a \
-         replica that missed it.",
+        "`WAIT` loses nothing here because the experiment promotes the most up-to-date replica to be the new \
+         primary. It is still weaker than a quorum: other clients can read the write before any replica has it, and \
+         in a real failure, a replica that missed the write can be promoted.",
+        "With a quorum, promoting that replica does no harm. Before it serves clients, a new primary must hear from \
+         a majority of the servers, and copy any writes that it is missing. Every acknowledged write is on two of \
+         the three servers, so any two servers include one that has it.",
     ],
     code: &[
         (
@@ -85,6 +93,7 @@ fn timeline(results: &Results<'_>) -> Lanes {
     };
     Lanes {
         axis: "milliseconds since the client sent the write",
+        time_scale: TimeScale::Shared,
         legend: &[
             (Tone::Normal, "the client waits for OK"),
             (

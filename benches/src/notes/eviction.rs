@@ -40,8 +40,11 @@ pub(super) static LESSON: Lesson = Lesson {
          stay forever. Soon they fill the memory, nothing can be evicted, and the cache is stuck with keys that are no \
          longer popular.",
         "So for a pure cache, choose an `allkeys` policy. Among those, `lru` beats `random` because it rarely evicts \
-         a popular key. Redis records the time of the last use only to the second, so in a run this short its `lru` is \
-         little better than `random`.",
+         a popular key. Redis records the time of the last use only to the second, which is probably why its `lru` \
+         is no better than `random` in a run this short.",
+        "`volatile-ttl` ignores how keys are used, yet it matches `lru` here. All TTLs are equally long, so it \
+         evicts the key that was written first. The popular keys change so often that the oldest key is probably no \
+         longer popular. If keys stayed popular for longer, it would evict them too, and `lru` would keep them.",
     ],
     code: &[
         ("Making room before a write", "engine/core/src/evict.rs"),

@@ -1,13 +1,13 @@
 //! An expiry storm: the stall of sampled and of ordered expiry, with and without TTL jitter.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 use super::peers::backend_name;
-use super::results::{median_round, rounded};
+use super::results::{median_round, rounded, rounds};
 use super::{Figure, Lesson, Peers, Results, Verdict};
 use crate::benchmarks::expiry::{DELETED, LATENCY_CURVE, PREEMPTED, STALE, STALL};
 use crate::record::Row;
-use crate::report::timeline::{Lane, Lanes, Segment, Tone};
+use crate::report::timeline::{Lane, Lanes, Segment, TimeScale, Tone};
 
 pub(super) static LESSON: Lesson = Lesson {
     name: "expiry",
@@ -27,16 +27,21 @@ pub(super) static LESSON: Lesson = Lesson {
     listing: None,
     experiment: "50,000 keys expire, either in the same millisecond or spread over four seconds. Meanwhile a client \
         keeps reading another key, and we record how long it waits for each reply.",
-    caption: "Each spike is the slowest reply within 10 ms, in the median round. On the right: the longest stall, as \
-        the median of all rounds.",
+    caption: "Each spike is the slowest reply within 10 ms, in the median round. On the right: the tallest spike, \
+        and the most CPU time that the server used during any one wait. The two halves have different time axes.",
     why: &[
         "Without jitter, every sample is full of expired keys, so the loop runs until they are gone or its 25 ms are \
-         used up. With jitter, few keys expire between two cycles, and the same work is done in many small pieces.",
-        "Jitter does not remove the spikes, and it has to be long to help. Sampling lets expired keys pile up until \
-         they are a large share of all keys with a TTL, and then deletes them in bursts. With only about a second of \
-         jitter, these bursts are still about half as long as the stall without any.",
-        "Ordered expiry never has to search, and returns to the clients after at most 0.2 ms of work, so it needs no \
-         jitter. Current versions of Redis and Valkey use a refined form of sampling, with the same limit of 25 ms.",
+         used up.",
+        "Jitter helps less than you might expect. While only a few keys have expired, a sample finds few of them, \
+         and the loop stops at once. So expired keys pile up, here to between a third and a half of all keys, and \
+         are then deleted in bursts. That is why the tall spikes begin only after a second or two.",
+        "Redis gains even less from jitter than Dovetail's sampling: its longest bursts still come close to the \
+         limit of 25 ms. The reason is probably that Redis keeps going until only a tenth of a sample has expired, \
+         not a quarter, and so clears more of the pile at once.",
+        "Ordered expiry never has to search, and returns to the clients after about 0.2 ms of work, so it needs no \
+         jitter. Its lane can still have spikes, but the server's CPU time shows that it was not working during most \
+         of such a wait. Probably the machine was running something else, which is more likely to happen in a longer \
+         run.",
     ],
     code: &[
         (
@@ -48,9 +53,11 @@ pub(super) static LESSON: Lesson = Lesson {
             "engine/memory/src/expire_times.rs",
         ),
     ],
-    method: "The spikes are wall-clock times, so they include any moment in which the operating system ran something \
-        else. The stall in the result and the tables counts only the CPU time that the server used while one `GET` \
-        waited.",
+    method: "The chart and the result show how long the client waited, including any moment in which the machine ran \
+        something else. They use the round with the median longest wait; of six rounds, that is the fourth shortest. \
+        The stall in the tables counts only the CPU time that the server used while one `GET` waited, and is the \
+        median of all rounds. In the published run, two rounds of `ordered` with jitter had one wait of 100 ms, \
+        although no stall exceeded 1.3 ms. The cause is unknown.",
     command: "expiry server=dovetail expiry-cycle=sampled,ordered jitter=0,4 keys=50k seconds=0.05",
     full_command: "expiry expiry-cycle=sampled,ordered jitter=0,30 keys=300k",
     peers: Peers::One,
@@ -64,6 +71,9 @@ pub(super) static LESSON: Lesson = Lesson {
 /// A wait of this many milliseconds counts as a stall. It is some hundred times that of a normal GET.
 const STALL_MS: f64 = 5.0;
 
+/// The metric with the longest time that a GET took in a round, by the client's clock.
+const LONGEST_WAIT: &str = "max ms";
+
 fn timeline(results: &Results<'_>) -> Lanes {
     let title = |row: &Row| match row.scenario.text_of("jitter") {
         "0" => "No jitter: all keys expire at once".to_owned(),
@@ -71,6 +81,7 @@ fn timeline(results: &Results<'_>) -> Lanes {
     };
     Lanes {
         axis: "seconds since the first key expired",
+        time_scale: TimeScale::PerGroup,
         legend: &[
             (Tone::Bad, "time that a client waits for a reply"),
             (Tone::Idle, "period in which the keys expire"),
@@ -87,11 +98,14 @@ fn lane(row: &Row) -> Option<Lane> {
         .curves
         .iter()
         .find(|curve| curve.plot.title == LATENCY_CURVE)?;
-    let points = curve.rounds.get(median_round(row, STALL)?)?;
+    let round = median_round(row, LONGEST_WAIT)?;
+    let points = curve.rounds.get(round)?;
+    let stall = rounded(*rounds(row, STALL).get(round)?);
     let during_expiry = points.iter().filter(|&&(seconds, _)| seconds >= 0.0);
     Some(Lane {
         name: backend_name(row),
-        outcome: format!("stalls up to {} ms", rounded(row.value_of(STALL)?)),
+        outcome: format!("longest wait: {} ms", longest_wait(row)?),
+        remark: format!("server CPU: {stall} ms"),
         segments: vec![Segment::new(
             0.0,
             row.scenario.number_of("jitter"),
@@ -102,6 +116,20 @@ fn lane(row: &Row) -> Option<Lane> {
             .collect(),
         end_range: None,
     })
+}
+
+/// The milliseconds of the tallest spike in the row's lane.
+fn longest_wait(row: &Row) -> Option<String> {
+    let round = median_round(row, LONGEST_WAIT)?;
+    Some(rounded(rounds(row, LONGEST_WAIT)[round]))
+}
+
+/// The longest wait of the row that `selector` describes, as the chart shows it.
+fn charted_wait(results: &Results<'_>, selector: &str) -> Result<String> {
+    // This refuses a row that is invalid or has too few rounds.
+    results.sample(selector, LONGEST_WAIT)?;
+    let wait = results.selected(selector).find_map(longest_wait);
+    wait.context("no wait was recorded")
 }
 
 /// Checks that an expiry storm stalls clients, and that jitter and ordered expiry help.
@@ -130,8 +158,11 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
     ];
 
     let evidence = format!(
-        "Sampling stalls a client for {storm} ms when all keys expire at once and for {jittered} ms with {jitter} s of \
-         jitter, while ordered expiry stalls it for {ordered} ms without any jitter."
+        "In the median round, sampling makes a client wait up to {} ms when all keys expire at once, and up to {} ms \
+         with {jitter} s of jitter. With ordered expiry and no jitter, the client waits up to {} ms.",
+        charted_wait(results, "sampled jitter=0")?,
+        charted_wait(results, &format!("sampled jitter={jitter}"))?,
+        charted_wait(results, "ordered jitter=0")?
     );
     Ok(Verdict::of(&checks, evidence))
 }
@@ -139,22 +170,26 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
 fn peer_result(results: &Results<'_>) -> Result<String> {
     let (_, jitter) = results.extremes("jitter")?;
     Ok(format!(
-        "stalls for {} ms without jitter and for {} ms with it",
-        results.sample("jitter=0", STALL)?,
-        results.sample(&format!("jitter={jitter}"), STALL)?
+        "makes a client wait up to {} ms without jitter, and up to {} ms with it",
+        charted_wait(results, "jitter=0")?,
+        charted_wait(results, &format!("jitter={jitter}"))?
     ))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::notes::{Support, steady_row};
+    use crate::notes::{Support, steady_metrics, steady_row};
+    use crate::record::Plot;
 
     fn support(storm: f64, jittered: f64, ordered: f64, preempted: f64) -> Option<Support> {
+        let row = |scenario, cycle, ms: f64| {
+            steady_metrics(scenario, cycle, &[(STALL, ms), (LONGEST_WAIT, ms)])
+        };
         let mut rows = [
-            steady_row("jitter=0", "sampled", STALL, storm),
-            steady_row("jitter=1", "sampled", STALL, jittered),
-            steady_row("jitter=0", "ordered", STALL, ordered),
+            row("jitter=0", "sampled", storm),
+            row("jitter=1", "sampled", jittered),
+            row("jitter=0", "ordered", ordered),
         ];
         rows[0]
             .metrics
@@ -168,5 +203,24 @@ mod tests {
         assert_eq!(support(25.0, 25.0, 0.3, 0.0), Some(Support::Partly));
         assert_eq!(support(0.3, 0.3, 0.3, 0.0), Some(Support::NotConfirmed));
         assert_eq!(support(8.0, 8.0, 0.3, 17.0), None);
+    }
+
+    #[test]
+    fn label_is_the_height_of_the_tallest_spike() {
+        let waits = [100.0, 4.0, 5.0, 1.0, 101.0, 6.0];
+        let mut row = crate::record::row::row("jitter=4", "ordered", LONGEST_WAIT, &waits);
+        row.metrics.extend(steady_row("", "", STALL, 0.4).metrics);
+        for ms in waits {
+            row.draw_curve(
+                &Plot::new(LATENCY_CURVE, "s", "us"),
+                false,
+                vec![(1.0, 1e3 * ms)],
+            );
+        }
+
+        let lane = lane(&row).unwrap();
+        assert_eq!(lane.spikes, [(1.0, 6.0)]);
+        assert_eq!(lane.outcome, "longest wait: 6.0 ms");
+        assert_eq!(lane.remark, "server CPU: 0.42 ms");
     }
 }

@@ -9,7 +9,7 @@ use crate::benchmarks::replication::failover::{
 };
 use crate::measure::{Interval, Stats};
 use crate::record::Row;
-use crate::report::timeline::{Lane, Lanes, Segment, Tone};
+use crate::report::timeline::{Lane, Lanes, Segment, TimeScale, Tone};
 
 pub(super) static LESSON: Lesson = Lesson {
     name: "failover",
@@ -86,6 +86,7 @@ fn timeline(results: &Results<'_>) -> Lanes {
     };
     Lanes {
         axis: "seconds since the primary was killed",
+        time_scale: TimeScale::Shared,
         legend: &[
             (Tone::Idle, "waiting until two sentinels agree"),
             (Tone::Warning, "electing a leader"),

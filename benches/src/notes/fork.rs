@@ -3,6 +3,7 @@
 use anyhow::Result;
 
 use super::peers::backend_name;
+use super::results::rounded;
 use super::{Figure, Lesson, Peers, Results, Verdict};
 use crate::benchmarks::persistence::snapshots::{
     DURATION, EXTRA_MB, EXTRA_PERCENT, FORK_TIME, WRITTEN,
@@ -95,40 +96,58 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
         ("more writes cost more memory", busy.exceeds(calm, 1.0)),
     ];
 
-    let evidence = format!(
-        "A forked snapshot needs {quiet} % more memory when nobody writes, and {busy} % more at {most} writes per second."
-    );
+    let evidence = format!("A forked snapshot {}.", extra_memory(results, "fork")?);
     Ok(Verdict::of(&checks, evidence))
 }
 
 fn peer_result(results: &Results<'_>) -> Result<String> {
+    extra_memory(results, "")
+}
+
+/// Describes the extra memory of the rows that `method` selects, in the chart's unit and as a share of the base.
+fn extra_memory(results: &Results<'_>, method: &str) -> Result<String> {
     let (_, most) = results.extremes("rate")?;
-    let extra = |rate: &str| results.sample(&format!("rate={rate}"), EXTRA_PERCENT);
+    let sample = |rate: &str, metric| results.sample(&format!("{method} rate={rate}"), metric);
+    let (quiet_mb, quiet_percent) = (sample("0", EXTRA_MB)?, sample("0", EXTRA_PERCENT)?);
+    let (busy_mb, busy_percent) = (sample(most, EXTRA_MB)?, sample(most, EXTRA_PERCENT)?);
+
+    let base_mb = rounded(100.0 * busy_mb.median() / busy_percent.median());
     Ok(format!(
-        "needs {} % more without writes and {} % more at that rate",
-        extra("0")?,
-        extra(most)?
+        "adds {quiet_mb} MB ({quiet_percent} %) to the server's {base_mb} MB when nobody writes, and {busy_mb} MB \
+         ({busy_percent} %) at {most} writes per second"
     ))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::notes::{Support, steady_row};
+    use crate::notes::{Support, steady_metrics};
 
-    fn support(quiet: f64, busy: f64) -> Support {
+    /// The verdict on a server of 50 MB that needs these percentages of extra memory.
+    fn judged(quiet: f64, busy: f64) -> Verdict {
+        let row = |scenario, percent: f64| {
+            let metrics = [(EXTRA_PERCENT, percent), (EXTRA_MB, percent / 2.0)];
+            steady_metrics(scenario, "fork", &metrics)
+        };
         let rows = [
-            steady_row("rate=0", "fork", EXTRA_PERCENT, quiet),
-            steady_row("rate=3k", "fork", EXTRA_PERCENT, f64::midpoint(quiet, busy)),
-            steady_row("rate=9k", "fork", EXTRA_PERCENT, busy),
+            row("rate=0", quiet),
+            row("rate=3k", f64::midpoint(quiet, busy)),
+            row("rate=9k", busy),
         ];
-        verdict(&Results(&rows)).unwrap().support
+        verdict(&Results(&rows)).unwrap()
     }
 
     #[test]
     fn verdict_follows_the_measurements() {
-        assert_eq!(support(3.0, 30.0), Support::Confirmed);
-        assert_eq!(support(3.0, 3.0), Support::Partly);
-        assert_eq!(support(100.0, 100.0), Support::NotConfirmed);
+        assert_eq!(judged(3.0, 30.0).support, Support::Confirmed);
+        assert_eq!(judged(3.0, 3.0).support, Support::Partly);
+        assert_eq!(judged(100.0, 100.0).support, Support::NotConfirmed);
+    }
+
+    #[test]
+    fn result_has_the_unit_of_the_chart_and_the_base() {
+        let evidence = judged(3.0, 30.0).evidence;
+        let expected = "1.5 MB (3.0 %) to the server's 50 MB when nobody writes, and 15 MB (30 %)";
+        assert!(evidence.contains(expected), "{evidence}");
     }
 }

@@ -7,6 +7,7 @@ use super::results::rounded;
 use super::{Figure, Lesson, Peers, Place, Results, Verdict, server_name};
 use crate::benchmarks::persistence::fsync::{CPU, LOST, LOST_MS, THROUGHPUT};
 use crate::record::Row;
+use crate::record::row::GENERATOR_BOUND;
 
 pub(super) static LESSON: Lesson = Lesson {
     name: "fsync",
@@ -25,15 +26,18 @@ pub(super) static LESSON: Lesson = Lesson {
     experiment: "For each setting, we measure how many writes per second 50 clients achieve. In a second run we \
         emulate a power failure during 10,000 writes per second, and count the writes that Dovetail had acknowledged \
         with OK but no longer has.",
-    caption: "Longer bars are faster. Each label says how many acknowledged writes Dovetail lost. Bars whose error \
-        bars overlap may differ only by noise.",
+    caption: "Longer bars are faster. Each heading says how many acknowledged writes Dovetail lost, as the median of \
+        all rounds. Bars whose error bars overlap may differ only by noise. **Generator-bound** means that the \
+        program that sends the writes was at its own limit, so the server might be faster than its bar.",
     why: &[
         "You might expect `no` to be clearly faster than `everysec`. It is not, because `everysec` calls `fsync` on a \
          background thread, and no client waits for it. It limits the loss to about a second at almost no cost, which \
          is why it is the default.",
-        "With `always`, every client waits for the disk. It is still much faster than one `fsync` per write would be, \
-         because all writes that arrive together share one call. This is called **group commit**. The gap depends \
-         heavily on the disk.",
+        "With `always`, every client waits for the disk. It is still much faster than one `fsync` per write would \
+         be, because all writes that arrive together share one call. This is called **group commit**. The gap \
+         depends heavily on the disk.",
+        "If the bar for `no` is generator-bound, the true cost of `always` can only be higher than measured, and the \
+         result says \"at least\". The same limit could also hide a small cost of `everysec`.",
         "Here `no` loses every write since the start, because the power fails within two seconds. In a longer run, \
          Linux would write the data out by itself after about 30 seconds.",
     ],
@@ -89,11 +93,17 @@ fn place(results: &Results<'_>, row: &Row) -> Option<Place> {
 /// Compares the speed of `always` and `everysec` with `no`, without presenting noise as a difference.
 fn speeds(results: &Results<'_>) -> Result<[String; 2]> {
     let no = results.sample("no", THROUGHPUT)?;
+    let is_bound = |mode| {
+        let mut notes = results.selected(mode).flat_map(|row| &row.notes);
+        notes.any(|note| note == GENERATOR_BOUND)
+    };
     let speed = |mode| -> Result<String> {
         let sample = results.sample(mode, THROUGHPUT)?;
+        let is_lower_bound = is_bound("no") && !is_bound(mode);
+        let at_least = if is_lower_bound { "at least " } else { "" };
         Ok(if no.exceeds(sample, 1.0) {
             format!(
-                "{:.0} % slower than `no`",
+                "{at_least}{:.0} % slower than `no`",
                 100.0 * (1.0 - sample.median() / no.median())
             )
         } else {
@@ -111,7 +121,7 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
         Ok([no?, everysec?, always?])
     };
     let [no_ms, everysec_ms, _] = of_modes(LOST_MS)?;
-    let [_, _, always_lost] = of_modes(LOST)?;
+    let [_, everysec_lost, always_lost] = of_modes(LOST)?;
     let [no, everysec, always] = of_modes(THROUGHPUT)?;
     let longest_ms = everysec_ms.max();
     let most_lost = always_lost.max();
@@ -132,8 +142,8 @@ fn verdict(results: &Results<'_>) -> Result<Verdict> {
 
     let [always_speed, everysec_speed] = speeds(results)?;
     let evidence = format!(
-        "`always` loses {most_lost:.0} writes and is {always_speed}, while `everysec` loses up to {longest_ms:.0} ms of \
-         writes and is {everysec_speed}."
+        "`always` loses {most_lost:.0} writes and is {always_speed}. `everysec` is {everysec_speed}, and loses a \
+         median of {everysec_lost} writes, or the last {everysec_ms} ms ({longest_ms:.0} ms in the worst round)."
     );
     Ok(Verdict::of(&checks, evidence))
 }
@@ -150,17 +160,29 @@ mod tests {
     use super::*;
     use crate::notes::{Support, steady_row};
 
-    /// The verdict for the lost milliseconds and the throughput of `no`, `everysec` and `always`.
-    fn judged(lost_ms: [f64; 3], throughput: [f64; 3]) -> Verdict {
-        let rows = [(0, "no"), (1, "everysec"), (2, "always")].map(|(at, mode)| {
+    /// Rows with the lost milliseconds and the throughput of `no`, `everysec` and `always`.
+    fn rows(lost_ms: [f64; 3], throughput: [f64; 3]) -> [Row; 3] {
+        [(0, "no"), (1, "everysec"), (2, "always")].map(|(at, mode)| {
             let mut row = steady_row("", mode, LOST_MS, lost_ms[at]);
             for (metric, value) in [(LOST, 10.0 * lost_ms[at]), (THROUGHPUT, throughput[at])] {
                 row.metrics
                     .extend(steady_row("", mode, metric, value).metrics);
             }
             row
-        });
-        verdict(&Results(&rows)).unwrap()
+        })
+    }
+
+    fn judged(lost_ms: [f64; 3], throughput: [f64; 3]) -> Verdict {
+        verdict(&Results(&rows(lost_ms, throughput))).unwrap()
+    }
+
+    #[test]
+    fn cost_is_a_lower_bound_if_the_generator_limits_no() {
+        let mut rows = rows([1500.0, 500.0, 0.0], [10.0, 10.0, 4.0]);
+        let always = |rows: &[Row]| speeds(&Results(rows)).unwrap()[0].clone();
+        assert_eq!(always(&rows), "60 % slower than `no`");
+        rows[0].note(GENERATOR_BOUND);
+        assert_eq!(always(&rows), "at least 60 % slower than `no`");
     }
 
     #[test]
@@ -185,7 +207,7 @@ mod tests {
         assert!(
             verdict
                 .evidence
-                .ends_with("not measurably slower than `no`.")
+                .contains("`everysec` is not measurably slower than `no`")
         );
     }
 }

@@ -8,7 +8,7 @@ use crate::benchmarks::replication::lock::{
     FIRST_PAUSES, GET_DEL, SCRIPT, SECOND_WORKS, TWO_HOLDERS, WRONG, WRONG_DELETE,
 };
 use crate::record::row::Span;
-use crate::report::timeline::{Lane, LaneGroup, Lanes, Segment, Tone};
+use crate::report::timeline::{Lane, LaneGroup, Lanes, Segment, TimeScale, Tone};
 use crate::server::Kind;
 
 pub(super) static LESSON: Lesson = Lesson {
@@ -26,13 +26,15 @@ pub(super) static LESSON: Lesson = Lesson {
     ],
     diagram: include_str!("../../../docs/figures/lesson-lock.svg"),
     listing: Some(Listing {
-        introduction: "The fix is to send both steps as one Lua script, with `EVAL script 1 lock my-token`. The server \
-            runs a script from start to finish without running any other command:",
+        introduction: "The fix is to send both steps as one script in the language Lua, with `EVAL script 1 lock \
+        my-token`. The `1` says that one key name follows (`lock`); the rest are ordinary arguments. The server runs \
+        a script from start to finish without running any other command:",
         code: RELEASE_SCRIPT,
     }),
-    experiment: "Two clients compete for each lock. The holder works for up to 12 ms, checks its token, pauses for 4 \
-        ms, and releases the lock with `DEL` or with the script. The pause stands for a slow network or a garbage \
-        collection.",
+    experiment: "Two clients compete for each lock. The holder works for up to 12 ms, checks its token with `GET`, \
+        pauses for 4 ms, and releases the lock with `DEL` or with the script. The pause stands for a slow network or \
+        a garbage collection. A real client would not need the `GET` before the script. We keep it so that the two \
+        cases differ only in their last command.",
     caption: "Two real races recorded on Dovetail. In both, A's lock expires during its pause, and B takes the lock.",
     why: &[
         "`GET` and `DEL` are two commands, so anything can happen between them. Without the pause the race is rare, \
@@ -54,8 +56,7 @@ pub(super) static LESSON: Lesson = Lesson {
         ),
     ],
     method: "The TTL is only 10 ms, to make a rare race frequent. Both kinds of release use `GETDEL` in place of \
-        `DEL`, so that the reply says whose token was deleted. The client with the script also sends the `GET`, \
-        although it does not need it, so that only the last command differs. The times are taken by the clients.",
+        `DEL`, so that the reply says whose token was deleted. The times are taken by the clients.",
     command: "lock server=dovetail pause=0,4 ttl=10 work=12 seconds=0.3",
     full_command: "lock pause=0,0.5,1,2,4 ttl=10 work=12 seconds=5",
     peers: Peers::Newest,
@@ -90,10 +91,11 @@ fn timeline(results: &Results<'_>) -> Lanes {
     let releases = [(GET_DEL, "GET, then DEL"), (SCRIPT, "Script")];
     Lanes {
         axis: "milliseconds since client A took the lock",
+        time_scale: TimeScale::Shared,
         legend: &[
             (Tone::Normal, "client A"),
             (Tone::Good, "client B"),
-            (Tone::Warning, "A's pause between GET and release"),
+            (Tone::Warning, "A pauses before the release"),
             (Tone::Bad, "B has lost its lock"),
         ],
         groups: releases.into_iter().filter_map(group).collect(),

@@ -140,7 +140,7 @@ pub(crate) enum Support {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Verdict {
     pub(crate) support: Support,
-    /// The measured values that decide it, in one sentence that is true whatever the support is.
+    /// The measured values that decide it, in a sentence or two that are true whatever the support is.
     pub(crate) evidence: String,
     /// The parts of the lesson that the measurements do not support.
     pub(crate) unsupported: Vec<&'static str>,

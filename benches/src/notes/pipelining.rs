@@ -21,15 +21,16 @@ pub(super) static LESSON: Lesson = Lesson {
     listing: None,
     experiment: "One client sends `GET` requests in pipelines of 1, 10 and 100, through a proxy that adds a delay to \
         the network.",
-    caption: "Higher is better. Both axes are logarithmic. Lines of different servers with the same pipeline can hide \
-        each other.",
+    caption: "Higher is better. Both axes are logarithmic. Another server also has a line for each pipeline, which \
+        can cover Dovetail's.",
     why: &[
         "With a round trip of 10 ms, only 100 round trips fit into a second, however fast the server is. That is why \
          it hardly matters here which server runs. The only way to get more done on one connection is to put more \
          requests into each trip.",
         "Pipelining also saves the server work, because it reads and answers a whole batch with a few system calls. \
-         It only helps when the requests do not depend on each other's replies. A pipeline is not a transaction either: \
-         commands of other clients can run in the middle of it.",
+         It only helps when the requests do not depend on each other's replies.",
+        "A pipeline is not a **transaction**, a group of commands that the server runs as one step. Commands of \
+         other clients can run in the middle of a pipeline.",
     ],
     code: &[
         (

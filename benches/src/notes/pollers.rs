@@ -14,9 +14,10 @@ pub(super) static LESSON: Lesson = Lesson {
         "At any moment, most connections are idle. The server cannot wait on one of them, because a request could \
          arrive on any other. So it asks the kernel which connections have data, serves those, and asks again. This \
          cycle is the **event loop**, and watching many connections at once is called **I/O multiplexing**.",
-        "Linux offers four ways to ask. With `select` and `poll`, the server passes the whole list of connections on \
-         every call, and the kernel checks each one. With `epoll` and `io_uring`, the server registers each connection \
-         once, and the kernel reports only those that are ready.",
+        "A program asks the kernel for something with a **system call**, and Linux offers four ways to ask this \
+         question. With `select` and `poll`, the server passes the whole list of connections on every call, and the \
+         kernel checks each one. With `epoll` and `io_uring`, the server registers each connection once, and the \
+         kernel reports only those that are ready.",
     ],
     diagram: include_str!("../../../docs/figures/lesson-pollers.svg"),
     listing: None,
@@ -24,9 +25,12 @@ pub(super) static LESSON: Lesson = Lesson {
         send nothing. We measure how much CPU time the server spends on each request.",
     caption: "Lower is better. A flat line means that idle connections cost nothing. Both axes are logarithmic.",
     why: &[
-        "`select` and `poll` walk the whole list to find the one connection that has data, so ten times as many \
-         connections means about ten times as much work. The line for `select` ends early because its list is a bitmap \
-         with room for only 1,024 file descriptors.",
+        "Every request has a fixed cost for reading it, running it and sending the reply. On top of that, `select` \
+         and `poll` walk the whole list to find the one connection that has data. Up to about 100 connections, the \
+         walk costs less than the fixed part, so the lines rise slowly. Beyond that, the walk takes most of the \
+         time, and the lines climb steeply.",
+        "The kernel identifies each open connection or file by a small number, its **file descriptor**. The line for \
+         `select` ends early because its list is a bitmap with room for only 1,024 of them.",
         "Redis and Valkey use `epoll` on Linux. The newer `io_uring` gains little here: it saves system calls by \
          submitting many operations together, and a single client gives it nothing to batch.",
     ],

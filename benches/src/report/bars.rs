@@ -20,8 +20,8 @@ const ROW: f64 = 18.0;
 const GAP: f64 = 8.0;
 /// The shortest axis. A figure with long names grows to make room for it.
 const MIN_AXIS: f64 = 110.0;
-/// The width of a figure that spans a document.
-const DOCUMENT: f64 = 800.0;
+/// The width of a figure that spans a document. A wider one would be scaled down, and its text with it.
+pub(super) const DOCUMENT: f64 = 700.0;
 
 /// The bars of one scenario.
 #[derive(Clone, Debug, PartialEq)]

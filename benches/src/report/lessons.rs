@@ -9,7 +9,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::bars::{self, Group};
 use super::blocks::{block_of, shortened};
-use super::chart::Chart;
+use super::chart::{COLOURS, Chart, Series};
 use super::comparison::comparison_by;
 use super::page::{Page, chart_file, escape};
 use super::{Table, curves, overview};
@@ -30,6 +30,13 @@ const INTRODUCTION: [&str; 2] = [
 ];
 const COMMAND: &str = "cargo run --release -p dovetail-bench -- notes";
 const FOLDED: &str = "Method, tables and commands";
+const RESULT: &str = "**Result for Dovetail.**";
+
+/// The indices of the colours of lines. A server has the same colour in every lesson.
+const REDIS_COLOUR: usize = 1;
+const VALKEY_COLOUR: usize = 6;
+const OTHER_COLOUR: usize = 7;
+const DOVETAIL_COLOURS: [usize; 5] = [0, 2, 3, 4, 5];
 
 /// The path from `docs` to the root of the repository.
 const ROOT_FROM_DOCS: &str = "..";
@@ -53,7 +60,7 @@ enum Picture {
 
 /// What a run has shown. All texts may contain inline Markdown.
 struct Outcome {
-    /// One sentence on Dovetail, or the reason why there is none.
+    /// The result for Dovetail, or the reason why there is none.
     result: String,
     /// One sentence for each other server.
     peers: Vec<String>,
@@ -81,6 +88,12 @@ impl Experiment<'_> {
     fn number(&self) -> usize {
         let is_earlier = |other: &&&Lesson| other.name != self.lesson.name;
         1 + LESSONS.iter().take_while(is_earlier).count()
+    }
+
+    /// The names of the other servers that ran.
+    fn peers(&self) -> Vec<String> {
+        let rows = self.section.rows.iter();
+        distinct(rows.filter(|row| row.kind == Kind::Peer).map(server_name))
     }
 
     /// Judges each server by its own rows, so that no server can change the result of another.
@@ -114,10 +127,9 @@ impl Experiment<'_> {
                 Err(error) => format!("**{name}** has no result: {error}."),
             }
         };
-        let names = distinct(of_peers.iter().map(server_name));
         Outcome {
             result,
-            peers: names.into_iter().map(sentence).collect(),
+            peers: self.peers().into_iter().map(sentence).collect(),
             warnings,
         }
     }
@@ -168,6 +180,7 @@ impl Experiment<'_> {
                 y_title.clone_into(&mut chart.y.title);
                 chart.marks = Vec::from_iter(marks.iter().map(|&(x, text)| (x, text.to_owned())));
                 chart.width = 760.0;
+                chart.series = coloured_by_server(chart.series, &self.peers());
                 Some(Picture::Lines(Box::new(chart)))
             }
         }
@@ -259,10 +272,7 @@ impl Experiment<'_> {
         }
 
         let outcome = self.outcome();
-        page.html(&styled(
-            "result",
-            &format!("**Result.** {}", outcome.result),
-        ));
+        page.html(&styled("result", &format!("{RESULT} {}", outcome.result)));
         for warning in &outcome.warnings {
             page.html(&styled("disturbed", &format!("**Warning.** {warning}")));
         }
@@ -323,7 +333,7 @@ impl Experiment<'_> {
             blocks.extend([image(&file, "Chart"), lesson.caption.to_owned()]);
         }
         let outcome = self.outcome();
-        blocks.push(format!("> **Result.** {}", outcome.result));
+        blocks.push(format!("> {RESULT} {}", outcome.result));
         let warnings = outcome.warnings.iter();
         blocks.extend(warnings.map(|warning| format!("**Warning.** {warning}")));
         if !outcome.peers.is_empty() {
@@ -348,6 +358,47 @@ impl Experiment<'_> {
         }
         format!("\n{}\n\n</details>\n", blocks.join("\n\n"))
     }
+}
+
+/// Gives each server its own colour. All lines of one of the `peers` share an entry in the legend.
+fn coloured_by_server(mut lines: Vec<Series>, peers: &[String]) -> Vec<Series> {
+    let mut of_peers: Vec<Series> = Vec::new();
+    for peer in peers {
+        let is_of_peer = |line: &mut Series| {
+            let rest = line.name.strip_prefix(peer.as_str());
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with([',', ' ']))
+        };
+        let joined = lines.extract_if(.., is_of_peer).reduce(|mut all, line| {
+            // A point that cannot be drawn separates two lines.
+            let gap = (f64::NAN, f64::NAN);
+            all.points.extend([gap].into_iter().chain(line.points));
+            all.ranges.extend([gap].into_iter().chain(line.ranges));
+            all.name.clone_from(peer);
+            all
+        });
+        let Some(mut line) = joined else {
+            continue;
+        };
+
+        line.colour = match peer.split(' ').next() {
+            Some("Redis") => REDIS_COLOUR,
+            Some("Valkey") => VALKEY_COLOUR,
+            _ => OTHER_COLOUR,
+        };
+        // A second version of a server is dotted.
+        if of_peers.iter().any(|other| other.colour == line.colour) {
+            line.colour += COLOURS;
+        }
+        of_peers.push(line);
+    }
+
+    let dotted = DOVETAIL_COLOURS.map(|colour| colour + COLOURS);
+    let colours = DOVETAIL_COLOURS.into_iter().chain(dotted).cycle();
+    for (line, colour) in lines.iter_mut().zip(colours) {
+        line.colour = colour;
+    }
+    lines.extend(of_peers);
+    lines
 }
 
 /// Converts the inline Markdown of the lessons, `code` and **bold**, to HTML.
@@ -377,7 +428,11 @@ pub(super) fn text(experiments: &[Experiment<'_>]) -> String {
     let mut text = String::new();
     for experiment in experiments {
         let outcome = experiment.outcome();
-        text += &format!("\n{}\n  {}\n", experiment.heading(), outcome.result);
+        text += &format!(
+            "\n{}\n  Dovetail: {}\n",
+            experiment.heading(),
+            outcome.result
+        );
         for line in outcome.peers.iter().chain(&outcome.warnings) {
             text += &format!("  {line}\n");
         }
@@ -407,6 +462,29 @@ pub(super) fn conditions(record: &Record) -> Vec<String> {
     sentences
 }
 
+/// A paragraph that says which servers ran in which lessons.
+pub(super) fn servers(experiments: &[Experiment<'_>]) -> String {
+    let mut text = "The result box of each lesson describes Dovetail.".to_owned();
+    let peers = distinct(experiments.iter().flat_map(Experiment::peers));
+    if !peers.is_empty() {
+        text += " The results of other servers follow below the box.";
+    }
+
+    for peer in peers {
+        let with_peer = experiments.iter().filter(|one| one.peers().contains(&peer));
+        let numbers = Vec::from_iter(with_peer.map(|one| one.number().to_string()));
+        let lessons = match &numbers[..] {
+            [only] => format!("lesson {only}"),
+            [first @ .., last] if numbers.len() < experiments.len() => {
+                format!("lessons {} and {last}", first.join(", "))
+            }
+            _ => "every lesson".to_owned(),
+        };
+        text += &format!(" {peer} ran in {lessons}.");
+    }
+    text
+}
+
 /// The page of a run on the reader's machine. It may be written anywhere, so it links to the sources of this build.
 pub(super) fn page(record: &Record, experiments: &[Experiment<'_>]) -> String {
     let benches = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -428,6 +506,7 @@ pub(super) fn published_page(record: &Record, experiments: &[Experiment<'_>]) ->
 fn lecture(experiments: &[Experiment<'_>], conditions: &[String], root: &str) -> String {
     let mut page = Page::new(TITLE);
     page.html(&paragraphs(&INTRODUCTION));
+    page.html(&paragraphs(&[&servers(experiments)]));
     page.html(&styled("small", &conditions.join(" ")));
 
     page.html("<nav id=\"contents\" aria-label=\"Contents\"><ol>\n");
@@ -489,13 +568,14 @@ mod tests {
         let page = published_page(&record, &experiments(&record).unwrap());
         let mut rest = page.as_str();
         for part in [
+            "Redis 8.8 ran in lesson 10.",
             "<a href=\"#pipelining\">",
             "<h2 id=\"pipelining\">10. ",
             "class=\"question\"",
             "class=\"diagram\"",
             "<h3>The experiment",
             "<svg",
-            "<b>Result.</b>",
+            "<b>Result for Dovetail.</b>",
             "<h3>Why",
             "<a href=\"../engine/",
             "<details>",
@@ -508,12 +588,24 @@ mod tests {
     #[test]
     fn peers_do_not_change_the_result_of_dovetail() {
         let text = overview::text(&record(6));
+        assert!(text.contains("Dovetail: With a round trip"), "{text}");
         assert!(text.contains("100 times as many"), "{text}");
         assert!(
             text.contains("Redis 8.8 goes from 7,000 to 7,000"),
             "{text}"
         );
         assert!(!text.contains("did not show"), "{text}");
+    }
+
+    #[test]
+    fn all_lines_of_redis_have_its_colour() {
+        let record = record(6);
+        let Some(Picture::Lines(chart)) = experiments(&record).unwrap()[0].picture() else {
+            panic!("no line chart");
+        };
+        let colours = Vec::from_iter(chart.series.iter().map(|line| line.colour));
+        assert_eq!(colours, [0, 2, REDIS_COLOUR]);
+        assert_eq!(chart.series[2].name, "Redis 8.8");
     }
 
     #[test]

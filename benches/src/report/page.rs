@@ -5,7 +5,7 @@ use super::bars::{self, Group};
 use super::blocks::Block;
 use super::boxes::BoxPlot;
 use super::canvas::Colour;
-use super::chart::{Chart, HALF, WIDE};
+use super::chart::{Chart, HALF};
 use super::{Table, timeline};
 
 /// The style sheet. Its light colours must be those of `canvas::Colour`.
@@ -100,7 +100,7 @@ impl Page {
 
     /// Appends groups of bars below each other. `title` names the metric and its unit.
     pub(super) fn bars(&mut self, title: &str, groups: &[Group]) {
-        self.body += &bars::of_metric(title, groups, WIDE).element();
+        self.body += &bars::of_metric(title, groups, bars::DOCUMENT).element();
     }
 
     /// Appends blocks: in two columns if `are_small` is set and the page is wide enough, and otherwise in one.

@@ -5,7 +5,7 @@
 
 mod lanes;
 
-pub(crate) use self::lanes::{Lane, LaneGroup, Lanes, Segment, Tone};
+pub(crate) use self::lanes::{Lane, LaneGroup, Lanes, Segment, TimeScale, Tone};
 use super::page::escape;
 use super::{capital, chart};
 use crate::record::row::Timeline;

@@ -211,7 +211,8 @@ fn all_lessons(record: &Record, files: &mut Texts) -> Result<String> {
     let experiments = lessons::experiments(record).context("notes.json is no run of `notes`")?;
     let page = lessons::published_page(record, &experiments);
     files.push(("docs/notes.html".to_owned(), page));
-    let mut text = lessons::conditions(record).join(" ") + "\n";
+    let mut text = lessons::conditions(record).join(" ");
+    text += &format!("\n\n{}\n", lessons::servers(&experiments));
     for experiment in &experiments {
         text += &experiment.markdown();
         let chart = experiment.chart_file();

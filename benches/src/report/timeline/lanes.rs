@@ -1,4 +1,4 @@
-//! A timeline to scale: groups of lanes above one time axis.
+//! A timeline to scale: groups of lanes above a time axis.
 //!
 //! The SVG carries its own light and dark colours, so it is the same on a page and as a file.
 
@@ -14,6 +14,8 @@ const RIGHT: f64 = 570.0;
 const LINE: f64 = 26.0;
 const BAR: f64 = 20.0;
 const SPIKE: f64 = 52.0;
+/// The space below a lane with spikes, which keeps the labels of two vertical scales apart.
+const BELOW_SPIKES: f64 = 18.0;
 /// The approximate width of a letter.
 const LETTER: f64 = 6.8;
 /// A segment is at least this wide, so that a short one stays visible.
@@ -34,9 +36,18 @@ const STYLE: &str = "\
 pub(crate) struct Lanes {
     /// The title of the time axis, with its unit. The axis begins at 0.
     pub(crate) axis: &'static str,
+    pub(crate) time_scale: TimeScale,
     /// The meaning of each colour.
     pub(crate) legend: &'static [(Tone, &'static str)],
     pub(crate) groups: Vec<LaneGroup>,
+}
+
+/// Whether the groups have one time axis or one each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TimeScale {
+    Shared,
+    /// For groups whose durations differ so much that one axis would squeeze the shorter ones.
+    PerGroup,
 }
 
 #[derive(Clone, Debug)]
@@ -50,6 +61,8 @@ pub(crate) struct Lane {
     pub(crate) name: String,
     /// The outcome in a few words, shown at the right.
     pub(crate) outcome: String,
+    /// A second line below the outcome. Only a lane with spikes has room for it.
+    pub(crate) remark: String,
     pub(crate) segments: Vec<Segment>,
     /// Pairs of a time and a latency in milliseconds. All lanes draw them on one scale.
     pub(crate) spikes: Vec<(f64, f64)>,
@@ -114,7 +127,7 @@ impl Lane {
     }
 }
 
-/// The ends of the scales that all lanes share.
+/// The ends of the scales of the lanes above one time axis.
 #[derive(Clone, Copy, Debug)]
 struct Scale {
     end: f64,
@@ -137,24 +150,35 @@ impl Scale {
 impl Lanes {
     /// Draws the timeline; `None` if it has nothing to show. `title` is for screen readers.
     pub(crate) fn svg(&self, title: &str) -> Option<String> {
-        let scale = self.scale()?;
+        let groups = Vec::from_iter(self.groups.iter().filter(|group| !group.lanes.is_empty()));
+        if groups.is_empty() {
+            return None;
+        }
+        let groups_per_axis = match self.time_scale {
+            TimeScale::Shared => groups.len(),
+            TimeScale::PerGroup => 1,
+        };
+
         let mut body = String::new();
         let mut top = self.draw_legend(&mut body);
-
-        for group in self.groups.iter().filter(|group| !group.lanes.is_empty()) {
-            body += &text("head", MARGIN, top + 24.0, &group.title);
-            top += LINE + 6.0;
-            for lane in &group.lanes {
-                top = draw_lane(lane, scale, top, &mut body);
+        for groups in groups.chunks(groups_per_axis) {
+            let scale = self.scale(groups)?;
+            for group in groups {
+                body += &text("head", MARGIN, top + 24.0, &group.title);
+                top += LINE + 6.0;
+                for lane in &group.lanes {
+                    top = draw_lane(lane, scale, top, &mut body);
+                }
             }
+
+            for tick in scale.ticks() {
+                body += &centred("soft", scale.x(tick), top + 16.0, &plain(tick));
+            }
+            body += &centred("soft", f64::midpoint(LEFT, RIGHT), top + 36.0, self.axis);
+            top += 36.0 + MARGIN;
         }
 
-        for tick in scale.ticks() {
-            body += &centred("soft", scale.x(tick), top + 16.0, &plain(tick));
-        }
-        body += &centred("soft", f64::midpoint(LEFT, RIGHT), top + 36.0, self.axis);
-
-        let height = top + 36.0 + MARGIN;
+        let height = top;
         Some(format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" class=\"lanes\" viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" \
              aria-label=\"{}\">\n<style>{STYLE}</style>\n\
@@ -163,9 +187,10 @@ impl Lanes {
         ))
     }
 
-    fn scale(&self) -> Option<Scale> {
-        let lanes = || self.groups.iter().flat_map(|group| &group.lanes);
-        let end = lanes().map(Lane::end).fold(0.0, f64::max);
+    /// The scale whose time axis fits `groups`. Spikes have the same scale in the whole picture.
+    fn scale(&self, groups: &[&LaneGroup]) -> Option<Scale> {
+        let lanes = groups.iter().flat_map(|group| &group.lanes);
+        let end = lanes.map(Lane::end).fold(0.0, f64::max);
         if end <= 0.0 {
             return None;
         }
@@ -173,7 +198,8 @@ impl Lanes {
         // The smallest round step that needs at most eight intervals.
         let power = 10_f64.powf((end / 8.0).log10().floor());
         let mut steps = [1.0, 2.0, 5.0, 10.0].into_iter().map(|digit| digit * power);
-        let spikes = lanes().flat_map(|lane| &lane.spikes);
+        let all_lanes = self.groups.iter().flat_map(|group| &group.lanes);
+        let spikes = all_lanes.flat_map(|lane| &lane.spikes);
         Some(Scale {
             end,
             step: steps.find(|&step| 8.0 * step >= end)?,
@@ -185,7 +211,7 @@ impl Lanes {
     fn draw_legend(&self, out: &mut String) -> f64 {
         let (mut x, mut y) = (MARGIN, MARGIN);
         for &(tone, meaning) in self.legend {
-            let width = 36.0 + LETTER * meaning.len() as f64;
+            let width = 44.0 + LETTER * meaning.len() as f64;
             if x + width > WIDTH {
                 (x, y) = (MARGIN, y + BAR);
             }
@@ -199,9 +225,13 @@ impl Lanes {
 
 /// Draws a lane whose upper edge is `top`. Returns its lower edge.
 fn draw_lane(lane: &Lane, scale: Scale, top: f64, out: &mut String) -> f64 {
-    let height = if lane.spikes.is_empty() { BAR } else { SPIKE };
+    let (height, gap) = if lane.spikes.is_empty() {
+        (BAR, LINE - BAR)
+    } else {
+        (SPIKE, BELOW_SPIKES)
+    };
     let (middle, base) = (top + height / 2.0, top + height);
-    let bottom = base + LINE - BAR;
+    let bottom = base + gap;
 
     let grid = scale
         .ticks()
@@ -209,6 +239,9 @@ fn draw_lane(lane: &Lane, scale: Scale, top: f64, out: &mut String) -> f64 {
     *out += &path("rule", &grid.collect::<String>());
     *out += &text("", MARGIN, middle + 4.5, &lane.name);
     *out += &text("", RIGHT + 14.0, middle + 4.5, &lane.outcome);
+    if !lane.remark.is_empty() {
+        *out += &text("soft", RIGHT + 14.0, middle + 22.0, &lane.remark);
+    }
 
     for segment in &lane.segments {
         let from = scale.x(segment.from);
@@ -275,6 +308,7 @@ mod tests {
         };
         let lanes = Lanes {
             axis: "s",
+            time_scale: TimeScale::Shared,
             legend: &[],
             groups: vec![group],
         };
@@ -299,5 +333,27 @@ mod tests {
             "{svg}"
         );
         assert_eq!(drawn(Vec::new()), None);
+    }
+
+    #[test]
+    fn group_with_its_own_axis_fills_the_width() {
+        let group = |end| LaneGroup {
+            title: String::new(),
+            lanes: vec![Lane {
+                segments: vec![Segment::new(0.0, end, Tone::Good)],
+                ..Lane::default()
+            }],
+        };
+        for (time_scale, axes) in [(TimeScale::Shared, 1), (TimeScale::PerGroup, 2)] {
+            let lanes = Lanes {
+                axis: "seconds",
+                time_scale,
+                legend: &[],
+                groups: vec![group(0.4), group(4.0)],
+            };
+            let svg = lanes.svg("title").unwrap();
+            assert_eq!(svg.matches(">seconds<").count(), axes);
+            assert_eq!(svg.matches("width=\"429.0\"").count(), axes);
+        }
     }
 }
