@@ -42,6 +42,8 @@ struct Lirs {
     capacity: Capacity,
     /// The size of the key that has entered since the last eviction. It is no part of the cache size.
     newest_bytes: u64,
+    /// The size of all keys when a new key last made the cache overflow. `u64::MAX` until then.
+    overflow_bytes: u64,
     /// The most bytes of LIR keys.
     lir_limit: u64,
     hir_share: f64,
@@ -53,6 +55,7 @@ fn open(settings: PolicySettings) -> Box<dyn EvictionPolicy> {
         uses: 0,
         capacity: Capacity::default(),
         newest_bytes: 0,
+        overflow_bytes: u64::MAX,
         lir_limit: u64::MAX,
         hir_share: settings.parameters.get(HIR_SHARE),
     })
@@ -64,7 +67,8 @@ impl Lirs {
             .lists
             .resident_bytes()
             .saturating_sub(self.newest_bytes);
-        let size = self.capacity.bytes(held);
+        // HIR keys get so small a share that a capacity which is overestimated by 1 % would leave them no room.
+        let size = self.capacity.bytes(held).min(self.overflow_bytes);
         self.lir_limit = size.saturating_sub(share_of(size, self.hir_share).max(1));
     }
 
@@ -143,6 +147,7 @@ impl EvictionPolicy for Lirs {
 
     fn set_capacity(&mut self, bytes: u64) {
         self.capacity.set(bytes);
+        self.overflow_bytes = u64::MAX;
         self.update_lir_limit();
     }
 
@@ -153,6 +158,9 @@ impl EvictionPolicy for Lirs {
                 return kit::any_key(keys, steps);
             }
             self.capacity.note_full();
+            if self.newest_bytes > 0 {
+                self.overflow_bytes = self.lists.resident_bytes();
+            }
             self.update_lir_limit();
             if self.demote() {
                 continue;
