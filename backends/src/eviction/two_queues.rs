@@ -74,8 +74,9 @@ impl TwoQueues {
 impl EvictionPolicy for TwoQueues {
     fn enter(&mut self, new: Candidate) -> u16 {
         self.place_newest();
+        // The engine can announce a key twice, for example after a fetch. It must not lose its place in Am then.
         self.destination = match self.lists.find(new.key) {
-            Some((_, A1_OUT)) => AM,
+            Some((_, A1_OUT | AM)) => AM,
             _ => A1_IN,
         };
         self.lists.insert(NEWEST, &new, ());
