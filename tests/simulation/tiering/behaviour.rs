@@ -372,7 +372,14 @@ fn each_policy_keeps_the_values_in_memory_that_are_used_all_the_time() {
     for policy in cases_by_depth(1, policies) {
         let mut rig = Rig::new(&format!("tiered-policy {policy}"));
         rig.fill(0..5);
-        for number in 5..200 {
+
+        // 2Q ignores hits until a key has left and has come back, so its fetches count only after a warm-up.
+        let warm_up = if policy == "2q" { 200 } else { 0 };
+        let mut warm_up_fetches = 0;
+        for number in 5..warm_up + 200 {
+            if number == warm_up {
+                warm_up_fetches = rig.metric("tiered_total_fetches");
+            }
             // `lrm` counts only changes as a use. The access clock counts seconds.
             let used = (0..5).map(|hot| format!("SETRANGE k{hot} 0 0"));
             rig.node.ask_all(rig.conn, &used.collect::<Vec<_>>());
@@ -382,13 +389,8 @@ fn each_policy_keeps_the_values_in_memory_that_are_used_all_the_time() {
         }
         assert!(rig.metric("tiered_entries") > 100, "{policy}");
         // Without a preference, about 12 of the uses would find their value cold.
-        let fetches = rig.metric("tiered_total_fetches");
-        // 2Q ignores hits until a key has left once and has come back.
-        let by_design = if policy == "2q" { 5 } else { 0 };
-        assert!(
-            fetches <= by_design + 2,
-            "{policy}: {fetches} values were fetched"
-        );
+        let fetches = rig.metric("tiered_total_fetches") - warm_up_fetches;
+        assert!(fetches <= 2, "{policy}: {fetches} values were fetched");
     }
 }
 
