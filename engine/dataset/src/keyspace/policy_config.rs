@@ -121,7 +121,7 @@ pub(super) fn parameters_of(entry: &PolicyEntry, settings: &PolicyParameters) ->
 pub struct PolicyConfigError {
     /// The name of the directive.
     pub directive: &'static str,
-    /// What is wrong, and what would be accepted.
+    /// The message for the operator. It names the invalid value and the accepted ones, so that they can correct it.
     pub reason: String,
 }
 
