@@ -20,7 +20,6 @@ use dovetail_backends::disk::SystemDisk;
 use dovetail_backends::lazyfree::Lazyfree;
 use dovetail_backends::resolver::Resolver;
 use dovetail_backends::sys::eventfd::Waker;
-use dovetail_backends::sys::lua::open_for_debugger;
 use dovetail_backends::sys::memory::MappedPages;
 use dovetail_backends::sys::{alloc, clock, entropy, process as system};
 use dovetail_cluster::ClusterBus;
@@ -207,7 +206,7 @@ fn engine(
         replication_links,
         cluster,
         clock_ns: clock::clock_ns,
-        open_debugger: Some(open_for_debugger),
+        debugs_scripts: true,
     };
     Ok(Engine::new(options)?)
 }

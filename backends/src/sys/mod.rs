@@ -19,7 +19,6 @@ pub mod file_ring;
 #[cfg(test)]
 mod filter;
 pub(crate) mod inherited;
-pub mod lua;
 pub mod memory;
 pub mod poll;
 pub mod process;

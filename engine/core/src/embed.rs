@@ -69,7 +69,7 @@ impl EngineOptions {
             replication_links: Vec::new(),
             cluster: None,
             clock_ns: || 0,
-            open_debugger: None,
+            debugs_scripts: false,
         }
     }
 

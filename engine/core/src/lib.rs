@@ -76,7 +76,6 @@ use dovetail_base::{ConnId, Micros, Now};
 use dovetail_cluster::ClusterBus;
 use dovetail_command::{Module, Propagation, Spec};
 use dovetail_config::Config;
-use dovetail_lua::OpenLua;
 use dovetail_memory::PageSource;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::cold::ColdStore;
@@ -136,8 +135,8 @@ pub struct EngineOptions {
     pub cluster: Option<Box<ClusterBus>>,
     /// The clock that measures how long commands take.
     pub clock_ns: MonotonicClock,
-    /// Opens the Lua states of the script debugger. `None`: scripts cannot be debugged.
-    pub open_debugger: Option<OpenLua>,
+    /// Whether clients may use SCRIPT DEBUG, which holds a script until its client sends the next command.
+    pub debugs_scripts: bool,
 }
 
 impl std::fmt::Debug for EngineOptions {

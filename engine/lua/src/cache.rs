@@ -1,7 +1,7 @@
 //! The script cache: sources, their SHA1 names, the Lua VM with the compiled scripts, and the state of the running
 //! script.
 
-use super::debugger::{Debugged, OpenLua};
+use super::debugger::Debugger;
 use super::exchange::{Resume, Yield};
 use super::functions::Functions;
 use super::lua_vm::{Environment, LuaVm, NO_VM};
@@ -68,8 +68,8 @@ pub struct Scripts {
     pub busy: Option<BusyScript>,
     /// How many scripts of EVAL were evicted.
     pub evicted: u64,
-    /// The function that opens a Lua state for SCRIPT DEBUG. `None` if scripts cannot be debugged.
-    open_for_debugger: Option<OpenLua>,
+    /// Whether scripts can be debugged.
+    has_debugger: bool,
 }
 
 impl Scripts {
@@ -93,15 +93,15 @@ impl Scripts {
             unknown_command: None,
             busy: None,
             evicted: 0,
-            open_for_debugger: None,
+            has_debugger: false,
         }
     }
 
-    /// Sets the function that opens a Lua state for SCRIPT DEBUG.
+    /// Sets whether SCRIPT DEBUG is allowed.
     #[must_use]
-    pub fn with_debugger(self, open: Option<OpenLua>) -> Self {
+    pub fn with_debugger(self, has_debugger: bool) -> Self {
         Self {
-            open_for_debugger: open,
+            has_debugger,
             ..self
         }
     }
@@ -109,7 +109,7 @@ impl Scripts {
     /// Whether scripts can be debugged.
     #[must_use]
     pub const fn has_debugger(&self) -> bool {
-        self.open_for_debugger.is_some()
+        self.has_debugger
     }
 
     /// How many scripts are cached.
@@ -383,8 +383,9 @@ impl Scripts {
     /// # Errors
     /// The error for the client.
     pub fn vm_for_debugger(&mut self, run: &ScriptRun) -> Result<Box<LuaVm>, &'static str> {
-        let open = self.open_for_debugger;
-        let open = open.ok_or("ERR The Lua debugger is not available")?;
+        if !self.has_debugger {
+            return Err("ERR The Lua debugger is not available");
+        }
         let Callee::Script(id) = run.callee else {
             return Err("ERR Functions cannot be debugged, only scripts");
         };
@@ -392,11 +393,8 @@ impl Scripts {
         let source = source.ok_or("ERR the script is not in the cache any more")?;
         let code_start = shebang::read(&source).map_or(0, |(_, code_start)| code_start);
 
-        let debugged = Debugged {
-            open,
-            source: source.clone(),
-        };
-        let mut vm = Box::new(LuaVm::start(Environment::Scripts, Some(debugged)).ok_or(NO_VM)?);
+        let debugger = Debugger::new(&source);
+        let mut vm = Box::new(LuaVm::start(Environment::Scripts, Some(debugger)).ok_or(NO_VM)?);
         vm.set_source(&source[code_start..]);
         if vm.resume(Resume::Compile { id }) != Some(Yield::Compiled) {
             return Err(NO_VM);
@@ -465,7 +463,7 @@ impl Scripts {
         *self = Self {
             evicted: self.evicted,
             may_call_debug: self.may_call_debug,
-            open_for_debugger: self.open_for_debugger,
+            has_debugger: self.has_debugger,
             functions: std::mem::replace(&mut self.functions, functions),
             ..Self::new(self.seed)
         };

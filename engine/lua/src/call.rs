@@ -1,134 +1,198 @@
 //! How the Rust functions that scripts can call are defined, and how they read their arguments.
 
-use super::lua_vm::memory_left;
-use super::raise;
-use dovetail_base::general::format_general;
-use mlua::{BorrowedBytes, IntoLuaMulti, Lua, MultiValue, Table, Value};
+use crate::api::{Api, Lua};
+use crate::numbers::{LUA_DIGITS, write_general};
+use crate::raise::{self, Error, Result};
+use crate::sys::{self, Return, Table, Value};
+use std::borrow::Cow;
 
 /// An output of a library function up to this many bytes needs no check.
 const SHORT_OUTPUT_BYTES: usize = 64 << 10;
 
-/// One call of a Rust function by a script.
-pub(super) struct Call<'c> {
-    pub(super) lua: &'c Lua,
-    pub(super) args: &'c MultiValue,
-    /// The name of the function in errors.
-    pub(super) name: &'static str,
-}
-
-/// Adds the function `name` to `table`. `run` is a pointer, because mlua compiles 2 KB of code for each type of
-/// closure.
-pub(super) fn define<R: IntoLuaMulti + 'static>(
-    lua: &Lua,
-    table: &Table,
-    name: &'static str,
-    run: fn(&Call<'_>) -> mlua::Result<R>,
-) -> mlua::Result<()> {
-    let run = move |lua: &Lua, args: MultiValue| run(&Call::new(lua, &args, name));
-    table.raw_set(name, lua.create_function(run)?)
-}
+/// A Rust function that scripts can call.
+pub(super) type Native<'a> = sys::Native<Api<'a>>;
 
 /// An `index` counts the arguments from 0. A `position` counts them from 1, as Lua's errors do.
-impl<'c> Call<'c> {
-    pub(super) const fn new(lua: &'c Lua, args: &'c MultiValue, name: &'static str) -> Self {
-        Self { lua, args, name }
+impl<'a> Lua<'a> {
+    /// Adds the field `name` to `table`, with the value that `push_value` pushes.
+    pub(super) fn define_with(
+        &self,
+        table: Table<'_>,
+        name: &str,
+        push_value: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
+        self.push(Value::String(name.as_bytes()));
+        push_value()?;
+        Ok(table.set()?)
+    }
+
+    /// Adds fields to `table`.
+    pub(super) fn define_values(
+        &self,
+        table: Table<'_>,
+        fields: &[(&str, Value<'_>)],
+    ) -> Result<()> {
+        for &(name, value) in fields {
+            self.push(Value::String(name.as_bytes()));
+            self.push(value);
+            table.set()?;
+        }
+        Ok(())
+    }
+
+    /// Adds functions to `table`.
+    pub(super) fn define(&self, table: Table<'_>, functions: &[(&str, Native<'a>)]) -> Result<()> {
+        for &(name, native) in functions {
+            self.push(Value::String(name.as_bytes()));
+            self.push_native(native);
+            table.set()?;
+        }
+        Ok(())
+    }
+
+    /// Replaces functions of Lua's own libraries in `table` by guards, which can pass a call on to them.
+    pub(super) fn guard(&self, table: Table<'_>, guards: &[(&str, Native<'a>)]) -> Result<()> {
+        for &(name, native) in guards {
+            self.push(Value::String(name.as_bytes()));
+            self.push_field(table, name.as_bytes());
+            self.push_guard(native);
+            table.set()?;
+        }
+        Ok(())
+    }
+
+    /// Pushes the field `name` of `table`.
+    pub(super) fn push_field(&self, table: Table<'_>, name: &[u8]) {
+        self.push(Value::String(name));
+        table.get();
+    }
+
+    /// Ends a function with one result.
+    #[inline]
+    #[expect(
+        clippy::unnecessary_wraps,
+        reason = "it is the last expression of a function"
+    )]
+    pub(super) fn result(&self, value: Value<'_>) -> Result<Return> {
+        self.push(value);
+        Ok(Return::Values(1))
     }
 
     /// An argument, unless it is missing or nil.
-    pub(super) fn given(&self, index: usize) -> Option<&'c Value> {
-        self.args.get(index).filter(|value| !value.is_nil())
+    #[inline]
+    pub(super) fn given(&self, index: usize) -> Option<Value<'_>> {
+        self.arg(index).filter(|value| !matches!(value, Value::Nil))
     }
 
     /// An argument that is a number, or a string with a number.
-    pub(super) fn number(&self, index: usize) -> mlua::Result<f64> {
-        let given = self.args.get(index);
-        given
-            .and_then(to_number)
-            .ok_or_else(|| self.wrong_type(index, "number", given))
+    #[inline]
+    pub(super) fn number(&self, index: usize) -> Result<f64> {
+        self.arg_as_number(index)
+            .ok_or_else(|| self.wrong_type(index, "number"))
     }
 
     /// Like [`Self::number`], but the argument may be missing or nil.
-    pub(super) fn optional(&self, index: usize) -> mlua::Result<Option<f64>> {
+    #[inline]
+    pub(super) fn optional(&self, index: usize) -> Result<Option<f64>> {
         self.given(index).map(|_| self.number(index)).transpose()
     }
 
     /// An argument that is a string, or a number, which is then formatted.
-    pub(super) fn string(&self, index: usize) -> mlua::Result<BorrowedBytes> {
-        match self.args.get(index) {
-            Some(Value::String(text)) => Ok(text.as_bytes()),
-            given => match given.and_then(as_bytes) {
-                Some(digits) => Ok(self.lua.create_string(digits)?.as_bytes()),
-                None => Err(self.wrong_type(index, "string", given)),
-            },
+    #[inline]
+    pub(super) fn string(&self, index: usize) -> Result<Cow<'_, [u8]>> {
+        let text = self.arg(index).and_then(as_bytes);
+        text.ok_or_else(|| self.wrong_type(index, "string"))
+    }
+
+    /// An argument that is a table.
+    #[inline]
+    pub(super) fn table(&self, index: usize) -> Result<Table<'_>> {
+        match self.arg(index) {
+            Some(Value::Table(table)) => Ok(table),
+            _ => Err(self.wrong_type(index, "table")),
         }
     }
 
     /// The error for a bad argument.
-    pub(super) fn bad(&self, position: usize, complaint: &str) -> mlua::Error {
-        raise::bad_argument(self.lua, position, self.name, complaint)
+    pub(super) fn bad(&self, position: usize, complaint: &str) -> Error {
+        raise::bad_argument(self, position, complaint)
     }
 
-    /// The error for an argument of a wrong type. `given` is `None` if the argument is missing.
-    pub(super) fn wrong_type(
-        &self,
-        index: usize,
-        expected: &str,
-        given: Option<&Value>,
-    ) -> mlua::Error {
-        let given = given.map_or("no value", raise::type_name);
+    /// The error for an argument that is missing or has a wrong type.
+    #[cold]
+    pub(super) fn wrong_type(&self, index: usize, expected: &str) -> Error {
+        let given = self.arg(index).map_or("no value", type_name);
         self.bad(index + 1, &format!("{expected} expected, got {given}"))
     }
-}
 
-/// Returns an error if `out` is too long. Without this limit, encoding a table that contains itself would never end.
-pub(super) fn check_output(lua: &Lua, out: &[u8]) -> mlua::Result<()> {
-    // The output is then copied into a string of Lua.
-    if out.len() > SHORT_OUTPUT_BYTES && out.len() > memory_left(lua)? / 2 {
-        return Err(raise::text(lua, "not enough memory"));
+    /// Returns an error if the heap has outgrown its limit. A function that creates many values calls this as it goes.
+    #[inline]
+    pub(super) fn check_memory(&self) -> Result<()> {
+        if self.heap().is_over_limit() {
+            return Err(sys::Refusal::OutOfMemory.into());
+        }
+        Ok(())
     }
-    Ok(())
+
+    /// Returns an error if `out` is too long. Without this limit, encoding a table that contains itself would never
+    /// end.
+    #[inline]
+    pub(super) fn check_output(&self, out: &[u8]) -> Result<()> {
+        // The output is then copied into a string of Lua.
+        if out.len() > SHORT_OUTPUT_BYTES && out.len() > self.heap().left() / 2 {
+            return Err(raise::text(self, "not enough memory"));
+        }
+        Ok(())
+    }
 }
 
-/// A Lua number as a double; `None` for any other value.
-pub(super) fn double(value: &Value) -> Option<f64> {
+/// The Lua name of a value's type.
+pub(super) const fn type_name(value: Value<'_>) -> &'static str {
     match value {
-        Value::Integer(value) => Some(*value as f64),
-        Value::Number(value) => Some(*value),
+        Value::Nil => "nil",
+        Value::Boolean(_) => "boolean",
+        Value::Number(_) => "number",
+        Value::String(_) => "string",
+        Value::Null => "userdata",
+        Value::Table(_) => "table",
+        Value::Function(_) => "function",
+        Value::Thread(_) => "thread",
+    }
+}
+
+/// The address that identifies a table, a function or a coroutine; 0 for other values.
+pub(super) fn address(value: Value<'_>) -> usize {
+    match value {
+        Value::Table(table) => table.address(),
+        Value::Function(object) | Value::Thread(object) => object.address(),
+        _ => 0,
+    }
+}
+
+/// Whether a value counts as true in a condition.
+pub(super) const fn is_true(value: Value<'_>) -> bool {
+    !matches!(value, Value::Nil | Value::Boolean(false))
+}
+
+/// A string, or a number converted to a string.
+#[inline]
+pub(super) fn as_bytes(value: Value<'_>) -> Option<Cow<'_, [u8]>> {
+    match value {
+        Value::String(text) => Some(Cow::Borrowed(text)),
+        Value::Number(number) => {
+            let mut digits = Vec::new();
+            write_general(&mut digits, number, LUA_DIGITS);
+            Some(Cow::Owned(digits))
+        }
         _ => None,
     }
 }
 
-/// A string, or a number converted to a string.
-pub(super) fn as_bytes(value: &Value) -> Option<Vec<u8>> {
+/// A number, or a string with a decimal number. Unlike Lua, `redis.*` and `math.random` accept no hexadecimal numbers.
+pub(super) fn to_decimal(value: Value<'_>) -> Option<f64> {
     match value {
-        Value::String(text) => Some(text.as_bytes().to_vec()),
-        other => double(other).map(|number| format_general(number, 14).into_bytes()),
-    }
-}
-
-/// A number, or a string that Lua converts to one: decimal or hexadecimal, with optional spaces around it.
-pub(super) fn to_number(value: &Value) -> Option<f64> {
-    let Value::String(text) = value else {
-        return double(value);
-    };
-    let text = text.to_str().ok()?;
-    let text = text.trim_matches([' ', '\t', '\n', '\r', '\u{b}', '\u{c}']);
-    let (sign, digits) = match text.as_bytes().first()? {
-        b'-' => (-1.0, &text[1..]),
-        b'+' => (1.0, &text[1..]),
-        _ => (1.0, text),
-    };
-    if let Some(hex) = digits.strip_prefix("0x").or(digits.strip_prefix("0X")) {
-        return Some(sign * u64::from_str_radix(hex, 16).ok()? as f64);
-    }
-    let value: f64 = digits.parse().ok()?;
-    (!digits.starts_with(['+', '-'])).then_some(sign * value)
-}
-
-/// Like [`to_number`], with the syntax of Rust, which has no hexadecimal numbers. `redis.*` and `math.random` use it.
-pub(super) fn to_decimal(value: &Value) -> Option<f64> {
-    match value {
-        Value::String(text) => text.to_str().ok()?.trim().parse().ok(),
-        other => double(other),
+        Value::String(text) => std::str::from_utf8(text).ok()?.trim().parse().ok(),
+        Value::Number(number) => Some(number),
+        _ => None,
     }
 }

@@ -1,18 +1,18 @@
 //! Conversion between RESP and Lua: replies of commands to Lua values, and results of scripts to
 //! replies.
 
-use super::call::{as_bytes, double};
-use super::exchange::{NestedErrors, ScriptOutcome};
+use crate::api::Lua;
+use crate::call::is_true;
+use crate::exchange::{NestedErrors, ScriptOutcome};
+use crate::numbers::truncated;
+use crate::raise::Result;
+use crate::stored::Stored;
+use crate::sys::{Refusal, Table, Value};
 use dovetail_resp::{Protocol, Reply};
-use mlua::{Lua, LuaString, Table, Value};
+use std::convert::Infallible;
 
-/// How many references to Lua values the conversion may hold at a time: one for each enclosing array, and
-/// [`PAIR_VALUES`] for each enclosing map or set. Lua's stack has room for 8000, and the VM always holds a few
-/// dozen.
-const VALUES_HELD_MAX: usize = 7900;
-/// The references held for a map or set: the table, the current key and value, and the key from which the iteration
-/// continues.
-const PAIR_VALUES: usize = 4;
+/// The slots of Lua's stack that writing one table needs: for its field `map`, a key and a value.
+const TABLE_SLOTS: usize = 3;
 /// The steps for reading one value of the reply from its table, and writing it.
 const VALUE_STEPS: usize = 3;
 /// The further steps for a table, in which all special fields are looked up.
@@ -24,66 +24,6 @@ const TOO_DEEP_STEPS: usize = VALUE_STEPS << 15;
 /// How long the reply of a script may be, in bytes. The last string may exceed it.
 const REPLY_BYTES_MAX: usize = 1 << 30;
 
-/// Lua strings for the names of special table fields, created once.
-pub(super) struct FieldNames {
-    ok: LuaString,
-    err: LuaString,
-    double: LuaString,
-    map: LuaString,
-    set: LuaString,
-    big_number: LuaString,
-    verbatim: LuaString,
-    string: LuaString,
-    format: LuaString,
-    counted: LuaString,
-}
-
-impl FieldNames {
-    pub(super) fn new(lua: &Lua) -> mlua::Result<Self> {
-        Ok(Self {
-            ok: lua.create_string("ok")?,
-            err: lua.create_string("err")?,
-            double: lua.create_string("double")?,
-            map: lua.create_string("map")?,
-            set: lua.create_string("set")?,
-            big_number: lua.create_string("big_number")?,
-            verbatim: lua.create_string("verbatim_string")?,
-            string: lua.create_string("string")?,
-            format: lua.create_string("format")?,
-            counted: lua.create_string("ignore_error_stats_update")?,
-        })
-    }
-
-    /// The string in the field `err` of a Lua table, if there is one.
-    pub(super) fn err_of(&self, table: &Table) -> Option<LuaString> {
-        string_field(table, &self.err)
-    }
-
-    /// The field `err` of a Lua table that a script has raised as an error; a number is converted to text.
-    pub(super) fn raised_err(&self, table: &Table) -> Option<Vec<u8>> {
-        as_bytes(&table.raw_get(&self.err).ok()?)
-    }
-
-    /// Whether the error in this Lua table is marked as already counted in the error statistics.
-    pub(super) fn is_counted(&self, table: &Table) -> bool {
-        table.raw_get::<bool>(&self.counted).unwrap_or(false)
-    }
-}
-
-fn string_field(table: &Table, name: &LuaString) -> Option<LuaString> {
-    match table.raw_get::<Value>(name) {
-        Ok(Value::String(text)) => Some(text),
-        _ => None,
-    }
-}
-
-fn table_field(table: &Table, name: &LuaString) -> Option<Table> {
-    match table.raw_get::<Value>(name) {
-        Ok(Value::Table(inner)) => Some(inner),
-        _ => None,
-    }
-}
-
 /// A reader for a RESP reply.
 pub(super) struct Wire<'a> {
     pub(super) rest: &'a [u8],
@@ -92,7 +32,8 @@ pub(super) struct Wire<'a> {
 impl<'a> Wire<'a> {
     /// Reads the type byte of the next reply, and the rest of its line.
     pub(super) fn line(&mut self) -> (u8, &'a [u8]) {
-        let end = memchr::memchr(b'\r', self.rest).unwrap_or(self.rest.len());
+        let end = self.rest.iter().position(|byte| *byte == b'\r');
+        let end = end.unwrap_or(self.rest.len());
         debug_assert!(
             self.rest[end..].starts_with(b"\r\n"),
             "a line of a reply has no end"
@@ -129,145 +70,136 @@ fn integer(text: &[u8]) -> i64 {
     number.unwrap_or(0)
 }
 
-/// Converts the reply of a command to a Lua value. The engine wrote the reply, so it is well formed.
-pub(super) fn from_reply(lua: &Lua, fields: &FieldNames, bytes: &[u8]) -> mlua::Result<Value> {
+/// Pushes the reply of a command as a script sees it. The engine wrote the reply, so it is well formed.
+#[inline]
+pub(super) fn push_reply(lua: &Lua<'_>, bytes: &[u8]) -> Result<()> {
     let mut wire = Wire { rest: bytes };
-    let value = read(lua, fields, &mut wire)?;
+    push_next(lua, &mut wire)?;
     // Replies to a script never contain RESP3 push messages.
     debug_assert!(
         wire.rest.is_empty() || wire.rest.starts_with(b">"),
         "the script would not see the end of the reply: {}",
         wire.rest.escape_ascii()
     );
-    Ok(value)
+    Ok(())
 }
 
-/// Reads one RESP value from `wire`, and returns it as a script sees it.
-fn read(lua: &Lua, fields: &FieldNames, wire: &mut Wire<'_>) -> mlua::Result<Value> {
+/// Reads one RESP value from `wire`, and pushes it.
+fn push_next(lua: &Lua<'_>, wire: &mut Wire<'_>) -> Result<()> {
     let (kind, text) = wire.line();
-    let table_with = |name: &LuaString, value: Value| {
-        let table = lua.create_table_with_capacity(0, 1)?;
-        table.raw_set(name, value)?;
-        Ok(Value::Table(table))
-    };
-    let string = |bytes: &[u8]| Ok::<_, mlua::Error>(Value::String(lua.create_string(bytes)?));
-    let len = || usize::try_from(integer(text)).unwrap_or(0);
+    let len = || usize::try_from(integer(text)).ok();
 
     match kind {
-        b':' => Ok(Value::Number(integer(text) as f64)),
-        b'$' => match usize::try_from(integer(text)) {
-            Ok(len) => string(wire.take(len)),
-            Err(_) => Ok(Value::Boolean(false)),
+        b':' => lua.push(Value::Number(integer(text) as f64)),
+        b'$' => match len() {
+            Some(len) => lua.push(Value::String(wire.take(len))),
+            None => lua.push(Value::Boolean(false)),
         },
-        b'+' => table_with(&fields.ok, string(text)?),
-        b'-' => table_with(&fields.err, string(text)?),
-        b'*' | b'>' => match usize::try_from(integer(text)) {
-            Ok(len) => {
-                let table = lua.create_table_with_capacity(len, 0)?;
-                for index in 1..=len {
-                    table.raw_seti(index, read(lua, fields, wire)?)?;
-                }
-                Ok(Value::Table(table))
-            }
-            Err(_) => Ok(Value::Boolean(false)),
+        b'*' | b'>' => match len() {
+            Some(len) => push_array(lua, wire, len)?,
+            None => lua.push(Value::Boolean(false)),
         },
-        b'#' => Ok(Value::Boolean(text == b"t")),
+        b'+' => Stored::Ok.push_with_value(lua, Value::String(text))?,
+        b'-' => Stored::Err.push_with_value(lua, Value::String(text))?,
+        b'#' => lua.push(Value::Boolean(text == b"t")),
         b',' => {
             let text = std::str::from_utf8(text).unwrap_or("0");
-            table_with(&fields.double, Value::Number(text.parse().unwrap_or(0.0)))
+            Stored::Double.push_with_value(lua, Value::Number(text.parse().unwrap_or(0.0)))?;
         }
-        b'(' => table_with(&fields.big_number, string(text)?),
-        b'=' => table_with(&fields.verbatim, read_verbatim(lua, fields, wire, len())?),
-        b'%' => table_with(&fields.map, read_pairs(lua, fields, wire, len(), read)?),
-        b'~' => {
-            let is_member = |_: &Lua, _: &FieldNames, _: &mut Wire<'_>| Ok(Value::Boolean(true));
-            table_with(
-                &fields.set,
-                read_pairs(lua, fields, wire, len(), is_member)?,
-            )
+        b'(' => Stored::BigNumber.push_with_value(lua, Value::String(text))?,
+        b'=' => {
+            let whole = wire.take(len().unwrap_or(0));
+            Stored::Verbatim.push_wrapped(lua, || push_verbatim(lua, whole))?;
         }
+        b'%' => Stored::Map.push_wrapped(lua, || push_pairs(lua, wire, len(), push_next))?,
+        b'~' => Stored::Set.push_wrapped(lua, || push_pairs(lua, wire, len(), push_true))?,
         b'|' => {
             // Skip the attribute, and read the reply after it.
-            let _attribute = read_pairs(lua, fields, wire, len(), read)?;
-            read(lua, fields, wire)
+            push_pairs(lua, wire, len(), push_next)?;
+            lua.pop_with(|_attribute| ());
+            push_next(lua, wire)?;
         }
-        _ => Ok(Value::Nil),
+        _ => lua.push(Value::Nil),
     }
+    Ok(())
 }
 
-/// Reads a verbatim string of `len` bytes, as a table with its format and its text.
-fn read_verbatim(
-    lua: &Lua,
-    fields: &FieldNames,
-    wire: &mut Wire<'_>,
-    len: usize,
-) -> mlua::Result<Value> {
+fn push_array(lua: &Lua<'_>, wire: &mut Wire<'_>, len: usize) -> Result<()> {
+    lua.push_table(len, 0, |table| {
+        for index in 1..=len {
+            push_next(lua, wire)?;
+            table.set_index(index)?;
+        }
+        Ok(())
+    })
+}
+
+/// Pushes a verbatim string as a table with its format and its text.
+fn push_verbatim(lua: &Lua<'_>, whole: &[u8]) -> Result<()> {
     const FORMAT_BYTES: usize = 3;
-    let whole = wire.take(len);
     debug_assert_eq!(
         whole.get(FORMAT_BYTES),
         Some(&b':'),
         "a verbatim string begins with its format"
     );
-    let format = whole.get(..FORMAT_BYTES).unwrap_or_default();
-    let text = whole.get(FORMAT_BYTES + 1..).unwrap_or_default();
-
-    let table = lua.create_table_with_capacity(0, 2)?;
-    table.raw_set(&fields.format, lua.create_string(format)?)?;
-    table.raw_set(&fields.string, lua.create_string(text)?)?;
-    Ok(Value::Table(table))
+    let format = Value::String(whole.get(..FORMAT_BYTES).unwrap_or_default());
+    let text = Value::String(whole.get(FORMAT_BYTES + 1..).unwrap_or_default());
+    lua.push_table(0, 2, |table| {
+        lua.define_values(table, &[("format", format), ("string", text)])
+    })
 }
 
-/// Reads `len` keys into a table. After each key, `read_value` provides its value.
-fn read_pairs(
-    lua: &Lua,
-    fields: &FieldNames,
+/// Reads `len` keys into a new table. After each key, `push_value` provides its value.
+fn push_pairs(
+    lua: &Lua<'_>,
     wire: &mut Wire<'_>,
-    len: usize,
-    read_value: impl Fn(&Lua, &FieldNames, &mut Wire<'_>) -> mlua::Result<Value>,
-) -> mlua::Result<Value> {
-    let table = lua.create_table_with_capacity(0, len)?;
-    for _ in 0..len {
-        let key = read(lua, fields, wire)?;
-        let value = read_value(lua, fields, wire)?;
-        if !key.is_nil() {
-            table.raw_set(key, value)?;
+    len: Option<usize>,
+    push_value: fn(&Lua<'_>, &mut Wire<'_>) -> Result<()>,
+) -> Result<()> {
+    let len = len.unwrap_or(0);
+    lua.push_table(0, len, |table| {
+        for _ in 0..len {
+            push_next(lua, wire)?;
+            push_value(lua, wire)?;
+            match table.set() {
+                // Lua has no way to show a null as a key.
+                Ok(()) | Err(Refusal::NilKey) => {}
+                Err(refusal) => return Err(refusal.into()),
+            }
         }
-    }
-    Ok(Value::Table(table))
+        Ok(())
+    })
 }
 
-/// Truncates a double to an integer as x86 does: a value out of range becomes the lowest integer.
-#[expect(
-    clippy::cast_possible_truncation,
-    reason = "drops the fraction after a check of the range"
-)]
-pub(super) fn truncated(value: f64) -> i64 {
-    if value > -9.3e18 && value < 9_223_372_036_854_775_808.0 {
-        value as i64
-    } else {
-        i64::MIN
-    }
+/// The value of each member of a set.
+#[expect(clippy::unnecessary_wraps, reason = "it stands in for `push_next`")]
+fn push_true(lua: &Lua<'_>, _: &mut Wire<'_>) -> Result<()> {
+    lua.push(Value::Boolean(true));
+    Ok(())
 }
 
-/// Writes the result of a script to the reply; `seen` is the protocol that the script has chosen. The reply is an
-/// error if it takes `steps` steps or more. Also returns the errors inside the reply.
+/// Whether the error in this table is marked as already counted in the error statistics.
+pub(super) fn is_counted(lua: &Lua<'_>, error: Table<'_>) -> bool {
+    Stored::Counted.with_field(lua, error, is_true)
+}
+
+/// Writes the result of a script to the reply. The reply is an error if it takes `steps` steps or more. Also returns
+/// the errors inside the reply.
 pub(super) fn to_reply(
-    value: &Value,
-    script_protocol: Protocol,
-    fields: &FieldNames,
+    lua: &Lua<'_>,
+    value: Value<'_>,
     steps: usize,
     reply: &mut Reply<'_>,
 ) -> (ScriptOutcome, NestedErrors) {
     reply.buf.limit(REPLY_BYTES_MAX.min(reply.buf.most()));
     let mut writer = Writer {
-        script_protocol,
-        fields,
+        lua,
+        script_protocol: lua.link().buffers.protocol.get(),
         reply,
         left: steps.min(REPLY_STEPS_MAX),
         nested: NestedErrors::default(),
     };
-    writer.write(value, 0);
+    writer.write(value);
 
     if writer.left == 0 || writer.reply.buf.is_cut() {
         let line: &[u8] = if writer.left == 0 && steps < REPLY_STEPS_MAX {
@@ -282,10 +214,9 @@ pub(super) fn to_reply(
     }
 
     if let Value::Table(table) = value
-        && fields.err_of(table).is_some()
+        && Stored::Err.with_field(lua, table, |err| matches!(err, Value::String(_)))
     {
-        // `counted` says whether the error statistics already include this error.
-        let counted = fields.is_counted(table);
+        let counted = is_counted(lua, table);
         return (
             ScriptOutcome::RepliedError { counted },
             NestedErrors::default(),
@@ -296,8 +227,9 @@ pub(super) fn to_reply(
 
 /// Writes a Lua value to a reply.
 struct Writer<'a, 'r> {
+    lua: &'a Lua<'a>,
+    /// The protocol that the script has chosen with `redis.setresp`.
     script_protocol: Protocol,
-    fields: &'a FieldNames,
     reply: &'a mut Reply<'r>,
     /// The steps that are left. A few tables that refer to each other can stand for billions of values.
     left: usize,
@@ -309,37 +241,22 @@ impl Writer<'_, '_> {
         self.left = self.left.saturating_sub(steps);
     }
 
-    /// Counts the pairs of a map or set, and pays for writing them.
-    fn count_pairs(&mut self, table: &Table) -> usize {
-        let len = pairs_of(table).count();
-        self.spend(len * 2 * VALUE_STEPS);
-        len
-    }
-
-    /// Writes a Lua value. `outer_refs` is the number of references to Lua values that the enclosing tables already hold.
-    fn write(&mut self, value: &Value, outer_refs: usize) {
+    fn write(&mut self, value: Value<'_>) {
         if self.left == 0 || self.reply.buf.is_cut() {
             return;
         }
-        if outer_refs >= VALUES_HELD_MAX {
-            self.write_too_deep();
-            return;
+        if self.lua.reserve(TABLE_SLOTS).is_err() {
+            return self.write_too_deep();
         }
 
         match value {
-            Value::String(text) => self.reply.bulk(&text.as_bytes()),
-            Value::Integer(value) => self.reply.integer(*value),
-            Value::Number(value) => self.reply.integer(truncated(*value)),
+            Value::String(text) => self.reply.bulk(text),
+            Value::Number(value) => self.reply.integer(truncated(value)),
             Value::Boolean(value) if self.script_protocol == Protocol::Resp3 => {
-                self.reply.boolean(*value)
+                self.reply.boolean(value);
             }
             Value::Boolean(true) => self.reply.integer(1),
-            Value::Table(table) => {
-                self.spend(TABLE_STEPS);
-                if !self.write_special(table) {
-                    self.write_aggregate(table, outer_refs);
-                }
-            }
+            Value::Table(table) => self.write_table(table),
             _ => self.reply.null(),
         }
     }
@@ -352,31 +269,50 @@ impl Writer<'_, '_> {
         self.reply.error(line);
     }
 
-    /// Writes a table that represents a single value, such as `{ok=...}`. Returns false if it is
-    /// another table.
-    fn write_special(&mut self, table: &Table) -> bool {
-        let fields = self.fields;
-        if let Some(text) = fields.err_of(table) {
-            let text = text.as_bytes();
-            let line = as_line(&text);
-            if fields.is_counted(table) {
-                self.nested.counted += 1;
-            } else {
-                self.note_error(line);
+    /// Writes a table as the first of its special fields says, such as `ok` or `map`, and otherwise as an array.
+    fn write_table(&mut self, table: Table<'_>) {
+        const SPECIAL: [Stored; 7] = [
+            Stored::Err,
+            Stored::Ok,
+            Stored::Double,
+            Stored::Map,
+            Stored::Set,
+            Stored::BigNumber,
+            Stored::Verbatim,
+        ];
+
+        self.spend(TABLE_STEPS);
+        let lua = self.lua;
+        for field in SPECIAL {
+            if field.with_field(lua, table, |value| self.write_special(table, field, value)) {
+                return;
             }
-            self.reply.error(line);
-        } else if let Some(text) = string_field(table, &fields.ok) {
-            write_status(self.reply, as_line(&text.as_bytes()));
-        } else if let Some(value) = table.raw_get(&fields.double).ok().as_ref().and_then(double) {
-            self.reply.double(value);
-        } else if let Some(digits) = string_field(table, &fields.big_number)
-            && table_field(table, &fields.map).is_none()
-            && table_field(table, &fields.set).is_none()
-        {
-            let digits = String::from_utf8_lossy(&digits.as_bytes()).replace(['\r', '\n'], " ");
-            self.reply.big_number(&digits);
-        } else {
-            return false;
+        }
+        self.write_array(table);
+    }
+
+    /// Writes `table` as its special `field` says. Returns false if the field's `value` has another type.
+    fn write_special(&mut self, table: Table<'_>, field: Stored, value: Value<'_>) -> bool {
+        match (field, value) {
+            (Stored::Err, Value::String(text)) => {
+                let line = as_line(text);
+                if is_counted(self.lua, table) {
+                    self.nested.counted += 1;
+                } else {
+                    self.note_error(line);
+                }
+                self.reply.error(line);
+            }
+            (Stored::Ok, Value::String(text)) => write_status(self.reply, as_line(text)),
+            (Stored::Double, Value::Number(value)) => self.reply.double(value),
+            (Stored::Map, Value::Table(map)) => self.write_map(map),
+            (Stored::Set, Value::Table(set)) => self.write_set(set),
+            (Stored::BigNumber, Value::String(digits)) => {
+                let digits = String::from_utf8_lossy(digits).replace(['\r', '\n'], " ");
+                self.reply.big_number(&digits);
+            }
+            (Stored::Verbatim, Value::Table(verbatim)) => return self.write_verbatim(verbatim),
+            _ => return false,
         }
         true
     }
@@ -388,56 +324,80 @@ impl Writer<'_, '_> {
         self.nested.uncounted.push(code.into());
     }
 
-    /// Writes a table as a map, a set or a verbatim string if it has the field for that, and
-    /// otherwise as an array.
-    fn write_aggregate(&mut self, table: &Table, outer_refs: usize) {
-        let fields = self.fields;
-        let inside = outer_refs + PAIR_VALUES;
-        if let Some(map) = table_field(table, &fields.map) {
-            let len = self.count_pairs(&map);
-            self.reply.map(len);
-            for (key, value) in pairs_of(&map) {
-                self.write(&key, inside);
-                self.write(&value, inside);
-            }
-        } else if let Some(set) = table_field(table, &fields.set) {
-            let len = self.count_pairs(&set);
-            self.reply.set(len);
-            for (member, _) in pairs_of(&set) {
-                self.write(&member, inside);
-            }
-        } else if let Some(inner) = table_field(table, &fields.verbatim)
-            && let Some(format) = string_field(&inner, &fields.format)
-            && let Some(text) = string_field(&inner, &fields.string)
-        {
-            // Only three characters count, of at most four bytes each.
-            let format = format.as_bytes();
-            let mut format = String::from_utf8_lossy(&format[..format.len().min(12)]).into_owned();
-            let fourth = format.char_indices().nth(3);
-            format.truncate(fourth.map_or(format.len(), |(index, _)| index));
-            self.reply.verbatim(&format, &text.as_bytes());
-        } else {
-            self.write_array(table, outer_refs);
-        }
+    fn write_map(&mut self, map: Table<'_>) {
+        let len = self.count_pairs(map);
+        self.reply.map(len);
+        for_each_pair(map, |key, value| {
+            self.write(key);
+            self.write(value);
+        });
     }
 
-    fn write_array(&mut self, table: &Table, outer_refs: usize) {
-        let at = |index: usize| table.raw_get::<Value>(index).unwrap_or(Value::Nil);
-        let mut len = 0;
-        while !at(len + 1).is_nil() {
-            len += 1;
-        }
+    fn write_set(&mut self, set: Table<'_>) {
+        let len = self.count_pairs(set);
+        self.reply.set(len);
+        for_each_pair(set, |member, _| self.write(member));
+    }
+
+    /// Counts the pairs of a map or set, and pays for writing them.
+    fn count_pairs(&mut self, table: Table<'_>) -> usize {
+        let len = count_pairs(table);
+        self.spend(len * 2 * VALUE_STEPS);
+        len
+    }
+
+    /// Writes a table with the strings `format` and `string`. Returns false if one is missing.
+    fn write_verbatim(&mut self, verbatim: Table<'_>) -> bool {
+        let lua = self.lua;
+        let format = Stored::Format.with_field(lua, verbatim, |format| match format {
+            Value::String(format) => {
+                // Only three characters count, of at most four bytes each.
+                let format = String::from_utf8_lossy(&format[..format.len().min(12)]);
+                Some(format.chars().take(3).collect::<String>())
+            }
+            _ => None,
+        });
+        Stored::String.with_field(lua, verbatim, |text| match (format, text) {
+            (Some(format), Value::String(text)) => {
+                self.reply.verbatim(&format, text);
+                true
+            }
+            _ => false,
+        })
+    }
+
+    /// Writes the elements of a table up to the first nil.
+    fn write_array(&mut self, table: Table<'_>) {
+        let lua = self.lua;
+        let has_element = |index: &i32| {
+            table.get_index(*index);
+            lua.pop_with(|element| !matches!(element, Value::Nil))
+        };
+        let len = (1..).take_while(has_element).count();
         self.spend(len * VALUE_STEPS);
+
         self.reply.array(len);
-        for index in 1..=len {
-            self.write(&at(index), outer_refs + 1);
+        for index in (1..).take(len) {
+            table.get_index(index);
+            lua.pop_with(|element| self.write(element));
         }
     }
 }
 
-/// Iterates over the pairs of a table. Holds only one pair at a time, because references to Lua values are limited.
-fn pairs_of(table: &Table) -> impl Iterator<Item = (Value, Value)> {
-    table.pairs::<Value, Value>().map_while(Result::ok)
+/// Shows each key of `table` and its value to `visit`. Needs two free slots.
+#[inline]
+pub(super) fn for_each_pair(table: Table<'_>, mut visit: impl FnMut(Value<'_>, Value<'_>)) {
+    let Ok(()) = table.try_for_each::<Infallible>(|key, value| {
+        visit(key, value);
+        Ok(())
+    });
+}
+
+/// The number of keys in `table`. Needs two free slots.
+pub(super) fn count_pairs(table: Table<'_>) -> usize {
+    let mut count = 0;
+    for_each_pair(table, |_, _| count += 1);
+    count
 }
 
 /// The text up to the first NUL, because Redis handles it as a C string.

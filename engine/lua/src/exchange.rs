@@ -112,14 +112,12 @@ pub enum Resume {
         id: usize,
         /// How many of the arguments are keys.
         keys: usize,
-        /// Whether the function may keep its tables of keys and arguments; see [`Registration::may_keep_arguments`].
-        may_keep_arguments: bool,
         /// The protocol of the client.
         protocol: Protocol,
         /// Whether `math.random` is reset to its initial seed, as it is for each script in Redis 6 and older.
         restarts_random: bool,
     },
-    /// Drop the arguments and the result of the last script, and free all garbage.
+    /// Drop the arguments of the last script, and free all garbage.
     Collect,
     /// End the VM.
     Quit,
@@ -158,9 +156,6 @@ pub struct Registration {
     pub description: Option<Vec<u8>>,
     /// The flags of the function.
     pub flags: Declared,
-    /// The function uses variables of its library, so it may keep references to its tables of keys and arguments. If
-    /// so, these tables must not be reused for the next call.
-    pub may_keep_arguments: bool,
 }
 
 /// The arguments of a request in one buffer.

@@ -35,8 +35,6 @@ pub struct Function {
     pub description: Option<Bytes>,
     /// The flags of the function.
     pub flags: Declared,
-    /// Whether the function may keep its tables of keys and arguments; see [`super::Registration::may_keep_arguments`].
-    pub(super) may_keep_arguments: bool,
     /// The name of the library that has the function.
     library: Bytes,
 }
@@ -328,7 +326,6 @@ impl Functions {
             name: function.name.into(),
             description: function.description.map(Bytes::from),
             flags: function.flags,
-            may_keep_arguments: function.may_keep_arguments,
             library: name.clone(),
         });
         Ok(Library {

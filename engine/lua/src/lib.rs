@@ -7,8 +7,6 @@
 //! and runs the commands that both call.
 //! Invariant: nothing here reads a clock; the executor decides how long a script may run.
 
-#![forbid(unsafe_code)]
-
 mod api;
 mod cache;
 mod call;
@@ -17,17 +15,24 @@ mod debugger;
 mod exchange;
 mod functions;
 mod libraries;
+mod link;
 mod lua_vm;
+mod numbers;
 mod pace;
 mod raise;
 mod random;
 mod register;
+mod sandbox;
+mod serve;
 pub mod shebang;
+mod stored;
+#[expect(unsafe_code, reason = "this module wraps Lua's C API")]
+mod sys;
 #[cfg(test)]
 mod tests;
 
 pub use cache::{ScriptId, Scripts, Sha};
-pub use debugger::{OpenLua, Transcript};
+pub use debugger::Transcript;
 pub use exchange::{
     ArgBuffer, KillReason, NestedErrors, Registration, Resume, ScriptOutcome, SharedBuffers, Yield,
 };
@@ -114,15 +119,13 @@ impl ScriptRun {
     /// The message that makes the VM start this run. For `restarts_random`, see [`Resume::Run`].
     #[must_use]
     pub fn begin(&self, protocol: Protocol, restarts_random: bool) -> Resume {
-        let (id, may_keep_arguments) = match &self.callee {
-            // An EVAL script cannot keep its KEYS and ARGV tables, because none of its variables outlives the call.
-            Callee::Script(id) => (*id, false),
-            Callee::Function(function) => (function.id, function.may_keep_arguments),
+        let id = match &self.callee {
+            Callee::Script(id) => *id,
+            Callee::Function(function) => function.id,
         };
         Resume::Run {
             id,
             keys: self.keys,
-            may_keep_arguments,
             protocol,
             restarts_random,
         }

@@ -5,8 +5,8 @@
 //! shrinks when the script gets a long string, or when a tick comes late. Library functions that are written in Rust
 //! count their own [`Steps`].
 
-use super::lua_vm::call_from_hook;
-use mlua::Lua;
+use crate::api::Lua;
+use crate::raise::Result;
 
 /// The maximum number of Lua instructions between two ticks (yields to the executor).
 pub(super) const INSTRUCTIONS_MAX: u32 = 10_000;
@@ -19,19 +19,16 @@ pub(super) const LONG_BYTES: usize = 128 * 1024;
 pub(super) const COROUTINES: u32 = 32;
 /// How many steps a library function written in Rust makes between two ticks (yields to the executor).
 const STEPS: usize = 16 * 1024;
-/// The name in the Lua registry of the function that yields to the executor. Its argument asks for the next yield
-/// soon.
-pub(super) const TICK: &str = "tick";
 
 /// Counts the work of one call of a Rust library function, so that it yields regularly. A step is one byte matched,
 /// read or written, and takes about as long as a Lua instruction.
 pub(super) struct Steps<'a> {
-    lua: &'a Lua,
+    lua: &'a Lua<'a>,
     next_tick: usize,
 }
 
 impl<'a> Steps<'a> {
-    pub(super) const fn new(lua: &'a Lua) -> Self {
+    pub(super) const fn new(lua: &'a Lua<'a>) -> Self {
         Self {
             lua,
             next_tick: STEPS,
@@ -41,27 +38,21 @@ impl<'a> Steps<'a> {
     /// Notes that the function has made `done` steps in total, and yields a tick if one is due. An error if the
     /// script is killed.
     #[inline]
-    pub(super) fn reach(&mut self, done: usize) -> mlua::Result<()> {
+    pub(super) fn reach(&mut self, done: usize) -> Result<()> {
         if done < self.next_tick {
             return Ok(());
         }
         self.next_tick = done + STEPS;
-        tick(self.lua)
+        self.lua.link().tick(self.lua)
     }
-}
-
-/// Yields a tick to the executor. An error if the script is killed.
-pub(super) fn tick(lua: &Lua) -> mlua::Result<()> {
-    let is_slow = false;
-    call_from_hook(lua, TICK, is_slow)
 }
 
 /// Notes that a function gives the script a string of `len` bytes; a long one makes ticks more frequent. An error if
 /// the script is killed.
-pub(super) fn note_string(lua: &Lua, len: usize) -> mlua::Result<()> {
-    let is_slow = len >= LONG_BYTES;
-    if is_slow {
-        call_from_hook(lua, TICK, is_slow)?;
+pub(super) fn note_string(lua: &Lua<'_>, len: usize) -> Result<()> {
+    if len >= LONG_BYTES {
+        lua.link().tick(lua)?;
+        lua.link().hurry(lua);
     }
     Ok(())
 }

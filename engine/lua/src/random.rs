@@ -1,7 +1,9 @@
 //! Random numbers for scripts: the same generator and the same start value as in Redis.
 
-use super::call::{Call, to_decimal};
-use super::raise;
+use crate::api::{Lua, first_integer};
+use crate::call::to_decimal;
+use crate::raise::{self, Result};
+use crate::sys::{Return, Value};
 use std::cell::Cell;
 
 /// POSIX's 48-bit linear congruential generator.
@@ -54,8 +56,8 @@ impl Random {
         state >> 17
     }
 
-    /// `math.random`: a fraction without arguments; an integer up to one bound, or between two bounds.
-    pub(super) fn draw(&self, call: &Call<'_>) -> mlua::Result<f64> {
+    /// Draws a fraction without arguments; an integer up to one bound, or between two bounds.
+    fn draw(&self, lua: &Lua<'_>) -> Result<f64> {
         let fraction = (self.next() % RANGE) as f64 / RANGE as f64;
         debug_assert!(
             (0.0..1.0).contains(&fraction),
@@ -63,24 +65,35 @@ impl Random {
         );
 
         let bound = |index: usize| {
-            let given = call.args.get(index);
-            let bound = given.and_then(to_decimal).map(f64::trunc);
-            bound.ok_or_else(|| call.wrong_type(index, "number", given))
+            let bound = lua.arg(index).and_then(to_decimal).map(f64::trunc);
+            bound.ok_or_else(|| lua.wrong_type(index, "number"))
         };
-        let (low, high) = match call.args.len() {
+        let (low, high) = match lua.arg_count() {
             0 => return Ok(fraction),
             1 => (1.0, bound(0)?),
             2 => (bound(0)?, bound(1)?),
-            _ => return Err(raise::text(call.lua, "wrong number of arguments")),
+            _ => return Err(raise::text(lua, "wrong number of arguments")),
         };
         if low > high {
-            return Err(call.bad(call.args.len(), "interval is empty"));
+            return Err(lua.bad(lua.arg_count(), "interval is empty"));
         }
 
-        let count = match call.args.len() {
+        let count = match lua.arg_count() {
             1 => high,
             _ => high - low + 1.0,
         };
         Ok((fraction * count).floor() + low)
     }
+}
+
+/// `math.random`.
+pub(super) fn random(lua: &mut Lua<'_>) -> Result<Return> {
+    lua.result(Value::Number(lua.context().random.draw(lua)?))
+}
+
+/// `math.randomseed`.
+pub(super) fn random_seed(lua: &mut Lua<'_>) -> Result<Return> {
+    let seed = first_integer(lua).ok_or_else(|| lua.wrong_type(0, "number"))?;
+    lua.context().random.seed(seed);
+    Ok(Return::Values(0))
 }

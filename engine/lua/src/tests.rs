@@ -1,5 +1,6 @@
 //! Tests of the Lua VM without an engine: suspend, resume and kill.
 
+mod hostile;
 mod sharing;
 
 use super::{
@@ -283,7 +284,6 @@ fn changes_to_keys_and_argv_do_not_affect_the_next_script() {
             vm.resume(Resume::Run {
                 id: script,
                 keys: 1,
-                may_keep_arguments: false,
                 protocol: Protocol::Resp2,
                 restarts_random: false,
             });

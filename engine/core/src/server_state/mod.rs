@@ -156,7 +156,7 @@ impl ServerState {
             tracking,
             acl,
             blocked: Blocked::new(rng.bits()),
-            scripts: Scripts::new(rng.bits()).with_debugger(options.open_debugger),
+            scripts: Scripts::new(rng.bits()).with_debugger(options.debugs_scripts),
             config,
             cluster: options.cluster,
             migrations: SlotMigrations::default(),

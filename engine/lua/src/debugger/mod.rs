@@ -13,43 +13,29 @@ mod values;
 
 pub use transcript::Transcript;
 
-use super::api::{Api, OnError, settle};
-use super::exchange::{KillReason, Resume, Yield};
-use super::lua_vm::{EngineLink, MEMORY_BYTES_MAX, NO_MEMORY_LIMIT, call_from_hook};
-use super::pace;
-use super::raise::ScriptError;
-use bytes::Bytes;
+use crate::api::{self, Lua};
+use crate::call::{as_bytes, is_true};
+use crate::exchange::{KillReason, Resume, Yield};
+use crate::raise::Result;
+use crate::stored::Stored;
+use crate::sys::{Frame, HookEvent, Return, Table, Value};
+use crate::{pace, serve};
 use listing::Listing;
-use mlua::debug::DebugEvent;
-use mlua::{Function, HookTriggers, Lua, MultiValue, Scope, Table, Value, VmState};
 use std::cell::{Cell, RefCell};
-
-/// A function that opens a Lua state for the debugger, and also returns Lua's `debug.getlocal`. The state has the
-/// libraries that scripts need, but hides the `debug` library from Lua code.
-pub type OpenLua = fn() -> mlua::Result<(Lua, Function)>;
+use std::ffi::CStr;
 
 /// The chunk name of scripts.
-pub(super) const SCRIPT: &str = "@user_script";
+pub(super) const SCRIPT: &CStr = c"@user_script";
 /// The chunk name of code that the client runs with the command `eval`.
-const EVALUATED: &str = "@ldb_eval";
+const EVALUATED: &CStr = c"@ldb_eval";
 /// Lua's name for stack values that belong to no variable. They are listed after the variables.
-const TEMPORARY: &str = "(*temporary)";
-/// The name in the Lua registry of the debugger's callback, which the Lua hook calls.
-const ON_EVENT: &str = "debugger";
+const TEMPORARY: &[u8] = b"(*temporary)";
 /// How many levels of the stack are searched for functions of the script. Lua allows no more levels.
 const LEVELS_MAX: usize = 20_000;
 /// How many lines before and after the current line `list` shows by default.
 const LISTED_LINES: i64 = 5;
 
 const UNKNOWN: &str = "<error> Unknown Redis Lua debugger command or wrong number of arguments.";
-
-/// The inputs for creating a VM that runs one script in the debugger.
-#[derive(Clone, Debug)]
-pub(super) struct Debugged {
-    pub(super) open: OpenLua,
-    /// The whole source of the script, which the debugger lists for the client.
-    pub(super) source: Bytes,
-}
 
 /// How the debugged script goes on after a debugger command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,21 +57,8 @@ enum Evaluation {
     TimedOut,
 }
 
-/// A function of the script on the stack.
-struct Frame {
-    /// The stack level of the function, as `debug.getlocal` expects it.
-    level: usize,
-    line: usize,
-    name: Option<String>,
-}
-
 /// The debugger of one script.
-pub(super) struct Debugger<'a> {
-    link: &'a EngineLink<'a>,
-    api: &'a Api<'a>,
-    getlocal: Function,
-    /// The functions `coroutine.create` and `coroutine.resume` of Lua.
-    coroutines: [Function; 2],
+pub(super) struct Debugger {
     listing: RefCell<Listing>,
     /// The client is stepping: the script stops at the next line, and the commands that it calls until then are
     /// shown.
@@ -97,137 +70,51 @@ pub(super) struct Debugger<'a> {
     evaluation: Cell<Evaluation>,
 }
 
-impl<'a> Debugger<'a> {
-    /// Prepares the debugger in a new Lua state, before its global variables are changed.
-    pub(super) fn new(
-        lua: &Lua,
-        api: &'a Api<'a>,
-        getlocal: Function,
-        source: &[u8],
-    ) -> mlua::Result<Self> {
-        let coroutine: Table = lua.globals().raw_get("coroutine")?;
-        Ok(Self {
-            link: api.link,
-            api,
-            getlocal,
-            coroutines: [coroutine.raw_get("create")?, coroutine.raw_get("resume")?],
+impl Debugger {
+    /// Creates the debugger for the script with this source, which it lists for the client.
+    pub(super) fn new(source: &[u8]) -> Self {
+        Self {
             listing: RefCell::new(Listing::new(source)),
             is_stepping: Cell::new(true),
             has_called_breakpoint: Cell::new(false),
             is_alone: Cell::new(false),
             evaluation: Cell::new(Evaluation::None),
-        })
+        }
     }
 
     /// Replaces the functions of the `redis` table that behave differently while a script is debugged.
-    pub(super) fn install<'s, 'e>(
-        &'s self,
-        lua: &Lua,
-        scope: &'s Scope<'s, 'e>,
-        redis: &Table,
-    ) -> mlua::Result<()> {
-        let call = |on_error| {
-            scope.create_function(move |lua, args: MultiValue| self.call(lua, &args, on_error))
-        };
-        redis.raw_set("call", call(OnError::Raise)?)?;
-        redis.raw_set("pcall", call(OnError::Return)?)?;
+    pub(super) fn install(lua: &Lua<'_>, redis: Table<'_>) -> Result<()> {
+        lua.define(
+            redis,
+            &[
+                ("call", call),
+                ("pcall", |lua| api::return_error(call(lua), lua)),
+                ("debug", show),
+                ("breakpoint", |lua| {
+                    Self::of(lua).has_called_breakpoint.set(true);
+                    lua.result(Value::Boolean(true))
+                }),
+            ],
+        )
+    }
 
-        let breakpoint = scope.create_function(|_, ()| {
-            self.has_called_breakpoint.set(true);
-            Ok(true)
-        })?;
-        redis.raw_set("breakpoint", breakpoint)?;
+    fn of<'l>(lua: &'l Lua<'_>) -> &'l Self {
+        let debugger = lua.context().debugger.as_ref();
+        debugger.expect("only a VM with a debugger has its functions")
+    }
 
-        // These two run with the memory limit off: a Lua memory error would skip Rust destructors.
-        let show = scope.create_function(|lua, values: MultiValue| {
-            self.api.remove_memory_limit(lua)?;
-            self.show(&values);
-            lua.set_memory_limit(MEMORY_BYTES_MAX).map(drop)
-        })?;
-        redis.raw_set("debug", show)?;
-
-        let on_event = scope.create_function(|lua, line: Option<usize>| {
-            self.api.remove_memory_limit(lua)?;
-            match line {
+    pub(super) fn on_hook(&self, lua: &Lua<'_>, event: HookEvent) -> Result<()> {
+        match event {
+            HookEvent::Count => self.on_tick(lua),
+            HookEvent::Line => match lua.frame(0).and_then(|frame| script_line(&frame)) {
                 Some(line) => self.on_line(lua, line),
-                None => self.on_tick(lua),
-            }
-        })?;
-        lua.set_named_registry_value(ON_EVENT, on_event)
-    }
-
-    fn push(&self, line: impl Into<Vec<u8>>) {
-        self.link.buffers.transcript.borrow_mut().push(line);
-    }
-
-    /// Implements `redis.debug`: shows `values` to the client, with the current line number.
-    fn show(&self, values: &MultiValue) {
-        let most = transcript::KEPT_BYTES_MAX;
-        let values = values.iter().map(|value| values::value_text(value, most));
-        let values = values.collect::<Vec<_>>().join(b", ".as_slice());
-        let line = self.listing.borrow().current;
-        self.push([format!("<debug> line {line}: ").as_bytes(), &values].concat());
-    }
-
-    /// Implements `redis.call` and `redis.pcall`. While the client is stepping, also shows the command and its
-    /// reply.
-    fn call(&self, lua: &Lua, args: &MultiValue, on_error: OnError) -> mlua::Result<Value> {
-        if !self.is_stepping.get() {
-            return self.api.call(lua, args, on_error);
+                None => Ok(()),
+            },
         }
-
-        self.api.remove_memory_limit(lua)?;
-        let answer = match self.api.store_args(lua, args) {
-            Err(error) => {
-                let text = error.downcast_ref().map(ScriptError::to_string);
-                self.push_refusal(text.unwrap_or_default().as_bytes());
-                Err(error)
-            }
-            Ok(()) => {
-                self.push_args();
-                self.link.buffers.is_refused.set(false);
-                let answer = self.api.execute(lua, on_error);
-                self.push_reply();
-                answer
-            }
-        };
-
-        lua.set_memory_limit(MEMORY_BYTES_MAX)?;
-        settle(lua, answer, on_error)
-    }
-
-    /// Shows the command that the script calls.
-    fn push_args(&self) {
-        let argv = self.link.buffers.argv.borrow();
-        let argv: Vec<_> = argv.args().iter_from(0).collect();
-        self.push([b"<redis> ", &argv.join(&b' ')[..]].concat());
-    }
-
-    /// Shows the client the reply to the command that the script has called.
-    fn push_reply(&self) {
-        let reply = self.link.buffers.reply.borrow().to_vec();
-        if let [b'-', line @ .., b'\r', b'\n'] = &reply[..] {
-            if self.link.buffers.is_refused.get() {
-                return self.push_refusal(line);
-            }
-            self.push([b"<error> -", line].concat());
-        }
-        let mut transcript = self.link.buffers.transcript.borrow_mut();
-        let text = values::reply_text(&reply, transcript.shown_len());
-        transcript.push_trimmed([b"<reply> ".as_slice(), &text].concat());
-    }
-
-    /// Shows why a command did not run.
-    fn push_refusal(&self, line: &[u8]) {
-        let line = match line.strip_prefix(b"ERR ") {
-            Some(text) => text.to_vec(),
-            None => [b"-", line].concat(),
-        };
-        self.push([b"<error> ".as_slice(), &line].concat());
     }
 
     /// Runs before each line of the script. Stops there at a breakpoint, or if the client is stepping.
-    fn on_line(&self, lua: &Lua, line: usize) -> mlua::Result<()> {
+    fn on_line(&self, lua: &Lua<'_>, line: usize) -> Result<()> {
         if self.is_alone.get() || self.evaluation.get() != Evaluation::None {
             return Ok(());
         }
@@ -246,28 +133,28 @@ impl<'a> Debugger<'a> {
 
     /// Yields a tick, so that the executor can pause the script. If the executor answers that time is up, stops the
     /// script in the debugger, or ends the code of `eval`.
-    fn on_tick(&self, lua: &Lua) -> mlua::Result<()> {
-        if self.link.suspend(lua, Yield::Tick)? != Resume::TimeUp || self.is_alone.get() {
+    fn on_tick(&self, lua: &Lua<'_>) -> Result<()> {
+        if lua.link().suspend(lua, Yield::Tick)? != Resume::TimeUp || self.is_alone.get() {
             return Ok(());
         }
         if self.evaluation.get() == Evaluation::Running {
             self.evaluation.set(Evaluation::TimedOut);
-            return Err(self.link.kill(lua, KillReason::Aborted));
+            return Err(lua.link().kill(lua, KillReason::Aborted));
         }
-        if let Some(frame) = frames(lua).first() {
-            self.listing.borrow_mut().current = frame.line;
+        if let Some((_, line)) = frames(lua).next() {
+            self.listing.borrow_mut().current = line;
         }
         self.stop(lua, "timeout reached, infinite loop?")
     }
 
     /// Stops the script at the current line, and runs the client's debugger commands until one of them resumes it.
-    fn stop(&self, lua: &Lua, reason: &str) -> mlua::Result<()> {
+    fn stop(&self, lua: &Lua<'_>, reason: &str) -> Result<()> {
         self.is_stepping.set(false);
         let line = self.listing.borrow().current;
-        self.push(format!("* Stopped at {line}, stop reason = {reason}"));
-        self.push(self.listing.borrow().line(line));
+        push(lua, format!("* Stopped at {line}, stop reason = {reason}"));
+        push(lua, self.listing.borrow().line(line));
         loop {
-            if self.link.suspend(lua, Yield::Stopped)? != Resume::Command {
+            if lua.link().suspend(lua, Yield::Stopped)? != Resume::Command {
                 self.is_alone.set(true);
                 return Ok(());
             }
@@ -282,9 +169,9 @@ impl<'a> Debugger<'a> {
     }
 
     /// Runs the command of the client that is in the shared buffer `argv`.
-    fn run_command(&self, lua: &Lua) -> mlua::Result<Next> {
+    fn run_command(&self, lua: &Lua<'_>) -> Result<Next> {
         let argv: Vec<Vec<u8>> = {
-            let argv = self.link.buffers.argv.borrow();
+            let argv = lua.link().buffers.argv.borrow();
             argv.args().iter_from(0).map(<[u8]>::to_vec).collect()
         };
         let Some((name, args)) = argv.split_first() else {
@@ -295,7 +182,7 @@ impl<'a> Debugger<'a> {
         let lines = match (&name.to_ascii_lowercase()[..], args) {
             (b"s" | b"step" | b"n" | b"next", _) => return Ok(Next::Step),
             (b"c" | b"continue", _) => return Ok(Next::Continue),
-            (b"a" | b"abort", _) => return Err(self.link.kill(lua, KillReason::Aborted)),
+            (b"a" | b"abort", _) => return Err(lua.link().kill(lua, KillReason::Aborted)),
             (b"h" | b"help", _) => HELP.lines().map(|line| line.as_bytes().to_vec()).collect(),
             (b"l" | b"list", _) => {
                 let center = args.first().map_or(0, |argument| leading_number(argument));
@@ -311,196 +198,239 @@ impl<'a> Debugger<'a> {
             }
             (b"t" | b"trace", _) => self.trace(lua),
             (b"m" | b"maxlen", _) => {
-                let mut transcript = self.link.buffers.transcript.borrow_mut();
+                let mut transcript = lua.link().buffers.transcript.borrow_mut();
                 if let [len] = args {
                     transcript.set_trimming(leading_number(len));
                 }
                 transcript.push_trimming();
                 return Ok(Next::Stay);
             }
-            (b"p" | b"print", [name]) => return self.print_variable(lua, name),
-            (b"p" | b"print", _) => return self.print_locals(lua),
-            (b"e" | b"eval", _) => return self.evaluate(lua, &args.join(&b' ')),
-            (b"r" | b"redis", [_, ..]) => return self.call_for_client(lua, args),
+            (b"p" | b"print", [name]) => print_variable(lua, name),
+            (b"p" | b"print", _) => print_locals(lua),
+            (b"e" | b"eval", _) => self.evaluate(lua, &args.join(&b' '))?,
+            (b"r" | b"redis", [_, ..]) => return call_for_client(lua, args).map(|()| Next::Stay),
             _ => vec![UNKNOWN.as_bytes().to_vec()],
         };
 
         for line in lines {
-            self.push(line);
+            push(lua, line);
         }
         Ok(Next::Stay)
     }
 
     /// The debugger command `trace`: returns the lines of a backtrace.
-    fn trace(&self, lua: &Lua) -> Vec<Vec<u8>> {
+    fn trace(&self, lua: &Lua<'_>) -> Vec<Vec<u8>> {
         let listing = self.listing.borrow();
         let mut lines = Vec::new();
-        for frame in frames(lua) {
+        for (frame, line) in frames(lua) {
             let preposition = if lines.is_empty() { "In" } else { "From" };
-            let name = frame.name.as_deref().unwrap_or("top level");
+            let name = String::from_utf8_lossy(frame.name().unwrap_or(b"top level"));
             lines.push(format!("{preposition} {name}:").into_bytes());
-            lines.push(listing.line(frame.line));
+            lines.push(listing.line(line));
         }
         lines
     }
 
-    /// The local variables of a function, in the order of their declarations.
-    fn locals(&self, frame: &Frame) -> mlua::Result<Vec<(Vec<u8>, Value)>> {
-        let mut locals = Vec::new();
-        loop {
-            let args = (frame.level, locals.len() + 1);
-            let (name, value): (Option<mlua::LuaString>, Value) = self.getlocal.call(args)?;
-            match name {
-                Some(name) if name != TEMPORARY => {
-                    locals.push((name.as_bytes().to_vec(), value));
-                }
-                _ => return Ok(locals),
-            }
-        }
-    }
-
-    /// The debugger command `print` without a name: shows the local variables.
-    fn print_locals(&self, lua: &Lua) -> mlua::Result<Next> {
-        let locals = match frames(lua).first() {
-            Some(frame) => self.locals(frame)?,
-            None => Vec::new(),
-        };
-        if locals.is_empty() {
-            self.push("No local variables in the current context.");
-        }
-        for (name, value) in &locals {
-            self.push_value(&[b"<value> ", &name[..], b" = "].concat(), value);
-        }
-        Ok(Next::Stay)
-    }
-
-    /// The debugger command `print` with a name: shows the value of that variable.
-    fn print_variable(&self, lua: &Lua, name: &[u8]) -> mlua::Result<Next> {
-        for frame in frames(lua) {
-            // A later declaration hides an earlier one of the same name.
-            let mut locals = self.locals(&frame)?.into_iter().rev();
-            if let Some((_, value)) = locals.find(|(local, _)| local == name) {
-                self.push_value(b"<value> ", &value);
-                return Ok(Next::Stay);
-            }
-        }
-        match name {
-            b"KEYS" | b"ARGV" => {
-                let value: Value = lua.globals().get(lua.create_string(name)?)?;
-                self.push_value(b"<value> ", &value);
-            }
-            _ => self.push("No such variable."),
-        }
-        Ok(Next::Stay)
-    }
-
-    fn push_value(&self, before: &[u8], value: &Value) {
-        let mut transcript = self.link.buffers.transcript.borrow_mut();
-        let text = values::value_text(value, transcript.shown_len());
-        transcript.push_trimmed([before, &text].concat());
-    }
-
-    /// The debugger command `redis`: runs a Redis command for the client.
-    fn call_for_client(&self, lua: &Lua, argv: &[Vec<u8>]) -> mlua::Result<Next> {
-        let string = |arg: &Vec<u8>| lua.create_string(arg).map(Value::String);
-        let argv: MultiValue = argv.iter().map(string).collect::<mlua::Result<_>>()?;
-        self.is_stepping.set(true);
-        let answer = self.call(lua, &argv, OnError::Return);
-        self.is_stepping.set(false);
-        lua.set_memory_limit(NO_MEMORY_LIMIT)?;
-        answer.map(|_| Next::Stay)
-    }
-
-    /// The debugger command `eval`. The code runs in a coroutine, so that a hook can end an endless loop: the
-    /// debugger itself runs inside a hook, where Lua calls no further hooks.
-    fn evaluate(&self, lua: &Lua, code: &[u8]) -> mlua::Result<Next> {
-        let compile = |code: &[u8]| {
-            let chunk = lua.load(code).set_name(EVALUATED);
-            chunk.set_mode(mlua::chunk::ChunkMode::Text).into_function()
-        };
+    /// The debugger command `eval`: returns the line with the result. The code runs in a coroutine, so that a hook can
+    /// end an endless loop: the debugger itself runs inside a hook, where Lua calls no further hooks.
+    fn evaluate(&self, lua: &Lua<'_>, code: &[u8]) -> Result<Vec<Vec<u8>>> {
         // Try the code as an expression first, so that its value can be shown.
-        let compiled = compile(&[b"return ", code].concat()).or_else(|_| compile(code));
-        let function = match compiled {
-            Ok(function) => function,
-            Err(mlua::Error::SyntaxError { message, .. }) => {
-                self.push(format!("<error> {message}"));
-                return Ok(Next::Stay);
+        if lua
+            .compile(&[b"return ", code].concat(), EVALUATED)
+            .is_err()
+        {
+            lua.pop_with(|_error| ());
+            if lua.compile(code, EVALUATED).is_err() {
+                let message =
+                    lua.pop_with(|error| as_bytes(error).unwrap_or_default().into_owned());
+                return Ok(vec![[b"<error> ".as_slice(), &message].concat()]);
             }
-            Err(error) => return Err(error),
-        };
+        }
+        Stored::RunInCoroutine.push(lua);
+        lua.insert_below(1);
 
-        let [create, resume] = &self.coroutines;
-        let coroutine: Value = create.call(function)?;
         self.evaluation.set(Evaluation::Running);
-        // Limit the memory only while the client's code runs.
-        lua.set_memory_limit(MEMORY_BYTES_MAX)?;
-        let result = resume.call::<(bool, Value)>(coroutine);
-        lua.set_memory_limit(NO_MEMORY_LIMIT)?;
+        let resumed = lua.call(1, 2, None);
+        let (shown, error) = lua.pop_with(|value| {
+            (
+                value_line(lua, b"<retval> ", value),
+                serve::error_line(lua, value).0,
+            )
+        });
+        let has_returned = resumed.is_ok() && lua.pop_with(is_true);
 
         if self.evaluation.replace(Evaluation::None) == Evaluation::TimedOut {
             // The timeout ends only the evaluated code. The debugged script goes on.
-            self.link.forget_kill();
-            watch_lines(lua)?;
-            self.push("<error> The code has run for longer than busy-reply-threshold.");
-            return Ok(Next::Stay);
+            lua.link().take_kill();
+            watch_lines(lua);
+            let line = b"<error> The code has run for longer than busy-reply-threshold.";
+            return Ok(vec![line.to_vec()]);
         }
-        if self.link.is_killed() {
-            return Err(ScriptError::Killed.into());
-        }
+        lua.link().check_kill(lua)?;
 
-        match result? {
-            (true, value) => self.push_value(b"<retval> ", &value),
-            (false, error) => {
-                let (line, _) = self.api.error_line(lua, &error);
-                let text = line.strip_prefix(b"ERR ").unwrap_or(&line);
-                self.push([b"<error> ", text].concat());
-            }
+        if has_returned {
+            push_trimmed(lua, shown);
+            return Ok(Vec::new());
         }
-        Ok(Next::Stay)
+        let text = error.strip_prefix(b"ERR ").unwrap_or(&error);
+        Ok(vec![[b"<error> ", text].concat()])
     }
 }
 
-/// Installs the hook that runs at every line, and after a number of instructions.
-pub(super) fn watch_lines(lua: &Lua) -> mlua::Result<()> {
-    let triggers = HookTriggers::new()
-        .every_line()
-        .every_nth_instruction(pace::INSTRUCTIONS_MAX);
-    lua.set_global_hook(triggers, |lua, debug| {
-        let line = match debug.event() {
-            DebugEvent::Line if debug.source().source.is_some_and(|name| name == SCRIPT) => {
-                debug.current_line()
-            }
-            DebugEvent::Line => return Ok(VmState::Continue),
-            _ => None,
-        };
-        call_from_hook(lua, ON_EVENT, line)?;
-        Ok(VmState::Continue)
-    })
+/// Makes the hook run at every line, and after a number of instructions.
+pub(super) fn watch_lines(lua: &Lua<'_>) {
+    lua.set_hook(pace::INSTRUCTIONS_MAX, HookEvent::Line);
 }
 
-/// The functions of the script on the stack, the innermost first. The caller is a Rust function that Lua has called.
-fn frames(lua: &Lua) -> Vec<Frame> {
-    let mut frames = Vec::new();
-    for level in 1..LEVELS_MAX {
-        let found = lua.inspect_stack(level, |debug| {
-            let is_of_script = debug.source().source.is_some_and(|name| name == SCRIPT);
-            if !is_of_script {
-                return None;
-            }
-            let line = debug.current_line()?;
-            Some(Frame {
-                // Add one, because the call of `debug.getlocal` itself takes a level of the stack.
-                level: level + 1,
-                line,
-                name: debug.names().name.map(String::from),
-            })
+/// Adds a line to the output for the client.
+fn push(lua: &Lua<'_>, line: impl Into<Vec<u8>>) {
+    lua.link().buffers.transcript.borrow_mut().push(line);
+}
+
+/// Like [`push`], for a line that `maxlen` shortens.
+fn push_trimmed(lua: &Lua<'_>, line: Vec<u8>) {
+    lua.link()
+        .buffers
+        .transcript
+        .borrow_mut()
+        .push_trimmed(line);
+}
+
+/// The text of `value` after `before`, for [`push_trimmed`].
+fn value_line(lua: &Lua<'_>, before: &[u8], value: Value<'_>) -> Vec<u8> {
+    let most = lua.link().buffers.transcript.borrow().shown_len();
+    [before, &values::value_text(lua, value, most)].concat()
+}
+
+/// `redis.debug`: shows the arguments to the client, with the current line number.
+#[expect(clippy::unnecessary_wraps, reason = "this is a native function")]
+fn show(lua: &mut Lua<'_>) -> Result<Return> {
+    let most = transcript::KEPT_BYTES_MAX;
+    let values = lua.args().map(|value| values::value_text(lua, value, most));
+    let values = values.collect::<Vec<_>>().join(b", ".as_slice());
+    let line = Debugger::of(lua).listing.borrow().current;
+    push(
+        lua,
+        [format!("<debug> line {line}: ").as_bytes(), &values].concat(),
+    );
+    Ok(Return::Values(0))
+}
+
+/// `redis.call`. While the client is stepping, it also shows the command and its reply.
+fn call(lua: &mut Lua<'_>) -> Result<Return> {
+    if !Debugger::of(lua).is_stepping.get() {
+        return api::call(lua);
+    }
+    api::store_args(lua).inspect_err(|error| push_refusal(lua, error.text()))?;
+    execute_and_show(lua)?;
+    api::push_reply(lua)
+}
+
+/// The debugger command `redis`: runs a Redis command for the client.
+fn call_for_client(lua: &Lua<'_>, command: &[Vec<u8>]) -> Result<()> {
+    {
+        let mut argv = lua.link().buffers.argv.borrow_mut();
+        argv.clear();
+        for arg in command {
+            // The buffer has just held these arguments, so they fit.
+            argv.push_with(|out| out.extend_from_slice(arg));
+        }
+    }
+    execute_and_show(lua)
+}
+
+/// Runs the command in the shared buffer `argv`, and shows it and its reply to the client.
+fn execute_and_show(lua: &Lua<'_>) -> Result<()> {
+    let buffers = lua.link().buffers;
+    let command = Vec::from_iter(buffers.argv.borrow().args().iter_from(0)).join(&b' ');
+    push(lua, [b"<redis> ".as_slice(), &command].concat());
+    buffers.is_refused.set(false);
+    api::execute(lua)?;
+
+    let reply = buffers.reply.borrow().to_vec();
+    if let [b'-', line @ .., b'\r', b'\n'] = &reply[..] {
+        if buffers.is_refused.get() {
+            push_refusal(lua, line);
+            return Ok(());
+        }
+        push(lua, [b"<error> -", line].concat());
+    }
+    let text = values::reply_text(&reply, buffers.transcript.borrow().shown_len());
+    push_trimmed(lua, [b"<reply> ".as_slice(), &text].concat());
+    Ok(())
+}
+
+/// Shows why a command did not run.
+fn push_refusal(lua: &Lua<'_>, line: &[u8]) {
+    let line = match line.strip_prefix(b"ERR ") {
+        Some(text) => text.to_vec(),
+        None => [b"-", line].concat(),
+    };
+    push(lua, [b"<error> ".as_slice(), &line].concat());
+}
+
+/// The debugger command `print` without a name: shows the local variables, or returns a line that says there are none.
+fn print_locals(lua: &Lua<'_>) -> Vec<Vec<u8>> {
+    let mut has_locals = false;
+    if let Some((frame, _)) = frames(lua).next() {
+        for_each_local(lua, &frame, |name, value| {
+            has_locals = true;
+            push_trimmed(
+                lua,
+                value_line(lua, &[b"<value> ", name, b" = "].concat(), value),
+            );
         });
-        match found {
-            None => break,
-            Some(frame) => frames.extend(frame),
-        }
     }
-    frames
+    if has_locals {
+        return Vec::new();
+    }
+    vec![b"No local variables in the current context.".to_vec()]
+}
+
+/// The debugger command `print` with a name: shows that variable, or returns a line that says there is none.
+fn print_variable(lua: &Lua<'_>, name: &[u8]) -> Vec<Vec<u8>> {
+    let mut shown = frames(lua).find_map(|(frame, _)| {
+        // A later declaration hides an earlier one of the same name.
+        let mut last = None;
+        for_each_local(lua, &frame, |local, value| {
+            if local == name {
+                last = Some(value_line(lua, b"<value> ", value));
+            }
+        });
+        last
+    });
+    if shown.is_none() && matches!(name, b"KEYS" | b"ARGV") {
+        Stored::Globals.push_entry(lua, Value::String(name));
+        shown = Some(lua.pop_with(|value| value_line(lua, b"<value> ", value)));
+    }
+
+    let Some(line) = shown else {
+        return vec![b"No such variable.".to_vec()];
+    };
+    push_trimmed(lua, line);
+    Vec::new()
+}
+
+/// Shows the local variables of a function to `visit`, in the order of their declarations.
+fn for_each_local(lua: &Lua<'_>, frame: &Frame<'_>, mut visit: impl FnMut(&[u8], Value<'_>)) {
+    for name in (1..).map_while(|number| frame.push_local(number)) {
+        lua.pop_with(|value| {
+            if name != TEMPORARY {
+                visit(name, value);
+            }
+        });
+    }
+}
+
+/// The functions of the script on the stack with their current lines, the innermost first.
+fn frames<'l>(lua: &'l Lua<'_>) -> impl Iterator<Item = (Frame<'l>, usize)> {
+    let frames = (0..LEVELS_MAX).map_while(|level| lua.frame(level));
+    frames.filter_map(|frame| script_line(&frame).map(|line| (frame, line)))
+}
+
+/// The current line of a function, if it is part of the script.
+fn script_line(frame: &Frame<'_>) -> Option<usize> {
+    frame.line().filter(|_| frame.chunk() == SCRIPT.to_bytes())
 }
 
 /// The number at the start of an argument, or 0.

@@ -1,11 +1,12 @@
 //! Lua values and replies of commands as text for people.
 
-use super::super::call::double;
-use super::super::convert::Wire;
+use crate::api::Lua;
+use crate::call::{address, type_name};
+use crate::convert::Wire;
+use crate::sys::{Table, Value};
 use dovetail_base::general::format_general;
 use dovetail_base::number::parse_i64;
 use dovetail_config::text::quote;
-use mlua::{Table, Value};
 
 /// The debugger shows nested tables and replies down to this depth.
 const DEPTH_MAX: usize = 10;
@@ -39,64 +40,58 @@ impl Text {
 }
 
 /// Formats a Lua value as text. May stop after `most` bytes.
-pub(super) fn value_text(value: &Value, most: usize) -> Vec<u8> {
+pub(super) fn value_text(lua: &Lua<'_>, value: Value<'_>, most: usize) -> Vec<u8> {
     let mut text = Text::new(most);
-    write_value(value, 0, &mut text);
+    write_value(lua, value, 0, &mut text);
     text.bytes
 }
 
-fn write_value(value: &Value, depth: usize, text: &mut Text) {
+fn write_value(lua: &Lua<'_>, value: Value<'_>, depth: usize, text: &mut Text) {
     match value {
         Value::Nil => text.push(b"nil"),
-        Value::Boolean(value) => text.push(if *value { b"true" } else { b"false" }),
-        Value::String(value) => text.push_quoted(&value.as_bytes()),
-        Value::Table(_) if depth == DEPTH_MAX => {
-            text.push(b"<max recursion level reached! Nested table?>");
+        Value::Boolean(value) => text.push(if value { b"true" } else { b"false" }),
+        Value::Number(number) => text.push(format_general(number, 6).as_bytes()),
+        Value::String(value) => text.push_quoted(value),
+        Value::Null => text.push(b"\"light-userdata@(nil)\""),
+        // A table needs slots for a key and its value.
+        Value::Table(table) if depth < DEPTH_MAX && lua.reserve(2).is_ok() => {
+            write_table(lua, table, depth, text);
         }
-        Value::Table(table) => write_table(table, depth, text),
-        other => match double(other) {
-            Some(number) => text.push(format_general(number, 6).as_bytes()),
-            None => text.push(address(other).as_bytes()),
-        },
-    }
-}
-
-/// The type and the address of a value that has no text.
-fn address(value: &Value) -> String {
-    let name = match value {
-        Value::LightUserData(_) => "light-userdata",
-        Value::Error(_) => "userdata",
-        other => other.type_name(),
-    };
-    let pointer = value.to_pointer();
-    if pointer.is_null() {
-        format!("\"{name}@(nil)\"")
-    } else {
-        format!("\"{name}@{pointer:p}\"")
+        Value::Table(_) => text.push(b"<max recursion level reached! Nested table?>"),
+        Value::Function(_) | Value::Thread(_) => {
+            text.push(format!("\"{}@{:#x}\"", type_name(value), address(value)).as_bytes());
+        }
     }
 }
 
 /// A table is a list if its keys are 1, 2, 3 and so on, in this order.
-fn write_table(table: &Table, depth: usize, text: &mut Text) {
-    let pairs = || table.pairs::<Value, Value>().flatten();
-    let mut keys = pairs().map(|(key, _)| double(&key)).zip(1_u32..);
-    let is_list = keys.all(|(key, index)| key == Some(f64::from(index)));
+fn write_table(lua: &Lua<'_>, table: Table<'_>, depth: usize, text: &mut Text) {
+    let mut index = 0.0;
+    let in_order = table.try_for_each(|key, _| {
+        index += 1.0;
+        match key {
+            Value::Number(key) if key == index => Ok(()),
+            _ => Err(()),
+        }
+    });
 
     text.push(b"{");
-    for (index, (key, value)) in pairs().enumerate() {
+    let start = text.bytes.len();
+    let _stopped_early = table.try_for_each(|key, value| {
         if text.is_full() {
-            break;
+            return Err(());
         }
-        if index > 0 {
+        if text.bytes.len() > start {
             text.push(b"; ");
         }
-        if !is_list {
+        if in_order.is_err() {
             text.push(b"[");
-            write_value(&key, depth + 1, text);
+            write_value(lua, key, depth + 1, text);
             text.push(b"]=");
         }
-        write_value(&value, depth + 1, text);
-    }
+        write_value(lua, value, depth + 1, text);
+        Ok(())
+    });
     text.push(b"}");
 }
 
@@ -168,6 +163,10 @@ fn write_items(wire: &mut Wire<'_>, len: usize, kind: u8, text: &mut Text) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::Api;
+    use crate::link::EngineLink;
+    use crate::{Resume, SharedBuffers, sys};
+    use corosensei::Coroutine;
 
     #[test]
     fn replies_of_all_types_have_a_text() {
@@ -204,9 +203,16 @@ mod tests {
 
     #[test]
     fn a_table_that_contains_itself_many_times_has_a_short_text() {
-        let lua = mlua::Lua::new();
-        let code = "local t = {} for i = 1, 100 do t[i] = t end return t";
-        let table: Value = lua.load(code).eval().unwrap();
-        assert!(value_text(&table, 256).len() < 1000);
+        let code = b"local t = {} for i = 1, 100 do t[i] = t end return t";
+        let mut routine = Coroutine::new(|yielder, _| {
+            let buffers = SharedBuffers::default();
+            sys::run(&Api::new(EngineLink::new(yielder, &buffers), None), |lua| {
+                lua.compile(code, c"=test").unwrap();
+                lua.call(0, 1, None).unwrap();
+                lua.pop_with(|table| value_text(lua, table, 256))
+            })
+        });
+        let text = routine.resume(Resume::Continue).as_return().unwrap();
+        assert!(text.len() < 1000);
     }
 }

@@ -51,7 +51,6 @@ fn call(functions: &mut Functions, name: &str) -> String {
     let with = Resume::Run {
         id,
         keys: 0,
-        may_keep_arguments: true,
         protocol: Protocol::Resp2,
         restarts_random: false,
     };

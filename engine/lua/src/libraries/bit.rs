@@ -1,68 +1,69 @@
 //! The `bit` library: 32-bit operations on numbers.
 
-use crate::call::{Call, define};
-use mlua::{Lua, Table};
+use crate::api::Lua;
+use crate::call::Native;
+use crate::raise::Result;
+use crate::sys::{Return, Value};
 
 /// Adding this number to a double moves its rounded integer value, modulo 2^32, into the low 32 bits.
 const MAGIC: f64 = 6_755_399_441_055_744.0;
 
-/// Creates the Lua table `bit` with its functions.
-pub(crate) fn bit(lua: &Lua) -> mlua::Result<Table> {
-    let table = lua.create_table()?;
-    let add = |name, run: fn(&Call<'_>) -> mlua::Result<f64>| define(lua, &table, name, run);
-    add("tobit", |call| Ok(signed(bits(call, 0)?)))?;
-    add("bnot", |call| Ok(signed(!bits(call, 0)?)))?;
-    add("bswap", |call| Ok(signed(bits(call, 0)?.swap_bytes())))?;
-    add("band", |call| combine(call, |a, b| a & b))?;
-    add("bor", |call| combine(call, |a, b| a | b))?;
-    add("bxor", |call| combine(call, |a, b| a ^ b))?;
-    add("lshift", |call| shift(call, |value, by| value << by))?;
-    add("rshift", |call| shift(call, |value, by| value >> by))?;
-    add("arshift", |call| {
-        shift(call, |value, by| {
-            (value.cast_signed() >> by).cast_unsigned()
-        })
-    })?;
-    add("rol", |call| shift(call, u32::rotate_left))?;
-    add("ror", |call| shift(call, u32::rotate_right))?;
-    define(lua, &table, "tohex", hex)?;
-    Ok(table)
+/// Pushes the table `bit` with its functions.
+pub(super) fn push_library(lua: &Lua<'_>) -> Result<()> {
+    let functions: [(&str, Native<'_>); 12] = [
+        ("tobit", |lua| signed(lua, bits(lua, 0)?)),
+        ("bnot", |lua| signed(lua, !bits(lua, 0)?)),
+        ("bswap", |lua| signed(lua, bits(lua, 0)?.swap_bytes())),
+        ("band", |lua| combine(lua, |a, b| a & b)),
+        ("bor", |lua| combine(lua, |a, b| a | b)),
+        ("bxor", |lua| combine(lua, |a, b| a ^ b)),
+        ("lshift", |lua| shift(lua, |value, by| value << by)),
+        ("rshift", |lua| shift(lua, |value, by| value >> by)),
+        ("arshift", |lua| {
+            shift(lua, |value, by| (value.cast_signed() >> by).cast_unsigned())
+        }),
+        ("rol", |lua| shift(lua, u32::rotate_left)),
+        ("ror", |lua| shift(lua, u32::rotate_right)),
+        ("tohex", hex),
+    ];
+    lua.push_table(0, 0, |bit| lua.define(bit, &functions))
 }
 
 /// The low 32 bits of argument `index`.
 #[expect(clippy::cast_possible_truncation, reason = "the low bits are wanted")]
-fn bits(call: &Call<'_>, index: usize) -> mlua::Result<u32> {
-    Ok((call.number(index)? + MAGIC).to_bits() as u32)
+fn bits(lua: &Lua<'_>, index: usize) -> Result<u32> {
+    Ok((lua.number(index)? + MAGIC).to_bits() as u32)
 }
 
-fn signed(value: u32) -> f64 {
-    f64::from(value.cast_signed())
+/// Returns `value` to the script as a signed number.
+fn signed(lua: &Lua<'_>, value: u32) -> Result<Return> {
+    lua.result(Value::Number(value.cast_signed().into()))
 }
 
 /// Applies `operator` to all arguments from left to right.
-fn combine(call: &Call<'_>, operator: impl Fn(u32, u32) -> u32) -> mlua::Result<f64> {
-    let mut value = bits(call, 0)?;
-    for index in 1..call.args.len() {
-        value = operator(value, bits(call, index)?);
+fn combine(lua: &Lua<'_>, operator: impl Fn(u32, u32) -> u32) -> Result<Return> {
+    let mut value = bits(lua, 0)?;
+    for index in 1..lua.arg_count() {
+        value = operator(value, bits(lua, index)?);
     }
-    Ok(signed(value))
+    signed(lua, value)
 }
 
-fn shift(call: &Call<'_>, operator: impl Fn(u32, u32) -> u32) -> mlua::Result<f64> {
-    Ok(signed(operator(bits(call, 0)?, bits(call, 1)? & 31)))
+fn shift(lua: &Lua<'_>, operator: impl Fn(u32, u32) -> u32) -> Result<Return> {
+    signed(lua, operator(bits(lua, 0)?, bits(lua, 1)? & 31))
 }
 
 /// `bit.tohex(value, digits)`: the last digits of `value`, in upper case if `digits` is negative.
-fn hex(call: &Call<'_>) -> mlua::Result<String> {
-    let value = bits(call, 0)?;
-    let digits = match call.args.len() {
+fn hex(lua: &mut Lua<'_>) -> Result<Return> {
+    let value = bits(lua, 0)?;
+    let digits = match lua.arg_count() {
         1 => 8,
-        _ => bits(call, 1)?.cast_signed(),
+        _ => bits(lua, 1)?.cast_signed(),
     };
     let text = match digits {
         ..0 => format!("{value:08X}"),
         _ => format!("{value:08x}"),
     };
-    debug_assert_eq!(text.len(), 8, "a number of 32 bits has eight digits");
-    Ok(text[8 - digits.unsigned_abs().min(8) as usize..].to_owned())
+    let skipped = 8 - digits.unsigned_abs().min(8) as usize;
+    lua.result(Value::String(&text.as_bytes()[skipped..]))
 }

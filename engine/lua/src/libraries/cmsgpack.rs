@@ -1,77 +1,106 @@
 //! The `cmsgpack` library: MessagePack.
 
-use crate::call::{Call, check_output, define, double};
-use crate::convert::truncated;
+use super::{OUTPUT_BYTES, RESULTS_MAX};
+use crate::api::Lua;
+use crate::call::Native;
+use crate::convert::count_pairs;
+use crate::numbers::{exact_integer, truncated};
 use crate::pace::Steps;
-use crate::raise;
-use mlua::{Lua, MultiValue, Table, Value};
+use crate::raise::{self, Error, Result};
+use crate::sys::{Return, Table, Value};
 
 /// Tables nested deeper than this are written as nil.
 const PACK_DEPTH_MAX: usize = 16;
 /// How deep arrays and maps may nest when they are decoded: the limit of Lua's stack in Redis.
 const UNPACK_DEPTH_MAX: usize = 3900;
-/// How many values a function may return.
-const RESULTS_MAX: usize = 7900;
+/// The slots of Lua's stack that packing one table needs: for a key and its value.
+const TABLE_SLOTS: usize = 2;
 
-/// Creates the Lua table `cmsgpack` with its functions.
-pub(crate) fn cmsgpack(lua: &Lua) -> mlua::Result<Table> {
-    let table = lua.create_table()?;
-    define(lua, &table, "pack", pack)?;
-    define(lua, &table, "unpack", |call| {
-        unpack(call.lua, &call.string(0)?, 0, None)
-    })?;
-    define(lua, &table, "unpack_one", |call| {
-        unpack(call.lua, &call.string(0)?, 1, call.optional(1)?)
-    })?;
-    define(lua, &table, "unpack_limit", |call| {
-        let input = call.string(0)?;
-        let limit = truncated(call.number(1)?);
-        unpack(call.lua, &input, limit, call.optional(2)?)
-    })?;
+/// Pushes the table `cmsgpack` with its functions.
+pub(super) fn push_library(lua: &Lua<'_>) -> Result<()> {
+    let functions: [(&str, Native<'_>); 4] = [
+        ("pack", pack),
+        ("unpack", |lua| unpack(lua, &lua.string(0)?, 0, None)),
+        ("unpack_one", |lua| {
+            unpack(lua, &lua.string(0)?, 1, lua.optional(1)?)
+        }),
+        ("unpack_limit", |lua| {
+            let input = lua.string(0)?;
+            let limit = truncated(lua.number(1)?);
+            unpack(lua, &input, limit, lua.optional(2)?)
+        }),
+    ];
+    let constants = [
+        ("_NAME", "cmsgpack"),
+        ("_VERSION", "lua-cmsgpack 0.4.0"),
+        ("_COPYRIGHT", "Copyright (C) 2012, Salvatore Sanfilippo"),
+        ("_DESCRIPTION", "MessagePack C implementation for Lua"),
+    ];
+    let constants = constants.map(|(name, text)| (name, Value::String(text.as_bytes())));
 
-    table.raw_set("_NAME", "cmsgpack")?;
-    table.raw_set("_VERSION", "lua-cmsgpack 0.4.0")?;
-    table.raw_set("_COPYRIGHT", "Copyright (C) 2012, Salvatore Sanfilippo")?;
-    table.raw_set("_DESCRIPTION", "MessagePack C implementation for Lua")?;
-    Ok(table)
+    lua.push_table(0, 0, |library| {
+        lua.define(library, &functions)?;
+        lua.define_values(library, &constants)
+    })
 }
 
-fn pack(call: &Call<'_>) -> mlua::Result<mlua::LuaString> {
-    let lua = call.lua;
-    let args = call.args;
-    if args.is_empty() {
-        return Err(call.bad(0, "MessagePack pack needs input."));
+fn pack(lua: &mut Lua<'_>) -> Result<Return> {
+    if lua.arg_count() == 0 {
+        return Err(lua.bad(0, "MessagePack pack needs input."));
     }
-    let mut out = Vec::new();
-    let mut steps = Steps::new(lua);
-    for value in args {
-        write(lua, &mut out, &mut steps, value, 0)?;
+    let mut writer = Writer {
+        lua,
+        out: Vec::with_capacity(OUTPUT_BYTES),
+        steps: Steps::new(lua),
+    };
+    for value in lua.args() {
+        writer.value(value, 0)?;
     }
-    lua.create_string(out)
+    lua.check_output(&writer.out)?;
+    lua.result(Value::String(&writer.out))
 }
 
-/// Appends `value` to `out`. Values that MessagePack cannot hold, and tables that are nested too
-/// deeply, become nil.
-fn write(
-    lua: &Lua,
-    out: &mut Vec<u8>,
-    steps: &mut Steps<'_>,
-    value: &Value,
-    depth: usize,
-) -> mlua::Result<()> {
-    check_output(lua, out)?;
-    steps.reach(out.len())?;
+struct Writer<'a> {
+    lua: &'a Lua<'a>,
+    out: Vec<u8>,
+    steps: Steps<'a>,
+}
 
-    match value {
-        Value::String(text) => write_string(out, &text.as_bytes()),
-        Value::Boolean(value) => out.push(if *value { 0xc3 } else { 0xc2 }),
-        Value::Integer(_) | Value::Number(_) => write_number(out, double(value).unwrap_or(0.0)),
-        Value::Table(table) if depth < PACK_DEPTH_MAX => {
-            write_table(lua, out, steps, table, depth + 1)?
+impl Writer<'_> {
+    /// Appends `value`. Values that MessagePack cannot hold, and tables that are nested too deeply, become nil.
+    fn value(&mut self, value: Value<'_>, depth: usize) -> Result<()> {
+        self.lua.check_output(&self.out)?;
+        self.steps.reach(self.out.len())?;
+
+        match value {
+            Value::String(text) => write_string(&mut self.out, text),
+            Value::Boolean(value) => self.out.push(if value { 0xc3 } else { 0xc2 }),
+            Value::Number(value) => write_number(&mut self.out, value),
+            Value::Table(table) if depth < PACK_DEPTH_MAX => self.table(table, depth + 1)?,
+            _ => self.out.push(0xc0),
         }
-        _ => out.push(0xc0),
+        Ok(())
     }
-    Ok(())
+
+    /// Appends a table as an array if it is one, and otherwise as a map.
+    fn table(&mut self, table: Table<'_>, depth: usize) -> Result<()> {
+        let lua = self.lua;
+        lua.reserve(TABLE_SLOTS)?;
+        if let Some(len) = array_len(table) {
+            write_head(&mut self.out, len, (0x90, 15), None, 0xdc);
+            for index in (1..).take(len) {
+                table.get_index(index);
+                lua.pop_with(|element| self.value(element, depth))?;
+            }
+            return Ok(());
+        }
+
+        write_head(&mut self.out, count_pairs(table), (0x80, 15), None, 0xde);
+        table.try_for_each(|key, value| {
+            self.value(key, depth)?;
+            self.value(value, depth)
+        })
+    }
 }
 
 /// Writes a type byte with a length. `short` is the type byte of the short form and its largest length. `one` and `two`
@@ -107,8 +136,7 @@ fn write_string(out: &mut Vec<u8>, text: &[u8]) {
 }
 
 fn write_number(out: &mut Vec<u8>, value: f64) {
-    let whole = truncated(value);
-    if whole as f64 == value && value < 9_223_372_036_854_775_808.0 {
+    if let Some(whole) = exact_integer(value) {
         return write_integer(out, whole);
     }
     #[expect(clippy::cast_possible_truncation, reason = "checked below")]
@@ -139,71 +167,47 @@ fn write_integer(out: &mut Vec<u8>, value: i64) {
     out.extend_from_slice(&bytes[8 - used..]);
 }
 
-/// Appends a table as an array if it is one, and otherwise as a map.
-fn write_table(
-    lua: &Lua,
-    out: &mut Vec<u8>,
-    steps: &mut Steps<'_>,
-    table: &Table,
-    depth: usize,
-) -> mlua::Result<()> {
-    if let Some(len) = array_len(table) {
-        write_head(out, len, (0x90, 15), None, 0xdc);
-        for index in 1..=len {
-            write(lua, out, steps, &table.raw_get(index)?, depth)?;
-        }
-        return Ok(());
-    }
-
-    let pairs = table.pairs::<Value, Value>().count();
-    write_head(out, pairs, (0x80, 15), None, 0xde);
-    for pair in table.pairs::<Value, Value>() {
-        let (key, value) = pair?;
-        write(lua, out, steps, &key, depth)?;
-        write(lua, out, steps, &value, depth)?;
-    }
-    Ok(())
-}
-
 /// The length of `table` if it is an array, with exactly the keys 1 to n. `None` for other tables.
-fn array_len(table: &Table) -> Option<usize> {
-    let mut count = 0_usize;
-    let mut max = 0.0_f64;
-    for pair in table.pairs::<Value, Value>() {
-        let key = double(&pair.ok()?.0)?;
-        if key < 1.0 || key.fract() != 0.0 {
-            return None;
-        }
-        max = max.max(key);
+fn array_len(table: Table<'_>) -> Option<usize> {
+    let mut count = 0;
+    let mut max = 0;
+    let all_indexes = table.try_for_each(|key, _| {
+        let Value::Number(key) = key else {
+            return Err(());
+        };
+        let Some(Ok(index @ 1..)) = exact_integer(key).map(usize::try_from) else {
+            return Err(());
+        };
+        max = max.max(index);
         count += 1;
-    }
-    (max == count as f64).then_some(count)
+        Ok(())
+    });
+    (all_indexes.is_ok() && max == count).then_some(count)
 }
 
 /// The bytes to decode.
 struct Input<'a> {
-    lua: &'a Lua,
+    lua: &'a Lua<'a>,
     all: &'a [u8],
     at: usize,
     steps: Steps<'a>,
 }
 
 impl<'a> Input<'a> {
-    fn missing(&self) -> mlua::Error {
+    fn missing(&self) -> Error {
         raise::text(self.lua, "Missing bytes in input.")
     }
 
-    /// Creates the table for an array or a map, unless it is nested too deeply. Redis names its C `function` in that
-    /// error.
-    fn table(&self, depth: usize, function: &str) -> mlua::Result<Table> {
+    /// Returns an error if an array or a map is nested too deeply. Redis names its C `function` in that error.
+    fn check_depth(&self, depth: usize, function: &str) -> Result<()> {
         if depth == UNPACK_DEPTH_MAX {
             let text = format!("stack overflow (in function {function})");
-            return Err(raise::text(self.lua, &text));
+            return Err(raise::text(self.lua, text));
         }
-        self.lua.create_table()
+        Ok(())
     }
 
-    fn take(&mut self, len: usize) -> mlua::Result<&'a [u8]> {
+    fn take(&mut self, len: usize) -> Result<&'a [u8]> {
         debug_assert!(
             self.at <= self.all.len(),
             "decoding continues after the input"
@@ -215,20 +219,21 @@ impl<'a> Input<'a> {
     }
 
     /// A big-endian number of `len` bytes.
-    fn number(&mut self, len: usize) -> mlua::Result<u64> {
+    fn number(&mut self, len: usize) -> Result<u64> {
         debug_assert!(len <= 8, "a number of {len} bytes loses its first ones");
         let join = |value: u64, byte: &u8| (value << 8) | u64::from(*byte);
         Ok(self.take(len)?.iter().fold(0, join))
     }
 
-    fn len(&mut self, bytes: usize) -> mlua::Result<usize> {
+    fn len(&mut self, bytes: usize) -> Result<usize> {
         usize::try_from(self.number(bytes)?).map_err(|_| self.missing())
     }
 
-    /// Decodes the next value, which is inside `depth` tables. Its first byte has its type.
-    fn value(&mut self, depth: usize) -> mlua::Result<Value> {
+    /// Pushes the next value, which is inside `depth` tables. Its first byte has its type.
+    fn value(&mut self, depth: usize) -> Result<()> {
         // Report the progress, so that a long input yields to the executor now and then.
         self.steps.reach(self.at)?;
+        self.lua.check_memory()?;
         let head = self.take(1)?[0];
         let signed = |value: u64, bits: u32| {
             let shift = 64 - bits;
@@ -236,13 +241,13 @@ impl<'a> Input<'a> {
         };
         let unsigned = |value: u64| Value::Number(value.cast_signed() as f64);
 
-        Ok(match head {
+        let value = match head {
             // Short forms, which have the value or the length in the type byte itself.
             0x00..=0x7f => unsigned(u64::from(head)),
             0xe0..=0xff => signed(u64::from(head), 8),
-            0x80..=0x8f => return self.read_map(usize::from(head & 0xf), depth),
+            0x80..=0x8f => return self.map(usize::from(head & 0xf), depth),
             0x90..=0x9f => return self.array(usize::from(head & 0xf), depth),
-            0xa0..=0xbf => self.string(usize::from(head & 0x1f))?,
+            0xa0..=0xbf => Value::String(self.take(usize::from(head & 0x1f))?),
             0xc0 => Value::Nil,
             0xc2 | 0xc3 => Value::Boolean(head == 0xc3),
             0xca => {
@@ -258,7 +263,7 @@ impl<'a> Input<'a> {
             }
             0xd9..=0xdb => {
                 let len = self.len(1 << (head - 0xd9))?;
-                self.string(len)?
+                Value::String(self.take(len)?)
             }
             0xdc | 0xdd => {
                 let len = self.len(2 << (head - 0xdc))?;
@@ -266,55 +271,51 @@ impl<'a> Input<'a> {
             }
             0xde | 0xdf => {
                 let len = self.len(2 << (head - 0xde))?;
-                return self.read_map(len, depth);
+                return self.map(len, depth);
             }
             _ => return Err(raise::text(self.lua, "Bad data format in input.")),
+        };
+        self.lua.push(value);
+        Ok(())
+    }
+
+    fn array(&mut self, len: usize, depth: usize) -> Result<()> {
+        self.check_depth(depth, "mp_decode_to_lua_array")?;
+        // The array grows element by element, as in Redis. Its size decides the result of `#` if it contains nil.
+        self.lua.push_table(0, 0, |table| {
+            for index in 1..=len {
+                self.value(depth + 1)?;
+                table.set_index(index)?;
+            }
+            Ok(())
         })
     }
 
-    fn string(&mut self, len: usize) -> mlua::Result<Value> {
-        Ok(Value::String(self.lua.create_string(self.take(len)?)?))
-    }
-
-    fn array(&mut self, len: usize, depth: usize) -> mlua::Result<Value> {
-        let table = self.table(depth, "mp_decode_to_lua_array")?;
-        for index in 1..=len {
-            table.raw_set(index, self.value(depth + 1)?)?;
-        }
-        Ok(Value::Table(table))
-    }
-
-    fn read_map(&mut self, len: usize, depth: usize) -> mlua::Result<Value> {
-        let table = self.table(depth, "mp_decode_to_lua_hash")?;
-        for _ in 0..len {
-            let key = self.value(depth + 1)?;
-            let value = self.value(depth + 1)?;
-            let refused = match &key {
-                Value::Nil => Some("table index is nil"),
-                Value::Number(key) if key.is_nan() => Some("table index is NaN"),
-                _ => None,
-            };
-            if let Some(text) = refused {
-                return Err(raise::ScriptError::Text(text.into()).into());
+    fn map(&mut self, len: usize, depth: usize) -> Result<()> {
+        self.check_depth(depth, "mp_decode_to_lua_hash")?;
+        self.lua.push_table(0, 0, |table| {
+            for _ in 0..len {
+                self.value(depth + 1)?;
+                self.value(depth + 1)?;
+                table.set()?;
             }
-            table.raw_set(key, value)?;
-        }
-        Ok(Value::Table(table))
+            Ok(())
+        })
     }
 }
 
 /// Decodes at most `limit` values from `offset` on; the limit 0 means all. With another limit, the first result is the
 /// offset of the next value, or -1 at the end.
-fn unpack(lua: &Lua, input: &[u8], limit: i64, offset: Option<f64>) -> mlua::Result<MultiValue> {
+fn unpack(lua: &Lua<'_>, input: &[u8], limit: i64, offset: Option<f64>) -> Result<Return> {
     let len = input.len();
     let offset = offset.map_or(0, truncated);
     let (Ok(from), Ok(limit)) = (usize::try_from(offset), usize::try_from(limit)) else {
         let text = format!("Invalid request to unpack with offset of {offset} and limit of {len}.");
-        return Err(raise::text(lua, &text));
+        return Err(raise::text(lua, text));
     };
     if from > len {
         let text = format!("Start offset {from} greater than input length {len}.");
-        return Err(raise::text(lua, &text));
+        return Err(raise::text(lua, text));
     }
 
     let mut input = Input {
@@ -323,14 +324,17 @@ fn unpack(lua: &Lua, input: &[u8], limit: i64, offset: Option<f64>) -> mlua::Res
         at: from,
         steps: Steps::new(lua),
     };
-    let mut values = Vec::new();
-    while input.at < len && (limit == 0 || values.len() < limit) {
-        if values.len() == RESULTS_MAX {
+    let mut count = 0;
+    while input.at < len && (limit == 0 || count < limit) {
+        if count == RESULTS_MAX {
             let text = "stack overflow (too many return values at once; use unpack_one or \
                         unpack_limit instead.)";
             return Err(raise::text(lua, text));
         }
-        values.push(input.value(0)?);
+        // One slot for the value, and one for the offset.
+        lua.reserve(2)?;
+        input.value(0)?;
+        count += 1;
     }
 
     if limit > 0 {
@@ -339,7 +343,9 @@ fn unpack(lua: &Lua, input: &[u8], limit: i64, offset: Option<f64>) -> mlua::Res
         } else {
             input.at as f64
         };
-        values.insert(0, Value::Number(next));
+        lua.push(Value::Number(next));
+        lua.insert_below(count);
+        count += 1;
     }
-    Ok(MultiValue::from_vec(values))
+    Ok(Return::Values(count))
 }

@@ -1,17 +1,16 @@
 //! The `struct` library: packs and unpacks numbers and strings by a format string.
 
-use crate::call::{Call, check_output, define, to_number};
-use crate::convert::truncated;
+use super::RESULTS_MAX;
+use crate::api::Lua;
+use crate::numbers::truncated;
 use crate::pace::Steps;
-use crate::raise;
-use mlua::{Lua, MultiValue, Table, Value};
+use crate::raise::{self, Result};
+use crate::sys::{Return, Value};
 
 /// The alignment that the format option `!` sets if no number follows it.
 const ALIGN_DEFAULT: usize = 8;
 /// The largest integer size in bytes.
 const INTEGER_BYTES_MAX: usize = 32;
-/// How many values a function may return.
-const RESULTS_MAX: usize = 7900;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Order {
@@ -21,7 +20,7 @@ enum Order {
 
 /// A format, read item by item.
 struct Format<'a> {
-    call: &'a Call<'a>,
+    lua: &'a Lua<'a>,
     rest: &'a [u8],
     order: Order,
     align: usize,
@@ -38,24 +37,24 @@ struct Item {
 }
 
 impl<'a> Format<'a> {
-    const fn new(call: &'a Call<'a>, text: &'a [u8]) -> Self {
+    const fn new(lua: &'a Lua<'a>, text: &'a [u8]) -> Self {
         Self {
-            call,
+            lua,
             rest: text,
             order: Order::Little,
             align: 1,
             len: text.len(),
-            steps: Steps::new(call.lua),
+            steps: Steps::new(lua),
         }
     }
 
     /// Reads the number that follows an option. Returns `default` if there is none.
-    fn number(&mut self, default: usize) -> mlua::Result<usize> {
+    fn number(&mut self, default: usize) -> Result<usize> {
         let mut number = None;
         while let [digit @ b'0'..=b'9', rest @ ..] = self.rest {
             let value = number.unwrap_or(0) * 10 + usize::from(digit - b'0');
             if i32::try_from(value).is_err() {
-                return Err(raise::text(self.call.lua, "integral size overflow"));
+                return Err(raise::text(self.lua, "integral size overflow"));
             }
             number = Some(value);
             self.rest = rest;
@@ -64,7 +63,7 @@ impl<'a> Format<'a> {
     }
 
     /// Reads the next option of the format string with its size in bytes. Returns `None` at the end.
-    fn next(&mut self) -> mlua::Result<Option<Item>> {
+    fn next(&mut self) -> Result<Option<Item>> {
         let Some((&option, rest)) = self.rest.split_first() else {
             return Ok(None);
         };
@@ -83,7 +82,7 @@ impl<'a> Format<'a> {
                 if size > INTEGER_BYTES_MAX {
                     let text =
                         format!("integral size {size} is larger than limit of {INTEGER_BYTES_MAX}");
-                    return Err(raise::text(self.call.lua, &text));
+                    return Err(raise::text(self.lua, text));
                 }
                 size
             }
@@ -106,7 +105,7 @@ impl<'a> Format<'a> {
     }
 
     /// Handles an option that has no value, such as the byte order.
-    fn control(&mut self, option: u8) -> mlua::Result<()> {
+    fn control(&mut self, option: u8) -> Result<()> {
         match option {
             b' ' => {}
             b'>' => self.order = Order::Big,
@@ -115,26 +114,27 @@ impl<'a> Format<'a> {
                 let align = self.number(ALIGN_DEFAULT)?;
                 if !align.is_power_of_two() {
                     let text = format!("alignment {align} is not a power of 2");
-                    return Err(raise::text(self.call.lua, &text));
+                    return Err(raise::text(self.lua, text));
                 }
                 self.align = align;
             }
             other => {
                 let complaint = format!("invalid format option '{}'", char::from(other));
-                return Err(self.call.bad(1, &complaint));
+                return Err(self.lua.bad(1, &complaint));
             }
         }
         Ok(())
     }
 }
 
-/// Creates the Lua table `struct` with its functions.
-pub(crate) fn lua_struct(lua: &Lua) -> mlua::Result<Table> {
-    let table = lua.create_table()?;
-    define(lua, &table, "pack", pack)?;
-    define(lua, &table, "unpack", unpack)?;
-    define(lua, &table, "size", size)?;
-    Ok(table)
+/// Pushes the table `struct` with its functions.
+pub(super) fn push_library(lua: &Lua<'_>) -> Result<()> {
+    lua.push_table(0, 0, |library| {
+        lua.define(
+            library,
+            &[("pack", pack), ("unpack", unpack), ("size", size)],
+        )
+    })
 }
 
 /// Converts a double to 64 unsigned bits as C code does on x86.
@@ -157,32 +157,31 @@ fn push_integer(out: &mut Vec<u8>, value: u64, size: usize, order: Order) {
 }
 
 /// `struct.pack(format, value, ...)`: returns the values as a binary string.
-fn pack(call: &Call<'_>) -> mlua::Result<mlua::LuaString> {
-    let text = call.string(0)?;
-    let mut format = Format::new(call, &text);
-    let mut steps = Steps::new(call.lua);
+fn pack(lua: &mut Lua<'_>) -> Result<Return> {
+    let text = lua.string(0)?;
+    let mut format = Format::new(lua, &text);
+    let mut steps = Steps::new(lua);
     let mut out = Vec::new();
 
     let mut index = 0;
     // Returns the index of the next argument. As in Redis, the error for a missing one calls it nil.
     let mut next = |expected| {
         index += 1;
-        let missing = || call.wrong_type(index, expected, Some(&Value::Nil));
-        if call.args.get(index).is_some() {
+        if index < lua.arg_count() {
             Ok(index)
         } else {
-            Err(missing())
+            Err(lua.bad(index + 1, &format!("{expected} expected, got nil")))
         }
     };
 
     while let Some(item) = format.next()? {
-        check_output(call.lua, &out)?;
+        lua.check_output(&out)?;
         // Report the progress, so that a long output yields to the executor now and then.
         steps.reach(out.len())?;
         out.resize(out.len() + format.padding(item, out.len()), 0);
         match item.option {
             b'b' | b'B' | b'h' | b'H' | b'l' | b'L' | b'T' | b'i' | b'I' | b'f' | b'd' => {
-                let number = call.number(next("number")?)?;
+                let number = lua.number(next("number")?)?;
                 #[expect(clippy::cast_possible_truncation, reason = "`f` asks for a float")]
                 let bits = match item.option {
                     b'f' => (number as f32).to_bits().into(),
@@ -194,14 +193,14 @@ fn pack(call: &Call<'_>) -> mlua::Result<mlua::LuaString> {
             b'x' => out.push(0),
             b'c' | b's' => {
                 let index = next("string")?;
-                let string = call.string(index)?;
+                let string = lua.string(index)?;
                 // The size is 0 for `s` and `c0`, which take the whole string.
                 let size = if item.size == 0 {
                     string.len()
                 } else {
                     item.size
                 };
-                let short = || call.bad(index + 2, "string too short");
+                let short = || lua.bad(index + 2, "string too short");
                 out.extend_from_slice(string.get(..size).ok_or_else(short)?);
                 if item.option == b's' {
                     out.push(0);
@@ -212,7 +211,8 @@ fn pack(call: &Call<'_>) -> mlua::Result<mlua::LuaString> {
         }
     }
 
-    call.lua.create_string(out)
+    lua.check_output(&out)?;
+    lua.result(Value::String(&out))
 }
 
 /// The number that `bytes` stand for in a numeric `option`. Of a longer integer, only the low 64 bits count.
@@ -232,39 +232,39 @@ fn read_number(bytes: &[u8], order: Order, option: u8) -> f64 {
 }
 
 /// `struct.unpack(format, data [, position])`: returns the values, and then the position after them.
-fn unpack(call: &Call<'_>) -> mlua::Result<MultiValue> {
-    let lua = call.lua;
-    let text = call.string(0)?;
-    let data = call.string(1)?;
-    // Errors number the arguments from 1, and `call.string` and `call.optional` from 0.
-    let short = || call.bad(2, "data string too short");
-    let mut offset = match call.optional(2)?.map_or(1, truncated) {
-        0 => return Err(call.bad(3, "offset must be 1 or greater")),
+fn unpack(lua: &mut Lua<'_>) -> Result<Return> {
+    let text = lua.string(0)?;
+    let data = lua.string(1)?;
+    // Errors number the arguments from 1, and `lua.string` and `lua.optional` from 0.
+    let short = || lua.bad(2, "data string too short");
+    let mut offset = match lua.optional(2)?.map_or(1, truncated) {
+        0 => return Err(lua.bad(3, "offset must be 1 or greater")),
         from => usize::try_from(from.wrapping_sub(1)).map_err(|_| short())?,
     };
 
-    let mut format = Format::new(call, &text);
-    let mut values: Vec<Value> = Vec::new();
+    let mut format = Format::new(lua, &text);
+    let mut count = 0;
     while let Some(item) = format.next()? {
         offset += format.padding(item, offset);
         let slice = |size: usize| data.get(offset..).and_then(|rest| rest.get(..size));
         let bytes = slice(item.size).ok_or_else(short)?;
         let mut used = item.size;
-        match item.option {
+        let value = match item.option {
             b'b' | b'B' | b'h' | b'H' | b'l' | b'L' | b'T' | b'i' | b'I' | b'f' | b'd' => {
-                values.push(Value::Number(read_number(bytes, format.order, item.option)));
+                Some(Value::Number(read_number(bytes, format.order, item.option)))
             }
-            b'x' => {}
+            b'x' => None,
             b'c' => {
                 if item.size == 0 {
                     // `c0` takes its length from the value that was unpacked before it.
-                    let Some(size) = values.pop().as_ref().and_then(to_number) else {
+                    let previous = if count > 0 { lua.pop_number() } else { None };
+                    let Some(size) = previous else {
                         return Err(raise::text(lua, "format 'c0' needs a previous size"));
                     };
+                    count -= 1;
                     used = usize::try_from(truncated(size)).map_err(|_| short())?;
                 }
-                let bytes = slice(used).ok_or_else(short)?;
-                values.push(Value::String(lua.create_string(bytes)?));
+                Some(Value::String(slice(used).ok_or_else(short)?))
             }
             b's' => {
                 let rest = data.get(offset..).ok_or_else(short)?;
@@ -272,35 +272,44 @@ fn unpack(call: &Call<'_>) -> mlua::Result<MultiValue> {
                     return Err(raise::text(lua, "unfinished string in data"));
                 };
                 used = len + 1;
-                values.push(Value::String(lua.create_string(&rest[..len])?));
+                Some(Value::String(&rest[..len]))
             }
-            other => format.control(other)?,
-        }
-
+            other => {
+                format.control(other)?;
+                None
+            }
+        };
         offset += used;
-        if values.len() > RESULTS_MAX {
-            return Err(raise::text(lua, "stack overflow (too many results)"));
+
+        if let Some(value) = value {
+            // One slot for the value, and one for the position.
+            if count == RESULTS_MAX || lua.reserve(2).is_err() {
+                return Err(raise::text(lua, "stack overflow (too many results)"));
+            }
+            lua.check_memory()?;
+            lua.push(value);
+            count += 1;
         }
     }
 
-    values.push(Value::Number((offset + 1) as f64));
-    Ok(MultiValue::from_vec(values))
+    lua.push(Value::Number((offset + 1) as f64));
+    Ok(Return::Values(count + 1))
 }
 
-fn size(call: &Call<'_>) -> mlua::Result<f64> {
-    let text = call.string(0)?;
-    let mut format = Format::new(call, &text);
+fn size(lua: &mut Lua<'_>) -> Result<Return> {
+    let text = lua.string(0)?;
+    let mut format = Format::new(lua, &text);
     let mut at: usize = 0;
     while let Some(item) = format.next()? {
         at += format.padding(item, at);
         if item.option == b's' || (item.option == b'c' && item.size == 0) {
             let name = if item.option == b's' { "s" } else { "c0" };
-            return Err(call.bad(1, &format!("option '{name}' has no fixed size")));
+            return Err(lua.bad(1, &format!("option '{name}' has no fixed size")));
         }
         if !item.option.is_ascii_alphanumeric() {
             format.control(item.option)?;
         }
         at = at.saturating_add(item.size);
     }
-    Ok(at as f64)
+    lua.result(Value::Number(at as f64))
 }

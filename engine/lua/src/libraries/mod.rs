@@ -6,49 +6,22 @@ mod cmsgpack;
 mod lua_struct;
 mod strings;
 
-pub(super) use bit::bit;
-pub(super) use cjson::{Settings as JsonSettings, cjson};
-pub(super) use cmsgpack::cmsgpack;
-pub(super) use lua_struct::lua_struct;
-pub(super) use strings::long_texts;
+pub(super) use cjson::Settings as JsonSettings;
+pub(super) use strings::{add_pattern_helpers, guard_strings};
 
-use crate::call::define;
-use crate::raise;
-use mlua::{Lua, Table, Value};
+use crate::api::Lua;
+use crate::raise::Result;
+use crate::sys::Table;
 
-/// The parts of Lua's base library that scripts can use; prelude.lua replaces some of them.
-const BASE: &[&str] = &[
-    "_VERSION",
-    "assert",
-    "collectgarbage",
-    "coroutine",
-    "error",
-    "gcinfo",
-    "getmetatable",
-    "ipairs",
-    "math",
-    "rawequal",
-    "select",
-    "setmetatable",
-    "string",
-    "table",
-    "tonumber",
-    "tostring",
-    "type",
-    "unpack",
-];
+/// How many values a function may return.
+const RESULTS_MAX: usize = 7900;
+/// The first size of the buffer in which a function builds its result, in bytes.
+const OUTPUT_BYTES: usize = 2048;
 
-/// Copies the parts of Lua's base library that scripts may use to `globals`.
-pub(super) fn copy_base(lua: &Lua, globals: &Table) -> mlua::Result<()> {
-    let all = lua.globals();
-    for name in BASE {
-        globals.raw_set(*name, all.raw_get::<Value>(*name)?)?;
-    }
-    let string: Table = all.raw_get("string")?;
-    define(lua, &string, "rep", strings::repeat)?;
-    // Disable `string.dump`: scripts may not load byte code, which can crash the VM, so they may not create it
-    // either.
-    define::<()>(lua, &string, "dump", |call| {
-        Err(raise::text(call.lua, "unable to dump given function"))
-    })
+/// Adds the libraries that Redis has and Lua does not to `globals`.
+pub(super) fn add_libraries(lua: &Lua<'_>, globals: Table<'_>) -> Result<()> {
+    lua.define_with(globals, "bit", || bit::push_library(lua))?;
+    lua.define_with(globals, "cjson", || cjson::push_library(lua))?;
+    lua.define_with(globals, "cmsgpack", || cmsgpack::push_library(lua))?;
+    lua.define_with(globals, "struct", || lua_struct::push_library(lua))
 }

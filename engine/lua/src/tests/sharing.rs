@@ -42,17 +42,16 @@ fn run(vm: &mut LuaVm, with: Resume) -> String {
     }
 }
 
-fn run_script(scripts: &mut Scripts, source: &str) -> String {
+pub(super) fn run_script(scripts: &mut Scripts, source: &str) -> String {
     let id = scripts.find_or_compile(source.as_bytes()).unwrap();
-    run_callee(scripts.vm.as_mut().unwrap(), id, false)
+    run_callee(scripts.vm.as_mut().unwrap(), id)
 }
 
-fn run_callee(vm: &mut LuaVm, id: usize, may_keep_arguments: bool) -> String {
+fn run_callee(vm: &mut LuaVm, id: usize) -> String {
     vm.buffers().argv.borrow_mut().clear();
     let with = Resume::Run {
         id,
         keys: 0,
-        may_keep_arguments,
         protocol: Protocol::Resp2,
         restarts_random: false,
     };
@@ -121,7 +120,7 @@ fn a_function_leaves_nothing_behind_for_other_libraries() {
     }
     for name in [b"a", b"b"] {
         let id = functions.find(name).unwrap().id;
-        seen.push(run_callee(functions.vm.as_mut().unwrap(), id, true));
+        seen.push(run_callee(functions.vm.as_mut().unwrap(), id));
     }
     assert_same(&seen[0], &seen[1]);
 }
@@ -164,7 +163,6 @@ fn errors_of_commands_in_a_reader_of_load_are_tables() {
 #[test]
 fn a_script_that_nests_calls_to_the_limit_cannot_break_the_vm() {
     let mut scripts = Scripts::new(1);
-    // Failed calls leave garbage with finalizers, which Lua calls wherever it allocates memory: here for the replies.
     let work = "local function work() for i = 1, 1000 do pcall(redis.call, {}) redis.call('LRANGE') end end ";
     for nest in [
         "local function nest(n) if n == 0 then work() else pcall(nest, n - 1) end end nest(DEPTH)",

@@ -1,17 +1,21 @@
 //! Decodes JSON to Lua values.
 
-use super::{ARRAY_MARK, DEPTH_MAX, Settings, null};
+use super::{ARRAY_MARK, DEPTH_MAX, Settings};
+use crate::api::Lua;
+use crate::numbers::leading_short_decimal;
 use crate::pace::Steps;
-use crate::raise;
-use mlua::{Lua, Table, Value};
+use crate::raise::{self, Error, Result};
+use crate::sys::{Return, Table, Value};
 
 /// One token.
+#[derive(Clone, Copy)]
 enum Token {
     ObjectBegin,
     ObjectEnd,
     ArrayBegin,
     ArrayEnd,
-    String(Vec<u8>),
+    /// A string, which has been pushed.
+    String,
     Number(f64),
     Boolean(bool),
     Null,
@@ -23,13 +27,13 @@ enum Token {
 }
 
 impl Token {
-    const fn name(&self) -> &'static str {
+    const fn name(self) -> &'static str {
         match self {
             Self::ObjectBegin => "T_OBJ_BEGIN",
             Self::ObjectEnd => "T_OBJ_END",
             Self::ArrayBegin => "T_ARR_BEGIN",
             Self::ArrayEnd => "T_ARR_END",
-            Self::String(_) => "T_STRING",
+            Self::String => "T_STRING",
             Self::Number(_) => "T_NUMBER",
             Self::Boolean(_) => "T_BOOLEAN",
             Self::Null => "T_NULL",
@@ -42,7 +46,7 @@ impl Token {
 }
 
 struct Reader<'a> {
-    lua: &'a Lua,
+    lua: &'a Lua<'a>,
     settings: &'a Settings,
     text: &'a [u8],
     at: usize,
@@ -50,22 +54,38 @@ struct Reader<'a> {
     token_at: usize,
     steps: Steps<'a>,
     /// The metatable for arrays, if they get one. Each call makes its own, so no script can change it for another one.
-    array_metatable: Option<Table>,
+    array_metatable: Option<Table<'a>>,
+    /// The bytes of the last string that had escapes.
+    unescaped: Vec<u8>,
 }
 
 /// `cjson.decode`: parses `text`, which must be exactly one JSON value.
-pub(super) fn decode(lua: &Lua, settings: &Settings, text: &[u8]) -> mlua::Result<Value> {
+pub(super) fn decode(lua: &Lua<'_>, settings: &Settings, text: &[u8]) -> Result<Return> {
     // In UTF-16 and UTF-32, the first character has a zero in one of its first two bytes.
     if text.len() >= 2 && (text[0] == 0 || text[1] == 0) {
         let complaint = "JSON parser does not support UTF-16 or UTF-32";
         return Err(raise::text(lua, complaint));
     }
 
-    let array_metatable = if settings.marks_arrays {
-        Some(lua.create_table_from([(ARRAY_MARK, true)])?)
+    if settings.marks_arrays {
+        let mark = [(ARRAY_MARK, Value::Boolean(true))];
+        lua.push_table(0, 1, |metatable| lua.define_values(metatable, &mark))?;
+        lua.replace_with(|metatable| match metatable {
+            Value::Table(metatable) => push_document(lua, settings, text, Some(metatable)),
+            _ => unreachable!("a table was pushed"),
+        })?;
     } else {
-        None
-    };
+        push_document(lua, settings, text, None)?;
+    }
+    Ok(Return::Values(1))
+}
+
+fn push_document(
+    lua: &Lua<'_>,
+    settings: &Settings,
+    text: &[u8],
+    array_metatable: Option<Table<'_>>,
+) -> Result<()> {
     let mut reader = Reader {
         lua,
         settings,
@@ -74,27 +94,31 @@ pub(super) fn decode(lua: &Lua, settings: &Settings, text: &[u8]) -> mlua::Resul
         token_at: 0,
         steps: Steps::new(lua),
         array_metatable,
+        unescaped: Vec::new(),
     };
     let first = reader.token();
-    let value = reader.value(first, 0)?;
+    reader.value(first, 0)?;
     match reader.token() {
-        Token::End => Ok(value),
-        other => Err(reader.unexpected("the end", &other)),
+        Token::End => Ok(()),
+        other => Err(reader.unexpected("the end", other)),
     }
 }
 
-impl Reader<'_> {
-    fn unexpected(&self, expected: &str, found: &Token) -> mlua::Error {
+impl<'a> Reader<'a> {
+    #[cold]
+    fn unexpected(&self, expected: &str, found: Token) -> Error {
         let found = found.name();
         let at = self.token_at + 1;
         let text = format!("Expected {expected} but found {found} at character {at}");
-        raise::text(self.lua, &text)
+        raise::text(self.lua, text)
     }
 
     fn byte(&self, at: usize) -> u8 {
         self.text.get(at).copied().unwrap_or(0)
     }
 
+    /// Reads the next token. A string is pushed right away, which saves copying it.
+    #[inline]
     fn token(&mut self) -> Token {
         while matches!(self.byte(self.at), b' ' | b'\t' | b'\n' | b'\r') {
             self.at += 1;
@@ -145,7 +169,8 @@ impl Reader<'_> {
     }
 
     fn number(&mut self) -> Token {
-        match leading_number(&self.text[self.at..]) {
+        let rest = &self.text[self.at..];
+        match leading_short_decimal(rest).or_else(|| leading_number(rest)) {
             Some((value, len)) => {
                 self.at += len;
                 Token::Number(value)
@@ -154,38 +179,51 @@ impl Reader<'_> {
         }
     }
 
-    /// Reads a string from its opening quote on, and resolves its escapes.
+    /// Reads a string from its opening quote on, resolves its escapes, and pushes it.
     fn string(&mut self) -> Token {
         debug_assert_eq!(self.byte(self.at), b'"', "no string begins here");
         self.at += 1;
+        let mut text = self.plain_run();
 
-        let mut out = Vec::new();
-        loop {
-            match self.byte(self.at) {
-                b'"' => break,
-                0 => {
-                    self.token_at = self.at;
-                    return Token::Error("unexpected end of string");
-                }
-                b'\\' => {
-                    if let Err(what) = self.escape(&mut out) {
-                        self.token_at = self.at;
-                        return Token::Error(what);
-                    }
-                }
-                plain => {
-                    out.push(plain);
-                    self.at += 1;
-                }
+        if self.byte(self.at) != b'"' {
+            self.unescaped.clear();
+            self.unescaped.extend_from_slice(text);
+            if let Err(what) = self.unescape_rest() {
+                self.token_at = self.at;
+                return Token::Error(what);
             }
+            text = &self.unescaped;
         }
 
+        self.lua.push(Value::String(text));
         self.at += 1;
-        Token::String(out)
+        Token::String
     }
 
-    /// Reads the escape at the current position, and appends the bytes that it stands for to `out`.
-    fn escape(&mut self, out: &mut Vec<u8>) -> Result<(), &'static str> {
+    /// Reads the bytes up to the next quote, backslash or NUL.
+    #[inline]
+    fn plain_run(&mut self) -> &'a [u8] {
+        let rest = &self.text[self.at..];
+        let len = memchr::memchr3(b'"', b'\\', 0, rest).unwrap_or(rest.len());
+        self.at += len;
+        &rest[..len]
+    }
+
+    /// Appends the rest of a string to `unescaped`, up to its closing quote.
+    fn unescape_rest(&mut self) -> std::result::Result<(), &'static str> {
+        loop {
+            match self.byte(self.at) {
+                b'"' => return Ok(()),
+                b'\\' => self.escape()?,
+                _ => return Err("unexpected end of string"),
+            }
+            let run = self.plain_run();
+            self.unescaped.extend_from_slice(run);
+        }
+    }
+
+    /// Reads the escape at the current position, and appends the bytes that it stands for to `unescaped`.
+    fn escape(&mut self) -> std::result::Result<(), &'static str> {
         debug_assert_eq!(self.byte(self.at), b'\\', "no escape begins here");
         let byte = match self.byte(self.at + 1) {
             plain @ (b'"' | b'\\' | b'/') => plain,
@@ -197,13 +235,14 @@ impl Reader<'_> {
             b'u' => {
                 let (code, len) = self.unicode().ok_or("invalid unicode escape code")?;
                 let mut utf8 = [0; 4];
-                out.extend_from_slice(code.encode_utf8(&mut utf8).as_bytes());
+                self.unescaped
+                    .extend_from_slice(code.encode_utf8(&mut utf8).as_bytes());
                 self.at += len;
                 return Ok(());
             }
             _ => return Err("invalid escape code"),
         };
-        out.push(byte);
+        self.unescaped.push(byte);
         self.at += 2;
         Ok(())
     }
@@ -239,77 +278,80 @@ impl Reader<'_> {
         })
     }
 
-    fn value(&mut self, token: Token, depth: i64) -> mlua::Result<Value> {
+    /// Pushes the value that begins with `token`.
+    fn value(&mut self, token: Token, depth: i64) -> Result<()> {
+        let lua = self.lua;
         self.steps.reach(self.at)?;
-        Ok(match token {
-            Token::String(text) => Value::String(self.lua.create_string(text)?),
-            Token::Number(value) => Value::Number(value),
-            Token::Boolean(value) => Value::Boolean(value),
-            Token::Null => null(),
-            Token::ArrayBegin => self.array(depth + 1)?,
-            Token::ObjectBegin => self.object(depth + 1)?,
-            other => return Err(self.unexpected("value", &other)),
-        })
+        lua.check_memory()?;
+        match token {
+            Token::String => {}
+            Token::Number(value) => lua.push(Value::Number(value)),
+            Token::Boolean(value) => lua.push(Value::Boolean(value)),
+            Token::Null => lua.push(Value::Null),
+            Token::ArrayBegin => lua.push_table(0, 0, |table| self.array(table, depth + 1))?,
+            // An object grows field by field, as in Redis. Its size decides the order in which `pairs` visits them.
+            Token::ObjectBegin => lua.push_table(0, 0, |table| self.object(table, depth + 1))?,
+            other => return Err(self.unexpected("value", other)),
+        }
+        Ok(())
     }
 
-    fn check_depth(&self, depth: i64) -> mlua::Result<()> {
+    fn check_depth(&self, depth: i64) -> Result<()> {
         if depth <= self.settings.decode_depth_max && depth <= DEPTH_MAX {
             return Ok(());
         }
         let at = self.at;
         let text = format!("Found too many nested data structures ({depth}) at character {at}");
-        Err(raise::text(self.lua, &text))
+        Err(raise::text(self.lua, text))
     }
 
-    fn array(&mut self, depth: i64) -> mlua::Result<Value> {
+    /// Reads the elements of an array whose `[` has been read.
+    fn array(&mut self, table: Table<'_>, depth: i64) -> Result<()> {
         self.check_depth(depth)?;
-        let table = self.lua.create_table()?;
-        if self.array_metatable.is_some() {
-            table.set_metatable(self.array_metatable.clone())?;
+        if let Some(metatable) = self.array_metatable {
+            table.set_metatable(metatable);
         }
 
         let mut token = self.token();
         if matches!(token, Token::ArrayEnd) {
-            return Ok(Value::Table(table));
+            return Ok(());
         }
         for index in 1.. {
-            let value = self.value(token, depth)?;
-            table.raw_seti(index, value)?;
+            self.value(token, depth)?;
+            table.set_index(index)?;
             token = match self.token() {
                 Token::ArrayEnd => break,
                 Token::Comma => self.token(),
-                other => return Err(self.unexpected("comma or array end", &other)),
+                other => return Err(self.unexpected("comma or array end", other)),
             };
         }
-        Ok(Value::Table(table))
+        Ok(())
     }
 
     /// Reads the members of an object whose `{` has been read.
-    fn object(&mut self, depth: i64) -> mlua::Result<Value> {
+    fn object(&mut self, table: Table<'_>, depth: i64) -> Result<()> {
         self.check_depth(depth)?;
-        let table = self.lua.create_table()?;
         let mut token = self.token();
         if matches!(token, Token::ObjectEnd) {
-            return Ok(Value::Table(table));
+            return Ok(());
         }
 
         loop {
-            let Token::String(key) = token else {
-                return Err(self.unexpected("object key string", &token));
-            };
+            if !matches!(token, Token::String) {
+                return Err(self.unexpected("object key string", token));
+            }
             let first = match self.token() {
                 Token::Colon => self.token(),
-                other => return Err(self.unexpected("colon", &other)),
+                other => return Err(self.unexpected("colon", other)),
             };
-            let value = self.value(first, depth)?;
-            table.raw_set(self.lua.create_string(key)?, value)?;
+            self.value(first, depth)?;
+            table.set()?;
             token = match self.token() {
-                Token::ObjectEnd => break,
+                Token::ObjectEnd => return Ok(()),
                 Token::Comma => self.token(),
-                other => return Err(self.unexpected("comma or object end", &other)),
+                other => return Err(self.unexpected("comma or object end", other)),
             };
         }
-        Ok(Value::Table(table))
     }
 }
 

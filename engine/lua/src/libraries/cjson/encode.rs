@@ -1,187 +1,220 @@
 //! Encodes Lua values as JSON.
 
 use super::{ARRAY_MARK, DEPTH_MAX, Invalid, Settings};
-use crate::call::{as_bytes, check_output, double};
+use crate::api::Lua;
+use crate::call::{as_bytes, is_true, type_name};
+use crate::libraries::OUTPUT_BYTES;
+use crate::numbers::{LUA_DIGITS, exact_integer, write_general};
 use crate::pace::{self, Steps};
-use crate::raise;
-use dovetail_base::general::format_general;
-use mlua::{Lua, LuaString, Table, Value};
+use crate::raise::{self, Error, Result};
+use crate::sys::{Return, Table, Value};
+
+/// The slots of Lua's stack that writing one table needs: for a key and its value.
+const TABLE_SLOTS: usize = 2;
+
+/// For each byte, the letter that follows the backslash in its escape, or 0 if it needs none.
+const ESCAPES: [u8; 256] = {
+    let mut escapes = [0; 256];
+    let mut control = 0;
+    while control < 0x20 {
+        escapes[control] = b'u';
+        control += 1;
+    }
+    escapes[0x7f] = b'u';
+    escapes[0x08] = b'b';
+    escapes[0x0c] = b'f';
+    escapes[b'\t' as usize] = b't';
+    escapes[b'\n' as usize] = b'n';
+    escapes[b'\r' as usize] = b'r';
+    escapes[b'"' as usize] = b'"';
+    escapes[b'\\' as usize] = b'\\';
+    escapes[b'/' as usize] = b'/';
+    escapes
+};
 
 struct Writer<'a> {
-    lua: &'a Lua,
+    lua: &'a Lua<'a>,
     settings: &'a Settings,
     out: Vec<u8>,
     steps: Steps<'a>,
 }
 
-pub(super) fn encode(lua: &Lua, settings: &Settings, value: &Value) -> mlua::Result<LuaString> {
+/// `cjson.encode`.
+pub(super) fn encode(lua: &Lua<'_>, settings: &Settings, value: Value<'_>) -> Result<Return> {
     let mut writer = Writer {
         lua,
         settings,
-        out: Vec::new(),
+        out: Vec::with_capacity(OUTPUT_BYTES),
         steps: Steps::new(lua),
     };
     writer.value(value, 0)?;
-    lua.create_string(writer.out)
+    lua.result(Value::String(&writer.out))
 }
 
 impl Writer<'_> {
-    fn encode_error(&self, kind: &str, reason: &str) -> mlua::Error {
-        raise::text(self.lua, &format!("Cannot serialise {kind}: {reason}"))
+    #[cold]
+    fn encode_error(&self, kind: &str, reason: &str) -> Error {
+        raise::text(self.lua, format!("Cannot serialise {kind}: {reason}"))
     }
 
-    fn value(&mut self, value: &Value, depth: i64) -> mlua::Result<()> {
-        check_output(self.lua, &self.out)?;
-        self.steps.reach(self.out.len())?;
+    /// Checks the size of the output, and yields to the executor now and then.
+    #[inline]
+    fn note_progress(&mut self) -> Result<()> {
+        self.lua.check_output(&self.out)?;
+        self.steps.reach(self.out.len())
+    }
+
+    fn value(&mut self, value: Value<'_>, depth: i64) -> Result<()> {
+        self.note_progress()?;
         match value {
-            Value::Nil => self.out.extend_from_slice(b"null"),
+            Value::Nil | Value::Null => self.out.extend_from_slice(b"null"),
             Value::Boolean(true) => self.out.extend_from_slice(b"true"),
             Value::Boolean(false) => self.out.extend_from_slice(b"false"),
-            Value::String(text) => self.string(&text.as_bytes())?,
+            Value::Number(number) => self.number(number)?,
+            Value::String(text) => self.string(text)?,
             Value::Table(table) => self.table(table, depth + 1)?,
-            Value::LightUserData(data) if data.0.is_null() => self.out.extend_from_slice(b"null"),
-            other => match double(other) {
-                Some(number) => self.number(number)?,
-                None => {
-                    return Err(self.encode_error(raise::type_name(other), "type not supported"));
-                }
-            },
+            Value::Function(_) | Value::Thread(_) => {
+                return Err(self.encode_error(type_name(value), "type not supported"));
+            }
         }
         Ok(())
     }
 
-    fn number(&mut self, value: f64) -> mlua::Result<()> {
-        debug_assert!(
-            (1..=14).contains(&self.settings.precision),
-            "encode_number_precision does not allow {}",
-            self.settings.precision
-        );
-        let digits = u8::try_from(self.settings.precision).unwrap_or(14);
-        let text = match self.settings.encode_invalid {
-            _ if value.is_finite() => format_general(value, digits),
+    fn number(&mut self, value: f64) -> Result<()> {
+        let digits = u8::try_from(self.settings.precision).unwrap_or(LUA_DIGITS);
+        match self.settings.encode_invalid {
+            _ if value.is_finite() => write_general(&mut self.out, value, digits),
             Invalid::Refused => return Err(self.encode_error("number", "must not be NaN or Inf")),
-            Invalid::Null => "null".to_owned(),
-            Invalid::Written if value.is_nan() => "nan".to_owned(),
-            Invalid::Written => format_general(value, digits),
-        };
-        self.out.extend_from_slice(text.as_bytes());
+            Invalid::Null => self.out.extend_from_slice(b"null"),
+            Invalid::Written if value.is_nan() => self.out.extend_from_slice(b"nan"),
+            Invalid::Written => write_general(&mut self.out, value, digits),
+        }
         Ok(())
     }
 
-    fn string(&mut self, text: &[u8]) -> mlua::Result<()> {
+    fn string(&mut self, text: &[u8]) -> Result<()> {
         self.out.push(b'"');
         // Escapes make a string up to six times as long, so a long one is checked as it is written.
         for part in text.chunks(pace::LONG_BYTES) {
             self.escape(part);
-            check_output(self.lua, &self.out)?;
-            self.steps.reach(self.out.len())?;
+            self.note_progress()?;
         }
         self.out.push(b'"');
         Ok(())
     }
 
     /// Appends the bytes of a string with their JSON escapes, without the quotes.
-    fn escape(&mut self, text: &[u8]) {
-        for &byte in text {
-            let short = match byte {
-                b'"' | b'\\' | b'/' => byte,
-                0x08 => b'b',
-                b'\t' => b't',
-                b'\n' => b'n',
-                0x0c => b'f',
-                b'\r' => b'r',
-                0..0x20 | 0x7f => {
-                    let text = format!("\\u{byte:04x}");
-                    self.out.extend_from_slice(text.as_bytes());
-                    continue;
-                }
-                plain => {
-                    self.out.push(plain);
-                    continue;
-                }
-            };
-            self.out.extend_from_slice(&[b'\\', short]);
+    #[inline]
+    fn escape(&mut self, mut text: &[u8]) {
+        while let Some(plain) = text
+            .iter()
+            .position(|&byte| ESCAPES[usize::from(byte)] != 0)
+        {
+            let byte = text[plain];
+            let letter = ESCAPES[usize::from(byte)];
+            self.out.extend_from_slice(&text[..plain]);
+            self.out.extend_from_slice(&[b'\\', letter]);
+            if letter == b'u' {
+                let digit = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
+                self.out
+                    .extend_from_slice(&[b'0', b'0', digit(byte >> 4), digit(byte & 0xf)]);
+            }
+            text = &text[plain + 1..];
         }
+        self.out.extend_from_slice(text);
     }
 
-    fn table(&mut self, table: &Table, depth: i64) -> mlua::Result<()> {
+    fn table(&mut self, table: Table<'_>, depth: i64) -> Result<()> {
         if depth > self.settings.encode_depth_max || depth > DEPTH_MAX {
             let text = format!("Cannot serialise, excessive nesting ({depth})");
-            return Err(raise::text(self.lua, &text));
+            return Err(raise::text(self.lua, text));
         }
+        self.lua.reserve(TABLE_SLOTS)?;
         match self.array_len(table)? {
             Some(len) => self.array(table, len, depth),
             None => self.object(table, depth),
         }
     }
 
+    /// Whether the metatable of `table` says that it is an array.
+    fn is_marked_as_array(&self, table: Table<'_>) -> bool {
+        let lua = self.lua;
+        table.push_metatable()
+            && lua.pop_with(|metatable| {
+                let Value::Table(metatable) = metatable else {
+                    return false;
+                };
+                lua.push_field(metatable, ARRAY_MARK.as_bytes());
+                lua.pop_with(is_true)
+            })
+    }
+
     /// The length of `table` if it is encoded as a JSON array; `None` if as an object, as an empty table without a mark is.
-    fn array_len(&self, table: &Table) -> mlua::Result<Option<usize>> {
-        if let Some(metatable) = table.metatable()
-            && metatable.raw_get::<bool>(ARRAY_MARK)?
-        {
-            return Ok(Some(table.raw_len()));
+    fn array_len(&self, table: Table<'_>) -> Result<Option<i32>> {
+        if self.is_marked_as_array(table) {
+            return Ok(Some(i32::try_from(table.border()).unwrap_or(i32::MAX)));
         }
 
-        let mut max = 0_i64;
+        let mut max = 0;
         let mut items = 0_i64;
-        for pair in table.pairs::<Value, Value>() {
-            let is_index =
-                |key: &f64| (1.0..=f64::from(i32::MAX)).contains(key) && key.fract() == 0.0;
-            let Some(key) = double(&pair?.0).filter(is_index) else {
-                return Ok(None);
+        let all_indexes = table.try_for_each(|key, _| {
+            let Value::Number(key) = key else {
+                return Err(());
             };
-            max = max.max(crate::convert::truncated(key));
+            let Some(Ok(index @ 1..)) = exact_integer(key).map(i32::try_from) else {
+                return Err(());
+            };
+            max = max.max(index);
             items += 1;
+            Ok(())
+        });
+        if all_indexes.is_err() || max == 0 {
+            return Ok(None);
         }
+
         // An array is too sparse if its highest index is above `safe`, and more than `ratio` times
         // its number of items. A ratio of 0 turns the check off.
         let ratio = self.settings.sparse_ratio;
-        let safe = self.settings.sparse_safe;
-        let is_too_sparse = ratio > 0 && max > items.saturating_mul(ratio) && max > safe;
-        if is_too_sparse {
-            if !self.settings.convert_sparse {
-                return Err(self.encode_error("table", "excessively sparse array"));
-            }
-            return Ok(None);
+        let dense_max = items.saturating_mul(ratio).max(self.settings.sparse_safe);
+        if ratio == 0 || i64::from(max) <= dense_max {
+            Ok(Some(max))
+        } else if self.settings.convert_sparse {
+            Ok(None)
+        } else {
+            Err(self.encode_error("table", "excessively sparse array"))
         }
-        Ok(usize::try_from(max).ok().filter(|max| *max > 0))
     }
 
-    fn array(&mut self, table: &Table, len: usize, depth: i64) -> mlua::Result<()> {
+    fn array(&mut self, table: Table<'_>, len: i32, depth: i64) -> Result<()> {
+        let lua = self.lua;
         self.out.push(b'[');
         for index in 1..=len {
             if index > 1 {
                 self.out.push(b',');
             }
-            self.value(&table.raw_get(index)?, depth)?;
+            table.get_index(index);
+            lua.pop_with(|element| self.value(element, depth))?;
         }
         self.out.push(b']');
         Ok(())
     }
 
     /// Appends a table as a JSON object. Keys that are numbers become strings.
-    fn object(&mut self, table: &Table, depth: i64) -> mlua::Result<()> {
+    fn object(&mut self, table: Table<'_>, depth: i64) -> Result<()> {
         self.out.push(b'{');
-        for (index, pair) in table.pairs::<Value, Value>().enumerate() {
-            let (key, value) = pair?;
-            if index > 0 {
+        let first_member = self.out.len();
+        table.try_for_each(|key, value| {
+            let Some(name) = as_bytes(key) else {
+                let reason = "table key must be a number or string";
+                return Err(self.encode_error(type_name(key), reason));
+            };
+            if self.out.len() > first_member {
                 self.out.push(b',');
             }
-            match &key {
-                Value::String(text) => self.string(&text.as_bytes())?,
-                other => match as_bytes(other) {
-                    Some(digits) => self.string(&digits)?,
-                    None => {
-                        let reason = "table key must be a number or string";
-                        return Err(self.encode_error(raise::type_name(other), reason));
-                    }
-                },
-            }
-
+            self.string(&name)?;
             self.out.push(b':');
-            self.value(&value, depth)?;
-        }
+            self.value(value, depth)
+        })?;
         self.out.push(b'}');
         Ok(())
     }

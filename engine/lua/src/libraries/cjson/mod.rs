@@ -3,12 +3,12 @@
 mod decode;
 mod encode;
 
-use crate::call::{Call, define};
-use crate::convert::truncated;
-use mlua::{IntoLuaMulti, LightUserData, Lua, MultiValue, Table, Value};
-use std::cell::Cell;
+use crate::api::Lua;
+use crate::call::Native;
+use crate::numbers::{LUA_DIGITS, truncated};
+use crate::raise::Result;
+use crate::sys::{Return, Table, Value};
 use std::ops::RangeInclusive;
-use std::rc::Rc;
 
 /// How `cjson` encodes NaN and infinities, which JSON cannot represent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +16,11 @@ enum Invalid {
     Refused,
     Written,
     Null,
+}
+
+impl Invalid {
+    /// In the order of the options `off`, `on` and `null`.
+    const ALL: [Self; 3] = [Self::Refused, Self::Written, Self::Null];
 }
 
 /// The settings of one instance of the library.
@@ -58,144 +63,218 @@ const ARRAY_MARK: &str = "__is_cjson_array";
 /// The largest value of a setting.
 const SETTING_MAX: i64 = i32::MAX as i64;
 
-/// A function of the library. Its changes of the settings take effect only if it succeeds.
-type Method<R> = fn(&Call<'_>, &mut Settings) -> mlua::Result<R>;
+impl Settings {
+    /// The settings of the running function's instance. Those of `cjson` itself are in the VM, so that they can be reset
+    /// for each script. An instance from `cjson.new` has them in a table, which the collector frees with it.
+    fn load(lua: &Lua<'_>) -> Self {
+        lua.push_data();
+        lua.pop_with(|data| match data {
+            Value::Table(table) => Self::from_numbers(std::array::from_fn(|index| {
+                table.get_index(i32::try_from(index + 1).unwrap_or(0));
+                lua.pop_number().map_or(0, truncated)
+            })),
+            _ => lua.context().json.get(),
+        })
+    }
 
-/// Creates the Lua table `cjson`, whose functions use the settings in `shared`.
-pub(crate) fn cjson(lua: &Lua, shared: &Rc<Cell<Settings>>) -> mlua::Result<Table> {
-    let table = lua.create_table()?;
-    let add = |name, run: Method<Value>| define_method(lua, &table, shared, name, run);
-    add("encode", |call, settings| {
-        encode::encode(call.lua, settings, only_argument(call)?).map(Value::String)
-    })?;
-    add("decode", |call, settings| {
-        only_argument(call)?;
-        decode::decode(call.lua, settings, &call.string(0)?)
-    })?;
+    /// The opposite of [`Self::load`].
+    fn save(self, lua: &Lua<'_>) -> Result<()> {
+        lua.push_data();
+        lua.pop_with(|data| match data {
+            Value::Table(table) => self.save_to(lua, table),
+            _ => {
+                lua.context().json.set(self);
+                Ok(())
+            }
+        })
+    }
 
-    define_method(lua, &table, shared, "encode_sparse_array", sparse)?;
-    add("encode_max_depth", |call, settings| {
-        integer(call, SETTING_MAX, &mut settings.encode_depth_max)
-    })?;
-    add("decode_max_depth", |call, settings| {
-        integer(call, SETTING_MAX, &mut settings.decode_depth_max)
-    })?;
-    add("encode_number_precision", |call, settings| {
-        integer(call, 14, &mut settings.precision)
-    })?;
-    add("encode_keep_buffer", |call, settings| {
-        switch(call, &mut settings.keep_buffer)
-    })?;
-    add("decode_invalid_numbers", |call, settings| {
-        switch(call, &mut settings.decode_invalid)
-    })?;
-    add("decode_array_with_array_mt", |call, settings| {
-        switch(call, &mut settings.marks_arrays)
-    })?;
-    add("encode_invalid_numbers", invalid_numbers)?;
+    fn save_to(self, lua: &Lua<'_>, table: Table<'_>) -> Result<()> {
+        for (number, index) in self.to_numbers().into_iter().zip(1..) {
+            lua.push(Value::Number(number as f64));
+            table.set_index(index)?;
+        }
+        Ok(())
+    }
 
-    define(lua, &table, "new", |call| {
-        cjson(call.lua, &Rc::default()).map(Value::Table)
-    })?;
-    table.raw_set("null", null())?;
-    table.raw_set("_NAME", "cjson")?;
-    table.raw_set("_VERSION", "2.1.0")?;
-    Ok(table)
+    fn to_numbers(self) -> [i64; 10] {
+        [
+            self.convert_sparse.into(),
+            self.sparse_ratio,
+            self.sparse_safe,
+            self.encode_depth_max,
+            self.decode_depth_max,
+            self.precision,
+            self.keep_buffer.into(),
+            self.encode_invalid as i64,
+            self.decode_invalid.into(),
+            self.marks_arrays.into(),
+        ]
+    }
+
+    fn from_numbers(numbers: [i64; 10]) -> Self {
+        Self {
+            convert_sparse: numbers[0] != 0,
+            sparse_ratio: numbers[1],
+            sparse_safe: numbers[2],
+            encode_depth_max: numbers[3],
+            decode_depth_max: numbers[4],
+            precision: numbers[5],
+            keep_buffer: numbers[6] != 0,
+            encode_invalid: Invalid::ALL[usize::try_from(numbers[7]).unwrap_or(0)],
+            decode_invalid: numbers[8] != 0,
+            marks_arrays: numbers[9] != 0,
+        }
+    }
 }
 
-/// The Lua value for JSON's null.
-fn null() -> Value {
-    Value::LightUserData(LightUserData(std::ptr::null_mut()))
+/// Pushes the table `cjson`.
+pub(super) fn push_library(lua: &Lua<'_>) -> Result<()> {
+    push_instance(lua, Value::Nil)
 }
 
-/// Like [`define`], for a function that uses the settings in `shared`.
-fn define_method<R: IntoLuaMulti + 'static>(
-    lua: &Lua,
-    table: &Table,
-    shared: &Rc<Cell<Settings>>,
-    name: &'static str,
-    run: Method<R>,
-) -> mlua::Result<()> {
-    let shared = Rc::clone(shared);
-    let function = lua.create_function(move |lua, args: MultiValue| {
-        let mut settings = shared.get();
-        run(&Call::new(lua, &args, name), &mut settings).inspect(|_| shared.set(settings))
-    })?;
-    table.raw_set(name, function)
+/// Pushes a table with the functions of the library, which get `settings` as their data.
+fn push_instance(lua: &Lua<'_>, settings: Value<'_>) -> Result<()> {
+    let functions: [(&str, Native<'_>); 11] = [
+        ("encode", |lua| {
+            encode::encode(lua, &Settings::load(lua), only_argument(lua)?)
+        }),
+        ("decode", |lua| {
+            only_argument(lua)?;
+            decode::decode(lua, &Settings::load(lua), &lua.string(0)?)
+        }),
+        ("encode_sparse_array", sparse),
+        ("encode_max_depth", |lua| {
+            integer(lua, SETTING_MAX, |settings| &mut settings.encode_depth_max)
+        }),
+        ("decode_max_depth", |lua| {
+            integer(lua, SETTING_MAX, |settings| &mut settings.decode_depth_max)
+        }),
+        ("encode_number_precision", |lua| {
+            integer(lua, LUA_DIGITS.into(), |settings| &mut settings.precision)
+        }),
+        ("encode_keep_buffer", |lua| {
+            switch(lua, |settings| &mut settings.keep_buffer)
+        }),
+        ("decode_invalid_numbers", |lua| {
+            switch(lua, |settings| &mut settings.decode_invalid)
+        }),
+        ("decode_array_with_array_mt", |lua| {
+            switch(lua, |settings| &mut settings.marks_arrays)
+        }),
+        ("encode_invalid_numbers", invalid_numbers),
+        ("new", new),
+    ];
+    let constants = [
+        ("null", Value::Null),
+        ("_NAME", Value::String(b"cjson")),
+        ("_VERSION", Value::String(b"2.1.0")),
+    ];
+
+    lua.push_table(0, 0, |library| {
+        for (name, native) in functions {
+            lua.define_with(library, name, || {
+                lua.push(settings);
+                lua.push_closure(native);
+                Ok(())
+            })?;
+        }
+        lua.define_values(library, &constants)
+    })
 }
 
-fn only_argument<'c>(call: &Call<'c>) -> mlua::Result<&'c Value> {
-    let only = call.args.front().filter(|_| call.args.len() == 1);
-    only.ok_or_else(|| call.bad(1, "expected 1 argument"))
+/// `cjson.new`: an instance of the library with settings of its own.
+fn new(lua: &mut Lua<'_>) -> Result<Return> {
+    lua.push_table(0, 0, |settings| Settings::default().save_to(lua, settings))?;
+    lua.replace_with(|settings| push_instance(lua, settings))?;
+    Ok(Return::Values(1))
 }
 
-fn at_most(call: &Call<'_>, most: usize) -> mlua::Result<()> {
-    if call.args.len() <= most {
+fn only_argument<'l>(lua: &'l Lua<'_>) -> Result<Value<'l>> {
+    let only = lua.arg(0).filter(|_| lua.arg_count() == 1);
+    only.ok_or_else(|| lua.bad(1, "expected 1 argument"))
+}
+
+fn at_most(lua: &Lua<'_>, most: usize) -> Result<()> {
+    if lua.arg_count() <= most {
         Ok(())
     } else {
-        Err(call.bad(most + 1, "found too many arguments"))
+        Err(lua.bad(most + 1, "found too many arguments"))
     }
 }
 
 /// Argument `index` as an integer in `range`, if it is given.
-fn in_range(
-    call: &Call<'_>,
-    index: usize,
-    range: RangeInclusive<i64>,
-) -> mlua::Result<Option<i64>> {
-    let value = call.optional(index)?.map(truncated);
+fn in_range(lua: &Lua<'_>, index: usize, range: RangeInclusive<i64>) -> Result<Option<i64>> {
+    let value = lua.optional(index)?.map(truncated);
     if value.is_none_or(|value| range.contains(&value)) {
         return Ok(value);
     }
     let (low, high) = range.into_inner();
     // Redis always names the first argument in this message.
-    Err(call.bad(1, &format!("expected integer between {low} and {high}")))
+    Err(lua.bad(1, &format!("expected integer between {low} and {high}")))
 }
 
 /// The position in `words` of the first argument, if it is given. `false` means 0, `true` means 1.
-fn choice(call: &Call<'_>, words: &[&str]) -> mlua::Result<Option<usize>> {
-    let given = match call.given(0) {
+fn choice(lua: &Lua<'_>, words: &[&str]) -> Result<Option<usize>> {
+    let given = match lua.given(0) {
         None => return Ok(None),
-        Some(Value::Boolean(value)) => return Ok(Some(usize::from(*value))),
-        Some(_) => call.string(0)?,
+        Some(Value::Boolean(value)) => return Ok(Some(usize::from(value))),
+        Some(_) => lua.string(0)?,
     };
     if let Some(found) = words.iter().position(|word| word.as_bytes() == &*given) {
         return Ok(Some(found));
     }
     let given = String::from_utf8_lossy(&given);
-    Err(call.bad(1, &format!("invalid option '{given}'")))
+    Err(lua.bad(1, &format!("invalid option '{given}'")))
 }
 
-/// Sets `setting` to the argument, if there is one, which must be from 1 to `most`. Returns the setting.
-fn integer(call: &Call<'_>, most: i64, setting: &mut i64) -> mlua::Result<Value> {
-    at_most(call, 1)?;
-    *setting = in_range(call, 0, 1..=most)?.unwrap_or(*setting);
-    Ok(Value::Integer(*setting))
+/// Sets a setting to the argument, if there is one, which must be from 1 to `most`. Returns the setting.
+fn integer(lua: &Lua<'_>, most: i64, field: fn(&mut Settings) -> &mut i64) -> Result<Return> {
+    at_most(lua, 1)?;
+    let mut settings = Settings::load(lua);
+    let value = in_range(lua, 0, 1..=most)?.unwrap_or(*field(&mut settings));
+    *field(&mut settings) = value;
+    settings.save(lua)?;
+    lua.result(Value::Number(value as f64))
 }
 
 /// Like [`integer`], for a setting that is on or off.
-fn switch(call: &Call<'_>, setting: &mut bool) -> mlua::Result<Value> {
-    at_most(call, 1)?;
-    *setting = choice(call, &["off", "on"])?.map_or(*setting, |at| at == 1);
-    Ok(Value::Boolean(*setting))
+fn switch(lua: &Lua<'_>, field: fn(&mut Settings) -> &mut bool) -> Result<Return> {
+    at_most(lua, 1)?;
+    let mut settings = Settings::load(lua);
+    let value = choice(lua, &["off", "on"])?.map_or(*field(&mut settings), |at| at == 1);
+    *field(&mut settings) = value;
+    settings.save(lua)?;
+    lua.result(Value::Boolean(value))
 }
 
-fn invalid_numbers(call: &Call<'_>, settings: &mut Settings) -> mlua::Result<Value> {
-    at_most(call, 1)?;
-    if let Some(at) = choice(call, &["off", "on", "null"])? {
-        settings.encode_invalid = [Invalid::Refused, Invalid::Written, Invalid::Null][at];
+fn invalid_numbers(lua: &mut Lua<'_>) -> Result<Return> {
+    at_most(lua, 1)?;
+    let mut settings = Settings::load(lua);
+    if let Some(at) = choice(lua, &["off", "on", "null"])? {
+        settings.encode_invalid = Invalid::ALL[at];
     }
-    Ok(match settings.encode_invalid {
+    settings.save(lua)?;
+    lua.result(match settings.encode_invalid {
         Invalid::Refused => Value::Boolean(false),
         Invalid::Written => Value::Boolean(true),
-        Invalid::Null => Value::String(call.lua.create_string("null")?),
+        Invalid::Null => Value::String(b"null"),
     })
 }
 
-fn sparse(call: &Call<'_>, it: &mut Settings) -> mlua::Result<(bool, i64, i64)> {
-    at_most(call, 3)?;
-    it.convert_sparse = choice(call, &["off", "on"])?.map_or(it.convert_sparse, |at| at == 1);
-    it.sparse_ratio = in_range(call, 1, 0..=SETTING_MAX)?.unwrap_or(it.sparse_ratio);
-    it.sparse_safe = in_range(call, 2, 0..=SETTING_MAX)?.unwrap_or(it.sparse_safe);
-    Ok((it.convert_sparse, it.sparse_ratio, it.sparse_safe))
+fn sparse(lua: &mut Lua<'_>) -> Result<Return> {
+    at_most(lua, 3)?;
+    let old = Settings::load(lua);
+    let new = Settings {
+        convert_sparse: choice(lua, &["off", "on"])?.map_or(old.convert_sparse, |at| at == 1),
+        sparse_ratio: in_range(lua, 1, 0..=SETTING_MAX)?.unwrap_or(old.sparse_ratio),
+        sparse_safe: in_range(lua, 2, 0..=SETTING_MAX)?.unwrap_or(old.sparse_safe),
+        ..old
+    };
+    new.save(lua)?;
+
+    lua.push(Value::Boolean(new.convert_sparse));
+    lua.push(Value::Number(new.sparse_ratio as f64));
+    lua.push(Value::Number(new.sparse_safe as f64));
+    Ok(Return::Values(3))
 }

@@ -1,17 +1,19 @@
 //! Interruptible versions of the `string` functions that can run very long even for short arguments.
 //!
-//! Lua's own pattern functions are cheaper to call, but cannot be interrupted. So the prelude uses them for texts up
-//! to the length that [`quick_len`] returns, and the functions here, which count their steps, for longer texts.
+//! Lua's own pattern functions are faster, but cannot be interrupted. So they get the texts with which they are quick
+//! ([`is_quick`]), and the functions here, which count their steps, get the others.
 
 mod pattern;
 #[cfg(test)]
 mod tests;
 
-use crate::call::{Call, check_output, define};
-use crate::convert::truncated;
-use crate::lua_vm::memory_left;
-use crate::{pace, raise};
-use mlua::{Lua, LuaString, MultiValue, Table, Value};
+use crate::api::Lua;
+use crate::call::is_true;
+use crate::numbers::{truncated, truncated_to_i32};
+use crate::pace;
+use crate::raise::{self, Result};
+use crate::stored::Stored;
+use crate::sys::{Refusal, Return, Table, Value};
 use pattern::{Capture, Caret, Matcher};
 use std::ops::Range;
 
@@ -21,45 +23,76 @@ const QUICK_STEPS: usize = 200_000;
 /// The step limit for Lua's own, uninterruptible matcher if the pattern never backtracks. It can be higher, because
 /// only a long string needs so many steps, and a script with long strings yields to the executor often anyway.
 const LINEAR_STEPS: usize = 8_000_000;
+/// Lua's own `gsub` gets no longer replacement than this, because it copies it for each match.
+const QUICK_REPLACEMENT_BYTES: usize = 256;
+/// The longest text of a number, in bytes.
+const NUMBER_BYTES_MAX: usize = 24;
 
-/// Creates the table of interruptible string functions, which prelude.lua uses for long texts.
-pub(crate) fn long_texts(lua: &Lua) -> mlua::Result<Table> {
-    let table = lua.create_table()?;
-    let run = lua.create_function(|_, pattern: LuaString| Ok(quick_len(&pattern.as_bytes())))?;
-    table.raw_set("quick_len", run)?;
-    define(lua, &table, "find", find)?;
-    define(lua, &table, "match", first_match)?;
-    define(lua, &table, "gsub", substitute)?;
-    table.raw_set("next_match", lua.create_function(next_match)?)?;
-    define(lua, &table, "gsub_limit", |call| {
-        limit(&Call {
-            name: "gsub",
-            ..*call
-        })
-    })?;
-    let run = lua.create_function(|lua, text: String| Err::<(), _>(raise::text(lua, &text)))?;
-    table.raw_set("refuse", run)?;
-    Ok(table)
+/// Replaces the functions of the `string` library that could run too long, or that create byte code.
+pub(crate) fn guard_strings(lua: &Lua<'_>, string: Table<'_>) -> Result<()> {
+    lua.guard(
+        string,
+        &[
+            ("find", find),
+            ("gmatch", all_matches),
+            ("gsub", substitute),
+            ("match", first_match),
+        ],
+    )?;
+    lua.define(
+        string,
+        &[
+            ("rep", repeat),
+            // Scripts may not load byte code, which can crash the VM, so they may not create it either.
+            ("dump", |lua| {
+                Err(raise::text(lua, "unable to dump given function"))
+            }),
+        ],
+    )
+}
+
+/// Adds the functions that prelude.lua needs for `gmatch` and `gsub` to `native`.
+pub(crate) fn add_pattern_helpers(lua: &Lua<'_>, native: Table<'_>) -> Result<()> {
+    lua.define(
+        native,
+        &[
+            ("next_match", next_match),
+            ("gsub_limit", |lua| lua.result(number(limit(lua)?))),
+            ("refuse", |lua| Err(raise::text(lua, lua.string(0)?))),
+        ],
+    )
 }
 
 /// `string.rep`.
-pub(super) fn repeat(call: &Call<'_>) -> mlua::Result<LuaString> {
-    let lua = call.lua;
-    let text = call.string(0)?;
-    let times = as_count(call.number(1)?);
+fn repeat(lua: &mut Lua<'_>) -> Result<Return> {
+    let text = lua.string(0)?;
+    let times = as_count(lua.number(1)?);
     let len = text.len().saturating_mul(times);
     // The text exists twice for a moment: here, and as a string of Lua.
-    if len.saturating_mul(2) > memory_left(lua)? {
-        return Err(mlua::Error::MemoryError(String::new()));
+    if len.saturating_mul(2) > lua.heap().left() {
+        return Err(Refusal::OutOfMemory.into());
     }
-    let repeated = lua.create_string(text.repeat(times))?;
+    lua.push(Value::String(&text.repeat(times)));
     pace::note_string(lua, len)?;
-    Ok(repeated)
+    Ok(Return::Values(1))
 }
 
-/// The maximum text length at which Lua's own matcher is quick for this pattern, even in the worst case. -1 if it
-/// never is.
-fn quick_len(pattern: &[u8]) -> i64 {
+/// Whether Lua's own matcher can have the first two arguments. It also gets those of a wrong type, and reports them.
+fn has_quick_arguments(lua: &Lua<'_>) -> bool {
+    let len = match lua.arg(0) {
+        Some(Value::String(text)) => text.len(),
+        Some(Value::Number(_)) => NUMBER_BYTES_MAX,
+        _ => return true,
+    };
+    match lua.arg(1) {
+        Some(Value::String(pattern)) => is_quick(len, pattern),
+        Some(Value::Number(_)) => lua.string(1).is_ok_and(|pattern| is_quick(len, &pattern)),
+        _ => true,
+    }
+}
+
+/// Whether Lua's own matcher is quick for `pattern` in a text of `len` bytes, even in the worst case.
+fn is_quick(len: usize, pattern: &[u8]) -> bool {
     // Add one, because trying each start position is one more level of backtracking.
     let choices = 1 + pattern::choices(pattern);
     let most = if choices == 1 {
@@ -67,24 +100,27 @@ fn quick_len(pattern: &[u8]) -> i64 {
     } else {
         QUICK_STEPS
     };
-    let steps = |len: usize| {
-        let times = |ways: usize, choice| ways.checked_mul(len + choice).map(|all| all / choice);
-        (1..=choices).try_fold(pattern.len().max(1), times)
-    };
-    let lens = (0..24).map(|power| 1 << power);
-    let quick = lens.take_while(|len| steps(*len).is_some_and(|steps| steps <= most));
-    quick.last().map_or(-1, |len| len.cast_signed() as i64)
+
+    // The binomial coefficient counts the ways to distribute the text among the choices.
+    let len = len.next_power_of_two();
+    let mut steps = pattern.len().max(1).saturating_mul(len + 1);
+    for choice in 2..=choices {
+        if steps > most {
+            break;
+        }
+        steps = steps * (len + choice) / choice;
+    }
+    steps <= most
 }
 
 /// Converts a number to a count as Lua's C code does: it keeps 32 bits, and a negative count becomes 0.
-#[expect(clippy::cast_possible_truncation, reason = "Lua keeps 32 bits, too")]
 fn as_count(number: f64) -> usize {
-    usize::try_from(truncated(number) as i32).unwrap_or(0)
+    usize::try_from(truncated_to_i32(number)).unwrap_or(0)
 }
 
 /// The offset at which `find` and `match` begin in a text of `len` bytes, from their third argument (`init`).
-fn beginning(call: &Call<'_>, len: usize) -> mlua::Result<usize> {
-    let position = call.optional(2)?.map_or(1, truncated);
+fn beginning(lua: &Lua<'_>, len: usize) -> Result<usize> {
+    let position = lua.optional(2)?.map_or(1, truncated);
     let distance = usize::try_from(position.unsigned_abs()).unwrap_or(usize::MAX);
     Ok(match position {
         ..0 => len.saturating_sub(distance),
@@ -93,11 +129,11 @@ fn beginning(call: &Call<'_>, len: usize) -> mlua::Result<usize> {
 }
 
 /// The maximum number of replacements of `gsub`: its optional fourth argument.
-fn limit(call: &Call<'_>) -> mlua::Result<usize> {
-    Ok(call.optional(3)?.map_or(usize::MAX, as_count))
+fn limit(lua: &Lua<'_>) -> Result<usize> {
+    Ok(lua.optional(3)?.map_or(usize::MAX, as_count))
 }
 
-const fn number(position: usize) -> Value {
+const fn number(position: usize) -> Value<'static> {
     Value::Number(position as f64)
 }
 
@@ -108,109 +144,120 @@ enum DefaultCapture {
     WholeMatch,
 }
 
-/// The return values for a match: the values in `first`, then the captures.
+/// Returns a match to the script: the positions in `first`, then the captures.
 fn with_captures(
-    lua: &Lua,
-    first: &[Value],
+    lua: &Lua<'_>,
+    first: &[usize],
     matcher: &Matcher<'_>,
     found: &Range<usize>,
     default: DefaultCapture,
-) -> mlua::Result<MultiValue> {
+) -> Result<Return> {
     let captures = match default {
         DefaultCapture::Nothing => matcher.captures(),
         DefaultCapture::WholeMatch => matcher.captures().max(1),
     };
-    let mut values = MultiValue::with_capacity(first.len() + captures);
-    values.extend(first.iter().cloned());
+    lua.reserve(first.len() + captures)?;
+
+    for &position in first {
+        lua.push(number(position));
+    }
     for index in 0..captures {
-        values.push_back(match matcher.capture(index, found)? {
-            Capture::Text(text) => Value::String(lua.create_string(text)?),
+        lua.push(match matcher.capture(index, found)? {
+            Capture::Text(text) => Value::String(text),
             Capture::Position(position) => number(position),
         });
+        lua.check_memory()?;
     }
-    Ok(values)
-}
-
-fn nothing() -> MultiValue {
-    MultiValue::from_vec(vec![Value::Nil])
+    Ok(Return::Values(first.len() + captures))
 }
 
 /// `string.find(text, pattern [, init [, plain]])`: the first and last position of the match,
 /// counted from 1, and then its captures.
-fn find(call: &Call<'_>) -> mlua::Result<MultiValue> {
-    let lua = call.lua;
-    let text = call.string(0)?;
-    let pattern = call.string(1)?;
-    let from = beginning(call, text.len())?;
+fn find(lua: &mut Lua<'_>) -> Result<Return> {
+    if has_quick_arguments(lua) {
+        return Ok(Return::Builtin);
+    }
+    let text = lua.string(0)?;
+    let pattern = lua.string(1)?;
+    let from = beginning(lua, text.len())?;
 
     // A pattern without special characters needs only a search for a substring.
     let mut pattern_bytes = pattern.iter().take_while(|byte| **byte != 0);
-    let wants_plain = !matches!(call.given(3), None | Some(Value::Boolean(false)));
+    let wants_plain = lua.arg(3).is_some_and(is_true);
     if wants_plain || !pattern_bytes.any(|byte| b"^$*+?.([%-".contains(byte)) {
-        let found = memchr::memmem::find(&text[from..], &pattern).map(|start| from + start);
-        let ends =
-            |start| MultiValue::from_vec(vec![number(start + 1), number(start + pattern.len())]);
-        return Ok(match found {
-            Some(start) => ends(start),
-            None => nothing(),
-        });
+        let Some(start) = memchr::memmem::find(&text[from..], &pattern) else {
+            return lua.result(Value::Nil);
+        };
+        lua.push(number(from + start + 1));
+        lua.push(number(from + start + pattern.len()));
+        return Ok(Return::Values(2));
     }
 
     let mut matcher = Matcher::new(lua, &text, &pattern, Caret::Anchor);
     let Some(found) = matcher.search(from)? else {
-        return Ok(nothing());
+        return lua.result(Value::Nil);
     };
-    let ends = [number(found.start + 1), number(found.end)];
+    let ends = [found.start + 1, found.end];
     with_captures(lua, &ends, &matcher, &found, DefaultCapture::Nothing)
 }
 
 /// `string.match`.
-fn first_match(call: &Call<'_>) -> mlua::Result<MultiValue> {
-    let lua = call.lua;
-    let text = call.string(0)?;
-    let pattern = call.string(1)?;
-    let from = beginning(call, text.len())?;
+fn first_match(lua: &mut Lua<'_>) -> Result<Return> {
+    if has_quick_arguments(lua) {
+        return Ok(Return::Builtin);
+    }
+    let text = lua.string(0)?;
+    let pattern = lua.string(1)?;
+    let from = beginning(lua, text.len())?;
     let mut matcher = Matcher::new(lua, &text, &pattern, Caret::Anchor);
     match matcher.search(from)? {
         Some(found) => with_captures(lua, &[], &matcher, &found, DefaultCapture::WholeMatch),
-        None => Ok(nothing()),
+        None => lua.result(Value::Nil),
     }
 }
 
-/// Finds the next match at offset `from` or later, for `gmatch`, and for `gsub` with a function or a table. Returns
+/// `string.gmatch`.
+#[expect(clippy::unnecessary_wraps, reason = "this is a native function")]
+fn all_matches(lua: &mut Lua<'_>) -> Result<Return> {
+    if has_quick_arguments(lua) {
+        return Ok(Return::Builtin);
+    }
+    Stored::LongGmatch.push(lua);
+    Ok(Return::Forward)
+}
+
+/// `next_match(text, pattern, from, may_anchor)`: finds the next match at offset `from` or later, for `gmatch`, and for `gsub` with a function or a table. Returns
 /// its start offset, its end and its captures, or nothing.
-fn next_match(
-    lua: &Lua,
-    (text, pattern, from, may_anchor): (LuaString, LuaString, usize, bool),
-) -> mlua::Result<MultiValue> {
-    let text = text.as_bytes();
-    let pattern = pattern.as_bytes();
-    let caret = if may_anchor {
+fn next_match(lua: &mut Lua<'_>) -> Result<Return> {
+    let text = lua.string(0)?;
+    let pattern = lua.string(1)?;
+    let from = as_count(lua.number(2)?);
+    let caret = if lua.arg(3).is_some_and(is_true) {
         Caret::Anchor
     } else {
         Caret::Literal
     };
     let mut matcher = Matcher::new(lua, &text, &pattern, caret);
     if matcher.is_anchored() && from > 0 {
-        return Ok(MultiValue::new());
+        return Ok(Return::Values(0));
     }
     let Some(found) = matcher.search(from)? else {
-        return Ok(MultiValue::new());
+        return Ok(Return::Values(0));
     };
-    let ends = [number(found.start), number(found.end)];
+    let ends = [found.start, found.end];
     with_captures(lua, &ends, &matcher, &found, DefaultCapture::WholeMatch)
 }
 
 /// Appends `replacement` to `out` for the match `found` in `text`. `%0` stands for the whole match,
 /// `%1` to `%9` for its captures, and `%` before another byte for that byte.
 fn expand(
-    lua: &Lua,
+    lua: &Lua<'_>,
     replacement: &[u8],
     text: &[u8],
     matcher: &mut Matcher<'_>,
     found: &Range<usize>,
     out: &mut Vec<u8>,
-) -> mlua::Result<()> {
+) -> Result<()> {
     let mut bytes = replacement.iter().copied();
     while let Some(byte) = bytes.next() {
         let before = out.len();
@@ -227,21 +274,38 @@ fn expand(
         } else {
             out.push(byte);
         }
-        check_output(lua, out)?;
+        lua.check_output(out)?;
         // Count the work, so that a long substitution yields to the executor now and then.
         matcher.count(1 + out.len() - before)?;
     }
     Ok(())
 }
 
+/// `string.gsub`.
+fn substitute(lua: &mut Lua<'_>) -> Result<Return> {
+    let is_quick = has_quick_arguments(lua);
+    match lua.arg(2) {
+        Some(Value::String(replacement)) if replacement.len() > QUICK_REPLACEMENT_BYTES => {
+            substitute_text(lua)
+        }
+        _ if is_quick => Ok(Return::Builtin),
+        Some(Value::Function(_) | Value::Table(_)) => {
+            // Check the limit here, where an error has the name that the script has used.
+            limit(lua)?;
+            Stored::LongGsub.push(lua);
+            Ok(Return::Forward)
+        }
+        _ => substitute_text(lua),
+    }
+}
+
 /// `string.gsub`, if the replacement is a string. Returns the new text and the number of matches.
-fn substitute(call: &Call<'_>) -> mlua::Result<(LuaString, usize)> {
-    let lua = call.lua;
-    let text = call.string(0)?;
-    let pattern = call.string(1)?;
-    let limit = limit(call)?;
-    let Ok(replacement) = call.string(2) else {
-        return Err(call.bad(3, "string/function/table expected"));
+fn substitute_text(lua: &Lua<'_>) -> Result<Return> {
+    let text = lua.string(0)?;
+    let pattern = lua.string(1)?;
+    let limit = limit(lua)?;
+    let Ok(replacement) = lua.string(2) else {
+        return Err(lua.bad(3, "string/function/table expected"));
     };
 
     let mut matcher = Matcher::new(lua, &text, &pattern, Caret::Anchor);
@@ -270,5 +334,8 @@ fn substitute(call: &Call<'_>) -> mlua::Result<(LuaString, usize)> {
     }
 
     out.extend_from_slice(&text[copied..]);
-    Ok((lua.create_string(out)?, count))
+    lua.check_output(&out)?;
+    lua.push(Value::String(&out));
+    lua.push(number(count));
+    Ok(Return::Values(2))
 }

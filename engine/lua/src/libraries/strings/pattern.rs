@@ -4,9 +4,9 @@
 //! [`Choice`], and a mismatch backtracks to the latest one. As in Lua, an error in a pattern is found only when
 //! matching reaches it, and a pattern ends at its first zero byte.
 
+use crate::api::Lua;
 use crate::pace::Steps;
-use crate::raise;
-use mlua::Lua;
+use crate::raise::{self, Error, Result};
 use std::ops::Range;
 
 /// How many captures a pattern may have.
@@ -49,7 +49,7 @@ enum Change {
 
 /// Searches one text for one pattern.
 pub(super) struct Matcher<'a> {
-    lua: &'a Lua,
+    lua: &'a Lua<'a>,
     text: &'a [u8],
     pattern: &'a [u8],
     /// Whether the pattern begins with the anchor `^`, and so matches only where the search begins.
@@ -82,7 +82,7 @@ enum CaptureKind {
 
 impl<'a> Matcher<'a> {
     /// A matcher for `pattern` in `text`. The pattern ends at its first NUL, as in Lua 5.1.
-    pub(super) fn new(lua: &'a Lua, text: &'a [u8], pattern: &'a [u8], caret: Caret) -> Self {
+    pub(super) fn new(lua: &'a Lua<'a>, text: &'a [u8], pattern: &'a [u8], caret: Caret) -> Self {
         let pattern = &pattern[..memchr::memchr(0, pattern).unwrap_or(pattern.len())];
         let is_anchored = caret == Caret::Anchor && pattern.starts_with(b"^");
         Self {
@@ -104,7 +104,7 @@ impl<'a> Matcher<'a> {
     }
 
     /// The first match that begins at `from` or later.
-    pub(super) fn search(&mut self, from: usize) -> mlua::Result<Option<Range<usize>>> {
+    pub(super) fn search(&mut self, from: usize) -> Result<Option<Range<usize>>> {
         for at in from..=self.text.len() {
             if self.matches_at(at)? {
                 return Ok(Some(at..self.last.at));
@@ -123,7 +123,7 @@ impl<'a> Matcher<'a> {
 
     /// Capture `index` of the last match, whose range is `whole`. If the pattern has no captures, capture 0 is the
     /// whole match.
-    pub(super) fn capture(&self, index: usize, whole: &Range<usize>) -> mlua::Result<Capture<'a>> {
+    pub(super) fn capture(&self, index: usize, whole: &Range<usize>) -> Result<Capture<'a>> {
         if index >= self.last.captures {
             return match index {
                 0 => Ok(Capture::Text(&self.text[whole.clone()])),
@@ -142,16 +142,16 @@ impl<'a> Matcher<'a> {
     /// Counts `steps` of work, so that a long match yields to the executor. Returns an error if the script is
     /// killed.
     #[inline]
-    pub(super) fn count(&mut self, steps: usize) -> mlua::Result<()> {
+    pub(super) fn count(&mut self, steps: usize) -> Result<()> {
         self.done += steps;
         self.steps.reach(self.done)
     }
 
-    fn error(&self, text: &str) -> mlua::Error {
+    fn error(&self, text: &str) -> Error {
         raise::text(self.lua, text)
     }
 
-    fn matches_at(&mut self, at: usize) -> mlua::Result<bool> {
+    fn matches_at(&mut self, at: usize) -> Result<bool> {
         let mut state = MatchState {
             at,
             ..MatchState::default()
@@ -171,7 +171,7 @@ impl<'a> Matcher<'a> {
     }
 
     /// Backtracks to the last choice that has an alternative left. `None` if there is none.
-    fn go_back(&mut self) -> mlua::Result<Option<MatchState>> {
+    fn go_back(&mut self) -> Result<Option<MatchState>> {
         while let Some(Choice { mut state, change }) = self.choices.pop() {
             match &change {
                 Change::Fewer(least) if state.at > *least => state.at -= 1,
@@ -186,7 +186,7 @@ impl<'a> Matcher<'a> {
 
     /// Matches one item of the pattern and moves past it. False if the text does not match.
     #[inline]
-    fn advance(&mut self, state: &mut MatchState) -> mlua::Result<bool> {
+    fn advance(&mut self, state: &mut MatchState) -> Result<bool> {
         // `len` is the length of the item in the pattern, and `end` the end of its match in the text.
         let (len, end) = match self.pattern[state.item..] {
             [b'(', b')', ..] => (2, self.begin_capture(state, CaptureKind::Position)?),
@@ -213,7 +213,7 @@ impl<'a> Matcher<'a> {
     /// Matches a class of bytes with its optional quantifier (`*`, `+`, `-` or `?`), and returns
     /// whether it matches. `choose` records a point for backtracking, and returns true.
     #[inline]
-    fn repeat(&mut self, state: &mut MatchState) -> mlua::Result<bool> {
+    fn repeat(&mut self, state: &mut MatchState) -> Result<bool> {
         let class = self.class_at(state.item)?;
         state.item = class.end;
         let (count_min, count_max) = match self.pattern.get(class.end) {
@@ -245,7 +245,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    fn choose(&mut self, state: MatchState, change: Change) -> mlua::Result<bool> {
+    fn choose(&mut self, state: MatchState, change: Change) -> Result<bool> {
         if self.choices.len() == CHOICES_MAX {
             return Err(self.error("pattern too complex"));
         }
@@ -255,14 +255,14 @@ impl<'a> Matcher<'a> {
 
     /// The range of the class that begins at `start`: a byte, `%` with a byte, or a set.
     #[inline]
-    fn class_at(&self, start: usize) -> mlua::Result<Range<usize>> {
+    fn class_at(&self, start: usize) -> Result<Range<usize>> {
         let end = class_end(self.pattern, start).map_err(|why| self.error(why))?;
         Ok(start..end)
     }
 
     /// Whether the byte at offset `at` of the text is in `class`, a range of the pattern.
     #[inline]
-    fn has_class(&mut self, at: usize, class: Range<usize>) -> mlua::Result<bool> {
+    fn has_class(&mut self, at: usize, class: Range<usize>) -> Result<bool> {
         self.count(class.len())?;
         let class = &self.pattern[class];
         Ok(self.text.get(at).is_some_and(|byte| is_in(class, *byte)))
@@ -272,7 +272,7 @@ impl<'a> Matcher<'a> {
         &mut self,
         state: &mut MatchState,
         kind: CaptureKind,
-    ) -> mlua::Result<Option<usize>> {
+    ) -> Result<Option<usize>> {
         if state.captures == CAPTURES_MAX {
             return Err(self.error("too many captures"));
         }
@@ -284,7 +284,7 @@ impl<'a> Matcher<'a> {
         Ok(Some(state.at))
     }
 
-    fn end_capture(&mut self, state: &mut MatchState) -> mlua::Result<Option<usize>> {
+    fn end_capture(&mut self, state: &mut MatchState) -> Result<Option<usize>> {
         let Some(innermost) = state.open.checked_ilog2() else {
             return Err(self.error("invalid pattern capture"));
         };
@@ -294,7 +294,7 @@ impl<'a> Matcher<'a> {
     }
 
     /// `%1` to `%9`: matches the text of that capture again, and returns the end of the match.
-    fn again(&mut self, state: &MatchState, digit: u8) -> mlua::Result<Option<usize>> {
+    fn again(&mut self, state: &MatchState, digit: u8) -> Result<Option<usize>> {
         let index = usize::from(digit).wrapping_sub(usize::from(b'1'));
         if index >= state.captures || state.open & 1 << index != 0 {
             return Err(self.error("invalid capture index"));
@@ -308,7 +308,7 @@ impl<'a> Matcher<'a> {
     }
 
     /// `%b`: the end of a text that begins with `first` and ends with the `last` that balances it.
-    fn balanced(&mut self, at: usize, first: u8, last: u8) -> mlua::Result<Option<usize>> {
+    fn balanced(&mut self, at: usize, first: u8, last: u8) -> Result<Option<usize>> {
         if self.text.get(at) != Some(&first) {
             return Ok(None);
         }
@@ -334,7 +334,7 @@ impl<'a> Matcher<'a> {
 
 /// The end of the class that begins at `start`. The error is Lua's message.
 #[inline]
-fn class_end(pattern: &[u8], start: usize) -> Result<usize, &'static str> {
+fn class_end(pattern: &[u8], start: usize) -> std::result::Result<usize, &'static str> {
     let mut end = match pattern[start..] {
         [b'%'] => return Err("malformed pattern (ends with '%')"),
         [b'%', ..] => return Ok(start + 2),

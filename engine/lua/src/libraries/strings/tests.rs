@@ -1,6 +1,6 @@
 //! Compares the functions for long texts with those of Lua.
 
-use super::quick_len;
+use super::is_quick;
 use crate::tests::result_of;
 use dovetail_test_depth::by_depth;
 
@@ -52,7 +52,7 @@ const COMPARISON: &str = r#"
 
 #[test]
 fn random_patterns_match_as_in_lua() {
-    assert_eq!(quick_len(&[b'?'; 1000]), -1);
+    assert!(!is_quick(0, &[b'?'; 1000]));
     let source = format!("local rounds = {} {COMPARISON}", by_depth(200, 3000));
     assert_eq!(result_of(&source), "$8\r\nthe same\r\n");
 }
@@ -103,8 +103,8 @@ fn errors_with_long_texts_name_the_place_in_the_script() {
 #[test]
 fn lua_gets_shorter_texts_the_more_choices_a_pattern_has() {
     let patterns = ["a", "([a-z]+)", "%w+,", "^(%w+):(%d+)$"];
-    assert_eq!(
-        patterns.map(|pattern| quick_len(pattern.as_bytes())),
-        [4_194_304, 524_288, 256, 32]
-    );
+    for (pattern, longest) in patterns.into_iter().zip([4_194_304, 524_288, 256, 32]) {
+        assert!(is_quick(longest, pattern.as_bytes()), "{pattern}");
+        assert!(!is_quick(longest + 1, pattern.as_bytes()), "{pattern}");
+    }
 }

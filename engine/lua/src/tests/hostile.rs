@@ -1,0 +1,95 @@
+//! Scripts that try to crash the bindings, or to escape their limits. The suite `lua-asan` runs them with a sanitizer.
+
+use super::sharing::run_script;
+use super::*;
+use dovetail_test_depth::{by_depth, is_long};
+
+/// Creates a VM whose scripts have a budget of 1 MB.
+fn with_small_budget() -> Scripts {
+    let mut scripts = Scripts::new(1);
+    scripts.load(b"return 1").unwrap();
+    let buffers = scripts.vm.as_ref().unwrap().buffers();
+    buffers.budget_bytes.set(Some(1 << 20));
+    scripts
+}
+
+#[test]
+fn random_calls_and_damaged_input_only_raise_errors() {
+    let mut scripts = with_small_budget();
+    let seeds = if is_long() { 200 } else { by_depth(2, 10) };
+    for seed in 0..seeds {
+        let walk = include_str!("hostile.lua");
+        let source = format!("local seed, rounds = {seed}, 500 {walk}");
+        let reply = run_script(&mut scripts, &source);
+        assert_eq!(reply, "$8\r\nsurvived\r\n", "seed {seed}");
+    }
+}
+
+/// These loops allocate only inside Rust functions: they link each result to the last one through a field that it
+/// already has.
+#[test]
+fn native_functions_cannot_grow_the_heap_beyond_its_limit() {
+    for step in [
+        "local new = redis.call('LRANGE') new[1] = last",
+        "local new = redis.status_reply('x') new.ok = last",
+        "local new = redis.pcall() new.err = last",
+        "local new = cjson.decode('[1]') new[1] = last",
+        "local new = cmsgpack.unpack('\\145\\1') new[1] = last",
+        "local new = cjson.new() new.null = last",
+    ] {
+        let source = format!(
+            "local last = 1 \
+             local _, error = pcall(function() while gcinfo() < 10000 do {step} last = new end end) \
+             return error"
+        );
+        let reply = run_script(&mut with_small_budget(), &source);
+        assert_eq!(reply, "$17\r\nnot enough memory\r\n", "{step}");
+    }
+}
+
+#[test]
+fn a_script_that_catches_its_kill_runs_no_more_commands() {
+    let mut scripts = Scripts::new(1);
+    let source = "coroutine.resume(coroutine.create(function() while true do end end)) \
+                  return redis.call('SET', 'k', 'v')";
+    assert_eq!(begin(&mut scripts, source), Yield::Tick);
+    let vm = scripts.vm.as_mut().unwrap();
+    let failed = Yield::Finished(ScriptOutcome::Failed { counted: false });
+    assert_eq!(vm.resume(Resume::Kill(KillReason::ByUser)), Some(failed));
+}
+
+#[test]
+fn guards_read_their_arguments_as_lua_does() {
+    for (source, result) in [
+        (
+            "return collectgarbage('setpause\\0', 1000) + collectgarbage('setpause\\0', 1)",
+            ":400\r\n",
+        ),
+        (
+            "return { pcall(table.insert, {}, '-0x1p20', 1) }",
+            "position out of bounds",
+        ),
+        (
+            "return { pcall(unpack, {}, 1, '0x1p20') }",
+            "too many results",
+        ),
+        (
+            "return select('#', pcall(select, 1, unpack({}, 1, 7000)))",
+            ":7001\r\n",
+        ),
+        (
+            "local read return load(function() read = not read return read and 'return 5' or nil end)()",
+            ":5\r\n",
+        ),
+    ] {
+        let found = result_of(source);
+        assert!(found.contains(result), "{source}: {found}");
+    }
+}
+
+#[test]
+fn an_instance_of_cjson_keeps_its_own_settings() {
+    let source = "local own = cjson.new() own.encode_number_precision(2) own.encode_invalid_numbers('null') \
+                  return own.encode({ 1.234, 0 / 0 }) .. cjson.encode(1.234) .. cjson.new().encode(1.234)";
+    assert_eq!(result_of(source), "$20\r\n[1.2,null]1.2341.234\r\n");
+}
