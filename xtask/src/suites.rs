@@ -275,6 +275,11 @@ pub(crate) const SUITES: &[Suite] = &[
         ],
     ),
     suite(
+        "lua-asan",
+        "is the unsafe code around Lua's C API sound under AddressSanitizer?",
+        one!(Sanitizer, "test --package dovetail-lua", sanitized!()),
+    ),
+    suite(
         "backends-asan",
         "is the unsafe code around system calls sound under AddressSanitizer?",
         one!(
