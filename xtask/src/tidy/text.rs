@@ -25,7 +25,11 @@ const PLACES: &[&str] = &[
 ];
 
 /// The places that may lift the lint against unsafe code. Each `lib.rs` does it for its folder `sys`.
-const UNSAFE: &[&str] = &["engine/memory/", "engine/lua/src/lib.rs", "backends/src/lib.rs"];
+const UNSAFE: &[&str] = &[
+    "engine/memory/",
+    "engine/lua/src/lib.rs",
+    "backends/src/lib.rs",
+];
 
 /// Adds a finding for each rule that the file, or one of its lines, breaks.
 pub(super) fn check(file: &SourceFile, findings: &mut Vec<Finding>) {
@@ -57,7 +61,8 @@ pub(super) fn check(file: &SourceFile, findings: &mut Vec<Finding>) {
             report(number, "ignored-test", what.to_owned());
         }
         if is_rust && !may_be_unsafe && lifts_unsafe_lint(line) {
-            let what = "unsafe code belongs in engine/memory, engine/lua/src/sys or backends/src/sys";
+            let what =
+                "unsafe code belongs in engine/memory, engine/lua/src/sys or backends/src/sys";
             report(number, "unsafe", what.to_owned());
         }
         if is_code

@@ -3,6 +3,7 @@
 //! Lua's collector frees thousands of small objects at a time, and the next script allocates the same sizes again.
 //! A free list for each size class serves them without a call to the global allocator.
 
+use dovetail_memory::prefetch;
 use std::alloc::{self, Layout};
 use std::cell::Cell;
 use std::ptr::{self, NonNull};
@@ -136,7 +137,13 @@ impl Heap {
         let list = self.free_list(size)?;
         let block = list.get()?;
         // SAFETY: the list owns the block, and `free` has written a link to its first word.
-        list.set(unsafe { block.cast::<Link>().read() });
+        let next = unsafe { block.cast::<Link>().read() };
+        if let Some(next) = next {
+            // A block is reused a whole collection cycle after it was freed, when it has often left the CPU's cache.
+            // SAFETY: as above.
+            prefetch(unsafe { next.cast::<Link>().as_ref() });
+        }
+        list.set(next);
         self.spare.set(self.spare.get() - size);
         Some(block)
     }

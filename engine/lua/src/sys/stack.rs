@@ -159,8 +159,8 @@ impl Stack {
             }
             // SAFETY: the slot has a number.
             ffi::LUA_TNUMBER => Value::Number(unsafe { ffi::lua_tonumber(self.state, slot) }),
-            // SAFETY: the slot has a boolean.
             ffi::LUA_TBOOLEAN => {
+                // SAFETY: the slot has a boolean.
                 Value::Boolean(unsafe { ffi::lua_toboolean(self.state, slot) } != 0)
             }
             ffi::LUA_TTABLE => Value::Table(Table(object)),
