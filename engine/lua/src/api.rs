@@ -39,8 +39,6 @@ pub(super) struct Api<'a> {
     pub(super) failure: Cell<Option<bool>>,
     /// While a library is being loaded: the id that its first function gets.
     pub(super) loading: Cell<Option<usize>>,
-    /// The coroutines that have been created since the last one that caused a tick.
-    pub(super) coroutines: Cell<u32>,
     pub(super) random: Random,
     /// The settings of `cjson`.
     pub(super) json: Cell<JsonSettings>,
@@ -53,7 +51,6 @@ impl<'a> Api<'a> {
             debugger,
             failure: Cell::default(),
             loading: Cell::default(),
-            coroutines: Cell::default(),
             random: Random::default(),
             json: Cell::default(),
         }

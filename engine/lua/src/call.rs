@@ -69,13 +69,16 @@ impl<'a> Lua<'a> {
 
     /// Ends a function with one result.
     #[inline]
-    #[expect(
-        clippy::unnecessary_wraps,
-        reason = "it is the last expression of a function"
-    )]
     pub(super) fn result(&self, value: Value<'_>) -> Result<Return> {
         self.push(value);
         Ok(Return::Values(1))
+    }
+
+    /// Ends a guard by running the guarded function, which takes up to `steps` steps.
+    #[inline]
+    pub(super) fn builtin(&self, steps: usize) -> Result<Return> {
+        self.link().charge(self, steps)?;
+        Ok(Return::Builtin)
     }
 
     /// An argument, unless it is missing or nil.

@@ -7,12 +7,10 @@ use crate::exchange::{NestedErrors, ScriptOutcome};
 use crate::numbers::truncated;
 use crate::raise::Result;
 use crate::stored::Stored;
-use crate::sys::{Refusal, Table, Value};
+use crate::sys::{PAIR_SLOTS, Refusal, Table, Value};
 use dovetail_resp::{Protocol, Reply};
 use std::convert::Infallible;
 
-/// The slots of Lua's stack that writing one table needs: for its field `map`, a key and a value.
-const TABLE_SLOTS: usize = 3;
 /// The steps for reading one value of the reply from its table, and writing it.
 const VALUE_STEPS: usize = 3;
 /// The further steps for a table, in which all special fields are looked up.
@@ -172,7 +170,6 @@ fn push_pairs(
 }
 
 /// The value of each member of a set.
-#[expect(clippy::unnecessary_wraps, reason = "it stands in for `push_next`")]
 fn push_true(lua: &Lua<'_>, _: &mut Wire<'_>) -> Result<()> {
     lua.push(Value::Boolean(true));
     Ok(())
@@ -245,7 +242,8 @@ impl Writer<'_, '_> {
         if self.left == 0 || self.reply.buf.is_cut() {
             return;
         }
-        if self.lua.reserve(TABLE_SLOTS).is_err() {
+        // One slot for a field such as `map`, and those for its pairs.
+        if self.lua.reserve(1 + PAIR_SLOTS).is_err() {
             return self.write_too_deep();
         }
 
@@ -384,7 +382,7 @@ impl Writer<'_, '_> {
     }
 }
 
-/// Shows each key of `table` and its value to `visit`. Needs two free slots.
+/// Shows each key of `table` and its value to `visit`. Needs [`PAIR_SLOTS`] free slots.
 #[inline]
 pub(super) fn for_each_pair(table: Table<'_>, mut visit: impl FnMut(Value<'_>, Value<'_>)) {
     let Ok(()) = table.try_for_each::<Infallible>(|key, value| {
@@ -393,7 +391,7 @@ pub(super) fn for_each_pair(table: Table<'_>, mut visit: impl FnMut(Value<'_>, V
     });
 }
 
-/// The number of keys in `table`. Needs two free slots.
+/// The number of keys in `table`. Needs [`PAIR_SLOTS`] free slots.
 pub(super) fn count_pairs(table: Table<'_>) -> usize {
     let mut count = 0;
     for_each_pair(table, |_, _| count += 1);

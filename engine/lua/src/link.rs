@@ -27,6 +27,8 @@ pub(super) struct EngineLink<'a> {
     interval: Cell<Option<u32>>,
     /// The bytes that were in use after the last full garbage collection, such as those of compiled scripts.
     live_bytes: Cell<usize>,
+    /// The steps that [`Self::charge`] has counted since the last tick.
+    builtin_steps: Cell<usize>,
 }
 
 impl<'a> EngineLink<'a> {
@@ -37,6 +39,7 @@ impl<'a> EngineLink<'a> {
             killed: Cell::default(),
             interval: Cell::default(),
             live_bytes: Cell::default(),
+            builtin_steps: Cell::default(),
         }
     }
 
@@ -128,9 +131,21 @@ impl<'a> EngineLink<'a> {
         self.killed.take()
     }
 
+    /// Notes that one of Lua's own functions is about to take up to `steps` steps, and yields a tick if one is due.
+    #[inline]
+    pub(super) fn charge(&self, lua: &Lua<'_>, steps: usize) -> Result<()> {
+        let total = self.builtin_steps.get().saturating_add(steps);
+        self.builtin_steps.set(total);
+        if total < pace::BUILTIN_STEPS_MAX {
+            return Ok(());
+        }
+        self.tick(lua)
+    }
+
     /// Yields to the executor (a tick), and sets after how many instructions the next tick comes.
     #[cold]
     pub(super) fn tick(&self, lua: &Lua<'_>) -> Result<()> {
+        self.builtin_steps.set(0);
         if self.suspend(lua, Yield::Tick)? == Resume::Hurry {
             self.hurry(lua);
         } else if let Some(every) = self.interval.get() {

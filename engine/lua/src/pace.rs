@@ -15,8 +15,13 @@ pub(super) const INSTRUCTIONS_MAX: u32 = 10_000;
 pub(super) const INSTRUCTIONS_MIN: u32 = 20;
 /// A script that gets a string of at least this length yields more often, because instructions on it may be slow.
 pub(super) const LONG_BYTES: usize = 128 * 1024;
-/// A script also yields after creating this many coroutines, because each new one counts its instructions from zero.
-pub(super) const COROUTINES: u32 = 32;
+/// A script also yields when its calls of Lua's own functions may have taken this many steps together. The hook does not
+/// see these calls, which count as one instruction, or as none if another C function makes them.
+pub(super) const BUILTIN_STEPS_MAX: usize = 8_000_000;
+/// The least steps that such a call is charged if it may call other functions.
+pub(super) const CALL_STEPS: usize = BUILTIN_STEPS_MAX / 2000;
+/// The steps that a new coroutine is charged, because it counts its instructions from zero.
+pub(super) const COROUTINE_STEPS: usize = BUILTIN_STEPS_MAX / 32;
 /// How many steps a library function written in Rust makes between two ticks (yields to the executor).
 const STEPS: usize = 16 * 1024;
 

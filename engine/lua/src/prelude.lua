@@ -5,9 +5,9 @@
 local native, globals = ...
 
 local raw_next, create, resume = next, coroutine.create, coroutine.resume
-local error, type, select, raw_pcall, setmetatable = error, type, select, pcall, setmetatable
+local error, type, select, setmetatable = error, type, select, setmetatable
 local sub, concat = string.sub, table.concat
-local next_match, gsub_limit, refuse = native.next_match, native.gsub_limit, native.refuse
+local as_callback, next_match, gsub_limit, refuse = native.as_callback, native.next_match, native.gsub_limit, native.refuse
 
 for _, name in ipairs({
   '_VERSION', 'assert', 'collectgarbage', 'coroutine', 'error', 'gcinfo', 'getmetatable', 'ipairs', 'loadstring',
@@ -20,7 +20,7 @@ native.add_guards(globals, coroutine, math, string, table)
 string.gfind = string.gmatch
 
 -- `load` reads all pieces before it compiles them, because the parser is not safe while a script runs inside it.
-local loadstring = globals.loadstring
+local loadstring, xpcall = globals.loadstring, globals.xpcall
 
 local function read_all(reader)
   local pieces = {}
@@ -43,7 +43,7 @@ function globals.load(...)
   elseif name ~= nil and type(name) ~= 'string' and type(name) ~= 'number' then
     error("bad argument #2 to 'load' (string expected, got " .. type(name) .. ')', 2)
   end
-  local has_read, source = raw_pcall(read_all, reader)
+  local has_read, source = xpcall(function() return read_all(as_callback(reader)) end, function(why) return why end)
   if not has_read then
     return nil, source
   end
@@ -70,6 +70,9 @@ local function long_gsub(...)
   local limit = gsub_limit(...)
   local pieces, copied, from, count = {}, 0, 0, 0
   local is_table = type(replacement) == 'table'
+  if not is_table then
+    replacement = as_callback(replacement)
+  end
   local function replace(before, last, ...)
     if not before then
       return false

@@ -17,8 +17,8 @@ use crate::sys::{BYTE_CODE_MARK, Failed, Return, Value};
 use crate::{libraries, pace, random, register};
 
 const READONLY: &str = "Attempt to modify a readonly table";
-/// A call can return at most this many values.
-const RESULTS_MAX: f64 = 8000.0;
+/// `unpack` returns fewer values than this.
+const UNPACK_MAX: f64 = 8000.0;
 /// The positions that `table.insert` accepts. Lua moves all that stands behind the position, even if that is nothing,
 /// and keeps 32 bits of it.
 const INSERT_POSITIONS: std::ops::Range<f64> = -1e5..2_147_483_648.0;
@@ -51,6 +51,7 @@ pub(super) fn install(lua: &Lua<'_>, environment: Environment) -> Result<()> {
             native,
             &[
                 ("add_guards", add_guards),
+                ("as_callback", as_callback),
                 ("refuse_write", |lua| Err(raise::text(lua, READONLY))),
                 ("refuse_unknown", refuse_unknown),
             ],
@@ -121,7 +122,15 @@ fn add_guards(lua: &mut Lua<'_>) -> Result<Return> {
         ],
     )?;
     libraries::guard_strings(lua, lua.table(3)?)?;
-    lua.guard(lua.table(4)?, &[("insert", insert)])?;
+    lua.guard(
+        lua.table(4)?,
+        &[
+            ("insert", insert),
+            ("foreach", visit_table),
+            ("foreachi", visit_table),
+            ("sort", visit_table),
+        ],
+    )?;
     Ok(Return::Values(0))
 }
 
@@ -181,14 +190,16 @@ fn refuse_proxy(lua: &mut Lua<'_>) -> Result<Return> {
 
 /// `table.insert`, which ignores metatables too.
 fn insert(lua: &mut Lua<'_>) -> Result<Return> {
-    let returned = refuse_proxy(lua)?;
-    if lua.arg_count() > 2
-        && let Some(position) = lua.arg_as_number(1)
-        && !INSERT_POSITIONS.contains(&position)
-    {
+    refuse_proxy(lua)?;
+    if lua.arg_count() <= 2 {
+        return Ok(Return::Builtin);
+    }
+    let len = lua.table(0)?.border();
+    let position = lua.arg_as_number(1).unwrap_or(0.0);
+    if !INSERT_POSITIONS.contains(&position) {
         return Err(lua.bad(2, "position out of bounds"));
     }
-    Ok(returned)
+    lua.builtin(len + truncated_to_i32(position.min(0.0)).unsigned_abs() as usize)
 }
 
 /// `getmetatable`. As in Redis, `_G` has a read-only metatable, and the libraries have none.
@@ -212,7 +223,7 @@ fn unpack(lua: &mut Lua<'_>) -> Result<Return> {
     let range = truncated_to_i32(first)..=truncated_to_i32(last);
     let count = i64::from(*range.end()) - i64::from(*range.start()) + 1;
     let count = usize::try_from(count).unwrap_or(0);
-    let is_small = last - first < RESULTS_MAX;
+    let is_small = last - first < UNPACK_MAX;
     if !is_small || lua.reserve(count).is_err() {
         return Err(raise::text(lua, "too many results to unpack"));
     }
@@ -228,6 +239,8 @@ fn pcall(lua: &mut Lua<'_>) -> Result<Return> {
     if lua.arg_count() == 0 {
         return Err(lua.bad(1, "value expected"));
     }
+    // The hook cannot run if there is no memory for its stack, and a script could retry that for ever.
+    lua.link().charge(lua, pace::CALL_STEPS)?;
     if lua.call_args().is_ok() {
         return Ok(Return::Values(lua.arg_count()));
     }
@@ -247,11 +260,11 @@ fn pcall(lua: &mut Lua<'_>) -> Result<Return> {
 
 /// `xpcall`, whose handler is skipped once the script has been killed. Lua calls no hook inside a handler for an error
 /// of the hook, so nothing could stop an endless loop there.
-#[expect(clippy::unnecessary_wraps, reason = "this is a native function")]
 fn xpcall(lua: &mut Lua<'_>) -> Result<Return> {
     if lua.arg_count() < 2 {
         return Ok(Return::Builtin);
     }
+    lua.link().charge(lua, pace::CALL_STEPS)?;
     lua.push_arg(0);
     lua.push_arg(1);
     lua.push_closure(|lua| {
@@ -265,11 +278,16 @@ fn xpcall(lua: &mut Lua<'_>) -> Result<Return> {
 }
 
 /// `loadstring`, which must not load byte code.
-#[expect(clippy::unnecessary_wraps, reason = "this is a native function")]
 fn load_string(lua: &mut Lua<'_>) -> Result<Return> {
-    let Some(Value::String(source @ [BYTE_CODE_MARK, ..])) = lua.arg(0) else {
+    /// The steps for compiling one byte.
+    const BYTE_STEPS: usize = 16;
+    let Some(Value::String(source)) = lua.arg(0) else {
         return Ok(Return::Builtin);
     };
+    if source.first() != Some(&BYTE_CODE_MARK) {
+        return lua.builtin(source.len() * BYTE_STEPS);
+    }
+
     // A space in front makes Lua parse byte code as text, and so refuse it. The source is the default chunk name.
     lua.push(Value::String(&[b" ", source].concat()));
     lua.push_arg(usize::from(lua.given(1).is_some()));
@@ -280,25 +298,35 @@ fn load_string(lua: &mut Lua<'_>) -> Result<Return> {
 fn collect_garbage(lua: &mut Lua<'_>) -> Result<Return> {
     /// Lua's default for the pause and the step multiplier, in percent.
     const DEFAULT_PERCENT: f64 = 200.0;
-    let Some(Value::String(option)) = lua.arg(0) else {
-        return Ok(Return::Builtin);
-    };
-    match as_line(option) {
+    let option = lua.arg(0).and_then(as_bytes).unwrap_or_default();
+    match as_line(&option) {
         b"stop" | b"restart" => lua.result(Value::Number(0.0)),
         b"setpause" | b"setstepmul" => lua.result(Value::Number(DEFAULT_PERCENT)),
-        _ => Ok(Return::Builtin),
+        b"count" => Ok(Return::Builtin),
+        _ => lua.builtin(lua.heap().used()),
     }
 }
 
-/// `coroutine.create` and `coroutine.wrap`. A new coroutine counts its instructions from zero, and could so avoid the
-/// periodic yield to the executor (the tick). Therefore some calls force one.
+/// `coroutine.create` and `coroutine.wrap`.
 fn new_coroutine(lua: &mut Lua<'_>) -> Result<Return> {
-    let coroutines = &lua.context().coroutines;
-    coroutines.set((coroutines.get() + 1) % pace::COROUTINES);
-    if coroutines.get() == 0 {
-        lua.link().tick(lua)?;
-    }
-    Ok(Return::Builtin)
+    lua.builtin(pace::COROUTINE_STEPS)
+}
+
+/// `table.foreach`, `table.foreachi` and `table.sort`. They can call each other without running one instruction.
+fn visit_table(lua: &mut Lua<'_>) -> Result<Return> {
+    let len = lua.table(0)?.border();
+    lua.builtin(pace::CALL_STEPS + len)
+}
+
+/// Returns a function that calls the argument. An error of level 2 then has no position, as if one of Lua's own
+/// functions had made the call.
+fn as_callback(lua: &mut Lua<'_>) -> Result<Return> {
+    lua.push_arg(0);
+    lua.push_closure(|lua| {
+        lua.push_data();
+        Ok(Return::Forward)
+    });
+    Ok(Return::Values(1))
 }
 
 /// `tonumber`, which parses short decimals several times faster than `strtod` does.

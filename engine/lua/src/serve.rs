@@ -253,7 +253,6 @@ impl Runner<'_, '_> {
 }
 
 /// Handles an error that the script did not catch: stores the error line and its position in the shared buffers.
-#[expect(clippy::unnecessary_wraps, reason = "this is a native function")]
 fn note_failure(lua: &mut Lua<'_>) -> Result<Return> {
     let (line, counted) = error_line(lua, lua.arg(0).unwrap_or(Value::Nil));
     let buffers = lua.link().buffers;

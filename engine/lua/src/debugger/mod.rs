@@ -303,11 +303,19 @@ fn value_line(lua: &Lua<'_>, before: &[u8], value: Value<'_>) -> Vec<u8> {
 }
 
 /// `redis.debug`: shows the arguments to the client, with the current line number.
-#[expect(clippy::unnecessary_wraps, reason = "this is a native function")]
 fn show(lua: &mut Lua<'_>) -> Result<Return> {
-    let most = transcript::KEPT_BYTES_MAX;
-    let values = lua.args().map(|value| values::value_text(lua, value, most));
-    let values = values.collect::<Vec<_>>().join(b", ".as_slice());
+    let mut values = Vec::new();
+    for (index, value) in lua.args().enumerate() {
+        // A call can repeat one long string many times.
+        let Some(room) = transcript::KEPT_BYTES_MAX.checked_sub(values.len()) else {
+            break;
+        };
+        if index > 0 {
+            values.extend_from_slice(b", ");
+        }
+        values.extend(values::value_text(lua, value, room));
+    }
+
     let line = Debugger::of(lua).listing.borrow().current;
     push(
         lua,

@@ -3,7 +3,7 @@
 use crate::api::Lua;
 use crate::call::{address, type_name};
 use crate::convert::Wire;
-use crate::sys::{Table, Value};
+use crate::sys::{PAIR_SLOTS, Table, Value};
 use dovetail_base::general::format_general;
 use dovetail_base::number::parse_i64;
 use dovetail_config::text::quote;
@@ -53,8 +53,7 @@ fn write_value(lua: &Lua<'_>, value: Value<'_>, depth: usize, text: &mut Text) {
         Value::Number(number) => text.push(format_general(number, 6).as_bytes()),
         Value::String(value) => text.push_quoted(value),
         Value::Null => text.push(b"\"light-userdata@(nil)\""),
-        // A table needs slots for a key and its value.
-        Value::Table(table) if depth < DEPTH_MAX && lua.reserve(2).is_ok() => {
+        Value::Table(table) if depth < DEPTH_MAX && lua.reserve(PAIR_SLOTS).is_ok() => {
             write_table(lua, table, depth, text);
         }
         Value::Table(_) => text.push(b"<max recursion level reached! Nested table?>"),

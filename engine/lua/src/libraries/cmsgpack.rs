@@ -1,20 +1,18 @@
 //! The `cmsgpack` library: MessagePack.
 
-use super::{OUTPUT_BYTES, RESULTS_MAX};
+use super::{Indexes, OUTPUT_BYTES, RESULTS_MAX};
 use crate::api::Lua;
 use crate::call::Native;
 use crate::convert::count_pairs;
 use crate::numbers::{exact_integer, truncated};
 use crate::pace::Steps;
 use crate::raise::{self, Error, Result};
-use crate::sys::{Return, Table, Value};
+use crate::sys::{PAIR_SLOTS, Return, Table, Value};
 
 /// Tables nested deeper than this are written as nil.
 const PACK_DEPTH_MAX: usize = 16;
 /// How deep arrays and maps may nest when they are decoded: the limit of Lua's stack in Redis.
 const UNPACK_DEPTH_MAX: usize = 3900;
-/// The slots of Lua's stack that packing one table needs: for a key and its value.
-const TABLE_SLOTS: usize = 2;
 
 /// Pushes the table `cmsgpack` with its functions.
 pub(super) fn push_library(lua: &Lua<'_>) -> Result<()> {
@@ -85,10 +83,13 @@ impl Writer<'_> {
     /// Appends a table as an array if it is one, and otherwise as a map.
     fn table(&mut self, table: Table<'_>, depth: usize) -> Result<()> {
         let lua = self.lua;
-        lua.reserve(TABLE_SLOTS)?;
-        if let Some(len) = array_len(table) {
+        lua.reserve(PAIR_SLOTS)?;
+        if let Some(Indexes { count, highest }) = Indexes::of(table)
+            && count == highest
+        {
+            let len = count.unsigned_abs() as usize;
             write_head(&mut self.out, len, (0x90, 15), None, 0xdc);
-            for index in (1..).take(len) {
+            for index in 1..=count {
                 table.get_index(index);
                 lua.pop_with(|element| self.value(element, depth))?;
             }
@@ -165,24 +166,6 @@ fn write_integer(out: &mut Vec<u8>, value: i64) {
     };
     out.extend(head);
     out.extend_from_slice(&bytes[8 - used..]);
-}
-
-/// The length of `table` if it is an array, with exactly the keys 1 to n. `None` for other tables.
-fn array_len(table: Table<'_>) -> Option<usize> {
-    let mut count = 0;
-    let mut max = 0;
-    let all_indexes = table.try_for_each(|key, _| {
-        let Value::Number(key) = key else {
-            return Err(());
-        };
-        let Some(Ok(index @ 1..)) = exact_integer(key).map(usize::try_from) else {
-            return Err(());
-        };
-        max = max.max(index);
-        count += 1;
-        Ok(())
-    });
-    (all_indexes.is_ok() && max == count).then_some(count)
 }
 
 /// The bytes to decode.

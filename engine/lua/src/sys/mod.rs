@@ -20,7 +20,7 @@ mod stack;
 mod tests;
 
 pub(crate) use inspect::Frame;
-pub(crate) use stack::{Refusal, Stack, Table, Value};
+pub(crate) use stack::{PAIR_SLOTS, Refusal, Stack, Table, Value};
 
 use heap::Heap;
 use mlua_sys::{self as ffi, lua_CFunction, lua_Debug, lua_State};
@@ -46,6 +46,13 @@ const REMOVED: &[&CStr] = &[
     c"print",
     c"setfenv",
 ];
+/// The messages that Lua creates outside its own protected calls, where a failed allocation would end the process. They
+/// need no allocation while an equal string is alive.
+const KEPT_MESSAGES: &[&CStr] = &[
+    c"C stack overflow",
+    c"cannot resume non-suspended coroutine",
+    c"error in error handling",
+];
 
 /// The upvalues of a native function: its Rust code, the C function that it guards, and its data.
 const CODE: c_int = ffi::lua_upvalueindex(1);
@@ -61,6 +68,7 @@ pub(crate) trait Context: Sized {
     fn push_error(lua: &Lua<Self>, error: Self::Error);
 
     /// Handles an event that [`Lua::set_hook`] has asked for. Level 0 of the call stack is the interrupted function.
+    /// A forced garbage collection also counts as a [`HookEvent::Count`].
     fn on_hook(lua: &Lua<Self>, event: HookEvent) -> Result<(), Self::Error>;
 }
 
@@ -102,8 +110,6 @@ struct Shared<C> {
 pub(crate) struct Lua<C> {
     stack: Stack,
     context: NonNull<C>,
-    /// Whether the running function is a [`Native`], and not the hook or [`run`].
-    is_native: bool,
 }
 
 impl<C> Deref for Lua<C> {
@@ -149,6 +155,12 @@ pub(crate) fn run<C: Context, R>(context: &C, body: impl FnOnce(&Lua<C>) -> R) -
         // SAFETY: the globals have no metatable yet.
         unsafe { ffi::lua_setglobal(state, name.as_ptr()) };
     }
+    for message in KEPT_MESSAGES {
+        lua.push(Value::Boolean(true));
+        lua.expect_change(1, 0);
+        // SAFETY: the registry has no metatable.
+        unsafe { ffi::lua_setfield(state, ffi::LUA_REGISTRYINDEX, message.as_ptr()) };
+    }
 
     body(&lua)
 }
@@ -178,9 +190,8 @@ impl<C: Context> Lua<C> {
         shared.common.heap.may_fail.set(false);
         Self {
             // SAFETY: the caller's promise, and the heap does not fail.
-            stack: unsafe { Stack::new(state, NonNull::from(&shared.common)) },
+            stack: unsafe { Stack::new(state, NonNull::from(&shared.common), is_native) },
             context: shared.context,
-            is_native,
         }
     }
 
@@ -334,36 +345,45 @@ impl<C: Context> Lua<C> {
         assert_eq!(self.unpinned(), 1, "an error is one value");
     }
 
-    /// Frees garbage, and turns the result of a native function into an error if the heap is still too large.
+    /// Ends a native function with `error`. Its arguments go first, because they may fill the stack.
     #[cold]
-    fn enforce_limit(&self, exit: Exit) -> Exit {
-        self.collect_garbage();
-        if !self.heap().is_over_limit() {
-            return exit;
-        }
-        self.prepare_error(Refusal::OutOfMemory.into());
+    fn prepare_raise(&mut self, error: C::Error) -> Exit {
+        self.stack.keep_as_args(0);
+        self.prepare_error(error);
         Exit::Raise
+    }
+
+    /// Frees garbage, and returns an error if the heap is still too large.
+    #[cold]
+    fn enforce_limit(&self) -> Result<(), C::Error> {
+        self.collect_garbage();
+        // A collection takes as long as many instructions.
+        C::on_hook(self, HookEvent::Count)?;
+        if self.heap().is_over_limit() {
+            return Err(Refusal::OutOfMemory.into());
+        }
+        Ok(())
     }
 
     /// Arranges the stack for `returned`.
     #[inline]
-    fn prepare_exit(&mut self, returned: Return) -> Exit {
+    fn prepare_exit(&mut self, returned: Return) -> Result<Exit, C::Error> {
         match returned {
             Return::Values(count) => {
                 let count = c_int::try_from(count).unwrap_or(c_int::MAX);
                 assert!(count <= self.top(), "the results are not on the stack");
-                return Exit::Values(count);
+                return Ok(Exit::Values(count));
             }
             Return::Forward => {
                 assert_eq!(self.unpinned(), 1, "a call needs one function");
-                return Exit::Forward;
+                return Ok(Exit::Forward);
             }
             Return::Builtin => self.clear(),
-            Return::BuiltinWithPushed => self.stack.replace_args(),
+            Return::BuiltinWithPushed => self.stack.replace_args()?,
         }
         // SAFETY: the running function has this upvalue.
         let builtin = unsafe { ffi::lua_tocfunction(self.state, BUILTIN) };
-        Exit::Builtin(builtin.expect("only a guard has a builtin"))
+        Ok(Exit::Builtin(builtin.expect("only a guard has a builtin")))
     }
 }
 
@@ -413,18 +433,18 @@ unsafe fn run_native<C: Context>(state: *mut lua_State) -> Exit {
     let was_over_limit = lua.heap().is_over_limit();
     let used_before = lua.heap().used();
 
-    let mut exit = match native(&mut lua) {
-        Ok(returned) => lua.prepare_exit(returned),
-        Err(error) => {
-            lua.prepare_error(error);
-            Exit::Raise
-        }
+    let mut exit = match native(&mut lua).and_then(|returned| lua.prepare_exit(returned)) {
+        Ok(exit) => exit,
+        Err(error) => lua.prepare_raise(error),
     };
 
     // One call may cross the limit, such as for a long reply. Without this check, a script could go on growing
     // through native functions alone.
-    if was_over_limit && lua.heap().used() > used_before {
-        exit = lua.enforce_limit(exit);
+    if was_over_limit
+        && lua.heap().used() > used_before
+        && let Err(error) = lua.enforce_limit()
+    {
+        exit = lua.prepare_raise(error);
     }
     lua.heap().may_fail.set(true);
     exit

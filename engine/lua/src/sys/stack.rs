@@ -10,8 +10,10 @@ use std::cell::Cell;
 use std::ffi::c_int;
 use std::ptr::{self, NonNull};
 
-/// The slots that [`Stack::push_table`] reserves: for the table, a key and a value.
-const TABLE_SLOTS: usize = 3;
+/// The slots that filling or traversing a table needs, for a key and its value.
+pub(crate) const PAIR_SLOTS: usize = 2;
+/// The most slots that one call may use.
+const SLOTS_MAX: c_int = 8000;
 /// The most elements or fields for which a new table gets room in advance.
 const TABLE_HINT_MAX: c_int = 1 << 24;
 /// Lua raises an error if a table outgrows 2^26 fields, which take more memory than this.
@@ -21,7 +23,7 @@ const GROWING_HEAP_BYTES_MAX: usize = 1 << 31;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     OutOfMemory,
-    /// A call may use only 8,000 slots.
+    /// The call would use more than [`SLOTS_MAX`] slots.
     StackFull,
     NilKey,
     NanKey,
@@ -72,6 +74,8 @@ pub(crate) struct Stack {
     top: Cell<c_int>,
     /// The last slot that may be used.
     room: Cell<c_int>,
+    /// Whether the running function is a native function, and not the hook or the body of `run`.
+    pub(super) is_native: bool,
 }
 
 impl Stack {
@@ -81,7 +85,11 @@ impl Stack {
     /// `state` and `common` must belong together and outlive the result. Lua must have just given control to this
     /// call, so that `LUA_MINSTACK` slots are free, and the heap must not fail while the result is in use.
     #[inline]
-    pub(super) unsafe fn new(state: *mut lua_State, common: NonNull<Common>) -> Self {
+    pub(super) unsafe fn new(
+        state: *mut lua_State,
+        common: NonNull<Common>,
+        is_native: bool,
+    ) -> Self {
         // SAFETY: the state is alive.
         let top = unsafe { ffi::lua_gettop(state) };
         Self {
@@ -91,6 +99,7 @@ impl Stack {
             pinned: Cell::new(top),
             top: Cell::new(top),
             room: Cell::new(top + ffi::LUA_MINSTACK),
+            is_native,
         }
     }
 
@@ -184,9 +193,17 @@ impl Stack {
         if slots <= self.room.get() - self.top.get() {
             return Ok(());
         }
-        // SAFETY: this can raise an error only if the heap fails.
-        if unsafe { ffi::lua_checkstack(self.state, slots) } == 0 {
+        if slots > SLOTS_MAX - self.top.get() {
             return Err(Refusal::StackFull);
+        }
+
+        // The stack grows by doubling, and a script could fill the new half. So its calls must stay within the limit.
+        self.heap().may_fail.set(self.is_native);
+        // SAFETY: in the Lua that `mlua-sys` builds, this reports a failed allocation instead of raising an error.
+        let has_grown = unsafe { ffi::lua_checkstack(self.state, slots) } != 0;
+        self.heap().may_fail.set(false);
+        if !has_grown {
+            return Err(Refusal::OutOfMemory);
         }
         self.room.set(self.top.get() + slots);
         Ok(())
@@ -268,7 +285,7 @@ impl Stack {
         fill: impl FnOnce(Table<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let hint = |count: usize| c_int::try_from(count).unwrap_or(0).min(TABLE_HINT_MAX);
-        self.reserve(TABLE_SLOTS)?;
+        self.reserve(1 + PAIR_SLOTS)?;
         self.expect_push();
         // SAFETY: there is room, the heap does not fail, and the sizes are below Lua's limit.
         unsafe { ffi::lua_createtable(self.state, hint(elements), hint(fields)) };
@@ -365,7 +382,7 @@ impl Stack {
     }
 
     /// Replaces the arguments by the pushed values, and leaves as much room as a new call has.
-    pub(super) fn replace_args(&mut self) {
+    pub(super) fn replace_args(&mut self) -> Result<(), Refusal> {
         let pushed = self.unpinned();
         // Each value moves down, so none is overwritten before it has been read.
         for slot in 1..=pushed {
@@ -376,11 +393,16 @@ impl Stack {
             // SAFETY: the slot is in use, and `&mut self` proves that its value is not borrowed.
             unsafe { ffi::lua_replace(self.state, slot) };
         }
-        // SAFETY: this only pops values.
-        unsafe { ffi::lua_settop(self.state, pushed) };
-        self.adopt_as_args();
+        self.keep_as_args(pushed);
         self.reserve(ffi::LUA_MINSTACK as usize)
-            .expect("a guard pushes few arguments");
+    }
+
+    /// Pops all values above `slot`, even arguments, and makes the others the arguments.
+    pub(super) fn keep_as_args(&mut self, slot: c_int) {
+        assert!((0..=self.top.get()).contains(&slot));
+        // SAFETY: this only pops values, and `&mut self` proves that none is borrowed.
+        unsafe { ffi::lua_settop(self.state, slot) };
+        self.adopt_as_args();
     }
 
     /// Corrects the count of used slots, after a call of Lua that has pushed less than it might have.
@@ -509,7 +531,7 @@ impl Table<'_> {
         Ok(())
     }
 
-    /// Shows each key and its value to `visit`, until it fails. Needs two free slots. `visit` must not change any
+    /// Shows each key and its value to `visit`, until it fails. Needs [`PAIR_SLOTS`] free slots. `visit` must not change any
     /// table or run Lua code, which panics.
     #[inline]
     pub(crate) fn try_for_each<E>(

@@ -93,3 +93,69 @@ fn an_instance_of_cjson_keeps_its_own_settings() {
                   return own.encode({ 1.234, 0 / 0 }) .. cjson.encode(1.234) .. cjson.new().encode(1.234)";
     assert_eq!(result_of(source), "$20\r\n[1.2,null]1.2341.234\r\n");
 }
+
+/// Lua code that fills the heap up to its limit, and keeps it full while `kept` is in scope.
+const FILL: &str =
+    "local kept local function fill() pcall(function() while true do kept = { kept } end end) end";
+
+#[test]
+fn errors_can_be_raised_while_the_heap_is_full() {
+    for body in [
+        // The results of `pcall` take all slots of its call.
+        "local short, long, text = ('a'):rep(2e4), ('b'):rep(6e4) \
+         local function grow() text = nil collectgarbage() text = cjson.encode(long) return unpack({}, 1, 30) end \
+         collectgarbage() unpack({}, 1, 200) fill() text = cjson.encode(short) pcall(grow)",
+        // Lua creates the message of this error outside a protected call.
+        "local chain = {} \
+         for i = 1, 250 do chain[i] = coroutine.wrap(function() coroutine.yield() chain[i + 1]() end) chain[i]() end \
+         fill() pcall(chain[1])",
+    ] {
+        let source = format!("pcall(function() {FILL} {body} end) collectgarbage() return 1");
+        assert_eq!(
+            run_script(&mut with_small_budget(), &source),
+            ":1\r\n",
+            "{body}"
+        );
+    }
+}
+
+#[test]
+fn the_stack_cannot_grow_beyond_the_memory_limit() {
+    let source = "local calls, peak = 0, 0 \
+        local function deeper(...) \
+          unpack({}, 1, 7990) calls, peak = calls + 1, math.max(peak, gcinfo()) \
+          if calls < 300 then deeper(...) end \
+        end \
+        local function start() if calls < 300 then deeper(unpack({}, 1, 7000)) end end \
+        xpcall(start, start) return peak < 5000";
+    assert_eq!(run_script(&mut with_small_budget(), source), ":1\r\n");
+}
+
+#[test]
+fn work_inside_the_functions_of_lua_causes_ticks() {
+    for work in [
+        "local text, list = ('a'):rep(1000) .. '%d', {} for i = 1, 100 do list[i] = text end table.sort(list, string.find)",
+        "local text = ('a'):rep(6e4) for _ = 1, 100 do text:find('aaaaa%d') end",
+        "local tree = {} \
+         for _ = 1, 15 do \
+           local left, right = {}, {} \
+           for key, value in pairs(tree) do left[key], right[key] = value, value end \
+           tree = { [left] = table.foreach, [right] = table.foreach } \
+         end \
+         table.foreach(tree, table.foreach)",
+        "for _ = 1, 1000 do collectgarbage() end",
+    ] {
+        assert_eq!(begin(&mut Scripts::new(1), work), Yield::Tick, "{work}");
+    }
+}
+
+#[test]
+fn errors_of_callbacks_have_no_position_in_the_prelude() {
+    for call in [
+        "pcall(string.gsub, ('ab'):rep(3000), 'a.-b.', fail)",
+        "load(fail)",
+    ] {
+        let source = format!("local function fail() error('e', 2) end return (select(2, {call}))");
+        assert_eq!(result_of(&source), "$1\r\ne\r\n", "{call}");
+    }
+}

@@ -3,14 +3,11 @@
 use super::{ARRAY_MARK, DEPTH_MAX, Invalid, Settings};
 use crate::api::Lua;
 use crate::call::{as_bytes, is_true, type_name};
-use crate::libraries::OUTPUT_BYTES;
-use crate::numbers::{LUA_DIGITS, exact_integer, write_general};
+use crate::libraries::{Indexes, OUTPUT_BYTES};
+use crate::numbers::{LUA_DIGITS, write_general};
 use crate::pace::{self, Steps};
 use crate::raise::{self, Error, Result};
-use crate::sys::{Return, Table, Value};
-
-/// The slots of Lua's stack that writing one table needs: for a key and its value.
-const TABLE_SLOTS: usize = 2;
+use crate::sys::{PAIR_SLOTS, Return, Table, Value};
 
 /// For each byte, the letter that follows the backslash in its escape, or 0 if it needs none.
 const ESCAPES: [u8; 256] = {
@@ -129,7 +126,7 @@ impl Writer<'_> {
             let text = format!("Cannot serialise, excessive nesting ({depth})");
             return Err(raise::text(self.lua, text));
         }
-        self.lua.reserve(TABLE_SLOTS)?;
+        self.lua.reserve(PAIR_SLOTS)?;
         match self.array_len(table)? {
             Some(len) => self.array(table, len, depth),
             None => self.object(table, depth),
@@ -155,29 +152,22 @@ impl Writer<'_> {
             return Ok(Some(i32::try_from(table.border()).unwrap_or(i32::MAX)));
         }
 
-        let mut max = 0;
-        let mut items = 0_i64;
-        let all_indexes = table.try_for_each(|key, _| {
-            let Value::Number(key) = key else {
-                return Err(());
-            };
-            let Some(Ok(index @ 1..)) = exact_integer(key).map(i32::try_from) else {
-                return Err(());
-            };
-            max = max.max(index);
-            items += 1;
-            Ok(())
-        });
-        if all_indexes.is_err() || max == 0 {
+        let Some(Indexes {
+            count: count @ 1..,
+            highest,
+        }) = Indexes::of(table)
+        else {
             return Ok(None);
-        }
+        };
 
         // An array is too sparse if its highest index is above `safe`, and more than `ratio` times
         // its number of items. A ratio of 0 turns the check off.
         let ratio = self.settings.sparse_ratio;
-        let dense_max = items.saturating_mul(ratio).max(self.settings.sparse_safe);
-        if ratio == 0 || i64::from(max) <= dense_max {
-            Ok(Some(max))
+        let dense_max = i64::from(count)
+            .saturating_mul(ratio)
+            .max(self.settings.sparse_safe);
+        if ratio == 0 || i64::from(highest) <= dense_max {
+            Ok(Some(highest))
         } else if self.settings.convert_sparse {
             Ok(None)
         } else {

@@ -1,14 +1,14 @@
 //! Interruptible versions of the `string` functions that can run very long even for short arguments.
 //!
 //! Lua's own pattern functions are faster, but cannot be interrupted. So they get the texts with which they are quick
-//! ([`is_quick`]), and the functions here, which count their steps, get the others.
+//! ([`quick_steps`]), and the functions here, which count their steps, get the others.
 
 mod pattern;
 #[cfg(test)]
 mod tests;
 
 use crate::api::Lua;
-use crate::call::is_true;
+use crate::call::{as_bytes, is_true};
 use crate::numbers::{truncated, truncated_to_i32};
 use crate::pace;
 use crate::raise::{self, Result};
@@ -77,22 +77,22 @@ fn repeat(lua: &mut Lua<'_>) -> Result<Return> {
     Ok(Return::Values(1))
 }
 
-/// Whether Lua's own matcher can have the first two arguments. It also gets those of a wrong type, and reports them.
-fn has_quick_arguments(lua: &Lua<'_>) -> bool {
+/// The most steps that Lua's own matcher takes for the first two arguments. `None` if it could be too slow. It also gets
+/// arguments of a wrong type, and reports them.
+fn steps_of_builtin(lua: &Lua<'_>) -> Option<usize> {
     let len = match lua.arg(0) {
         Some(Value::String(text)) => text.len(),
         Some(Value::Number(_)) => NUMBER_BYTES_MAX,
-        _ => return true,
+        _ => return Some(0),
     };
-    match lua.arg(1) {
-        Some(Value::String(pattern)) => is_quick(len, pattern),
-        Some(Value::Number(_)) => lua.string(1).is_ok_and(|pattern| is_quick(len, &pattern)),
-        _ => true,
+    match lua.arg(1).and_then(as_bytes) {
+        Some(pattern) => quick_steps(len, &pattern),
+        None => Some(0),
     }
 }
 
-/// Whether Lua's own matcher is quick for `pattern` in a text of `len` bytes, even in the worst case.
-fn is_quick(len: usize, pattern: &[u8]) -> bool {
+/// The most steps that Lua's own matcher takes for `pattern` in a text of `len` bytes. `None` if that is too many.
+fn quick_steps(len: usize, pattern: &[u8]) -> Option<usize> {
     // Add one, because trying each start position is one more level of backtracking.
     let choices = 1 + pattern::choices(pattern);
     let most = if choices == 1 {
@@ -110,7 +110,7 @@ fn is_quick(len: usize, pattern: &[u8]) -> bool {
         }
         steps = steps * (len + choice) / choice;
     }
-    steps <= most
+    (steps <= most).then_some(steps)
 }
 
 /// Converts a number to a count as Lua's C code does: it keeps 32 bits, and a negative count becomes 0.
@@ -174,8 +174,8 @@ fn with_captures(
 /// `string.find(text, pattern [, init [, plain]])`: the first and last position of the match,
 /// counted from 1, and then its captures.
 fn find(lua: &mut Lua<'_>) -> Result<Return> {
-    if has_quick_arguments(lua) {
-        return Ok(Return::Builtin);
+    if let Some(steps) = steps_of_builtin(lua) {
+        return lua.builtin(steps);
     }
     let text = lua.string(0)?;
     let pattern = lua.string(1)?;
@@ -185,6 +185,7 @@ fn find(lua: &mut Lua<'_>) -> Result<Return> {
     let mut pattern_bytes = pattern.iter().take_while(|byte| **byte != 0);
     let wants_plain = lua.arg(3).is_some_and(is_true);
     if wants_plain || !pattern_bytes.any(|byte| b"^$*+?.([%-".contains(byte)) {
+        lua.link().charge(lua, text.len() - from)?;
         let Some(start) = memchr::memmem::find(&text[from..], &pattern) else {
             return lua.result(Value::Nil);
         };
@@ -203,8 +204,8 @@ fn find(lua: &mut Lua<'_>) -> Result<Return> {
 
 /// `string.match`.
 fn first_match(lua: &mut Lua<'_>) -> Result<Return> {
-    if has_quick_arguments(lua) {
-        return Ok(Return::Builtin);
+    if let Some(steps) = steps_of_builtin(lua) {
+        return lua.builtin(steps);
     }
     let text = lua.string(0)?;
     let pattern = lua.string(1)?;
@@ -217,10 +218,9 @@ fn first_match(lua: &mut Lua<'_>) -> Result<Return> {
 }
 
 /// `string.gmatch`.
-#[expect(clippy::unnecessary_wraps, reason = "this is a native function")]
 fn all_matches(lua: &mut Lua<'_>) -> Result<Return> {
-    if has_quick_arguments(lua) {
-        return Ok(Return::Builtin);
+    if let Some(steps) = steps_of_builtin(lua) {
+        return lua.builtin(steps);
     }
     Stored::LongGmatch.push(lua);
     Ok(Return::Forward)
@@ -283,13 +283,12 @@ fn expand(
 
 /// `string.gsub`.
 fn substitute(lua: &mut Lua<'_>) -> Result<Return> {
-    let is_quick = has_quick_arguments(lua);
-    match lua.arg(2) {
-        Some(Value::String(replacement)) if replacement.len() > QUICK_REPLACEMENT_BYTES => {
+    match (lua.arg(2), steps_of_builtin(lua)) {
+        (Some(Value::String(replacement)), _) if replacement.len() > QUICK_REPLACEMENT_BYTES => {
             substitute_text(lua)
         }
-        _ if is_quick => Ok(Return::Builtin),
-        Some(Value::Function(_) | Value::Table(_)) => {
+        (_, Some(steps)) => lua.builtin(steps),
+        (Some(Value::Function(_) | Value::Table(_)), None) => {
             // Check the limit here, where an error has the name that the script has used.
             limit(lua)?;
             Stored::LongGsub.push(lua);

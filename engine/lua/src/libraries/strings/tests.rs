@@ -1,6 +1,6 @@
 //! Compares the functions for long texts with those of Lua.
 
-use super::is_quick;
+use super::quick_steps;
 use crate::tests::result_of;
 use dovetail_test_depth::by_depth;
 
@@ -52,7 +52,7 @@ const COMPARISON: &str = r#"
 
 #[test]
 fn random_patterns_match_as_in_lua() {
-    assert!(!is_quick(0, &[b'?'; 1000]));
+    assert_eq!(quick_steps(0, &[b'?'; 1000]), None);
     let source = format!("local rounds = {} {COMPARISON}", by_depth(200, 3000));
     assert_eq!(result_of(&source), "$8\r\nthe same\r\n");
 }
@@ -104,7 +104,13 @@ fn errors_with_long_texts_name_the_place_in_the_script() {
 fn lua_gets_shorter_texts_the_more_choices_a_pattern_has() {
     let patterns = ["a", "([a-z]+)", "%w+,", "^(%w+):(%d+)$"];
     for (pattern, longest) in patterns.into_iter().zip([4_194_304, 524_288, 256, 32]) {
-        assert!(is_quick(longest, pattern.as_bytes()), "{pattern}");
-        assert!(!is_quick(longest + 1, pattern.as_bytes()), "{pattern}");
+        assert!(
+            quick_steps(longest, pattern.as_bytes()).is_some(),
+            "{pattern}"
+        );
+        assert!(
+            quick_steps(longest + 1, pattern.as_bytes()).is_none(),
+            "{pattern}"
+        );
     }
 }
