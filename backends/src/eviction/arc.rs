@@ -37,6 +37,8 @@ const B1: usize = 3;
 const B2: usize = 4;
 /// With `weighted=0`, a ghost list can outgrow the cache, up to this factor.
 const UNWEIGHTED_GHOSTS_MAX: u64 = 16;
+/// With `weighted=0`, there can be this many times the usual ghost entries. The usual limit would change the results.
+const UNWEIGHTED_ENTRIES_FACTOR: usize = 4;
 
 struct Arc {
     lists: Lists<3, 2>,
@@ -131,7 +133,8 @@ impl Arc {
                 .saturating_mul(UNWEIGHTED_GHOSTS_MAX);
             self.lists.trim(B1, limit, steps);
             self.lists.trim(B2, limit, steps);
-            // A limit on the memory of the ghost entries would change libCacheSim's results.
+            self.lists
+                .limit_ghosts(UNWEIGHTED_ENTRIES_FACTOR * self.lists.ghosts_max(), steps);
             return;
         }
 
@@ -150,11 +153,17 @@ impl Arc {
 impl EvictionPolicy for Arc {
     fn enter(&mut self, new: Candidate) -> u16 {
         self.place_newest();
-        if let Some((id, list @ (B1 | B2))) = self.lists.find(new.key) {
-            self.adapt(list, self.lists.size(id));
-            self.origin = Some(list);
-        }
-        self.lists.insert(NEWEST, &new, ());
+        let list = match self.lists.find(new.key) {
+            Some((id, ghost_list @ (B1 | B2))) => {
+                self.adapt(ghost_list, self.lists.size(id));
+                self.origin = Some(ghost_list);
+                NEWEST
+            }
+            // The engine can announce a key twice. That must not demote it.
+            Some((_, T2)) => T2,
+            _ => NEWEST,
+        };
+        self.lists.insert(list, &new, ());
         0
     }
 

@@ -3,22 +3,34 @@
 //! The queue is ordered by the time of last use, as it was when the entry was queued. A hit changes only the
 //! key's clock, not the queue. When an entry comes up and its key was used since, the entry is queued again
 //! with the new time.
+//!
+//! The oldest entries leave the queue in sorted runs. That saves most of the queue's work, and tells which keys to
+//! prefetch.
 
-use super::kit;
+use super::kit::{self, PREFETCH_LATER, PREFETCH_SOON};
 use dovetail_seam::eviction::{
-    Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyMemory, RadixQueue, Victim,
+    Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyEntry, PolicyMemory, RadixQueue,
+    Touch, Victim,
 };
 use std::collections::HashSet;
 use std::mem;
 
+/// Keys can enter with old times, for example from `RESTORE`. At this length, inserting them into the run gets too slow.
+const RUN_MAX: usize = 512;
 /// The intended number of keys in each of the hash tables in [`ExactLru::seen`].
 const TABLE_KEYS: usize = 1024;
 /// The maximum number of tables in `seen`.
 const TABLES_MAX: usize = 1 << 14;
 
-/// The policy `exact-lru`.
+pub(super) const ENTRY: PolicyEntry =
+    PolicyEntry::new("exact-lru", |_| Box::new(ExactLru::default()))
+        .touch(Touch::FineClock)
+        .enters();
+
 #[derive(Debug, Default)]
-pub(super) struct ExactLru {
+struct ExactLru {
+    /// The oldest entries with their times, the oldest last. No entry in `queue` is older than any of them.
+    run: Vec<(u64, Locator)>,
     queue: RadixQueue,
     /// Entries that the running compaction has not checked yet.
     to_compact: RadixQueue,
@@ -33,8 +45,54 @@ pub(super) struct ExactLru {
 }
 
 impl ExactLru {
+    /// Adds an entry for a key that was last used at `clock`.
+    #[inline]
+    fn insert(&mut self, clock: u64, key: Locator) {
+        if self.run.first().is_none_or(|&(newest, _)| clock >= newest) {
+            self.queue.insert(clock, key);
+            return;
+        }
+
+        let index = self.run.partition_point(|&(other, _)| other >= clock);
+        self.run.insert(index, (clock, key));
+        if self.run.len() == RUN_MAX {
+            self.dissolve_run();
+        }
+    }
+
+    /// Gives the entries of the run back to the queue.
+    #[cold]
+    fn dissolve_run(&mut self) {
+        for (clock, key) in mem::take(&mut self.run).into_iter().rev() {
+            self.queue.insert(clock, key);
+        }
+    }
+
+    /// Removes the oldest entry. `None` if there is none, or `steps` are used up.
+    fn pop(&mut self, keys: &dyn Candidates, steps: &mut u32) -> Option<(u64, Locator)> {
+        // A compaction uses up all steps until it ends, so it never finds a run.
+        if self.run.is_empty() && *steps > 0 {
+            self.queue.next_run(&mut self.run, steps);
+        }
+        if self.run.is_empty() || !kit::take_step(steps) {
+            return None;
+        }
+
+        let oldest = self.run.pop();
+        let upcoming = |index| self.run.iter().nth_back(index);
+        if let (Some(soon), Some(later)) = (upcoming(PREFETCH_SOON), upcoming(PREFETCH_LATER)) {
+            keys.prefetch_next(soon.1, later.1);
+        }
+        oldest
+    }
+
+    fn is_compacting(&self) -> bool {
+        !self.to_compact.is_empty() || !self.seen.is_empty()
+    }
+
     /// Starts a compaction: moves all queue entries to `to_compact`, where they wait to be checked.
     fn start_compaction(&mut self, keys: usize) {
+        self.dissolve_run();
         let tables = (keys / TABLE_KEYS).clamp(1, TABLES_MAX);
         self.seen.resize_with(tables, HashSet::new);
         self.floor = self.queue.earliest().unwrap_or(0);
@@ -91,17 +149,17 @@ impl ExactLru {
 
 impl EvictionPolicy for ExactLru {
     fn enter(&mut self, candidate: Candidate) -> u16 {
-        self.queue.insert(candidate.clock, candidate.key);
+        self.insert(candidate.clock, candidate.key);
         candidate.mark
     }
 
     fn pick(&mut self, keys: &mut dyn Candidates, steps: &mut u32) -> Pick {
-        self.compact(keys, steps);
-        while let Some((clock, key)) = self.queue.next(u64::MAX, steps) {
+        if self.is_compacting() {
+            self.compact(keys, steps);
+        }
+        while let Some((clock, key)) = self.pop(keys, steps) {
             match keys.find(key) {
-                Some(candidate) if candidate.clock > clock => {
-                    self.queue.insert(candidate.clock, key);
-                }
+                Some(candidate) if candidate.clock > clock => self.insert(candidate.clock, key),
                 Some(_) => {
                     return Pick::Victim(Victim { key, rank: !clock });
                 }
@@ -116,18 +174,21 @@ impl EvictionPolicy for ExactLru {
     }
 
     fn tidy(&mut self, keys: &mut dyn Candidates, steps: &mut u32) {
-        let is_idle = self.to_compact.is_empty() && self.seen.is_empty();
-        if is_idle && kit::needs_compaction(self.queue.len(), keys.count()) {
+        if !self.is_compacting() {
+            if !kit::needs_compaction(self.queue.len(), keys.count()) {
+                return;
+            }
             self.start_compaction(keys.count());
         }
         self.compact(keys, steps);
     }
 
     fn memory(&self) -> PolicyMemory {
+        let run = self.run.capacity() * size_of::<(u64, Locator)>();
         let seen = self.seen.capacity() * size_of::<HashSet<Locator>>()
             + self.seen_capacity * (size_of::<Locator>() + 1);
         PolicyMemory {
-            residents: self.queue.memory() + self.to_compact.memory() + seen,
+            residents: run + self.queue.memory() + self.to_compact.memory() + seen,
             ..PolicyMemory::default()
         }
     }

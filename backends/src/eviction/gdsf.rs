@@ -78,9 +78,11 @@ impl Gdsf {
 
 impl EvictionPolicy for Gdsf {
     fn enter(&mut self, new: Candidate) -> u16 {
-        self.remove(new.key);
         self.place_newest();
-        self.lists.insert(NEWEST, &new, Rank::default());
+        // The engine can announce a key twice. It must not lose its uses then.
+        if self.lists.find(new.key).is_none() {
+            self.lists.insert(NEWEST, &new, Rank::default());
+        }
         0
     }
 

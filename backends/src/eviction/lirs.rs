@@ -117,6 +117,8 @@ impl EvictionPolicy for Lirs {
     fn enter(&mut self, new: Candidate) -> u16 {
         let list = match self.lists.find(new.key) {
             Some((id, GHOSTS)) if self.is_in_stack(id) => LIR,
+            // The engine can announce a key twice. That must not demote it.
+            Some((_, LIR)) => LIR,
             _ => self.list_of_new_key(new.bytes),
         };
         self.uses += 1;

@@ -43,9 +43,7 @@ pub static POLICIES: &[PolicyEntry] = &[
     })
     .touch(Touch::Age)
     .weighs(),
-    PolicyEntry::new("exact-lru", |_| Box::new(exact_lru::ExactLru::default()))
-        .touch(Touch::FineClock)
-        .enters(),
+    exact_lru::ENTRY,
     sieve::ENTRY,
     s3fifo::ENTRY,
     wtinylfu::ENTRY,

@@ -68,7 +68,12 @@ impl Slru {
 impl EvictionPolicy for Slru {
     fn enter(&mut self, new: Candidate) -> u16 {
         self.place_newest();
-        self.lists.insert(NEWEST, &new, ());
+        // The engine can announce a key twice. That must not demote it.
+        let list = self
+            .lists
+            .find(new.key)
+            .map_or(NEWEST, |(_, segment)| segment);
+        self.lists.insert(list, &new, ());
         0
     }
 

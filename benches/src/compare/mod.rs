@@ -120,7 +120,12 @@ fn invocations(args: &CompareArgs, texts: &[&str]) -> Result<Vec<Invocation>> {
 /// Measures all rounds, and writes the files after each.
 fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Record> {
     let mut invocations = invocations(args, texts)?;
-    let servers = args.programs.find_systems()?;
+    // Finding the installed servers runs each of them.
+    let servers = if invocations.iter().any(|one| one.benchmark.has_servers) {
+        args.programs.find_systems()?
+    } else {
+        Vec::new()
+    };
     for invocation in &mut invocations {
         invocation.add_peers(&servers);
     }

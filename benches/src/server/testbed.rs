@@ -1,13 +1,15 @@
 //! The environment of the servers in a round: their cores and directories. Also records which programs ran.
 
 use std::cell::RefCell;
-use std::fs;
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::path::PathBuf;
+use std::sync::LazyLock;
 
 use anyhow::Result;
 use dovetail_testkit::process::TempDir;
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::Xxh3;
 
 use super::process::Server;
 use super::programs::Pinning;
@@ -70,13 +72,11 @@ impl Testbed {
     pub(crate) fn note_version(&self, name: &str, version: &str, process: Option<Process>) {
         let mut versions = self.versions.borrow_mut();
         if versions.iter().all(|system| system.name != name) {
-            let program =
-                process.and_then(|process| fs::read(format!("/proc/{}/exe", process.0)).ok());
+            let checksum = process.and_then(checksum_of_program);
             versions.push(SystemVersion {
                 name: name.to_owned(),
                 version: version.to_owned(),
-                build: program
-                    .map_or_else(String::new, |bytes| format!("{:016x}", xxh3_64(&bytes))),
+                build: checksum.map_or_else(String::new, |checksum| format!("{checksum:016x}")),
             });
         }
     }
@@ -86,5 +86,27 @@ impl Testbed {
         let mut versions = self.versions.into_inner();
         versions.sort_by(|one, other| one.name.cmp(&other.name));
         versions
+    }
+}
+
+/// The checksum of this program is kept, because each round asks for it.
+fn checksum_of_program(process: Process) -> Option<u64> {
+    static OWN: LazyLock<Option<u64>> = LazyLock::new(|| read_checksum(Process::current()).ok());
+    if process.0 == Process::current().0 {
+        return *OWN;
+    }
+    read_checksum(process).ok()
+}
+
+/// Reads the program in pieces, because the page faults of one large buffer would take longer than the checksum.
+fn read_checksum(process: Process) -> io::Result<u64> {
+    let mut program = File::open(format!("/proc/{}/exe", process.0))?;
+    let mut hasher = Xxh3::new();
+    let mut piece = vec![0; 1 << 16];
+    loop {
+        match program.read(&mut piece)? {
+            0 => return Ok(hasher.digest()),
+            length => hasher.update(&piece[..length]),
+        }
     }
 }

@@ -17,18 +17,22 @@ const BLOCK_RECORDS: usize = 8192;
 pub(super) const LCS_MAGIC: [u8; 8] = 0x1234_5678_9abc_def0_u64.to_le_bytes();
 const LCS_HEADER_BYTES: usize = 8192;
 
+/// The `N` bytes at an offset. With `copy_from_slice`, a release build can call `memcpy` for each number.
+#[inline(always)]
+fn bytes_at<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
+    *bytes[at..]
+        .first_chunk()
+        .expect("the record has this field")
+}
+
 #[inline]
 pub(super) fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    let mut number = [0; 4];
-    number.copy_from_slice(&bytes[at..at + 4]);
-    u32::from_le_bytes(number)
+    u32::from_le_bytes(bytes_at(bytes, at))
 }
 
 #[inline]
 pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    let mut number = [0; 8];
-    number.copy_from_slice(&bytes[at..at + 8]);
-    u64::from_le_bytes(number)
+    u64::from_le_bytes(bytes_at(bytes, at))
 }
 
 /// Reads records of 24 bytes: time (4), key (8), size (4), and the position of the key's next request (8). Returns a
@@ -103,11 +107,14 @@ pub(super) fn vscsi(head: &[u8], reader: &mut dyn Read, all: &mut Builder) -> Re
 }
 
 /// A negative position and `i64::MAX` mean "never requested again".
-#[inline]
+#[inline(always)]
 fn check_next_request(position: u64) -> Result<()> {
     let position = position.cast_signed();
     let is_plausible = (position == i64::MAX) | (position.unsigned_abs() < 1 << 48);
-    ensure!(is_plausible, "its next request would be at {position}");
+    // The braces make a copy, so that the loop need not keep `position` in memory.
+    ensure!(is_plausible, "its next request would be at {}", {
+        position
+    });
     Ok(())
 }
 
@@ -122,18 +129,23 @@ fn records(
     let mut count = 0;
     loop {
         let length = fill(reader, &mut block)?;
-        for record in block[..length].chunks(record_bytes) {
+        let mut records = block[..length].chunks_exact(record_bytes);
+        for record in &mut records {
             if all.is_full() {
                 return Ok(count);
             }
-            ensure!(
-                record.len() == record_bytes,
-                "ends within record {count}, which should have {record_bytes} bytes"
-            );
-            let (key, size) = parse(record).with_context(|| format!("record {count}"))?;
-            all.add_access(key, size)?;
+            // `with_context` can cost a call for each record.
+            match parse(record) {
+                Ok((key, size)) => all.add_access(key, size)?,
+                Err(error) => return Err(error.context(format!("record {count}"))),
+            }
             count += 1;
         }
+
+        ensure!(
+            records.remainder().is_empty() || all.is_full(),
+            "ends within record {count}, which should have {record_bytes} bytes"
+        );
         if length < block.len() {
             return Ok(count);
         }

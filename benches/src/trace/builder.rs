@@ -1,11 +1,13 @@
 //! Turns the records of any format into a [`Trace`]: numbers the keys, and collects the statistics.
 
+use std::hint::select_unpredictable;
+
 use anyhow::{Result, ensure};
 
-use super::numbering::Numbering;
-use super::spool::Writer;
+use super::numbering::{Hash, Numbering};
+use super::spool::{CHUNK_REQUESTS, Writer};
 use super::stats::Operations;
-use super::{NEVER, Op, Request, Trace, TraceStats};
+use super::{Accesses, NEVER, Op, Request, Trace, TraceStats};
 
 /// A request as a file has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,8 +23,14 @@ pub(super) struct Record {
     pub(super) ttl: u32,
 }
 
-/// How many accesses wait while their slots in the table of keys are prefetched.
-const BATCH: usize = 64;
+/// The accesses that are not in the spool yet. Each step of their processing is a short loop over the whole batch.
+struct Batch {
+    hashes: [Hash; CHUNK_REQUESTS],
+    sizes: [u32; CHUNK_REQUESTS],
+    /// Scratch space for the numbers of the keys.
+    numbers: [u32; CHUNK_REQUESTS],
+    len: usize,
+}
 
 /// The state of a key in a trace with operations, after the requests so far.
 #[derive(Clone, Copy, Default)]
@@ -41,8 +49,7 @@ pub(super) struct Builder {
     limit: u64,
     requests: u64,
     numbering: Numbering,
-    /// The keys and sizes of the accesses that are not in the spool yet.
-    batch: Vec<(u64, u32)>,
+    batch: Box<Batch>,
     /// The number of accesses of size 0.
     skipped: u64,
     /// As [`TraceStats::bytes`].
@@ -71,7 +78,12 @@ impl Builder {
             limit: limit.unwrap_or(u64::MAX),
             requests: 0,
             numbering: Numbering::new(),
-            batch: Vec::with_capacity(BATCH),
+            batch: Box::new(Batch {
+                hashes: [Hash::of(0); CHUNK_REQUESTS],
+                sizes: [0; CHUNK_REQUESTS],
+                numbers: [0; CHUNK_REQUESTS],
+                len: 0,
+            }),
             skipped: 0,
             bytes: 0,
             has_sizes: false,
@@ -89,7 +101,7 @@ impl Builder {
     }
 
     /// Adds a request of a format without operations: a read. One of size 0 is skipped, as in libCacheSim.
-    #[inline]
+    #[inline(always)]
     pub(super) fn add_access(&mut self, key: u64, size: u32) -> Result<()> {
         if size == 0 {
             self.skipped += 1;
@@ -97,33 +109,44 @@ impl Builder {
         }
 
         self.requests += 1;
-        self.numbering.prefetch(key);
-        self.batch.push((key, size));
-        if self.batch.len() == BATCH {
+        let index = self.batch.len;
+        self.batch.hashes[index] = Hash::of(key);
+        self.batch.sizes[index] = size;
+        self.batch.len = index + 1;
+        if self.batch.len == CHUNK_REQUESTS {
             self.flush_batch()?;
         }
         Ok(())
     }
 
     fn flush_batch(&mut self) -> Result<()> {
-        for &(key, size) in &self.batch {
-            let next_number = self.numbering.keys();
-            let number = self.numbering.count(key)?;
-            if number == next_number {
-                self.bytes += u64::from(size);
-            }
-            self.has_sizes |= size != 1;
-            self.checksum = mixed(self.checksum, number, size);
-            self.spool.push_access(number, size)?;
+        let len = std::mem::take(&mut self.batch.len);
+        let (numbers, sizes) = (&mut self.batch.numbers[..len], &self.batch.sizes[..len]);
+        let mut next_number = self.numbering.keys();
+        self.numbering
+            .count_all(&self.batch.hashes[..len], numbers)?;
+
+        // New keys come at random, so a branch would often be mispredicted.
+        let (mut checksum, mut bytes) = (self.checksum, self.bytes);
+        for (&number, &size) in numbers.iter().zip(sizes) {
+            let is_new = number as usize == next_number;
+            next_number += usize::from(is_new);
+            bytes += select_unpredictable(is_new, u64::from(size), 0);
+            checksum = mixed(checksum, number, size);
         }
-        self.batch.clear();
-        Ok(())
+        (self.checksum, self.bytes) = (checksum, bytes);
+        self.has_sizes = self.has_sizes || sizes.iter().any(|&size| size != 1);
+
+        self.spool.push_accesses(Accesses {
+            keys: numbers,
+            sizes,
+        })
     }
 
     /// Adds a request of a format with operations.
     pub(super) fn add(&mut self, record: Record) -> Result<()> {
         self.requests += 1;
-        let number = self.numbering.count(record.key)?;
+        let number = self.numbering.count(Hash::of(record.key))?;
         let is_new = number as usize == self.keys.len();
         if is_new {
             self.keys.push(Key::default());
@@ -178,7 +201,9 @@ impl Builder {
 
     /// Completes the statistics and the spool. `read_as` is for [`TraceStats::read_as`]. Fails if the trace has no reads.
     pub(super) fn finish(mut self, name: &str, mut read_as: String) -> Result<Trace> {
-        self.flush_batch()?;
+        if self.batch.len > 0 {
+            self.flush_batch()?;
+        }
         let operations = (!self.keys.is_empty()).then_some(self.operations);
         let reads = operations.map_or(self.requests, |operations| operations.reads);
         ensure!(reads > 0, "has no requests that read an object");
@@ -190,7 +215,7 @@ impl Builder {
             read_as += &format!(", skipping {} requests of size 0", self.skipped);
         }
 
-        let mut counts = self.numbering.request_counts();
+        let mut counts = self.numbering.into_request_counts();
         let cold_keys = counts.len() - counts.len().div_ceil(10);
         counts.select_nth_unstable(cold_keys);
         let stats = TraceStats {

@@ -94,6 +94,52 @@ pub(crate) struct Request {
     pub(crate) next_read: u64,
 }
 
+impl Request {
+    /// A request of a trace without operations.
+    #[inline]
+    pub(crate) fn read(key: u32, size: u32) -> Self {
+        Self {
+            key,
+            op: Op::Get,
+            size,
+            time: 0,
+            ttl: 0,
+            next_read: NEVER,
+        }
+    }
+}
+
+/// Consecutive requests of a trace without operations. Each reads an object whose size is not 0.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Accesses<'a> {
+    pub(crate) keys: &'a [u32],
+    /// As many as `keys`.
+    pub(crate) sizes: &'a [u32],
+}
+
+impl Accesses<'_> {
+    /// The first `count` accesses, or all if there are fewer, and the others.
+    pub(crate) fn split_at(self, count: u64) -> (Self, Self) {
+        let count = usize::try_from(count)
+            .unwrap_or(usize::MAX)
+            .min(self.keys.len());
+        let part = |keys, sizes| Self { keys, sizes };
+        (
+            part(&self.keys[..count], &self.sizes[..count]),
+            part(&self.keys[count..], &self.sizes[count..]),
+        )
+    }
+
+    pub(crate) fn count(self) -> u64 {
+        self.keys.len() as u64
+    }
+
+    /// The total size of the objects.
+    pub(crate) fn bytes(self) -> u64 {
+        self.sizes.iter().map(|&size| u64::from(size)).sum()
+    }
+}
+
 /// What a replay needs to know about the future.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lookahead {
@@ -181,6 +227,11 @@ impl Trace {
         self.stats.bytes.is_some()
     }
 
+    /// Whether the format has operations. Otherwise each request is a read.
+    pub(crate) fn has_operations(&self) -> bool {
+        self.stats.operations.is_some()
+    }
+
     pub(crate) fn has_ttls(&self) -> bool {
         self.stats
             .operations
@@ -200,6 +251,14 @@ impl Trace {
         visit: impl FnMut(&[Request]) -> Result<()>,
     ) -> Result<()> {
         self.spool.each_chunk(lookahead, visit)
+    }
+
+    /// Like [`Self::each_chunk`], but faster. Fails if the trace has operations.
+    pub(crate) fn each_chunk_of_accesses(
+        &self,
+        visit: impl FnMut(Accesses<'_>) -> Result<()>,
+    ) -> Result<()> {
+        self.spool.each_chunk_of_accesses(visit)
     }
 
     /// The key of each read. They are in memory, so the trace should have been loaded with a limit.

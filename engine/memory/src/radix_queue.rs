@@ -24,6 +24,8 @@ const DIGIT_MASK: u64 = BUCKETS as u64 - 1;
 const NUMBER_BITS: u32 = 30;
 const NUMBER_MASK: u64 = (1 << NUMBER_BITS) - 1;
 const BLOCK_ITEMS: usize = 31;
+/// The most items that [`RadixQueue::next_run`] sorts. That takes a few microseconds.
+const RUN_ITEMS: usize = 256;
 
 /// A 34-bit part of a key's hash that is enough to find its entry without the key. Rarely, two keys share one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -251,6 +253,28 @@ impl RadixQueue {
         Some(item)
     }
 
+    /// Moves the last items of a bucket to `items`, as many as fit and are in one block. Returns their number. `items`
+    /// must not be empty.
+    #[inline]
+    fn pop_many(&mut self, at: BucketPosition, items: &mut [u64]) -> usize {
+        let level = &mut self.levels[at.level];
+        let bucket = &mut level.buckets[at.bucket];
+        let Some(block) = bucket.blocks.last_mut() else {
+            return 0;
+        };
+        let count = items.len().min(block.len);
+        items[..count].copy_from_slice(&block.items[block.len - count..block.len]);
+
+        // A final `pop` frees the block if it is empty.
+        let others = count - 1;
+        block.len -= others;
+        bucket.len -= others;
+        level.len -= others;
+        self.len -= others;
+        self.pop(at);
+        count
+    }
+
     /// Lowers `base` to `number`. The highest digit in which they differ selects a level. All items on lower levels
     /// move into one bucket of that level.
     #[cold]
@@ -354,18 +378,72 @@ impl RadixQueue {
         }
     }
 
+    /// Removes up to 256 items with the smallest numbers, and appends them to `run`, the smallest last. For a caller that
+    /// takes all items in order, this is several times faster than [`Self::next`]: a small bucket is sorted at once
+    /// instead of being redistributed. As there, a number can be a lower bound.
+    ///
+    /// Each item that is redistributed uses up one of `steps`, but sorting uses none. Appends nothing if the steps run
+    /// out, or the queue is empty.
+    pub fn next_run(&mut self, run: &mut Vec<(u64, Locator)>, steps: &mut u32) {
+        let Some(at) = self.nearest_small_bucket(steps) else {
+            return;
+        };
+
+        // With the number in the high bits, items sort as plain words.
+        let mut items = [0; RUN_ITEMS];
+        let len = self.levels[at.level].buckets[at.bucket].len.min(RUN_ITEMS);
+        let mut taken = 0;
+        while taken < len {
+            taken += self.pop_many(at, &mut items[taken..len]);
+        }
+        for item in &mut items[..len] {
+            *item = item.rotate_right(NUMBER_BITS);
+        }
+        items[..len].sort_unstable();
+
+        let base = self.base;
+        run.extend(items[..len].iter().rev().map(|rotated| {
+            let item = rotated.rotate_left(NUMBER_BITS);
+            (base | item & NUMBER_MASK, locator(item))
+        }));
+    }
+
+    /// Redistributes items until the nearest bucket can be sorted, and moves `base` to its start.
+    fn nearest_small_bucket(&mut self, steps: &mut u32) -> Option<BucketPosition> {
+        loop {
+            if let Some(at) = self.redistributing {
+                self.redistribute(at, steps)?;
+            }
+            let (at, start) = self.nearest()?;
+            self.base = start;
+
+            let is_small = self.levels[at.level].buckets[at.bucket].len <= RUN_ITEMS;
+            if at.level == 0 || is_small {
+                return Some(at);
+            }
+            self.redistributing = Some(at);
+        }
+    }
+
     /// Distributes the items of the bucket at `at`, which starts at `base`, to narrower buckets. Returns
     /// `None` when `steps` is used up.
     fn redistribute(&mut self, at: BucketPosition, steps: &mut u32) -> Option<()> {
         let width = low_u32(at.level as u64) * DIGIT_BITS;
         let known = NUMBER_MASK & ((1 << width.min(NUMBER_BITS)) - 1);
+        let mut items = [0; BLOCK_ITEMS];
         while self.levels[at.level].occupied >> at.bucket & 1 == 1 {
-            *steps = steps.checked_sub(1)?;
-            let item = self.pop(at)?;
-            let number = self.base | item & known;
-            let to = self.position_of(number);
-            debug_assert!(to.level < at.level, "items go to narrower buckets");
-            self.push(to, word(number, locator(item)));
+            if *steps == 0 {
+                return None;
+            }
+            let count = self.pop_many(at, &mut items[..BLOCK_ITEMS.min(*steps as usize)]);
+            *steps -= low_u32(count as u64);
+
+            for &item in items[..count].iter().rev() {
+                let number = self.base | item & known;
+                let to = self.position_of(number);
+                debug_assert!(to.level < at.level, "items go to narrower buckets");
+                self.push(to, word(number, locator(item)));
+            }
         }
         self.redistributing = None;
         Some(())
@@ -653,6 +731,31 @@ mod tests {
             prop_assert!(slices <= blocks / 3 + 1);
             prop_assert!(queue.is_empty());
         }
+    }
+
+    #[test]
+    fn runs_are_sorted_and_limited_in_length() {
+        // Sparse numbers, dense ones, and more equal ones than fit into a run.
+        let numbers =
+            (0..3000_u64).map(|n| [n * 7919 % 3000 * 1000, 70_000 + n % 500, 9][index(n % 3)]);
+        let mut expected = Vec::from_iter(numbers.zip((0..).map(Locator)));
+        let mut queue = RadixQueue::new();
+        for &(number, locator) in &expected {
+            queue.insert(number, locator);
+        }
+
+        let mut found = Vec::new();
+        while !queue.is_empty() {
+            let mut run = Vec::new();
+            queue.next_run(&mut run, &mut 40);
+            queue.check();
+            assert!(run.len() <= RUN_ITEMS);
+            found.extend(run.into_iter().rev());
+        }
+        assert!(found.is_sorted_by_key(|item| item.0));
+        found.sort_unstable();
+        expected.sort_unstable();
+        assert_eq!(found, expected);
     }
 
     #[test]

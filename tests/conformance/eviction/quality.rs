@@ -93,6 +93,26 @@ fn scan_evicts_no_key_that_2q_has_seen_return() {
 }
 
 #[test]
+fn popular_key_that_is_announced_again_survives_a_scan() {
+    const POPULAR: u64 = 0;
+    for name in ["arc", "lirs", "slru", "gdsf"] {
+        let mut fixture = PolicyFixture::new(row(name));
+        let mut gone = Vec::new();
+        for id in (0..100).chain([POPULAR; 20]) {
+            fixture.access(id, 100, &mut gone);
+        }
+        // The cache overflows once, so that `lirs` has all the LIR keys that it may have.
+        fixture.access(100, 100, &mut gone);
+
+        fixture.enter(POPULAR);
+        for id in 1000..1300 {
+            fixture.access(id, 100, &mut gone);
+        }
+        assert!(!gone.contains(&POPULAR), "{name}");
+    }
+}
+
+#[test]
 fn keys_used_exactly_twice_are_kept_until_the_second_use() {
     let trace = pairs(by_depth(15_000, 60_000), 200);
     for name in ["lru", "exact-lru", "s3fifo", "wtinylfu"] {

@@ -186,6 +186,21 @@ fn exact_lru_equals_the_textbook_algorithm() {
     agree("exact-lru", lru);
 }
 
+/// Keys enter in any order when the policy is chosen for a database that has keys already.
+#[test]
+fn exact_lru_sorts_old_keys_that_enter_between_evictions() {
+    const KEYS: u64 = 3000;
+    let mut fixture = PolicyFixture::new(row("exact-lru"));
+    fixture.row.enters = false;
+    (0..KEYS).for_each(|id| fixture.insert(id));
+    fixture.row.enters = true;
+
+    (2000..KEYS).for_each(|id| fixture.enter(id));
+    assert_eq!(fixture.evict(), Some(2000));
+    (0..2000).for_each(|nth| fixture.enter(nth * 7919 % 2000));
+    assert_eq!(fixture.drain(), Vec::from_iter((0..2000).chain(2001..KEYS)));
+}
+
 #[test]
 fn arc_equals_the_textbook_algorithm() {
     agree("arc", arc);

@@ -42,11 +42,16 @@ struct List {
 }
 
 impl List {
+    #[cold]
+    fn push_block(&mut self, entry: QueueEntry) {
+        self.blocks.push_back(Box::new([entry; BLOCK_ENTRIES]));
+    }
+
     #[inline]
     fn push(&mut self, entry: QueueEntry) {
         let at = (self.front + self.len) % BLOCK_ENTRIES;
-        if (self.front + self.len) / BLOCK_ENTRIES == self.blocks.len() {
-            self.blocks.push_back(Box::new([entry; BLOCK_ENTRIES]));
+        if at == 0 {
+            self.push_block(entry);
         } else if let Some(block) = self.blocks.back_mut() {
             block[at] = entry;
         }

@@ -60,12 +60,14 @@ impl<T: Copy> Blocks<T> {
 impl<T> Index<u32> for Blocks<T> {
     type Output = T;
 
+    #[inline]
     fn index(&self, at: u32) -> &T {
         &self.blocks[at as usize / BLOCK_ITEMS][at as usize % BLOCK_ITEMS]
     }
 }
 
 impl<T> IndexMut<u32> for Blocks<T> {
+    #[inline]
     fn index_mut(&mut self, at: u32) -> &mut T {
         &mut self.blocks[at as usize / BLOCK_ITEMS][at as usize % BLOCK_ITEMS]
     }
@@ -84,10 +86,12 @@ struct Node<T> {
 }
 
 impl<T> Node<T> {
+    #[inline]
     fn key(&self) -> Locator {
         Locator::from_bits(self.key_and_list)
     }
 
+    #[inline]
     fn list(&self) -> usize {
         (self.key_and_list >> Locator::BITS) as usize
     }
@@ -158,24 +162,28 @@ impl<const RESIDENT: usize, const GHOST: usize, T: Copy> Lists<RESIDENT, GHOST, 
     const ENTRY_BYTES: usize = size_of::<Node<T>>() + size_of::<u32>();
 
     /// The number of keys in a list.
+    #[inline]
     #[must_use]
     pub fn len(&self, list: usize) -> usize {
         self.lens[list]
     }
 
     /// The size of the keys in a list.
+    #[inline]
     #[must_use]
     pub fn bytes(&self, list: usize) -> u64 {
         self.bytes[list]
     }
 
     /// The number of cached keys.
+    #[inline]
     #[must_use]
     pub fn residents(&self) -> usize {
         self.lens[..RESIDENT].iter().sum()
     }
 
     /// The size of the cached keys.
+    #[inline]
     #[must_use]
     pub fn resident_bytes(&self) -> u64 {
         self.bytes[..RESIDENT].iter().sum()
@@ -194,6 +202,7 @@ impl<const RESIDENT: usize, const GHOST: usize, T: Copy> Lists<RESIDENT, GHOST, 
     }
 
     /// The entry of `key`, and its list.
+    #[inline]
     #[must_use]
     pub fn find(&self, key: Locator) -> Option<(Id, usize)> {
         if self.buckets.len == 0 {
@@ -211,6 +220,7 @@ impl<const RESIDENT: usize, const GHOST: usize, T: Copy> Lists<RESIDENT, GHOST, 
     }
 
     /// The entry that has been in `list` the longest.
+    #[inline]
     #[must_use]
     pub fn front(&self, list: usize) -> Option<Id> {
         (self.len(list) > 0).then(|| Id(self.nodes[Self::head(list)].next))
@@ -226,24 +236,28 @@ impl<const RESIDENT: usize, const GHOST: usize, T: Copy> Lists<RESIDENT, GHOST, 
     }
 
     /// The key of an entry.
+    #[inline]
     #[must_use]
     pub fn key(&self, id: Id) -> Locator {
         self.nodes[id.0].key()
     }
 
     /// The size of an entry's key in bytes, at least 1.
+    #[inline]
     #[must_use]
     pub fn size(&self, id: Id) -> u32 {
         self.nodes[id.0].bytes
     }
 
     /// The policy's data in an entry.
+    #[inline]
     #[must_use]
     pub fn data(&self, id: Id) -> T {
         self.nodes[id.0].data
     }
 
     /// Replaces the policy's data in an entry.
+    #[inline]
     pub fn set_data(&mut self, id: Id, data: T) {
         self.nodes[id.0].data = data;
     }
@@ -290,6 +304,7 @@ impl<const RESIDENT: usize, const GHOST: usize, T: Copy> Lists<RESIDENT, GHOST, 
     }
 
     /// Moves an entry to the back of `list`, which can be the list that it is in.
+    #[inline]
     pub fn move_to(&mut self, list: usize, id: Id) {
         self.unlink(id.0);
         self.link(id.0, list);
@@ -338,7 +353,16 @@ impl<const RESIDENT: usize, const GHOST: usize, T: Copy> Lists<RESIDENT, GHOST, 
     ///
     /// Four entries per cached key and 1,024 more may stay, or as many as fit into a 16th of the cached bytes.
     pub fn limit_ghost_memory(&mut self, steps: &mut u32) {
-        let most = ghosts_max(self.residents(), self.resident_bytes(), Self::ENTRY_BYTES);
+        self.limit_ghosts(self.ghosts_max(), steps);
+    }
+
+    /// The number of ghost entries that [`Self::limit_ghost_memory`] allows.
+    pub(in crate::eviction) fn ghosts_max(&self) -> usize {
+        ghosts_max(self.residents(), self.resident_bytes(), Self::ENTRY_BYTES)
+    }
+
+    /// Like [`Self::limit_ghost_memory`], but allows `most` entries.
+    pub(in crate::eviction) fn limit_ghosts(&mut self, most: usize, steps: &mut u32) {
         while self.ghosts() > most
             && let Some(longest) = (RESIDENT..RESIDENT + GHOST).max_by_key(|&list| self.len(list))
             && let Some(oldest) = self.front(longest)
@@ -402,11 +426,13 @@ impl<const RESIDENT: usize, const GHOST: usize, T: Copy> Lists<RESIDENT, GHOST, 
         clippy::cast_possible_truncation,
         reason = "there are at most 16 lists"
     )]
+    #[inline]
     fn head(list: usize) -> u32 {
         assert!(list < RESIDENT + GHOST, "there is no list {list}");
         list as u32
     }
 
+    #[inline]
     fn bucket_of(&self, key: Locator) -> u32 {
         let hash = (key.bits().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as u32;
         let mask = u32::MAX >> self.buckets.len.leading_zeros();
@@ -440,6 +466,7 @@ impl<const RESIDENT: usize, const GHOST: usize, T: Copy> Lists<RESIDENT, GHOST, 
         self.nodes[at].chain = new;
     }
 
+    #[inline]
     fn link(&mut self, at: u32, list: usize) {
         let head = Self::head(list);
         let previous = std::mem::replace(&mut self.nodes[head].previous, at);
@@ -453,6 +480,7 @@ impl<const RESIDENT: usize, const GHOST: usize, T: Copy> Lists<RESIDENT, GHOST, 
         self.bytes[list] += u64::from(node.bytes);
     }
 
+    #[inline]
     fn unlink(&mut self, at: u32) {
         let node = self.nodes[at];
         self.nodes[node.previous].next = node.next;

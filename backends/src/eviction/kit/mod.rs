@@ -76,6 +76,10 @@ use dovetail_seam::eviction::{Candidate, Candidates, Pick, Victim};
 /// spent by then. An eviction adds one ghost entry, but a large key can displace several.
 pub const TRIM_STEPS: u32 = 16;
 
+/// The positions in a queue of the two keys for [`Candidates::prefetch_next`].
+pub(super) const PREFETCH_SOON: usize = 2;
+pub(super) const PREFETCH_LATER: usize = 5;
+
 /// Takes one step from a work budget. Returns false if none is left.
 #[inline]
 pub fn take_step(steps: &mut u32) -> bool {

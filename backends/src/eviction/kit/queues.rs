@@ -7,12 +7,11 @@
 //! so subtracting their present size would let the total drift, until a full queue seems empty.
 
 use super::fifo::{self, Fifo, QueueEntry};
+use super::{PREFETCH_LATER, PREFETCH_SOON};
 use dovetail_seam::eviction::{Candidate, Candidates, PolicyMemory, Touch};
 
 /// Queues with fewer entries than this are never compacted.
 const COMPACTION_MIN: usize = 4096;
-/// The positions in a queue of the two keys for [`Candidates::prefetch_next`].
-const PREFETCHED: [usize; 2] = [2, 5];
 
 /// The bits of an entry's tag for the serial number and the policy's data. Those above hold the [`Weight`].
 const TAG_BITS: u32 = fifo::TAG_BITS - Weight::BITS;
@@ -40,6 +39,7 @@ impl Weight {
         Self(entry.tag() >> TAG_BITS)
     }
 
+    #[inline]
     #[inline]
     fn bytes(self) -> u64 {
         let shift = (self.0 >> Self::FRACTION_BITS).saturating_sub(1);
@@ -114,36 +114,42 @@ impl<const QUEUES: usize, const HIT_BITS: u32> Queues<QUEUES, HIT_BITS> {
     const SERIAL_BITS: u32 = u16::BITS - HIT_BITS;
 
     /// The number of entries in a queue.
+    #[inline]
     #[must_use]
     pub fn len(&self, queue: usize) -> usize {
         self.queues[queue].len()
     }
 
     /// The number of entries in all queues.
+    #[inline]
     #[must_use]
     pub fn total_len(&self) -> usize {
         self.queues.iter().map(Fifo::len).sum()
     }
 
     /// The size of the keys in a queue. Each size is rounded, by an eighth at most.
+    #[inline]
     #[must_use]
     pub fn bytes(&self, queue: usize) -> u64 {
         self.bytes[queue]
     }
 
     /// The size of the keys in all queues.
+    #[inline]
     #[must_use]
     pub fn total_bytes(&self) -> u64 {
         self.bytes.iter().sum()
     }
 
     /// The hit counter of a key.
+    #[inline]
     #[must_use]
     pub fn hits(&self, key: &Candidate) -> u16 {
         key.mark & Self::HITS_MAX
     }
 
     /// Sets the hit counter of a key, to [`Self::HITS_MAX`] at most.
+    #[inline]
     pub fn set_hits(&self, keys: &mut dyn Candidates, key: &Candidate, hits: u16) {
         keys.set_mark(
             key.key,
@@ -153,12 +159,14 @@ impl<const QUEUES: usize, const HIT_BITS: u32> Queues<QUEUES, HIT_BITS> {
 
     /// Adds a new key to the back of a queue. Returns the mark that `EvictionPolicy::enter` must return. Any older
     /// entry of the key becomes stale.
+    #[inline]
     #[must_use]
     pub fn enter(&mut self, queue: usize, new: &Candidate) -> u16 {
         self.enter_with_data(queue, new, 0)
     }
 
     /// Like [`Self::enter`], and stores the low [`Self::DATA_BITS`] bits of `data` in the entry.
+    #[inline]
     #[must_use]
     pub fn enter_with_data(&mut self, queue: usize, new: &Candidate, data: u32) -> u16 {
         self.serial = (self.serial + 1) & (u16::MAX >> HIT_BITS);
@@ -168,11 +176,13 @@ impl<const QUEUES: usize, const HIT_BITS: u32> Queues<QUEUES, HIT_BITS> {
     }
 
     /// Puts a key that [`Self::pop`] has returned at the back of a queue.
+    #[inline]
     pub fn push(&mut self, queue: usize, key: &Candidate) {
         self.push_with_data(queue, key, 0);
     }
 
     /// Like [`Self::push`], and stores the low [`Self::DATA_BITS`] bits of `data` in the entry.
+    #[inline]
     pub fn push_with_data(&mut self, queue: usize, key: &Candidate, data: u32) {
         let weight = Weight::of(key.bytes);
         let data = data & ((1 << Self::DATA_BITS) - 1);
@@ -184,6 +194,7 @@ impl<const QUEUES: usize, const HIT_BITS: u32> Queues<QUEUES, HIT_BITS> {
     }
 
     /// Removes the oldest entry of a queue, and returns its key. `None` if the queue is empty or the entry was stale.
+    #[inline]
     pub fn pop(&mut self, queue: usize, keys: &dyn Candidates) -> Option<Candidate> {
         self.pop_with_data(queue, keys).map(|(key, _)| key)
     }
@@ -199,7 +210,7 @@ impl<const QUEUES: usize, const HIT_BITS: u32> Queues<QUEUES, HIT_BITS> {
         let entry = fifo.pop()?;
         self.bytes[queue] -= Weight::of_entry(entry).bytes();
 
-        if let [Some(soon), Some(later)] = PREFETCHED.map(|index| fifo.get(index)) {
+        if let (Some(soon), Some(later)) = (fifo.get(PREFETCH_SOON), fifo.get(PREFETCH_LATER)) {
             keys.prefetch_next(soon.key(), later.key());
         }
         Self::look_up(keys, entry)

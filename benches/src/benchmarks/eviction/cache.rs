@@ -155,11 +155,12 @@ impl Cache {
     }
 
     /// The size of the objects that may not be evicted, without that of `key`.
+    #[inline]
     pub(super) fn pinned_beside(&self, key: u32) -> u64 {
-        match self.size_of(key) {
-            Some(size) if !self.is_evictable(key) => self.pinned - u64::from(size),
-            _ => self.pinned,
+        if self.is_evictable(key) {
+            return self.pinned;
         }
+        self.pinned - u64::from(self.slots[key as usize].size)
     }
 
     /// Sets the current time, in microseconds since the start of the trace.
@@ -204,30 +205,34 @@ impl Cache {
     }
 
     /// Whether the policy may evict a key with, or without, an expire time.
-    pub(super) fn may_evict(&self, expires: bool) -> bool {
+    #[inline]
+    fn may_evict(&self, expires: bool) -> bool {
         self.scope
             .is_some_and(|scope| expires || scope == Scope::AllKeys)
     }
 
     /// Whether the policy may evict a cached key.
+    #[inline]
     pub(super) fn is_evictable(&self, key: u32) -> bool {
         self.may_evict(false) || self.may_evict(self.expire_time(key).is_some())
     }
 
-    /// Records a read or a write of a cached key. Runs `call_policy` if the policy wants to hear of it.
-    #[inline]
-    pub(super) fn touch(&self, key: u32, is_write: bool, call_policy: impl FnOnce(Locator)) {
+    /// Records a read of a cached key. Runs `call_policy` if the policy wants to hear of it.
+    #[inline(always)]
+    pub(super) fn touch(&self, key: u32, call_policy: impl FnOnce(Locator)) {
         let fields = &self.slots[key as usize];
-        let call_policy = || call_policy(locator_of(key));
-        if is_write {
-            self.access.touch_written(fields, call_policy);
-        } else {
-            self.access.touch(fields, call_policy);
-        }
+        self.access.touch(fields, || call_policy(locator_of(key)));
+    }
+
+    /// Like [`Self::touch`], for a write.
+    pub(super) fn touch_written(&self, key: u32, call_policy: impl FnOnce(Locator)) {
+        let fields = &self.slots[key as usize];
+        self.access
+            .touch_written(fields, || call_policy(locator_of(key)));
     }
 
     /// Adds a key that is not cached. `size` must not be 0.
-    #[inline]
+    #[inline(always)]
     pub(super) fn insert(&mut self, key: u32, size: u32, expire_time: Option<u32>) {
         let initial_bits = self.access.initial_bits();
         let slot = &self.slots[key as usize];
@@ -241,7 +246,7 @@ impl Cache {
     }
 
     /// Sets the size and the expire time of a cached key.
-    #[inline]
+    #[inline(always)]
     pub(super) fn change(&mut self, key: u32, size: u32, expire_time: Option<u32>) {
         self.pinned = self.pinned_beside(key);
         if !self.may_evict(expire_time.is_some()) {
@@ -253,7 +258,7 @@ impl Cache {
     }
 
     /// Removes a cached key.
-    #[inline]
+    #[inline(always)]
     pub(super) fn remove(&mut self, key: u32) {
         self.change(key, 0, None);
         self.keys -= 1;
@@ -262,12 +267,23 @@ impl Cache {
         }
     }
 
+    /// Stores the policy's mark of a cached key.
+    #[inline]
+    pub(super) fn set_mark_of(&self, key: u32, mark: u16) {
+        self.slots[key as usize].mark.set(mark);
+    }
+
     /// A cached key in the form that policies get.
     #[inline]
     pub(super) fn shown(&self, key: u32) -> Candidate {
+        self.shown_as(key, locator_of(key))
+    }
+
+    #[inline]
+    fn shown_as(&self, key: u32, locator: Locator) -> Candidate {
         let slot = &self.slots[key as usize];
         Candidate {
-            key: locator_of(key),
+            key: locator,
             mark: slot.mark.get(),
             clock: self.access.last_access(slot),
             bytes: slot.size,
@@ -311,7 +327,7 @@ impl Candidates for Cache {
     }
 
     fn find(&self, locator: Locator) -> Option<Candidate> {
-        Some(self.shown(self.evictable(locator)?))
+        Some(self.shown_as(self.evictable(locator)?, locator))
     }
 
     fn prefetch_next(&self, _soon: Locator, later: Locator) {
@@ -322,7 +338,7 @@ impl Candidates for Cache {
 
     fn set_mark(&mut self, locator: Locator, mark: u16) {
         if let Some(key) = self.evictable(locator) {
-            self.slots[key as usize].mark.set(mark);
+            self.set_mark_of(key, mark);
         }
     }
 

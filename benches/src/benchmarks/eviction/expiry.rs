@@ -2,13 +2,14 @@
 //!
 //! Unlike a tree, it allocates nothing after it is made, and a policy can draw random keys from it.
 
-const ABSENT: u32 = u32::MAX;
+/// Zeroed memory is not touched until it is used, so a trace without TTLs does not pay for the positions.
+const ABSENT: u32 = 0;
 
 #[derive(Debug)]
 pub(super) struct ExpiryHeap {
     /// Pairs of an expire time and a key.
     heap: Vec<(u32, u32)>,
-    /// The position of each key in `heap`, or [`ABSENT`].
+    /// The position of each key in `heap`, from 1, or [`ABSENT`].
     positions: Vec<u32>,
 }
 
@@ -32,7 +33,7 @@ impl ExpiryHeap {
             return None;
         }
         let position = self.positions[key as usize];
-        (position != ABSENT).then_some(position as usize)
+        (position != ABSENT).then(|| position as usize - 1)
     }
 
     pub(super) fn time_of(&self, key: u32) -> Option<u32> {
@@ -42,6 +43,12 @@ impl ExpiryHeap {
     /// Sets or removes the expire time of a key.
     #[inline]
     pub(super) fn set(&mut self, key: u32, time: Option<u32>) {
+        if time.is_some() || !self.heap.is_empty() {
+            self.replace(key, time);
+        }
+    }
+
+    fn replace(&mut self, key: u32, time: Option<u32>) {
         if let Some(at) = self.position_of(key) {
             self.positions[key as usize] = ABSENT;
             self.heap.swap_remove(at);
@@ -70,7 +77,8 @@ impl ExpiryHeap {
             let next = parent.or(child).unwrap_or(index);
 
             self.heap.swap(index, next);
-            self.positions[self.heap[index].1 as usize] = u32::try_from(index).unwrap_or(ABSENT);
+            self.positions[self.heap[index].1 as usize] =
+                u32::try_from(index + 1).unwrap_or(ABSENT);
             if next == index {
                 return;
             }

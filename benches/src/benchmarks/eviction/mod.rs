@@ -6,6 +6,7 @@
 mod agreement;
 mod cache;
 mod expiry;
+mod fifo;
 #[cfg(test)]
 mod libcachesim;
 pub(super) mod loaded;
@@ -332,8 +333,10 @@ fn measure(trial: Trial<'_>, variant: &Variant, loaded: &Loaded, row: &mut Row) 
     }
 
     put_counts(row, trace, capacity, &outcome);
-    if remembered.is_none() && outcome.cost.is_some() {
-        row.lower_is_better(CPU, outcome.run_ns as f64 / trace.stats.requests as f64);
+    if remembered.is_none()
+        && let Some(cost) = outcome.cost
+    {
+        row.lower_is_better(CPU, cost.run_ns as f64 / trace.stats.requests as f64);
     }
     put_cost(row, trace, policy, &outcome);
     if variant.policy == "belady" && (trace.has_sizes() || trace.has_ttls()) {

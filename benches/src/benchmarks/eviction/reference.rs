@@ -1,7 +1,7 @@
-//! Reference policies that servers do not offer: FIFO, exact LFU, and Belady's optimum, which needs
-//! to know the future.
+//! Reference policies that servers do not offer: exact LFU, and Belady's optimum, which needs to know the
+//! future. FIFO has a file of its own.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result};
 
@@ -52,64 +52,6 @@ impl Reference {
             BELADY => Self::Ranked(Order::FurthestRead { may_bypass: false }),
             _ => self,
         }
-    }
-}
-
-/// The cached keys, oldest first. A key that is deleted keeps its place as a stale entry, which saves a linked list.
-pub(super) struct Fifo {
-    queue: VecDeque<u32>,
-    /// The number of stale entries of each key. They come before its valid entry, if it has one.
-    stale_of_key: Vec<u32>,
-    stale: usize,
-}
-
-impl Fifo {
-    pub(super) fn new(keys: usize) -> Self {
-        Self {
-            queue: VecDeque::new(),
-            stale_of_key: vec![0; keys],
-            stale: 0,
-        }
-    }
-
-    /// Removes the oldest entry. Returns its key, unless it is stale.
-    fn pop(&mut self) -> Option<u32> {
-        let key = self.queue.pop_front()?;
-        if self.stale == 0 || self.stale_of_key[key as usize] == 0 {
-            return Some(key);
-        }
-        self.stale_of_key[key as usize] -= 1;
-        self.stale -= 1;
-        None
-    }
-}
-
-impl Chooser for Fifo {
-    fn enter(&mut self, _: &mut Cache, request: &Request, _: u64) {
-        self.queue.push_back(request.key);
-    }
-
-    fn leave(&mut self, _: &Cache, key: u32) {
-        self.stale_of_key[key as usize] += 1;
-        self.stale += 1;
-
-        // If keys expire before they are evicted, nothing else would remove their entries.
-        if self.stale > self.queue.len() / 2 {
-            for _ in 0..self.queue.len() {
-                let valid = self.pop();
-                self.queue.extend(valid);
-            }
-        }
-    }
-
-    fn pick(&mut self, cache: &mut Cache) -> Result<u32> {
-        /// How many evictions ahead the slot of a key is prefetched.
-        const AHEAD: usize = 8;
-        if let Some(&later) = self.queue.get(AHEAD) {
-            cache.prefetch(later);
-        }
-        let victim = (0..self.queue.len()).find_map(|_| self.pop());
-        victim.context("the cache is empty")
     }
 }
 

@@ -2,17 +2,19 @@
 
 use anyhow::{Context as _, Result, bail};
 use dovetail_seam::eviction::{NO_EVICTION, ParameterValues, PolicyEntry, Scope, Touch};
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
 
 use super::cache::Cache;
-use super::reference::{Fifo, REFERENCES, Ranking, Reference};
+use super::fifo::{self, Fifo};
+use super::reference::{REFERENCES, Ranking, Reference};
 use super::served::{Cost, Served};
 use crate::measure::thread_cpu_ns;
 use crate::plugins;
-use crate::trace::synthetic::{SHAPES, Synthetic};
-use crate::trace::{Lookahead, Op, Request, Trace};
+use crate::trace::{Accesses, Lookahead, Op, Request, Trace};
 
 /// How many requests ahead the slot of a key is prefetched.
-const PREFETCH_DISTANCE: usize = 16;
+pub(super) const PREFETCH_DISTANCE: usize = 16;
 const MICROS_PER_SEC: u64 = 1_000_000;
 
 /// The settings of the policies, and the request rate that drives the simulated clock.
@@ -63,8 +65,6 @@ pub(crate) struct Outcome {
     pub(crate) fills_of_unknown_ttl: u64,
     /// Keys in the cache at the end.
     pub(crate) cached_keys: u64,
-    /// The CPU time of the whole replay, including the warm-up. Parsing the trace is not part of it.
-    pub(crate) run_ns: u64,
     /// The cost of the policy; `None` for those that servers do not have.
     pub(crate) cost: Option<Cost>,
 }
@@ -110,16 +110,13 @@ impl Policy {
 
         match self {
             Self::Served(entry, scope) => {
+                let cache = cache(Some(scope), entry.touch);
                 let mut policy = Served::open(entry, capacity, settings, seed)?;
-                let outcome = run(
-                    &mut policy,
-                    cache(Some(scope), entry.touch),
-                    trace,
-                    capacity,
-                    settings,
-                )?;
+                let began = thread_cpu_ns();
+                let outcome = run(&mut policy, cache, trace, capacity, settings)?;
+                let run_ns = thread_cpu_ns().saturating_sub(began);
                 Ok(Outcome {
-                    cost: Some(policy.cost()),
+                    cost: Some(policy.cost(run_ns)),
                     ..outcome
                 })
             }
@@ -130,6 +127,9 @@ impl Policy {
                 capacity,
                 settings,
             ),
+            Self::Reference(Reference::Fifo) if !trace.has_operations() => {
+                fifo::replay_accesses(trace, capacity, settings.warm_up)
+            }
             Self::Reference(reference) => {
                 let cache = cache(Some(Scope::AllKeys), Touch::Clock);
                 match reference {
@@ -153,16 +153,14 @@ impl Policy {
         let Self::Served(entry, _) = self else {
             return Ok(true);
         };
-        let synthetic = Synthetic {
-            keys: 2_000,
-            requests: 10_000,
-            seed: 1,
+        let mut random = SmallRng::seed_from_u64(1);
+        let access = |_| {
+            // Low keys are more popular.
+            let end = random.random_range(1..2_000);
+            let key = random.random_range(0..end);
+            (key, key * 7919 % 1000 + 1)
         };
-        let keys = synthetic.make(SHAPES[0])?.read_keys()?;
-        let trace = Trace::of_accesses(
-            "probe",
-            keys.iter().map(|&key| (key, key * 7919 % 1000 + 1)),
-        )?;
+        let trace = Trace::of_accesses("probe", (0..5_000).map(access))?;
 
         // The keys have no TTLs, so a policy that needs them fails, and counts as random.
         let policy = Self::Served(entry, Scope::AllKeys);
@@ -188,14 +186,15 @@ pub(super) trait Chooser {
     fn picks_ahead(&self) -> bool {
         true
     }
-    /// Whether a new key may displace others. It is in the cache already.
-    fn admit(&mut self, _cache: &mut Cache, _key: u32) -> bool {
-        true
-    }
     /// The key of the request may be evicted from now on.
     fn enter(&mut self, _cache: &mut Cache, _request: &Request, _position: u64) {}
     /// The request reads or writes a cached key.
     fn hit(&mut self, _cache: &Cache, _request: &Request, _position: u64) {}
+    /// Like [`Self::hit`], in a trace without operations and without a lookahead.
+    fn read_hit(&mut self, cache: &Cache, key: u32, position: u64) {
+        let size = cache.size_of(key).unwrap_or(0);
+        self.hit(cache, &Request::read(key, size), position);
+    }
     /// The key was deleted, has expired, or may no longer be evicted.
     fn leave(&mut self, _cache: &Cache, _key: u32) {}
     fn pick(&mut self, cache: &mut Cache) -> Result<u32>;
@@ -240,25 +239,34 @@ fn run(
         outcome: Outcome::default(),
     };
 
-    let began = thread_cpu_ns();
-    trace.each_chunk(chooser.lookahead(), |requests| {
-        chooser.metered(|chooser| {
-            for (index, request) in requests.iter().enumerate() {
-                if let Some(later) = requests.get(index + PREFETCH_DISTANCE) {
-                    run.cache.prefetch(later.key);
+    if trace.has_operations() || chooser.lookahead() == Lookahead::NextRead {
+        trace.each_chunk(chooser.lookahead(), |requests| {
+            chooser.metered(|chooser| {
+                for (index, request) in requests.iter().enumerate() {
+                    if let Some(later) = requests.get(index + PREFETCH_DISTANCE) {
+                        run.cache.prefetch(later.key);
+                    }
+                    run.serve(chooser, request)?;
                 }
-                run.serve(chooser, request)?;
-            }
-            Ok(())
-        })
-    })?;
+                Ok(())
+            })
+        })?;
+    } else {
+        trace.each_chunk_of_accesses(|accesses| {
+            let (warming, counted) = accesses.split_at(run.warm_up.saturating_sub(run.position));
+            chooser.metered(|chooser| {
+                run.serve_accesses(chooser, warming)?;
+                run.serve_accesses(chooser, counted)
+            })
+        })?;
+    }
 
-    run.outcome.run_ns = thread_cpu_ns().saturating_sub(began);
     run.outcome.cached_keys = run.cache.keys() as u64;
     Ok(run.outcome)
 }
 
 /// The time of each request at a fixed rate. It adds up the intervals, because a division would take as long as a hit.
+#[derive(Clone, Copy)]
 struct Clock {
     /// Requests per second.
     rate: u64,
@@ -366,11 +374,51 @@ impl Run {
             (_, None) => {}
         }
 
-        self.position += 1;
+        self.advance(1);
+        Ok(())
+    }
+
+    /// Like [`Self::serve`] for each access, without the work for operations and TTLs.
+    fn serve_accesses(&mut self, chooser: &mut impl Chooser, accesses: Accesses<'_>) -> Result<()> {
+        let mut clock = self.clock;
+        let (mut misses, mut missed_bytes) = (0, 0);
+        let start = self.position;
+        for (index, &key) in accesses.keys.iter().enumerate() {
+            if let Some(&later) = accesses.keys.get(index + PREFETCH_DISTANCE) {
+                self.cache.prefetch(later);
+            }
+            self.cache.set_now(clock.tick());
+
+            let position = start + index as u64;
+            if self.cache.size_of(key).is_some() {
+                chooser.read_hit(&self.cache, key, position);
+            } else {
+                let size = accesses.sizes[index];
+                misses += 1;
+                missed_bytes += u64::from(size);
+                self.position = position;
+                self.insert(chooser, &Request::read(key, size), None)?;
+            }
+        }
+
+        let (reads, read_bytes) = (accesses.count(), accesses.bytes());
+        self.outcome.reads += reads;
+        self.outcome.read_bytes += read_bytes;
+        self.outcome.hits += reads - misses;
+        self.outcome.hit_bytes += read_bytes - missed_bytes;
+        self.outcome.fills += misses;
+        self.clock = clock;
+        self.position = start;
+        self.advance(reads);
+        Ok(())
+    }
+
+    /// Moves past some requests. If they complete the warm-up, the counts start again.
+    fn advance(&mut self, requests: u64) {
+        self.position += requests;
         if self.position == self.warm_up {
             self.outcome = Outcome::default();
         }
-        Ok(())
     }
 
     fn delete(&mut self, chooser: &mut impl Chooser, key: u32) {
@@ -385,7 +433,8 @@ impl Run {
         fits
     }
 
-    /// Stores a new key, unless it does not fit or the policy refuses it, and evicts to make room.
+    /// Stores a new key, unless it does not fit, and evicts to make room.
+    #[inline(never)]
     fn insert(
         &mut self,
         chooser: &mut impl Chooser,
@@ -402,11 +451,6 @@ impl Run {
         }
         self.cache.insert(key, size, expire_time);
         if self.cache.is_evictable(key) {
-            if self.cache.used() > self.capacity && !chooser.admit(&mut self.cache, key) {
-                self.cache.remove(key);
-                self.outcome.evictions += 1;
-                return Ok(());
-            }
             chooser.enter(&mut self.cache, request, self.position);
         }
 
@@ -439,6 +483,7 @@ impl Run {
         self.evict_down_to(chooser, self.capacity)
     }
 
+    #[inline(always)]
     fn evict_down_to(&mut self, chooser: &mut impl Chooser, most: u64) -> Result<()> {
         while self.cache.used() > most {
             let victim = chooser.pick(&mut self.cache)?;
@@ -456,10 +501,9 @@ mod tests {
         Candidate, Candidates, EvictionPolicy, Locator, Parameter, Pick, PolicyMemory, Victim,
         maxmemory_policies,
     };
-    use rand::rngs::SmallRng;
-    use rand::{Rng as _, SeedableRng as _};
 
     use super::*;
+    use crate::trace::synthetic::{SHAPES, Synthetic};
 
     fn replay(name: &str, trace: &Trace, capacity: u64, seed: u64) -> Outcome {
         let replay = |policy: Policy| policy.replay(trace, capacity, &Settings::DEFAULT, seed);
@@ -576,6 +620,41 @@ mod tests {
             .replay(&trace, 2, &settings, 1)
             .unwrap();
         assert_eq!((outcome.reads, outcome.hits, outcome.evictions), (3, 2, 1));
+    }
+
+    #[test]
+    fn accesses_give_the_same_outcome_as_reads_of_a_trace_with_operations() {
+        // Sizes vary between the requests for a key, and some objects are larger than the small cache.
+        let keys = trace().read_keys().unwrap();
+        let accesses = (0..9000).map(|at| (keys[at as usize], at * 7919 % 61 + 1));
+        let reads = Vec::from_iter(
+            accesses
+                .clone()
+                .map(|(key, size)| format!("0 get {key} {size} 0")),
+        );
+        let traces = [
+            Trace::of_accesses("t", accesses).unwrap(),
+            script(&reads.join(",")),
+        ];
+
+        for name in ["fifo", "exact-lru", "exact-lfu", "noeviction"] {
+            for (capacity, warm_up) in [(50, 0), (2000, 4096), (2000, 5000)] {
+                let settings = Settings {
+                    warm_up,
+                    ..Settings::DEFAULT
+                };
+                let [fast, general] = traces.each_ref().map(|trace| {
+                    let outcome = Policy::named(name)
+                        .unwrap()
+                        .replay(trace, capacity, &settings, 1);
+                    Outcome {
+                        cost: None,
+                        ..outcome.unwrap()
+                    }
+                });
+                assert_eq!(fast, general, "{name} in {capacity} after {warm_up}");
+            }
+        }
     }
 
     /// Evicts the key at a position of its list. It relies on `remove`: a stale victim fails the replay.

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use dovetail_backends::sys::alloc::Account;
 use dovetail_seam::eviction::{
     Candidate, Candidates as _, EvictionPolicy, Pick, PolicyEntry, PolicySettings,
@@ -29,6 +29,8 @@ thread_local! {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Cost {
+    /// The CPU time of the whole replay, including the warm-up. Parsing the trace is not part of it.
+    pub(crate) run_ns: u64,
     /// Memory of the policy at the end, in bytes.
     pub(crate) bytes: u64,
     /// The largest memory of the policy at any reading, in bytes.
@@ -46,7 +48,9 @@ pub(super) struct Served {
     is_full: bool,
     /// The keys that the policy has not admitted, as they were then. They stay until room is needed, and go first.
     refused: VecDeque<Candidate>,
+    /// How many victims took each number of steps. The common, small numbers are in `few_steps`, which is faster.
     steps: Histogram<u64>,
+    few_steps: [u64; STEPS_PER_CALL as usize],
     /// The most keys that the policy had. It may still have an entry for each.
     most_keys: u64,
     /// The allocation account of the policy. `base` is its value before the replay.
@@ -82,6 +86,7 @@ impl Served {
             is_full: false,
             refused: VecDeque::new(),
             steps,
+            few_steps: [0; _],
             most_keys: 0,
             account,
             base,
@@ -94,9 +99,17 @@ impl Served {
         self.account.used().saturating_sub(self.base) as u64
     }
 
-    pub(super) fn cost(self) -> Cost {
+    pub(super) fn cost(mut self, run_ns: u64) -> Cost {
+        for (steps, victims) in (0..)
+            .zip(self.few_steps)
+            .filter(|&(_, victims)| victims > 0)
+        {
+            self.steps.saturating_record_n(steps, victims);
+        }
+
         let _entered = self.account.enter();
         let cost = Cost {
+            run_ns,
             bytes: self.bytes(),
             bytes_peak: self.bytes_peak,
             steps_p999: self.steps.value_at_quantile(0.999),
@@ -142,24 +155,31 @@ impl Chooser for Served {
         self.entry.picks_ahead() || self.entry.admits
     }
 
+    #[inline(always)]
     fn enter(&mut self, cache: &mut Cache, request: &Request, _: u64) {
         if self.entry.enters {
             let shown = cache.shown(request.key);
             if self.entry.admits && self.is_full && !self.policy.admit(shown, cache) {
                 self.refuse(cache, shown);
             } else {
-                cache.set_mark(shown.key, self.policy.enter(shown));
+                cache.set_mark_of(request.key, self.policy.enter(shown));
             }
         }
         self.most_keys = self.most_keys.max(cache.count() as u64);
         self.policy.tidy(cache, &mut { TIDY_STEPS });
     }
 
-    #[inline]
     fn hit(&mut self, cache: &Cache, request: &Request, _: u64) {
-        cache.touch(request.key, request.op != Op::Get, |key| {
-            self.policy.hit(key)
-        });
+        if request.op == Op::Get {
+            cache.touch(request.key, |key| self.policy.hit(key));
+        } else {
+            cache.touch_written(request.key, |key| self.policy.hit(key));
+        }
+    }
+
+    #[inline(always)]
+    fn read_hit(&mut self, cache: &Cache, key: u32, _: u64) {
+        cache.touch(key, |key| self.policy.hit(key));
     }
 
     fn leave(&mut self, cache: &Cache, key: u32) {
@@ -168,9 +188,12 @@ impl Chooser for Served {
         }
     }
 
+    #[inline(always)]
     fn pick(&mut self, cache: &mut Cache) -> Result<u32> {
         self.is_full = true;
-        if let Some(key) = self.next_refused(cache) {
+        if !self.refused.is_empty()
+            && let Some(key) = self.next_refused(cache)
+        {
             return Ok(key);
         }
 
@@ -188,9 +211,14 @@ impl Chooser for Served {
                 Pick::Nothing => bail!("policy {name} found no victim in a full cache"),
             }
         };
-        self.steps.saturating_record(taken);
-        let key = cache.evictable(victim.key);
-        key.with_context(|| format!("policy {name} chose a key that it may not evict"))
+        match self.few_steps.get_mut(usize::try_from(taken)?) {
+            Some(victims) => *victims += 1,
+            None => self.steps.saturating_record(taken),
+        }
+        let Some(key) = cache.evictable(victim.key) else {
+            bail!("policy {name} chose a key that it may not evict");
+        };
+        Ok(key)
     }
 
     fn metered(&mut self, work: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {

@@ -195,15 +195,16 @@ impl SharedAccess {
         }
     }
 
+    #[inline]
     pub(super) fn set_now(&self, micros: u64) {
-        let fraction = ((micros % 1_000_000) << FRACTION_BITS) / 1_000_000;
-        let now = ((micros / 1_000_000) << FRACTION_BITS) | fraction;
+        // 65,536 / 1,000,000 in lowest terms, so that the product fits for 570 years.
+        let now = micros.saturating_mul(1024) / 15_625;
         debug_assert!(
             now >= self.now.get(),
             "keys would seem to be used in the future"
         );
         self.now.set(now);
-        self.clock.set(current_clock(micros / 1_000_000));
+        self.clock.set(current_clock(now >> FRACTION_BITS));
     }
 
     #[inline]
@@ -303,6 +304,7 @@ impl AccessTracker {
     }
 
     /// Sets the current time, in monotonic microseconds.
+    #[inline]
     pub fn set_now(&self, micros: u64) {
         self.shared.set_now(micros);
     }
@@ -492,6 +494,7 @@ impl<S: Borrow<SharedAccess>> AccessTracker<S> {
     }
 
     /// The time of the last use, in units of 1/65,536 s.
+    #[inline]
     pub fn last_access(&self, entry: &impl AccessFields) -> u64 {
         let secs = last_used_secs(entry.clock(), self.now_secs()) << FRACTION_BITS;
         match self.touch.get() {
