@@ -32,7 +32,7 @@ impl Hash {
 
     #[inline]
     fn recent_index(self) -> usize {
-        (self.0 >> 16) as u32 as usize % RECENT_SLOTS
+        (self.0 >> 16 & 0xffff) as usize % RECENT_SLOTS
     }
 }
 

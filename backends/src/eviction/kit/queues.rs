@@ -40,7 +40,6 @@ impl Weight {
     }
 
     #[inline]
-    #[inline]
     fn bytes(self) -> u64 {
         let shift = (self.0 >> Self::FRACTION_BITS).saturating_sub(1);
         let significand = self.0 - (shift << Self::FRACTION_BITS);
