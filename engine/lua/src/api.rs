@@ -85,6 +85,11 @@ impl sys::Context for Api<'_> {
             None => api.link.tick(lua),
         }
     }
+
+    fn on_collection(lua: &sys::Lua<Self>) -> Result<()> {
+        // A collection takes as long as many instructions. The debugger must not stop here: its commands need slots.
+        lua.link().tick(lua)
+    }
 }
 
 impl<'a> Lua<'a> {

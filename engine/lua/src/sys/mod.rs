@@ -68,8 +68,10 @@ pub(crate) trait Context: Sized {
     fn push_error(lua: &Lua<Self>, error: Self::Error);
 
     /// Handles an event that [`Lua::set_hook`] has asked for. Level 0 of the call stack is the interrupted function.
-    /// A forced garbage collection also counts as a [`HookEvent::Count`].
     fn on_hook(lua: &Lua<Self>, event: HookEvent) -> Result<(), Self::Error>;
+
+    /// Called after a forced garbage collection at the end of a native function. There may be no free slot.
+    fn on_collection(lua: &Lua<Self>) -> Result<(), Self::Error>;
 }
 
 /// Why the hook runs.
@@ -357,8 +359,7 @@ impl<C: Context> Lua<C> {
     #[cold]
     fn enforce_limit(&self) -> Result<(), C::Error> {
         self.collect_garbage();
-        // A collection takes as long as many instructions.
-        C::on_hook(self, HookEvent::Count)?;
+        C::on_collection(self)?;
         if self.heap().is_over_limit() {
             return Err(Refusal::OutOfMemory.into());
         }

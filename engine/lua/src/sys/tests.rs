@@ -17,6 +17,10 @@ impl Context for NoContext {
     fn on_hook(_: &Lua<Self>, _: HookEvent) -> Result<(), Refusal> {
         Ok(())
     }
+
+    fn on_collection(_: &Lua<Self>) -> Result<(), Refusal> {
+        Ok(())
+    }
 }
 
 fn with_lua(test: impl FnOnce(&Lua<NoContext>)) {
