@@ -379,6 +379,8 @@ fn each_policy_keeps_the_values_in_memory_that_are_used_all_the_time() {
         for number in 5..warm_up + 200 {
             if number == warm_up {
                 warm_up_fetches = rig.metric("tiered_total_fetches");
+                // Each of the five values must come back once, but then the tier must leave it to the policy.
+                assert!(warm_up_fetches <= 5 + 2, "{warm_up_fetches} fetches");
             }
             // `lrm` counts only changes as a use. The access clock counts seconds.
             let used = (0..5).map(|hot| format!("SETRANGE k{hot} 0 0"));
@@ -410,6 +412,30 @@ fn while_the_disk_is_behind_writers_wait_and_readers_do_not() {
     rig.stall(false);
     assert_eq!([before, rig.replies(writer)].concat(), ["OK"; 200]);
     rig.expect_values(0..200);
+}
+
+#[test]
+fn while_the_disk_is_behind_the_newest_fetched_values_stay_in_memory() {
+    let mut rig = Rig::with_cold_keys("maxmemory-policy allkeys-lru");
+    rig.stall(true);
+    let sets = Vec::from_iter((10..200).map(|number| format!("SET k{number} {}", value(number))));
+    let writer = rig.send(&Vec::from_iter(sets.iter().map(String::as_str)));
+    assert!(rig.replies(writer).len() < sets.len());
+
+    // Only a script with an undeclared key can read from a stalled disk.
+    let mut fetches_after = |numbers: &[usize]| {
+        for number in numbers {
+            let length = rig.ask(&format!("EVAL return(redis.call('strlen','k{number}')) 0"));
+            assert_eq!(length.integer(), VALUE_BYTES.try_into().ok());
+        }
+        rig.metric("tiered_total_fetches")
+    };
+    assert_eq!(fetches_after(&[0, 1, 0, 1]), 2);
+
+    // Reads cannot fill the memory: the oldest fetched values make room for newer ones.
+    assert_eq!(fetches_after(&[2, 3, 4, 5, 6, 7, 8, 9]), 10);
+    assert_eq!(fetches_after(&[8, 9]), 10);
+    assert_eq!(fetches_after(&[0]), 11);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! When keys must go although values can be cold, `maxmemory-policy` chooses them.
+//! How `maxmemory-policy` and `maxmemory-policy-db` choose the keys to evict and the values to spill.
 
 use super::behaviour::Rig;
 use dovetail_base::Micros;
@@ -99,4 +99,45 @@ fn a_full_disk_costs_no_key_of_a_protected_database() {
     rig.fill(50..80);
     assert!(rig.metric("evicted_keys") > evicted);
     rig.expect_values(0..80);
+}
+
+#[test]
+fn the_policy_with_the_most_hot_values_spills_first() {
+    let mut rig = Rig::new("maxmemory-policy-db 0 allkeys-sieve 1 allkeys-exact-lru");
+    rig.fill(0..10);
+    rig.ask("SELECT 1");
+    rig.fill(0..200);
+    assert!(rig.metric("tiered_entries") > 100);
+
+    // The values of database 0 are the oldest, but they take less than half of the memory.
+    rig.ask("SELECT 0");
+    rig.expect_values(0..10);
+    assert_eq!(rig.metric("tiered_total_fetches"), 0);
+}
+
+#[test]
+fn a_smaller_group_chooses_the_values_to_spill_if_the_largest_has_none() {
+    let mut rig = Rig::new("maxmemory-policy-db 0 allkeys-sieve 1 allkeys-exact-lru");
+    rig.ask("CONFIG SET maxmemory 600kb");
+
+    // Empty time series with labels must stay in memory. They leave room for about 30 values.
+    let label = "x".repeat(2_000);
+    let mut series = 0;
+    while rig.metric("used_memory") < 400_000 {
+        let reply = rig.ask(&format!("TS.CREATE t{series} LABELS name {label}"));
+        assert_eq!(reply, Value::ok());
+        series += 1;
+    }
+
+    // If the server fell back to scanning the table, it would also spill the values that are in use.
+    rig.ask("SELECT 1");
+    rig.fill(0..5);
+    for number in 5..200 {
+        rig.expect_values(0..5);
+        rig.fill(number..number + 1);
+        // Keys that were used at the same time would be equally recent.
+        rig.node.advance(rig.node.now.plus(Micros::from_millis(50)));
+    }
+    assert!(rig.metric("tiered_entries") > 150);
+    assert_eq!(rig.metric("tiered_total_fetches"), 0);
 }

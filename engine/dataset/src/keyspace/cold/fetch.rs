@@ -6,6 +6,7 @@
 
 use super::bytes::Decoded;
 use super::{Tier, TieredKeyspace};
+use crate::keyspace::evictor::size_of_key;
 use crate::keyspace::{Key, Keyspace};
 use crate::value::Value;
 use crate::value::expiring::{earliest, is_expiring_tag};
@@ -300,11 +301,12 @@ fn install(
     tier.stats.borrow_mut().fetched += 1;
     // Nothing else can be spilled at present (`is_stuck`). Remember this value: the store still has
     // its copy, so it can be spilled again without a write.
-    if tier.is_stuck.get() {
+    if tier.is_stuck.get()
+        && let Some(entry) = keyspace.peek_db(db).store().find(key.hash, key.bytes)
+    {
         let locator = Store::<Value>::locator(key.hash);
-        tier.fetched_while_stuck
-            .borrow_mut()
-            .push_back((db, locator));
+        let fetched = &mut *tier.fetched_while_stuck.borrow_mut();
+        fetched.push(db, locator, size_of_key(entry));
     }
     true
 }

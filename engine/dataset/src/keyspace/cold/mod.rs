@@ -49,16 +49,15 @@ use self::bytes::Decoded;
 use super::{Entry, Keyspace};
 use crate::value::Value;
 use crate::value::restore::Limits;
+use dovetail_base::Micros;
 use dovetail_base::map::{Map, map};
-use dovetail_base::{DbIndex, Micros};
 use dovetail_config::Config;
-use dovetail_memory::{Dropped, HeapPages, Locator, Lookup, Store};
+use dovetail_memory::{Dropped, HeapPages, Lookup, Store};
 use dovetail_seam::cold::{ColdError, ColdResult, ColdSizes, ColdStore, Handle};
 use fetch::{Read, ReadQueue};
 use pages::Paging;
 use retained::Retained;
 use std::cell::{Cell, RefCell, RefMut};
-use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 
 /// At most this many dropped values are removed from the store in one event loop iteration.
@@ -118,7 +117,7 @@ pub struct Tier {
     is_stuck: Cell<bool>,
     /// The values that were fetched while no other value could be spilled. They still have their copy in the store, so
     /// they can be spilled again even if the store refuses writes.
-    fetched_while_stuck: RefCell<VecDeque<(DbIndex, Locator)>>,
+    fetched_while_stuck: RefCell<spill::FetchedValues>,
     /// How many steps the policy has searched without finding a value that can be spilled. Each value that it finds
     /// lowers the number by the steps of one search.
     wasted_steps: Cell<usize>,

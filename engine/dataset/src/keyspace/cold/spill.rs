@@ -15,6 +15,7 @@ use dovetail_memory::{Among, Body, Locator, Store, Stub, Unchecked};
 use dovetail_seam::cold::{Handle, Refusal, VALUE_BYTES_MAX};
 use dovetail_seam::value_type::Pageable;
 use std::cell::Cell;
+use std::collections::VecDeque;
 
 /// The steps of one search for a value to spill. After the policy has given up, it gets fewer.
 const STEPS_PER_SEARCH: u32 = 64;
@@ -25,6 +26,37 @@ const PASSES_MAX: usize = 8;
 
 /// One attempt frees at most this many pages of a value.
 pub(super) const PAGES_PER_ATTEMPT: usize = 8;
+
+/// While the store is busy, the newest fetched values stay in memory if they fit into `maxmemory` divided by this, and
+/// into [`KEPT_BYTES_MAX`]. That is far less than the store writes once it is ready, so waiting writers still get room.
+const KEPT_SHARE: u64 = 16;
+const KEPT_BYTES_MAX: u64 = 256 << 10;
+
+/// Hot values that still have their copy in the store, in the order in which they were fetched.
+#[derive(Debug, Default)]
+pub(super) struct FetchedValues {
+    /// Where each value is, and its size in bytes.
+    values: VecDeque<(DbIndex, Locator, u32)>,
+    /// The sum of the sizes.
+    bytes: u64,
+}
+
+impl FetchedValues {
+    pub(super) fn push(&mut self, db: DbIndex, locator: Locator, bytes: u32) {
+        self.values.push_back((db, locator, bytes));
+        self.bytes += u64::from(bytes);
+    }
+
+    /// Takes the oldest value, unless all values together fit into `kept_bytes`.
+    fn pop_beyond(&mut self, kept_bytes: u64) -> Option<(DbIndex, Locator)> {
+        if self.bytes <= kept_bytes {
+            return None;
+        }
+        let (db, locator, bytes) = self.values.pop_front()?;
+        self.bytes -= u64::from(bytes);
+        Some((db, locator))
+    }
+}
 
 /// The result of an attempt to spill a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,10 +163,19 @@ impl TieredKeyspace<'_> {
                 }
             }
             Spilled::Nothing | Spilled::Refused(_) => {
-                // Values that were fetched while stuck still have their copy, and need no write.
                 tier.is_stuck.set(true);
-                while let Some((index, locator)) = tier.fetched_while_stuck.borrow_mut().pop_front()
-                {
+
+                // Values that were fetched while stuck still have their copy, and need no write. But the policy has
+                // not chosen them, and their requests may not have run yet. A busy store will soon take the policy's
+                // choice, so they go only if there are many.
+                let kept_bytes = match spilled {
+                    Spilled::Refused(Refusal::Busy) => {
+                        (tier.maxmemory.get() / KEPT_SHARE).min(KEPT_BYTES_MAX)
+                    }
+                    _ => 0,
+                };
+                let fetched = &mut *tier.fetched_while_stuck.borrow_mut();
+                while let Some((index, locator)) = fetched.pop_beyond(kept_bytes) {
                     let db = self.keyspace.db(index);
                     if spill_at(tier, db, locator, &|hash| is_used(index, hash)) == Spilled::Value {
                         return Spilled::Value;
