@@ -77,6 +77,8 @@ fn documents_are_served_beside_the_clients(setup: &Setup) -> Result<()> {
     let (server, port) = start(&setup.launch())?;
     let mut client = server.client()?;
     client.expect("SET a 1", "+OK\r\n")?;
+    let reply = client.call(&["CONFIG", "SET", "maxmemory-policy-db", "1 allkeys-sieve"])?;
+    ensure!(!reply.is_error(), "{reply}");
     let mut visitor = Visitor::connect(port)?;
     // The server may still have the connection with which the test has waited for its start.
     let metrics = until("one client is connected", || {
@@ -90,6 +92,8 @@ fn documents_are_served_beside_the_clients(setup: &Setup) -> Result<()> {
     for line in [
         "redis_up 1",
         "redis_db_keys{db=\"db0\"} 1",
+        "dovetail_db_info{db=\"db0\",maxmemory_policy=\"noeviction\"} 1",
+        "dovetail_db_info{db=\"db1\",maxmemory_policy=\"allkeys-sieve\"} 1",
         "redis_commands_total{cmd=\"set\"} 1",
     ] {
         ensure!(

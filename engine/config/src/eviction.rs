@@ -2,6 +2,7 @@
 //!
 //! Only the syntax is checked here. The engine checks the names, because it knows the policies.
 
+use super::Memory;
 use super::error::ConfigError;
 use super::setting::{EMPTY, Kind, Setting, Source};
 use std::borrow::Cow;
@@ -49,6 +50,15 @@ impl Setting for DatabasePolicies {
 
     fn replacing_lines(&self, kind: &Kind) -> Vec<Vec<u8>> {
         after_clearing(self.render(kind))
+    }
+}
+
+impl Memory {
+    /// The name of the eviction policy of the database `db`: its own, or else `maxmemory-policy`.
+    #[must_use]
+    pub fn policy_of_database(&self, db: u32) -> &str {
+        let own = self.maxmemory_policy_db.0.get(&db);
+        own.map_or(self.maxmemory_policy.as_str(), String::as_str)
     }
 }
 

@@ -1,8 +1,8 @@
 //! The seam for eviction policies (`maxmemory-policy`): which key to evict when memory is full.
 //!
 //! A policy only chooses keys. `keyspace::evict` checks the memory limit, removes the keys, and tells
-//! clients, AOF and replicas. Each database has its own policy, which moves with it (`SWAPDB`, `FLUSHDB`).
-//! Of the candidates of all databases, the one with the highest rank is evicted.
+//! clients, AOF and replicas. Each database has its own instance of a policy.
+//! Among the databases with the same policy, the candidate with the highest rank is evicted.
 //!
 //! A policy identifies keys by [`Locator`]. For each key it can keep a mark: sixteen bits beside the table
 //! of keys. A read or write of a key (a hit) updates clock and mark directly, as [`Touch`] says. It calls

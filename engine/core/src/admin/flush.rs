@@ -13,6 +13,7 @@ use dovetail_command::spec::{Categories, Databases, Traits};
 use dovetail_command::{CmdError, Flags, Outcome, Server as _, Wait, module, refuse};
 use dovetail_dataset::keyspace::{Db, Keyspace};
 use dovetail_resp::Args;
+use dovetail_seam::log_event;
 
 pub(crate) const SPECS: &[ServerSpec] = &[
     row("dbsize", 1, "1.0.0", FAST_READ, dbsize)
@@ -119,8 +120,29 @@ fn swapdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         ctx.keyspace.set_module_blocks(blocks);
         module::dataset_replaced(ctx);
     }
+
+    // A swap in the AOF or from the primary was reported when a client asked for it.
+    if lens != (0, 0) && !ctx.replays_records() {
+        warn_if_policies_differ(ctx, first, second);
+    }
     ctx.reply.ok();
     Ok(())
+}
+
+/// Eviction policies stay with the database numbers, so a swap can expose protected keys to eviction.
+fn warn_if_policies_differ(ctx: &mut ServerCtx<'_>, first: DbIndex, second: DbIndex) {
+    let (DbIndex(first), DbIndex(second)) = (first, second);
+    let first_policy = ctx.config.memory.policy_of_database(first);
+    let second_policy = ctx.config.memory.policy_of_database(second);
+    if first_policy.eq_ignore_ascii_case(second_policy) {
+        return;
+    }
+
+    let line = format!(
+        "SWAPDB has swapped databases with different eviction policies. The keys from database {first} now follow \
+         {second_policy}, and the keys from database {second} follow {first_policy}"
+    );
+    ctx.host.log(log_event::POLICIES_SWAPPED, &line);
 }
 
 /// Parses the option SYNC or ASYNC. Returns false if the reply must wait until the memory of the removed values is free.

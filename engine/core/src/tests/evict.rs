@@ -26,7 +26,7 @@ pub(super) const FAR: u64 = 50_000_000;
 #[derive(Clone, Default)]
 pub(super) struct MemoryHost {
     pub(super) held: Rc<Cell<u64>>,
-    lines: Rc<RefCell<Vec<String>>>,
+    pub(super) lines: Rc<RefCell<Vec<String>>>,
 }
 
 impl LogHost for MemoryHost {

@@ -124,6 +124,19 @@ fn the_policy_stays_with_the_number_of_the_database() {
 }
 
 #[test]
+fn swapdb_warns_only_if_keys_get_another_policy() {
+    let (mut rig, conn, host) = rig_with("1 allkeys-sieve 2 noeviction");
+    host.lines.take();
+    rig.run(conn, &["SWAPDB 0 1", "SET k v", "SWAPDB 0 2", "SWAPDB 2 2"]);
+    assert_eq!(host.lines.take(), [""; 0]);
+
+    assert_eq!(rig.run(conn, &["SWAPDB 2 1"]), OK);
+    let lines = host.lines.take();
+    let end = "database 2 now follow allkeys-sieve, and the keys from database 1 follow noeviction";
+    assert!(lines.len() == 1 && lines[0].ends_with(end), "{lines:?}");
+}
+
+#[test]
 fn each_database_records_the_usage_that_its_policy_needs() {
     let (mut rig, conn, _scale) = rig_with("1 allkeys-lfu");
     rig.run(conn, &["CONFIG SET lfu-log-factor 0"]);

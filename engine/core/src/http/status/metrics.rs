@@ -161,32 +161,39 @@ fn seconds(micros: u64) -> String {
 }
 
 /// `/metrics` always shows the databases with a number below this. It shows a later database only if that has keys.
-const ALWAYS_SHOWN_DATABASES: usize = 16;
+const ALWAYS_SHOWN_DATABASES: u32 = 16;
 
-/// Writes the number of keys, the number of keys with a TTL, and the mean TTL of each database.
+/// Writes the number of keys, the number of keys with a TTL, the mean TTL and the eviction policy of each database.
 fn databases(view: &View<'_, '_>, out: &mut MetricText) {
-    let all = view.ctx.keyspace.iter().enumerate();
+    let all = (0..).zip(view.ctx.keyspace.iter());
     let databases = all.filter(|(index, db)| *index < ALWAYS_SHOWN_DATABASES || !db.is_empty());
     let databases: Vec<_> = databases
-        .map(|(index, db)| (format!("db{index}"), db))
+        .map(|(index, db)| (index, format!("db{index}"), db))
         .collect();
 
     out.metric("redis_db_keys", "gauge", "Number of keys.");
-    for (name, db) in &databases {
+    for (_, name, db) in &databases {
         out.sample(&[("db", name)], db.len());
     }
 
     let help = "Number of keys with an expire time.";
     out.metric("redis_db_keys_expiring", "gauge", help);
-    for (name, db) in &databases {
+    for (_, name, db) in &databases {
         out.sample(&[("db", name)], db.with_ttl());
     }
 
     let help = "The average time to live of the keys that expire.";
     out.metric("redis_db_avg_ttl_seconds", "gauge", help);
-    for (name, db) in databases.iter().filter(|(_, db)| !db.is_empty()) {
+    for (_, name, db) in databases.iter().filter(|(.., db)| !db.is_empty()) {
         let ttl = seconds(db.mean_ttl_ms() * 1000);
         out.sample(&[("db", name)], ttl);
+    }
+
+    let help = "The eviction policy of each database.";
+    out.metric("dovetail_db_info", "gauge", help);
+    for (index, name, _) in &databases {
+        let policy = view.ctx.config.memory.policy_of_database(*index);
+        out.sample(&[("db", name), ("maxmemory_policy", policy)], 1);
     }
 }
 
