@@ -13,39 +13,43 @@ pub(super) static LESSON: Lesson = Lesson {
     title: "Strong, weak and eventual consistency",
     question: "Should the primary reply before or after its replicas have the write?",
     explanation: &[
-        "A write takes time to reach a replica. If the primary replies at once, the client does not wait, but the \
-         write is lost if the primary dies before it gets through. This is **weak** consistency, or asynchronous \
-         replication, and it is how Redis works by default.",
-        "For **strong** consistency, the primary replies only when a majority of the servers, a **quorum**, has the \
-         write. Redis has no such mode, but a client can send `WAIT` after a write to wait for replicas itself.",
-        "In the third design, the primary replies at once and hands the write to a separate log service, such as \
-         Kafka. The replicas read the log at their own pace. This gives **eventual** consistency: a write that has \
-         reached the log will reach every replica in the end, even if the primary dies.",
-        "Eventual consistency thus adds one promise to weak consistency: the copies will agree in the end. It does \
-         not say when. With both, a replica can return an old value, and a write that has not left the primary can \
-         be lost. Redis's replicas also catch up as long as their primary lives, so the two differ little in \
-         practice.",
+        "A client sends `SET balance 100`, and the primary replies `OK`. A moment later the primary dies, and a \
+         replica takes over. Is the balance still 100? That depends on when the primary replied, because a write \
+         takes time to reach a replica. There are three designs.",
+        "**Weak consistency: reply first.** The primary replies at once, and copies the write to the replicas \
+         afterwards. The client does not wait, but the write is lost if the primary dies in between. This is also \
+         called asynchronous replication, and it is how Redis works by default.",
+        "**Strong consistency: copy first.** The primary replies only when a majority of the servers, a **quorum**, \
+         has the write. With one primary and two replicas, that means the primary and one replica. The client waits \
+         longer, but the write survives the failure of any one server.",
+        "**Eventual consistency: reply first, and copy through a log.** The primary replies at once, and hands the \
+         write to a separate log service, such as Kafka. The replicas read the log at their own pace. Once a write \
+         is in the log, it will eventually reach every replica, even if the primary dies. Until then, it can still \
+         be lost.",
+        "Redis has no quorum mode. Its closest substitute is the `WAIT` command: a client can send it after a write, \
+         to wait until a given number of replicas have that write.",
     ],
     diagram: include_str!("../../../docs/figures/lesson-consistency.svg"),
     listing: None,
     experiment: "Clients send 1,000 writes per second to a primary with two replicas. Every network hop between \
-        servers takes 10 ms. Then the primary's machine fails, a replica takes over, and we count the acknowledged \
-        writes that it does not have.",
-    caption: "The life of one write, from the medians of all writes. On the right: acknowledged writes that were lost \
-        in the failure.",
+        servers takes 10 ms. Then the primary's machine fails, and a replica takes over. We count the lost writes: \
+        those that were **acknowledged** with `OK`, but that the new primary does not have.",
+    caption: "Each bar follows a typical (median) write from the moment that the client sends it. On the right is \
+        the number of acknowledged writes that the failure lost.",
     why: &[
-        "Waiting for a replica takes one round trip: 10 ms there and 10 ms back. Replying at once saves that time, \
-         but the last 10 ms of writes are always still on their way. At 1,000 writes per second, that is about ten \
-         writes.",
-        "The log doubles the delay to the replicas, because a write makes two hops. It does not prevent the loss, \
-         because the primary does not wait for the log either. Its benefit is that the primary sends each write only \
-         once, however many replicas there are.",
-        "`WAIT` loses nothing here because the experiment promotes the most up-to-date replica to be the new \
-         primary. It is still weaker than a quorum: other clients can read the write before any replica has it, and \
-         in a real failure, a replica that missed the write can be promoted.",
-        "With a quorum, promoting that replica does no harm. Before it serves clients, a new primary must hear from \
-         a majority of the servers, and copy any writes that it is missing. Every acknowledged write is on two of \
-         the three servers, so any two servers include one that has it.",
+        "**Weak** is fast, but the last 10 ms of writes are always still on their way to the replicas. At 1,000 \
+         writes per second, that is about ten writes, and they are lost with the primary.",
+        "**Strong** costs one round trip: 10 ms to a replica, and 10 ms for its confirmation. In return, every \
+         acknowledged write is on two of the three servers. A new primary must hear from two servers before it \
+         serves clients, and copies any writes that it is missing. At least one of those two has the write, so it \
+         cannot be lost.",
+        "`WAIT` costs the same round trip, and loses nothing here, but only because the experiment promotes the most \
+         up-to-date replica. In a real failure, the other replica can be promoted, and nothing makes it fetch the \
+         writes that it missed. Other clients can also read a write before any replica has it.",
+        "**Eventual** takes twice as long as weak to reach the replicas, because a write makes two hops. It still \
+         loses only ten writes, not twenty: those on the first hop, which have not reached the log. So the log does \
+         not prevent the loss. Its benefit is that the primary sends each write only once, however many replicas \
+         there are.",
     ],
     code: &[
         (

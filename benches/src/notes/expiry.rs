@@ -14,34 +14,38 @@ pub(super) static LESSON: Lesson = Lesson {
     title: "When many keys expire at once",
     question: "Why can expiring keys slow down clients that never touch them?",
     explanation: &[
-        "A key can have a **time to live** (TTL), after which it expires. The server deletes an expired key when a \
-         client asks for it, but it must also find the ones that nobody asks for.",
-        "The classic method is **sampling**. Ten times a second, the server checks 20 random keys that have a TTL, \
-         and deletes the expired ones. If more than a quarter had expired, it checks another 20, and so on for up to 25 \
-         ms. The one thread that runs commands does this work, so every client waits.",
-        "There are two remedies. The application can add a random amount, called **jitter**, to each TTL, so that \
-         keys written together do not expire together. Or the server can keep the keys **ordered** by expiry time, and \
-         delete them in very short slices, as Dovetail does by default.",
+        "Suppose that an application caches 50,000 pages at noon, each with a **time to live** (TTL) of one hour. At \
+         one o'clock, they all expire at once. The server must find and delete them to get its memory back. The one \
+         thread that runs commands also does this work, so every client waits meanwhile.",
+        "The classic way to find expired keys is **sampling**. Ten times a second, the server checks 20 random keys \
+         that have a TTL, and deletes the expired ones. If more than a quarter of them had expired, there are \
+         probably many more, so it checks another 20. It keeps going for up to 25 ms.",
+        "There are two ways to shorten the wait. The application can add a random amount, called **jitter**, to each \
+         TTL, so that keys written together do not expire together. Or the server can keep the keys **ordered** by \
+         expiry time. It then knows which keys are due, and deletes a few at a time, serving clients in between. \
+         Dovetail does this by default.",
     ],
     diagram: include_str!("../../../docs/figures/lesson-expiry.svg"),
     listing: None,
-    experiment: "50,000 keys expire, either in the same millisecond or spread over four seconds. Meanwhile a client \
-        keeps reading another key, and we record how long it waits for each reply.",
-    caption: "Each spike is the slowest reply within 10 ms, in the median round. On the right: the tallest spike, \
-        and the most CPU time that the server used during any one wait. The two halves have different time axes.",
+    experiment: "50,000 keys expire, first all in the same millisecond, and then spread over four seconds. Meanwhile \
+        a client keeps reading another key, and we record how long it waits for each reply. Dovetail runs once with \
+        sampling and once with ordered expiry.",
+    caption: "Time runs from left to right, on a different scale in each half. The taller a spike, the longer the \
+        client waited at that moment. On the right are the tallest spike, and the most CPU time that the server used \
+        during any one wait.",
     why: &[
-        "Without jitter, every sample is full of expired keys, so the loop runs until they are gone or its 25 ms are \
-         used up.",
-        "Jitter helps less than you might expect. While only a few keys have expired, a sample finds few of them, \
-         and the loop stops at once. So expired keys pile up, here to between a third and a half of all keys, and \
-         are then deleted in bursts. That is why the tall spikes begin only after a second or two.",
-        "Redis gains even less from jitter than Dovetail's sampling: its longest bursts still come close to the \
-         limit of 25 ms. The reason is probably that Redis keeps going until only a tenth of a sample has expired, \
-         not a quarter, and so clears more of the pile at once.",
-        "Ordered expiry never has to search, and returns to the clients after about 0.2 ms of work, so it needs no \
-         jitter. Its lane can still have spikes, but the server's CPU time shows that it was not working during most \
-         of such a wait. Probably the machine was running something else, which is more likely to happen in a longer \
-         run.",
+        "**Sampling without jitter** gives one tall spike. Every sample is full of expired keys, so the loop runs \
+         until they are gone or its 25 ms are used up. The spike can come up to 0.1 s after the keys expire, because \
+         the loop starts only ten times a second.",
+        "**Sampling with jitter** gives many smaller spikes, but helps less than you might expect. At first only a \
+         few keys have expired, so a sample finds few of them and the loop stops at once. Expired keys pile up for a \
+         second or two, until they fill more than a quarter of a sample. Then the loop deletes them in bursts.",
+        "**Ordered expiry** returns to the clients after about 0.2 ms of work, so it needs no jitter. If its row \
+         still has a spike of several milliseconds, compare that with the server's CPU time on the right. The server \
+         was not running for most of that wait, probably because the machine was busy with something else.",
+        "**Redis** samples, and gains even less from jitter: its longest bursts still come close to 25 ms. The \
+         probable reason is that Redis keeps going until only a tenth of a sample has expired, not a quarter, and so \
+         clears more of the pile at once.",
     ],
     code: &[
         (
@@ -54,7 +58,8 @@ pub(super) static LESSON: Lesson = Lesson {
         ),
     ],
     method: "The chart and the result show how long the client waited, including any moment in which the machine ran \
-        something else. They use the round with the median longest wait; of six rounds, that is the fourth shortest. \
+        something else. Each spike is the slowest reply within 10 ms. Both use the round with \
+        the median longest wait; of six rounds, that is the fourth shortest. \
         The stall in the tables counts only the CPU time that the server used while one `GET` waited, and is the \
         median of all rounds. In the published run, two rounds of `ordered` with jitter had one wait of 100 ms, \
         although no stall exceeded 1.3 ms. The cause is unknown.",

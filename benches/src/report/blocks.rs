@@ -323,7 +323,7 @@ mod tests {
         let [chart] = &block.charts[..] else {
             panic!("{:?}", block.charts);
         };
-        assert_eq!(chart.title, "web12, cache 10, by kin");
+        assert_eq!(chart.title, "web12, cache size 10 %, by kin");
         let lines = chart
             .series
             .iter()
@@ -334,6 +334,9 @@ mod tests {
         ];
         assert_eq!(Vec::from_iter(lines), expected);
         assert!(chart.file().contains(">Parameter kin<"));
+        // In greyscale, only its marker tells one reference line from another: here the two squares of a hollow
+        // marker, at both ends and in the legend.
+        assert_eq!(chart.file().matches("<polygon").count(), 6);
 
         let table = block.exact.unwrap();
         let column = Vec::from_iter(table.rows.iter().map(|cells| cells[4].as_str()));

@@ -55,15 +55,7 @@ impl Distribution {
         let (top, bottom) = (y - BOX / 2.0, y + BOX / 2.0);
         whisker(canvas, (p10, p90), y);
         canvas.rectangle((p25, top), (p75, bottom), RULE);
-        let outline = [
-            (p25, y),
-            (p25, top),
-            (p75, top),
-            (p75, bottom),
-            (p25, bottom),
-            (p25, y),
-        ];
-        canvas.line(&outline, INK, 0.9);
+        canvas.outline((p25, top), (p75, bottom), INK);
 
         let median = frame.x_of(self.percentile(50));
         canvas.line(&[(median, top), (median, bottom)], INK, 2.2);

@@ -48,6 +48,12 @@ pub(super) const GRID: Colour = Colour("grid", 0xe4e8ec);
 pub(super) const RULE: Colour = Colour("rule", 0xaab3bd);
 /// The colour of Dovetail's bars. It is light enough for an error bar to show on it in greyscale.
 pub(super) const ACCENT: Colour = Colour("accent", 0x3d96d1);
+/// The colours of the periods in a timeline. Text is legible on them, and the first four differ in greyscale.
+pub(super) const IDLE: Colour = Colour("idle", 0xe6eaee);
+pub(super) const NORMAL: Colour = Colour("normal", 0xb0d5f1);
+pub(super) const WARNING: Colour = Colour("warning", 0xe3b846);
+pub(super) const GOOD: Colour = Colour("good", 0x4fb68f);
+pub(super) const BAD: Colour = Colour("bad", 0xf2a07b);
 /// The colours of series. Colour-blind readers can distinguish them.
 pub(super) const PALETTE: [Colour; 8] = [
     Colour("c0", 0x0072b2),
@@ -64,6 +70,7 @@ impl Colour {
     pub(super) fn all() -> impl Iterator<Item = Self> {
         [PAPER, INK, SOFT, GRID, RULE, ACCENT]
             .into_iter()
+            .chain([IDLE, NORMAL, WARNING, GOOD, BAD])
             .chain(PALETTE)
     }
 
@@ -262,6 +269,14 @@ impl Canvas<'_> {
         let corners = [at(top_left), at(bottom_right)];
         let rectangle = Rectangle::new(corners, colour.rgb().filled());
         drawn(self.area.draw(&rectangle));
+    }
+
+    /// Draws the border of a rectangle. It is a line, because plotters ignores the stroke width of a rectangle.
+    pub(super) fn outline(&self, (left, top): Point, (right, bottom): Point, colour: Colour) {
+        // The ends meet in the middle of a side, so that all four corners are joined.
+        let start = (left, f64::midpoint(top, bottom));
+        let corners = [(left, top), (right, top), (right, bottom), (left, bottom)];
+        self.line(&[&[start][..], &corners, &[start]].concat(), colour, 0.9);
     }
 
     pub(super) fn disc(&self, centre: Point, radius: f64, colour: Colour) {

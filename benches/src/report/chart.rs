@@ -24,7 +24,9 @@ const LINE_WIDTH: f64 = 1.5;
 /// The lengths of dashes and gaps that the series use in turn. `None` is a solid line.
 const PATTERNS: [Option<(f64, f64)>; 4] =
     [None, Some((6.0, 3.0)), Some((11.0, 3.0)), Some((3.0, 2.0))];
-const DOTS: (f64, f64) = (1.3, 3.0);
+/// The length of a dot, and of the gap after it.
+const DOT: f64 = 1.3;
+const DOT_GAP: f64 = 3.0;
 /// A long line without confidence intervals gets about this many markers.
 const MARKERS: f64 = 7.0;
 /// A line with at most this many points has a marker at each.
@@ -39,7 +41,7 @@ pub(super) const DIAMOND: &[Point] = &[(0.0, -1.2), (1.2, 0.0), (0.0, 1.2), (-1.
 pub(crate) struct Series {
     pub(crate) name: String,
     /// The index of the line's colour, marker and dashes. Indices from [`COLOURS`] on reuse the colours and markers
-    /// with a dotted line.
+    /// with a dotted line, whose dots are further apart with each reuse.
     pub(crate) colour: usize,
     pub(crate) points: Vec<(f64, f64)>,
     /// The confidence interval at each point, if the points are medians.
@@ -51,7 +53,7 @@ impl Series {
         PALETTE[self.colour % COLOURS]
     }
 
-    /// A dotted line without intervals is a reference or a projection, so it has no measured points to mark.
+    /// A dotted line without intervals is a projection, so it has no measured points to mark.
     fn has_markers(&self) -> bool {
         self.colour < COLOURS || !self.ranges.is_empty()
     }
@@ -106,7 +108,7 @@ impl Series {
     fn draw_line(&self, canvas: &Canvas<'_>, points: &[Point]) {
         let pattern = match self.colour {
             ..COLOURS => PATTERNS[self.colour % PATTERNS.len()],
-            _ => Some(DOTS),
+            _ => Some((DOT, DOT_GAP * (self.colour / COLOURS) as f64)),
         };
         match pattern {
             Some(pattern) => canvas.dashes(points, self.ink(), LINE_WIDTH, pattern),
@@ -455,7 +457,7 @@ mod tests {
             chart.series[0].ranges = vec![(1.0, 1.0)];
             chart.svg().replace(&chart.series[0].ink().hex(), "")
         };
-        assert_eq!(distinct((0..2 * COLOURS).map(in_grey)).len(), 2 * COLOURS);
+        assert_eq!(distinct((0..4 * COLOURS).map(in_grey)).len(), 4 * COLOURS);
     }
 
     #[test]

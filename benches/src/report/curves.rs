@@ -3,6 +3,7 @@
 
 use super::chart::{Axis, COLOURS, Chart, HALF, Series, WIDE, decades, micros, plain, short};
 use super::comparison::{Comparison, Line, Score};
+use super::traces::figure_title;
 use super::{INVALID, thousands};
 use crate::measure::{Interval, Stats};
 use crate::parameters::{Scenario, number};
@@ -98,7 +99,7 @@ pub(super) fn of_sweeps(comparison: &Comparison, common: &Scenario, prefix: &str
             let x = axis_through(&format!("parameter {param}"), values);
             let series = lines_of_sweep(line, &param, x.range, prefix);
             charts.push(Chart {
-                title: format!("{}, by {param}", scenario.short_name()),
+                title: format!("{}, by {param}", figure_title(&scenario)),
                 width: HALF,
                 height: 210.0,
                 x,
@@ -112,7 +113,7 @@ pub(super) fn of_sweeps(comparison: &Comparison, common: &Scenario, prefix: &str
 }
 
 /// Joins the systems that differ only in `param` into one line. A system without that parameter gets a flat, dotted line
-/// across `range`.
+/// across `range`, with its marker at both ends.
 fn lines_of_sweep(line: &Line, param: &str, range: (f64, f64), prefix: &str) -> Vec<Series> {
     let setting = format!("{param}=");
     let name_of = |score: &Score| {
@@ -122,26 +123,24 @@ fn lines_of_sweep(line: &Line, param: &str, range: (f64, f64), prefix: &str) -> 
     };
 
     let mut series = Vec::new();
+    let mut references = Vec::new();
     for name in distinct(line.scores.iter().map(name_of)) {
-        let colour = series.len() % COLOURS;
-        let mut points = Vec::new();
         // Joined runs can have a policy both with and without the parameter.
-        let mut flat = None;
+        let mut points = Vec::new();
         for score in line.scores.iter().filter(|score| name_of(score) == name) {
             let at = |x| Point::new(x, score.stats.median, score.error_bar(), score.is_invalid);
             match score.numeric_settings().given(param).and_then(number) {
                 Some(value) => points.push(at(value)),
-                None => flat = Some(vec![at(range.0), at(range.1)]),
+                None => references.push((name.clone(), vec![at(range.0), at(range.1)])),
             }
         }
-
         if !points.is_empty() {
             series.push(through(&name, series.len(), points));
         }
-        series.extend(flat.map(|ends| Series {
-            ranges: Vec::new(),
-            ..through(&name, colour + COLOURS, ends)
-        }));
+    }
+
+    for (name, ends) in references {
+        series.push(through(&name, COLOURS + series.len(), ends));
     }
     series
 }

@@ -8,7 +8,6 @@ use super::bars::{self, Titles};
 use super::blocks::{blocks, shortened};
 use super::chart::HALF;
 use super::lessons::{self, Experiment};
-use super::page::svg_file;
 use super::{Table, capital, pdf, timeline, write_bytes, write_text};
 use crate::record::{Record, Section};
 
@@ -45,9 +44,7 @@ fn write_file(path: &Path, text: &str) -> Result<()> {
     if path.extension().is_some_and(|ending| ending == "svg") {
         let converted =
             pdf::from_svg(text).with_context(|| format!("converting {}", path.display()))?;
-        if let Some(bytes) = converted {
-            write_bytes(&path.with_extension("pdf"), &bytes)?;
-        }
+        write_bytes(&path.with_extension("pdf"), &converted)?;
     }
     Ok(())
 }
@@ -95,7 +92,7 @@ fn files(section: &Section) -> Vec<File> {
             files.push((
                 title.clone(),
                 "svg",
-                svg_file(&timeline::svg(title, timeline)),
+                timeline::figure(title, timeline).file(),
             ));
         }
 
@@ -218,7 +215,7 @@ mod tests {
             assert!(svg.contains(shape) && !svg.contains("var("), "{svg}");
             assert_eq!(svg.matches("<svg").count(), svg.matches("</svg>").count());
             assert!(svg.contains(">Hits (%)<"), "{svg}");
-            assert!(pdf::from_svg(&svg).unwrap().is_some());
+            pdf::from_svg(&svg).unwrap();
         }
     }
 }

@@ -11,8 +11,8 @@ use super::bars::{self, Group};
 use super::blocks::{block_of, shortened};
 use super::chart::{COLOURS, Chart, Series};
 use super::comparison::comparison_by;
-use super::page::{Page, chart_file, escape};
-use super::{Table, curves, overview};
+use super::page::{Page, escape};
+use super::{Table, canvas, curves, overview};
 use crate::notes::{self, Figure, LESSONS, Lesson, Results, Support, server_name};
 use crate::parameters::Scenario;
 use crate::record::{Record, Row, Section, distinct};
@@ -54,8 +54,7 @@ enum Picture {
     Lines(Box<Chart>),
     /// The title of the chart, and its bars.
     Bars(&'static str, Vec<Group>),
-    /// A complete SVG image.
-    Timeline(String),
+    Timeline(canvas::Figure),
 }
 
 /// What a run has shown. All texts may contain inline Markdown.
@@ -139,7 +138,7 @@ impl Experiment<'_> {
         let results = Results(&self.section.rows);
         match self.lesson.figure {
             Figure::Timeline(lanes) => lanes(&results)
-                .svg(self.lesson.caption)
+                .figure(self.lesson.caption)
                 .map(Picture::Timeline),
             Figure::Bars {
                 metric,
@@ -233,9 +232,9 @@ impl Experiment<'_> {
     /// The chart as an SVG file, with its name.
     pub(super) fn chart_file(&self) -> Option<(String, String)> {
         let svg = match self.picture()? {
-            Picture::Lines(chart) => chart_file(&chart),
+            Picture::Lines(chart) => chart.file(),
             Picture::Bars(title, groups) => bars::wide_file(title, &groups),
-            Picture::Timeline(svg) => svg,
+            Picture::Timeline(figure) => figure.file(),
         };
         Some((format!("notes-{}.svg", self.lesson.name), svg))
     }
@@ -263,7 +262,7 @@ impl Experiment<'_> {
             match picture {
                 Picture::Lines(chart) => page.chart(&chart),
                 Picture::Bars(title, groups) => page.bars(title, &groups),
-                Picture::Timeline(svg) => page.html(&svg),
+                Picture::Timeline(figure) => page.html(&figure.element()),
             }
             let caption = inline(lesson.caption);
             page.html(&format!(

@@ -12,10 +12,12 @@ use super::{Table, timeline};
 const STYLE: &str = "\
 :root{color-scheme:light dark;--paper:#ffffff;--ink:#1b1f24;--soft:#5b6570;--grid:#e4e8ec;\
 --rule:#aab3bd;--c0:#0072b2;--c1:#d55e00;--c2:#009e73;--c3:#b8478f;--c4:#8a6d00;--c5:#56789a;\
---c6:#6b4fbb;--c7:#4d4d4d;--accent:#3d96d1}
+--c6:#6b4fbb;--c7:#4d4d4d;--accent:#3d96d1;--idle:#e6eaee;--normal:#b0d5f1;--warning:#e3b846;\
+--good:#4fb68f;--bad:#f2a07b}
 @media screen and (prefers-color-scheme:dark){:root{--paper:#14181d;--ink:#e6e9ed;--soft:#9aa5b1;\
 --grid:#2a3038;--rule:#55606c;--c0:#4db2ee;--c1:#ff9248;--c2:#35cf9f;--c3:#ee8fcb;--c4:#e0c341;\
---c5:#9fc1e3;--c6:#b3a0ff;--c7:#c9c9c9;--accent:#2f86c0}}
+--c5:#9fc1e3;--c6:#b3a0ff;--c7:#c9c9c9;--accent:#2f86c0;--idle:#333b45;--normal:#24618c;--warning:#80661a;\
+--good:#1b7053;--bad:#a8481c}}
 body{margin:0 auto;max-width:1000px;padding:24px 20px 60px;background:var(--paper);\
 color:var(--ink);font:15px/1.5 system-ui,sans-serif}
 h1{font-size:24px;margin:0 0 4px}h2{font-size:19px;margin:40px 0 4px}\
@@ -28,11 +30,6 @@ table{border-collapse:collapse;font-size:13px;font-variant-numeric:tabular-nums;
 th,td{padding:4px 9px;text-align:right;border-bottom:1px solid var(--grid)}
 th{color:var(--soft);font-weight:500;border-bottom-color:var(--rule)}
 th:first-child,td:first-child,th:last-child,td:last-child{text-align:left}
-svg.chart{display:block;width:100%;height:auto}
-.chart text{fill:var(--ink);font:12px system-ui,sans-serif}
-.chart text.note{fill:var(--soft)}
-.chart text.end{text-anchor:end}.chart text.middle{text-anchor:middle}
-.chart path{fill:none}
 .groups{display:grid;gap:20px 32px;\
 grid-template-columns:repeat(auto-fill,minmax(min(100%,400px),1fr));margin:12px 0 18px}
 .charts{display:grid;gap:12px 28px;\
@@ -44,11 +41,6 @@ svg,tr,pre{break-inside:avoid}h2,h3{break-after:avoid}}
 @media(max-width:600px){td:first-child{white-space:normal;min-width:110px}}
 pre{margin:4px 0 14px;padding:8px 12px;border-radius:6px;background:var(--grid);font-size:12.5px;\
 white-space:pre-wrap;overflow-wrap:anywhere}
-.grid{stroke:var(--grid)}.axis{stroke:var(--rule)}
-.mark{stroke:var(--soft);stroke-dasharray:5 4}
-.line{stroke-width:1.8;stroke-linejoin:round}.dashes{stroke-dasharray:6 3}
-.c0{stroke:var(--c0)}.c1{stroke:var(--c1)}.c2{stroke:var(--c2)}.c3{stroke:var(--c3)}\
-.c4{stroke:var(--c4)}.c5{stroke:var(--c5)}.c6{stroke:var(--c6)}.c7{stroke:var(--c7)}
 ";
 
 /// A page to which elements are appended.
@@ -115,7 +107,7 @@ impl Page {
             let boxes = block.boxes.iter().map(BoxPlot::svg);
             self.grid("groups", bars.chain(boxes).collect());
             if let Some(timeline) = &block.timeline {
-                self.body += &timeline::svg(&block.title, timeline);
+                self.body += &timeline::figure(&block.title, timeline).element();
             }
 
             let Some(table) = &block.table else {
@@ -202,25 +194,6 @@ pub(super) fn chart_file(chart: &Chart) -> String {
     chart.file()
 }
 
-/// A picture that uses the classes of the style sheet, as an SVG file with the light colours of the page. It uses no
-/// CSS variables, because few programs other than browsers support them.
-pub(super) fn svg_file(svg: &str) -> String {
-    let starts = [".chart", ".grid", ".mark", ".line", ".c0"];
-    let is_for_charts = |line: &&str| starts.iter().any(|start| line.starts_with(start));
-    let mut style: String = STYLE.lines().filter(is_for_charts).collect();
-    let light = STYLE.lines().next().unwrap_or_default().split([';', '}']);
-    for (name, colour) in light.filter_map(|rule| rule.split_once(':')) {
-        style = style.replace(&format!("var({name})"), colour);
-    }
-    let start = "<svg xmlns=\"http://www.w3.org/2000/svg\"";
-    let svg = svg.replacen("<svg", start, 1);
-    svg.replacen(
-        '\n',
-        &format!("\n<style>svg{{background:#fff}}{style}</style>\n"),
-        1,
-    )
-}
-
 pub(super) fn escape(text: &str) -> String {
     let text = text.replace('&', "&amp;").replace('"', "&quot;");
     text.replace('<', "&lt;").replace('>', "&gt;")
@@ -228,7 +201,6 @@ pub(super) fn escape(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::chart::COLOURS;
     use super::*;
 
     #[test]
@@ -254,9 +226,6 @@ mod tests {
             let name = format!("--{}:", colour.variable());
             assert_eq!(STYLE.matches(&name).count(), 2);
             assert!(STYLE.contains(&(name + &colour.hex().to_lowercase())));
-        }
-        for colour in 0..COLOURS {
-            assert_eq!(STYLE.matches(&format!(".c{colour}{{")).count(), 1);
         }
     }
 }

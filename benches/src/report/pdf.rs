@@ -29,14 +29,10 @@ const IDENTITY: SystemInfo<'_> = SystemInfo {
     supplement: 0,
 };
 
-/// The PDF file that shows the same as an SVG file; `None` if that is not a figure of the canvas.
-pub(super) fn from_svg(svg: &str) -> Result<Option<Vec<u8>>> {
+/// The PDF file that shows the same as an SVG file from the canvas.
+pub(super) fn from_svg(svg: &str) -> Result<Vec<u8>> {
     let document = Document::parse(svg)?;
     let root = document.root_element();
-    if root.attribute("class") != Some("figure") {
-        return Ok(None);
-    }
-
     let [left, top, width, height] = numbers(root, "viewBox")?[..] else {
         bail!("the figure has no size");
     };
@@ -63,7 +59,7 @@ pub(super) fn from_svg(svg: &str) -> Result<Option<Vec<u8>>> {
 
     let title = root.attribute("aria-label").unwrap_or_default();
     let size = Rect::new(0.0, 0.0, scale * width, scale * height);
-    page.into_file(title, size).map(Some)
+    page.into_file(title, size)
 }
 
 /// The drawing operations so far, and the letters that they use of each font.
@@ -311,7 +307,7 @@ mod tests {
     }
 
     fn converted(svg: &str) -> String {
-        String::from_utf8_lossy(&from_svg(svg).unwrap().unwrap()).into_owned()
+        String::from_utf8_lossy(&from_svg(svg).unwrap()).into_owned()
     }
 
     #[test]
@@ -338,6 +334,5 @@ mod tests {
     fn unknown_element_is_an_error_and_is_not_left_out() {
         let error = from_svg(&svg(400.0).replace("<polyline", "<path")).unwrap_err();
         assert_eq!(error.to_string(), "<path> cannot be converted to PDF");
-        assert!(from_svg("<svg><path/></svg>").unwrap().is_none());
     }
 }

@@ -1,23 +1,26 @@
-//! Timelines as SVG.
+//! Timelines.
 //!
 //! [`Lanes`] are drawn to scale, for the lessons. The operations of an anomaly are spaced evenly instead, because only
 //! their order matters, and their distances differ by a factor of thousands.
 
 mod lanes;
 
+use plotters::style::text_anchor::HPos;
+
 pub(crate) use self::lanes::{Lane, LaneGroup, Lanes, Segment, TimeScale, Tone};
-use super::page::escape;
-use super::{capital, chart};
+use super::canvas::{Figure, Font, GRID, INK, LINE, PALETTE, SOFT};
+use super::capital;
+use super::chart::WIDE;
 use crate::record::row::Timeline;
 use crate::record::{Row, distinct};
 
-/// The width of the column of clients, the margin at the right, the height of an operation, and the width of a letter.
-const LEFT: f64 = 190.0;
-const RIGHT: f64 = 40.0;
+/// The space after the names of the clients and at the right edge, in pixels.
+const GAP: f64 = 30.0;
+/// The height of an operation's bar, and of the bar with its text.
+const BAR: f64 = 8.0;
 const LANE: f64 = 34.0;
-const LETTER: f64 = 6.6;
 
-/// The shortest time line of each system for each anomaly, with a title that names its row.
+/// The shortest timeline of each system for each anomaly, with a title that names its row.
 pub(super) fn of_rows(rows: &[Row]) -> Vec<(String, Timeline)> {
     let all = || {
         rows.iter()
@@ -35,60 +38,78 @@ pub(super) fn of_rows(rows: &[Row]) -> Vec<(String, Timeline)> {
 }
 
 /// Draws a lane for each operation. All distinct times are equally far apart, not to scale.
-pub(super) fn svg(title: &str, timeline: &Timeline) -> String {
+pub(super) fn figure(title: &str, timeline: &Timeline) -> Figure {
     let spans = &timeline.spans;
-    let mut times = Vec::from_iter(
-        spans
-            .iter()
-            .flat_map(|span| [span.from, span.to])
-            .chain([0.0]),
-    );
+    let ends = spans.iter().flat_map(|span| [span.from, span.to]);
+    let mut times = Vec::from_iter(ends.chain([0.0]));
     times.sort_by(f64::total_cmp);
     times.dedup();
-    let step = (chart::WIDE - LEFT - RIGHT) / (times.len() as f64 - 1.0).max(1.0);
-    let x = |time: f64| LEFT + step * times.partition_point(|&other| other < time) as f64;
 
-    let bottom = 6.0 + LANE * spans.len() as f64;
-    let (width, height) = (chart::WIDE, bottom + 40.0);
-    let mut out = format!(
-        "<svg class=\"chart\" viewBox=\"0 0 {width} {height}\" role=\"img\" aria-label=\"{}\">\n",
-        escape(title)
-    );
-    let text = |class: &str, x: f64, y: f64, text: &str| {
-        format!(
-            "<text class=\"{class}\" x=\"{x:.1}\" y=\"{y}\">{}</text>\n",
-            escape(text)
-        )
-    };
+    let left = Font::Regular.widest(spans.iter().map(|span| &span.lane)) + GAP;
+    let step = (WIDE - left - GAP) / (times.len() as f64 - 1.0).max(1.0);
+    let x_of = |time: f64| left + step * times.partition_point(|&other| other < time) as f64;
+    let bottom = LANE * spans.len() as f64 + BAR;
 
-    for &time in &times {
-        let (class, label) = match time {
-            0.0 => ("mark", "fault".to_owned()),
-            _ => ("grid", format!("{time:.1}")),
-        };
-        out += &format!("<path class=\"{class}\" d=\"M{:.1} 0V{bottom}\"/>", x(time));
-        out += &text("middle note", x(time), bottom + 14.0, &label);
-    }
-
-    for (index, span) in spans.iter().enumerate() {
-        let y = LANE * (index + 1) as f64 - 6.0;
-        let colour = usize::from(index + 1 == spans.len());
-        let (from, to) = (x(span.from), x(span.to));
-        let start = from
-            .min(width - LETTER * span.text.chars().count() as f64)
-            .max(0.0);
-        out +=
-            &format!("<path class=\"c{colour}\" stroke-width=\"8\" d=\"M{from:.1} {y}H{to:.1}\"/>");
-        out += &text("note", 0.0, y + 4.0, &span.lane);
-        out += &text("", start, y - 9.0, &span.text);
-    }
-
-    let mut axis =
-        "ms since the fault began, not to scale; no order explains the last reply".to_owned();
+    let mut note = "Milliseconds since the fault began, not to scale. No order of the operations explains the last \
+        reply."
+        .to_owned();
     if timeline.omitted > 0 {
-        axis += &format!("; {} earlier operations are not shown", timeline.omitted);
+        note += &format!(" Earlier operations not shown: {}.", timeline.omitted);
     }
-    out + &text("middle note", (LEFT + width) / 2.0, bottom + 32.0, &axis) + "</svg>\n"
+    let note = Font::Regular.wrap(&note, WIDE);
+    let note_top = bottom + 1.5 * LINE;
+
+    let height = note_top + LINE * note.len() as f64;
+    Figure::draw(title, (WIDE, height), |canvas| {
+        for &time in &times {
+            let x = x_of(time);
+            let ends = [(x, 0.0), (x, bottom)];
+            let label = if time == 0.0 {
+                canvas.dashes(&ends, SOFT, 0.9, (4.0, 3.0));
+                "fault".to_owned()
+            } else {
+                canvas.line(&ends, GRID, 0.8);
+                format!("{time:.1}")
+            };
+            let below = (x, bottom + 0.7 * LINE);
+            canvas.text(&label, below, HPos::Center, Font::Regular, SOFT);
+        }
+
+        for (index, span) in spans.iter().enumerate() {
+            // The last operation is the anomaly. Its bold text shows that in greyscale too.
+            let (font, colour) = if index + 1 == spans.len() {
+                (Font::Bold, PALETTE[1])
+            } else {
+                (Font::Regular, PALETTE[0])
+            };
+            let base = LANE * (index + 1) as f64;
+            let from = x_of(span.from);
+            canvas.rectangle((from, base - BAR), (x_of(span.to), base), colour);
+
+            let name = (0.0, base - BAR / 2.0);
+            canvas.text(&span.lane, name, HPos::Left, Font::Regular, SOFT);
+            let start = from.min(WIDE - font.width(&span.text)).max(0.0);
+            let above = (start, base - BAR - 0.6 * LINE);
+            canvas.text(&span.text, above, HPos::Left, font, INK);
+        }
+        canvas.paragraph(&note, note_top, Font::Regular, SOFT);
+    })
+}
+
+/// The left edge and the width of each rectangle in an SVG, in pixels.
+#[cfg(test)]
+fn rectangles(svg: &str) -> Vec<(f64, f64)> {
+    let document = roxmltree::Document::parse(svg).unwrap();
+    let extent = |node: roxmltree::Node<'_, '_>| {
+        let units = |name| node.attribute(name).unwrap().parse::<f64>().unwrap();
+        let pixels = |name| units(name) / super::canvas::UNITS_PER_PIXEL;
+        (pixels("x"), pixels("width"))
+    };
+    document
+        .descendants()
+        .filter(|node| node.has_tag_name("rect"))
+        .map(extent)
+        .collect()
 }
 
 #[cfg(test)]
@@ -97,7 +118,7 @@ mod tests {
     use crate::record::row::{Span, row};
 
     #[test]
-    fn shortest_time_line_is_drawn_with_evenly_spaced_events() {
+    fn shortest_timeline_is_drawn_with_evenly_spaced_events() {
         let span = |from, to| Span {
             lane: "client 1".to_owned(),
             text: "GET x <nil>".to_owned(),
@@ -114,13 +135,16 @@ mod tests {
             });
         }
         let [(title, timeline)] = &of_rows(&[row])[..] else {
-            panic!("not one time line");
+            panic!("not one timeline");
         };
-        let svg = svg(title, timeline);
-        assert!(
-            svg.contains("class=\"c1\" stroke-width=\"8\" d=\"M525.0 28H860.0\""),
-            "{svg}"
-        );
+        let svg = figure(title, timeline).file();
+        let [(from, width)] = rectangles(&svg)[..] else {
+            panic!("{svg}");
+        };
+        // The 0.1 ms after the fault take as much space as the two seconds of the operation.
+        let fault = Font::Regular.width("client 1") + GAP;
+        assert!((from - fault - width).abs() < 1.0, "{svg}");
+        crate::report::pdf::from_svg(&svg).unwrap();
         assert!(svg.contains("GET x &lt;nil&gt;"), "{svg}");
     }
 }

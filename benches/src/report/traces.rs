@@ -84,6 +84,18 @@ pub(super) fn over_traces(rows: &[Row], common: &Scenario) -> Option<Comparison>
     has_several.then_some(all)
 }
 
+/// The name of a scenario for the title of a figure, which must give the unit of the cache size.
+pub(super) fn figure_title(scenario: &Scenario) -> String {
+    let mut titled = scenario.clone();
+    for (param, size) in &mut titled.0 {
+        if param == "cache" {
+            let unit = if number(size).is_some() { " %" } else { "" };
+            *size = format!("cache size {size}{unit}");
+        }
+    }
+    titled.short_name()
+}
+
 /// A box plot of the results from [`over_traces`] for each cache size.
 pub(super) fn box_plots(all: &Comparison) -> Vec<BoxPlot> {
     let policy = |score: &Score| {
@@ -96,16 +108,9 @@ pub(super) fn box_plots(all: &Comparison) -> Vec<BoxPlot> {
             1 => "1 trace".to_owned(),
             count => format!("{count} traces"),
         };
-        let others = line.scenario.only(|param| param != "cache").short_name();
-        let size = line.scenario.given("cache").map(|size| match number(size) {
-            Some(_) => format!("cache size {size} %"),
-            None => format!("cache size {size}"),
-        });
-        let parts = [traces, size.unwrap_or_default(), others];
-        let parts = Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty()));
         BoxPlot {
             name: line.scenario.short_name(),
-            title: parts.join(", "),
+            title: format!("{traces}, {}", figure_title(&line.scenario)),
             metric: AGAINST_FIFO,
             baseline: 100.0,
             boxes: line.scores.iter().map(policy).collect(),

@@ -5,7 +5,7 @@ use crate::report::bars;
 use crate::report::blocks::shortened;
 use crate::report::comparison::comparisons;
 use crate::report::export::file_name;
-use crate::report::page::{chart_file, svg_file};
+use crate::report::page::chart_file;
 use crate::report::{INVALID, Table, capital, curves, number, thousands, timeline};
 
 /// A table with a line for each metric, and a column for each system. The metrics by which systems are ranked are bold.
@@ -91,7 +91,7 @@ pub(super) fn charts(name: &str, section: &Section, files: &mut Vec<(String, Str
         );
         files.push((
             format!("docs/figures/{file}.svg"),
-            svg_file(&timeline::svg(&title, &timeline)),
+            timeline::figure(&title, &timeline).file(),
         ));
     }
     html

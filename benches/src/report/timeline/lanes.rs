@@ -1,36 +1,23 @@
 //! A timeline to scale: groups of lanes above a time axis.
-//!
-//! The SVG carries its own light and dark colours, so it is the same on a page and as a file.
 
-use crate::report::chart::plain;
-use crate::report::page::escape;
+use plotters::style::text_anchor::HPos;
 
-/// The width of the picture, its margin, and the left and right ends of the time axis, in pixels.
-const WIDTH: f64 = 760.0;
-const MARGIN: f64 = 12.0;
-const LEFT: f64 = 140.0;
-const RIGHT: f64 = 570.0;
-/// The heights of a line of text, of a lane's segments, and of the highest spike.
-const LINE: f64 = 26.0;
+use crate::report::axis::{Axis, Ruler};
+use crate::report::bars::{DOCUMENT, whisker};
+use crate::report::canvas::{
+    BAD, Canvas, Figure, Font, Foot, Frame, GOOD, IDLE, INK, LINE, NORMAL, PALETTE, Point, SOFT,
+    TICK_LABELS, WARNING,
+};
+
+/// The space between the parts of the figure, in pixels.
+const GAP: f64 = 10.0;
+/// The height of a lane's segments, and of the highest spike.
 const BAR: f64 = 20.0;
 const SPIKE: f64 = 52.0;
-/// The space below a lane with spikes, which keeps the labels of two vertical scales apart.
-const BELOW_SPIKES: f64 = 18.0;
-/// The approximate width of a letter.
-const LETTER: f64 = 6.8;
+/// The side of a square in the legend.
+const SWATCH: f64 = 13.0;
 /// A segment is at least this wide, so that a short one stays visible.
 const THINNEST: f64 = 2.0;
-
-const STYLE: &str = "\
-.lanes text{font:13px system-ui,-apple-system,'Segoe UI',sans-serif;fill:#1b1f24}\
-.lanes .head{font-weight:600}.lanes .soft{fill:#5b6570}.lanes .tiny{font-size:11px}.lanes .paper{fill:#fff}\
-.lanes .rule{stroke:#e4e8ec}.lanes .whisker{stroke:#1b1f24;stroke-width:1.3}.lanes .spike{stroke:#d55e00;stroke-width:2}\
-.lanes .idle{fill:#d5dbe1}.lanes .normal{fill:#9ccbec}.lanes .good{fill:#8fd9bd}.lanes .warning{fill:#f3d277}\
-.lanes .bad{fill:#f2a07b}\
-@media screen and (prefers-color-scheme:dark){.lanes text{fill:#e6e9ed}.lanes .soft{fill:#9aa5b1}\
-.lanes .paper{fill:#14181d}.lanes .rule{stroke:#2a3038}.lanes .whisker{stroke:#e6e9ed}.lanes .spike{stroke:#ff9248}\
-.lanes .idle{fill:#3c4550}.lanes .normal{fill:#24618c}.lanes .good{fill:#1b7053}.lanes .warning{fill:#80661a}\
-.lanes .bad{fill:#a8481c}}";
 
 #[derive(Clone, Debug)]
 pub(crate) struct Lanes {
@@ -91,13 +78,18 @@ pub(crate) enum Tone {
 }
 
 impl Tone {
-    fn class(self) -> &'static str {
-        match self {
-            Self::Idle => "idle",
-            Self::Normal => "normal",
-            Self::Good => "good",
-            Self::Warning => "warning",
-            Self::Bad => "bad",
+    fn fill(self, canvas: &Canvas<'_>, top_left: Point, bottom_right: Point) {
+        let colour = match self {
+            Self::Idle => IDLE,
+            Self::Normal => NORMAL,
+            Self::Good => GOOD,
+            Self::Warning => WARNING,
+            Self::Bad => BAD,
+        };
+        canvas.rectangle(top_left, bottom_right, colour);
+        // The border sets this tone apart in greyscale.
+        if self == Self::Bad {
+            canvas.outline(top_left, bottom_right, INK);
         }
     }
 }
@@ -125,176 +117,186 @@ impl Lane {
         let range = self.end_range.map(|(_, high)| high);
         segments.chain(spikes).chain(range).fold(0.0, f64::max)
     }
-}
 
-/// The ends of the scales of the lanes above one time axis.
-#[derive(Clone, Copy, Debug)]
-struct Scale {
-    end: f64,
-    /// The distance between two ticks of the time axis.
-    step: f64,
-    highest_spike: f64,
-}
-
-impl Scale {
-    fn x(self, time: f64) -> f64 {
-        LEFT + (RIGHT - LEFT) * (time / self.end).clamp(0.0, 1.0)
+    /// The height of the lane's segments, and the space above and below them.
+    fn extent(&self) -> (f64, f64) {
+        if self.spikes.is_empty() {
+            (BAR, 3.0)
+        } else {
+            // The space keeps the labels of two vertical scales apart.
+            (SPIKE, LINE / 2.0)
+        }
     }
 
-    fn ticks(self) -> impl Iterator<Item = f64> {
-        let ticks = (0..=10).map(move |index| f64::from(index) * self.step);
-        ticks.take_while(move |&tick| tick <= self.end)
+    fn height(&self) -> f64 {
+        let (inner, space) = self.extent();
+        inner + 2.0 * space
+    }
+
+    /// Draws the lane from `top` downwards. A spike of `highest_spike` milliseconds fills its height.
+    fn draw(&self, canvas: &Canvas<'_>, frame: &Frame, top: f64, highest_spike: f64) {
+        let (inner, space) = self.extent();
+        let top = top + space;
+        let (middle, base) = (top + inner / 2.0, top + inner);
+        let text = |text: &str, point, anchor, colour| {
+            canvas.text(text, point, anchor, Font::Regular, colour);
+        };
+
+        let right = frame.right + GAP;
+        text(&self.name, (0.0, middle), HPos::Left, INK);
+        text(&self.outcome, (right, middle), HPos::Left, INK);
+        text(&self.remark, (right, middle + LINE), HPos::Left, SOFT);
+
+        for segment in &self.segments {
+            let from = frame.x_of(segment.from);
+            // The gap of one pixel separates neighbours of the same colour.
+            let width = (frame.x_of(segment.to) - from - 1.0).max(THINNEST);
+            segment.tone.fill(canvas, (from, top), (from + width, base));
+            if Font::Regular.width(segment.label) <= width {
+                text(
+                    segment.label,
+                    (from + width / 2.0, middle),
+                    HPos::Center,
+                    INK,
+                );
+            }
+        }
+
+        for &(time, latency) in &self.spikes {
+            let x = frame.x_of(time);
+            let length = (SPIKE * latency / highest_spike).max(0.5);
+            canvas.line(&[(x, base), (x, base - length)], PALETTE[1], 2.0);
+        }
+        if !self.spikes.is_empty() {
+            let x = frame.left - GAP / 2.0;
+            text(
+                &format!("{highest_spike} ms"),
+                (x, top + 4.0),
+                HPos::Right,
+                SOFT,
+            );
+            text("0", (x, base - 4.0), HPos::Right, SOFT);
+        }
+
+        if let Some((low, high)) = self.end_range {
+            whisker(canvas, (frame.x_of(low), frame.x_of(high)), middle);
+        }
+    }
+}
+
+/// A group with its place in the figure.
+struct Panel<'a> {
+    group: &'a LaneGroup,
+    frame: Frame,
+    foot: Foot,
+}
+
+impl Panel<'_> {
+    fn draw(&self, canvas: &Canvas<'_>, highest_spike: f64) {
+        let Self { group, frame, foot } = self;
+        let above = (0.0, frame.top - 0.6 * LINE);
+        canvas.text(&group.title, above, HPos::Left, Font::Bold, INK);
+        canvas.axes(frame, *foot);
+
+        let mut top = frame.top;
+        for lane in &group.lanes {
+            lane.draw(canvas, frame, top, highest_spike);
+            top += lane.height();
+        }
     }
 }
 
 impl Lanes {
-    /// Draws the timeline; `None` if it has nothing to show. `title` is for screen readers.
-    pub(crate) fn svg(&self, title: &str) -> Option<String> {
-        let groups = Vec::from_iter(self.groups.iter().filter(|group| !group.lanes.is_empty()));
-        if groups.is_empty() {
-            return None;
+    /// Draws the timeline; `None` if it has nothing to show. `label` is for screen readers.
+    pub(in crate::report) fn figure(&self, label: &str) -> Option<Figure> {
+        let swatches = self.swatches();
+        let legend_bottom = swatches.last().map_or(0.0, |(_, y)| y + SWATCH);
+        let panels = self.panels(legend_bottom)?;
+        let height = panels.last()?.frame.bottom + TICK_LABELS + LINE;
+
+        // Spikes have the same scale in the whole figure.
+        let spikes = self.lanes().flat_map(|lane| &lane.spikes);
+        let highest_spike = spikes.map(|spike| spike.1).fold(1.0, f64::max).ceil();
+
+        Some(Figure::draw(label, (DOCUMENT, height), |canvas| {
+            for (&(tone, meaning), &(x, y)) in self.legend.iter().zip(&swatches) {
+                tone.fill(canvas, (x, y), (x + SWATCH, y + SWATCH));
+                let start = (x + SWATCH + GAP / 2.0, y + SWATCH / 2.0);
+                canvas.text(meaning, start, HPos::Left, Font::Regular, INK);
+            }
+            for panel in &panels {
+                panel.draw(canvas, highest_spike);
+            }
+        }))
+    }
+
+    fn lanes(&self) -> impl Iterator<Item = &Lane> {
+        self.groups.iter().flat_map(|group| &group.lanes)
+    }
+
+    /// The top left corner of each entry of the legend, which takes several lines if necessary.
+    fn swatches(&self) -> Vec<Point> {
+        let mut corners = Vec::new();
+        let (mut x, mut y) = (1.0, 1.0);
+        for (_, meaning) in self.legend {
+            let width = SWATCH + Font::Regular.width(meaning) + 2.0 * GAP;
+            if x + width > DOCUMENT {
+                (x, y) = (1.0, y + LINE);
+            }
+            corners.push((x, y));
+            x += width;
         }
+        corners
+    }
+
+    /// Places the groups that have lanes below each other, from `top` on. `None` if a time axis would be empty.
+    fn panels(&self, mut top: f64) -> Option<Vec<Panel<'_>>> {
+        let left = Font::Regular.widest(self.lanes().map(|lane| &lane.name)) + 2.0 * GAP;
+        let at_right = self.lanes().flat_map(|lane| [&lane.outcome, &lane.remark]);
+        let right = DOCUMENT - Font::Regular.widest(at_right) - GAP;
+
+        let groups = Vec::from_iter(self.groups.iter().filter(|group| !group.lanes.is_empty()));
         let groups_per_axis = match self.time_scale {
-            TimeScale::Shared => groups.len(),
+            TimeScale::Shared => groups.len().max(1),
             TimeScale::PerGroup => 1,
         };
 
-        let mut body = String::new();
-        let mut top = self.draw_legend(&mut body);
+        let mut panels = Vec::new();
         for groups in groups.chunks(groups_per_axis) {
-            let scale = self.scale(groups)?;
-            for group in groups {
-                body += &text("head", MARGIN, top + 24.0, &group.title);
-                top += LINE + 6.0;
-                for lane in &group.lanes {
-                    top = draw_lane(lane, scale, top, &mut body);
-                }
+            let lanes = groups.iter().flat_map(|group| &group.lanes);
+            let end = lanes.map(Lane::end).fold(0.0, f64::max);
+            if end <= 0.0 {
+                return None;
             }
+            let axis = Axis::from_zero(self.axis, [end]);
 
-            for tick in scale.ticks() {
-                body += &centred("soft", scale.x(tick), top + 16.0, &plain(tick));
+            for (index, group) in groups.iter().enumerate() {
+                top += GAP + 1.2 * LINE;
+                let bottom = top + group.lanes.iter().map(Lane::height).sum::<f64>();
+                let frame = Frame {
+                    left,
+                    right,
+                    top,
+                    bottom,
+                    x: Ruler::horizontal(&axis, right - left, 0.0),
+                    y: Ruler::blank(),
+                };
+                let is_last = index + 1 == groups.len();
+                let foot = if is_last { Foot::Axis } else { Foot::Shared };
+                panels.push(Panel { group, frame, foot });
+                top = bottom;
             }
-            body += &centred("soft", f64::midpoint(LEFT, RIGHT), top + 36.0, self.axis);
-            top += 36.0 + MARGIN;
+            top += TICK_LABELS + LINE;
         }
-
-        let height = top;
-        Some(format!(
-            "<svg xmlns=\"http://www.w3.org/2000/svg\" class=\"lanes\" viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" \
-             aria-label=\"{}\">\n<style>{STYLE}</style>\n\
-             <rect class=\"paper\" width=\"{WIDTH}\" height=\"{height}\" rx=\"8\"/>\n{body}</svg>\n",
-            escape(title)
-        ))
+        Some(panels)
     }
-
-    /// The scale whose time axis fits `groups`. Spikes have the same scale in the whole picture.
-    fn scale(&self, groups: &[&LaneGroup]) -> Option<Scale> {
-        let lanes = groups.iter().flat_map(|group| &group.lanes);
-        let end = lanes.map(Lane::end).fold(0.0, f64::max);
-        if end <= 0.0 {
-            return None;
-        }
-
-        // The smallest round step that needs at most eight intervals.
-        let power = 10_f64.powf((end / 8.0).log10().floor());
-        let mut steps = [1.0, 2.0, 5.0, 10.0].into_iter().map(|digit| digit * power);
-        let all_lanes = self.groups.iter().flat_map(|group| &group.lanes);
-        let spikes = all_lanes.flat_map(|lane| &lane.spikes);
-        Some(Scale {
-            end,
-            step: steps.find(|&step| 8.0 * step >= end)?,
-            highest_spike: spikes.map(|&(_, height)| height).fold(1.0, f64::max).ceil(),
-        })
-    }
-
-    /// Draws the legend, in several lines if necessary. Returns its lower edge.
-    fn draw_legend(&self, out: &mut String) -> f64 {
-        let (mut x, mut y) = (MARGIN, MARGIN);
-        for &(tone, meaning) in self.legend {
-            let width = 44.0 + LETTER * meaning.len() as f64;
-            if x + width > WIDTH {
-                (x, y) = (MARGIN, y + BAR);
-            }
-            *out += &rectangle(tone, x, y, 14.0, 14.0);
-            *out += &text("", x + 20.0, y + 12.0, meaning);
-            x += width;
-        }
-        y + BAR
-    }
-}
-
-/// Draws a lane whose upper edge is `top`. Returns its lower edge.
-fn draw_lane(lane: &Lane, scale: Scale, top: f64, out: &mut String) -> f64 {
-    let (height, gap) = if lane.spikes.is_empty() {
-        (BAR, LINE - BAR)
-    } else {
-        (SPIKE, BELOW_SPIKES)
-    };
-    let (middle, base) = (top + height / 2.0, top + height);
-    let bottom = base + gap;
-
-    let grid = scale
-        .ticks()
-        .map(|tick| format!("M{:.1} {top}V{bottom}", scale.x(tick)));
-    *out += &path("rule", &grid.collect::<String>());
-    *out += &text("", MARGIN, middle + 4.5, &lane.name);
-    *out += &text("", RIGHT + 14.0, middle + 4.5, &lane.outcome);
-    if !lane.remark.is_empty() {
-        *out += &text("soft", RIGHT + 14.0, middle + 22.0, &lane.remark);
-    }
-
-    for segment in &lane.segments {
-        let from = scale.x(segment.from);
-        // The gap of one pixel separates neighbours of the same colour.
-        let width = (scale.x(segment.to) - from - 1.0).max(THINNEST);
-        *out += &rectangle(segment.tone, from, top, width, height);
-        if !segment.label.is_empty() && LETTER * segment.label.len() as f64 <= width {
-            *out += &centred("", from + width / 2.0, middle + 4.5, segment.label);
-        }
-    }
-
-    if !lane.spikes.is_empty() {
-        let spike = |&(time, latency): &(f64, f64)| {
-            let length = (SPIKE * latency / scale.highest_spike).max(0.5);
-            format!("M{:.1} {base}v-{length:.1}", scale.x(time))
-        };
-        *out += &path("spike", &lane.spikes.iter().map(spike).collect::<String>());
-        let highest = format!("{} ms", scale.highest_spike);
-        *out += &centred("soft tiny", LEFT - 20.0, top + 9.0, &highest);
-        *out += &centred("soft tiny", LEFT - 8.0, base, "0");
-    }
-
-    if let Some((low, high)) = lane.end_range {
-        let (low, high) = (scale.x(low), scale.x(high));
-        let whisker = format!("M{low:.1} {middle}v4v-8v4H{high:.1}v4v-8");
-        *out += &path("whisker", &whisker);
-    }
-    bottom
-}
-
-fn path(class: &str, steps: &str) -> String {
-    format!("<path class=\"{class}\" fill=\"none\" d=\"{steps}\"/>\n")
-}
-
-fn rectangle(tone: Tone, x: f64, y: f64, width: f64, height: f64) -> String {
-    let class = tone.class();
-    format!(
-        "<rect class=\"{class}\" x=\"{x:.1}\" y=\"{y}\" width=\"{width:.1}\" height=\"{height}\"/>\n"
-    )
-}
-
-fn text(class: &str, x: f64, y: f64, text: &str) -> String {
-    let text = escape(text);
-    format!("<text class=\"{class}\" x=\"{x:.1}\" y=\"{y}\">{text}</text>\n")
-}
-
-fn centred(class: &str, x: f64, y: f64, words: &str) -> String {
-    text(class, x, y, words).replacen("<text", "<text text-anchor=\"middle\"", 1)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::report::pdf;
+    use crate::report::timeline::rectangles;
 
     fn drawn(segments: Vec<Segment>) -> Option<String> {
         let lane = Lane {
@@ -312,26 +314,31 @@ mod tests {
             legend: &[],
             groups: vec![group],
         };
-        lanes.svg("title")
+        Some(lanes.figure("title")?.file())
     }
 
     #[test]
     fn segments_are_to_scale_and_labels_appear_where_they_fit() {
         let svg = drawn(vec![
             Segment::new(0.0, 0.001, Tone::Bad).labelled("short"),
+            Segment::new(1.0, 2.0, Tone::Idle),
             Segment::new(2.0, 4.0, Tone::Good).labelled("long"),
         ]);
         let svg = svg.unwrap();
-        assert!(svg.contains("x=\"140.0\" y=\"64\" width=\"2.0\""), "{svg}");
-        assert!(
-            svg.contains("x=\"355.0\" y=\"64\" width=\"214.0\""),
-            "{svg}"
-        );
+        let [(start, short), (one, single), (two, double)] = rectangles(&svg)[..] else {
+            panic!("{svg}");
+        };
+        let second = one - start;
+        assert_eq!(short, THINNEST);
+        for length in [two - one, single + 1.0, (double + 1.0) / 2.0] {
+            assert!((length - second).abs() < 0.5, "{svg}");
+        }
         assert!(svg.contains(">long<") && !svg.contains(">short<"), "{svg}");
         assert!(
             svg.contains(">a &amp; b<") && svg.contains(">3.5<"),
             "{svg}"
         );
+        pdf::from_svg(&svg).unwrap();
         assert_eq!(drawn(Vec::new()), None);
     }
 
@@ -351,9 +358,11 @@ mod tests {
                 legend: &[],
                 groups: vec![group(0.4), group(4.0)],
             };
-            let svg = lanes.svg("title").unwrap();
-            assert_eq!(svg.matches(">seconds<").count(), axes);
-            assert_eq!(svg.matches("width=\"429.0\"").count(), axes);
+            let svg = lanes.figure("title").unwrap().file();
+            assert_eq!(svg.matches(">Seconds<").count(), axes);
+            let mut bars = rectangles(&svg);
+            bars.retain(|&(_, width)| width > DOCUMENT / 2.0);
+            assert_eq!(bars.len(), axes);
         }
     }
 }
