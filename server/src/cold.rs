@@ -78,8 +78,8 @@ pub(crate) fn report(config: &Config) -> Vec<(LogEvent, String)> {
 
     let path = folder.display();
     let note = format!(
-        "When memory is full, cold values go to the store {store} in {path}. Its files outlive a crash only \
-         with persistence-backend checkpoint"
+        "When memory is full, cold values go to the store {store} in {path}. Its files survive a crash only with \
+         persistence-backend checkpoint"
     );
 
     let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();

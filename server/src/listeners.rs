@@ -157,7 +157,8 @@ impl Listeners {
         let path = config.network.unixsocket.to_text();
         if !path.is_empty() {
             if let Err(fault) = listeners.open_unix(config, &path) {
-                let advice = "Create the folder of unixsocket and let the server write there, or change unixsocket.";
+                let advice = "Create the directory for unixsocket and make it writable by the server, or change \
+                    unixsocket.";
                 bail!("Failed opening Unix socket: {fault}. {advice}");
             }
             set_group(&path, &config.network.unixsocketgroup.to_text())?;

@@ -111,8 +111,8 @@ impl Resources {
         let is_exceeded = |limit| maxmemory.bytes == 0 || maxmemory.bytes > limit;
         if self.limit().is_some_and(is_exceeded) {
             let line = format!(
-                "WARNING: when the data need more than {memory}, the kernel kills the server. Set 'maxmemory auto', \
-                 and choose with maxmemory-policy what happens when it is reached"
+                "WARNING: the kernel will kill the server if it needs more than {memory}. Set 'maxmemory auto', and \
+                 use maxmemory-policy to choose what happens at the limit"
             );
             lines.push((log_event::MEMORY_LIMIT_MISSING, line));
         }

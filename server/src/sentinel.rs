@@ -34,8 +34,8 @@ const DEFAULT_PORT: u16 = 26379;
 const SIMULATED_FAILURE: i32 = 99;
 
 /// The error for a sentinel that is configured to log clients in by their certificates.
-const NO_NAMES: &str = "A sentinel does not log clients in by their certificates. Leave this setting out; clients can \
-    log in with AUTH.";
+const NO_NAMES: &str = "A sentinel does not log clients in by their certificates. Remove this setting, and let \
+    clients log in with AUTH.";
 
 /// Reads the configuration of a sentinel: the `sentinel` directives, and the ordinary server directives.
 ///

@@ -254,13 +254,15 @@ fn introduce(config: &Config, mode: &str, log: &Log) {
     }
 
     if let Some(remedy) = remedy_for_others(config) {
-        let line = format!("Only programs on this machine can connect. For others, set {remedy}");
+        let line = format!(
+            "Only programs on this machine can connect. To accept remote connections, set {remedy}"
+        );
         log.line(log_event::LOCAL_ONLY, &line);
     }
     if let Some(port) = open_bus_port(config) {
         let line = format!(
-            "WARNING: everybody who can reach port {port} of this machine, the cluster bus, can change the cluster: the \
-             bus has no password. Let only the other nodes reach it, or set tls-cluster yes"
+            "WARNING: the cluster bus has no password, so anyone who can reach port {port} can reconfigure the \
+             cluster. Restrict that port to the other nodes, or set tls-cluster yes"
         );
         log.line(log_event::CLUSTER_BUS_OPEN, &line);
     }

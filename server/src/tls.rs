@@ -117,8 +117,9 @@ impl State {
     /// Logs why certificates cannot be used, unless the reason is the same as last time. Returns it as an error.
     fn refuse(&mut self, why: String) -> HostError {
         if self.credentials.is_some() && self.problem.as_ref() != Some(&why) {
-            let line =
-                format!("TLS: the new certificates are refused, the old ones stay in use: {why}");
+            let line = format!(
+                "TLS: the new certificates were rejected, so the old ones stay in use: {why}"
+            );
             self.log.line(log_event::CERTIFICATES_REFUSED, &line);
             self.problem = Some(why.clone());
         }

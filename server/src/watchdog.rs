@@ -98,8 +98,8 @@ fn watch(period_ms: u32, heartbeat: &Heartbeat, waker: &Waker, log: &Log, end: &
         if heartbeat.count() == before && reported != Some(before) {
             reported = Some(before);
             let line = format!(
-                "WATCHDOG TIMER EXPIRED: something has blocked the server for more than {period_ms} ms and still \
-                 does. If it is a command, the log names it when it has ended"
+                "WATCHDOG TIMER EXPIRED: the server has been blocked for more than {period_ms} ms. If a command is \
+                 the cause, it will be logged when it finishes"
             );
             log.line(log_event::SERVER_BLOCKED, &line);
         }

@@ -313,7 +313,7 @@ fn usual_modules_are_skipped_and_others_refused_with_advice(setup: &Setup) -> Re
     for part in [
         "libvalkey_ldap.so",
         "cannot load modules",
-        "Leave this line out",
+        "remove this line",
     ] {
         ensure!(output.contains(part), "no {part:?} in\n{output}");
     }

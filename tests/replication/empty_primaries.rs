@@ -102,7 +102,7 @@ fn traffic_on_a_primary_that_restarts_empty_does_not_replace_the_data_of_a_repli
 
     // Both report the conflict, and keep what they have.
     copy.wait_log(KEPT)?;
-    primary.wait_log("so both keep what they have")?;
+    primary.wait_log("so both keep their own data")?;
     load.stop()?;
     let mut other = copy.client()?;
     await_field(

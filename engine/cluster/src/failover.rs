@@ -155,7 +155,7 @@ fn schedule_election(state: &mut NodeState, is_manual: bool) {
 
     if !is_manual {
         let line = format!(
-            "The primary of this node has failed. This node asks for votes within {} ms; {rank} replicas have more data",
+            "This node's primary has failed. Starting an election within {} ms; {rank} replicas have more data",
             delay.as_millis()
         );
         state.host.log(log_event::CLUSTER_FAILOVER, &line);
@@ -198,7 +198,7 @@ fn request_votes(state: &mut NodeState, is_manual: bool) {
     if let Some(election) = &mut state.failover.election {
         election.epoch = Some(epoch);
     }
-    let line = format!("This node asks for votes to replace its primary, in epoch {epoch}");
+    let line = format!("Requesting votes to replace the primary, in epoch {epoch}");
     state.host.log(log_event::CLUSTER_FAILOVER, &line);
     let flags = MessageFlags::FORCED_VOTE.only_if(is_manual || has_lost_shard(state));
     state.broadcast(&Body::VoteRequest, flags);
@@ -235,7 +235,7 @@ pub(crate) fn advance_manual(state: &mut NodeState) {
         Some((_, until)) if state.time() >= until => {
             state.failover.manual = None;
             state.is_changed = true;
-            let line = "The manual failover has taken too long, and was given up";
+            let line = "The manual failover timed out and was abandoned";
             state.host.log(log_event::CLUSTER_FAILOVER, line);
         }
         Some((ManualFailover::Waiting(Some(offset)), until))
@@ -308,7 +308,7 @@ pub(crate) fn on_manual_failover_request(state: &mut NodeState, sender: NodeKey)
     } else if state.table.primary_of(sender) == Some(ME) && state.table.me().is_primary() {
         state.failover.offered_until = None;
         enter_manual(state, ManualFailover::Serving(sender));
-        let line = "takes over: this primary holds back writes until then";
+        let line = "is taking over: writes are paused until the failover ends";
         state.log_node(log_event::CLUSTER_FAILOVER, sender, line);
     }
 }
@@ -456,12 +456,12 @@ pub(crate) fn on_vote_request(state: &mut NodeState, sender: NodeKey, header: &H
     }
     let epoch = header.current_epoch;
     if let Some(why) = why_no_vote(state, sender, header) {
-        let line = format!("does not get the vote of epoch {epoch}: {why}");
+        let line = format!("was denied the vote for epoch {epoch}: {why}");
         return state.log_node(log_event::CLUSTER_VOTE, sender, &line);
     }
     state.last_vote_epoch = epoch;
     state.is_unsaved = true;
-    let line = format!("gets the vote of epoch {epoch}");
+    let line = format!("was granted the vote for epoch {epoch}");
     state.log_node(log_event::CLUSTER_VOTE, sender, &line);
     state.send_to(sender, &Body::Vote);
 }

@@ -93,7 +93,7 @@ impl Members {
             node.address.name = None;
             state.note_change();
             let other = header.sender;
-            let line = format!("has another address now: node {other} answers at the former one");
+            let line = format!("has changed its address: node {other} now answers at the old one");
             state.log_node(log_event::CLUSTER_ADDRESS, key, &line);
             state.close_link(link);
             return;

@@ -213,9 +213,9 @@ pub enum BusPortError {
 impl fmt::Display for BusPortError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self {
-Self::NoClientPort => "A node of a cluster needs a port for clients: set 'port', or both 'tls-port' and 'tls-cluster yes'",
-Self::TooHigh => "The cluster bus has the port for clients plus 10000, which is more than 65535 here. Choose a lower \
-                 port, or set 'cluster-port'",
+Self::NoClientPort => "A cluster node needs a client port: set 'port', or both 'tls-port' and 'tls-cluster yes'",
+Self::TooHigh => "The cluster bus uses the client port plus 10000, which is more than 65535 here. Choose a lower \
+    port, or set 'cluster-port'",
 })
     }
 }

@@ -67,28 +67,31 @@ impl Facility {
     const fn advice(self) -> &'static str {
         match self {
             Self::MemoryCounter => {
-                "Nothing counts the memory of this engine, so it cannot keep a limit. For a server, add `#[global_allocator] \
-                 static ALLOCATOR: dovetail::CountingAllocator = dovetail::CountingAllocator;` to the program. An embedded \
-                 engine needs a `host` that implements `counts_memory` and `used_memory`."
+                "This engine cannot measure its memory usage, so it cannot enforce a limit. For a server, add \
+                 `#[global_allocator] static ALLOCATOR: dovetail::CountingAllocator = dovetail::CountingAllocator;` \
+                 to the program. An embedded engine needs a `host` that implements `counts_memory` and \
+                 `used_memory`."
             }
             Self::OwnProcess => {
-                "This server is a part of another program, and leaves its process alone. Leave this setting out, or run the \
-                 server with `main_with`."
+                "This server runs inside another program, and does not change that program's process. Remove this \
+                 setting, or run the server with `main_with`."
             }
             Self::ServerHost => {
-                "An embedded engine leaves the log and the process to its `host`. Leave this setting out, or use `Server`."
+                "An embedded engine leaves logging and process settings to its `host`. Remove this setting, or use \
+                 `Server`."
             }
             Self::Network => {
-                "An embedded engine has no sockets. Leave this setting out, or use `Server`."
+                "An embedded engine has no sockets. Remove this setting, or use `Server`."
             }
             Self::Persistence => {
-                "This engine stores nothing. Set `persistence` and `disk` in its `EngineOptions`, or use `Server`."
+                "This engine has no persistence. Set `persistence` and `disk` in its `EngineOptions`, or use \
+                 `Server`."
             }
             Self::ColdStore => {
                 "This engine has no store for cold values. Set `cold` in its `EngineOptions`, or use `Server`."
             }
             Self::ClusterBus => {
-                "This engine has no cluster bus. Leave this setting out, or use `Server`."
+                "This engine has no cluster bus. Remove this setting, or use `Server`."
             }
             Self::ReplicationLink => {
                 "This engine has no replication link. Set `replication_links` in its `EngineOptions`, or use `Server`."

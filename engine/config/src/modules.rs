@@ -3,8 +3,8 @@
 use crate::error::ConfigError;
 use crate::{Config, Directive, find};
 
-const NO_MODULES: &str = "Dovetail cannot load modules from files, so the commands of this one would be missing. Leave \
-    this line out if no client uses them; the stored data of the module are kept.";
+const NO_MODULES: &str = "Dovetail cannot load modules from files, so this module's commands would be missing. If no \
+    client uses them, remove this line. The module's stored data will be kept.";
 
 /// The files of the modules that are built into this server.
 const BUILT_IN: &[&str] = &[

@@ -74,7 +74,7 @@ impl ClusterBus {
             Ok(Message::Light(body)) => match self.state.links.node_of(link) {
                 Some(key) => self.on_light(key, &body),
                 None => {
-                    let why = "it sent a light message before it told its name";
+                    let why = "it sent a light message before identifying itself";
                     self.state.close_bad_link(link, why);
                 }
             },
@@ -171,8 +171,8 @@ impl ClusterBus {
         }
         let is_greeting_itself = self.state.table.others().any(|(_, node)| !node.is_member());
         if !is_greeting_itself {
-            let line = "Another node uses the name of this one. Was its folder copied? Stop one of them, and remove \
-                        its cluster configuration file before it starts again";
+            let line = "Another node uses the name of this one, probably because its directory was copied. Stop one \
+                of them, and delete its cluster configuration file before you restart it";
             self.state.host.log(log_event::CLUSTER_IDENTITY, line);
         }
         self.state.close_link(link);

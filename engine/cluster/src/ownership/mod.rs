@@ -461,7 +461,9 @@ fn resolve_collision(state: &mut NodeState, sender: NodeKey, epoch: u64) {
         && node.is_some_and(|node| node.is_primary() && me.id < node.id);
     if is_mine {
         let epoch = state.take_new_epoch();
-        let line = format!("Another primary has the same config epoch: this node has {epoch} now");
+        let line = format!(
+            "Another primary has the same config epoch, so this node has changed its own to {epoch}"
+        );
         state.host.log(log_event::CLUSTER_SLOTS, &line);
     }
 }

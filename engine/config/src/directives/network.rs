@@ -10,15 +10,15 @@ use crate::setting::{Kind, OrAuto, SourceAddress, Text};
 const NO_RDMA: &str = "clients connect over TCP";
 
 const NO_RDMA_PORT: &str =
-    "Dovetail cannot listen for RDMA. Leave this setting out, and let clients connect over TCP.";
+    "Dovetail does not support RDMA. Remove this setting, and connect over TCP.";
 
 const NO_MPTCP: &str =
-    "Dovetail has no Multipath TCP. Leave this setting out: connections then use plain TCP.";
+    "Dovetail does not support Multipath TCP. Remove this setting to use plain TCP.";
 
 const OWN_COPY_LIMIT: &str = "the server decides which values to copy";
 
-const NO_MARKS: &str = "Dovetail cannot mark its sockets yet, so rules of a firewall or of routing \
-    would miss its connections. Leave this setting out, and let the rules select by port or address.";
+const NO_MARKS: &str = "Dovetail cannot mark its sockets, so firewall and routing rules that match the mark would \
+    miss its connections. Remove this setting, and match on the port or address instead.";
 
 /// The name must not contain the separators of `nodes.conf`: the nodes of a cluster pass it on, and drop such a name.
 fn check_zone(name: &[u8]) -> Result<(), ConfigError> {

@@ -35,8 +35,8 @@ fn no_slash(name: &[u8], refusal: &'static str) -> Result<(), ConfigError> {
     ConfigError::unless(!name.contains(&b'/'), refusal)
 }
 
-const KEEPS_SYNC_FILES: &str = "Dovetail does not delete these snapshots yet, so data would stay on \
-    the disk. Leave this setting out; with repl-diskless-sync yes a primary writes no such file.";
+const KEEPS_SYNC_FILES: &str = "Dovetail does not delete the snapshots that it writes for replication, so data would \
+    stay on disk. Remove this setting. To keep a primary from writing them, set repl-diskless-sync yes.";
 
 group! {
     /// Snapshots and the append-only file.

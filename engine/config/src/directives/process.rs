@@ -57,7 +57,8 @@ fn check_locale(name: &[u8]) -> Result<(), ConfigError> {
     match name {
         b"" | b"C" | b"POSIX" | b"C.UTF-8" | b"C.utf8" => Ok(()),
         _ => Err(ConfigError::Missing(
-            "Dovetail compares text by its bytes, in SORT and in scripts. Leave this setting out, or set it to C.",
+            "Dovetail always compares strings byte by byte, both in SORT and in scripts. Remove this setting, or set \
+             it to C.",
         )),
     }
 }

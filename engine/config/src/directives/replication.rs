@@ -8,9 +8,8 @@ use crate::directive::group;
 use crate::lists::ReplicaOf;
 use crate::setting::{Kind, OrAuto, Secret, Text};
 
-const REPLICAS_CONTINUE: &str = "A replica of Dovetail always continues when it cannot write its \
-    files, and logs the error. Leave this setting out, and watch rdb_last_bgsave_status and \
-    aof_last_write_status in INFO.";
+const REPLICAS_CONTINUE: &str = "A Dovetail replica that cannot write to disk always logs the error and keeps \
+    running. Remove this setting, and monitor rdb_last_bgsave_status and aof_last_write_status in INFO.";
 
 fn check_log_name(name: &[u8]) -> Result<(), ConfigError> {
     let fits = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');

@@ -4,8 +4,8 @@ use super::{LONG, int};
 use crate::choice::{Choice, OnSearchTimeout, Scorer, choice};
 use crate::directive::group;
 
-const NO_PARTIAL_RESULTS: &str = "A query that exceeds its timeout always fails, because a partial result would look like a \
-    complete one. Leave this setting out. For queries without a time limit, set search-timeout to 0.";
+const NO_PARTIAL_RESULTS: &str = "A query that times out always fails, because a partial result would look like a \
+    complete one. Remove this setting. To run queries without a time limit, set search-timeout to 0.";
 
 group! {
     /// The defaults and limits of search.

@@ -91,12 +91,12 @@ const ANY_ARGUMENTS: Kind = Kind::Checked {
     check: |_| Ok(()),
 };
 
-const NO_PRELOAD: &str = "Dovetail loads only its own files. Copy the snapshot or the log into `dir`, and leave this \
-    line out.";
-const NO_SECOND_CERTIFICATE: &str = "Dovetail has one certificate. Name the one that all clients accept in tls-cert-file, \
-    and leave this line out.";
-const NO_PEER_NAME: &str = "Dovetail compares certificates with the host that it connects to: use tls-check-hostnames yes \
-    instead.";
+const NO_PRELOAD: &str = "Dovetail loads data only from `dir`. Copy the snapshot or the AOF there, and remove this \
+    line.";
+const NO_SECOND_CERTIFICATE: &str = "Dovetail supports only one server certificate. Set tls-cert-file to one that \
+    all clients accept, and remove this line.";
+const NO_PEER_NAME: &str = "Dovetail can only check a certificate against the host that it connects to. Use \
+    tls-check-hostnames yes instead.";
 
 group! {
     /// Lines of configuration files that perform an action instead of setting a value.

@@ -5,9 +5,10 @@ use crate::directive::group;
 use crate::setting::{Kind, Text};
 
 const NO_DEFAULT_RESP: &str =
-    "Dovetail starts each client with RESP2. Leave this setting out, and send HELLO 3.";
+    "Every connection starts with RESP2. Remove this setting, and send HELLO 3 to switch to RESP3.";
 
-const NO_DEPRECATED_LUA: &str = "Dovetail lacks getfenv, setfenv and newproxy. Leave this setting out, and remove them from the scripts.";
+const NO_DEPRECATED_LUA: &str = "Dovetail does not provide getfenv, setfenv or newproxy. Remove this setting, and \
+    rewrite any scripts that use them.";
 
 group! {
     /// Directives for tests and debugging. CONFIG GET shows them by their exact name only.

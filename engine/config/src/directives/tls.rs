@@ -5,8 +5,8 @@ use crate::choice::{TlsAuthClients, TlsClientUser, choice};
 use crate::directive::group;
 use crate::setting::{Kind, Secret, Text};
 
-const NO_DH: &str = "Dovetail exchanges keys over elliptic curves (ECDHE), which need no parameter file. Leave this \
-    setting out.";
+const NO_DH: &str = "Dovetail uses elliptic-curve key exchange (ECDHE), which needs no parameter file. Remove this \
+    setting.";
 
 group! {
     /// Encrypted connections (TLS).

@@ -339,14 +339,14 @@ fn a_line_that_needs_a_missing_feature_is_an_error_with_advice() {
         (
             "RDB-DEL-SYNC-FILES yes",
             "RDB-DEL-SYNC-FILES yes",
-            "does not delete these snapshots",
+            "does not delete the snapshots",
             "repl-diskless-sync",
         ),
         (
             "tls-dh-params-file dh.pem",
             "tls-dh-params-file dh.pem",
-            "elliptic curves",
-            "Leave this setting out",
+            "elliptic-curve",
+            "Remove this setting",
         ),
     ] {
         let error = load(&format!("hz 20\n{line}\ntimeout 5")).unwrap_err();

@@ -103,9 +103,8 @@ impl Acceptor {
         let clients = server.clients.counted();
         let reserved = server.config.limits.maxclients_reserved;
         let line = format!(
-            "{clients} clients are connected, as many as maxclients allows. New ones are refused, except for \
-             {reserved} of this machine that may use commands such as INFO, CLIENT and CONFIG \
-             (maxclients-reserved)"
+            "{clients} clients are connected, as many as maxclients allows. New connections are refused, except for \
+             {reserved} local ones that can run commands such as INFO, CLIENT and CONFIG (maxclients-reserved)"
         );
         server.host.log(log_event::CLIENTS_LIMIT, &line);
     }

@@ -58,7 +58,7 @@ pub(super) fn check_input_limit(server: &mut ServerState, id: ConnId) {
     if held as u64 > limit {
         server.stats.add(Counter::QueryLimitCloses, 1);
         let reason =
-            format!("unfinished requests of {held} bytes are over client-query-buffer-limit");
+            format!("its {held} bytes of incomplete requests exceed client-query-buffer-limit");
         server.log_and_close(id, log_event::CLIENT_DROPPED, &reason);
     }
 }

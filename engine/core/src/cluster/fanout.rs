@@ -399,8 +399,8 @@ impl Fanouts {
         };
 
         let line = format!(
-            "Node {node} has got slots from this node, but not the definitions of search: {why}. \
-             Query each index once while another primary has it"
+            "Node {node} received slots from this node, but not the search index definitions: {why}. Query each \
+             index once while another primary still has it"
         );
         server.host.log(log_event::CLUSTER_HANDOVER_FAILED, &line);
     }

@@ -265,8 +265,8 @@ fn keep_foreign_keys(server: &mut ServerState, view: &ClusterView) {
     }
 
     let line = format!(
-        "This node has keys in {} hash slots that belong to other nodes. It keeps them, and marks the slots as \
-             arriving. redis-cli --cluster fix moves the keys to their owners",
+        "This node has keys in {} hash slots that belong to other nodes. It keeps the keys, and marks the slots as \
+         importing. Run 'redis-cli --cluster fix' to move the keys to their owners",
         foreign.len()
     );
     server.host.log(log_event::FOREIGN_KEYS, &line);

@@ -482,8 +482,9 @@ fn report_skipped_change(ctx: &mut ServerCtx<'_>, args: &Args<'_>, error: &CmdEr
     }
     ctx.server.replication.next_skip_log = ctx.now.monotonic.plus(SKIP_LOG_PAUSE);
     let line = format!(
-        "Skipping the command '{}' of MASTER, which fails here: {}. The data of this replica may differ, because \
-         replica-read-only or replica-ignore-maxmemory is off. unexpected_error_replies in INFO counts all such commands",
+        "Skipping the command '{}' from MASTER, which fails here: {}. This replica's data may differ from the \
+         primary's, because replica-read-only or replica-ignore-maxmemory is off. unexpected_error_replies in INFO \
+         counts all such commands",
         shown(args.get(0)),
         error_text(&error.line())
     );

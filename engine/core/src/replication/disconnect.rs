@@ -11,8 +11,8 @@ use crate::server_state::ServerState;
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::poller::Close;
 
-const NO_ROOM: &str = "The snapshot of the primary does not fit: memory is full, and the store takes no cold values. Raise \
-                       maxmemory or tiered-max-disk, or repair the disk. The pauses between attempts grow";
+const NO_ROOM: &str = "The primary's snapshot does not fit: memory is full, and the cold store accepts no more \
+    values. Raise maxmemory or tiered-max-disk, or repair the disk. Retrying with increasing delays";
 
 /// Why the connection to the primary was lost.
 pub(super) struct PrimaryLost {

@@ -61,8 +61,8 @@ pub(super) fn accept(server: &mut ServerState, unix_ms: u64) {
 
     if let Err(error) = store(server, unix_ms) {
         let line = format!(
-            "Can't record that MASTER has once dropped the end of its AOF: {error}. After a restart, this replica may \
-             refuse to follow it"
+            "Can't record that MASTER truncated its AOF: {error}. After a restart, this replica may refuse to follow \
+             it"
         );
         server.host.log(log_event::LOAD_NOTE, &line);
     }

@@ -288,11 +288,13 @@ pub(crate) fn note_overrun(server: &mut ServerState, id: ConnId) {
         .add(replica.clone(), server.now.monotonic)
         .as_secs()
     {
-        0 => "Its next attempt may keep more changes".to_owned(),
-        secs => format!("Its next attempt waits for {secs} s. Raise the limit, or write less"),
+        0 => "The next attempt will be allowed to buffer more".to_owned(),
+        secs => format!(
+            "The next attempt is delayed by {secs} s. Raise the limit, or reduce the write rate"
+        ),
     };
     let line = format!(
-        "The changes during the full resync of replica {replica} are over client-output-buffer-limit. {next}"
+        "The writes buffered during the full resync of replica {replica} exceed client-output-buffer-limit. {next}"
     );
     server.host.log(log_event::REPLICA_DROPPED, &line);
 }

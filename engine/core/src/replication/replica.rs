@@ -371,7 +371,7 @@ fn open_to_primary(server: &mut ServerState, target: Target) -> ConnectTicket {
 fn follow_link(server: &mut ServerState, links: &mut Links) {
     let Some((ticket, conn)) = links.connect_to_link(server) else {
         let line = format!(
-            "Unable to follow the log between the servers: the directive {LINK_HOST} names no server"
+            "Unable to follow the replication log: the directive {LINK_HOST} does not name a server"
         );
         on_primary_lost(server, &PrimaryLost::new(line));
         return;

@@ -67,7 +67,7 @@ fn begin_restart_check(server: &mut ServerState) {
     }
 
     if log != LogWait::Over {
-        let line = "Serving no data until the replication log has confirmed that they are current";
+        let line = "Not serving clients until the replication log confirms that this server's data is current";
         server
             .host
             .log(log_event::REPLICATION_LOG.at(LogLevel::Notice), line);
@@ -138,8 +138,8 @@ fn listen_to_log(server: &mut ServerState) {
     server.update_restriction();
 
     if server.replication.restriction == ReplicationRestriction::AwaitsLog {
-        let line = "The replication log has not confirmed that the data of this server are current: clients get errors. \
-                    INFO shows the reason as replication_log_problem. To serve these data anyway, send REPLICAOF NO ONE";
+        let line = "The replication log has not confirmed that this server's data is current, so clients get errors. \
+            See replication_log_problem in INFO for the reason. To serve the data anyway, send REPLICAOF NO ONE";
         server.host.log(log_event::RESTART_FENCED, line);
         server.clients.wake_postponed();
     }
@@ -181,8 +181,8 @@ fn accept_offer(server: &mut ServerState, offer: Offer) {
     server.host.log(log_event::RESTART_FENCED, &line);
 
     if has_new_data {
-        let line = "The writes that this server has accepted since its start are discarded in favor of those data. \
-                    min-replicas-to-write 1 refuses such writes";
+        let line = "The writes that this server has accepted since it started are discarded in favor of the \
+            recovered data. Set min-replicas-to-write 1 to refuse such writes";
         server.host.log(log_event::WRITES_MAY_BE_LOST, line);
     }
     server.update_restriction();
@@ -199,8 +199,8 @@ pub(super) fn report_conflict(ctx: &mut ServerCtx<'_>, address: &str) {
     replication.has_reported_conflict = true;
 
     let line = format!(
-        "{address} has data that this server has lost. But this server has already served clients, so both keep what \
-         they have. REPLICAOF {address} takes over the other data, if that is a primary"
+        "{address} has data that this server has lost. This server has already served clients, so both keep their \
+         own data. If {address} is a primary, REPLICAOF {address} replaces this server's data with a copy of it"
     );
     ctx.host.log(log_event::WRITES_MAY_BE_LOST, &line);
 
@@ -269,7 +269,8 @@ fn continue_recovery(server: &mut ServerState) {
             "The lost data could not be read from the replication log: comparing with it again";
         (log_event::RESTART_FENCED, line)
     } else if has_failed {
-        let line = "The lost data could not be copied: continuing as master without them. The other server keeps them";
+        let line = "The lost data could not be copied: continuing as master without it. The other server still has \
+            it";
         (log_event::WRITES_MAY_BE_LOST, line)
     } else {
         return;
@@ -299,8 +300,8 @@ fn continue_giving_way(server: &mut ServerState, since: Micros) {
         return;
     }
 
-    let line = "No replica has taken over in time: continuing as master without the data that this server has lost. The \
-                    replica keeps them";
+    let line = "No replica has taken over in time: continuing as master without the data that this server has lost. \
+        The replica still has it";
     server.host.log(log_event::WRITES_MAY_BE_LOST, line);
     server.replication.restart_check = None;
     server.update_restriction();

@@ -322,7 +322,7 @@ fn end_after_takeover(server: &mut ServerState, requests: &mut Requests) {
     let Some(ending) = server.shutdown.pending.take() else {
         return;
     };
-    let line = "A replica has taken over: the server can end.";
+    let line = "A replica has taken over, so the shutdown continues.";
     server.host.log(log_event::STOP_WAITS, line);
     resume_writes(&mut server.ctx(), WritePause::Shutdown);
     requests.resume_postponed(server);

@@ -264,9 +264,9 @@ fn an_engine_refuses_the_directives_that_its_options_cannot_carry_out() {
         ..EngineOptions::bare(FAMILIES, 1)
     };
     for (line, advice) in [
-        ("maxmemory 5mb", "Nothing counts the memory"),
-        ("appendonly yes", "stores nothing"),
-        ("save \"5 5\"", "stores nothing"),
+        ("maxmemory 5mb", "cannot measure its memory"),
+        ("appendonly yes", "has no persistence"),
+        ("save \"5 5\"", "has no persistence"),
         ("cluster-enabled yes", "no cluster bus"),
         ("tiered-store log", "no store for cold values"),
         ("replication-log nats://host:4222", "no replication link"),

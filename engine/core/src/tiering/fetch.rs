@@ -287,7 +287,7 @@ impl Fetching {
 }
 
 const REMEDY: &str =
-    "A restart or a replica has the value again if the server saves or replicates its data";
+    "If the server uses persistence or replication, a restart or a failover restores the value";
 
 /// Keeps memory within `maxmemory` by spilling, and makes the values of one command hot while all clients wait. Call
 /// it only if there is a tier.

@@ -65,8 +65,8 @@ pub trait Host:
         let cpus = self.cpus();
         if wanted > cpus {
             let line = format!(
-                "WARNING: io-threads is {wanted}, but the server may use only {cpus} CPUs. More threads \
-                 cannot help it; 'io-threads auto' chooses the number"
+                "WARNING: io-threads is {wanted}, but the server may use only {cpus} CPUs. The extra threads will \
+                 not make it faster. Set 'io-threads auto' to choose the number automatically"
             );
             self.log(log_event::TOO_MANY_THREADS, &line);
         }

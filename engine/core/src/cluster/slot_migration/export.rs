@@ -153,7 +153,7 @@ impl Export {
 
         let pause = server.now.monotonic.minus(self.machine.paused_at());
         let line = format!(
-            "{} slots have moved to node {}. Writes to them have waited for {} ms",
+            "{} slots have moved to node {}. Writes to them were paused for {} ms",
             self.slots().len(),
             self.target,
             pause.as_millis()

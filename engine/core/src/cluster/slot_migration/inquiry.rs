@@ -147,8 +147,8 @@ impl Inquiry {
         self.attempts += 1;
         if self.attempts == ATTEMPTS_UNTIL_WARNING {
             let line = format!(
-                "{} slots were offered to the shard of node {}, which does not say whether it has taken them. This \
-                 shard keeps their keys, but does not serve them. Start a majority of the nodes of that shard",
+                "{} slots were offered to the shard of node {}, which has not said whether it accepted them. This \
+                 shard keeps their keys, but does not serve them. Start a majority of the nodes in that shard",
                 self.offer.slots.len(),
                 self.offer.node
             );

@@ -200,7 +200,7 @@ fn take_step(server: &mut ServerState, step: Step) {
             return;
         }
         (Step::Found(epoch, members), _) if !awaits_log => {
-            let line = format!("This server has founded a shard with the members {members}");
+            let line = format!("Created a new shard with the members {members}");
             let shard = ShardId(server.rng.bits());
             quorum.voter.found(shard, epoch, members);
             line

@@ -378,7 +378,7 @@ fn check_overdue_rounds(server: &mut ServerState) {
     term.is_overdue = is_overdue;
 
     if is_overdue {
-        let line = "Too few replicas acknowledge: this primary refuses reads and writes";
+        let line = "Too few replicas are responding: this primary is refusing reads and writes";
         server.host.log(log_event::QUORUM_PROBLEM, line);
     } else {
         let line = "Enough replicas acknowledge again";
@@ -469,7 +469,7 @@ fn check_members(server: &mut ServerState) {
         && let Some(members) = marker.members.changed(copies, &working)
         && let Some(marker) = quorum.voter.next_marker()
     {
-        let line = format!("The members of this shard are {members} now");
+        let line = format!("The members of this shard are now {members}");
         server.host.log(log_event::QUORUM_CHANGED, &line);
         marker.members = members;
         term.members_end = None;
