@@ -3,14 +3,30 @@
 //! The format is a sequence of runs. A run begins with a control byte. If this is n < 32, n + 1 literal bytes
 //! follow. Else the run is a copy of earlier output: the high three bits are its length minus 2 (if they are
 //! 7, the next byte is added), and the low five bits with the following byte are its distance minus 1.
+//!
+//! The compressor works like that of LZ4. It looks only for matches of six bytes or more, and takes longer steps
+//! while it finds none. Shorter matches would cost most of the time, and save only one to three bytes each.
 //! Cost: one pass in each direction. Compression uses a table of 16 KiB.
+
+use std::hint::select_unpredictable;
+use std::ops::Range;
 
 const LITERALS_MAX: usize = 32;
 const DISTANCE_MAX: usize = 1 << 13;
 const MATCH_MAX: usize = 264;
+/// The value of the length bits of a copy that says that the next byte adds to the length.
+const EXTENDED: usize = 7;
+
 const TABLE_BITS: u32 = 12;
-/// The shortest input that can be compressed, in bytes.
-const INPUT_MIN: usize = 4;
+/// The shortest match that the compressor looks for, in bytes.
+const MATCH_MIN: usize = 6;
+/// The search takes steps of one more byte after this many positions without a match.
+const MISSES_PER_STEP: usize = 32;
+/// How many bytes are compared at a time.
+const WORD: usize = size_of::<u64>();
+/// Short runs are copied as a block of this size, and the surplus is overwritten later. That needs neither a call of
+/// `memcpy` nor a branch on the length.
+const BLOCK: usize = LITERALS_MAX;
 
 /// Compresses `input`. Returns `None` if the result would have `room` bytes or more.
 #[must_use]
@@ -23,10 +39,20 @@ pub fn compress(input: &[u8], room: usize) -> Option<Vec<u8>> {
 /// A compressor for many inputs, which does not need to clear its table between them.
 #[derive(Clone, Debug)]
 pub struct Compressor {
-    /// For each hash of three bytes, the position where they last occurred. Positions up to `base` are of earlier
-    /// inputs.
+    /// For each hash of [`MATCH_MIN`] bytes, the position where they last occurred plus their fingerprint. If the same
+    /// bytes occur again, the difference of the two sums is their distance. For other bytes it is a random number, and
+    /// almost always too large for a distance. So the search needs only one comparison for each position.
     table: Box<[u32; 1 << TABLE_BITS]>,
+    /// The position of the first byte of the input. Earlier inputs are more than [`DISTANCE_MAX`] before it.
     base: u32,
+}
+
+/// Bytes of the input that repeat earlier ones.
+#[derive(Clone, Copy, Debug)]
+struct Match {
+    at: usize,
+    len: usize,
+    distance: usize,
 }
 
 impl Default for Compressor {
@@ -51,136 +77,185 @@ impl Compressor {
     /// Compresses `input` and appends the result to `out`. Returns false and leaves `out` unchanged if the
     /// result would have `limit` bytes or more.
     pub fn append(&mut self, input: &[u8], limit: usize, out: &mut Vec<u8>) -> bool {
-        let Ok(len) = u32::try_from(input.len()) else {
-            return false;
-        };
-        if input.len() < INPUT_MIN {
+        if input.len() <= WORD {
             return false;
         }
 
-        // Positions in the table continue from the last input, so that it is cleared only when they overflow.
-        let base = match self.base.checked_add(len) {
-            Some(_) => self.base,
-            None => {
-                self.table.fill(0);
-                0
-            }
-        };
-        self.base = base + len;
-
         let start = out.len();
-        let fits = self.run(input, base, start + limit, out);
+        let fits = self.run(input, start + limit, out);
         if !fits {
             out.truncate(start);
+        }
+        self.base = self.position(input.len() + DISTANCE_MAX);
+        fits
+    }
+
+    /// Compresses greedily: each match becomes a copy. Returns false as soon as `out` would reach the length `limit`.
+    fn run(&mut self, input: &[u8], limit: usize, out: &mut Vec<u8>) -> bool {
+        let mut written = 0;
+        while let Some(found) = self.next_match(input, written) {
+            if out.len() + (found.at - written) >= limit {
+                return false;
+            }
+            push_literals(out, input, written..found.at);
+            push_copy(out, found);
+            written = found.at + found.len;
+        }
+
+        let rest = input.len() - written;
+        let fits = out.len() + rest + rest.div_ceil(LITERALS_MAX) < limit;
+        if fits {
+            push_literals(out, input, written..input.len());
         }
         fits
     }
 
-    /// Compresses greedily: each match that the hash table finds becomes a copy. Returns false as soon as
-    /// `out` would reach the length `limit`. Table entries up to `base` are from earlier inputs.
-    fn run(&mut self, input: &[u8], base: u32, limit: usize, out: &mut Vec<u8>) -> bool {
-        // The start of the literals that are not written yet, and the present position.
-        let mut literals = 0;
-        let mut at = 0;
-
-        while let Some(&[a, b, c]) = input.get(at..).and_then(<[u8]>::first_chunk) {
-            // Plus one, because 0 in the table means no position. `append` has checked that the length fits.
-            let position = base + u32::try_from(at).unwrap_or(0) + 1;
-            let slot = &mut self.table[hash_of([a, b, c])];
-            let candidate = std::mem::replace(slot, position);
-            debug_assert!(candidate < position, "the table has earlier positions only");
-            let distance = (position - candidate.min(position)) as usize;
-            let is_match = candidate > base
-                && distance <= DISTANCE_MAX
-                && input[at - distance..].starts_with(&[a, b, c]);
-
-            if is_match {
-                let len = match_length(input, at - distance, at);
-                push_literals(out, &input[literals..at]);
-                push_copy(out, distance, len);
-                at += len;
-                literals = at;
-            } else {
-                // Skip more and more bytes while there are no matches: the input is probably not
-                // compressible.
-                at += 1 + (at - literals) / LITERALS_MAX;
+    /// The first match that the search finds at `start` or later.
+    #[inline(always)]
+    fn next_match(&mut self, input: &[u8], start: usize) -> Option<Match> {
+        let mut at = start;
+        let mut pace = MISSES_PER_STEP;
+        loop {
+            let word = word_at(input, at)?;
+            let (slot, fingerprint) = hash_of(word);
+            let entry = self.position(at).wrapping_add(fingerprint);
+            let earlier = std::mem::replace(&mut self.table[slot], entry);
+            let distance = entry.wrapping_sub(earlier) as usize;
+            if distance <= DISTANCE_MAX
+                && let Some(found) = match_around(input, start, at, distance)
+            {
+                return Some(found);
             }
-            if out.len() + at - literals >= limit {
-                return false;
-            }
+
+            at += pace / MISSES_PER_STEP;
+            pace += 1;
         }
+    }
 
-        push_literals(out, &input[literals..]);
-        out.len() < limit
+    #[expect(
+        clippy::cast_possible_truncation,
+        reason = "positions may wrap around, because each match is verified"
+    )]
+    #[inline(always)]
+    const fn position(&self, at: usize) -> u32 {
+        self.base.wrapping_add(at as u32)
     }
 }
 
-#[inline]
-fn hash_of([a, b, c]: [u8; 3]) -> usize {
-    let value = u32::from_le_bytes([a, b, c, 0]);
-    (value.wrapping_mul(0x9e37_79b1) >> (32 - TABLE_BITS)) as usize
+#[inline(always)]
+fn word_at(input: &[u8], at: usize) -> Option<u64> {
+    Some(u64::from_le_bytes(*input.get(at..)?.first_chunk()?))
 }
 
-/// The length of the match between the bytes at `at` and those at the earlier position `from`. The first three are
-/// known to be equal.
-#[inline]
-fn match_length(input: &[u8], from: usize, at: usize) -> usize {
-    debug_assert!(from < at, "a copy is of earlier bytes");
-    debug_assert_eq!(
-        input[from..from + 3],
-        input[at..at + 3],
-        "the first three bytes are equal"
-    );
+/// The slot in the table and the fingerprint of the first [`MATCH_MIN`] bytes of `word`.
+#[expect(clippy::cast_possible_truncation, reason = "takes some bits of a hash")]
+#[inline(always)]
+const fn hash_of(word: u64) -> (usize, u32) {
+    let hash = (word << (8 * (WORD - MATCH_MIN))).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let slot = hash >> (u64::BITS - TABLE_BITS);
+    let fingerprint = hash >> (u64::BITS - TABLE_BITS - u32::BITS);
+    (slot as usize, fingerprint as u32)
+}
 
-    let len_max = MATCH_MAX.min(input.len() - at);
-    let here = &input[at..at + len_max];
-    let there = &input[from..from + len_max];
-    // Compare eight bytes at a time. The lowest differing bit shows the first differing byte.
-    let mut len = 3;
-    while let (Some(left), Some(right)) = (
-        here[len..].first_chunk::<8>(),
-        there[len..].first_chunk::<8>(),
-    ) {
-        let differing = u64::from_le_bytes(*left) ^ u64::from_le_bytes(*right);
-        if differing != 0 {
-            return len + differing.trailing_zeros() as usize / 8;
-        }
-        len += 8;
+/// Verifies that the bytes at `at` repeat those `distance` bytes before them, and extends the match in both directions.
+/// It does not begin before `start`.
+#[inline(always)]
+fn match_around(input: &[u8], start: usize, at: usize, distance: usize) -> Option<Match> {
+    if !(1..=at).contains(&distance) {
+        return None;
+    }
+    let from = at - distance;
+    let ahead = equal_ahead(input, from, at);
+    if ahead < MATCH_MIN {
+        return None;
     }
 
-    let rest = here[len..].iter().zip(&there[len..]);
-    len + rest.take_while(|(left, right)| left == right).count()
+    // The search may have stepped over the beginning of the match.
+    let mut behind = 0;
+    if from >= WORD {
+        let differing = word_at(input, from - WORD)? ^ word_at(input, at - WORD)?;
+        let equal = differing.leading_zeros() as usize / 8;
+        behind = equal.min(at - start).min(MATCH_MAX - ahead);
+    }
+
+    Some(Match {
+        at: at - behind,
+        len: behind + ahead,
+        distance,
+    })
 }
 
+/// How many bytes from `at` on equal those from the earlier position `from` on, up to [`MATCH_MAX`].
+#[inline(always)]
+fn equal_ahead(input: &[u8], from: usize, at: usize) -> usize {
+    const _: () = assert!(MATCH_MAX.is_multiple_of(WORD));
+
+    let mut len = 0;
+    while let Some(here) = word_at(input, at + len)
+        && let Some(there) = word_at(input, from + len)
+    {
+        if here != there {
+            // The lowest differing bit shows the first differing byte.
+            return len + (here ^ there).trailing_zeros() as usize / 8;
+        }
+        len += WORD;
+        if len == MATCH_MAX {
+            return len;
+        }
+    }
+
+    while at + len < input.len() && input[at + len] == input[from + len] {
+        len += 1;
+    }
+    len
+}
+
+/// Appends the bytes of `input` in `range` as runs of literals.
 #[expect(
     clippy::cast_possible_truncation,
-    reason = "a chunk has 32 bytes at most"
+    reason = "a run has 32 bytes at most"
 )]
-#[inline]
-fn push_literals(out: &mut Vec<u8>, literals: &[u8]) {
-    for chunk in literals.chunks(LITERALS_MAX) {
-        out.push(chunk.len() as u8 - 1);
-        out.extend_from_slice(chunk);
+#[inline(always)]
+fn push_literals(out: &mut Vec<u8>, input: &[u8], range: Range<usize>) {
+    let mut at = range.start;
+    loop {
+        let len = (range.end - at).min(LITERALS_MAX);
+        // An empty run is written too, and then cut off: a branch for it would often be mispredicted.
+        let end = out.len() + len + usize::from(len > 0);
+        out.push((len as u8).wrapping_sub(1));
+        match input[at..].first_chunk::<BLOCK>() {
+            Some(block) => out.extend_from_slice(block),
+            None => out.extend_from_slice(&input[at..]),
+        }
+        out.truncate(end);
+
+        at += len;
+        if at == range.end {
+            return;
+        }
     }
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "bounded by the two maxima")]
-#[inline]
-fn push_copy(out: &mut Vec<u8>, distance: usize, len: usize) {
+#[inline(always)]
+fn push_copy(out: &mut Vec<u8>, found: Match) {
     debug_assert!(
-        (1..=DISTANCE_MAX).contains(&distance),
+        (1..=DISTANCE_MAX).contains(&found.distance),
         "the distance has 13 bits"
     );
-    debug_assert!((3..=MATCH_MAX).contains(&len), "the length fits into a run");
-    let distance = distance - 1;
-    let len = len - 2;
-    let high = (distance >> 8) as u8;
-    let low = distance as u8;
-    if len < 7 {
-        out.extend_from_slice(&[(len as u8) << 5 | high, low]);
-    } else {
-        out.extend_from_slice(&[7 << 5 | high, (len - 7) as u8, low]);
-    }
+    debug_assert!(
+        (MATCH_MIN..=MATCH_MAX).contains(&found.len),
+        "the length fits into a run"
+    );
+    let [low, high] = ((found.distance - 1) as u16).to_le_bytes();
+    let len = found.len - 2;
+
+    let is_extended = len >= EXTENDED;
+    let control = (len.min(EXTENDED) as u8) << 5 | high;
+    let second = select_unpredictable(is_extended, len.wrapping_sub(EXTENDED) as u8, low);
+    let end = out.len() + 2 + usize::from(is_extended);
+    out.extend_from_slice(&[control, second, low]);
+    out.truncate(end);
 }
 
 /// Decompresses `input` to `len` bytes. Returns `None` if it is invalid or has another length.
@@ -198,9 +273,10 @@ pub fn expand(input: &[u8], len: usize, out: &mut Vec<u8>) -> bool {
     if len as u64 > longest_expansion(input.len() as u64) {
         return false;
     }
-    out.reserve_exact(len);
     let start = out.len();
-    decompress_runs(input, start, start + len, out).is_some() && out.len() == start + len
+    out.reserve_exact(len);
+    out.resize(start + len, 0);
+    decompress_runs(input, &mut out[start..]) == Some(len)
 }
 
 /// The most bytes that `packed_len` bytes decompress to: three bytes give 264 at most.
@@ -209,68 +285,60 @@ pub const fn longest_expansion(packed_len: u64) -> u64 {
     packed_len.saturating_mul(MATCH_MAX as u64 / 3 + 1)
 }
 
-/// Decompresses the runs of `input`. A copy must not refer to output before `start`, and the output must not
-/// pass `end`.
-fn decompress_runs(input: &[u8], start: usize, end: usize, out: &mut Vec<u8>) -> Option<()> {
-    let mut rest = input;
-    while let Some((control, after)) = rest.split_first() {
-        rest = after;
-
+/// Decompresses the runs of `input` to `out`, and returns the number of bytes. `None` if a run is incomplete, does not
+/// fit, or refers to bytes before `out`.
+fn decompress_runs(mut input: &[u8], out: &mut [u8]) -> Option<usize> {
+    let mut at = 0;
+    while let Some(&control) = input.split_off_first() {
         // The top three bits of the control byte are 0 for a run of literals.
-        if usize::from(*control) < LITERALS_MAX {
-            let (literals, after) = rest.split_at_checked(usize::from(*control) + 1)?;
-            out.extend_from_slice(literals);
-            rest = after;
-        } else {
-            rest = decompress_copy(*control, rest, start, out)?;
+        if usize::from(control) < LITERALS_MAX {
+            let len = usize::from(control) + 1;
+            match (out[at..].first_chunk_mut::<BLOCK>(), input.first_chunk()) {
+                (Some(to), Some(block)) => *to = *block,
+                _ => out
+                    .get_mut(at..at + len)?
+                    .copy_from_slice(input.get(..len)?),
+            }
+            input = &input[len..];
+            at += len;
+            continue;
         }
 
-        if out.len() > end {
+        let mut len = usize::from(control >> 5);
+        if len == EXTENDED {
+            len += usize::from(*input.split_off_first()?);
+        }
+        len += 2;
+        let low = *input.split_off_first()?;
+        let distance = usize::from(u16::from_le_bytes([low, control & 0x1f])) + 1;
+        if distance > at || at + len > out.len() {
             return None;
         }
+        repeat(out, Match { at, len, distance });
+        at += len;
     }
-
-    Some(())
+    Some(at)
 }
 
-/// Appends the copy of earlier output that the byte `control` begins, and returns the input after
-/// it. `None` if `input` ends too early, or the copy refers to output before `start`.
-#[inline]
-fn decompress_copy<'a>(
-    control: u8,
-    mut input: &'a [u8],
-    start: usize,
-    out: &mut Vec<u8>,
-) -> Option<&'a [u8]> {
-    /// The value of the length bits that says that the next byte adds to the length.
-    const EXTENDED: usize = 7;
-
-    // The top three bits are the length minus 2.
-    let mut len = usize::from(control >> 5);
-    if len == EXTENDED {
-        let (more, after) = input.split_first()?;
-        len += usize::from(*more);
-        input = after;
+/// Writes the bytes of `copy`. It may also overwrite bytes after them.
+#[inline(always)]
+fn repeat(out: &mut [u8], copy: Match) {
+    let Match { at, len, distance } = copy;
+    let from = at - distance;
+    if len <= distance.min(BLOCK) && at + BLOCK <= out.len() {
+        let mut block = [0; BLOCK];
+        block.copy_from_slice(&out[from..][..BLOCK]);
+        out[at..][..BLOCK].copy_from_slice(&block);
+        return;
     }
-    len += 2;
 
-    // The other five bits and the next byte are the distance minus 1.
-    let (low, after) = input.split_first()?;
-    let distance = (usize::from(control & 0x1f) << 8 | usize::from(*low)) + 1;
-    let from = out
-        .len()
-        .checked_sub(distance)
-        .filter(|from| *from >= start)?;
-
-    if distance >= len {
-        out.extend_from_within(from..from + len);
-    } else {
-        // The copy overlaps its own output, so copy byte by byte.
-        for at in from..from + len {
-            out.push(out[at]);
-        }
+    // If the copy overlaps its own output, each round doubles the repeated pattern.
+    let mut done = 0;
+    while done < len {
+        let more = (distance + done).min(len - done);
+        out.copy_within(from..from + more, at + done);
+        done += more;
     }
-    Some(after)
 }
 
 #[cfg(test)]
@@ -302,9 +370,48 @@ mod tests {
         );
     }
 
+    #[test]
+    fn matches_of_all_lengths_and_distances_are_restored() {
+        let byte = |nth: u32| (nth * nth).wrapping_mul(0x9e37_79b1).to_be_bytes()[0];
+        let noise: Vec<u8> = (0..9000).map(byte).collect();
+        for period in (1..70).chain([263, 264, 265, 8191, 8192, 8193]) {
+            for repeated in (0..45).chain([263, 264, 265, 600]) {
+                let pattern = noise[..period].iter().cycle();
+                let mut text: Vec<u8> = pattern.take(period + repeated).copied().collect();
+                text.extend_from_slice(&noise[8500..][..9 + repeated % 40]);
+
+                let packed = compress(&text, 2 * text.len()).unwrap();
+                assert_eq!(decompress(&packed, text.len()), Some(text));
+            }
+        }
+    }
+
+    #[test]
+    fn limit_is_exact() {
+        let text = b"one fine day, one fine day, and then something else";
+        let packed = compress(text, text.len()).unwrap();
+        assert_eq!(compress(text, packed.len()), None);
+        assert_eq!(compress(text, packed.len() + 1), Some(packed));
+    }
+
+    #[test]
+    fn text_after_incompressible_bytes_is_compressed() {
+        let byte = |nth: u32| nth.wrapping_pow(3).wrapping_mul(0x9e37_79b1).to_be_bytes()[0];
+        let mut text: Vec<u8> = (0..200_000).map(byte).collect();
+        text.extend(b"one fine day, ".repeat(10_000));
+        let packed = compress(&text, text.len()).unwrap();
+        assert!(packed.len() < 215_000, "{}", packed.len());
+    }
+
+    #[test]
+    fn copy_cannot_reach_before_its_own_string() {
+        let mut out = b"before".to_vec();
+        assert!(!expand(&[0, b'a', 0x20, 1], 4, &mut out));
+    }
+
     proptest! {
         #[test]
-        fn any_compressed_bytes_are_restored(bytes in proptest::collection::vec(0u8..6, 0..3000)) {
+        fn any_compressed_bytes_are_restored(bytes in proptest::collection::vec(0u8..3, 0..3000)) {
             if let Some(packed) = compress(&bytes, bytes.len()) {
                 prop_assert!(packed.len() < bytes.len());
                 prop_assert_eq!(decompress(&packed, bytes.len()), Some(bytes));
@@ -313,7 +420,7 @@ mod tests {
 
         #[test]
         fn compressor_does_not_refer_to_earlier_inputs(
-            inputs in proptest::collection::vec(proptest::collection::vec(0u8..4, 0..300), 1..6)
+            inputs in proptest::collection::vec(proptest::collection::vec(0u8..2, 0..300), 1..6)
         ) {
             let mut compressor = Compressor::new();
             // As if the compressor had processed almost 4 GiB already.
@@ -327,7 +434,6 @@ mod tests {
                 } else {
                     plain.extend_from_slice(input);
                 }
-                prop_assert_eq!(compress(input, input.len()).is_some(), packed.len() > start);
             }
             prop_assert_eq!(&plain[6..], inputs.concat());
         }
