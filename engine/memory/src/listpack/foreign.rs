@@ -113,7 +113,11 @@ fn element(bytes: &[u8]) -> Result<(Item<'_>, usize), Unreadable> {
     // The element ends with its length again, for reading backwards.
     let (back, width) = back_of(len);
     let width = usize::from(width);
-    if after.get(..width) != Some(&back[..width]) {
+    let is_repeated = match after.get(..width) {
+        Some([only]) => *only == back[0],
+        stored => stored == Some(&back[..width]),
+    };
+    if !is_repeated {
         return Err(Unreadable::Back);
     }
     Ok((step(bytes).0, len + width))

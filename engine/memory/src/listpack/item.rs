@@ -81,9 +81,35 @@ impl<'a> Encoded<'a> {
         let head_len = usize::from(self.head_len);
         let back_len = usize::from(self.back_len);
         let text_end = head_len + self.text.len();
-        to[..head_len].copy_from_slice(&self.head[..head_len]);
-        to[head_len..text_end].copy_from_slice(self.text);
-        to[text_end..].copy_from_slice(&self.back[..back_len]);
+
+        // Most heads and back-lengths have one byte, which is not worth a call of `memcpy`.
+        match &mut to[..head_len] {
+            [only] => *only = self.head[0],
+            head => head.copy_from_slice(&self.head[..head_len]),
+        }
+        if !self.text.is_empty() {
+            to[head_len..text_end].copy_from_slice(self.text);
+        }
+        match &mut to[text_end..] {
+            [only] => *only = self.back[0],
+            back => back.copy_from_slice(&self.back[..back_len]),
+        }
+    }
+
+    /// Appends the element to `out`. It does not update the count of a listpack there.
+    #[inline(always)]
+    pub fn append_to(&self, out: &mut Vec<u8>) {
+        // Copies of a constant size need no call of `memcpy`. Their surplus is cut off.
+        let head_end = out.len() + usize::from(self.head_len);
+        out.extend_from_slice(&self.head);
+        out.truncate(head_end);
+        if !self.text.is_empty() {
+            out.extend_from_slice(self.text);
+        }
+
+        let end = out.len() + usize::from(self.back_len);
+        out.extend_from_slice(&self.back);
+        out.truncate(end);
     }
 
     /// Whether `bytes` begin with this encoded element. A search uses it to compare without decoding.
@@ -131,8 +157,8 @@ fn int_head(value: i64, head: &mut [u8; 9]) -> u8 {
     };
 
     head[0] = code;
-    head[1..=width].copy_from_slice(&value.to_le_bytes()[..width]);
-    width as u8 + 1
+    head[1..].copy_from_slice(&value.to_le_bytes());
+    width + 1
 }
 
 #[expect(

@@ -154,7 +154,7 @@ impl Node {
             IdStep::between(last, id)
         };
         let fields = texts.len() as u64 / 2;
-        let values = texts.clone().skip(1).step_by(2);
+        let values = values_in(texts.clone());
 
         let mut data = std::mem::take(&mut self.data).into_vec();
         // Reserve the exact size, because many streams have only one entry. The allocator extends most blocks in
@@ -190,8 +190,8 @@ impl Node {
     /// share.
     pub(super) fn start<'w>(&mut self, strings: impl ExactSizeIterator<Item = &'w [u8]> + Clone) {
         let fields = strings.len() as u64 / 2;
-        let names = strings.clone().step_by(2);
-        let values = strings.skip(1).step_by(2);
+        let names = EveryOther(strings.clone());
+        let values = values_in(strings);
         let texts: usize = names.clone().map(text_len).sum();
         let bytes = BEGIN_BYTES + number::len(fields) + texts + length_bytes(values.clone());
 
@@ -229,14 +229,14 @@ impl Node {
         let fields = texts.len() as u64 / 2;
         // Besides its texts, an entry has flags, two numbers for its id, and (unless it shares the
         // names) its field count. It ends with the number of these `elements`.
-        let (skipped, count, elements) = if has_shared_names {
-            (1, 0, fields + 3)
+        let text_item_bytes = |text| item_bytes(item_of(text));
+        let (count, texts, elements): (usize, usize, u64) = if has_shared_names {
+            (0, values_in(texts).map(text_item_bytes).sum(), fields + 3)
         } else {
-            (0, item_bytes(int(fields)), 2 * fields + 4)
+            let texts = texts.map(text_item_bytes).sum();
+            (item_bytes(int(fields)), texts, 2 * fields + 4)
         };
 
-        let texts = texts.skip(skipped).step_by(1 + skipped);
-        let texts: usize = texts.map(|text| item_bytes(item_of(text))).sum();
         let flags = item_bytes(Item::Int(0));
         let id = item_bytes(int(id.ms.wrapping_sub(self.first.ms)))
             + item_bytes(int(id.seq.wrapping_sub(self.first.seq)));
@@ -250,11 +250,11 @@ impl Node {
         if take(&mut shared) != texts.len() as u64 / 2 {
             return Shared::Nothing;
         }
-        let mut names = texts.clone().step_by(2);
+        let mut names = EveryOther(texts.clone());
         if !names.all(|name| take_text(&mut shared) == name) {
             return Shared::Nothing;
         }
-        let mut values = texts.skip(1).step_by(2);
+        let mut values = values_in(texts);
         if values.all(|value| take(&mut shared) == value.len() as u64) {
             Shared::NamesAndLengths
         } else {
@@ -450,6 +450,7 @@ pub(super) fn int(value: u64) -> Item<'static> {
     Item::Int(value.cast_signed())
 }
 
+#[inline]
 fn item_bytes(item: Item<'_>) -> usize {
     Encoded::new(item).len()
 }
@@ -467,6 +468,28 @@ enum Shared {
     NamesAndLengths,
     Names,
     Nothing,
+}
+
+/// The first, third, fifth and so on of some texts. `step_by` would cost several function calls for each field.
+#[derive(Clone, Debug)]
+struct EveryOther<I>(I);
+
+impl<I: Iterator> Iterator for EveryOther<I> {
+    type Item = I::Item;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<Self::Item> {
+        let text = self.0.next()?;
+        self.0.next();
+        Some(text)
+    }
+}
+
+/// The values among `texts`, in which names and values alternate.
+#[inline(always)]
+fn values_in<I: Iterator>(mut texts: I) -> EveryOther<I> {
+    texts.next();
+    EveryOther(texts)
 }
 
 fn text_bytes<'w>(texts: impl Iterator<Item = &'w [u8]>) -> usize {

@@ -106,10 +106,11 @@ fn write_listpack(node: &Node, out: &mut Vec<u8>) {
 }
 
 fn push_item(out: &mut Vec<u8>, item: Item<'_>) {
-    let element = Encoded::new(item);
-    let at = out.len();
-    out.resize(at + element.len(), 0);
-    element.write(&mut out[at..]);
+    match item {
+        // The flags, the sequence number and the element count of most entries.
+        Item::Int(small @ 0..=0x7f) => out.extend_from_slice(&[small.to_le_bytes()[0], 1]),
+        _ => Encoded::new(item).append_to(out),
+    }
 }
 
 /// A field name or value that was read from the listpack of a stream node.
@@ -127,6 +128,7 @@ impl<'a> Text<'a> {
         }
     }
 
+    #[inline]
     fn as_bytes(&self) -> &[u8] {
         match self {
             Self::Int(digits) => digits.as_bytes(),
