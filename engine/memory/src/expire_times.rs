@@ -17,12 +17,12 @@ use std::ptr::NonNull;
 
 use crate::entry_ref::EntryRef;
 use crate::expire_time_queues::{ExpireTimeQueues, REBUILT_PER_CHANGE, STEPS_PER_LOOKUP, Search};
-use crate::hash::{mix, scaled};
+use crate::hash::{Probe, mix, scaled};
 use crate::prefetch;
 use crate::radix_queue::{ItemPosition, Locator};
 use crate::record::EXPIRE_TIME_MARK;
 use crate::slab::EntryId;
-use crate::table::{NewKeys, Position, Table};
+use crate::table::{Among, NewKeys, Position, Table};
 
 /// How many expired items are taken from the queue together, so that their cache misses overlap.
 const PREFETCHED_MAX: usize = 16;
@@ -30,6 +30,12 @@ const PREFETCHED_MAX: usize = 16;
 const DRAWS: u64 = 16;
 /// If at least one key in this many has a TTL, sampling draws from the table instead of the queue.
 const DENSE_SHARE: usize = 2;
+/// The same for a run of samples. The records of a run are prefetched, so it pays to read more of them in vain.
+const RUN_SHARE: usize = 8;
+/// How many random items of the queue are looked up together, so that their cache misses overlap.
+const DRAWN_MAX: usize = 16;
+/// A rebuild prefetches the buckets of the item that it will move this many items later.
+const REBUILD_AHEAD: usize = 8;
 
 /// The result of choosing a random entry with a TTL.
 pub(crate) enum Drawn {
@@ -137,6 +143,9 @@ impl ExpireTimes {
             && let Some(locator) = self.queues.old.take_any()
         {
             *steps -= 1;
+            if let Some(later) = self.queues.old.upcoming(REBUILD_AHEAD) {
+                table.prefetch_home_of(later);
+            }
             table.each_located_mut(locator, |table, segment, pos| {
                 let id = segment.slot(pos).id();
                 let word = table.record(id).expire_time_word();
@@ -305,6 +314,73 @@ impl ExpireTimes {
         }
 
         (1..=DRAWS).find_map(|draw| with_ttl_at(table, self.sample_item(mix(random, draw))?))
+    }
+
+    /// How many adjacent entries of the table have `count` entries with a TTL among them, on average. `None` if so few
+    /// entries have a TTL that the queue is cheaper.
+    #[inline]
+    pub(crate) fn run_len<T>(&self, table: &Table<T>, count: usize) -> Option<usize> {
+        let is_dense = self.count > 0 && self.count >= table.len() / RUN_SHARE;
+        is_dense.then(|| count.saturating_mul(table.len()).div_ceil(self.count))
+    }
+
+    /// Calls `visit` for `count` random entries with a TTL on average, and possibly for none.
+    pub(crate) fn sample_run<T>(
+        &self,
+        table: &Table<T>,
+        random: u64,
+        count: usize,
+        visit: &mut dyn FnMut(Locator, EntryRef<'_, T>),
+    ) {
+        // The length of the run is fixed in advance. If it went on until it had `count` entries with a TTL, an entry
+        // after many others without one would be sampled more often.
+        if let Some(len) = self.run_len(table, count) {
+            table.sample_run(random, len, &mut |locator, entry| {
+                if entry.expire_time().is_some() {
+                    visit(locator, entry);
+                }
+            });
+        } else if self.count > 0 {
+            self.sample_queue(table, random, count, visit);
+        }
+    }
+
+    /// Like [`Self::sample_run`], with entries from random items of the queue.
+    fn sample_queue<T>(
+        &self,
+        table: &Table<T>,
+        random: u64,
+        count: usize,
+        visit: &mut dyn FnMut(Locator, EntryRef<'_, T>),
+    ) {
+        // Draw more items than samples are wanted, because some are outdated.
+        let items = self.queues.len() + self.prefetched.len();
+        let draws = count.saturating_mul(items).div_ceil(self.count) as u64;
+        let draws = draws.min(DRAWS.saturating_mul(count as u64));
+        let mut locators = (1..=draws).filter_map(|draw| self.sample_item(mix(random, draw)));
+
+        loop {
+            let mut drawn = [None; DRAWN_MAX];
+            for slot in &mut drawn {
+                let Some(locator) = locators.next() else {
+                    break;
+                };
+                table.prefetch_bucket_of(Probe::of_locator(locator));
+                *slot = Some(locator);
+            }
+            for &locator in drawn.iter().flatten() {
+                table.prefetch_record_of(Probe::of_locator(locator));
+            }
+            for &locator in drawn.iter().flatten() {
+                if let Some(entry) = table.find_at(locator, Among::WithTtl) {
+                    visit(locator, entry);
+                }
+            }
+
+            if drawn[DRAWN_MAX - 1].is_none() {
+                return;
+            }
+        }
     }
 
     /// Removes the item of the last sample, if its key is gone. Call it after an eviction: a popular key soon comes back,

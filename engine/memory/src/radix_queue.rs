@@ -373,10 +373,22 @@ impl RadixQueue {
 
     /// Removes any item, without redistributing others.
     pub fn take_any(&mut self) -> Option<Locator> {
+        self.pop(self.last_bucket()?).map(locator)
+    }
+
+    /// The item that [`Self::take_any`] will return after `skipped` others, if they are all in one bucket.
+    pub(crate) fn upcoming(&self, skipped: usize) -> Option<Locator> {
+        let at = self.last_bucket()?;
+        let len = self.levels[at.level].buckets[at.bucket].len;
+        let index = len.checked_sub(skipped + 1)?;
+        self.item_at(ItemPosition { at, index })
+    }
+
+    fn last_bucket(&self) -> Option<BucketPosition> {
         let level = self.levels.iter().rposition(|level| level.len > 0)?;
         let bits = self.levels[level].occupied;
         let bucket = index(u64::from(u64::BITS - 1 - bits.leading_zeros()));
-        self.pop(BucketPosition { level, bucket }).map(locator)
+        Some(BucketPosition { level, bucket })
     }
 
     /// A random item, uniformly distributed.

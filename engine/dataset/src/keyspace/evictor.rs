@@ -183,9 +183,46 @@ struct EvictableKeys<'a> {
 }
 
 impl EvictableKeys<'_> {
-    fn candidate(&self, entry: EntryRef<'_, Value>, key: Locator) -> Option<Candidate> {
-        let is_evictable = self.among != Among::WithTtl || entry.expire_time().is_some();
-        is_evictable.then(|| candidate(self.access, entry, key, self.weighs))
+    /// The keys among which to search. If all keys have a TTL, a `volatile-*` policy need not read their records to
+    /// find that out, which saves a cache miss for each key.
+    #[inline]
+    fn among(&self) -> Among {
+        if self.among == Among::WithTtl && self.store.with_ttl() == self.store.len() {
+            Among::All
+        } else {
+            self.among
+        }
+    }
+
+    /// Returns the random number for a run of samples. Those of the next two runs are drawn in advance, so that they
+    /// can be prefetched.
+    #[inline]
+    fn next_run(&self) -> u64 {
+        let [soon, later] = self.next_samples;
+        soon.replace(later.replace(self.access.bits()))
+    }
+
+    /// Calls `visit` with about `count` random keys that have a TTL.
+    fn sample_run_with_ttl(&mut self, count: usize, visit: &mut dyn FnMut(Candidate)) {
+        let mut is_empty = true;
+        let random = self.next_run();
+        self.store
+            .sample_run_with_ttl(random, count, &mut |key, entry| {
+                is_empty = false;
+                visit(candidate(self.access, entry, key, self.weighs));
+            });
+
+        let [soon, later] = self.next_samples;
+        self.store
+            .prefetch_runs_with_ttl(soon.get(), later.get(), count);
+
+        // A policy that has got no key could conclude that there is none.
+        if is_empty
+            && count > 0
+            && let Some(single) = self.sample()
+        {
+            visit(single);
+        }
     }
 }
 
@@ -228,7 +265,8 @@ impl Candidates for EvictableKeys<'_> {
     }
 
     fn find(&self, key: Locator) -> Option<Candidate> {
-        self.candidate(self.store.find_at(key, self.among)?, key)
+        let entry = self.store.find_at(key, self.among())?;
+        Some(candidate(self.access, entry, key, self.weighs))
     }
 
     fn prefetch_next(&self, soon: Locator, later: Locator) {
@@ -252,18 +290,18 @@ impl Candidates for EvictableKeys<'_> {
                 return found;
             }
         }?;
-        self.candidate(entry, locator(self.hasher, entry))
+        let key = locator(self.hasher, entry);
+        Some(candidate(self.access, entry, key, self.weighs))
     }
 
-    /// Calls `visit` with up to `count` random keys.
+    /// Calls `visit` with about `count` random keys.
     fn sample_run(&mut self, count: u32, visit: &mut dyn FnMut(Candidate)) {
-        if self.among == Among::WithTtl {
-            let count = count.min(SAMPLES_MAX);
-            (0..count).map_while(|_| self.sample()).for_each(visit);
+        if self.among() == Among::WithTtl {
+            self.sample_run_with_ttl(count.min(SAMPLES_MAX) as usize, visit);
             return;
         }
 
-        let store = &mut *self.store;
+        let store = &*self.store;
         let access = self.access;
         let weighs = self.weighs;
         if self.among == Among::Movable {
@@ -278,12 +316,10 @@ impl Candidates for EvictableKeys<'_> {
             return;
         }
 
-        // The positions of the next two runs are drawn in advance, so that they can be prefetched.
-        let [soon, later] = self.next_samples;
-        let random = soon.replace(later.replace(access.bits()));
-        store.sample_run(random, count as usize, &mut |key, entry| {
+        store.sample_run(self.next_run(), count as usize, &mut |key, entry| {
             visit(candidate(access, entry, key, weighs));
         });
+        let [soon, later] = self.next_samples;
         self.store.prefetch_run_marks(soon.get());
         self.store.prefetch_run(later.get());
     }
@@ -602,7 +638,7 @@ impl Db {
 
         // Remember the victim's present state, so that the next call can tell whether it was used.
         if let Pick::Victim(victim) = pick
-            && let Some(entry) = keys.store.find_at(victim.key, keys.among)
+            && let Some(entry) = keys.store.find_at(victim.key, keys.among())
         {
             entry.prefetch();
             if !evictor.offers_refused {

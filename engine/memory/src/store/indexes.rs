@@ -6,6 +6,7 @@ use crate::expire_time_queues::Search;
 use crate::expire_times::Drawn;
 use crate::groups::Groups;
 use crate::inner_expire_times::Earliest;
+use crate::radix_queue::Locator;
 
 /// The result of [`Store::remove_due`].
 #[derive(Debug)]
@@ -109,6 +110,28 @@ impl<T> Store<T> {
     /// every attempt hits an outdated item of the queue.
     pub fn sample_with_ttl(&self, random: u64) -> Option<EntryRef<'_, T>> {
         self.expire_times.sample(&self.table, random)
+    }
+
+    /// Calls `visit` for `count` random entries with a TTL on average, and possibly for none. That is several times as
+    /// fast as single samples. If many entries have a TTL, these are the ones in a [run](crate::Table::sample_run).
+    pub fn sample_run_with_ttl(
+        &self,
+        random: u64,
+        count: usize,
+        visit: &mut dyn FnMut(Locator, EntryRef<'_, T>),
+    ) {
+        self.expire_times
+            .sample_run(&self.table, random, count, visit);
+    }
+
+    /// Prefetches for two later calls of [`Self::sample_run_with_ttl`]: the records for the random number `soon`, and
+    /// the buckets for `later`.
+    pub fn prefetch_runs_with_ttl(&self, soon: u64, later: u64, count: usize) {
+        if let Some(len) = self.expire_times.run_len(&self.table, count) {
+            self.table.prefetch_run_marks(soon);
+            self.table.prefetch_run_records(soon, len);
+            self.table.prefetch_run(later);
+        }
     }
 
     /// The number of entries whose tag says that elements of their value have TTLs.

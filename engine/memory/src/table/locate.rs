@@ -89,7 +89,7 @@ impl<T> Table<T> {
     }
 
     #[inline]
-    fn prefetch_bucket_of(&self, probe: Probe) {
+    pub(crate) fn prefetch_bucket_of(&self, probe: Probe) {
         if let Some(segment) = self.directory.segment(probe) {
             let (bucket, access_clock) = segment.lines(probe);
             line(bucket);
@@ -113,8 +113,15 @@ impl<T> Table<T> {
         self.prefetch_record_of(Probe::of_locator(soon));
     }
 
+    /// Prefetches the buckets that [`Self::each_located`] reads.
+    pub(crate) fn prefetch_home_of(&self, locator: Locator) {
+        if let Some((segment, _)) = self.directory.at(locator.prefix()) {
+            segment.prefetch_home(locator.home());
+        }
+    }
+
     #[inline]
-    fn prefetch_record_of(&self, probe: Probe) {
+    pub(crate) fn prefetch_record_of(&self, probe: Probe) {
         if let Some(segment) = self.directory.segment(probe)
             && let Some(pos) = segment.find(probe, |_| true)
         {

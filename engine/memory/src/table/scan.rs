@@ -180,6 +180,11 @@ impl<T> Table<T> {
         }
     }
 
+    /// Second step of prefetching for a caller of `sample_run` that reads the records of its `count` entries.
+    pub(crate) fn prefetch_run_records(&self, random: u64, count: usize) {
+        self.sample_run(random, count, &mut |_, entry| entry.prefetch());
+    }
+
     /// A random segment that is not empty. Its probability is about its share of the keys.
     fn draw_segment(&self, random: u64) -> Option<&Segment> {
         if self.is_empty() {

@@ -166,6 +166,44 @@ fn samples_find_all_entries_with_an_expire_time() {
 }
 
 #[test]
+fn runs_sample_keys_with_a_ttl_evenly_however_few_they_are() {
+    const WITH_TTL: usize = 400;
+    const RUNS: usize = 12_000;
+    const SAMPLES: usize = 5;
+
+    // The first three take runs of the table, and the last one items of the queue.
+    for keys_per_ttl in [1, 2, 8, 30] {
+        let mut store = new_store::<()>();
+        for n in 0..2 * WITH_TTL * keys_per_ttl {
+            put(&mut store, n, (n % keys_per_ttl == 0).then_some(1000));
+        }
+        // This leaves outdated items in the queue.
+        (WITH_TTL * keys_per_ttl..store.len()).for_each(|n| remove(&mut store, n));
+
+        let mut seen = BTreeMap::new();
+        for random in (0..RUNS as u64).map(mixed) {
+            store.prefetch_runs_with_ttl(random, random, SAMPLES);
+            store.sample_run_with_ttl(random, SAMPLES, &mut |locator, entry| {
+                assert_eq!(locator, Store::<()>::locator(hash(entry.key())));
+                assert!(entry.expire_time().is_some());
+                *seen.entry(locator).or_insert(0_usize) += 1;
+            });
+        }
+
+        let expected = RUNS * SAMPLES / WITH_TTL;
+        let is_usual = |times: &&usize| (expected / 2..2 * expected).contains(*times);
+        let usual = seen.values().filter(is_usual).count();
+        let total: usize = seen.values().sum();
+        assert_eq!(seen.len(), WITH_TTL, "{keys_per_ttl}");
+        assert!(usual >= WITH_TTL * 85 / 100, "{keys_per_ttl}: {usual}");
+        assert!(
+            total.abs_diff(RUNS * SAMPLES) < RUNS / 2,
+            "{keys_per_ttl}: {total}"
+        );
+    }
+}
+
+#[test]
 fn a_key_that_was_often_evicted_is_sampled_like_any_other() {
     const WITH_TTL: usize = 100;
     const POPULAR: usize = 0;
