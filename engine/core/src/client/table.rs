@@ -471,6 +471,19 @@ impl Clients {
         all
     }
 
+    /// Those of [`Self::in_order`] whose CLIENT ID is in `client_ids`, which must be sorted. The other connections are
+    /// not visited.
+    pub(super) fn with_client_ids(&self, client_ids: &[u64]) -> impl Iterator<Item = &Conn> {
+        // The connection to the primary is not in the index.
+        let primary = self.get(PRIMARY).filter(|conn| conn.session.is_primary());
+        client_ids
+            .iter()
+            .filter_map(move |&client_id| match self.find(client_id) {
+                Some(id) => self.get(id),
+                None => primary.filter(|conn| conn.session.client_id == client_id),
+            })
+    }
+
     /// Whether CLIENT PAUSE is in effect, or an operation such as FAILOVER pauses writes.
     #[must_use]
     #[inline]

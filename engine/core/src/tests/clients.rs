@@ -162,6 +162,23 @@ fn a_killed_client_receives_no_further_messages() {
 }
 
 #[test]
+fn clients_named_by_id_are_listed_once_and_must_match_the_other_filters() {
+    let mut rig = Rig::new();
+    let [one, two, _] = [(); 3].map(|()| rig.connect());
+    rig.run(two, &["CLIENT SETNAME two"]);
+    let mut listed = |filters: &str| {
+        let text = rig.run(one, &[&format!("CLIENT LIST {filters}")]);
+        let ids = text.lines().filter_map(|line| line.strip_prefix("id="));
+        ids.map(|rest| &rest[..1]).collect::<String>()
+    };
+
+    assert_eq!(listed("ID 3 99 1 3"), "13");
+    assert_eq!(listed("ID 1 2 NAME two"), "2");
+    assert_eq!(listed("ID 1 2 3 NOT-ID 2"), "13");
+    assert_eq!(listed("NOT-ID 1"), "23");
+}
+
+#[test]
 fn a_client_that_kills_itself_gets_its_reply() {
     let mut rig = Rig::new();
     let one = rig.connect();

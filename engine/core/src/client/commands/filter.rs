@@ -105,10 +105,19 @@ impl<'a> Filter<'a> {
         for (mut ids, negated) in [(wanted_ids, false), (excluded_ids, true)] {
             if !ids.is_empty() {
                 ids.sort_unstable();
+                ids.dedup();
                 tests.push((Test::Ids(ids), negated));
             }
         }
         Ok(Self { tests, skip_me })
+    }
+
+    /// The values of the condition ID in ascending order, if the filter has that condition.
+    pub(super) fn client_ids(&self) -> Option<&[u64]> {
+        self.tests.iter().find_map(|condition| match condition {
+            (Test::Ids(ids), false) => Some(ids.as_slice()),
+            _ => None,
+        })
     }
 
     /// Whether `conn` matches the filter. `me` is the connection that sent the command.

@@ -4,6 +4,7 @@ mod filter;
 mod modes;
 
 use super::close::kill_client;
+use super::connection::Conn;
 use super::describe;
 use super::pause::{Pause, PauseScope, set_client_pause};
 use super::session::SessionFlags;
@@ -195,7 +196,14 @@ fn kill(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 /// The connections that match a filter, oldest first.
 fn matching(ctx: &ServerCtx<'_>, filter: &Filter<'_>) -> Vec<ConnId> {
     let clients = &ctx.server.clients;
-    let chosen = clients.in_order_where(|conn| filter.matches(conn, ctx.conn, ctx.now.monotonic));
+    let is_wanted = |conn: &Conn| filter.matches(conn, ctx.conn, ctx.now.monotonic);
+    let chosen = match filter.client_ids() {
+        Some(ids) => {
+            let named = clients.with_client_ids(ids);
+            named.filter(|conn| is_wanted(conn)).collect()
+        }
+        None => clients.in_order_where(is_wanted),
+    };
     chosen.iter().map(|conn| conn.id).collect()
 }
 
