@@ -418,16 +418,25 @@ pub(crate) fn errorstats(view: &View<'_, '_>, out: &mut InfoFields) {
 /// Writes the `latencystats` section of INFO: percentiles of each command's duration, in microseconds.
 pub(crate) fn latencystats(view: &View<'_, '_>, out: &mut InfoFields) {
     let percentiles = &view.ctx.config.observe.latency_tracking_info_percentiles.0;
+    let labels: Vec<String> = percentiles
+        .iter()
+        .map(|percent| format!("p{percent}"))
+        .collect();
+
     for (id, row) in view.ctx.commands.rows() {
         let Some(times) = &view.ctx.server.stats.commands[usize::from(id)].times else {
             continue;
         };
-        let quantiles: Vec<String> = percentiles
-            .iter()
-            .map(|percent| format!("p{percent}={:.3}", times.quantile(*percent) as f64 / 1000.0))
-            .collect();
+        let quantiles = std::fmt::from_fn(|text| {
+            for (nth, (label, percent)) in labels.iter().zip(percentiles).enumerate() {
+                let comma = if nth > 0 { "," } else { "" };
+                let nanos = times.quantile(*percent);
+                write!(text, "{comma}{label}={}.{:03}", nanos / 1000, nanos % 1000)?;
+            }
+            Ok(())
+        });
         let name = format_args!("latency_percentiles_usec_{}", row.full_name);
-        out.put(name, quantiles.join(","));
+        out.put(name, quantiles);
     }
 }
 

@@ -118,6 +118,9 @@ const SECTIONS: &[Section] = &[
     ("Debug", Shown::ByName, stats::info::debug),
 ];
 
+/// Room for the text of all sections on most servers, so that it is not copied as it grows.
+const TEXT_BYTES: usize = 12 << 10;
+
 /// Replies: verbatim text; empty when none of the given sections exists.
 fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let mut sizes = None;
@@ -138,7 +141,7 @@ fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 pub fn sections(ctx: &mut ServerCtx<'_>, args: &Args<'_>, is_offered: fn(&str) -> bool) -> String {
     let has_tier = ctx.keyspace.tier().is_some();
     let view = View::of(ctx);
-    let mut out = InfoFields::appending_to(String::new());
+    let mut out = InfoFields::appending_to(String::with_capacity(TEXT_BYTES));
     for &(title, shown, put) in SECTIONS {
         if is_offered(title) && is_wanted(title, shown, args, has_tier) {
             out.begin_section(title);
