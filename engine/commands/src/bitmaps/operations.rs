@@ -111,8 +111,6 @@ enum Combined {
 /// Effects: an empty result removes the destination. Notifies `set` or `del`.
 fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let operator = Operator::read(args)?;
-    // Refuse a request that repeats source keys so often that it exceeds its work budget.
-    ctx.check_repeated_keys(args, args.iter_from(3))?;
 
     let mut short = [0; INLINE_BYTES_MAX];
     let combined = combine_all(ctx, args, operator, &mut short);
@@ -229,6 +227,9 @@ fn combine_all(
         combine(operator, &sources, 0, &mut short[..len]);
         return Ok(Combined::Short(len));
     }
+
+    // Refuse a request that repeats long sources so often that it exceeds its work budget.
+    ctx.check_repeated_keys(args, args.iter_from(3))?;
 
     let strings = sources.iter().map(StringRef::to_bytes).collect();
     let steps = Combination {
@@ -348,10 +349,11 @@ fn unite<'a>(out: &mut [u8], parts: impl Iterator<Item = &'a [u8]>) {
 fn fold<'a>(
     out: &mut [u8],
     mut parts: impl Iterator<Item = &'a [u8]>,
-    change: impl Fn(&mut u8, u8),
+    change: impl Fn(&mut u8, u8) + Copy,
 ) {
     load(out, parts.next().unwrap_or_default());
-    parts.for_each(|part| each(out, part, &change));
+    // Not `&change`: a call through a reference may not be inlined, and then the loop is not vectorized.
+    parts.for_each(|part| each(out, part, change));
 }
 
 /// Clears the bits in `out` that are not set in `part`, and all bits after the end of `part`.
