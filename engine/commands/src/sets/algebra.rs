@@ -9,6 +9,8 @@ use dovetail_command::rows::{GROW, OVERWRITE, READ, UNORDERED};
 use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Keyspace};
+use dovetail_dataset::value::lookups::Batch;
+use dovetail_dataset::value::scored_members::ScoredMembers;
 use dovetail_dataset::value::set::{Limits, SetBuilder, SetRef};
 use dovetail_dataset::value::{Item, with_text};
 use dovetail_resp::Args;
@@ -181,12 +183,19 @@ pub(super) fn intersect(sets: &[Option<SetRef<'_>>], mut visit: impl FnMut(Item<
     let present: Option<Vec<SetRef<'_>>> = sets.iter().copied().collect();
     let Some(mut sets) = present else { return };
     sets.sort_by_key(|set| set.len());
-    if let Some((smallest, others)) = sets.split_first() {
-        smallest.visit(|member| {
-            let is_common = others.iter().all(|set| set.contains_item(member));
-            !is_common || visit(member)
-        });
-    }
+    let Some((smallest, others)) = sets.split_first() else {
+        return;
+    };
+
+    Batch::each(ScoredMembers::Set(*smallest), &mut |batch| {
+        for other in others {
+            batch.intersect(ScoredMembers::Set(*other), |score, _| score);
+            if batch.is_empty() {
+                break;
+            }
+        }
+        batch.members().all(|(member, _)| visit(member))
+    });
 }
 
 fn common<'l>(sets: &[Option<SetRef<'_>>], limits: &'l Limits) -> SetBuilder<'l> {
@@ -233,8 +242,9 @@ pub(super) fn subtract<'l>(sets: &[Option<SetRef<'_>>], limits: &'l Limits) -> S
     if first.len().saturating_mul(others.len()) <= first.len() + others_len {
         // Probe the largest set first: it most likely has the member.
         others.sort_by_key(|set| std::cmp::Reverse(set.len()));
-        first.visit(|member| {
-            if !others.iter().any(|set| set.contains_item(member)) {
+        Batch::each(ScoredMembers::Set(*first), &mut |batch| {
+            batch.subtract_all(others.iter().copied().map(ScoredMembers::Set));
+            for (member, _) in batch.members() {
                 result.add_item(member);
             }
             true

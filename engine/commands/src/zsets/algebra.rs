@@ -12,6 +12,7 @@ use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::value::Item;
+use dovetail_dataset::value::lookups::Batch;
 use dovetail_dataset::value::scored_members::ScoredMembers;
 use dovetail_dataset::value::zset::{self, Zset};
 use dovetail_resp::Args;
@@ -410,13 +411,17 @@ fn intersect<'a>(
         return;
     };
 
-    smallest.members.visit(&mut |member, score| {
-        let first = number_or_0(aggregate.weighted(score, smallest.weight));
-        let score = others.iter().try_fold(first, |total, other| {
-            let score = other.members.score(member)?;
-            Some(aggregate.of(total, aggregate.weighted(score, other.weight)))
-        });
-        score.is_none_or(|score| visit(member, score))
+    Batch::each(smallest.members, &mut |batch| {
+        batch.map_scores(|score| number_or_0(aggregate.weighted(score, smallest.weight)));
+        for other in others {
+            batch.intersect(other.members, |total, score| {
+                aggregate.of(total, aggregate.weighted(score, other.weight))
+            });
+            if batch.is_empty() {
+                break;
+            }
+        }
+        batch.members().all(|(member, score)| visit(member, score))
     });
 }
 
@@ -437,10 +442,10 @@ fn subtract<'a>(inputs: &[Option<Input<'a>>], mut positions: Positions<'a>) -> M
     if first.len().saturating_mul(others.len()) <= first.len() + others_len {
         // Probe the largest set first: it most likely has the member.
         others.sort_by_key(|other| Reverse(other.len()));
-        first.visit(&mut |member, score| {
-            if !others.iter().any(|other| other.score(member).is_some()) {
-                result.push((text_of(member), score));
-            }
+        Batch::each(first, &mut |batch| {
+            batch.subtract_all(others.iter().copied());
+            let kept = batch.members();
+            result.extend(kept.map(|(member, score)| (text_of(member), score)));
             true
         });
         return result;

@@ -15,6 +15,7 @@ pub mod hash;
 mod hasher;
 pub mod hyperloglog;
 pub mod list;
+pub mod lookups;
 pub mod module;
 pub mod pieces;
 pub mod rebuild;

@@ -134,7 +134,12 @@ impl Table {
     #[must_use]
     #[inline]
     pub fn contains(&self, member: &[u8]) -> bool {
-        let hash = self.hash(member);
+        self.contains_hashed(self.hash(member), member)
+    }
+
+    /// Like [`Self::contains`], for a caller that knows the hash of `member`.
+    #[inline]
+    pub(super) fn contains_hashed(&self, hash: u64, member: &[u8]) -> bool {
         let is_there = self.fields.contains(hash, member);
         if !is_there {
             self.expect_hot(hash);

@@ -26,16 +26,20 @@ pub(super) struct Part {
 }
 
 impl Part {
-    #[inline]
+    #[inline(always)]
     fn at(block: &[u8], at: usize) -> Self {
         let first = block[at];
         let (start, len) = match first {
             ..TWO_BYTES => (at + 1, usize::from(first)),
             TWO_BYTES..LONG => {
+                std::hint::cold_path();
                 let high = usize::from(first - TWO_BYTES) << 8;
                 (at + 2, high | usize::from(block[at + 1]))
             }
-            LONG => (at + 1, LongStrings::INDEX_BYTES),
+            LONG => {
+                std::hint::cold_path();
+                (at + 1, LongStrings::INDEX_BYTES)
+            }
         };
         Self {
             start,
@@ -79,7 +83,7 @@ pub(super) struct Element {
 }
 
 impl Element {
-    #[inline]
+    #[inline(always)]
     fn at(block: &[u8], start: usize, shape: Shape) -> Self {
         let field = Part::at(block, start + 1);
         let value = match shape {
@@ -238,7 +242,7 @@ pub(super) struct Elements<'a> {
 impl Iterator for Elements<'_> {
     type Item = Element;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Element> {
         if self.at >= self.block.len() {
             return None;

@@ -44,7 +44,7 @@ impl<'a> Forward<'a> {
 impl<'a> Iterator for Forward<'a> {
     type Item = (&'a [u8], f64);
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         if self.at == self.leaf.len() && !self.go_on() {
             return None;

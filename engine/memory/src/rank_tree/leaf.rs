@@ -29,12 +29,12 @@ const LINES: usize = 20;
 const HEAD: usize = 2 + SCORE;
 /// The arrays of tags, sizes and scores grow and shrink by this many members.
 const STEP: usize = 8;
-/// Masks for sizes: the `LEAF_MAX` bytes from `LEAF_MAX - n` on keep the first `n` sizes.
-const FIRST_SIZES: [[u8; LEAF_MAX]; 2] = [[0xff; LEAF_MAX], [0; LEAF_MAX]];
+/// The lowest bit of each byte of a word.
+const LOWEST_BITS: u64 = u64::from_ne_bytes([1; 8]);
 
 const _: () = assert!(
-    LEAF_MAX <= u64::BITS as usize && STEP + LEAF_MAX <= HEAD * STEP,
-    "a search reads `LEAF_MAX` tags and sizes of any leaf that has a member"
+    LEAF_MAX <= u64::BITS as usize && LEAF_MAX <= HEAD * STEP,
+    "a scan reads `LEAF_MAX` tags of any leaf that has a member"
 );
 
 /// A leaf with its links to other nodes.
@@ -55,6 +55,30 @@ pub(super) struct Leaf {
 #[inline]
 fn stored_len(size: u8) -> u8 {
     if size == LONG { INDEX_BYTES } else { size }
+}
+
+/// Adds up the [`stored_len`] of eight size bytes in pairs. The four sums have 16 bits each.
+#[inline(always)]
+const fn pair_sums(sizes: u64) -> u64 {
+    const EVEN_BYTES: u64 = 0x00ff_00ff_00ff_00ff;
+    const _: () = assert!(INLINE_MAX <= 0x80, "only LONG has both its end bits set");
+
+    let longs = sizes & (sizes >> 7) & LOWEST_BITS;
+    // The unused sizes after the last member can be anything, but a borrow never reaches an earlier one.
+    let lens = sizes.wrapping_sub(longs * (LONG - INDEX_BYTES) as u64);
+    (lens & EVEN_BYTES) + ((lens >> 8) & EVEN_BYTES)
+}
+
+/// Keeps the `count` lowest bytes of `word`, which must be fewer than eight.
+#[inline(always)]
+const fn first_bytes(word: u64, count: usize) -> u64 {
+    word & !(u64::MAX << (8 * count))
+}
+
+/// The total of four sums of 16 bits.
+#[inline(always)]
+const fn total(sums: u64) -> usize {
+    (sums.wrapping_mul(0x0001_0001_0001_0001) >> 48) as usize
 }
 
 /// Compares by score, then by bytes. Positive and negative zero are equal.
@@ -171,16 +195,15 @@ impl Leaf {
     #[inline]
     pub(super) fn offset(&self, at: usize) -> usize {
         debug_assert!(at <= self.len(), "the leaf has no member {at}");
-        let Some(sizes) = self.block[self.room()..].first_chunk::<LEAF_MAX>() else {
-            return 0;
-        };
-        // A loop of constant length is vectorized, and has no branch that could be mispredicted.
-        let masks = &FIRST_SIZES.as_flattened()[LEAF_MAX - at..][..LEAF_MAX];
-        let bodies = sizes
-            .iter()
-            .zip(masks)
-            .map(|(size, mask)| stored_len(size & mask));
-        HEAD * self.room() + usize::from(bodies.map(u16::from).sum::<u16>())
+        let (sizes, _) = self.block[self.room()..].as_chunks::<STEP>();
+        let mut passed = 0;
+        for group in &sizes[..at / STEP] {
+            passed += pair_sums(u64::from_le_bytes(*group));
+        }
+        if let Some(group) = sizes.get(at / STEP) {
+            passed += pair_sums(first_bytes(u64::from_le_bytes(*group), at % STEP));
+        }
+        HEAD * self.room() + total(passed)
     }
 
     /// How many bytes member `at` takes in the block, not counting its tag, size and score.
@@ -200,7 +223,7 @@ impl Leaf {
     }
 
     /// The bytes of member `at`, for a caller that already knows its offset in the block.
-    #[inline]
+    #[inline(always)]
     pub(super) fn member_at<'a>(
         &'a self,
         at: usize,
@@ -275,11 +298,41 @@ impl Leaf {
         })
     }
 
-    /// The position of `member`.
+    /// Whether `member` is at position `at`, which may be after the last member.
+    #[inline]
+    pub(super) fn has_at(&self, at: usize, tag: u8, member: &[u8], longs: &LongStrings) -> bool {
+        self.tags().get(at) == Some(&tag) && self.member(at, longs) == member
+    }
+
+    /// The position of `member`. Compares eight tags at a time, and adds up the sizes of the members that it passes.
     #[inline]
     pub(super) fn find(&self, tag: u8, member: &[u8], longs: &LongStrings) -> Option<usize> {
-        self.tagged(tag)
-            .find(|&at| self.member(at, longs) == member)
+        assert!(!self.is_cold(), "this leaf is cold");
+        let room = self.room();
+        let (tags, _) = self.block[..room].as_chunks::<STEP>();
+        let (sizes, _) = self.block[room..2 * room].as_chunks::<STEP>();
+
+        let mut passed = 0;
+        for group in 0..room / STEP {
+            let sizes = u64::from_le_bytes(sizes[group]);
+            let differences = u64::from_le_bytes(tags[group]) ^ (u64::from(tag) * LOWEST_BITS);
+            // The highest bit of each byte that is zero. A byte after such a byte can be a false positive.
+            let mut candidates =
+                differences.wrapping_sub(LOWEST_BITS) & !differences & (LOWEST_BITS << 7);
+
+            while candidates != 0 {
+                let nth = candidates.trailing_zeros() as usize / 8;
+                let at = group * STEP + nth;
+                let earlier = first_bytes(sizes, nth);
+                let offset = HEAD * room + total(passed + pair_sums(earlier));
+                if at < self.len() && self.member_at(at, offset, longs) == member {
+                    return Some(at);
+                }
+                candidates &= candidates - 1;
+            }
+            passed += pair_sums(sizes);
+        }
+        None
     }
 
     /// The number of members before `(score, member)`.

@@ -156,6 +156,29 @@ impl RankTree {
         Some(self.tree.leaf(spot.leaf).score(spot.at))
     }
 
+    /// Like [`Self::score`], as a function for several members. It first tries the successor of the member that it has
+    /// found last. Sets often have their common members in the same order, for example if the scores are timestamps.
+    #[inline]
+    pub fn scorer(&self) -> impl FnMut(u64, &[u8]) -> Option<f64> {
+        let tree = &self.tree;
+        let mut successor: Option<Spot> = None;
+        move |hash, member| {
+            let spot = match successor {
+                Some(spot @ Spot { leaf, at })
+                    if tree.leaf(leaf).has_at(at, tag(hash), member, &tree.longs) =>
+                {
+                    spot
+                }
+                _ => self.find(hash, member)?,
+            };
+            successor = Some(Spot {
+                at: spot.at + 1,
+                ..spot
+            });
+            Some(tree.leaf(spot.leaf).score(spot.at))
+        }
+    }
+
     /// The rank of `member`, from 0, and its score.
     pub fn rank(&self, hash: u64, member: &[u8]) -> Option<(usize, f64)> {
         let spot = self.find(hash, member)?;

@@ -88,6 +88,11 @@ impl Zset {
         }
     }
 
+    /// The seed of the hasher.
+    pub(in crate::value) const fn seed(&self) -> u64 {
+        self.hasher.seed()
+    }
+
     /// The hash of `member` in the index by member.
     #[inline]
     pub(in crate::value) fn hash(&self, member: &[u8]) -> u64 {
