@@ -319,7 +319,7 @@ impl ExpireTimes {
     /// How many adjacent entries of the table have `count` entries with a TTL among them, on average. `None` if so few
     /// entries have a TTL that the queue is cheaper.
     #[inline]
-    pub(crate) fn run_len<T>(&self, table: &Table<T>, count: usize) -> Option<usize> {
+    fn run_len<T>(&self, table: &Table<T>, count: usize) -> Option<usize> {
         let is_dense = self.count > 0 && self.count >= table.len() / RUN_SHARE;
         is_dense.then(|| count.saturating_mul(table.len()).div_ceil(self.count))
     }
@@ -332,17 +332,30 @@ impl ExpireTimes {
         count: usize,
         visit: &mut dyn FnMut(Locator, EntryRef<'_, T>),
     ) {
-        // The length of the run is fixed in advance. If it went on until it had `count` entries with a TTL, an entry
-        // after many others without one would be sampled more often.
         if let Some(len) = self.run_len(table, count) {
-            table.sample_run(random, len, &mut |locator, entry| {
-                if entry.expire_time().is_some() {
-                    visit(locator, entry);
+            // If all entries have a TTL, their records need not be read.
+            let is_every_entry = self.count == table.len();
+            table.sample_window(random, len, |segment, pos| {
+                let entry = table.entry_ref(segment, pos);
+                if is_every_entry || entry.expire_time().is_some() {
+                    visit(segment.locator(pos), entry);
                 }
             });
         } else if self.count > 0 {
             self.sample_queue(table, random, count, visit);
         }
+    }
+
+    /// See [`Store::prefetch_runs_with_ttl`](crate::Store::prefetch_runs_with_ttl).
+    pub(crate) fn prefetch_runs<T>(&self, table: &Table<T>, soon: u64, later: u64, count: usize) {
+        let Some(len) = self.run_len(table, count) else {
+            return;
+        };
+        table.prefetch_run_marks(soon);
+        if self.count < table.len() {
+            table.sample_window(soon, len, |segment, pos| table.prefetch_at(segment, pos));
+        }
+        table.prefetch_run(later);
     }
 
     /// Like [`Self::sample_run`], with entries from random items of the queue.

@@ -23,6 +23,9 @@ pub(super) const NEW_KEYS_AT_ONCE: usize = 256;
 /// The maximum number of keys with a TTL that are sampled for one eviction, whatever `maxmemory-samples` says.
 const SAMPLES_MAX: u32 = 1024;
 
+/// How many runs of samples may find no key with a TTL, before a single key is searched for.
+const RUNS_MAX: u32 = 3;
+
 /// If more refused keys than this wait for their eviction, memory is no longer full.
 const REFUSED_MAX: usize = 4 * NEW_KEYS_AT_ONCE;
 
@@ -204,23 +207,23 @@ impl EvictableKeys<'_> {
 
     /// Calls `visit` with about `count` random keys that have a TTL.
     fn sample_run_with_ttl(&mut self, count: usize, visit: &mut dyn FnMut(Candidate)) {
-        let mut is_empty = true;
-        let random = self.next_run();
-        self.store
-            .sample_run_with_ttl(random, count, &mut |key, entry| {
-                is_empty = false;
+        let [soon, later] = self.next_samples;
+        for _ in 0..RUNS_MAX {
+            let mut has_found = false;
+            let random = self.next_run();
+            let store = &*self.store;
+            store.sample_run_with_ttl(random, count, &mut |key, entry| {
+                has_found = true;
                 visit(candidate(self.access, entry, key, self.weighs));
             });
-
-        let [soon, later] = self.next_samples;
-        self.store
-            .prefetch_runs_with_ttl(soon.get(), later.get(), count);
+            store.prefetch_runs_with_ttl(soon.get(), later.get(), count);
+            if has_found || count == 0 {
+                return;
+            }
+        }
 
         // A policy that has got no key could conclude that there is none.
-        if is_empty
-            && count > 0
-            && let Some(single) = self.sample()
-        {
+        if let Some(single) = self.sample() {
             visit(single);
         }
     }
@@ -296,7 +299,7 @@ impl Candidates for EvictableKeys<'_> {
 
     /// Calls `visit` with about `count` random keys.
     fn sample_run(&mut self, count: u32, visit: &mut dyn FnMut(Candidate)) {
-        if self.among() == Among::WithTtl {
+        if self.among == Among::WithTtl {
             self.sample_run_with_ttl(count.min(SAMPLES_MAX) as usize, visit);
             return;
         }

@@ -113,7 +113,7 @@ impl<T> Store<T> {
     }
 
     /// Calls `visit` for `count` random entries with a TTL on average, and possibly for none. That is several times as
-    /// fast as single samples. If many entries have a TTL, these are the ones in a [run](crate::Table::sample_run).
+    /// fast as single samples. If many entries have a TTL, the samples are neighbours in the table.
     pub fn sample_run_with_ttl(
         &self,
         random: u64,
@@ -127,11 +127,8 @@ impl<T> Store<T> {
     /// Prefetches for two later calls of [`Self::sample_run_with_ttl`]: the records for the random number `soon`, and
     /// the buckets for `later`.
     pub fn prefetch_runs_with_ttl(&self, soon: u64, later: u64, count: usize) {
-        if let Some(len) = self.expire_times.run_len(&self.table, count) {
-            self.table.prefetch_run_marks(soon);
-            self.table.prefetch_run_records(soon, len);
-            self.table.prefetch_run(later);
-        }
+        self.expire_times
+            .prefetch_runs(&self.table, soon, later, count);
     }
 
     /// The number of entries whose tag says that elements of their value have TTLs.

@@ -130,6 +130,30 @@ impl<T> Table<T> {
         }
     }
 
+    /// Like [`Self::sample_run`], but for `count` entries on average, and possibly for none. The number of slots is fixed
+    /// instead, so all entries of a segment have the same chance. In a run, those after empty slots have a better one.
+    #[inline]
+    pub(crate) fn sample_window(
+        &self,
+        random: u64,
+        count: usize,
+        mut visit: impl FnMut(&Segment, SlotPos),
+    ) {
+        let Some(segment) = self.draw_segment(random) else {
+            return;
+        };
+        let entries = segment.count();
+        let slots = (count.min(entries) * SLOTS + entries / 2) / entries;
+
+        let start = drawn_position(random, 1);
+        for position in start..start + slots {
+            let pos = SlotPos::at(position % SLOTS);
+            if !segment.slot(pos).is_empty() {
+                visit(segment, pos);
+            }
+        }
+    }
+
     /// Like [`Self::sample_run`], but only for movable entries, and until `visit` returns false. It must read the
     /// records, and looks at one segment at most, so it may find none.
     pub fn sample_movable(
@@ -178,11 +202,6 @@ impl<T> Table<T> {
             let pos = SlotPos::at(drawn_position(random, 1));
             line(marks.get(pos).as_ptr().cast());
         }
-    }
-
-    /// Second step of prefetching for a caller of `sample_run` that reads the records of its `count` entries.
-    pub(crate) fn prefetch_run_records(&self, random: u64, count: usize) {
-        self.sample_run(random, count, &mut |_, entry| entry.prefetch());
     }
 
     /// A random segment that is not empty. Its probability is about its share of the keys.

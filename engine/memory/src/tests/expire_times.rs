@@ -195,7 +195,7 @@ fn runs_sample_keys_with_a_ttl_evenly_however_few_they_are() {
         let usual = seen.values().filter(is_usual).count();
         let total: usize = seen.values().sum();
         assert_eq!(seen.len(), WITH_TTL, "{keys_per_ttl}");
-        assert!(usual >= WITH_TTL * 85 / 100, "{keys_per_ttl}: {usual}");
+        assert!(usual >= WITH_TTL * 98 / 100, "{keys_per_ttl}: {usual}");
         assert!(
             total.abs_diff(RUNS * SAMPLES) < RUNS / 2,
             "{keys_per_ttl}: {total}"
