@@ -32,6 +32,7 @@ pub mod sorted_sets;
 pub mod spec;
 pub mod string_edits;
 pub mod table;
+pub mod unsynced;
 mod waiting;
 
 pub use ctx::{Ctx, Wait};

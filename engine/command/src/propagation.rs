@@ -11,6 +11,7 @@
 //! ([`ChangeTargets`]), an `AofEdit` holds the difference.
 
 use crate::key_commands::write_key;
+use crate::unsynced::UnsyncedKeys;
 use dovetail_aof::write;
 use dovetail_base::DbIndex;
 use dovetail_dataset::keyspace::Entry;
@@ -89,6 +90,8 @@ pub struct Propagation {
     replacement_records: usize,
     /// If set, the running command is propagated to these targets (AOF, replicas) even if it changes nothing.
     forced: Option<ChangeTargets>,
+    /// The keys whose records are not durable yet. `None` unless reads have to wait for such records.
+    unsynced: Option<Box<UnsyncedKeys>>,
 }
 
 impl Propagation {
@@ -118,8 +121,42 @@ impl Propagation {
 
     /// The memory of the buffers for propagated changes, in bytes.
     #[must_use]
-    pub const fn memory(&self) -> usize {
-        self.bytes.capacity() + self.replacement.capacity()
+    pub fn memory(&self) -> usize {
+        let unsynced = self.unsynced().map_or(0, UnsyncedKeys::memory);
+        self.bytes.capacity() + self.replacement.capacity() + unsynced
+    }
+
+    /// The keys whose records are not durable yet, if they are tracked.
+    #[must_use]
+    #[inline]
+    pub fn unsynced(&self) -> Option<&UnsyncedKeys> {
+        self.unsynced.as_deref()
+    }
+
+    /// Like [`Self::unsynced`]. The caller of [`Self::end_command`] must note the command there.
+    #[inline]
+    pub fn unsynced_mut(&mut self) -> Option<&mut UnsyncedKeys> {
+        self.unsynced.as_deref_mut()
+    }
+
+    /// Starts or continues to track unsynced keys. All records before the offset `durable` are durable.
+    pub fn track_unsynced(&mut self, durable: u64) {
+        let end = self.last_record_end();
+        let unsynced = self
+            .unsynced
+            .get_or_insert_with(|| Box::new(UnsyncedKeys::new()));
+
+        // The changes of an open unit, such as a suspended script, are not before `end`.
+        if self.unit.is_none() {
+            unsynced.place_changes(end);
+        }
+        unsynced.set_durable(durable);
+    }
+
+    /// Stops tracking unsynced keys.
+    #[inline]
+    pub fn stop_tracking_unsynced(&mut self) {
+        self.unsynced = None;
     }
 
     /// Frees the room that large commands have needed, but keeps `needed` bytes.
@@ -454,11 +491,26 @@ impl Propagation {
 
     /// Propagates the removal of a key that the server itself removed: it expired or was evicted.
     pub fn record_removal(&mut self, db: DbIndex, key: &[u8], by: RemovalCommand) {
-        self.record(db, &[by.name(), key]);
+        self.record_for_key(db, key, &[by.name(), key]);
     }
 
-    /// Propagates the command `argv` for a removal that the server made on its own, without a request.
+    /// Like [`Self::record`], for a command that changes only `key`.
+    pub fn record_for_key(&mut self, db: DbIndex, key: &[u8], argv: &[&[u8]]) {
+        if let Some(unsynced) = &mut self.unsynced {
+            unsynced.note_key(key);
+        }
+        self.append_record(db, argv);
+    }
+
+    /// Propagates the command `argv` for a change that the server made on its own, without a request.
     pub fn record(&mut self, db: DbIndex, argv: &[&[u8]]) {
+        if let Some(unsynced) = &mut self.unsynced {
+            unsynced.note_all_keys();
+        }
+        self.append_record(db, argv);
+    }
+
+    fn append_record(&mut self, db: DbIndex, argv: &[&[u8]]) {
         debug_assert!(
             self.is_recording,
             "a removal is recorded although nothing reads it"
@@ -468,7 +520,7 @@ impl Propagation {
         self.count(1);
     }
 
-    /// Propagates the command `argv`, which needs no database, after the complete units. The offsets of an open unit shift
+    /// Propagates the command `argv`, which changes no key, after the complete units. The offsets of an open unit shift
     /// by its length.
     pub fn record_between_units(&mut self, argv: &[&[u8]]) {
         if !self.is_recording {
@@ -493,6 +545,9 @@ impl Propagation {
 
     /// Propagates a command that belongs to no request. Servers that do not know it skip it; see [`write::optional`].
     pub fn record_optional(&mut self, db: DbIndex, argv: &[&[u8]]) {
+        if let Some(unsynced) = &mut self.unsynced {
+            unsynced.note_all_keys();
+        }
         self.select(db);
         write::optional(&mut self.bytes, argv);
         self.count(1);

@@ -17,7 +17,7 @@
 //! 4. *No waiting.* While the AOF is open, no call waits for the disk, except [`Persistence::close`], and
 //!    [`Persistence::abort_save`] for the removal of a name or for a pending [`Persistence::finish_save`]. A job of
 //!    the disk does whatever may take long, and wakes the event loop at its end. Writes may wait with
-//!    [`Fsync::Always`], because all replies wait for the disk then, and when the disk is so slow that the memory
+//!    [`Fsync::Always`], because a job would delay their replies further, and when the disk is so slow that the memory
 //!    would fill up.
 //! 5. *Recovery from errors.* After a failed write, the batch is kept and written again later, before all
 //!    newer ones. A failed sync is not repeated, because the system may have dropped the bytes. Instead,
@@ -192,7 +192,7 @@ pub struct Progress {
     /// Everything before this offset survives a power failure.
     pub durable_offset: u64,
     /// Set if replies to reads must also wait for `released`, because a read could reveal a write that is not
-    /// durable yet.
+    /// durable yet. The engine exempts the reads that it knows to show no such write.
     pub delays_reads: bool,
     /// Why the AOF cannot be written now. The server refuses writes with this reason.
     pub failure: Option<AofFailure>,

@@ -7,6 +7,7 @@
 
 mod history;
 mod model;
+mod reads;
 mod run;
 pub(crate) mod server;
 mod switching;

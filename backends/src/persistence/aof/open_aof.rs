@@ -166,7 +166,7 @@ impl OpenAof {
         // while a newly enabled AOF has no durable base file yet.
         progress.released = self.update_released();
         progress.durable_offset = self.durable_limit.unwrap_or(self.syncs.durable());
-        // With `appendfsync always`, reads wait too: they could reveal a write that is not durable.
+        // With `appendfsync always`, a read waits too if it could reveal a write that is not durable.
         progress.delays_reads = is_always;
         if let Some(error) = self.syncs.failure() {
             progress.failure = Some(AofFailure::Sync(error.clone()));
@@ -486,8 +486,8 @@ impl OpenAof {
         self.running_snapshots > 0 || !matches!(self.rewrite, Rewrite::None | Rewrite::Ended(_))
     }
 
-    /// Whether a write might block because the disk is busy. Never true under `appendfsync always`: all replies wait
-    /// for the disk anyway, and handing the write to a thread would cost time.
+    /// Whether a write might block because the disk is busy. Never true under `appendfsync always`: the writers
+    /// wait for the disk anyway, and handing the write to a thread would delay them further.
     fn is_disk_busy(&self) -> bool {
         self.settings.fsync != Fsync::Always
             && (self.syncs.is_running() || self.is_saving() || self.folder_jobs.is_running())

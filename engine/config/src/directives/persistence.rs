@@ -130,8 +130,8 @@ group! {
         appenddirname: Text = Text::from("appendonlydir"),
         "appenddirname", bare_name(check_appenddirname), StartOnly, Live;
 
-        /// When to fsync the append-only file: once per second (everysec), before each reply (always), or
-        /// never, leaving it to the operating system (no).
+        /// When to fsync the append-only file: once per second (everysec), before any reply confirms or
+        /// shows a change (always), or never, leaving it to the operating system (no).
         appendfsync: AppendFsync = AppendFsync::EverySec,
         "appendfsync", choice::<AppendFsync>(), Mutable, Live;
 

@@ -52,10 +52,35 @@ pub(crate) fn note_reply_start(ctx: &mut ServerCtx<'_>) -> Option<ReplyStart> {
 pub(crate) fn classify_reply(
     ctx: &mut ServerCtx<'_>,
     command: CommandId,
+    args: &Args<'_>,
     start: Option<ReplyStart>,
 ) {
     if let Some(start) = start {
+        if ctx.propagation.unsynced().is_some() {
+            note_if_durable(ctx, command, args, start.reply_bytes);
+        }
         classify_noted_reply(ctx, command, start);
+    }
+}
+
+/// Exempts the reply from byte `from` on from waiting for the fsync, if it shows no unsynced change.
+#[inline(never)]
+fn note_if_durable(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>, from: usize) {
+    let row = ctx.commands.row(command);
+    let unsynced = ctx.propagation.unsynced();
+    if !unsynced.is_some_and(|unsynced| unsynced.is_reply_durable(row, args)) {
+        return;
+    }
+
+    // The output of these sessions is more than their replies, or less.
+    let special = SessionFlags::PUBSUB
+        | SessionFlags::TRACKING
+        | SessionFlags::MONITOR
+        | SessionFlags::SILENT;
+    if let Some(conn) = ctx.server.clients.get_mut(ctx.conn)
+        && !conn.session().has(special)
+    {
+        conn.delayed_mut().note_durable(ctx.reply.buf.len() - from);
     }
 }
 
@@ -160,7 +185,9 @@ pub(crate) fn end_late_reply(
     mark: Mark,
     start: Option<ReplyStart>,
 ) {
-    classify_reply(ctx, command, start);
+    if let Some(start) = start {
+        classify_noted_reply(ctx, command, start);
+    }
     if ctx.server.clients.has_flag(ctx.conn, SessionFlags::SILENT) {
         ctx.reply.buf.truncate(mark);
     }

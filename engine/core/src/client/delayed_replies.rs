@@ -44,6 +44,24 @@ enum Access {
     Write,
 }
 
+/// A number of bytes of output that are exempt from a wait. It has 32 bits to keep `Conn` small. It leaves out what does not
+/// fit, so that huge output waits.
+#[derive(Clone, Copy, Debug, Default)]
+struct ByteCount(u32);
+
+impl ByteCount {
+    fn add(&mut self, bytes: usize) {
+        if let Ok(sum) = u32::try_from(self.0 as usize + bytes) {
+            self.0 = sum;
+        }
+    }
+
+    /// Whether all `bytes` of the output were counted.
+    const fn covers(self, bytes: usize) -> bool {
+        self.0 as usize == bytes
+    }
+}
+
 /// A group of delayed replies that are sent together, once the changes up to one offset are stored or acknowledged.
 #[derive(Debug)]
 struct Batch {
@@ -72,7 +90,9 @@ pub(crate) struct DelayedReplies {
     iteration_replies: Vec<(Range<usize>, Access)>,
     /// Bytes of this iteration's replies that do not depend on the dataset, such as the reply to
     /// REPLCONF.
-    unrelated_bytes: usize,
+    unrelated_bytes: ByteCount,
+    /// Bytes of this iteration's replies that show only durable changes.
+    durable_bytes: ByteCount,
     /// The version of `nodes.conf` that must be on disk before the next output is sent; 0 if that output shows no
     /// cluster state.
     cluster_version: u64,
@@ -159,22 +179,34 @@ impl DelayedReplies {
         let [writes, reads] = self.take_places();
         if !writes.is_empty() || !reads.is_empty() {
             *output = errors.replace(output, writes, reads);
+            self.durable_bytes = ByteCount(0);
         }
     }
 
     /// Records that `bytes` of this iteration's output do not depend on the dataset.
-    pub(crate) const fn note_unrelated(&mut self, bytes: usize) {
-        self.unrelated_bytes += bytes;
+    pub(crate) fn note_unrelated(&mut self, bytes: usize) {
+        self.unrelated_bytes.add(bytes);
     }
 
     /// Whether all `bytes` of this iteration's output are independent of the dataset, and so need not wait for replicas.
     #[must_use]
     pub(super) const fn is_unrelated(&self, bytes: usize) -> bool {
         debug_assert!(
-            self.unrelated_bytes <= bytes,
+            self.unrelated_bytes.0 as usize <= bytes,
             "more bytes of the output are known than it has"
         );
-        self.unrelated_bytes == bytes
+        self.unrelated_bytes.covers(bytes)
+    }
+
+    /// Records that `bytes` of this iteration's output show only durable changes.
+    pub(crate) fn note_durable(&mut self, bytes: usize) {
+        self.durable_bytes.add(bytes);
+    }
+
+    /// Whether all `bytes` of this iteration's output show only durable changes, and so need not wait for the fsync.
+    #[must_use]
+    pub(super) const fn is_durable(&self, bytes: usize) -> bool {
+        bytes > 0 && self.durable_bytes.covers(bytes)
     }
 
     /// Makes the next output wait until this version of `nodes.conf` is on disk.
@@ -206,7 +238,8 @@ impl DelayedReplies {
     #[inline]
     pub(super) fn clear_iteration(&mut self) {
         self.iteration_replies.clear();
-        self.unrelated_bytes = 0;
+        self.unrelated_bytes = ByteCount(0);
+        self.durable_bytes = ByteCount(0);
         self.cluster_version = 0;
     }
 
@@ -243,7 +276,8 @@ impl DelayedReplies {
             "a timeout looks at the oldest replies first"
         );
 
-        self.unrelated_bytes = 0;
+        self.unrelated_bytes = ByteCount(0);
+        self.durable_bytes = ByteCount(0);
         let cluster_version = std::mem::take(&mut self.cluster_version);
         let waits_no_longer = |last: &Batch| {
             until.logged <= last.until.logged

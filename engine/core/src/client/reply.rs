@@ -71,7 +71,8 @@ fn send_delayed_replies(
             return false;
         };
         // Replies that have waited too long for replicas, or whose write the AOF has lost, become errors.
-        if aof_error.is_some() || conn.delayed.is_older_than(overdue_before) {
+        let may_fail = aof_error.is_some() || conn.delayed.is_older_than(overdue_before);
+        if may_fail {
             let read = unconfirmed_read(server.cluster.is_some());
             let errors = Errors {
                 write: UNCERTAIN,
@@ -92,7 +93,9 @@ fn send_delayed_replies(
             .release(reached, has_write_error, saved_version);
         let is_empty = conn.delayed.is_empty();
         let flags = conn.session.flags;
-        server.clients.update_memory(*id);
+        if may_fail || is_empty || !ready.is_empty() {
+            server.clients.update_memory(*id);
+        }
 
         if flags.intersects(SessionFlags::CLOSE_ASAP) {
             return false;
@@ -179,9 +182,14 @@ fn required_offsets(server: &ServerState, conn: &Conn, round: ReadRound) -> Offs
     if has_data && let ReadRound::ConfirmedAt(offset) = round {
         replicated = replicated.max(offset);
     }
+
+    // Replies that show nothing unsynced need not wait for the changes of other clients. In a linearizable shard they do:
+    // the primary counts towards the majority, so its markers must be durable too.
+    let is_durable = conn.delayed.is_durable(conn.output.len()) && !replication.is_linearizable();
+    let shown = if is_durable { last_write } else { end };
     let logged = server
         .persistence
-        .delays_until(end, last_write)
+        .delays_until(shown, last_write)
         .unwrap_or(0);
     Offsets { logged, replicated }
 }

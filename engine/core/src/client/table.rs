@@ -198,13 +198,16 @@ impl Clients {
     /// Hands each connection the positions of its replies to writes from this iteration. Call it before replies are
     /// delayed.
     pub(crate) fn assign_write_replies(&mut self) {
-        for (conn, range) in std::mem::take(&mut self.write_replies) {
+        let mut replies = std::mem::take(&mut self.write_replies);
+        for (conn, range) in replies.drain(..) {
             if let Some(conn) = self.get_mut(conn)
                 && !conn.session.flags.intersects(SessionFlags::GONE)
             {
                 conn.delayed.note_write_reply(range);
             }
         }
+        replies.shrink_to(WRITE_REPLIES_KEPT);
+        self.write_replies = replies;
     }
 
     /// Clears the positions of this iteration's replies to writes and reads, because none of these replies is delayed.

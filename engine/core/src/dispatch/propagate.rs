@@ -55,6 +55,9 @@ pub(crate) fn end_record(
     if is_needed {
         let end = ctx.propagation.end_offset();
         ctx.session().note_write(end);
+        if let Some(unsynced) = ctx.propagation.unsynced_mut() {
+            unsynced.note_command(row, args);
+        }
     }
 
     // A unit is a group of records that is replayed atomically, inside MULTI and EXEC. A read

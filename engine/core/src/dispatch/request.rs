@@ -72,7 +72,7 @@ impl Dispatcher<'_> {
         if self.ctx.server.effects.any {
             flow = self.apply_effects(Source::Client, command, args);
         }
-        classify_reply(&mut self.ctx, command, reply_start);
+        classify_reply(&mut self.ctx, command, args, reply_start);
         flow
     }
 
@@ -98,7 +98,7 @@ impl Dispatcher<'_> {
             Ok(()) => {
                 let reply_start = note_reply_start(&mut self.ctx);
                 let flow = self.run_admitted(Source::Client, command, args);
-                classify_reply(&mut self.ctx, command, reply_start);
+                classify_reply(&mut self.ctx, command, args, reply_start);
                 flow
             }
             Err(error) => refuse(&mut self.ctx, command, &error),
@@ -218,7 +218,7 @@ impl Dispatcher<'_> {
             send_own_messages(ctx);
             return flow;
         }
-        classify_reply(ctx, command, reply_start);
+        classify_reply(ctx, command, args, reply_start);
 
         let flags = ctx.session().flags();
         if flags.intersects(SessionFlags::SILENT) {

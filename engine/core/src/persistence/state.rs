@@ -625,8 +625,8 @@ impl PersistenceState {
         }
     }
 
-    /// Decides whether replies must wait for the append-only file. `end` is the offset of the changes at the
-    /// end of this iteration, and `last_write` the end of the connection's own last change. Returns the offset
+    /// Decides whether replies must wait for the append-only file. `end` is the offset of the last change
+    /// that they can show, and `last_write` the end of the connection's own last change. Returns the offset
     /// to wait for, or `None` if the replies may be sent now.
     #[must_use]
     #[inline]

@@ -96,5 +96,5 @@ fn record_expired_elements(ctx: &mut ServerCtx<'_>, removed: &ExpiredElements) {
     };
     let elements = removed.elements.iter().map(|element| &**element);
     let argv: Vec<&[u8]> = [name, &removed.key].into_iter().chain(elements).collect();
-    propagation.record(removed.db, &argv);
+    propagation.record_for_key(removed.db, &removed.key, &argv);
 }
