@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod announced_names;
+mod busy_polling;
 mod checking;
 mod cpus;
 mod debugging;

@@ -200,6 +200,14 @@ fn every_ping_is_answered_in_order() {
 }
 
 #[test]
+fn busy_polling_changes_no_reply() {
+    let enable = b"CONFIG SET busy-poll-us 200\r\n".to_vec();
+    let requests = [enable, b"PING\r\n".repeat(500)].concat();
+    let expected = [b"+OK\r\n".to_vec(), b"+PONG\r\n".repeat(500)].concat();
+    holds(&[(requests.clone(), expected.clone()), (requests, expected)]);
+}
+
+#[test]
 fn every_client_reads_its_own_writes() {
     let script = |client: u32| {
         let mut requests = Vec::new();

@@ -127,6 +127,8 @@ struct JobQueueState {
     /// Each file with a queued or running fsync, and its next fsync if one was requested since.
     syncing: Vec<(FileId, Option<SyncRequest>)>,
     is_closing: bool,
+    /// Whether a caller of [`Worker::finish`] waits. A notification costs a system call even if nobody does.
+    is_awaited: bool,
 }
 
 impl JobQueueState {
@@ -215,6 +217,7 @@ impl Worker {
         };
         let mut state = lock(&self.queue.state);
         while has_thread() && (state.is_running || !state.jobs.is_empty()) {
+            state.is_awaited = true;
             let woken = self.queue.all_done.wait_timeout(state, PANIC_CHECK_EVERY);
             state = woken.unwrap_or_else(PoisonError::into_inner).0;
         }
@@ -251,7 +254,9 @@ fn run_jobs(queue: &JobQueue, finished_syncs: &FinishedSyncs) {
     let mut state = lock(&queue.state);
     loop {
         let Some(job) = state.jobs.pop_front() else {
-            queue.all_done.notify_all();
+            if std::mem::take(&mut state.is_awaited) {
+                queue.all_done.notify_all();
+            }
             if state.is_closing {
                 return;
             }

@@ -440,7 +440,8 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
             || !self.after_batch.is_empty()
             || !self.sockets.pending.is_empty();
         if has_work {
-            return self.submit_and_wait(WaitOptions::AT_ONCE);
+            let timeout = WaitOptions::AT_ONCE.timeout;
+            return self.submit_and_wait(WaitOptions { timeout, ..options });
         }
 
         let mut timeout = self.accept_pause.limit(options.timeout);

@@ -554,7 +554,7 @@ impl<S: ReadySource> Poller for Readiness<S> {
         self.accepts_left = None;
 
         let timeout = self.timeout(options);
-        let wants_batch = options.min_events > 1 && timeout != Some(Micros(0));
+        let wants_batch = WaitOptions { timeout, ..options }.waits_for_batch();
         if wants_batch && self.collect_batch(options, timeout)? {
             return Ok(());
         }

@@ -34,7 +34,7 @@ use dovetail_seam::poller::{
 };
 use exchange::Sleeper;
 use io_thread::{DIRECT_BYTES, Delivery, IoThread, MailboxCheck, served};
-use meter::Meter;
+use meter::{Meter, SpinTime};
 use pool::IoThreadPool;
 use std::sync::Arc;
 use worker::{HANGS, Setup};
@@ -96,6 +96,7 @@ pub struct Threads<P> {
     balance: Balance,
     /// The time that the event loop has spent inside the poller `own` while no I/O threads ran.
     waited: Micros,
+    spin_time: SpinTime,
     /// The bytes that all connections have received since the start, including parts of incomplete large values.
     received_bytes: u64,
     /// The load of the event loop's own thread. `loads` has the loads of all threads.
@@ -205,6 +206,7 @@ impl<P: SystemPoller> Threads<P> {
         let load = Load {
             received: self.received_bytes,
             waited: self.waited,
+            spun: self.spin_time.total(),
             busy: clock::thread_time(),
         };
         self.balance.measure(now, load);
@@ -310,6 +312,7 @@ impl<P: SystemPoller> Poller for Threads<P> {
             received: Vec::new(),
             balance: Balance::default(),
             waited: Micros(0),
+            spin_time: SpinTime::default(),
             received_bytes: 0,
             own_load: ThreadLoad::default(),
             own_meter: Meter::default(),
@@ -355,6 +358,9 @@ impl<P: SystemPoller> Poller for Threads<P> {
 
     fn wait(&mut self, options: WaitOptions) -> Result<(), SystemError> {
         let now = clock::monotonic();
+        if self.options.busy_poll > Micros(0) {
+            self.spin_time.begin_wait(now, options, self.received_bytes);
+        }
         if self.balance.is_due(now) {
             self.rebalance(now)?;
         }

@@ -267,11 +267,8 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
         }
 
         let has_work = timeout == Some(Micros(0)) || !self.state.to_flush.is_empty();
-        self.below.wait(if has_work {
-            WaitOptions::AT_ONCE
-        } else {
-            WaitOptions { timeout, ..options }
-        })
+        let timeout = if has_work { Some(Micros(0)) } else { timeout };
+        self.below.wait(WaitOptions { timeout, ..options })
     }
 
     fn next(&mut self) -> Option<Event<'_>> {

@@ -86,7 +86,7 @@ pub enum Apply {
     Poller,
     /// The listening sockets.
     Listeners,
-    /// The options for new connections.
+    /// The options of the event loop and of new connections.
     SocketOptions,
     /// The number of I/O threads.
     IoThreads,

@@ -53,6 +53,7 @@ impl Facility {
                 "unixsocket",
                 "tls-*",
                 "poller",
+                "busy-poll-us",
                 "io-threads",
                 "replicaof",
             ],

@@ -97,6 +97,8 @@ use std::rc::Rc;
 const NEVER: Micros = Micros::NEVER;
 /// A deadline that has passed: the event loop does not sleep.
 const AT_ONCE: Micros = Micros(0);
+/// Under `appendfsync always`, an iteration asks the poller for this many events, if they are ready.
+const GROUP_COMMIT_EVENTS: u32 = 512;
 
 /// Everything that [`Engine::new`] needs.
 pub struct EngineOptions {
@@ -359,7 +361,11 @@ impl Machine for Engine {
             .expect_wakeup_at(&self.server, now.monotonic.plus(sleep));
 
         // After the first event, the poller may wait up to `max_delay` to collect `min_events`.
-        let (min_events, max_delay) = self.requests.batch_options(&self.server.config);
+        let (mut min_events, max_delay) = self.requests.batch_options(&self.server.config);
+        if max_delay == Micros(0) && self.server.persistence.progress().delays_reads {
+            // An iteration with a write starts an fsync. Take all requests that have arrived, so that they share it.
+            min_events = GROUP_COMMIT_EVENTS;
+        }
         WaitOptions {
             timeout: Some(sleep),
             min_events,

@@ -2,6 +2,7 @@
 //!
 //! This is the only code that is compiled once for each poller, so it stays small.
 
+use super::busy_poll::BusyPoll;
 use super::host::LoopHost;
 use super::machine::{Action, LoopCounters, Machine, Outbox};
 use super::poller::{Event, Poller, SystemError};
@@ -110,6 +111,7 @@ impl EventLoop {
         let mut out = Outbox::default();
         machine.start(host.now(), name, &mut out);
         out.listeners_changed = true;
+        out.counters.busy_poll = counters.busy_poll;
         Self {
             out,
             counters,
@@ -141,7 +143,14 @@ impl EventLoop {
         }
 
         let before = host.now();
-        poller.wait(machine.wait_options(before))?;
+        let mut options = machine.wait_options(before);
+        if out.busy_poll.is_enabled() {
+            let counts = &mut counters.busy_poll;
+            let busy_poll = &mut out.busy_poll;
+            options = busy_poll.next_wait(options, before.monotonic, counters.events, counts);
+            out.counters.busy_poll = *counts;
+        }
+        poller.wait(options)?;
         let now = host.now();
         debug_assert!(
             now.monotonic >= before.monotonic,
@@ -273,6 +282,7 @@ fn apply_actions<P: Poller>(poller: &mut P, machine: &mut dyn Machine, out: &mut
             Action::Close(conn, how) => poller.close(conn, how),
             Action::Options(options) => {
                 poller.set_options(options);
+                out.busy_poll = BusyPoll::new(options.busy_poll);
                 out.wants_threads = options.io_threads > 1;
                 out.listeners_changed |= P::HAS_THREADS != out.wants_threads;
             }

@@ -16,11 +16,12 @@
 //! A trait says what must hold, never how. Its backends do not limit or log. They report a failure with an
 //! [`error::ErrorKind`], so that no caller needs to read a message.
 //!
-//! Beside the traits stands what each machine needs with them: the [`event_loop`], its [`outbound`] connections, and the
-//! events of its log ([`log_event`]).
+//! Beside the traits stands what each machine needs with them: the [`event_loop`] with [`busy_poll`], its [`outbound`]
+//! connections, and the events of its log ([`log_event`]).
 
 #![forbid(unsafe_code)]
 
+pub mod busy_poll;
 pub mod cold;
 pub mod disk;
 pub mod error;

@@ -3,6 +3,7 @@
 //! A machine takes events and the time, and returns replies and requests. It does no I/O of its own, so the
 //! simulation can repeat a run exactly.
 
+use super::busy_poll::{BusyPoll, BusyPollCounts};
 use super::poller::{
     CallCounts, Close, Endpoint, Event, Reading, SocketOptions, SystemError, ThreadLoad,
     WaitOptions,
@@ -58,6 +59,8 @@ pub struct Outbox {
     /// Set by the loop if the last [`Action::Options`] asked for I/O threads. It then restarts a poller that has
     /// none.
     pub wants_threads: bool,
+    /// The state of busy polling, which the loop sets up from the last [`Action::Options`].
+    pub busy_poll: BusyPoll,
     /// The counters of the loop at the last wait.
     pub counters: LoopCounters,
     /// The load of each I/O thread. Empty with `io-threads 1`.
@@ -73,6 +76,8 @@ pub struct LoopCounters {
     pub events: u64,
     /// System calls of all pollers so far.
     pub calls: CallCounts,
+    /// The benefit and the cost of busy polling so far.
+    pub busy_poll: BusyPollCounts,
 }
 
 /// The deterministic program that an event loop runs: the engine, Sentinel, or the null responder of the benchmarks.

@@ -189,7 +189,8 @@ pub struct WaitOptions {
     pub timeout: Option<Micros>,
     /// Stop collecting when this many connections have events. With 0 or 1 the first event ends the wait.
     pub min_events: u32,
-    /// The longest delay after the first event. A poller may ignore it and return earlier.
+    /// The longest delay after the first event. A poller may ignore it and return earlier. With zero, or with a
+    /// `timeout` of zero, the poller collects only the events that are ready.
     pub max_delay: Micros,
 }
 
@@ -205,6 +206,12 @@ impl WaitOptions {
             min_events: 0,
             max_delay: Micros(0),
         }
+    }
+
+    /// Whether the poller should wait for more events after the first one.
+    #[must_use]
+    pub fn waits_for_batch(&self) -> bool {
+        self.min_events > 1 && self.max_delay > Micros(0) && self.timeout != Some(Micros(0))
     }
 }
 
@@ -226,7 +233,7 @@ pub enum Reading {
     Off,
 }
 
-/// The options of new connections.
+/// The options of the event loop and of new connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SocketOptions {
     /// Idle time before the first TCP keep-alive probe, in seconds; 0 disables the probes.
@@ -245,6 +252,9 @@ pub struct SocketOptions {
     pub io_threads: u32,
     /// Whether the I/O threads serve all connections all the time, and not only under load. For tests.
     pub io_threads_always: bool,
+    /// How long the event loop waits with a timeout of zero after each event; see [`crate::busy_poll`]. A poller need
+    /// not do anything for this.
+    pub busy_poll: Micros,
 }
 
 impl Default for SocketOptions {
@@ -257,6 +267,7 @@ impl Default for SocketOptions {
             source: None,
             io_threads: 1,
             io_threads_always: false,
+            busy_poll: Micros(0),
         }
     }
 }

@@ -7,6 +7,8 @@ pub mod environment;
 mod fixture;
 
 #[cfg(test)]
+mod batches;
+#[cfg(test)]
 mod built_in;
 #[cfg(test)]
 mod encrypted;

@@ -37,6 +37,8 @@ pub(super) struct Load {
     pub(super) received: u64,
     /// The time that the event loop has spent inside its poller while no I/O threads ran.
     pub(super) waited: Micros,
+    /// The time that the event loop has busy-polled without finding input.
+    pub(super) spun: Micros,
     /// The CPU time of the thread.
     pub(super) busy: Micros,
 }
@@ -44,11 +46,11 @@ pub(super) struct Load {
 impl Load {
     /// An upper bound on how long the thread has slept in the `time` since the measurement `before`. It is the
     /// smaller of the time in the poller (which includes the I/O of `io_uring`) and the time off the CPU
-    /// (which includes preemption).
+    /// (which includes preemption). Busy polling takes the place of sleep, so it counts too.
     fn slept_since(&self, before: &Self, time: u64) -> u64 {
         let busy = self.busy.minus(before.busy).0;
         let waited = self.waited.minus(before.waited).0;
-        waited.min(time.saturating_sub(busy))
+        waited.min(time.saturating_sub(busy)) + self.spun.minus(before.spun).0
     }
 }
 
@@ -224,6 +226,7 @@ mod tests {
         let load = |waited, busy| Load {
             received: 0,
             waited,
+            spun: Micros(0),
             busy,
         };
         let slept = |load: Load| load.slept_since(&Load::default(), all.0);

@@ -1,6 +1,7 @@
 //! Measures the CPU utilization of a thread.
 
 use dovetail_base::Micros;
+use dovetail_seam::poller::WaitOptions;
 
 /// How often the threads are measured.
 const INTERVAL: Micros = Micros::from_secs(1);
@@ -30,9 +31,47 @@ impl Meter {
     }
 }
 
+/// Measures how long the event loop busy-polls without finding input. That uses the CPU, but it is idle time.
+#[derive(Debug, Default)]
+pub(super) struct SpinTime {
+    total: Micros,
+    /// When the latest wait began, if it could not sleep.
+    poll_began: Option<Micros>,
+    /// The bytes received before the latest wait.
+    received: u64,
+}
+
+impl SpinTime {
+    /// Notes that a wait begins, after a total of `received` bytes of input.
+    pub(super) fn begin_wait(&mut self, now: Micros, options: WaitOptions, received: u64) {
+        if let Some(began) = self.poll_began
+            && received == self.received
+        {
+            self.total = self.total.plus(now.minus(began));
+        }
+        self.poll_began = (options.timeout == Some(Micros(0))).then_some(now);
+        self.received = received;
+    }
+
+    pub(super) const fn total(&self) -> Micros {
+        self.total
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_polls_without_input_count_as_spinning() {
+        let sleep = WaitOptions::until_first_event(None);
+        let mut spin_time = SpinTime::default();
+        spin_time.begin_wait(Micros(0), sleep, 0);
+        spin_time.begin_wait(Micros(100), WaitOptions::AT_ONCE, 0);
+        spin_time.begin_wait(Micros(107), WaitOptions::AT_ONCE, 0);
+        spin_time.begin_wait(Micros(150), sleep, 14);
+        assert_eq!(spin_time.total(), Micros(7));
+    }
 
     #[test]
     fn meter_shows_the_last_interval_only() {

@@ -139,6 +139,7 @@ fn set_up(is_deferred: bool) -> Result<(IoUring, bool), SystemError> {
         builder.dontfork().setup_clamp().setup_cqsize(COMPLETIONS);
         if deferred {
             builder.setup_single_issuer().setup_defer_taskrun();
+            builder.setup_taskrun_flag();
         } else if modern {
             builder.setup_coop_taskrun();
         }
@@ -469,21 +470,40 @@ impl Ring {
     /// # Errors
     /// When the ring is broken; a wait that ends early is no error.
     pub(crate) fn wait(&mut self, wait: WaitOptions) -> Result<(), SystemError> {
-        let min_completions = match wait.timeout {
-            Some(Micros(0)) => 0,
-            _ => wait.min_events.clamp(1, WANT_MAX),
-        };
-        if min_completions > 1 && !self.features.has_min_wait {
-            let max_delay = wait
-                .timeout
-                .map_or(wait.max_delay, |timeout| timeout.min(wait.max_delay));
-            self.enter(min_completions, Micros(0), Some(max_delay))?;
-            if !self.ring.completion().is_empty() {
-                return Ok(());
-            }
-            return self.enter(1, Micros(0), wait.timeout);
+        let wanted = wait.min_events.min(WANT_MAX);
+        if !wait.waits_for_batch() {
+            let min_completions = u32::from(wait.timeout != Some(Micros(0)));
+            self.enter(min_completions, Micros(0), wait.timeout)?;
+            return self.collect_ready(wanted);
         }
-        self.enter(min_completions, wait.max_delay, wait.timeout)
+        if self.features.has_min_wait {
+            return self.enter(wanted, wait.max_delay, wait.timeout);
+        }
+
+        let max_delay = wait
+            .timeout
+            .map_or(wait.max_delay, |timeout| timeout.min(wait.max_delay));
+        self.enter(wanted, Micros(0), Some(max_delay))?;
+        if !self.ring.completion().is_empty() {
+            return Ok(());
+        }
+        self.enter(1, Micros(0), wait.timeout)
+    }
+
+    /// Makes the kernel complete the requests that are ready, until there are `wanted` completions. Never sleeps.
+    ///
+    /// With deferred task work, a recent kernel completes only one request after a sleep, and 20 in each further call,
+    /// however many are ready. A flag in shared memory shows whether any remain.
+    fn collect_ready(&mut self, wanted: u32) -> Result<(), SystemError> {
+        // Task work need not produce a completion, so the number of calls has a limit too.
+        for _ in 1..wanted {
+            let has_enough = self.ring.completion().len() >= wanted as usize;
+            if has_enough || !self.ring.submission().taskrun() {
+                break;
+            }
+            self.submit()?;
+        }
+        Ok(())
     }
 
     /// Calls io_uring_enter(2): submits the queued entries, and waits for `min_completions` or `timeout`.

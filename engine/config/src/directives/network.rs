@@ -35,6 +35,13 @@ group! {
         poller: BackendName = BackendName::AUTO.into(),
         "poller", Kind::Backend(Selector::Poller), Mutable(Poller), Live;
 
+        /// After each event, the event loop polls for this many microseconds before it sleeps. A request that
+        /// arrives in that time is answered sooner, but polling uses a whole CPU core while it lasts. Enable it
+        /// only if the server has a core to itself. While the loop polls, it does not wait for batches
+        /// (`io-batch-connections`). 0 (the default) disables busy polling.
+        busy_poll_us: u32 = 0,
+        "busy-poll-us", int(0, 100_000), Mutable(SocketOptions), Live;
+
         /// When at least this many connections are active, the event loop waits briefly for more requests and
         /// serves them as one batch. 0 (the default) disables batching. The benefit depends on your clients
         /// and hardware, so measure it.

@@ -21,6 +21,8 @@ pub(super) struct LoopStats {
     /// The number of iterations at the last CONFIG RESETSTAT.
     pub(super) iterations_at_reset: u64,
     counters: LoopCounters,
+    /// Whether the current iteration is a busy poll that has found nothing.
+    is_empty_poll: bool,
     thread_loads: Vec<ThreadLoad>,
     samples: u32,
     next_sample: Micros,
@@ -68,6 +70,7 @@ impl Stats {
     pub(crate) fn count_iteration(&mut self, out: &Outbox) {
         self.event_loop.iterations += 1;
         self.event_loop.counters = out.counters;
+        self.event_loop.is_empty_poll = out.busy_poll.is_empty_poll(out.counters.events);
         if out.wants_threads {
             self.event_loop.thread_loads.clone_from(&out.thread_loads);
         }
@@ -76,7 +79,10 @@ impl Stats {
     /// Counts the time and the commands of an iteration that has ended.
     #[inline]
     pub(crate) fn end_iteration(&mut self, taken: Micros) {
-        self.add(Counter::IterationMicros, taken.0);
+        // Busy polling is idle time, and must not make the server look overloaded.
+        if !self.event_loop.is_empty_poll {
+            self.add(Counter::IterationMicros, taken.0);
+        }
         let commands = self.counter(Counter::Commands);
         let before = &self.iteration;
         self.iteration = IterationStats {

@@ -277,6 +277,19 @@ fn event_loop(view: &View<'_, '_>, out: &mut InfoFields) {
     out.export(metric, counters.calls.syscalls);
     out.put("poller_sqes", counters.calls.sqes);
     out.put("poller_cqes", counters.calls.cqes);
+
+    let metric = counter("busy_poll_hits")
+        .own("busy_poll_hits")
+        .help("How many times busy polling has found an event, and so saved a wakeup.");
+    out.export(metric, counters.busy_poll.hits);
+    let metric = counter("busy_poll_misses")
+        .own("busy_poll_misses")
+        .help("How many times busy polling has ended without an event.");
+    out.export(metric, counters.busy_poll.misses);
+    let metric = counter("busy_poll_usec")
+        .own("busy_poll")
+        .help("Time that the event loop has polled without finding an event.");
+    out.export_micros(metric, counters.busy_poll.spent.0);
 }
 
 /// Writes the mean length of pipelines, and the totals of the slow log.

@@ -24,7 +24,7 @@ pub use process::{ProcessHost, ProcessInfo, ProcessStats, StopSignal};
 use crate::error::SeamError;
 use crate::log_event;
 use crate::poller::{SocketOptions, SystemError};
-use dovetail_base::{ListenerId, Now};
+use dovetail_base::{ListenerId, Micros, Now};
 use dovetail_config::Config;
 
 /// The most threads that `io-threads auto` allows. More would not help: the thread that runs the commands is the
@@ -71,7 +71,7 @@ pub trait Host:
             self.log(log_event::TOO_MANY_THREADS, &line);
         }
     }
-    /// The options that `config` sets for new connections.
+    /// The options that `config` sets for the event loop and for new connections.
     fn socket_options(&self, config: &Config) -> SocketOptions {
         let io_threads = config.network.io_threads.0;
         SocketOptions {
@@ -82,6 +82,7 @@ pub trait Host:
             source: config.network.bind_source_addr.0,
             io_threads: io_threads.unwrap_or_else(|| self.cpus().min(AUTO_IO_THREADS_MAX)),
             io_threads_always: config.test_aids.io_threads_always_active,
+            busy_poll: Micros(u64::from(config.network.busy_poll_us)),
         }
     }
 }
