@@ -7,6 +7,7 @@
 
 mod clients;
 mod cold_values;
+mod compact_hashes;
 mod debug;
 mod hot_keys;
 mod limits;

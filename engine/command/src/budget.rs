@@ -17,7 +17,7 @@ use crate::Server;
 pub use dovetail_base::budget::{BYTES_PER_STEP, Budget, ELEMENT_BYTES, Limits, OverBudget};
 use dovetail_config::MemoryOrPercent;
 use dovetail_dataset::keyspace::Entry;
-use dovetail_dataset::value::{Value, elements_of, object_in_memory};
+use dovetail_dataset::value::{Value, elements_of, object_in_memory, shared_bytes};
 use dovetail_resp::Args;
 
 /// `command-max-memory auto` is `maxmemory` divided by this number.
@@ -57,7 +57,8 @@ pub fn request_input(args: &Args<'_>) -> u64 {
 /// The bytes of input that a key with its value counts as. O(1).
 #[must_use]
 pub fn value_input(entry: Entry<'_>) -> u64 {
-    let memory = entry.footprint() + object_in_memory(entry).map_or(0, Value::memory);
+    let outside = object_in_memory(entry).map_or(0, Value::memory) + shared_bytes(entry);
+    let memory = entry.footprint() + outside;
     let elements = if entry.is_cold() {
         None
     } else {

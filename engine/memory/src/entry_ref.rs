@@ -8,6 +8,7 @@ use std::marker::PhantomData;
 use crate::prefetch::line;
 use crate::record::{Body, Record, Stub};
 use crate::slab::{EntryId, Slab};
+use crate::templates::{TemplateId, Templates};
 
 /// An entry for reading.
 pub struct EntryRef<'a, T> {
@@ -101,6 +102,20 @@ impl<'a, T> EntryRef<'a, T> {
     #[inline]
     pub fn context(&self) -> &'a dyn Any {
         &*self.slab.context
+    }
+
+    /// The template that the record uses; `None` also if it is cold.
+    #[must_use]
+    #[inline]
+    pub fn template(&self) -> Option<TemplateId> {
+        self.record.template()
+    }
+
+    /// The templates of the store.
+    #[must_use]
+    #[inline]
+    pub fn templates(&self) -> &'a Templates {
+        &self.slab.templates
     }
 
     /// The access clock: 0 for a new entry, then the value of the last `touch`.

@@ -55,6 +55,7 @@ mod slab;
 mod splice;
 mod store;
 mod table;
+mod templates;
 
 #[cfg(test)]
 mod tests;
@@ -77,3 +78,4 @@ pub use slab::EntryId;
 pub use splice::Splice;
 pub use store::{Draw, Due, DueInside, EntryMut, Lookup, Store, VacantEntry};
 pub use table::{AccessBits, Among, NewKeys, StoreStats, Table};
+pub use templates::{TEMPLATE_TAG, TemplateHead, TemplateId, Templates};

@@ -9,6 +9,8 @@
 use std::marker::PhantomData;
 use std::ptr::NonNull;
 
+use crate::templates::{TEMPLATE_TAG, TemplateHead, TemplateId};
+
 /// The value of a record, for reading.
 #[derive(Debug)]
 pub enum Body<'a, T> {
@@ -478,6 +480,20 @@ impl<'a> Record<'a> {
             _ => {}
         }
         Some(stub)
+    }
+
+    /// The template that the record uses.
+    #[inline]
+    pub(crate) fn template(self) -> Option<TemplateId> {
+        if self.tag() != TEMPLATE_TAG {
+            return None;
+        }
+        let plan = self.plan();
+        if plan.kind() != Kind::Bytes {
+            return None;
+        }
+        let (head, _) = TemplateHead::split(self.slice(plan.body_at(), plan.body_len))?;
+        head.template
     }
 
     /// The handle of the copy, if the record has one.

@@ -64,7 +64,7 @@ fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         // `walk` calls its closure for one slot after the other, until COUNT fields were seen. A
         // `Live` hash is a view that hides the expired fields.
         let next = match hash {
-            HashRef::Small(_) => {
+            HashRef::Small(_) | HashRef::Shared(_) => {
                 hash.for_each(write_if_matching);
                 0
             }

@@ -453,8 +453,8 @@ fn usage(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 /// the first keys of a database would seem very large, because the table has room for many more.
 const SHARE_BYTES_MAX: usize = 24;
 
-/// Bytes of a key: its record, its boxed value, and its shares of the hash table and of the index by
-/// expire time.
+/// Bytes of a key: its record, its boxed value, and its shares of the hash table, of the index by
+/// expire time, and of the template with its field names.
 pub(crate) fn bytes_of(db: &Db, entry: Entry<'_>) -> usize {
     let behind = object_in_memory(entry).map_or(0, Value::memory);
     let store = db.store();
@@ -464,7 +464,10 @@ pub(crate) fn bytes_of(db: &Db, entry: Entry<'_>) -> usize {
         None => 0,
     };
     let table = store.table_memory() + store.groups_memory();
-    let bytes = entry.footprint() + behind + share(table, db.len()) + expire_time;
+    let names = entry
+        .template()
+        .map_or(0, |id| store.templates().bytes_per_user(id));
+    let bytes = entry.footprint() + behind + share(table, db.len()) + expire_time + names;
     debug_assert!(bytes > entry.key().len(), "the key alone needs more");
     bytes
 }

@@ -1,7 +1,7 @@
 //! The value and expire time of a key, detached from its name, for RENAME, MOVE and COPY.
 
 use super::{Db, Entry, ExpireTime, Key, Stored};
-use crate::value::Value;
+use crate::value::{Value, hash};
 use dovetail_memory::{Body, Lookup, NewBody, Store};
 
 /// The value and expire time of a key.
@@ -20,12 +20,17 @@ enum OwnedBody {
 }
 
 impl OwnedBody {
-    fn of(body: Body<'_, Value>) -> Self {
-        match body {
+    /// A tag and a copy of the body of `entry` that are valid in any database.
+    fn of(entry: Entry<'_>) -> (u8, Self) {
+        if let Some((tag, bytes)) = hash::standalone(entry) {
+            return (tag, Self::Bytes(bytes.into()));
+        }
+        let body = match entry.body() {
             Body::Int(number) => Self::Int(number),
             Body::Bytes(bytes) => Self::Bytes(bytes.into()),
             Body::Object(value) => Self::Object(Box::new(value.duplicate())),
-        }
+        };
+        (entry.tag(), body)
     }
 }
 
@@ -33,9 +38,10 @@ impl Contents {
     /// Copies the value and the expire time of `entry`.
     #[must_use]
     pub fn copy_of(entry: Entry<'_>) -> Self {
+        let (tag, body) = OwnedBody::of(entry);
         Self {
-            tag: entry.tag(),
-            body: OwnedBody::of(entry.body()),
+            tag,
+            body,
             expire_time: entry.expire_time(),
         }
     }
@@ -79,13 +85,16 @@ impl Db {
         let expire_time = entry.expire_time();
         // `remove` returns a large value itself. A small one must be copied out of the record first.
         let is_small = !matches!(entry.body(), Body::Object(_));
-        let small = is_small.then(|| OwnedBody::of(entry.body()));
-        let body = entry.remove().map(OwnedBody::Object).or(small);
-        debug_assert!(body.is_some(), "a large value is lost");
+        let small = is_small.then(|| OwnedBody::of(entry.as_ref()));
+        let large = entry.remove().map(|value| (tag, OwnedBody::Object(value)));
+        let taken = large.or(small);
+        debug_assert!(taken.is_some(), "a large value is lost");
         self.observers.key_changed(key.bytes);
+
+        let (tag, body) = taken?;
         Some(Contents {
             tag,
-            body: body?,
+            body,
             expire_time,
         })
     }
@@ -119,6 +128,20 @@ impl Db {
             OwnedBody::Bytes(ref bytes) => NewBody::Bytes(bytes),
             OwnedBody::Object(value) => NewBody::Object(value),
         };
-        self.put(key, contents.tag, body, expire_time)
+        self.import(key, contents.tag, body, expire_time)
+    }
+
+    /// Like [`Self::put`], for a value of any type that comes from another key or server. A hash shares its field names with
+    /// the others in this database.
+    pub fn import(
+        &mut self,
+        key: &Key<'_>,
+        tag: u8,
+        body: NewBody<'_, Value>,
+        expire_time: ExpireTime,
+    ) -> Stored {
+        let mut buffer = Vec::new();
+        let (tag, body) = hash::share(self.store.templates_mut(), tag, body, &mut buffer);
+        self.put(key, tag, body, expire_time)
     }
 }

@@ -5,6 +5,7 @@
 use super::{Db, Key, KeyHasher, Keyspace};
 use crate::rdb::{Batch, ModuleBlock};
 use crate::value::expiring::{is_expiring_tag, note_stored};
+use crate::value::hash::share;
 use crate::value::module::{ModuleTypes, StoredType};
 use crate::value::restore::Limits;
 use crate::value::{TAG_MODULE, tag_fits};
@@ -160,6 +161,7 @@ impl Keyspace {
 
         let mut counts = LoadCounts::default();
         let mut has_ttls_inside = false;
+        let mut buffer = Vec::new();
         for (index, hash) in hashes.into_iter().enumerate() {
             if counts.skips(batch.key(index), batch.expire_time(index), now_ms, expired) {
                 continue;
@@ -188,12 +190,17 @@ impl Keyspace {
 
             let access_bits = db.access().initial_bits_for(loaded.usage);
             let bytes = loaded.key;
-            let tag = loaded.tag;
+            let (tag, body) = share(
+                db.store.templates_mut(),
+                loaded.tag,
+                loaded.body,
+                &mut buffer,
+            );
             let Lookup::Vacant(vacant) = db.store.entry(hash, bytes) else {
                 return Err(Duplicate { key: bytes.into() });
             };
             let vacant = vacant.with_access(access_bits);
-            note_stored(&mut vacant.insert(tag, loaded.body, loaded.expire_time));
+            note_stored(&mut vacant.insert(tag, body, loaded.expire_time));
             has_ttls_inside |= is_expiring_tag(tag);
             counts.loaded += 1;
             if tag == TAG_MODULE {

@@ -1,13 +1,38 @@
 //! Hashes: small ones are a listpack in the record of the key, large ones a hash table.
 //!
-//! Not here: the expire times of fields (`expiring`).
+//! Not here: small hashes with long values or shared field names (`compact`), and the expire times of fields (`expiring`).
+
+mod compact;
+
+pub use compact::SharedView;
+pub(super) use compact::{Layout, begin_body, store};
+pub(crate) use compact::{share, standalone, write_shared};
 
 use super::expiring::{self, KeptExpireTime, LiveView, is_expiring_tag};
 use super::sampling::{self, Random, SelectionSampler};
 use super::table::Table;
-use super::{ElementHasher, Kind, PACK_BYTES_MAX, TAG_HASH, Value, item_of, pairs_in};
-use dovetail_memory::listpack::{self, EMPTY, Encoded, Finder, Item, Listpack};
-use dovetail_memory::{Body, EntryMut, EntryRef, NewBody, VacantEntry};
+use super::{
+    ElementHasher, Kind, PACK_BYTES_MAX, TAG_HASH, TAG_HASH_COMPACT, Value, item_of, pairs_in,
+    with_text,
+};
+use compact::FieldFinder;
+use dovetail_memory::listpack::{self, Encoded, Finder, Item, Listpack};
+use dovetail_memory::{Body, EntryMut, EntryRef, Splice, VacantEntry};
+
+/// A packed table has at most about this many bytes. A change can copy them all, and above this size the overhead of a real hash
+/// table no longer matters.
+pub(super) const TABLE_BYTES_MAX: usize = 4 << 10;
+/// A packed table without TTLs has at most this many fields, so that a lookup stays about as fast as in a real hash table.
+pub(super) const TABLE_FIELDS_MAX: usize = 32;
+
+/// How clients and snapshots see a hash that is stored in its record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Encoding {
+    /// As a listpack.
+    Listpack,
+    /// As a hash table, because a field or value has exceeded `hash-max-listpack-value`. This is called a *packed table*.
+    Table,
+}
 
 /// The limits up to which a hash or a sorted set stays a listpack, and the hasher for larger ones.
 #[derive(Clone, Debug)]
@@ -27,19 +52,59 @@ impl Limits {
         count <= self.entries && longest <= self.value_bytes
     }
 
-    /// Whether the fields and values in `argv` may be added to a listpack of `pack_bytes` bytes. The fields that the
-    /// listpack has already are not counted.
+    /// The encoding of a hash that has the encoding `old`, and gets a field or value of `longest` bytes. As in Redis, a hash table
+    /// never becomes a listpack again.
     #[inline]
-    fn allows_args<'w>(
-        &self,
-        argv: impl ExactSizeIterator<Item = &'w [u8]>,
-        pack_bytes: usize,
-    ) -> bool {
-        let count = argv.len() / 2;
-        let (longest, sum) = argv.fold((0, 0), |(longest, sum), arg| {
-            (arg.len().max(longest), sum + arg.len())
-        });
-        self.allows(count, longest) && pack_bytes + sum <= PACK_BYTES_MAX
+    pub(super) fn encoding_for(&self, old: Encoding, longest: usize) -> Encoding {
+        if longest > self.value_bytes {
+            Encoding::Table
+        } else {
+            old
+        }
+    }
+
+    /// Whether a hash with this encoding, number of fields and size can be stored in its record.
+    #[inline]
+    pub(super) fn fits_record(&self, encoding: Encoding, fields: usize, bytes: usize) -> bool {
+        let bytes_max = match encoding {
+            Encoding::Listpack => PACK_BYTES_MAX,
+            Encoding::Table => TABLE_BYTES_MAX,
+        };
+        fields <= self.fields_max(encoding) && bytes <= bytes_max
+    }
+
+    #[inline]
+    fn fields_max(&self, encoding: Encoding) -> usize {
+        match encoding {
+            Encoding::Listpack => self.entries,
+            Encoding::Table => self.entries.min(TABLE_FIELDS_MAX),
+        }
+    }
+}
+
+/// The sizes of the fields and values of a write.
+#[derive(Clone, Copy, Debug)]
+struct ArgSizes {
+    pairs: usize,
+    /// The bytes of the longest field or value.
+    longest: usize,
+    /// The bytes of all fields and values.
+    bytes: usize,
+}
+
+impl ArgSizes {
+    #[inline]
+    fn of<'w>(argv: impl ExactSizeIterator<Item = &'w [u8]>) -> Self {
+        let mut sizes = Self {
+            pairs: argv.len() / 2,
+            longest: 0,
+            bytes: 0,
+        };
+        for arg in argv {
+            sizes.longest = sizes.longest.max(arg.len());
+            sizes.bytes += arg.len();
+        }
+        sizes
     }
 }
 
@@ -48,6 +113,8 @@ impl Limits {
 pub enum HashRef<'a> {
     /// A listpack in the record: field, value, field, value...
     Small(Listpack<'a>),
+    /// A listpack of values in the record, and a template with the fields.
+    Shared(SharedView<'a>),
     /// A hash table.
     Large(&'a Table),
     /// A listpack or a hash table, without the fields that have expired.
@@ -59,11 +126,11 @@ impl<'a> HashRef<'a> {
     #[must_use]
     #[inline]
     pub fn of(entry: EntryRef<'a, Value>) -> Option<Self> {
-        if entry.tag() != TAG_HASH {
+        if !matches!(entry.tag(), TAG_HASH | TAG_HASH_COMPACT) {
             return expiring::shown(entry, Kind::Hash);
         }
         match entry.body() {
-            Body::Bytes(bytes) => Some(Self::Small(Listpack::new(bytes))),
+            Body::Bytes(bytes) => Some(Layout::new(entry.tag(), bytes)?.view(entry.templates())),
             Body::Object(Value::Hash(table)) => Some(Self::Large(table)),
             _ => None,
         }
@@ -75,6 +142,7 @@ impl<'a> HashRef<'a> {
     pub fn len(self) -> usize {
         match self {
             Self::Small(pack) => pairs_in(pack),
+            Self::Shared(view) => view.values.len(),
             Self::Large(table) => table.len(),
             Self::Live(view) => view.len(),
         }
@@ -92,6 +160,7 @@ impl<'a> HashRef<'a> {
     pub fn get(self, field: &[u8]) -> Option<Item<'a>> {
         match self {
             Self::Small(pack) => Some(pack.item(find(pack, field)?.1)),
+            Self::Shared(view) => view.get(&mut FieldFinder::default(), field),
             Self::Large(table) => table.get(field).map(Item::Bytes),
             Self::Live(view) => view.get(field),
         }
@@ -99,26 +168,40 @@ impl<'a> HashRef<'a> {
 
     /// Like [`Self::get`], as a function for several fields.
     pub fn getter(self) -> impl FnMut(&[u8]) -> Option<Item<'a>> {
-        let mut finder = Finder::default();
-        move |field| self.get_next(&mut finder, field)
-    }
-
-    #[inline]
-    pub(super) fn get_next(self, finder: &mut Finder, field: &[u8]) -> Option<Item<'a>> {
-        match self {
-            Self::Small(pack) => Some(pack.item(find_next(pack, finder, field)?)),
+        let mut finder = FieldFinder::default();
+        move |field| match self {
+            Self::Small(pack) => Some(pack.item(find_next(pack, &mut finder.names, field)?)),
+            Self::Shared(view) => view.get(&mut finder, field),
             Self::Large(table) => table.get(field).map(Item::Bytes),
-            Self::Live(view) => Some(view.look_up_next(finder, field)?.0),
+            Self::Live(view) => Some(view.look_up_next(&mut finder.names, field)?.0),
         }
     }
 
-    /// Visits all fields with their values. A listpack has them in insertion order.
+    /// Whether the hash has `field`, which is one of several.
+    pub(super) fn contains_next(self, finder: &mut Finder, field: &[u8]) -> bool {
+        match self {
+            Self::Small(pack) => find_next(pack, finder, field).is_some(),
+            Self::Shared(view) => {
+                let wanted = Encoded::new(item_of(field));
+                finder.find(view.names, &wanted, 1).is_some()
+            }
+            Self::Large(table) => table.contains(field),
+            Self::Live(view) => view.look_up_next(finder, field).is_some(),
+        }
+    }
+
+    /// Visits all fields with their values. A hash in its record has them in insertion order.
     #[inline]
     pub fn for_each(self, mut visit: impl FnMut(Item<'a>, Item<'a>)) {
         match self {
             Self::Small(pack) => {
                 let mut items = pack.iter();
                 while let (Some(field), Some(value)) = (items.next(), items.next()) {
+                    visit(field, value);
+                }
+            }
+            Self::Shared(view) => {
+                for (field, value) in view.names.iter().zip(view.values.iter()) {
                     visit(field, value);
                 }
             }
@@ -142,6 +225,13 @@ impl<'a> HashRef<'a> {
                 let at = pack.seek(index * 2);
                 Some((pack.item(at), pack.item(pack.next(at))))
             }
+            Self::Shared(SharedView { names, values }) => {
+                let index = sampling::random_index(self.len(), random)?;
+                Some((
+                    names.item(names.seek(index)),
+                    values.item(values.seek(index)),
+                ))
+            }
             Self::Large(table) => {
                 let (field, value) = table.sample(random)?;
                 Some((Item::Bytes(field), Item::Bytes(value)))
@@ -158,7 +248,7 @@ impl<'a> HashRef<'a> {
         mut visit: impl FnMut(Item<'_>, Item<'_>),
     ) {
         match self {
-            Self::Small(_) => {
+            Self::Small(_) | Self::Shared(_) => {
                 let mut sampler = SelectionSampler::new(wanted, self.len());
                 self.for_each(|field, value| {
                     if sampler.selects(random) {
@@ -198,17 +288,16 @@ pub fn create<'w>(
     limits: &Limits,
 ) -> usize {
     debug_assert!(argv.len() > 0, "no key holds an empty hash");
-    if limits.allows_args(argv.clone(), 0) {
-        let mut pack = EMPTY.to_vec();
-        let added = set_in_pack(&mut pack, argv);
-        vacant.insert(TAG_HASH, NewBody::Bytes(&pack), None);
-        added
-    } else {
-        let mut table = Table::new(Kind::Hash, &limits.hasher);
-        let added = each_pair(argv, |field, value| table.insert(field, value));
-        vacant.insert(TAG_HASH, Value::Hash(table).into_body(), None);
-        added
+    let sizes = ArgSizes::of(argv.clone());
+    let encoding = limits.encoding_for(Encoding::Listpack, sizes.longest);
+    if limits.fits_record(encoding, sizes.pairs, sizes.bytes) {
+        return compact::create(vacant, argv, sizes, encoding);
     }
+
+    let mut table = Table::new(Kind::Hash, &limits.hasher);
+    let added = each_pair(argv, |field, value| table.insert(field, value));
+    vacant.insert(TAG_HASH, Value::Hash(table).into_body(), None);
+    added
 }
 
 /// Calls `set` with each field and value in `argv`. Returns how many calls returned true.
@@ -227,7 +316,7 @@ fn each_pair<'w>(
 /// Sets the fields and values in `argv` in a listpack. Returns the number of new fields.
 #[inline]
 fn set_in_pack<'w>(
-    buffer: &mut impl dovetail_memory::Splice,
+    buffer: &mut impl Splice,
     argv: impl ExactSizeIterator<Item = &'w [u8]>,
 ) -> usize {
     let mut finder = Finder::default();
@@ -261,12 +350,12 @@ pub fn set<'w>(
         });
     }
 
-    // A small hash is a listpack. It becomes a table before the write if the arguments are too
-    // large for it, and after the write if it then has too many fields.
-    if let Body::Bytes(bytes) = entry.body() {
-        if limits.allows_args(argv.clone(), bytes.len()) {
-            let added = set_in_pack(entry, argv);
-            if HashRef::of(entry.as_ref()).map_or(0, HashRef::len) > limits.entries {
+    // A hash in its record becomes a table before the write if the arguments are too large for it, and after the write if it
+    // then has too many fields.
+    if let Body::Bytes(_) = entry.body() {
+        if let Some((added, encoding)) = compact::set(entry, argv.clone(), limits) {
+            let fields_max = limits.fields_max(encoding);
+            if added > 0 && HashRef::of(entry.as_ref()).map_or(0, HashRef::len) > fields_max {
                 convert_to_large(entry, limits);
             }
             return added;
@@ -300,16 +389,36 @@ pub fn remove(entry: &mut EntryMut<'_, Value>, field: &[u8]) -> bool {
     if is_expiring_tag(entry.tag()) {
         return expiring::edit(entry, |hash| hash.remove(field));
     }
-    let Body::Bytes(bytes) = entry.body() else {
-        return large(entry).remove(field);
-    };
-    let pack = Listpack::new(bytes);
+    match entry.body() {
+        Body::Bytes(_) if entry.tag() == TAG_HASH_COMPACT => compact::remove(entry, field),
+        Body::Bytes(_) => remove_from_pack(entry, field),
+        _ => large(entry).remove(field),
+    }
+}
+
+/// Removes a field and its value from a listpack. Returns whether it existed.
+fn remove_from_pack(buffer: &mut impl Splice, field: &[u8]) -> bool {
+    let pack = Listpack::new(buffer.bytes());
     let Some((at, value)) = find(pack, field) else {
         return false;
     };
     let end = pack.next(value);
-    listpack::remove(entry, at, end, 2);
+    listpack::remove(buffer, at, end, 2);
     true
+}
+
+/// Whether the hot `entry` holds a packed table whose fields have no TTLs.
+#[inline]
+pub(crate) fn is_packed_table(entry: EntryRef<'_, Value>) -> bool {
+    entry.tag() == TAG_HASH_COMPACT
+        && Layout::of(entry).is_some_and(|layout| layout.encoding == Encoding::Table)
+}
+
+/// A listpack with the fields and values of the hot `entry`. `None` unless it is a hash without field TTLs that is stored in its
+/// record.
+#[must_use]
+pub fn to_listpack(entry: EntryRef<'_, Value>) -> Option<Vec<u8>> {
+    Some(Layout::of(entry)?.to_pairs(entry.templates()))
 }
 
 fn is_hash(entry: &EntryMut<'_, Value>) -> bool {
@@ -323,13 +432,18 @@ fn large<'a>(entry: &'a mut EntryMut<'_, Value>) -> &'a mut Table {
     }
 }
 
-/// Converts a listpack in the record to a hash table.
+/// Converts a hash in its record to a hash table.
+#[cold]
 fn convert_to_large(entry: &mut EntryMut<'_, Value>, limits: &Limits) {
-    if let Some(HashRef::Small(pack)) = HashRef::of(entry.as_ref()) {
-        let table = Table::from_listpack(Kind::Hash, pack, &limits.hasher);
-        debug_assert_eq!(table.len(), pairs_in(pack), "a field occurs twice");
-        entry.set(TAG_HASH, Value::Hash(table).into_body());
-    }
+    let hash = HashRef::of(entry.as_ref()).expect("the caller has checked the type");
+    let mut table = Table::new(Kind::Hash, &limits.hasher);
+    hash.for_each(|field, value| {
+        with_text(value, |value| {
+            with_text(field, |field| table.insert(field, value))
+        });
+    });
+    debug_assert_eq!(table.len(), hash.len(), "a field occurs twice");
+    entry.set(TAG_HASH, Value::Hash(table).into_body());
 }
 
 #[cfg(test)]

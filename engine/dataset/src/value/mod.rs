@@ -34,7 +34,9 @@ use dovetail_base::number::{Digits, parse_i64, parse_u64};
 use dovetail_memory::intset::{self, Intset};
 pub use dovetail_memory::listpack::Item;
 use dovetail_memory::listpack::{Listpack, foreign};
-use dovetail_memory::{Body, COUNTED_TAG, EntryRef, INNER_TAGS, NewBody, RankTree, heap_bytes};
+use dovetail_memory::{
+    Body, COUNTED_TAG, EntryRef, INNER_TAGS, NewBody, RankTree, TEMPLATE_TAG, heap_bytes,
+};
 use dovetail_seam::value_type::{ModuleValue, PageReader, Pageable, TypeName, ValueType};
 use expiring::{is_expiring_tag, packed, tag_without_ttls};
 pub use hasher::ElementHasher;
@@ -63,6 +65,8 @@ pub(crate) const TAG_ZSET: u8 = 6;
 pub const TAG_STREAM: u8 = 7;
 /// The tag of a record with a value of any module type.
 pub const TAG_MODULE: u8 = 8;
+/// The tag of a record with a small hash that has a long value or shares its field names; see `hash::compact`.
+pub(crate) const TAG_HASH_COMPACT: u8 = TEMPLATE_TAG;
 /// The tag of a record with an array. The store counts them, because they decide the format of a snapshot.
 pub const TAG_ARRAY: u8 = COUNTED_TAG;
 
@@ -76,7 +80,7 @@ pub const TAG_SET_EXPIRING: u8 = INNER_TAGS + 2;
 const TAGS_END: u8 = 1 << 4;
 
 const _: () = assert!(
-    TAG_MODULE < TAG_ARRAY && INNER_TAGS < TAGS_END,
+    TAG_MODULE < TAG_HASH_COMPACT && INNER_TAGS < TAGS_END,
     "a tag would be taken for that of a hash or set with deadlines, or not fit into a record"
 );
 
@@ -378,7 +382,7 @@ pub fn unblocks_clients(entry: EntryRef<'_, Value>) -> bool {
 pub(crate) const fn kind_of_tag(tag: u8) -> Kind {
     match tag {
         TAG_LIST => Kind::List,
-        TAG_HASH => Kind::Hash,
+        TAG_HASH | TAG_HASH_COMPACT => Kind::Hash,
         TAG_SET_INTSET | TAG_SET => Kind::Set,
         TAG_ZSET => Kind::SortedSet,
         TAG_STREAM => Kind::Stream,
@@ -398,7 +402,7 @@ pub(crate) fn tag_fits(tag: u8, body: &NewBody<'_, Value>) -> bool {
         NewBody::Int(_) => kind_of_tag(tag) == Kind::String,
         NewBody::Object(value) => kind_of_tag(tag) == value.kind(),
         NewBody::Bytes(_) | NewBody::Parts(_) => {
-            tag <= TAG_ZSET || tag == TAG_MODULE || is_expiring_tag(tag)
+            tag <= TAG_ZSET || matches!(tag, TAG_MODULE | TAG_HASH_COMPACT) || is_expiring_tag(tag)
         }
     }
 }
@@ -413,7 +417,8 @@ pub(crate) fn elements_in_record(tag: u8, bytes: &[u8]) -> Option<usize> {
         Kind::String | Kind::Stream | Kind::Array | Kind::Module => None,
         Kind::Set if tag == TAG_SET_INTSET => Some(Intset::new(bytes).len()),
         Kind::List | Kind::Set => Some(Listpack::new(bytes).len()),
-        Kind::Hash | Kind::SortedSet => Some(pairs_in(Listpack::new(bytes))),
+        Kind::Hash => hash::Layout::new(tag, bytes).map(hash::Layout::len),
+        Kind::SortedSet => Some(pairs_in(Listpack::new(bytes))),
     }
 }
 
@@ -435,6 +440,13 @@ pub fn object_in_memory(entry: EntryRef<'_, Value>) -> Option<&Value> {
         Body::Object(value) => Some(value),
         Body::Int(_) | Body::Bytes(_) => None,
     }
+}
+
+/// The bytes of the field names that the value of `entry` shares with other hashes.
+#[must_use]
+pub fn shared_bytes(entry: EntryRef<'_, Value>) -> usize {
+    let names = entry.template().map(|id| entry.templates().names(id));
+    names.map_or(0, |names| names.as_bytes().len())
 }
 
 /// The number of elements, members or fields of the value of `entry`; `None` for a string or a stream.
@@ -469,6 +481,7 @@ pub fn check(entry: EntryRef<'_, Value>) {
         Body::Bytes(_) if entry.tag() == TAG_MODULE => {
             module::with_value(entry, |value| value.check())
         }
+        Body::Bytes(_) if entry.tag() == TAG_HASH_COMPACT => check_compact_hash(entry),
         Body::Bytes(bytes) => check_in_record(entry.tag(), bytes),
         Body::Object(Value::String(bytes)) => assert!(
             bytes.len() > string::INLINE_BYTES_MAX,
@@ -487,6 +500,17 @@ pub fn check(entry: EntryRef<'_, Value>) {
     assert!(
         elements_of(entry) != Some(0) || expiring::is_hollow(entry),
         "key {key} holds an empty collection"
+    );
+}
+
+/// Asserts that a hash has a value for each name of its template, and that both are encoded as this server would encode them.
+fn check_compact_hash(entry: EntryRef<'_, Value>) {
+    let pairs = hash::to_listpack(entry).expect("the record has a head");
+    check_in_record(TAG_HASH, &pairs);
+    assert_eq!(
+        elements_of(entry),
+        elements_in_record(TAG_HASH, &pairs),
+        "the numbers of values and of names"
     );
 }
 
@@ -541,7 +565,7 @@ pub fn encoding_of(entry: EntryRef<'_, Value>) -> &'static str {
         (Kind::SortedSet, Body::Object(_)) => "skiplist",
         (Kind::Hash | Kind::Set, Body::Object(_)) => "hashtable",
         _ if expiring::is_listpack(entry) => "listpackex",
-        _ if is_expiring_tag(entry.tag()) => "hashtable",
+        _ if is_expiring_tag(entry.tag()) || hash::is_packed_table(entry) => "hashtable",
         _ if entry.tag() == TAG_SET_INTSET => "intset",
         _ => "listpack",
     }

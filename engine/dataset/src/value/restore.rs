@@ -4,6 +4,7 @@
 //! large above them. Compact values are appended to a shared buffer, so that loading many small values does
 //! not allocate memory for each of them.
 
+use super::hash::Encoding;
 use super::module::ModuleTypes;
 use super::stream::Stream;
 use super::table::Table;
@@ -262,6 +263,19 @@ impl DuplicateFinder {
         Ok(BuiltValue::in_buffer(tag, pack.as_bytes(), out))
     }
 
+    /// Like [`Self::accept`], for a hash with this `encoding`.
+    fn accept_hash(
+        &mut self,
+        pack: Listpack<'_>,
+        encoding: Encoding,
+        hasher: &ElementHasher,
+        out: &mut Vec<u8>,
+    ) -> Result<BuiltValue, InvalidValue> {
+        ensure_unique(self.has_no_duplicates(pack, 2, hasher))?;
+        let tag = hash::begin_body(encoding, out);
+        Ok(BuiltValue::in_buffer(tag, pack.as_bytes(), out))
+    }
+
     /// Checks that no field or member occurs twice in `pack`. `step` is 2 if a value or score follows each, else 1.
     fn has_no_duplicates(
         &mut self,
@@ -390,8 +404,9 @@ pub(crate) fn hash_from_listpack(
         return Err(InvalidValue::Unpaired);
     }
     let pack = canonical.read();
-    if canonical.fits(canonical.count / 2, limits.entries, limits.value_bytes) {
-        return seen.accept(TAG_HASH, pack, &limits.hasher, out);
+    let encoding = limits.encoding_for(Encoding::Listpack, canonical.longest);
+    if limits.fits_record(encoding, canonical.count / 2, pack.end()) {
+        return seen.accept_hash(pack, encoding, &limits.hasher, out);
     }
     let table = table_from_listpack(pack, &limits.hasher)?;
     Ok(BuiltValue::object(TAG_HASH, Value::Hash(table)))
@@ -494,8 +509,8 @@ fn ordering(left: (Item<'_>, f64), right: (Item<'_>, f64)) -> Ordering {
 /// Builds a hash field by field.
 #[derive(Debug)]
 pub(crate) enum HashLoader {
-    /// A listpack, and its number of fields. It may hold duplicates until [`Self::finish`] checks it.
-    Small(Vec<u8>, usize),
+    /// A listpack, its number of fields, and its encoding. It may hold duplicates until [`Self::finish`] checks it.
+    Small(Vec<u8>, usize, Encoding),
     Large(Box<Table>),
 }
 
@@ -504,9 +519,9 @@ impl HashLoader {
     pub(crate) fn new(expected: u64, limits: &hash::Limits) -> Self {
         if expected <= limits.entries as u64 {
             // Room for some short fields saves a reallocation for each.
-            let mut pack = Vec::with_capacity(256);
+            let mut pack = Vec::with_capacity(512);
             pack.extend_from_slice(&EMPTY);
-            Self::Small(pack, 0)
+            Self::Small(pack, 0, Encoding::Listpack)
         } else {
             Self::Large(Table::new(Kind::Hash, &limits.hasher))
         }
@@ -519,15 +534,14 @@ impl HashLoader {
         value: &[u8],
         limits: &hash::Limits,
     ) -> Result<(), InvalidValue> {
-        let (pack, fields) = match self {
+        let (pack, fields, encoding) = match self {
             Self::Large(table) => return ensure_unique(table.insert(field, value)),
-            Self::Small(pack, fields) => (pack, fields),
+            Self::Small(pack, fields, encoding) => (pack, fields, encoding),
         };
 
         let end = pack.len();
-        if !limits.allows(*fields + 1, field.len().max(value.len()))
-            || end + field.len() + value.len() > PACK_BYTES_MAX
-        {
+        *encoding = limits.encoding_for(*encoding, field.len().max(value.len()));
+        if !limits.fits_record(*encoding, *fields + 1, end + field.len() + value.len()) {
             *self = Self::Large(table_from_listpack(Listpack::new(pack), &limits.hasher)?);
             return self.add(field, value, limits);
         }
@@ -546,10 +560,10 @@ impl HashLoader {
         out: &mut Vec<u8>,
     ) -> Result<BuiltValue, InvalidValue> {
         match self {
-            Self::Small(_, 0) => Err(InvalidValue::Empty),
-            Self::Small(pack, fields) => {
+            Self::Small(_, 0, _) => Err(InvalidValue::Empty),
+            Self::Small(pack, fields, encoding) => {
                 debug_assert_eq!(Listpack::new(&pack).len(), 2 * fields, "fields with values");
-                seen.accept(TAG_HASH, Listpack::new(&pack), &limits.hasher, out)
+                seen.accept_hash(Listpack::new(&pack), encoding, &limits.hasher, out)
             }
             Self::Large(table) if table.is_empty() => Err(InvalidValue::Empty),
             Self::Large(table) => Ok(BuiltValue::object(TAG_HASH, Value::Hash(table))),

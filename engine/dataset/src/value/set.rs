@@ -78,6 +78,7 @@ impl<'a> SetRef<'a> {
     fn with_ttls(entry: EntryRef<'a, Value>) -> Option<Self> {
         Some(match expiring::shown(entry, Kind::Set)? {
             HashRef::Small(pack) => Self::Small(pack),
+            HashRef::Shared(_) => unreachable!("only a hash without TTLs has a template"),
             HashRef::Large(table) => Self::Large(table),
             HashRef::Live(view) => Self::Live(view),
         })

@@ -27,6 +27,7 @@ use crate::cell_pool::CellPool;
 use crate::chunked_vec::heap_bytes;
 use crate::hash::{index, low_byte, low_u16, low_u32};
 use crate::pages::{ChunkKind, PageSource};
+use crate::templates::Templates;
 
 /// Identifies a record. The id is stable until the record is removed, changes its size, or is moved by a
 /// compaction.
@@ -162,6 +163,8 @@ pub(crate) struct Slab {
     pub(crate) clock: Rc<Cell<u64>>,
     /// Data of the store's owner, which `EntryRef::context` returns.
     pub(crate) context: Rc<dyn Any>,
+    /// The lists of names that the records share. They are here because an `EntryRef` reaches only the slab.
+    pub(crate) templates: Templates,
 }
 
 impl Slab {
@@ -178,6 +181,7 @@ impl Slab {
             large_bytes: 0,
             clock: Rc::default(),
             context: Rc::new(()),
+            templates: Templates::default(),
         }
     }
 
@@ -532,6 +536,7 @@ impl Slab {
         self.pages = Vec::new();
         self.free_pages = Vec::new();
         self.classes = [Class::default(); CLASSES];
+        self.templates = Templates::default();
         for pool in &mut self.pools {
             // SAFETY: the caller promises that no record is used any longer.
             unsafe { pool.clear() }

@@ -10,6 +10,7 @@ use crate::record::{Kind, NewBody, Plan, RecordMut, Stub};
 use crate::segment::{Segment, SlotPos};
 use crate::slab::{EntryId, Room};
 use crate::table::{AccessBits, Mobility, NewKeys};
+use crate::templates::{TEMPLATE_TAG, TemplateHead, TemplateId, Templates, template_in};
 
 /// The result of looking up a key for writing.
 #[derive(Debug)]
@@ -44,6 +45,12 @@ impl<'a, T> VacantEntry<'a, T> {
     #[must_use]
     pub fn with_access(self, access: AccessBits) -> Self {
         Self { access, ..self }
+    }
+
+    /// The templates of the store, to find one for the new record.
+    #[inline]
+    pub fn templates_mut(&mut self) -> &mut Templates {
+        self.store.templates_mut()
     }
 
     /// Inserts the key. Only the low four bits of `tag` are stored.
@@ -114,6 +121,30 @@ impl<'a, T> EntryMut<'a, T> {
         self.store.inner_expire_times.count(old, tag);
     }
 
+    /// Updates the users of templates. Call it before the record gets a body that refers to `new`.
+    pub(super) fn count_template(&mut self, new: Option<TemplateId>) {
+        let old = self.record().template();
+        self.store.templates_mut().count(old, new);
+    }
+
+    /// The templates of the store, to find one for this record.
+    #[inline]
+    pub fn templates_mut(&mut self) -> &mut Templates {
+        self.store.templates_mut()
+    }
+
+    /// Replaces the first bytes of the body. They must not be changed in any other way, because the store counts the users of
+    /// each template.
+    ///
+    /// # Panics
+    /// If the record does not begin with a head.
+    pub fn set_template_head(&mut self, head: TemplateHead) {
+        assert_eq!(self.tag(), TEMPLATE_TAG, "the record has a head");
+        self.count_template(head.template);
+        let bytes = self.bytes_mut().expect("the body is bytes");
+        bytes[..TemplateHead::BYTES].copy_from_slice(&head.to_bytes());
+    }
+
     #[inline]
     fn record_mut(&mut self) -> RecordMut<'_> {
         // SAFETY: the store is exclusively ours and so are its records.
@@ -123,6 +154,10 @@ impl<'a, T> EntryMut<'a, T> {
     /// Sets the record's tag. Only the low four bits of `tag` are stored.
     #[inline]
     pub fn set_tag(&mut self, tag: u8) {
+        debug_assert!(
+            self.record().template().is_none(),
+            "the template would keep its user"
+        );
         self.count_tag(tag);
         self.record_mut().set_tag(tag);
     }
@@ -146,7 +181,11 @@ impl<'a, T> EntryMut<'a, T> {
     /// Replaces tag and body, and keeps the TTL. Returns the old body if it was an object.
     #[inline]
     pub fn replace(&mut self, tag: u8, body: NewBody<'_, T>) -> Option<Box<T>> {
-        self.count_tag(tag);
+        if self.tag().max(tag) >= TEMPLATE_TAG {
+            self.count_tag(tag);
+            self.count_template(template_in(tag, &body));
+        }
+
         let old = self.record().plan();
         let new = Plan::new(old.key_len, old.has_ttl(), &body);
         if old == new && old.kind() != Kind::Object {

@@ -12,6 +12,7 @@ use crate::hash::Probe;
 use crate::radix_queue::Locator;
 use crate::record::{NewBody, Plan, Stub};
 use crate::table::Among;
+use crate::templates::template_in;
 
 impl<T> Store<T> {
     /// Lets the records of this empty store become cold. Bodies of at least `min_bytes` are movable. `dropped`
@@ -65,6 +66,7 @@ impl<T> Store<T> {
         let old = entry.record().plan();
         let new = old.as_cold(stub);
         let tag = entry.tag();
+        entry.count_template(None);
         entry.rewrite(&old, &new, tag, |record| record.write_stub(&new, stub))
     }
 
@@ -131,6 +133,7 @@ impl<T> Store<T> {
 
         let old = entry.record().plan();
         let new = Plan::new(old.key_len, old.has_ttl(), &body).with_copy();
+        entry.count_template(template_in(tag, &body));
         entry.rewrite(&old, &new, tag, |record| {
             record.write_body(&new, body);
             record.write_copy(&new, handle);

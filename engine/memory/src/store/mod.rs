@@ -28,6 +28,7 @@ use crate::radix_queue::Locator;
 use crate::record::NewBody;
 use crate::segment::{Segment, SlotPos};
 use crate::table::{Among, NewKeys, Position, Table};
+use crate::templates::{TEMPLATE_TAG, Templates, template_in};
 pub use change::{Lookup, VacantEntry};
 pub use entry::EntryMut;
 pub use indexes::{Draw, Due, DueInside};
@@ -73,6 +74,17 @@ impl<T> Store<T> {
         self.table.slab.context = context;
     }
 
+    /// The lists of names that the records share.
+    pub fn templates(&self) -> &Templates {
+        &self.table.slab.templates
+    }
+
+    /// The templates, to find one for a record that is about to be stored.
+    #[inline]
+    pub fn templates_mut(&mut self) -> &mut Templates {
+        &mut self.table.slab.templates
+    }
+
     /// Bytes in use: slab pages, segments and the indexes. Without the blocks of large records,
     /// which come from the global allocator.
     pub fn memory(&self) -> usize {
@@ -83,7 +95,7 @@ impl<T> Store<T> {
     /// All memory that the store has allocated, used or not, in bytes. Boxed objects do not count. Cost: O(1).
     pub fn total_memory(&self) -> usize {
         let indexes = self.expire_times_memory() + self.groups_memory();
-        self.table.chunk_bytes() + self.table.slab.large().1 + indexes
+        self.table.chunk_bytes() + self.table.slab.large().1 + indexes + self.templates().memory()
     }
 
     /// Looks up `key`, whose hash is `hash`, to change it.
@@ -138,9 +150,12 @@ impl<T> Store<T> {
     ) -> Position {
         self.captures.before_change(&self.table, probe);
         let word = expire_time.map(|expire_time| self.expire_times.word(expire_time));
+        if tag >= TEMPLATE_TAG {
+            self.inner_expire_times.count(0, tag);
+            self.templates_mut().count(None, template_in(tag, &body));
+        }
         let position = self.table.insert(probe, key, tag, body, word);
 
-        self.inner_expire_times.count(0, tag);
         if let Some(groups) = &mut self.groups {
             groups.insert(probe, key);
         }
@@ -395,6 +410,7 @@ impl<T> Store<T> {
             std::mem::take(&mut self.expire_times),
             std::mem::take(&mut self.inner_expire_times),
             self.groups.take(),
+            std::mem::take(self.templates_mut()),
         );
         Box::new((self.table.detach(), indexes))
     }

@@ -493,6 +493,7 @@ impl<T> Table<T> {
         let record = self.record(id);
         let plan = record.plan();
         let tag = record.tag();
+        let template = record.template();
         let object = (plan.kind() == Kind::Object).then(|| {
             // SAFETY: the kind says that there is an object, and all objects are `T`s.
             let pointer = unsafe { record.object::<T>(&plan) };
@@ -510,6 +511,9 @@ impl<T> Table<T> {
         }
         self.requested -= plan.bytes();
         self.objects -= usize::from(object.is_some());
+        if template.is_some() {
+            self.slab.templates.count(template, None);
+        }
 
         // SAFETY: a slot named the record, and the caller clears the slot.
         unsafe { self.slab.free(id) }
@@ -651,6 +655,7 @@ impl<T> Table<T> {
         let mut objects = 0;
         let mut requested = 0;
         let mut counts = ColdCounts::default();
+        let mut templates = Vec::new();
         self.each_pos(|segment, pos| {
             let id = segment.slot(pos).id();
             let plan = self.record(id).plan();
@@ -664,7 +669,9 @@ impl<T> Table<T> {
             }
             counts.copied += usize::from(plan.has_copy());
             counts.movable += usize::from(self.is_movable(id));
+            templates.extend(self.record(id).template());
         });
+        self.slab.templates.check(&templates);
 
         assert_eq!(counts, self.cold_counts(), "the cold and movable records");
         assert_eq!(

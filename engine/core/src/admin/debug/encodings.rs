@@ -10,7 +10,7 @@ use dovetail_command::cold::make_hot;
 use dovetail_command::{Outcome, refuse};
 use dovetail_dataset::value::list::{ListRef, StoredNode};
 use dovetail_dataset::value::string::StringRef;
-use dovetail_dataset::value::{Item, encoding_of};
+use dovetail_dataset::value::{Item, encoding_of, hash};
 use dovetail_memory::Body;
 use dovetail_memory::listpack::Listpack;
 use dovetail_resp::Args;
@@ -20,8 +20,11 @@ use std::fmt::Write;
 pub(super) fn listpack(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     make_hot(ctx, args.get(2))?;
     let entry = stored_entry(ctx, args.get(2))?;
+    let pairs = hash::to_listpack(entry);
     let pack = match entry.body() {
-        Body::Bytes(bytes) if encoding_of(entry) == "listpack" => Listpack::new(bytes),
+        Body::Bytes(bytes) if encoding_of(entry) == "listpack" => {
+            Listpack::new(pairs.as_deref().unwrap_or(bytes))
+        }
         _ => return refuse("ERR Not a listpack encoded object."),
     };
     let mut text = format!("bytes:{} elements:{}\n", pack.file_bytes(), pack.len());

@@ -9,7 +9,7 @@ use crate::rdb::VerifyChecksum;
 use crate::rdb::dump::{FooterCheck, Restored, dump_exactly, restore};
 use crate::value::restore::Limits;
 use crate::value::string::body_of_shared;
-use crate::value::{TAG_MODULE, Value};
+use crate::value::{TAG_MODULE, Value, hash};
 use bytes::Bytes;
 use dovetail_memory::{Body, NewBody};
 use dovetail_seam::cold::{ColdError, ColdResult, VALUE_BYTES_MAX};
@@ -29,14 +29,21 @@ pub(super) const NO_CHECKSUM: FooterCheck = FooterCheck {
 
 /// Calls `put` with the pieces of the stored form of `entry`, and with its length. `None` if it is too long.
 pub(super) fn encode<R>(entry: Entry<'_>, put: impl FnOnce(&[&[u8]], usize) -> R) -> Option<R> {
+    // A template may be gone by the time the value is read, so a hash takes its field names along.
+    let standalone = hash::standalone(entry);
+    let (tag, body) = match &standalone {
+        Some((tag, bytes)) => (*tag, Body::Bytes(bytes)),
+        None => (entry.tag(), entry.body()),
+    };
+
     let (number, mut payload);
-    let (form, value): (u8, &[u8]) = match entry.body() {
+    let (form, value): (u8, &[u8]) = match body {
         Body::Int(value) => {
             number = value.to_le_bytes();
             (INT, &number)
         }
         // A packed module value begins with the number of its type, which another server may give to another type.
-        Body::Bytes(bytes) if entry.tag() != TAG_MODULE => (IN_RECORD, bytes),
+        Body::Bytes(bytes) if tag != TAG_MODULE => (IN_RECORD, bytes),
         Body::Object(Value::String(text)) => (LONG_STRING, text),
         // A stream is its DUMP payload, the output of `pack`, and the length of the payload.
         Body::Object(Value::Stream(stream)) => {
@@ -55,7 +62,7 @@ pub(super) fn encode<R>(entry: Entry<'_>, put: impl FnOnce(&[&[u8]], usize) -> R
     // The stored form: the form byte, the type tag, the key's length (4 bytes), the key, the value.
     let key = entry.key();
     let [a, b, c, d] = u32::try_from(key.len()).ok()?.to_le_bytes();
-    let head = [form, entry.tag(), a, b, c, d];
+    let head = [form, tag, a, b, c, d];
     let len = head.len() + key.len() + value.len();
     (len <= VALUE_BYTES_MAX).then(|| put(&[&head, key, value], len))
 }

@@ -7,10 +7,11 @@
 use super::bytes::Decoded;
 use super::{Tier, TieredKeyspace};
 use crate::keyspace::{Key, Keyspace};
-use crate::value::Value;
 use crate::value::expiring::{earliest, is_expiring_tag};
+use crate::value::hash::write_shared;
+use crate::value::{TAG_HASH_COMPACT, Value};
 use dovetail_base::{ConnId, DbIndex};
-use dovetail_memory::Store;
+use dovetail_memory::{NewBody, Store};
 use dovetail_seam::cold::{ColdError, ColdResult, Handle};
 use std::collections::VecDeque;
 use std::collections::hash_map::Entry as MapEntry;
@@ -285,6 +286,16 @@ fn install(
             // The lowest bit of the tag belongs to the index of expire times, and may have changed meanwhile.
             tag = cold.tag();
             indexed_at = earliest(cold);
+        }
+
+        // A hash shares its field names again, unless that makes it too small to spill: each record with a copy must be movable.
+        let mut buffer = Vec::new();
+        if let NewBody::Bytes(bytes) = body
+            && write_shared(store.templates_mut(), tag, bytes, &mut buffer)
+            && buffer.len() >= tier.min_bytes
+        {
+            let shared = NewBody::Bytes(&buffer);
+            return store.make_hot(key.hash, key.bytes, handle.0, TAG_HASH_COMPACT, shared);
         }
         store.make_hot(key.hash, key.bytes, handle.0, tag, body)
     });

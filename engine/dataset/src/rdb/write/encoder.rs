@@ -5,7 +5,7 @@ use crate::rdb::read::Usage;
 use crate::rdb::values::NODE_LISTPACK;
 use crate::rdb::{Format, opcodes, value_types};
 use crate::value::expiring::is_expiring_tag;
-use crate::value::hash::HashRef;
+use crate::value::hash::{HashRef, is_packed_table};
 use crate::value::list::ListRef;
 use crate::value::zset::{Direction, ZsetRef};
 use crate::value::{Item, Kind, TAG_SET_INTSET, TAG_STREAM, Value, kind_of, with_text};
@@ -80,7 +80,7 @@ impl Encoder<'_> {
             _ if is_expiring_tag(entry.tag()) => self.elements_type(entry),
             Kind::List if is_old => value_types::LIST,
             Kind::List => value_types::LIST_LISTPACKS,
-            Kind::Hash if is_listpack => value_types::HASH_LISTPACK,
+            Kind::Hash if is_listpack && !is_packed_table(entry) => value_types::HASH_LISTPACK,
             Kind::Hash => value_types::HASH,
             Kind::Set if entry.tag() == TAG_SET_INTSET => value_types::SET_INTSET,
             Kind::Set => value_types::SET,
@@ -225,11 +225,16 @@ impl Encoder<'_> {
 
     /// Writes a listpack as a string. In memory it has no total length and no end mark; they are added here.
     pub(super) fn pack(&mut self, pack: &[u8]) {
+        self.pack_with(pack.len(), |blob| blob.extend_from_slice(pack));
+    }
+
+    /// Like [`Self::pack`], for a listpack of `len` bytes that `write` appends to a buffer.
+    fn pack_with(&mut self, len: usize, write: impl FnOnce(&mut Vec<u8>)) {
         let mut blob = std::mem::take(&mut self.blob);
         blob.clear();
         blob.shrink_to(ROOM_BYTES);
-        blob.extend_from_slice(&file_length(pack.len()));
-        blob.extend_from_slice(pack);
+        blob.extend_from_slice(&file_length(len));
+        write(&mut blob);
         blob.push(PACK_END);
         self.long_text(&blob);
         self.blob = blob;
@@ -268,10 +273,11 @@ impl Encoder<'_> {
                 self.length(NODE_LISTPACK);
                 self.pack(bytes);
             }
-            Kind::Hash | Kind::SortedSet => {
+            Kind::Hash => self.small_hash(entry),
+            Kind::SortedSet => {
                 debug_assert!(
                     !Listpack::new(bytes).is_empty(),
-                    "a reader skips an empty hash or sorted set"
+                    "a reader skips an empty sorted set"
                 );
                 self.pack(bytes);
             }
@@ -280,6 +286,29 @@ impl Encoder<'_> {
             Kind::Module => self.all_parts(entry),
             Kind::Stream | Kind::Array => unreachable!("they are never in the record of a key"),
         }
+    }
+
+    /// Writes a hash that is stored in its record, in the form that Redis would give it: with its field names, and as a listpack
+    /// only if it has that encoding.
+    fn small_hash(&mut self, entry: EntryRef<'_, Value>) {
+        let hash = HashRef::of(entry).expect("the caller has checked the type");
+        debug_assert!(!hash.is_empty(), "a reader skips an empty hash");
+        match hash {
+            _ if is_packed_table(entry) => self.pairs(hash),
+            HashRef::Small(pack) => self.pack(pack.as_bytes()),
+            HashRef::Shared(view) => {
+                self.pack_with(view.pairs_bytes(), |blob| view.write_pairs(blob));
+            }
+            HashRef::Large(_) | HashRef::Live(_) => unreachable!("they are written in parts"),
+        }
+    }
+
+    fn pairs(&mut self, hash: HashRef<'_>) {
+        self.length(hash.len() as u64);
+        hash.for_each(|field, value| {
+            self.write_item(field);
+            self.write_item(value);
+        });
     }
 
     fn members(&mut self, pack: Listpack<'_>) {
@@ -295,11 +324,7 @@ impl Encoder<'_> {
             self.length(list.len() as u64);
             list.range(0..list.len(), |element| self.write_item(element));
         } else if let Some(hash) = HashRef::of(entry) {
-            self.length(hash.len() as u64);
-            hash.for_each(|field, value| {
-                self.write_item(field);
-                self.write_item(value);
-            });
+            self.pairs(hash);
         } else if let Some(zset) = ZsetRef::of(entry) {
             self.length(zset.len() as u64);
             zset.range(0..zset.len(), Direction::Descending, |member, score| {

@@ -2,13 +2,13 @@
 //!
 //! A listpack is copied out of its record, changed, and written back once. A hash table is changed in place.
 
-use super::packed::{ELEMENTS_MAX, TABLE_BYTES_MAX, push_expire_times};
+use super::packed::{ELEMENTS_MAX, push_expire_times};
 use super::{Packed, earliest, is_expiring_tag, tag_for, tag_without_ttls, width_of};
-use crate::value::hash::Limits;
+use crate::value::hash::{self, Encoding, Layout, Limits, TABLE_BYTES_MAX, TABLE_FIELDS_MAX};
 use crate::value::table::Table;
 use crate::value::{ElementHasher, Item, Kind, PACK_BYTES_MAX, Value, item_of, kind_of, with_text};
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Finder, Listpack};
-use dovetail_memory::{Body, EntryMut, NewBody};
+use dovetail_memory::{Body, EntryMut, EntryRef};
 use std::cell::Cell;
 
 /// Says what happens to the expire time of a field or member when a write sets its value.
@@ -28,7 +28,8 @@ pub(super) struct Small {
     pub(super) expire_times: Vec<(usize, u64)>,
     /// The number of listpack items for each element: 2 for a field with its value, 1 for a member.
     width: usize,
-    /// Set for a packed table; see the module `packed`.
+    encoding: Encoding,
+    /// The seed of a packed table; see the module `packed`. A hash without TTLs stores none, and gets it before it needs it.
     table_seed: Option<u64>,
     finder: Cell<Finder>,
 }
@@ -36,19 +37,48 @@ pub(super) struct Small {
 impl Small {
     /// An empty hash or set.
     pub(super) fn new(kind: Kind) -> Self {
-        Self::read(tag_without_ttls(kind), &EMPTY)
+        Self::of_listpack(tag_without_ttls(kind), EMPTY.to_vec())
     }
 
-    fn read(tag: u8, bytes: &[u8]) -> Self {
-        let packed = is_expiring_tag(tag).then(|| Packed::new(bytes));
-        let pack = packed.map_or(bytes, |packed| packed.pack.as_bytes());
+    fn of_listpack(tag: u8, pack: Vec<u8>) -> Self {
         Self {
-            pack: pack.to_vec(),
-            expire_times: packed.map_or_else(Vec::new, |packed| packed.expire_times().collect()),
+            pack,
+            expire_times: Vec::new(),
             width: width_of(tag).into(),
-            table_seed: packed.and_then(|packed| packed.table_seed),
+            encoding: Encoding::Listpack,
+            table_seed: None,
             finder: Cell::default(),
         }
+    }
+
+    /// Copies the collection out of `entry`; `None` if it is a hash table.
+    fn read(entry: EntryRef<'_, Value>) -> Option<Self> {
+        let tag = entry.tag();
+        let Body::Bytes(bytes) = entry.body() else {
+            return None;
+        };
+        if let Some(layout) = Layout::new(tag, bytes) {
+            let mut small = Self::of_listpack(tag, layout.to_pairs(entry.templates()));
+            small.encoding = layout.encoding;
+            return Some(small);
+        }
+        if !is_expiring_tag(tag) {
+            return Some(Self::of_listpack(tag, bytes.to_vec()));
+        }
+
+        let packed = Packed::new(bytes);
+        let mut small = Self::of_listpack(tag, packed.pack.as_bytes().to_vec());
+        small.expire_times = packed.expire_times().collect();
+        if let Some(seed) = packed.table_seed {
+            small.mark_as_table(seed);
+        }
+        Some(small)
+    }
+
+    /// Makes this a packed table. It gets `seed` unless it has one.
+    fn mark_as_table(&mut self, seed: u64) {
+        self.encoding = Encoding::Table;
+        self.table_seed.get_or_insert(seed);
     }
 
     /// The elements of `table`, which has no TTLs, as a packed table. `None` if it is too large for that.
@@ -60,7 +90,7 @@ impl Small {
         }
 
         let mut small = Self::new(kind);
-        small.table_seed = Some(table.seed());
+        small.mark_as_table(table.seed());
         for (element, value) in table.iter() {
             small.push(element, value);
         }
@@ -127,8 +157,8 @@ impl Small {
 
         // A long element makes this a packed table: still a listpack, but clients see the encoding
         // `hashtable`. It keeps the seed for the hash table that it may become.
-        let is_long = element.len().max(value.len()) > limits.value_bytes;
-        let is_table = is_long || self.table_seed.is_some();
+        let longest = element.len().max(value.len());
+        let is_table = limits.encoding_for(self.encoding, longest) == Encoding::Table;
         let bytes_max = if is_table {
             TABLE_BYTES_MAX
         } else {
@@ -138,7 +168,7 @@ impl Small {
             return false;
         }
         if is_table {
-            self.table_seed.get_or_insert(limits.hasher.seed());
+            self.mark_as_table(limits.hasher.seed());
         }
 
         match found {
@@ -187,21 +217,30 @@ impl Small {
         table
     }
 
-    /// The hash table for a packed table without TTLs, which a record cannot hold. `None` for other collections.
+    /// The hash table for a packed table that has no TTLs and cannot stay in its record without them. `None` for other
+    /// collections.
     pub(super) fn unpacked(&self, kind: Kind) -> Option<Box<Table>> {
         let seed = self.table_seed?;
-        if !self.expire_times.is_empty() {
+        let is_small_hash = kind == Kind::Hash && self.len() <= TABLE_FIELDS_MAX;
+        if is_small_hash || !self.expire_times.is_empty() {
             return None;
         }
         Some(self.to_table(kind, &ElementHasher::new(seed)))
     }
 
-    /// The body of a record: the listpack, followed by the expire times if there are any.
-    pub(super) fn into_bytes(mut self) -> Vec<u8> {
-        if !self.expire_times.is_empty() {
+    /// The tag and the body of a record, for a collection that is not [`Self::unpacked`].
+    pub(super) fn into_record(mut self, kind: Kind) -> (u8, Vec<u8>) {
+        let has_ttls = !self.expire_times.is_empty();
+        if has_ttls {
             push_expire_times(&mut self.pack, &self.expire_times, self.table_seed);
+        } else if self.encoding == Encoding::Table {
+            debug_assert_eq!(kind, Kind::Hash, "a set becomes a real hash table");
+            let mut body = Vec::new();
+            let tag = hash::begin_body(self.encoding, &mut body);
+            body.extend_from_slice(&self.pack);
+            return (tag, body);
         }
-        self.pack
+        (tag_for(kind, has_ttls), self.pack)
     }
 }
 
@@ -244,10 +283,7 @@ impl<'e, 's> Editor<'e, 's> {
         );
         Self {
             kind,
-            small: match entry.body() {
-                Body::Bytes(bytes) => Some(Small::read(entry.tag(), bytes)),
-                _ => None,
-            },
+            small: Small::read(entry.as_ref()),
             earliest_before: earliest(entry.as_ref()),
             now_ms: entry.as_ref().now_ms(),
             is_changed: false,
@@ -355,6 +391,11 @@ impl<'e, 's> Editor<'e, 's> {
         if expire_time.is_some() && self.small.is_none() && !self.table().has_ttls() {
             self.small = Small::of_table(self.kind, self.table(), limits);
         }
+        if let Some(small) = &mut self.small
+            && small.encoding == Encoding::Table
+        {
+            small.mark_as_table(limits.hasher.seed());
+        }
         self.write_expire_time(element, expire_time);
     }
 
@@ -439,7 +480,10 @@ impl<'e, 's> Editor<'e, 's> {
                 Some(table) => self
                     .entry
                     .set(tag, Value::of_table(self.kind, table).into_body()),
-                None => self.entry.set(tag, NewBody::Bytes(&small.into_bytes())),
+                None => {
+                    let (own_tag, body) = small.into_record(self.kind);
+                    hash::store(self.entry, if has_ttls { tag } else { own_tag }, &body);
+                }
             },
             None => self.entry.set_tag(tag),
         }

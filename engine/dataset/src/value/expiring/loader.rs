@@ -96,8 +96,8 @@ impl ElementLoader {
                     let tag = tag_without_ttls(self.kind);
                     return Ok(BuiltValue::object(tag, Value::of_table(self.kind, table)));
                 }
-                let tag = tag_for(self.kind, !small.expire_times.is_empty());
-                Ok(BuiltValue::in_buffer(tag, &small.into_bytes(), out))
+                let (tag, body) = small.into_record(self.kind);
+                Ok(BuiltValue::in_buffer(tag, &body, out))
             }
             Form::Large(table) => {
                 let tag = tag_for(self.kind, table.has_ttls());

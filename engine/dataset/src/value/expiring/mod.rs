@@ -251,7 +251,7 @@ fn next_expire_time(
         return Some(view.look_up_next(finder, element)?.1);
     }
     let is_there = match kind_of(entry) {
-        Kind::Hash => HashRef::of(entry)?.get_next(finder, element).is_some(),
+        Kind::Hash => HashRef::of(entry)?.contains_next(finder, element),
         _ => SetRef::of(entry)?.contains(element),
     };
     is_there.then_some(None)

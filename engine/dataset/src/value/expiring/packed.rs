@@ -6,7 +6,8 @@
 //!
 //! The highest bit of the number says that there is a seed. The collection is then a *packed table*: one that has
 //! outgrown the limits of a listpack, but is so small that a hash table and a tree would multiply its memory. Clients see
-//! the encoding `hashtable`. When it loses its last TTL or grows further, it becomes a hash table with this seed.
+//! the encoding `hashtable`. When it loses its last TTL, it becomes a hash table with this seed, unless it is a hash with
+//! few fields (`hash::compact`).
 //! Invariant: there is at least one word, and no two words refer to the same element.
 
 use super::EXPIRE_TIME_MAX;
@@ -22,9 +23,6 @@ const HAS_SEED: u16 = 1 << 15;
 
 /// A listpack with more elements than this is converted to a hash table when an element gets a TTL.
 pub(super) const ELEMENTS_MAX: usize = HAS_SEED as usize;
-/// A packed table has at most about this many bytes. Each change copies them, and a real table with a tree needs about
-/// 1 KB more.
-pub(super) const TABLE_BYTES_MAX: usize = 4 << 10;
 
 const _: () = assert!(
     EXPIRE_TIME_MAX < 1 << (u64::BITS - INDEX_BITS),

@@ -231,25 +231,41 @@ fn a_small_collection_stays_small_and_its_first_expire_time_takes_ten_bytes() {
 }
 
 #[test]
-fn a_small_table_is_in_its_record_while_it_has_a_ttl() {
+fn a_small_table_stays_in_its_record_with_and_without_ttls() {
     let form = |rig: &Rig| {
         let entry = rig.store.find(1, b"k").unwrap();
         (encoding_of(entry), object_in_memory(entry).is_none())
     };
     let mut rig = Rig::new(10);
     rig.run(Step::Set(b"a".to_vec(), vec![b'v'; 100], false));
-    assert_eq!(form(&rig), ("hashtable", false));
+    assert_eq!(form(&rig), ("hashtable", true));
 
-    for last in [
-        Step::ExpireTime(b"a".to_vec(), None),
-        Step::Set(b"b".to_vec(), vec![b'v'; 5000], false),
+    for (last, is_in_record) in [
+        (Step::ExpireTime(b"a".to_vec(), None), true),
+        (Step::Set(b"b".to_vec(), vec![b'v'; 5000], false), false),
     ] {
         rig.run(Step::ExpireTime(b"a".to_vec(), Some(50)));
         assert_eq!(form(&rig), ("hashtable", true));
         rig.run(last);
-        assert_eq!(form(&rig), ("hashtable", false));
+        assert_eq!(form(&rig), ("hashtable", is_in_record));
         rig.check();
     }
+}
+
+#[test]
+fn a_table_with_many_fields_leaves_its_record_with_its_last_ttl() {
+    let is_in_record = |rig: &Rig| object_in_memory(rig.store.find(1, b"k").unwrap()).is_none();
+    let mut rig = Rig::new(100);
+    rig.run(Step::Set(b"a".to_vec(), vec![b'v'; 100], false));
+    rig.run(Step::ExpireTime(b"a".to_vec(), Some(50)));
+    for number in 0..hash::TABLE_FIELDS_MAX {
+        rig.run(Step::Set(number.to_string().into(), Vec::new(), false));
+    }
+    assert!(is_in_record(&rig));
+
+    rig.run(Step::ExpireTime(b"a".to_vec(), None));
+    assert!(!is_in_record(&rig));
+    rig.check();
 }
 
 #[test]

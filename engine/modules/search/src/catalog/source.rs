@@ -333,7 +333,7 @@ fn charge_for_value(bytes: usize, budget: &RowBudget) -> Result<(), String> {
 /// The steps for finding the field `name`.
 fn lookup_steps(hash: HashRef<'_>, name: &[u8]) -> usize {
     let passed = match hash {
-        HashRef::Small(_) => hash.len(),
+        HashRef::Small(_) | HashRef::Shared(_) => hash.len(),
         HashRef::Large(_) | HashRef::Live(_) => 0,
     };
     8 + passed + name.len() / 16

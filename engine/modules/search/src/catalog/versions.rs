@@ -9,6 +9,7 @@ use dovetail_command::CmdError;
 use dovetail_command::cold::unreadable;
 use dovetail_dataset::keyspace::cold::Tier;
 use dovetail_dataset::keyspace::{Contents, Entry, ReadTime};
+use dovetail_dataset::value::shared_bytes;
 use dovetail_memory::Body;
 use dovetail_seam::index::{DocId, DocSet};
 use std::cell::{Cell, RefCell};
@@ -244,7 +245,7 @@ fn copy_of(entry: Entry<'_>, tier: Option<&Tier>) -> (Copied, usize) {
     let copy = |entry: Entry<'_>| {
         let bytes = match entry.body() {
             Body::Object(value) => value.memory(),
-            _ => entry.record_bytes(),
+            _ => entry.record_bytes() + shared_bytes(entry),
         };
         if bytes <= COPY_MAX {
             (Ok(Rc::new(RefCell::new(Contents::copy_of(entry)))), bytes)
