@@ -7,7 +7,7 @@ use crate::schema::FieldKind;
 use dovetail_command::CmdError;
 use dovetail_dataset::value::Value;
 use dovetail_indexes::vectors::ExactDistance;
-use dovetail_memory::prefetch;
+use dovetail_memory::{Body, prefetch};
 use dovetail_seam::index::DocId;
 
 /// The bytes of a line of the CPU cache, and how many lines of a vector are prefetched. The CPU continues by itself.
@@ -49,9 +49,7 @@ impl Originals {
         let path = &data.index.schema().fields[self.field].path;
         let values = prefetch_values(data, docs);
         for vector in prefetch_hash_fields(&values, path) {
-            for first_byte in vector.iter().step_by(LINE_BYTES).take(LINES_AHEAD) {
-                prefetch(first_byte);
-            }
+            prefetch_bytes(vector);
         }
     }
 
@@ -80,6 +78,12 @@ impl Originals {
     }
 }
 
+fn prefetch_bytes(bytes: &[u8]) {
+    for first_byte in bytes.iter().step_by(LINE_BYTES).take(LINES_AHEAD) {
+        prefetch(first_byte);
+    }
+}
+
 /// Prefetches the records of `docs`, then their keys, and then the values of these keys. Returns
 /// the values, except the small ones that are stored together with their key.
 fn prefetch_values<'d>(data: Data<'d>, docs: &[DocId]) -> Vec<&'d Value> {
@@ -96,9 +100,19 @@ fn prefetch_values<'d>(data: Data<'d>, docs: &[DocId]) -> Vec<&'d Value> {
     db.prefetch(&keys);
 
     let mut values = Vec::new();
-    for value in keys.iter().filter_map(|key| db.large(key)) {
-        prefetch(value);
-        values.push(value);
+    let entries = keys
+        .iter()
+        .filter_map(|key| db.store().find(key.hash, key.bytes));
+    for entry in entries.filter(|entry| !entry.is_cold()) {
+        match entry.body() {
+            Body::Object(value) => {
+                prefetch(value);
+                values.push(value);
+            }
+            // A hash of a few kilobytes has its vector in the record.
+            Body::Bytes(bytes) => prefetch_bytes(bytes),
+            Body::Int(_) => {}
+        }
     }
     values
 }
