@@ -56,11 +56,14 @@ fn is_shared(client: &mut Client, key: &str) -> Result<bool> {
 
 /// Checks all sessions, and that only the first few of them store their own field names.
 fn expect_shared_sessions(client: &mut Client) -> Result<()> {
+    for number in 0..SESSIONS {
+        expect_session(client, &format!("session:{number}"), number)?;
+    }
+
+    // By now all cold sessions are fetched, and each pays only a small part of the template.
     let mut shared = 0;
     for number in 0..SESSIONS {
-        let key = format!("session:{number}");
-        expect_session(client, &key, number)?;
-        shared += usize::from(is_shared(client, &key)?);
+        shared += usize::from(is_shared(client, &format!("session:{number}"))?);
     }
     ensure!(
         shared >= SESSIONS - 8,
