@@ -225,23 +225,40 @@ impl Client {
         times: u32,
         mut write: impl FnMut(u32, &mut Vec<u8>),
     ) -> Result<()> {
-        let mut counts = ReplyCounts::default();
-        let mut requests = Vec::with_capacity(2 * CHUNK_BYTES);
-        let mut next = 0;
+        self.send_groups(times, |number, out| {
+            write(number, out);
+            1
+        })
+    }
 
-        while next < times {
-            requests.clear();
-            let from = next;
-            while next < times && requests.len() < CHUNK_BYTES {
-                write(next, &mut requests);
+    /// Like [`Self::send_each`], but `write` encodes any number of requests, and returns how many.
+    pub(crate) fn send_groups(
+        &mut self,
+        times: u32,
+        mut write: impl FnMut(u32, &mut Vec<u8>) -> u64,
+    ) -> Result<()> {
+        let mut counts = ReplyCounts::default();
+        let mut chunk = Vec::with_capacity(2 * CHUNK_BYTES);
+        let mut next = 0;
+        let mut in_flight = 0;
+
+        loop {
+            // The next chunk is encoded while the server works on the previous one.
+            chunk.clear();
+            let mut requests = 0;
+            while next < times && chunk.len() < CHUNK_BYTES {
+                requests += write(next, &mut chunk);
                 next += 1;
             }
 
-            self.send_requests(&requests)?;
-            self.count_replies(u64::from(next - from), &mut counts)?;
+            self.count_replies(in_flight, &mut counts)?;
             counts.ensure_accepted()?;
+            if requests == 0 {
+                return Ok(());
+            }
+            self.send_requests(&chunk)?;
+            in_flight = requests;
         }
-        Ok(())
     }
 
     /// Asks for a snapshot as `redis-cli --rdb` does, and discards it. The server must send it without a file.

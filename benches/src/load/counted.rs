@@ -33,8 +33,18 @@ impl CountedLoad {
     /// for a connection, and returns the number of its requests.
     pub(crate) fn run_batches(
         &mut self,
+        batches: Vec<u64>,
+        write: impl FnMut(usize, &mut Vec<u8>) -> u64,
+    ) -> Result<Outcome> {
+        self.run_batches_with(batches, write, |_, _| {})
+    }
+
+    /// Like [`Self::run_batches`]. `read` gets the index of a connection and the bytes that have arrived on it.
+    pub(crate) fn run_batches_with(
+        &mut self,
         mut batches: Vec<u64>,
         mut write: impl FnMut(usize, &mut Vec<u8>) -> u64,
+        mut read: impl FnMut(usize, &[u8]),
     ) -> Result<Outcome> {
         let mut outcome = Outcome::default();
         let cpu_before = thread_cpu_ns();
@@ -61,7 +71,10 @@ impl CountedLoad {
             }
 
             self.connections.await_events(LONG_WAIT)?;
-            while let Some(arrival) = self.connections.arrival(&mut outcome.counts)? {
+            while let Some(arrival) = self
+                .connections
+                .arrival_with(&mut outcome.counts, &mut read)?
+            {
                 let (index, replies) = match arrival {
                     Arrival::Replies(_, 0) => continue,
                     Arrival::Replies(index, replies) => (index, replies),
