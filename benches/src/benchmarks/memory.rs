@@ -50,6 +50,8 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
 /// How long the resident set must stay the same before it is read, and how long to wait for that.
 const STABLE_FOR: Duration = Duration::from_millis(500);
 const STABLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The shorter wait for an empty server, which has no background work.
+const EMPTY_STABLE_FOR: Duration = Duration::from_millis(100);
 
 /// Changes of the resident set up to this size count as no change, in bytes.
 const STABLE_TOLERANCE_BYTES: u64 = 256 * 1024;
@@ -124,7 +126,7 @@ fn keys(trial: Trial<'_>, server: &Target, row: &mut Row) -> Result<()> {
     client.send_each((WARM_KEYS / divisor).max(1), write)?;
     client.call(&["FLUSHALL"])?;
 
-    let empty = Memory::read(server, &mut client)?;
+    let empty = Memory::read_after(EMPTY_STABLE_FOR, server, &mut client)?;
     let ((), usage) = server.usage_during(|| client.send_each(keys, write))?;
     let per_key = Memory::read(server, &mut client)?.put_growth(empty, keys, "key", row);
     let peak = server.sum_of(Process::peak_resident_bytes)?;
@@ -187,8 +189,12 @@ struct Memory {
 
 impl Memory {
     fn read(server: &Target, client: &mut Client) -> Result<Self> {
+        Self::read_after(STABLE_FOR, server, client)
+    }
+
+    fn read_after(stable_for: Duration, server: &Target, client: &mut Client) -> Result<Self> {
         let resident = || server.sum_of(Process::resident_bytes);
-        await_stable(|| match resident()? {
+        await_stable(stable_for, || match resident()? {
             Some(bytes) => Ok(bytes),
             None => Ok(client.used_memory()?.unwrap_or(0)),
         })?;
@@ -209,11 +215,11 @@ impl Memory {
 }
 
 /// Waits until a number of bytes stops changing, because a server may free or allocate memory after a load.
-fn await_stable(mut bytes: impl FnMut() -> Result<u64>) -> Result<()> {
+fn await_stable(stable_for: Duration, mut bytes: impl FnMut() -> Result<u64>) -> Result<()> {
     let begin = Instant::now();
     let mut last = bytes()?;
     let mut since = begin;
-    while since.elapsed() < STABLE_FOR && begin.elapsed() < STABLE_TIMEOUT {
+    while since.elapsed() < stable_for && begin.elapsed() < STABLE_TIMEOUT {
         thread::sleep(Duration::from_millis(20));
         let now = bytes()?;
         if now.abs_diff(last) > STABLE_TOLERANCE_BYTES {
