@@ -61,3 +61,27 @@ fn each_scenario_gets_its_dataset_or_a_reason() {
         |line: &&str| line.starts_with("pop-") && line.contains(" 75 ") && line.contains(" 39 ");
     assert_eq!(text.lines().filter(is_full).count(), 4, "{text}");
 }
+
+#[test]
+fn repeats_give_enough_measurements_for_a_ranking() {
+    let folder = TempDir::new().unwrap();
+    let pop = "--command 'LPOP __key__' --command-key-pattern P -n 25";
+    fs::write(folder.path().join("pop.yml"), scenario(100, pop)).unwrap();
+    let output = Command::new(PROGRAM)
+        .current_dir(folder.path())
+        .args(
+            "spec suites=. seconds=100 repeats=5 cores=free server=dovetail,twin --peer".split(' '),
+        )
+        .arg(format!("twin={PROGRAM} serve"))
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(
+        text.contains("1 of the 1 scenarios were measured 5 times"),
+        "{text}"
+    );
+    // The five measurements share the 75 elements that the warm-up has left, so none of them pops an empty list.
+    let is_full =
+        |line: &&str| line.starts_with("pop") && line.contains(" 15 ") && line.contains(" 39 ");
+    assert_eq!(text.lines().filter(is_full).count(), 2, "{text}");
+}

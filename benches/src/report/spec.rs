@@ -230,7 +230,11 @@ impl<'a> Summary<'a> {
             interval.unwrap_or_default()
         );
 
-        if (self.section.runs as usize) < MIN_ROUNDS {
+        let compared = self.lines.iter().filter(|line| line.speedup().is_some());
+        let samples =
+            Vec::from_iter(compared.filter_map(|line| Some(rounds_of(line.pair?.0).len())));
+        let most = samples.iter().copied().max().unwrap_or(0);
+        if most < MIN_ROUNDS {
             return format!(
                 "{text} With fewer than {MIN_ROUNDS} rounds, the speedup of a single scenario is an estimate, not a ranking."
             );
@@ -239,11 +243,13 @@ impl<'a> Summary<'a> {
         let (above, below): (Vec<f64>, Vec<f64>) = significant
             .filter_map(Line::speedup)
             .partition(|&speedup| speedup > 1.0);
+        let complete = samples.iter().filter(|&&count| count == most).count();
         format!(
             "{text} It is significantly ahead in {}, and significantly behind in {}, each at the 5 % level \
-             without correction for the number of tests.",
+             without correction for the number of tests. {complete} of the {} scenarios were measured {most} times.",
             above.len(),
-            below.len()
+            below.len(),
+            samples.len()
         )
     }
 

@@ -208,9 +208,23 @@ impl<'a> Runner<'a> {
     }
 }
 
-/// Warms the servers up, and returns the number of turns that takes `seconds` of CPU time, of server and generator.
+/// The measurements of a scenario in one round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Plan {
+    /// The turns of each measurement.
+    pub(super) turns: u64,
+    /// The number of measurements. It is lower than requested if the scenario allows too few requests.
+    pub(super) repeats: u32,
+}
+
+/// Warms the servers up, and plans `repeats` measurements that each take `seconds` of CPU time, of server and generator.
 /// `step` runs some turns on each server, and returns their mean cost in seconds.
-pub(super) fn calibrate(load: &Load, seconds: f64, mut step: impl FnMut(u64) -> f64) -> u64 {
+pub(super) fn calibrate(
+    load: &Load,
+    seconds: f64,
+    repeats: u32,
+    mut step: impl FnMut(u64) -> f64,
+) -> Plan {
     let (depth, batches) = turn_of(load);
     let each = |requests: u64| (requests / (depth * batches)).max(1);
     let max_turns = load.requests.map_or(u64::MAX, |requests| {
@@ -235,7 +249,13 @@ pub(super) fn calibrate(load: &Load, seconds: f64, mut step: impl FnMut(u64) -> 
         turns if turns >= load.connections => turns - turns % load.connections,
         _ => fitting(STRETCH * seconds, cost).min(load.connections),
     };
-    turns.min(max_turns - done)
+
+    let turns_left = max_turns - done;
+    let repeats = repeats.min(u32::try_from(turns_left).unwrap_or(u32::MAX));
+    Plan {
+        turns: turns.min(turns_left / u64::from(repeats)),
+        repeats,
+    }
 }
 
 #[cfg(test)]
@@ -245,11 +265,11 @@ mod tests {
     /// The turns of the warm-up and of the measurement of one second, if a turn costs `cost` seconds.
     fn turns(line: &str, cost: f64) -> (u64, u64) {
         let mut warm_up = 0;
-        let measured = calibrate(&Load::parse(line).unwrap(), 1.0, |turns| {
+        let plan = calibrate(&Load::parse(line).unwrap(), 1.0, 1, |turns| {
             warm_up += turns;
             turns as f64 * cost
         });
-        (warm_up, measured)
+        (warm_up, plan.turns)
     }
 
     #[test]
@@ -263,6 +283,18 @@ mod tests {
     fn load_never_exceeds_its_specified_requests() {
         assert_eq!(turns("--command PING -n 60 -c 1 -t 1", 1e-6), (15, 45));
         assert_eq!(turns("--command SAVE -n 1 -c 1 -t 1", 1e-6), (0, 1));
+    }
+
+    #[test]
+    fn repeats_share_the_specified_requests() {
+        let plan = |line| {
+            let plan = calibrate(&Load::parse(line).unwrap(), 1.0, 5, |turns| {
+                turns as f64 * 1e-6
+            });
+            (plan.repeats, plan.turns)
+        };
+        assert_eq!(plan("--command PING -n 60 -c 1 -t 1"), (5, 9));
+        assert_eq!(plan("--command SAVE -n 1 -c 1 -t 1"), (1, 1));
     }
 
     #[test]

@@ -40,6 +40,13 @@ pub(crate) static BENCHMARK: Benchmark = Benchmark {
             .with_role(Role::List),
         SECONDS.with_default("0.1").with_role(Role::Setting),
         Parameter::integer(
+            "repeats",
+            "1",
+            "measurements of each scenario in a round, on the same servers; much faster than further rounds",
+        )
+        .within(1.0, 1e3)
+        .with_role(Role::Setting),
+        Parameter::integer(
             "dataset-mb",
             "16",
             "datasets whose preload has more MB of requests are scaled down; 1M scales none",
@@ -212,7 +219,8 @@ fn run_test(round: &mut Round, settings: &Scenario, test: &Test, servers: &Serve
     let seed = round.seed.wrapping_add(round.number.into());
     // Each scenario has its own keys, so that none finds its data in the CPU caches, and its own order of servers.
     let test_seed = xxhash_rust::xxh3::xxh3_64(test.name.as_bytes());
-    let order = order(servers.len(), round.number, round.seed ^ test_seed);
+    let order_of = |number| order(servers.len(), number, round.seed ^ test_seed);
+    let repeats = settings.u32_of("repeats");
     let changes_before = changes(servers);
     let mut runners = Vec::from_iter(servers.iter().map(|server| {
         let server = server.as_ref().map_err(String::clone)?;
@@ -228,15 +236,21 @@ fn run_test(round: &mut Round, settings: &Scenario, test: &Test, servers: &Serve
         sample.inspect_err(|reason| runners[index] = Err(reason.clone()))
     };
 
-    let turns = calibrate(&test.load, settings.number_of("seconds"), |turns| {
-        let samples = order.iter().flat_map(|&index| run_on(index, turns));
-        let cost = |sample: Sample| sample.cpu + sample.outcome.generator_cpu_ns as f64 / 1e9;
-        let costs = Vec::from_iter(samples.map(cost));
-        match costs.len() {
-            0 => f64::INFINITY,
-            count => costs.iter().sum::<f64>() / count as f64,
-        }
-    });
+    let plan = calibrate(
+        &test.load,
+        settings.number_of("seconds"),
+        repeats,
+        |turns| {
+            let order = order_of(round.number).into_iter();
+            let samples = order.flat_map(|index| run_on(index, turns));
+            let cost = |sample: Sample| sample.cpu + sample.outcome.generator_cpu_ns as f64 / 1e9;
+            let costs = Vec::from_iter(samples.map(cost));
+            match costs.len() {
+                0 => f64::INFINITY,
+                count => costs.iter().sum::<f64>() / count as f64,
+            }
+        },
+    );
 
     let mut scenario = settings.clone();
     let names = [("test", &test.name), ("group", &test.group)];
@@ -245,29 +259,37 @@ fn run_test(round: &mut Round, settings: &Scenario, test: &Test, servers: &Serve
         names.map(|(param, value)| (param.to_owned(), value.clone())),
     );
 
-    let mut results = Vec::from_iter(order.iter().map(|&index| {
-        let mut row = Row::new(&scenario, &round.systems[index]);
-        let measured = servers[index]
-            .as_ref()
-            .map_err(String::clone)
-            .and_then(|server| {
-                let before = lookups(server);
-                let sample = run_on(index, turns)?;
-                put_sample(&mut row, test, turns, &sample);
-                if let Some((before, after)) = before.zip(lookups(server)) {
+    let new_row = |system| Ok(Row::new(&scenario, system));
+    let mut results: Vec<Result<Row, String>> = round.systems.iter().map(new_row).collect();
+    for repeat in 0..plan.repeats {
+        for index in order_of(round.number * repeats + repeat) {
+            let Ok(row) = &mut results[index] else {
+                continue;
+            };
+            let mut measure = || {
+                let server = servers[index].as_ref().map_err(String::clone)?;
+                // Two INFO commands take a good part of the time of a short measurement.
+                let before = (repeat == 0).then(|| lookups(server)).flatten();
+                let sample = run_on(index, plan.turns)?;
+                put_sample(row, test, plan.turns, &sample);
+                if let Some(before) = before
+                    && let Some(after) = lookups(server)
+                {
                     row.detail(HIT_RATIO, (after.0 - before.0) / (after.1 - before.1));
                 }
                 check_loaded_file(server, test, &sample).map_err(|error| error.to_string())
-            });
-        (index, measured.map(|()| row))
-    }));
-    results.sort_by_key(|result| result.0);
+            };
+            if let Err(reason) = measure() {
+                results[index] = Err(reason);
+            }
+        }
+    }
 
     let is_same_failure = results
         .iter()
-        .all(|(_, result)| result.is_err() && *result == results[0].1);
+        .all(|result| result.is_err() && *result == results[0]);
     let mut has_failed = false;
-    for (index, result) in results {
+    for (index, result) in results.into_iter().enumerate() {
         has_failed |= result.is_err() && servers[index].is_ok();
         match result {
             Ok(row) => round.results.rows.push(row),
