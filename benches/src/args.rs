@@ -56,6 +56,9 @@ pub(crate) enum Task {
     /// Write the tables and charts of the documentation from recorded runs
     #[command(hide = true)]
     Docs {
+        /// Files written by --json, whose sections replace the published ones
+        #[arg(value_name = "FILE", conflicts_with = "check")]
+        results: Vec<PathBuf>,
         /// The root of the repository
         #[arg(long, value_name = "DIR", default_value = ".")]
         root: PathBuf,

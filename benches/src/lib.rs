@@ -78,7 +78,14 @@ fn run(task: Task) -> Result<ExitCode> {
             programs,
         } if names.is_empty() => list::everything(&programs, all)?,
         Task::List { names, .. } => list::parameters(&names)?,
-        Task::Docs { root, check } => report::docs::run(&root, check)?,
+        Task::Docs {
+            results,
+            root,
+            check,
+        } => {
+            report::docs::publish(&root, &results)?;
+            report::docs::run(&root, check)?;
+        }
         Task::Null { poller, port } => null::serve(&poller, port)?,
         Task::Serve {
             journal_syncs,

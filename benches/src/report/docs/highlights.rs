@@ -2,19 +2,23 @@
 
 use anyhow::{Context as _, Result};
 
+use super::published::Published;
+use super::{date_and_machine, versions};
 use crate::benchmarks::expiry::STALL;
-use crate::benchmarks::requests::CPU;
+use crate::benchmarks::{real_work, requests};
 use crate::measure::is_noise;
 use crate::notes::Results;
-use crate::record::{Record, Row};
-use crate::report::comparison::{Score, comparison_by};
+use crate::record::{Row, Section, distinct};
+use crate::report::comparison::{Line, Score, comparison_by};
 use crate::report::{Table, number, thousands};
 
 /// One row of the table. Its metric must be one for which lower is better.
 struct Highlight {
+    /// The offered load replaces `{rate}`.
     title: &'static str,
     section: &'static str,
-    /// The parameters of the scenario, such as `workload=get pipeline=16`.
+    /// The parameters of the scenario, such as `workload=get pipeline=16`. If several scenarios match, the table shows the
+    /// last one that all servers sustained.
     selector: &'static str,
     metric: &'static str,
 }
@@ -23,12 +27,14 @@ const RSS: &str = "RSS per key, bytes";
 
 #[rustfmt::skip]
 const HIGHLIGHTS: &[Highlight] = &[
-    Highlight { title: "GET, one client (CPU time, &micro;s)", section: "lone-client", selector: "workload=get", metric: CPU },
-    Highlight { title: "GET (CPU time, &micro;s)", section: "strings", selector: "workload=get pipeline=1", metric: CPU },
-    Highlight { title: "SET, pipeline of 16 (CPU time, &micro;s)", section: "strings", selector: "workload=set pipeline=16", metric: CPU },
-    Highlight { title: "ZADD, pipeline of 16 (CPU time, &micro;s)", section: "collections", selector: "workload=zadd", metric: CPU },
-    Highlight { title: "SET of 64 KiB, pipeline of 4 (CPU time, &micro;s)", section: "large-values", selector: "workload=set", metric: CPU },
-    Highlight { title: "290,000 pipelined SETs per second (median latency, &micro;s)", section: "latency", selector: "rate=290k", metric: "p50 latency, us" },
+    Highlight { title: "BullMQ job (CPU time, &micro;s)", section: "real-work", selector: "workload=bullmq pipeline=1", metric: real_work::CPU },
+    Highlight { title: "Script that edits 1 KB of JSON with `cjson` (CPU time, &micro;s)", section: "real-work", selector: "workload=lua-json pipeline=1", metric: real_work::CPU },
+    Highlight { title: "Rate limiter in Lua (CPU time, &micro;s)", section: "real-work", selector: "workload=limit-lua pipeline=1", metric: real_work::CPU },
+    Highlight { title: "Cache request, JSON of up to 4 KB (CPU time, &micro;s)", section: "real-work", selector: "workload=cache pipeline=1", metric: real_work::CPU },
+    Highlight { title: "Session in a hash of 11 fields (memory, bytes)", section: "real-work", selector: "workload=session-hash", metric: real_work::MEMORY },
+    Highlight { title: "GET, one client (CPU time, &micro;s)", section: "lone-client", selector: "workload=get", metric: requests::CPU },
+    Highlight { title: "SET, pipeline of 16 (CPU time, &micro;s)", section: "strings", selector: "workload=set pipeline=16", metric: requests::CPU },
+    Highlight { title: "{rate} pipelined SETs per second (median latency, &micro;s)", section: "latency", selector: "workload=set", metric: "p50 latency, us" },
     Highlight { title: "300,000 keys expire at once (longest stall, ms)", section: "expiry", selector: "jitter=0", metric: STALL },
     Highlight { title: "100-byte string (memory per key, bytes)", section: "memory", selector: "shape=str100", metric: RSS },
 ];
@@ -41,16 +47,17 @@ const COLUMNS: [(&str, &str); 3] = [
 ];
 
 /// The table in Markdown. The lowest value of a row is bold if it differs significantly from both others.
-pub(super) fn table(record: &Record) -> Result<String> {
+pub(super) fn table(report: &[Published]) -> Result<String> {
     let mut header = vec![""];
     header.extend(COLUMNS.map(|(heading, _)| heading));
     let mut table = Table::new(&header);
 
-    for highlight in HIGHLIGHTS {
-        let scores = scores(record, highlight)
+    for (highlight, published) in shown(report) {
+        let (rate, scores) = measurement(published.section(), highlight)
             .with_context(|| format!("the run has no valid result for '{}'", highlight.title))?;
 
-        let mut cells = vec![highlight.title.to_owned()];
+        let rate = thousands(&rate.to_string());
+        let mut cells = vec![highlight.title.replace("{rate}", &rate)];
         for score in &scores {
             let median = thousands(&number(score.stats.median));
             if is_winner(score, &scores) {
@@ -64,16 +71,36 @@ pub(super) fn table(record: &Record) -> Result<String> {
     Ok(table.markdown())
 }
 
-/// The score of each column; `None` if one is missing or invalid, or is only a bound.
-fn scores(record: &Record, highlight: &Highlight) -> Option<Vec<Score>> {
-    let mut sections = record.sections.iter();
-    let section = sections.find(|section| section.name == highlight.section)?;
+/// The dates, machines and servers of the rows: one sentence for each combination.
+pub(super) fn conditions(report: &[Published]) -> String {
+    let sentences = shown(report).map(|(_, Published(record))| {
+        format!("{}; {}.\n", date_and_machine(record), versions(record))
+    });
+    distinct(sentences).concat()
+}
+
+/// The highlights whose sections have been published.
+fn shown(report: &[Published]) -> impl Iterator<Item = (&'static Highlight, &Published)> {
+    HIGHLIGHTS.iter().filter_map(|highlight| {
+        let is_its_section = |published: &&Published| published.section().name == highlight.section;
+        Some((highlight, report.iter().find(is_its_section)?))
+    })
+}
+
+/// The offered load of a highlight's scenario, or 0 in a closed loop, and the score of each column.
+fn measurement(section: &Section, highlight: &Highlight) -> Option<(u32, Vec<Score>)> {
     let rows = Results(&section.rows).selected(highlight.selector);
     let rows: Vec<Row> = rows.cloned().collect();
     let comparison = comparison_by(&rows, highlight.metric)?;
 
+    let mut lines = comparison.lines.iter().rev();
+    lines.find_map(|line| Some((line.scenario.u32_of("rate"), exact_scores(line)?)))
+}
+
+/// The score of each column; `None` if one is missing or invalid, or is only a bound.
+fn exact_scores(line: &Line) -> Option<Vec<Score>> {
     let score_of = |&(_, prefix): &(&str, &str)| {
-        let mut scores = comparison.all_scores();
+        let mut scores = line.scores.iter();
         let score = scores.find(|score| score.system.starts_with(prefix))?;
         let is_exact = !score.is_invalid && score.limit().is_none();
         is_exact.then(|| score.clone())
@@ -86,4 +113,27 @@ fn is_winner(score: &Score, all: &[Score]) -> bool {
     others.all(|other| {
         score.stats.median < other.stats.median && !is_noise(&score.values, &other.values)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::compare::suite::{self, REPORT};
+    use crate::parameters::{Parameters, values_of};
+
+    #[test]
+    fn report_measures_every_highlight() {
+        let entries = suite::named(REPORT).unwrap();
+        let sections = suite::invocations(entries, &Parameters::new()).unwrap();
+        for highlight in HIGHLIGHTS {
+            let mut sections = sections.iter();
+            let section = sections.find(|section| section.section_name() == highlight.section);
+            let params = &section.expect(highlight.title).params;
+            for word in highlight.selector.split(' ') {
+                let (param, value) = word.split_once('=').unwrap();
+                let is_measured = values_of(params, param).iter().any(|known| known == value);
+                assert!(is_measured, "{}: {word}", highlight.title);
+            }
+        }
+    }
 }

@@ -8,18 +8,21 @@
 //! ```
 
 mod highlights;
+mod published;
 mod side_by_side;
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, bail};
 
+use self::published::Published;
 use super::blocks::{blocks, shortened};
 use super::chart::{Chart, WIDE};
 use super::page::chart_file;
 use super::spec::Summary;
 use super::{export, lessons, overview, print_text, read_text, write_text};
+use crate::measure::Machine;
 use crate::record::{Record, distinct};
 
 /// The documents that have markers for generated tables.
@@ -44,6 +47,13 @@ const WITH_CHARTS: [(&str, &str); 2] = [
 
 /// Pairs of a name and a text: of markers, or of files.
 type Texts = Vec<(String, String)>;
+
+/// Replaces sections of the published results with those in `files`.
+pub(crate) fn publish(root: &Path, files: &[PathBuf]) -> Result<()> {
+    files
+        .iter()
+        .try_for_each(|file| published::replace(root, file))
+}
 
 /// Writes the documents and charts, or fails if `only_compare` is set and one is not up to date.
 pub(crate) fn run(root: &Path, only_compare: bool) -> Result<()> {
@@ -70,14 +80,13 @@ pub(crate) fn run(root: &Path, only_compare: bool) -> Result<()> {
 fn generated(root: &Path) -> Result<Texts> {
     let path = |name: &str| root.join(format!("docs/figures/{name}.json"));
     let record = |name: &str| Record::read_from(&path(name));
-    let report = record("run")?;
+    let report = Published::read_report(root)?;
     let notes = record("notes")?;
-    let spec = record("spec")?;
-    ensure_one_build(&[&report, &spec])?;
+    let spec = Published::read(root, "spec")?.context("the results of `spec` are missing")?;
 
     let mut files = Texts::new();
     let mut markers = vec![("highlights".to_owned(), highlights::table(&report)?)];
-    markers.push(("conditions".to_owned(), measured_on(&report)));
+    markers.push(("conditions".to_owned(), highlights::conditions(&report)));
     markers.push(("run".to_owned(), all_tables(&report, &mut files)));
     markers.push(("notes".to_owned(), all_lessons(&notes, &mut files)?));
     markers.push(("spec".to_owned(), specification(&spec, &mut files)?));
@@ -105,19 +114,6 @@ fn generated(root: &Path) -> Result<Texts> {
     Ok(files)
 }
 
-/// Fails unless the published records come from one commit on one machine.
-fn ensure_one_build(records: &[&Record]) -> Result<()> {
-    for pair in records.windows(2) {
-        let [one, other] = [&pair[0].machine, &pair[1].machine];
-        one.ensure_same(other)?;
-        ensure!(
-            one.commit == other.commit,
-            "the published records are of different commits: record all of them again"
-        );
-    }
-    Ok(())
-}
-
 /// Replaces the text between each pair of markers in `document` by the text that the marker names.
 fn fill(document: &str, markers: &Texts) -> Result<String> {
     let mut out = String::with_capacity(document.len());
@@ -139,27 +135,50 @@ fn fill(document: &str, markers: &Texts) -> Result<String> {
 
 /// A line that names the date, the machine and the servers of a run.
 fn measured_on(record: &Record) -> String {
-    let machine = &record.machine;
-    let systems = record.systems.iter().map(|system| system.version.as_str());
+    let load = record.machine.load_average;
     format!(
-        "Measured on {}: {}, {} cores, Linux {}, load average {:.1}; {}.\n",
-        machine.date(),
-        machine.cpu,
-        machine.cores,
-        machine.kernel,
-        machine.load_average,
-        distinct(systems).join(", ")
+        "{}, load average {load:.1}; {}.\n",
+        date_and_machine(record),
+        versions(record)
     )
 }
 
-/// The tables that compare the systems of a run. Adds the charts to `files`.
-fn all_tables(record: &Record, files: &mut Texts) -> String {
+/// The same for a published section, with the commit. Its load average says little, because the sections are measured
+/// back to back. A section warns if other programs disturbed it.
+fn conditions_of(Published(record): &Published) -> String {
+    let commit = match &record.machine.commit {
+        Some(_) => format!(" Source: {}.", record.machine.source()),
+        None => String::new(),
+    };
+    format!(
+        "{}; {}.{commit}\n",
+        date_and_machine(record),
+        versions(record)
+    )
+}
+
+fn date_and_machine(record: &Record) -> String {
+    let Machine {
+        cpu, cores, kernel, ..
+    } = &record.machine;
+    let date = record.machine.date();
+    format!("Measured on {date}: {cpu}, {cores} cores, Linux {kernel}")
+}
+
+fn versions(record: &Record) -> String {
+    distinct(record.systems.iter().map(|system| system.version.as_str())).join(", ")
+}
+
+/// The tables of all published sections. Adds the charts to `files`.
+fn all_tables(report: &[Published], files: &mut Texts) -> String {
     let mut text = String::new();
-    for section in record.sections.iter().filter(|section| section.runs > 0) {
+    for published in report {
+        let section = published.section();
         let title = &section.title;
         let about = &section.text;
         let command = &section.command;
         text += &format!("\n## {title}\n\n{about}\n\n    {command}\n");
+        text += &format!("\n{}", conditions_of(published));
         for line in overview::remarks(section) {
             text += &format!("\n{line}\n");
         }
@@ -191,10 +210,10 @@ fn all_tables(record: &Record, files: &mut Texts) -> String {
 }
 
 /// The summary of a run of `spec`. Adds its chart to `files`.
-fn specification(record: &Record, files: &mut Texts) -> Result<String> {
-    let summary = record.sections.first().and_then(Summary::of);
-    let summary = summary.context("spec.json is no run of `spec`")?;
-    let mut text = format!("    {}\n", record.sections[0].command);
+fn specification(published: &Published, files: &mut Texts) -> Result<String> {
+    let section = published.section();
+    let summary = Summary::of(section).context("spec.json is no run of `spec`")?;
+    let mut text = format!("    {}\n\n{}", section.command, conditions_of(published));
     if let Some(chart) = summary
         .blocks()
         .iter()
@@ -238,13 +257,5 @@ mod tests {
         assert_eq!(fill(old, &markers).unwrap(), old.replace("old", "new"));
         let error = fill(&old.replace("memory", "speed"), &markers).unwrap_err();
         assert_eq!(error.to_string(), "there is no figure 'speed'");
-    }
-
-    #[test]
-    fn records_of_different_commits_are_not_published_together() {
-        let mut other = Record::default();
-        other.machine.commit = Some("abc".to_owned());
-        assert!(ensure_one_build(&[&other, &other]).is_ok());
-        assert!(ensure_one_build(&[&other, &Record::default()]).is_err());
     }
 }
