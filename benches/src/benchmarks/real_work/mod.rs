@@ -160,23 +160,48 @@ impl Application {
 fn fill(server: &Target, workload: &mut dyn Workload, data: &mut Data) -> Result<Option<ItemSize>> {
     let mut client = server.client()?;
     let items = data.items;
-    let resident_before = server.sum_of(anonymous_bytes)?;
-    let used_before = client.used_memory()?;
-
-    send_items(workload, items, data, &mut client)?;
 
     let mut item_size = None;
     if workload.reports_memory() {
-        await_idle(server, &mut client)?;
-        let resident = server.sum_of(anonymous_bytes)?;
+        touch_network_buffers(&mut client)?;
+        let empty = Memory::read(server, &mut client)?;
+        send_items(workload, items, data, &mut client)?;
+        await_idle(server)?;
+        let filled = Memory::read(server, &mut client)?;
         item_size = Some(ItemSize {
-            resident: common::growth_of_each(resident_before, resident, items),
-            used: common::growth_of_each(used_before, client.used_memory()?, items),
+            resident: common::growth_of_each(empty.resident, filled.resident, items),
+            used: common::growth_of_each(empty.used, filled.used, items),
         });
+    } else {
+        send_items(workload, items, data, &mut client)?;
     }
 
     workload.prepare(data, &mut client)?;
     Ok(item_size)
+}
+
+/// Sends 16 MB of requests that store nothing. Receive buffers, such as those of io_uring, become resident when they are
+/// first used, and must not count as memory of the items.
+fn touch_network_buffers(client: &mut Client) -> Result<()> {
+    client.repeat_command(4_000, "EXISTS __data__", 4_096)
+}
+
+/// The size of a server in bytes.
+struct Memory {
+    resident: Option<u64>,
+    used: Option<u64>,
+}
+
+impl Memory {
+    fn read(server: &Target, client: &mut Client) -> Result<Self> {
+        // Allocators return free pages at their own pace, including those of the server's startup. A server that does
+        // not have this command is measured as it is.
+        client.ask(&["MEMORY", "PURGE"])?;
+        Ok(Self {
+            resident: server.sum_of(anonymous_bytes)?,
+            used: client.used_memory()?,
+        })
+    }
 }
 
 /// The resident memory without mapped files. A server's code is paged in as it runs, and does not belong to the items.
@@ -185,7 +210,7 @@ fn anonymous_bytes(process: Process) -> Result<u64> {
 }
 
 /// Waits for background work that changes the size of the data, such as rehashing or compression.
-fn await_idle(server: &Target, client: &mut Client) -> Result<()> {
+fn await_idle(server: &Target) -> Result<()> {
     wait_until(IDLE_TIMEOUT, "the filled server is still busy", || {
         let ((), usage) = server.usage_during(|| {
             thread::sleep(IDLE_FOR);
@@ -193,10 +218,7 @@ fn await_idle(server: &Target, client: &mut Client) -> Result<()> {
         })?;
         // A remote server may not report its CPU time.
         Ok(usage.cpu.is_nan() || usage.cpu < IDLE_SHARE * IDLE_FOR.as_secs_f64())
-    })?;
-
-    // Allocators return free pages at their own pace. A server that does not have this command is measured as it is.
-    client.ask(&["MEMORY", "PURGE"]).map(drop)
+    })
 }
 
 fn measure(trial: Trial<'_>, application: &mut Application, row: &mut Row) -> Result<()> {
