@@ -8,7 +8,7 @@ use std::rc::Rc;
 use dovetail_test_depth::by_depth;
 use proptest::prelude::*;
 
-use super::{Counted, CountedPages, hash, key, put, remove};
+use super::{Counted, CountedPages, hash, key, plain_tag, put, remove};
 use crate::{Body, EntryRef, NewBody, Store};
 
 /// Everything that is visible of an entry, except for its access clock.
@@ -75,7 +75,7 @@ fn filled(
         store.insert_new(
             hash(&name),
             &name,
-            n.to_le_bytes()[0] & 15,
+            plain_tag(n.to_le_bytes()[0] & 15),
             body,
             expire_time,
         );

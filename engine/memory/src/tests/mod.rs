@@ -16,7 +16,7 @@ use std::cell::Cell;
 use std::ptr::NonNull;
 use std::rc::Rc;
 
-use crate::{ChunkKind, HeapPages, NewBody, PageSource, Store};
+use crate::{ChunkKind, HeapPages, NewBody, PageSource, Store, TEMPLATE_TAG};
 
 /// A page source that fills new chunks with arbitrary bytes, and counts the acquired and the discarded ones.
 #[derive(Default)]
@@ -106,6 +106,11 @@ pub(crate) fn hash(key: &[u8]) -> u64 {
 
 pub(crate) fn key(number: usize) -> Vec<u8> {
     format!("key:{number}").into_bytes()
+}
+
+/// `tag`, or another one if the store would take the first bytes of the body for the number of a template.
+fn plain_tag(tag: u8) -> u8 {
+    if tag == TEMPLATE_TAG { 0 } else { tag }
 }
 
 /// Inserts key `number` with its number as body.
