@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | [`child`] | forked child processes, in which the engine writes snapshots |
 //! | [`cold`] | the stores for values that do not fit into memory |
+//! | [`compression`] | LZ4 and Zstandard with trained dictionaries, for values in memory |
 //! | [`container`] | how much memory and CPU time the process may use |
 //! | [`debug_children`] | forked child processes, in which clients debug scripts |
 //! | [`disk`] | files, with threads for syncs, removals and other jobs |
@@ -20,6 +21,7 @@
 
 pub mod child;
 pub mod cold;
+pub mod compression;
 pub mod container;
 pub mod debug_children;
 pub mod disk;

@@ -63,6 +63,7 @@ pub(crate) fn needs_server() -> bool {
             + backends.ack_policies().len()
             + backends.links().len()
             + backends.cold_stores().len()
+            + backends.compressors().len()
     };
     count(backends()) > count(&Backends::default())
 }

@@ -202,6 +202,7 @@ fn engine(
         disk: Rc::new(RefCell::new(disk)),
         persistence: backends.persistence(),
         policies: backends.eviction_policies(),
+        compressors: backends.compressors(),
         cold,
         ack_policies: backends.ack_policies(),
         replication_links,

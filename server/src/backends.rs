@@ -1,6 +1,7 @@
 //! The registry of backends: the built-in ones and those of other crates, in which directives find them by name.
 
 use crate::cold;
+use dovetail_backends::compression::COMPRESSORS;
 use dovetail_backends::eviction::POLICIES;
 use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_backends::poller::{POLLERS, PollerEntry};
@@ -10,6 +11,7 @@ use dovetail_command::module::{self, Module};
 use dovetail_config::{BackendName, Config, Selector, UnknownBackend};
 use dovetail_engine::{INDEXES, MODULES};
 use dovetail_seam::cold::ColdStoreEntry;
+use dovetail_seam::compression::{CompressorEntry, compressor_names};
 use dovetail_seam::eviction::{PolicyEntry, maxmemory_policies, tiered_policies};
 use dovetail_seam::index::IndexType;
 use dovetail_seam::persistence::{PersistenceEntry, backend_names};
@@ -99,6 +101,7 @@ pub struct Backends {
     ack_policies: &'static [AckPolicyEntry],
     links: &'static [LinkEntry],
     cold_stores: &'static [ColdStoreEntry],
+    compressors: &'static [CompressorEntry],
     /// Without the built-in ones, which the search module brings.
     indexes: &'static [&'static IndexType],
     modules: &'static [&'static Module],
@@ -113,6 +116,7 @@ impl Default for Backends {
             ack_policies: ACK_POLICIES,
             links: &[],
             cold_stores: &cold::STORES,
+            compressors: COMPRESSORS,
             indexes: &[],
             modules: MODULES,
         }
@@ -175,6 +179,15 @@ impl Backends {
     /// When its name is taken or malformed.
     pub fn with_cold_store(mut self, entry: ColdStoreEntry) -> Result<Self, BackendError> {
         self.cold_stores = add("cold store", self.cold_stores, entry, |store| store.name)?;
+        Ok(self)
+    }
+
+    /// Adds a compressor for values in memory, for the directive `value-compression`.
+    ///
+    /// # Errors
+    /// When its name is taken or malformed.
+    pub fn with_compressor(mut self, entry: CompressorEntry) -> Result<Self, BackendError> {
+        self.compressors = add("compressor", self.compressors, entry, |entry| entry.name)?;
         Ok(self)
     }
 
@@ -241,6 +254,12 @@ impl Backends {
         self.cold_stores
     }
 
+    /// All compressors for values in memory, the built-in ones first.
+    #[must_use]
+    pub const fn compressors(&self) -> &'static [CompressorEntry] {
+        self.compressors
+    }
+
     /// The indexes besides the built-in ones.
     #[must_use]
     pub const fn added_indexes(&self) -> &'static [&'static IndexType] {
@@ -273,7 +292,7 @@ impl Backends {
     }
 
     /// The values of each directive that selects a backend.
-    fn names(&self) -> [(Selector, Vec<String>); 7] {
+    fn names(&self) -> [(Selector, Vec<String>); 8] {
         fn list<'a>(first: &'a str, rest: impl Iterator<Item = &'a str>) -> Vec<String> {
             [first].into_iter().chain(rest).map(String::from).collect()
         }
@@ -300,6 +319,7 @@ impl Backends {
                 tiered_policies(self.eviction_policies),
             ),
             (Selector::ColdStore, list(BackendName::NONE, stores)),
+            (Selector::Compressor, compressor_names(self.compressors)),
             (Selector::AckPolicy, replication_modes(self.ack_policies)),
             (Selector::Link, list(BackendName::NONE, links)),
         ]

@@ -7,6 +7,7 @@
 
 mod clients;
 mod cold_values;
+mod compression;
 mod debug;
 mod hot_keys;
 mod limits;

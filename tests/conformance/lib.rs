@@ -6,6 +6,7 @@
 //! | `AckPolicy` | [`ack_policy!`] |
 //! | `Persistence` | [`persistence!`](macro@persistence) |
 //! | `ColdStore` | [`cold_store!`] |
+//! | `Compressor` | [`compressor!`] |
 //! | `FieldIndex` | [`index!`] |
 //! | `ValueType` | [`value_type!`] |
 //! | `Poller` | [`poller!`] |
@@ -37,6 +38,8 @@
 pub mod acks;
 #[doc(hidden)]
 pub mod cold;
+#[doc(hidden)]
+pub mod compressors;
 #[doc(hidden)]
 pub mod eviction;
 #[doc(hidden)]

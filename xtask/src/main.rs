@@ -7,6 +7,7 @@
 )]
 
 mod book;
+mod compressed;
 mod docs;
 mod lab;
 mod package;
@@ -106,6 +107,9 @@ pub(crate) struct TestArgs {
     /// `redb`, run the suite `build-libraries` first.
     #[arg(long, value_name = "STORE")]
     tiered: Option<String>,
+    /// Make each server in the tests compress all its strings with this compressor, however short they are.
+    #[arg(long, value_name = "NAME")]
+    compressed: Option<String>,
     /// Print the suites.
     #[arg(long)]
     list: bool,

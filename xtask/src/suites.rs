@@ -37,6 +37,8 @@ pub(crate) struct Suite {
     pub(crate) lines: &'static [Line],
     /// The store to which the servers of this suite spill all their values, as with `--tiered`.
     pub(crate) tiered: Option<&'static str>,
+    /// The compressor with which the servers of this suite compress all their strings, as with `--compressed`.
+    pub(crate) compressed: Option<&'static str>,
 }
 
 /// A program and its arguments, separated by spaces. `HOST` stands for the target triple of this machine.
@@ -52,6 +54,7 @@ const fn suite(name: &'static str, question: &'static str, lines: &'static [Line
         needs: &[],
         lines,
         tiered: None,
+        compressed: None,
     }
 }
 
@@ -78,6 +81,11 @@ impl Suite {
 
     const fn tiered(mut self, store: &'static str) -> Self {
         self.tiered = Some(store);
+        self
+    }
+
+    const fn compressed(mut self, compressor: &'static str) -> Self {
+        self.compressed = Some(compressor);
         self
     }
 }
@@ -367,6 +375,15 @@ pub(crate) const SUITES: &[Suite] = &[
         .needs(SERVERS)
         .waits(),
     suite(
+        "compressed",
+        "do clients notice nothing when each string is compressed?",
+        one!(Cargo, test_optimized!(), "--test commands --test types --test search"),
+    )
+    .compressed("lz4")
+    .quick()
+    .needs(SERVERS)
+    .waits(),
+    suite(
         "peers",
         "does it answer as Redis 8, its modules and Valkey 9 do, and do their data cross?",
         one!(Cargo, test_optimized!(), unselected!(), "--test commands --test types --test search --test process --test persistence --test replication", "-- --ignored with_peers_"),
@@ -440,7 +457,7 @@ pub(crate) const SUITES: &[Suite] = &[
     .long(),
     suite(
         "zstd",
-        "does the compression of cold values work with Zstandard?",
+        "does compression work with Zstandard, in memory and for cold values?",
         &[
             (
                 Program::Cargo,
@@ -449,6 +466,10 @@ pub(crate) const SUITES: &[Suite] = &[
             (
                 Program::Cargo,
                 "test --profile ci --package dovetail-backends --no-default-features --features zstd --lib cold::compression",
+            ),
+            (
+                Program::Cargo,
+                "test --profile ci --package dovetail-conformance --features dovetail-backends/zstd --lib compressors",
             ),
         ],
     )

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 
 use crate::TestArgs;
+use crate::compressed;
 use crate::setup;
 use crate::suites::{Line, Program, SUITES, Suite, find};
 use crate::tiered;
@@ -160,6 +161,7 @@ struct Runner<'a> {
     io_threads: Option<u32>,
     poller: Option<String>,
     tiered: Option<String>,
+    compressed: Option<String>,
     /// This program. Its path is asked for at the start, because a later build may replace the file.
     program: PathBuf,
 }
@@ -179,6 +181,7 @@ impl<'a> Runner<'a> {
             io_threads: args.io_threads,
             poller: args.poller.clone(),
             tiered: args.tiered.clone(),
+            compressed: args.compressed.clone(),
             program: std::env::current_exe()?,
         })
     }
@@ -205,6 +208,9 @@ impl<'a> Runner<'a> {
             command.env("DOVETAIL_DEPTH", self.depth(suite));
             if let Some(store) = suite.tiered.or(self.tiered.as_deref()) {
                 tiered::apply(self.workspace, store, &mut command, line.1, &out)?;
+            }
+            if let Some(compressor) = suite.compressed.or(self.compressed.as_deref()) {
+                compressed::apply(compressor, &mut command, line.1, &out)?;
             }
             command
                 .stdin(Stdio::null())
@@ -477,6 +483,7 @@ mod tests {
             io_threads: None,
             poller: None,
             tiered: None,
+            compressed: None,
             only,
             skip: Vec::new(),
             list: false,
@@ -518,6 +525,7 @@ mod tests {
             io_threads: None,
             poller: None,
             tiered: None,
+            compressed: None,
             only: vec!["nosuch".to_string()],
             skip: Vec::new(),
             list: false,

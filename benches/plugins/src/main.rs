@@ -6,6 +6,7 @@
 //!     cargo run --release -- compare ack=quorum,first-replica
 //!     cargo run --release -- compare link=none,to-file
 //!     cargo run --release -- compare cold=log,slots
+//!     cargo run --release -- compare value-compression=none,lz4,prefix
 //!     cargo run --release -- compare index=flat,hnsw,signs
 //!
 //! It is also a server in which directives name them, at the start or by CONFIG SET:
@@ -17,6 +18,7 @@
 
 mod ack;
 mod cold;
+mod compressor;
 #[cfg(test)]
 mod conformance;
 mod index;
@@ -38,6 +40,7 @@ fn main() -> Result<ExitCode, BackendError> {
         .with_ack_policy(ack::ENTRY)?
         .with_link(LinkEntry::new(link::NAME, link::open))?
         .with_cold_store(cold::STORE)?
+        .with_compressor(compressor::ENTRY)?
         .with_index(&index::SIGNS)?;
     Ok(dovetail_bench::main_with(backends))
 }

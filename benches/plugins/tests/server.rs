@@ -160,6 +160,24 @@ fn config_set_chooses_backends_of_another_crate_and_built_in_ones_again() {
 }
 
 #[test]
+fn a_compressor_of_another_crate_trains_its_dictionary_and_hands_over_to_a_built_in_one() {
+    let folder = folder("compressed");
+    let mut server = Server::start(&folder, "--value-compression prefix");
+    let value = |number| format!("{}{number}", "x".repeat(4000));
+    for number in 0..100 {
+        let set = format!("SET k{number} {}", value(number));
+        assert_eq!(server.call(&set), "OK");
+    }
+    server.await_info("compression_values", "100");
+    assert_eq!(server.info("compression_dictionary_bytes"), "4000");
+
+    server.set("value-compression lz4");
+    server.await_info("compression_sweep_in_progress", "0");
+    assert_eq!(server.info("compression_values"), "100");
+    assert_eq!(server.call("GET k7"), value(7));
+}
+
+#[test]
 fn unknown_names_and_contradictions_change_nothing() {
     let folder = folder("refused");
     let names = "one of the following: auto, rdb, aof, hybrid, checkpoint, one-file";

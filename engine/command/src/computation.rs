@@ -103,8 +103,9 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
 /// How many bytes of the strings a step reads.
 pub const STEP_BYTES: usize = 64 << 10;
 
-/// Strings up to this length are compared by content, not by address, because a computation gets a copy of them.
-const SHORT_BYTES: usize = 4096;
+/// Strings up to this length are compared by content, not by address, because a computation gets a copy of those that are in
+/// their records, compressed or not.
+const SHORT_BYTES: usize = dovetail_seam::compression::VALUE_BYTES_MAX;
 
 /// The steps of a computation, and its result.
 ///

@@ -8,9 +8,9 @@ use dovetail_dataset::value::expiring::is_hollow;
 use dovetail_dataset::value::rebuild::{
     AddCommand, Arg, CommandSink, ExpireTimeCommand, commands_from,
 };
-use dovetail_dataset::value::string::StringRef;
+use dovetail_dataset::value::string::{StringRef, len_of};
 use dovetail_dataset::value::write_position::PartStart;
-use dovetail_dataset::value::{Item, with_text};
+use dovetail_dataset::value::{Item, Value, object_in_memory, with_text};
 use dovetail_seam::value_type::Page;
 
 /// Elements per command when a large value is written as commands.
@@ -21,6 +21,11 @@ const STRING_PART_BYTES: usize = 256 << 10;
 
 /// The maximum length of a string in a [`StringBatch`]. A longer one gets a command of its own.
 const BATCHED_BYTES: usize = 4096;
+
+const _: () = assert!(
+    dovetail_seam::compression::VALUE_BYTES_MAX <= STRING_PART_BYTES,
+    "a string could be compressed between two of its parts"
+);
 
 /// A destination for the generated commands.
 ///
@@ -82,8 +87,8 @@ pub fn write_key_part<O: CommandOutput>(
     entry: Entry<'_>,
     from: PartStart,
 ) -> Option<PartStart> {
-    let text = match StringRef::of(entry) {
-        Some(StringRef::Shared(text)) if text.len() > STRING_PART_BYTES => text,
+    let text = match object_in_memory(entry) {
+        Some(Value::String(text)) if text.len() > STRING_PART_BYTES => text,
         _ => return write_value_part(out, entry, from),
     };
 
@@ -159,12 +164,12 @@ pub struct StringBatch {
 impl StringBatch {
     /// Adds a key. Returns false if it needs a command of its own.
     pub fn add(&mut self, entry: Entry<'_>) -> bool {
+        if entry.expire_time().is_some() || len_of(entry) > Some(BATCHED_BYTES) {
+            return false;
+        }
         let Some(text) = StringRef::of(entry) else {
             return false;
         };
-        if entry.expire_time().is_some() || text.as_bytes().len() > BATCHED_BYTES {
-            return false;
-        }
 
         log::bulk(&mut self.args, entry.key());
         log::bulk(&mut self.args, text.as_bytes());

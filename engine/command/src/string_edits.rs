@@ -4,7 +4,7 @@ use super::{CmdError, Ctx, Outcome};
 use bytes::Bytes;
 use dovetail_dataset::keyspace::{Entry, ExpireTime, Key, Stored};
 use dovetail_dataset::value::string::{
-    INLINE_BYTES_MAX, StringRef, TAG_STRING_EDITED, body_of_parts, body_of_shared,
+    INLINE_BYTES_MAX, StringRef, TAG_STRING_EDITED, body_of_parts, body_of_shared, len_of,
 };
 use std::ops::Range;
 
@@ -19,6 +19,15 @@ const TRIED_BYTES: usize = 64 << 20;
 #[inline]
 pub fn text_of(entry: Entry<'_>) -> Result<StringRef<'_>, CmdError> {
     CmdError::unless_wrong_type(StringRef::of(entry))
+}
+
+/// The length of the string in `entry`, in bytes. Unlike [`text_of`], it decompresses nothing.
+///
+/// # Errors
+/// When the key holds another type.
+#[inline]
+pub fn text_len(entry: Entry<'_>) -> Result<usize, CmdError> {
+    CmdError::unless_wrong_type(len_of(entry))
 }
 
 /// How long a string may become.
@@ -71,8 +80,7 @@ pub fn check_padding_budget(ctx: &mut Ctx<'_>, key: &Key<'_>, len: usize) -> Out
         return Ok(());
     }
     let entry = ctx.keyspace.peek_db(ctx.db).peek(key);
-    let old = entry.map(text_of).transpose()?;
-    let old_len = old.map_or(0, |text| text.as_bytes().len());
+    let old_len = entry.map(text_len).transpose()?.unwrap_or(0);
     ctx.check_growth_budget(len.saturating_sub(old_len) as u64)
 }
 

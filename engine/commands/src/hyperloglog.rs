@@ -246,7 +246,8 @@ fn add(
     }
     let new = old.add(elements, bytes_max).map_err(corrupted)?;
     let Some(mut new) = new else {
-        entry.set_tag(TAG_STRING_EDITED);
+        // No register changes, but the string counts as edited from now on.
+        edit(entry, 0, |_| ());
         return Ok(false);
     };
     entry.set(TAG_STRING_EDITED, body_of(&mut new));

@@ -18,6 +18,8 @@ pub enum Selector {
     TieredPolicy,
     /// `tiered-store`.
     ColdStore,
+    /// `value-compression`.
+    Compressor,
     /// `replication-mode`.
     AckPolicy,
     /// `replication-link`.

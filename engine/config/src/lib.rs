@@ -42,6 +42,7 @@ pub use choice::{
 };
 pub use directive::{Apply, Directive, Effect, Mutability, Visibility};
 pub use directives::cluster::Cluster;
+pub use directives::compression::ValueCompression;
 pub use directives::encodings::{Encodings, SliceSize};
 pub use directives::limits::Limits;
 pub use directives::logging::Logging;
@@ -99,6 +100,8 @@ pub struct Config {
     pub memory: Memory,
     /// Cold values on disk.
     pub tiered: Tiered,
+    /// Compression of values in memory.
+    pub compression: ValueCompression,
     /// The sizes up to which values keep their compact encoding.
     pub encodings: Encodings,
     /// The defaults and limits of Bloom and cuckoo filters.

@@ -131,6 +131,11 @@ const HOOKS: &[Hook] = &[
     },
     Hook {
         when: BETWEEN_SCRIPTS,
+        run: |engine| engine.compression.tick(&mut engine.server),
+        due: |engine| engine.compression.due(),
+    },
+    Hook {
+        when: BETWEEN_SCRIPTS,
         run: |engine| {
             if let Some(ended) = write_snapshot_slice(&mut engine.server) {
                 engine.replicator.on_save_ended(&mut engine.server, &ended);
@@ -234,7 +239,7 @@ const HOOKS: &[Hook] = &[
 /// inlines its functions. Sixty indirect calls per iteration are slow after a sleep, when no branch is predicted.
 macro_rules! for_each_hook {
     (|$hook:ident| $body:block) => {
-        for_each_hook!($hook $body 0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29)
+        for_each_hook!($hook $body 0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30)
     };
     ($hook:ident $body:block $($row:literal)*) => {{
         const { assert!([$($row),*].len() == HOOKS.len(), "`for_each_hook` lists the number of each row") };
@@ -361,6 +366,7 @@ impl Engine {
         tracking::on_cron(server);
         self.expiry.on_cron(server);
         self.defrag.on_cron(server);
+        self.compression.on_cron(server);
         self.trimmer.on_cron(server);
 
         if !server.is_loading() {

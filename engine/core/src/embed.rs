@@ -8,6 +8,7 @@ use dovetail_config::{Config, Facility, Selector, UnknownBackend};
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_memory::HeapPages;
 use dovetail_resp::{ReplyBuf, Value, ValueReader};
+use dovetail_seam::compression::compressor_names;
 use dovetail_seam::disk::NullDisk;
 use dovetail_seam::eviction::{maxmemory_policies, tiered_policies};
 use dovetail_seam::host::{
@@ -64,6 +65,7 @@ impl EngineOptions {
             disk: Rc::new(RefCell::new(NullDisk)),
             persistence: &[],
             policies: &[],
+            compressors: &[],
             cold: None,
             ack_policies: &[],
             replication_links: Vec::new(),
@@ -79,6 +81,7 @@ impl EngineOptions {
         config.register_backends(Selector::Persistence, backend_names(self.persistence))?;
         config.register_backends(Selector::MaxmemoryPolicy, maxmemory_policies(self.policies))?;
         config.register_backends(Selector::TieredPolicy, tiered_policies(self.policies))?;
+        config.register_backends(Selector::Compressor, compressor_names(self.compressors))?;
         config.register_backends(Selector::AckPolicy, replication_modes(self.ack_policies))
     }
 

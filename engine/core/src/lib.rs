@@ -16,6 +16,7 @@ mod check;
 mod client;
 mod cluster;
 pub mod commands;
+mod compression;
 mod cron;
 mod ctx;
 mod dispatch;
@@ -62,6 +63,7 @@ pub mod psync {
 
 use crate::client::{Acceptor, Requests, send_all_replies};
 use crate::cluster::Fanouts;
+use crate::compression::CompressionJob;
 use crate::http::HttpClients;
 use crate::memory::{Defrag, Trimmer};
 use crate::persistence::Loader;
@@ -80,6 +82,7 @@ use dovetail_lua::OpenLua;
 use dovetail_memory::PageSource;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::cold::ColdStore;
+use dovetail_seam::compression::CompressorEntry;
 use dovetail_seam::eviction::PolicyEntry;
 use dovetail_seam::host::{Host, ProcessInfo};
 use dovetail_seam::index::IndexType;
@@ -126,6 +129,8 @@ pub struct EngineOptions {
     pub persistence: &'static [PersistenceEntry],
     /// The eviction policies that `maxmemory-policy` and `tiered-policy` can name.
     pub policies: &'static [PolicyEntry],
+    /// The compressors that `value-compression` can name.
+    pub compressors: &'static [CompressorEntry],
     /// The store for values that do not fit into memory, not started yet. `None` keeps all values in memory.
     pub cold: Option<Box<dyn ColdStore>>,
     /// The acknowledgement policies that `replication-mode` can name, besides `async`.
@@ -155,6 +160,7 @@ pub struct Engine {
     requests: Requests,
     expiry: Expiry,
     defrag: Defrag,
+    compression: CompressionJob,
     trimmer: Trimmer,
     store_driver: StoreDriver,
     loader: Loader,
@@ -206,6 +212,7 @@ impl Engine {
             requests: Requests::default(),
             expiry: Expiry::default(),
             defrag: Defrag::default(),
+            compression: CompressionJob::default(),
             trimmer: Trimmer::default(),
             store_driver: StoreDriver::default(),
             loader: Loader::default(),

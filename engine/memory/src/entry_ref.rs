@@ -103,6 +103,12 @@ impl<'a, T> EntryRef<'a, T> {
         &*self.slab.context
     }
 
+    /// The data that the owner has given the store with `set_dictionaries`, to decompress the bodies of records.
+    #[inline]
+    pub fn dictionaries(&self) -> &'a dyn Any {
+        &*self.slab.dictionaries
+    }
+
     /// The access clock: 0 for a new entry, then the value of the last `touch`.
     #[inline]
     pub fn access_clock(&self) -> u16 {

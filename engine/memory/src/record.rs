@@ -444,6 +444,12 @@ impl<'a> Record<'a> {
         }
     }
 
+    /// The body, if it is bytes.
+    pub(crate) fn bytes(self) -> Option<&'a [u8]> {
+        let plan = self.plan();
+        (plan.kind() == Kind::Bytes).then(|| self.slice(plan.body_at(), plan.body_len))
+    }
+
     #[inline]
     pub(crate) fn is_cold(self) -> bool {
         self.byte(1) >> KIND_SHIFT == Kind::Cold as u8

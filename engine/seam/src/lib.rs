@@ -7,6 +7,7 @@
 //! | [`machine::Machine`] | the program that the event loop runs | the engine, Sentinel, a benchmark's responder |
 //! | [`disk::Disk`] | files and when they are durable | of the system, of the simulation |
 //! | [`cold::ColdStore`] | where values lie that do not fit into memory | log, redb, memory |
+//! | [`compression::Compressor`] | how a value in memory is compressed | lz4, zstd |
 //! | [`eviction::EvictionPolicy`] | which key to evict when memory is full | random, ttl, lru, lfu and others |
 //! | [`persistence::Persistence`] | how the dataset is stored | rdb, aof, hybrid, checkpoint; none |
 //! | [`replication::AckPolicy`] | how many replicas must acknowledge a write before its reply | async, quorum, all |
@@ -22,6 +23,7 @@
 #![forbid(unsafe_code)]
 
 pub mod cold;
+pub mod compression;
 pub mod disk;
 pub mod error;
 pub mod event_loop;

@@ -153,6 +153,7 @@ log_events! {
     SLOTS_MOVED Notice "slots-moved" "Hash slots and all their keys were migrated to or from this node.";
     SLOTS_NOT_MOVED Warning "slots-not-moved" "A slot migration failed. The slots remain with their original node.";
     MAXMEMORY_LOW Warning "maxmemory-low" "The new `maxmemory` is very low, or below current memory usage.";
+    COMPRESSION_NOTE Notice "compression-note" "The server has trained a dictionary for `value-compression`, and says whether it uses it.";
     TIERED_NOTE Notice "tiered-note" "The cold store was opened, was preserved for the next startup, or has recovered.";
     TIERED_DIR_UNSUITED Warning "tiered-dir-unsuited" "`tiered-dir` is on an in-memory or network file system rather than a local disk.";
     TIERED_WRITE_FAILED Warning "tiered-write-failed" "Cold values cannot be written. They stay in memory, and writes are refused while memory is full.";

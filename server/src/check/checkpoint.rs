@@ -57,7 +57,10 @@ impl ColdValues {
         let in_database = in_database.map(|(db, packed)| (u32::from_le_bytes(*db), packed));
 
         match field {
-            CheckpointField::Index | CheckpointField::Types | CheckpointField::Seed => {}
+            CheckpointField::Index
+            | CheckpointField::Types
+            | CheckpointField::Dictionary
+            | CheckpointField::Seed => {}
             CheckpointField::Lost => {
                 let handles = value.as_chunks().0.iter();
                 self.lost

@@ -99,6 +99,8 @@ const IO_THREADS: &str = "DOVETAIL_IO_THREADS";
 const POLLER: &str = "DOVETAIL_POLLER";
 /// The variable with the cold store to which all servers spill all their values.
 pub const TIERED: &str = "DOVETAIL_TIERED";
+/// The variable with the compressor with which all servers compress all their strings.
+const COMPRESSED: &str = "DOVETAIL_COMPRESSED";
 
 /// Whether this program is Dovetail, and not a redis-server.
 #[must_use]
@@ -143,7 +145,7 @@ pub struct Launch {
 impl Launch {
     /// A server on 127.0.0.1 that saves nothing and allows DEBUG. If `DOVETAIL_IO_THREADS` is set, so many threads of
     /// Dovetail serve the clients, all the time. `DOVETAIL_POLLER` names its poller, and `DOVETAIL_TIERED` the store to
-    /// which it spills all values.
+    /// which it spills all values. `DOVETAIL_COMPRESSED` names the compressor for all its strings.
     #[must_use]
     pub fn new(program: &Path) -> Self {
         let mut launch = Self::bare(program)
@@ -161,6 +163,11 @@ impl Launch {
             launch = launch
                 .option("io-threads", &threads)
                 .option("io-threads-always-active", "yes");
+        }
+        if let Ok(compressor) = env::var(COMPRESSED) {
+            launch = launch
+                .option("value-compression", &compressor)
+                .option("value-compression-always", "yes");
         }
         for (name, value) in tiered_options() {
             launch = launch.option(name, &value);

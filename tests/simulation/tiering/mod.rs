@@ -20,6 +20,7 @@ mod batches;
 mod behaviour;
 mod checkpoints;
 mod clients;
+mod compression;
 mod contents;
 mod damage;
 mod element_ttls;

@@ -1,5 +1,6 @@
 //! A server process on simulated disks, whose memory is measured, and the connections to it.
 
+use super::compression::COMPRESSORS;
 use crate::recovery::server::at;
 use dovetail_backends::cold::value_log::{LogSizes, LogStore};
 use dovetail_backends::eviction::POLICIES;
@@ -120,6 +121,7 @@ impl Node {
             disk: Rc::new(RefCell::new(disks.files.clone())),
             persistence: PERSISTENCE_MODES,
             policies: POLICIES,
+            compressors: COMPRESSORS,
             ack_policies: ACK_POLICIES,
             cold: disks.cold.clone().map(store),
             ..options(seed)
@@ -399,6 +401,8 @@ impl Node {
     pub(super) fn metric(&mut self, conn: ConnId, name: &str) -> u64 {
         let sections = if name.starts_with("tiered") {
             "INFO tiered"
+        } else if name.starts_with("compression") {
+            "INFO compression"
         } else {
             "INFO memory stats persistence"
         };

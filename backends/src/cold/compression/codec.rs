@@ -15,10 +15,6 @@ const SAVING_MIN: usize = 8;
 const LZ4: u8 = 1;
 const ZSTD: u8 = 2;
 
-/// Why a program without the feature `zstd` refuses this codec.
-pub(super) const NO_ZSTD: &str = "zstd needs a library that this program was built without. The packages have it; \
-                                  with cargo, build with `--features zstd`";
-
 /// The working memory of the libraries, which is used again for each value.
 #[derive(Debug, Default)]
 pub(super) struct Codecs {
@@ -169,7 +165,7 @@ mod zstandard {
         }
 
         pub(super) fn decompress(&mut self, _: &[u8], _: &mut [u8]) -> Result<usize, &str> {
-            Err(super::NO_ZSTD)
+            Err(crate::compression::NO_ZSTD)
         }
     }
 }

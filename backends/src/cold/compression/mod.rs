@@ -13,6 +13,7 @@ mod lengths;
 #[cfg(test)]
 mod tests;
 
+use crate::compression::NO_ZSTD;
 use backoff::Backoff;
 use codec::Codecs;
 use dovetail_base::Micros;
@@ -197,7 +198,7 @@ impl ColdStore for Compressed {
 
     fn set_compression(&mut self, compression: Compression) -> ColdResult<()> {
         if compression == Compression::Zstd && !cfg!(feature = "zstd") {
-            return Err(ColdError::unsupported(codec::NO_ZSTD));
+            return Err(ColdError::unsupported(NO_ZSTD));
         }
         if compression != self.compression {
             self.compression = compression;

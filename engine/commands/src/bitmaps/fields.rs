@@ -5,7 +5,9 @@ use dovetail_command::collections::read;
 use dovetail_command::options::{choice, is, parse_as};
 use dovetail_command::rows::{CHANGE, FAST_READ, GROW, READ};
 use dovetail_command::spec::Traits;
-use dovetail_command::string_edits::{LengthLimit, check_padding_budget, create_padded, text_of};
+use dovetail_command::string_edits::{
+    LengthLimit, check_padding_budget, create_padded, text_len, text_of,
+};
 use dovetail_command::{CmdError, Ctx, KeyFlags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_dataset::value::Value;
@@ -89,7 +91,7 @@ fn write_fields(
 
     let db = ctx.keyspace.db(ctx.db);
     let is_written = if let Some(mut entry) = db.edit(&key) {
-        let grows = extent.written_bytes > text_of(entry.as_ref())?.as_bytes().len();
+        let grows = extent.written_bytes > text_len(entry.as_ref())?;
         if grows {
             check_growth(operations.limit, extent.written_bytes)?;
         }

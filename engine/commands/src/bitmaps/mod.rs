@@ -12,7 +12,9 @@ use dovetail_base::number::parse_i64;
 use dovetail_command::collections::{notify_write, read_number};
 use dovetail_command::rows::{CHANGE, FAST_READ, GROW, READ};
 use dovetail_command::spec::Handler;
-use dovetail_command::string_edits::{LengthLimit, check_padding_budget, create_padded, text_of};
+use dovetail_command::string_edits::{
+    LengthLimit, check_padding_budget, create_padded, text_len, text_of,
+};
 use dovetail_command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{EventClasses, Stored};
 use dovetail_dataset::value::string::edit;
@@ -71,7 +73,7 @@ fn setbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     };
 
-    let grows = needed_len > text_of(entry.as_ref())?.as_bytes().len();
+    let grows = needed_len > text_len(entry.as_ref())?;
     if grows {
         check_growth(limit, needed_len)?;
     }

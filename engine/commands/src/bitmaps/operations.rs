@@ -10,7 +10,7 @@ use dovetail_command::collections::{notify_key_miss, notify_write, remove_if_exi
 use dovetail_command::computation::{STEP_BYTES, Steps};
 use dovetail_command::options::is;
 use dovetail_command::rows::{GROW, OVERWRITE, READ};
-use dovetail_command::string_edits::text_of;
+use dovetail_command::string_edits::{text_len, text_of};
 use dovetail_command::{CmdError, Ctx, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{EventClasses, ExpireTime};
 use dovetail_dataset::value::string::{
@@ -275,7 +275,7 @@ fn notify_key_misses(ctx: &mut Ctx<'_>, args: &Args<'_>) {
     for arg in args.iter_from(3) {
         let key = ctx.key(arg);
         let found = ctx.keyspace.peek_db(ctx.db).find(&key);
-        match found.map(|entry| text_of(entry).is_ok()) {
+        match found.map(|entry| text_len(entry).is_ok()) {
             None => notify_key_miss(ctx, &key),
             Some(true) => {}
             Some(false) => return,

@@ -281,7 +281,7 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     // `overwrite.notify` sends those below, after `new` and `restore`.
     let overwrite = Overwrite::of(ctx.keyspace, ctx.db, &key);
     let stored = without_overwrite_events(ctx.keyspace, ctx.db, |db| {
-        value.put(|tag, body| db.put(&key, tag, body, expire_time))
+        value.put(|tag, body| db.import(&key, tag, body, expire_time))
     });
     debug_assert_eq!(
         stored == Stored::Replaced,

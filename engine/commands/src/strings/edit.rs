@@ -1,17 +1,17 @@
 //! APPEND, SETRANGE, GETRANGE and STRLEN.
 
-use super::{body_of_arg, row};
+use super::{put_arg, row};
 use dovetail_command::collections::{notify_write, read, read_number};
 use dovetail_command::options::integer;
 use dovetail_command::rows::{FAST_GROW, FAST_READ, GROW, INSERT, READ, UPDATE};
 use dovetail_command::spec::{Handler, Traits};
 use dovetail_command::string_edits::{
-    LengthLimit, check_padding_budget, clip, create_padded, is_reversed, text_of,
+    LengthLimit, check_padding_budget, clip, create_padded, is_reversed, text_len, text_of,
 };
 use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Stored};
 use dovetail_dataset::value::Value;
-use dovetail_dataset::value::string::{StringRef, TAG_STRING, append as append_to, edit};
+use dovetail_dataset::value::string::{StringRef, append as append_to, edit, len_of};
 use dovetail_memory::EntryMut;
 use dovetail_resp::{Args, Reply};
 
@@ -60,7 +60,7 @@ fn append(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let db = ctx.keyspace.db(ctx.db);
     let (len, stored) = match db.edit(&key) {
         Some(mut entry) => {
-            let len = text_of(entry.as_ref())?.as_bytes().len();
+            let len = text_len(entry.as_ref())?;
             let len = limit.check_sum(len, more.len())?;
             append_to(&mut entry, more);
             debug_assert!(has_len(&entry, len), "APPEND has not made {len} bytes");
@@ -68,7 +68,7 @@ fn append(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             (len, Stored::Replaced)
         }
         None => {
-            let stored = db.put(&key, TAG_STRING, body_of_arg(args, 2), ExpireTime::Clear);
+            let stored = put_arg(db, &key, args, 2, ExpireTime::Clear);
             debug_assert_eq!(stored, Stored::Created, "the key was not found");
             (more.len(), stored)
         }
@@ -98,7 +98,7 @@ fn setrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let db = ctx.keyspace.db(ctx.db);
     let (len, stored) = match db.edit(&key) {
         Some(mut entry) => {
-            let old_len = text_of(entry.as_ref())?.as_bytes().len();
+            let old_len = text_len(entry.as_ref())?;
             if value.is_empty() {
                 ctx.reply.count(old_len);
                 return Ok(());
@@ -148,10 +148,10 @@ fn getrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn strlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    read_number(ctx, args, |entry| Ok(text_of(entry)?.as_bytes().len()))
+    read_number(ctx, args, text_len)
 }
 
 /// For debug assertions: whether `entry` holds a string of `len` bytes.
 fn has_len(entry: &EntryMut<'_, Value>, len: usize) -> bool {
-    StringRef::of(entry.as_ref()).is_some_and(|text| text.as_bytes().len() == len)
+    len_of(entry.as_ref()) == Some(len)
 }

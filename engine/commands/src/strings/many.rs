@@ -2,13 +2,13 @@
 
 use super::options::{Accepts, SetOptions, When};
 use super::set::is_expired_on_arrival;
-use super::{body_of_arg, propagate_set, reply_missing, reply_text, row, store};
+use super::{propagate_set, put_arg, reply_missing, reply_text, row, store};
 use dovetail_command::batch::each_key;
 use dovetail_command::options::parse_positive;
 use dovetail_command::rows::{CREATE, FAST_READ, GROW, OVERWRITE, PER_KEY, READ};
 use dovetail_command::{CmdError, Ctx, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Stored};
-use dovetail_dataset::value::string::{StringRef, TAG_STRING};
+use dovetail_dataset::value::string::StringRef;
 use dovetail_resp::Args;
 use std::ops::Range;
 
@@ -163,9 +163,8 @@ fn store_all_until(
     expire_time: ExpireTime,
 ) {
     each_key(ctx, args, indexes, 2, |ctx, key, index| {
-        let body = body_of_arg(args, index + 1);
         let db = ctx.keyspace.db(ctx.db);
-        if db.put(key, TAG_STRING, body, expire_time) == Stored::Created {
+        if put_arg(db, key, args, index + 1, expire_time) == Stored::Created {
             ctx.notify(EventClasses::NEW, "new", key.bytes);
         }
         if matches!(expire_time, ExpireTime::At(_)) {

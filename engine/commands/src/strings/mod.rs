@@ -19,10 +19,12 @@ use dovetail_command::rows::{CHANGE, FAST_READ, FAST_WRITE, READ, TAKE};
 use dovetail_command::spec::{Handler, Traits};
 use dovetail_command::string_edits::text_of;
 use dovetail_command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
-use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Key, Stored};
+use dovetail_dataset::keyspace::{Db, Entry, EventClasses, ExpireTime, Key, Stored};
 use dovetail_dataset::value::Value;
-use dovetail_dataset::value::string::{StringRef, TAG_STRING, body_of, body_of_shared};
-use dovetail_memory::NewBody;
+use dovetail_dataset::value::string::{
+    StringRef, TAG_STRING, TAG_STRING_EDITED, body_of, body_of_shared, short_body_of,
+};
+use dovetail_memory::Body;
 use dovetail_resp::{Args, Reply};
 use options::{Accepts, SetOptions, Timing};
 
@@ -126,10 +128,24 @@ fn reply_read(ctx: &mut Ctx<'_>, key: &Key<'_>) -> Result<bool, CmdError> {
             Ok(false)
         }
         Some(entry) => {
-            reply_text(&mut ctx.reply, &text_of(entry)?);
+            // An ordinary string skips `StringRef`, whose destructor would cost each GET a few instructions.
+            match entry.body() {
+                Body::Bytes(text) if entry.tag() <= TAG_STRING_EDITED => ctx.reply.bulk(text),
+                Body::Int(number) => ctx.reply.bulk(Digits::of(number).as_bytes()),
+                Body::Object(Value::String(text)) => ctx.reply.bulk_shared(text),
+                Body::Bytes(_) | Body::Object(_) => reply_compressed(&mut ctx.reply, entry)?,
+            }
             Ok(true)
         }
     }
+}
+
+/// Replies with the compressed string in `entry`. Fails if it holds another type.
+#[cold]
+#[inline(never)]
+fn reply_compressed(reply: &mut Reply<'_>, entry: Entry<'_>) -> Outcome {
+    reply_text(reply, &text_of(entry)?);
+    Ok(())
 }
 
 /// Replies null for a key that does not exist.
@@ -164,14 +180,38 @@ fn expire_at_once(ctx: &mut Ctx<'_>, key: &Key<'_>) {
     }
 }
 
-/// Turns argument `index` of the request into a string value for the keyspace.
+/// Stores argument `index` of the request as the string at `key`.
 #[inline(always)]
-fn body_of_arg<'a>(args: &Args<'a>, index: usize) -> NewBody<'a, Value> {
-    if args.is_large(index) {
+fn put_arg(
+    db: &mut Db,
+    key: &Key<'_>,
+    args: &Args<'_>,
+    index: usize,
+    expire_time: ExpireTime,
+) -> Stored {
+    let text = args.get(index);
+    if db.is_short_string(text.len()) {
+        db.put(key, TAG_STRING, short_body_of(text), expire_time)
+    } else {
+        put_long_arg(db, key, args, index, expire_time)
+    }
+}
+
+/// Like [`put_arg`], for a string that may be compressed or get an allocation of its own.
+#[inline(never)]
+fn put_long_arg(
+    db: &mut Db,
+    key: &Key<'_>,
+    args: &Args<'_>,
+    index: usize,
+    expire_time: ExpireTime,
+) -> Stored {
+    let body = if args.is_large(index) {
         body_of_shared(args.keep(index))
     } else {
         body_of(args.get(index))
-    }
+    };
+    db.import(key, TAG_STRING, body, expire_time)
 }
 
 /// Stores argument `index` as the string at `key`, and adds the notifications.
@@ -183,11 +223,7 @@ fn store(
     index: usize,
     expire_time: ExpireTime,
 ) -> Stored {
-    let body = body_of_arg(args, index);
-    let stored = ctx
-        .keyspace
-        .db(ctx.db)
-        .put(key, TAG_STRING, body, expire_time);
+    let stored = put_arg(ctx.keyspace.db(ctx.db), key, args, index, expire_time);
 
     if !ctx.keyspace.notifies().is_empty() {
         notify_write(ctx, key, stored, EventClasses::STRING, "set");

@@ -4,6 +4,7 @@
 //! Parsing, CONFIG GET, SET and REWRITE, and the generated documents use the row.
 
 pub(super) mod cluster;
+pub(super) mod compression;
 pub(super) mod encodings;
 pub(super) mod limits;
 pub(super) mod logging;
@@ -34,6 +35,7 @@ pub(super) static GROUPS: &[(&str, &[Directive])] = &[
     ("Logging", logging::ROWS),
     ("Slow log, latency, notifications", observe::ROWS),
     ("Memory, expiry, lazy freeing", memory::ROWS),
+    ("Compression of values in memory", compression::ROWS),
     ("Cold values on disk", tiered::ROWS),
     ("Value encodings", encodings::ROWS),
     ("Bloom and cuckoo filters", sketches::ROWS),

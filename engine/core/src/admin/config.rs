@@ -2,7 +2,7 @@
 
 use super::row;
 use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, container, help};
-use crate::{acl, cluster, expire, persistence, process, replication, stats, tiering};
+use crate::{acl, cluster, compression, expire, persistence, process, replication, stats, tiering};
 use dovetail_base::glob::{CaseFold, is_pattern, matches_within};
 use dovetail_command::budget::ELEMENT_BYTES;
 use dovetail_command::ctx::HostError;
@@ -209,6 +209,7 @@ fn resetstat(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     if let Some(tier) = ctx.keyspace.tier() {
         tier.reset_stats();
     }
+    ctx.keyspace.reset_compression_stats();
     ctx.server.persistence.reset_stats();
     ctx.server.replication.reset_stats();
     ctx.keyspace.stats = KeyspaceStats::default();
@@ -251,6 +252,7 @@ type ApplyConfig = fn(&mut ServerCtx<'_>, &Changes) -> Result<(), SetError>;
 /// turned off cannot be continued.
 const FEATURES: &[ApplyConfig] = &[
     tiering::apply_config,
+    compression::apply_config,
     process::apply_config,
     process::update_certificates,
     process::update_listeners,

@@ -26,7 +26,7 @@ use crate::shutdown::Shutdown;
 use crate::stats::Stats;
 use crate::tiering::Fetching;
 use crate::tracking::Tracking;
-use crate::{EngineOptions, StartError};
+use crate::{EngineOptions, StartError, compression};
 use dovetail_acl::Acl;
 use dovetail_base::crc64::checksum;
 use dovetail_base::ids::PRIMARY;
@@ -120,6 +120,8 @@ impl ServerState {
         let pages = options.pages;
         let mut keyspace = empty_keyspace(&config, is_node, rng.bits(), pages, options.policies);
         keyspace.set_module_types(module::types_of(options.modules).map_err(StartError::Modules)?);
+        compression::start(&mut keyspace, options.compressors, &config)
+            .map_err(StartError::Unsupported)?;
 
         let mut persistence = PersistenceState::new(
             options.persistence,

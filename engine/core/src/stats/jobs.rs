@@ -27,6 +27,8 @@ jobs! {
     BlockingRead "blocking_read",
     /// Active defragmentation of the databases.
     Defrag "defrag",
+    /// Compressing and decompressing the strings that are stored already.
+    Compression "compression",
     /// Writing a snapshot without a child process.
     Snapshot "snapshot",
     /// Computing a long result, such as that of BITOP or of a search.

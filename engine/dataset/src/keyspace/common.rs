@@ -4,6 +4,7 @@ use super::access::SharedAccess;
 use super::capacity::MemoryUse;
 use super::changes::{Change, Changes, EventClasses, KeyEvent};
 use super::cold::Tier;
+use super::compression::Compression;
 use super::labels::LabelIndex;
 use super::modules::Modules;
 use super::own_expire_times::OwnExpireTimes;
@@ -56,6 +57,8 @@ pub(super) struct Common {
     pub(super) own_expire_times: RefCell<Option<OwnExpireTimes>>,
     /// The types of modules, and their data beside the keys.
     pub(super) modules: RefCell<Modules>,
+    /// The compression of strings in memory.
+    pub(super) compression: Compression,
     /// The store for cold values, with which a database prepares its next table after a flush.
     pub(super) tier: RefCell<Option<Rc<Tier>>>,
 }
@@ -64,6 +67,7 @@ impl Common {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             access: SharedAccess::new(seed),
+            compression: Compression::new(seed),
             ..Self::default()
         }
     }

@@ -1,7 +1,8 @@
 //! The value and expire time of a key, detached from its name, for RENAME, MOVE and COPY.
 
 use super::{Db, Entry, ExpireTime, Key, Stored};
-use crate::value::Value;
+use crate::value::string::{TAG_STRING, text_body_of};
+use crate::value::{Value, compressed};
 use dovetail_memory::{Body, Lookup, NewBody, Store};
 
 /// The value and expire time of a key.
@@ -20,12 +21,21 @@ enum OwnedBody {
 }
 
 impl OwnedBody {
-    fn of(body: Body<'_, Value>) -> Self {
-        match body {
+    /// A tag and a copy of the body of `entry` that are valid in any database.
+    fn of(entry: Entry<'_>) -> (u8, Self) {
+        // The copy may outlive the dictionary.
+        if let Some(text) = compressed::decompress(entry) {
+            return match text_body_of(&text) {
+                NewBody::Object(value) => (TAG_STRING, Self::Object(value)),
+                _ => (TAG_STRING, Self::Bytes(text.into())),
+            };
+        }
+        let body = match entry.body() {
             Body::Int(number) => Self::Int(number),
             Body::Bytes(bytes) => Self::Bytes(bytes.into()),
             Body::Object(value) => Self::Object(Box::new(value.duplicate())),
-        }
+        };
+        (entry.tag(), body)
     }
 }
 
@@ -33,9 +43,10 @@ impl Contents {
     /// Copies the value and the expire time of `entry`.
     #[must_use]
     pub fn copy_of(entry: Entry<'_>) -> Self {
+        let (tag, body) = OwnedBody::of(entry);
         Self {
-            tag: entry.tag(),
-            body: OwnedBody::of(entry.body()),
+            tag,
+            body,
             expire_time: entry.expire_time(),
         }
     }
@@ -79,13 +90,16 @@ impl Db {
         let expire_time = entry.expire_time();
         // `remove` returns a large value itself. A small one must be copied out of the record first.
         let is_small = !matches!(entry.body(), Body::Object(_));
-        let small = is_small.then(|| OwnedBody::of(entry.body()));
-        let body = entry.remove().map(OwnedBody::Object).or(small);
-        debug_assert!(body.is_some(), "a large value is lost");
+        let small = is_small.then(|| OwnedBody::of(entry.as_ref()));
+        let large = entry.remove().map(|value| (tag, OwnedBody::Object(value)));
+        let taken = large.or(small);
+        debug_assert!(taken.is_some(), "a large value is lost");
         self.observers.key_changed(key.bytes);
+
+        let (tag, body) = taken?;
         Some(Contents {
             tag,
-            body: body?,
+            body,
             expire_time,
         })
     }
@@ -119,6 +133,21 @@ impl Db {
             OwnedBody::Bytes(ref bytes) => NewBody::Bytes(bytes),
             OwnedBody::Object(value) => NewBody::Object(value),
         };
-        self.put(key, contents.tag, body, expire_time)
+        self.import(key, contents.tag, body, expire_time)
+    }
+
+    /// Like [`Self::put`], for a whole value of any type. A string is compressed if the configuration asks for that.
+    pub fn import(
+        &mut self,
+        key: &Key<'_>,
+        tag: u8,
+        body: NewBody<'_, Value>,
+        expire_time: ExpireTime,
+    ) -> Stored {
+        let mut compressed = self.common.compression.take_buffer();
+        let (tag, body) = self.common.compression.compress(tag, body, &mut compressed);
+        let stored = self.put(key, tag, body, expire_time);
+        self.common.compression.return_buffer(compressed);
+        stored
     }
 }

@@ -64,6 +64,7 @@ fn new_store(pages: Rc<dyn PageSource>, hasher: &KeyHasher, common: &Common) -> 
     }
     store.set_clock(Rc::clone(&common.clock));
     store.set_context(common.modules.borrow().types.as_context());
+    common.compression.prepare(&mut store);
     if let Some(tier) = &*common.tier.borrow() {
         tier.prepare(&mut store);
     }

@@ -94,6 +94,10 @@ impl FlushedStores {
         self.0.iter_mut().map(|flushed| &mut flushed.store)
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Store<Value>> {
+        self.0.iter().map(|flushed| &flushed.store)
+    }
+
     /// The bytes of flushed data that cannot be freed yet, because a running snapshot needs it.
     pub(super) fn needed_memory(&self) -> u64 {
         let needed = self.0.iter().filter(|flushed| flushed.is_needed());

@@ -158,6 +158,7 @@ impl Keyspace {
             })
             .collect();
 
+        let mut compressed = Vec::new();
         let mut counts = LoadCounts::default();
         let mut has_ttls_inside = false;
         for (index, hash) in hashes.into_iter().enumerate() {
@@ -188,12 +189,13 @@ impl Keyspace {
 
             let access_bits = db.access().initial_bits_for(loaded.usage);
             let bytes = loaded.key;
-            let tag = loaded.tag;
+            let (tag, body) = (loaded.tag, loaded.body);
+            let (tag, body) = common.compression.compress(tag, body, &mut compressed);
             let Lookup::Vacant(vacant) = db.store.entry(hash, bytes) else {
                 return Err(Duplicate { key: bytes.into() });
             };
             let vacant = vacant.with_access(access_bits);
-            note_stored(&mut vacant.insert(tag, loaded.body, loaded.expire_time));
+            note_stored(&mut vacant.insert(tag, body, loaded.expire_time));
             has_ttls_inside |= is_expiring_tag(tag);
             counts.loaded += 1;
             if tag == TAG_MODULE {
@@ -244,6 +246,7 @@ impl Keyspace {
             self.discard_contents(old);
         }
         self.eviction.has_unregistered_keys = true;
+        self.common.compression.note_new_dataset();
         self.update_expired_elements();
         self.common.count_changes(1);
     }

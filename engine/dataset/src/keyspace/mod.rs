@@ -10,6 +10,7 @@ mod changes;
 mod check;
 pub mod cold;
 mod common;
+pub mod compression;
 mod contents;
 mod db;
 pub mod evict;
@@ -517,6 +518,7 @@ impl Keyspace {
         left[low].swap_contents(&mut right[0]);
         self.eviction.apply(&mut left[low]);
         self.eviction.apply(&mut right[0]);
+        self.common.compression.note_swap();
         self.common.count_changes(1);
     }
 

@@ -7,6 +7,7 @@
 //! the record says which one it is. A large value is a boxed [`Value`], to which the record points.
 
 pub mod array;
+pub(crate) mod compressed;
 pub(crate) mod directory;
 pub mod draw;
 mod estimate;
@@ -397,6 +398,7 @@ pub(crate) fn tag_fits(tag: u8, body: &NewBody<'_, Value>) -> bool {
     match body {
         NewBody::Int(_) => kind_of_tag(tag) == Kind::String,
         NewBody::Object(value) => kind_of_tag(tag) == value.kind(),
+        NewBody::Bytes(_) if tag == string::TAG_STRING_COMPRESSED => true,
         NewBody::Bytes(_) | NewBody::Parts(_) => {
             tag <= TAG_ZSET || tag == TAG_MODULE || is_expiring_tag(tag)
         }
@@ -466,6 +468,9 @@ pub fn check(entry: EntryRef<'_, Value>) {
     };
     match entry.body() {
         Body::Int(_) => {}
+        Body::Bytes(_) if entry.tag() == string::TAG_STRING_COMPRESSED => {
+            drop(compressed::decompress(entry));
+        }
         Body::Bytes(_) if entry.tag() == TAG_MODULE => {
             module::with_value(entry, |value| value.check())
         }
@@ -529,8 +534,9 @@ fn check_in_record(tag: u8, bytes: &[u8]) {
 pub fn encoding_of(entry: EntryRef<'_, Value>) -> &'static str {
     match (kind_of(entry), entry.body()) {
         (Kind::String, Body::Int(_)) => "int",
-        (Kind::String, Body::Bytes(bytes))
-            if entry.tag() == string::TAG_STRING && bytes.len() <= string::EMBSTR_BYTES_MAX =>
+        (Kind::String, Body::Bytes(_))
+            if entry.tag() != string::TAG_STRING_EDITED
+                && string::len_of(entry) <= Some(string::EMBSTR_BYTES_MAX) =>
         {
             "embstr"
         }

@@ -1,12 +1,13 @@
 //! Strings: stored as an integer, as bytes in the record of the key, or as separately allocated bytes.
 //!
 //! Which of the three forms a string has depends only on its bytes. The tag of the record says whether a command has
-//! edited the string in place, because OBJECT ENCODING reports that.
+//! edited the string in place, because OBJECT ENCODING reports that. With `value-compression`, a string that was set as a
+//! whole can also be compressed; see `compressed`. The first edit decompresses it for good.
 
-use super::{INT_TEXT_MAX, Kind, Value, kind_of};
+use super::{INT_TEXT_MAX, Kind, TAG_MODULE, Value, compressed, kind_of};
 use bytes::{Bytes, BytesMut};
 use dovetail_base::number::{Digits, parse_i64};
-use dovetail_memory::{Body, EntryMut, EntryRef, NewBody};
+use dovetail_memory::{Body, COMPRESSED_TAG, EntryMut, EntryRef, NewBody};
 
 /// Strings up to this length are stored in the record.
 pub const INLINE_BYTES_MAX: usize = 2048;
@@ -21,6 +22,10 @@ const DOUBLING_BYTES_MAX: usize = 1 << 20;
 pub const TAG_STRING: u8 = 0;
 /// The tag of a record with a string that a command such as APPEND or SETRANGE has edited.
 pub const TAG_STRING_EDITED: u8 = 1;
+/// The tag of a record with a compressed string. Uncompressed, it would have [`TAG_STRING`].
+pub const TAG_STRING_COMPRESSED: u8 = COMPRESSED_TAG;
+
+const _: () = assert!(TAG_MODULE < TAG_STRING_COMPRESSED, "the tag is free");
 
 /// The message of the assertions that an entry holds a string.
 const CHECKED: &str = "the caller has checked the type";
@@ -39,10 +44,13 @@ pub enum StringRef<'a> {
     Inline(&'a [u8]),
     /// Separately allocated bytes, which can be shared.
     Shared(&'a Bytes),
+    /// A copy of a string that is compressed in its record.
+    Decompressed(Bytes),
 }
 
 impl<'a> StringRef<'a> {
-    /// The string in `entry`; `None` when it holds another type.
+    /// The string in `entry`; `None` when it holds another type. A compressed string is decompressed, so use [`len_of`] if
+    /// only its length matters.
     #[must_use]
     #[inline(always)]
     pub fn of(entry: EntryRef<'a, Value>) -> Option<Self> {
@@ -50,7 +58,8 @@ impl<'a> StringRef<'a> {
             Body::Int(number) => Some(Self::Number(Digits::of(number))),
             Body::Bytes(bytes) if entry.tag() <= TAG_STRING_EDITED => Some(Self::Inline(bytes)),
             Body::Object(Value::String(bytes)) => Some(Self::Shared(bytes)),
-            Body::Bytes(_) | Body::Object(_) => None,
+            Body::Bytes(_) => compressed::read(entry).map(Self::Decompressed),
+            Body::Object(_) => None,
         }
     }
 
@@ -62,6 +71,7 @@ impl<'a> StringRef<'a> {
             Self::Number(digits) => digits.as_bytes(),
             Self::Inline(bytes) => bytes,
             Self::Shared(bytes) => bytes,
+            Self::Decompressed(bytes) => bytes,
         }
     }
 
@@ -70,6 +80,7 @@ impl<'a> StringRef<'a> {
     pub fn to_bytes(&self) -> Bytes {
         match self {
             Self::Shared(bytes) => (*bytes).clone(),
+            Self::Decompressed(bytes) => bytes.clone(),
             _ => Bytes::copy_from_slice(self.as_bytes()),
         }
     }
@@ -81,16 +92,38 @@ impl AsRef<[u8]> for StringRef<'_> {
     }
 }
 
+/// The length of the string in `entry`, in bytes; `None` when it holds another type. It decompresses nothing.
+#[must_use]
+#[inline]
+pub fn len_of(entry: EntryRef<'_, Value>) -> Option<usize> {
+    match compressed::head_of(entry) {
+        Some(head) => Some(head.plain_len),
+        None => StringRef::of(entry).map(|text| text.as_bytes().len()),
+    }
+}
+
 /// The body of a record that stores the string `bytes`.
 #[must_use]
 #[inline]
 pub fn body_of(bytes: &[u8]) -> NewBody<'_, Value> {
+    if bytes.len() <= INLINE_BYTES_MAX {
+        short_body_of(bytes)
+    } else {
+        text_body_of(bytes)
+    }
+}
+
+/// Like [`body_of`], for a string of at most [`INLINE_BYTES_MAX`] bytes.
+#[must_use]
+#[inline]
+pub fn short_body_of(bytes: &[u8]) -> NewBody<'_, Value> {
+    debug_assert!(bytes.len() <= INLINE_BYTES_MAX, "the string is short");
     if bytes.len() <= INT_TEXT_MAX
         && let Some(number) = parse_i64(bytes)
     {
         return NewBody::Int(number);
     }
-    text_body_of(bytes)
+    NewBody::Bytes(bytes)
 }
 
 /// The body of a record that stores the concatenation of `parts`, which must be a short string.
@@ -134,6 +167,8 @@ pub fn body_of_shared(bytes: Bytes) -> NewBody<'static, Value> {
 /// O(length of `more`), amortised, unless a reply is being sent from the string.
 pub fn append(entry: &mut EntryMut<'_, Value>, more: &[u8]) {
     debug_assert_eq!(kind_of(entry.as_ref()), Kind::String, "{CHECKED}");
+    compressed::decompress_in_place(entry);
+
     let old = match entry.body() {
         Body::Object(_) => {
             edit_large(entry, more.len(), |bytes| bytes.extend_from_slice(more));
@@ -175,6 +210,8 @@ pub fn edit<R>(
     change: impl FnOnce(&mut [u8]) -> R,
 ) -> R {
     debug_assert_eq!(kind_of(entry.as_ref()), Kind::String, "{CHECKED}");
+    compressed::decompress_in_place(entry);
+
     if len > DOUBLING_BYTES_MAX
         && let Some(old) = StringRef::of(entry.as_ref())
         && old.as_bytes().len() < len / 2

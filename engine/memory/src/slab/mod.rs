@@ -160,6 +160,8 @@ pub(crate) struct Slab {
     large_bytes: usize,
     /// The current time in unix milliseconds. The owner of the store keeps it up to date.
     pub(crate) clock: Rc<Cell<u64>>,
+    /// Data of the store's owner, which `EntryRef::dictionaries` returns.
+    pub(crate) dictionaries: Rc<dyn Any>,
     /// Data of the store's owner, which `EntryRef::context` returns.
     pub(crate) context: Rc<dyn Any>,
 }
@@ -176,6 +178,7 @@ impl Slab {
             live_bytes: 0,
             large: 0,
             large_bytes: 0,
+            dictionaries: Rc::new(()),
             clock: Rc::default(),
             context: Rc::new(()),
         }

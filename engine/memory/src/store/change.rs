@@ -4,6 +4,7 @@ use std::fmt;
 use std::ptr::NonNull;
 
 use super::{EntryMut, Store};
+use crate::compressed::COMPRESSED_TAG;
 use crate::hash::Probe;
 use crate::inner_expire_times::Earliest;
 use crate::record::{Kind, NewBody, Plan, RecordMut, Stub};
@@ -72,7 +73,7 @@ impl<'a, T> VacantEntry<'a, T> {
         let mut entry = self.insert(tag, NewBody::Int(i32::MAX.into()), expire_time);
         let old = entry.record().plan();
         let new = old.as_cold(stub);
-        entry.rewrite(&old, &new, tag, |record| record.write_stub(&new, stub));
+        entry.move_body(&old, &new, tag, |record| record.write_stub(&new, stub));
     }
 }
 
@@ -107,13 +108,6 @@ impl<'a, T> EntryMut<'a, T> {
         entry
     }
 
-    /// Updates the count of entries with inner expire times. Call it before the entry's tag changes to `tag`.
-    #[inline]
-    fn count_tag(&mut self, tag: u8) {
-        let old = self.tag();
-        self.store.inner_expire_times.count(old, tag);
-    }
-
     #[inline]
     fn record_mut(&mut self) -> RecordMut<'_> {
         // SAFETY: the store is exclusively ours and so are its records.
@@ -121,9 +115,19 @@ impl<'a, T> EntryMut<'a, T> {
     }
 
     /// Sets the record's tag. Only the low four bits of `tag` are stored.
+    ///
+    /// # Panics
+    /// If the old or the new tag is [`COMPRESSED_TAG`], which changes only together with the body.
     #[inline]
     pub fn set_tag(&mut self, tag: u8) {
-        self.count_tag(tag);
+        let old_tag = self.tag();
+        if old_tag.max(tag) >= COMPRESSED_TAG {
+            assert!(
+                old_tag != COMPRESSED_TAG && tag != COMPRESSED_TAG,
+                "the body would be misread"
+            );
+            self.store.inner_expire_times.count(old_tag, tag);
+        }
         self.record_mut().set_tag(tag);
     }
 
@@ -146,7 +150,14 @@ impl<'a, T> EntryMut<'a, T> {
     /// Replaces tag and body, and keeps the TTL. Returns the old body if it was an object.
     #[inline]
     pub fn replace(&mut self, tag: u8, body: NewBody<'_, T>) -> Option<Box<T>> {
-        self.count_tag(tag);
+        let old_tag = self.tag();
+        if old_tag.max(tag) >= COMPRESSED_TAG {
+            if old_tag == COMPRESSED_TAG {
+                self.store.table.uncount_compressed(self.id);
+            }
+            self.store.count_body(old_tag, tag, &body);
+        }
+
         let old = self.record().plan();
         let new = Plan::new(old.key_len, old.has_ttl(), &body);
         if old == new && old.kind() != Kind::Object {
@@ -197,6 +208,25 @@ impl<'a, T> EntryMut<'a, T> {
             expire_time,
             "the deadline stays"
         );
+        object
+    }
+
+    /// Like [`Self::rewrite`], for a record that becomes cold or hot.
+    pub(super) fn move_body(
+        &mut self,
+        old: &Plan,
+        new: &Plan,
+        tag: u8,
+        write: impl FnOnce(&mut RecordMut<'_>),
+    ) -> Option<Box<T>> {
+        let is_compressed = tag == COMPRESSED_TAG;
+        if is_compressed {
+            self.store.table.uncount_compressed(self.id);
+        }
+        let object = self.rewrite(old, new, tag, write);
+        if is_compressed {
+            self.store.table.count_compressed(self.id);
+        }
         object
     }
 
@@ -296,6 +326,7 @@ impl<'a, T> EntryMut<'a, T> {
     /// Changes the length of the bytes. New bytes at the end are zero. `None` if the body is not bytes. A
     /// large body that grows gets spare capacity, because it will probably grow again.
     pub fn resize_bytes(&mut self, len: usize) -> Option<&mut [u8]> {
+        debug_assert_ne!(self.tag(), COMPRESSED_TAG, "the body is compressed");
         let old = self.record().plan();
         if old.kind() != Kind::Bytes {
             return None;

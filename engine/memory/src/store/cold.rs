@@ -65,7 +65,7 @@ impl<T> Store<T> {
         let old = entry.record().plan();
         let new = old.as_cold(stub);
         let tag = entry.tag();
-        entry.rewrite(&old, &new, tag, |record| record.write_stub(&new, stub))
+        entry.move_body(&old, &new, tag, |record| record.write_stub(&new, stub))
     }
 
     /// Notes that `handle` names a copy of the body of the record that [`Self::make_cold`] would find.
@@ -131,7 +131,7 @@ impl<T> Store<T> {
 
         let old = entry.record().plan();
         let new = Plan::new(old.key_len, old.has_ttl(), &body).with_copy();
-        entry.rewrite(&old, &new, tag, |record| {
+        entry.move_body(&old, &new, tag, |record| {
             record.write_body(&new, body);
             record.write_copy(&new, handle);
         });

@@ -18,6 +18,7 @@ use std::ptr::NonNull;
 use std::rc::Rc;
 
 use crate::capture::{Capture, Captures, ChangeHook};
+use crate::compressed::COMPRESSED_TAG;
 use crate::entry_ref::EntryRef;
 use crate::expire_times::ExpireTimes;
 use crate::groups::Groups;
@@ -71,6 +72,11 @@ impl<T> Store<T> {
     /// Sets the data that [`EntryRef::context`] returns for all entries.
     pub fn set_context(&mut self, context: Rc<dyn Any>) {
         self.table.slab.context = context;
+    }
+
+    /// Sets the data that [`EntryRef::dictionaries`] returns for all entries.
+    pub fn set_dictionaries(&mut self, dictionaries: Rc<dyn Any>) {
+        self.table.slab.dictionaries = dictionaries;
     }
 
     /// Bytes in use: slab pages, segments and the indexes. Without the blocks of large records,
@@ -138,9 +144,11 @@ impl<T> Store<T> {
     ) -> Position {
         self.captures.before_change(&self.table, probe);
         let word = expire_time.map(|expire_time| self.expire_times.word(expire_time));
+        if tag >= COMPRESSED_TAG {
+            self.count_body(0, tag, &body);
+        }
         let position = self.table.insert(probe, key, tag, body, word);
 
-        self.inner_expire_times.count(0, tag);
         if let Some(groups) = &mut self.groups {
             groups.insert(probe, key);
         }
@@ -149,6 +157,15 @@ impl<T> Store<T> {
                 .note_change(&mut self.table, probe.locator(), None, expire_time);
         }
         position
+    }
+
+    /// Updates the counts by tag for a record that gets `tag` and `body`. `old_tag` is 0 for a new record.
+    #[inline]
+    fn count_body(&mut self, old_tag: u8, tag: u8, body: &NewBody<'_, T>) {
+        self.inner_expire_times.count(old_tag, tag);
+        if let (COMPRESSED_TAG, NewBody::Bytes(bytes)) = (tag, body) {
+            self.table.compressed.count_body(bytes);
+        }
     }
 
     /// Passes the record of `key` to the capture and the hook before it changes.

@@ -20,6 +20,7 @@ use std::rc::Rc;
 
 use crate::cell_pool::{CellPool, DetachedChunk};
 use crate::cold::{Cold, ColdCounts};
+use crate::compressed::{COMPRESSED_TAG, Compressed, CompressedCounts};
 use crate::directory::Directory;
 use crate::entry_ref::EntryRef;
 use crate::hash::{PREFIX_BITS, PREFIX_END, Probe, scale, share};
@@ -65,6 +66,7 @@ pub struct Table<T> {
     compaction: Option<Stage>,
     /// `None` unless records may be cold.
     pub(crate) cold: Option<Cold>,
+    pub(crate) compressed: Compressed,
     len: usize,
     objects: usize,
     requested: usize,
@@ -129,6 +131,7 @@ impl<T> Table<T> {
             cells: CellPool::new(pages, ChunkKind::Table, SEGMENT_BYTES),
             compaction: None,
             cold: None,
+            compressed: Compressed::default(),
             len: 0,
             objects: 0,
             requested: 0,
@@ -508,6 +511,9 @@ impl<T> Table<T> {
         if let Some(cold) = &mut self.cold {
             cold.uncount_record(&plan);
         }
+        if tag == COMPRESSED_TAG {
+            self.uncount_compressed(id);
+        }
         self.requested -= plan.bytes();
         self.objects -= usize::from(object.is_some());
 
@@ -569,6 +575,28 @@ impl<T> Table<T> {
         (records, chunks)
     }
 
+    /// Counts the live record `id` if it is compressed.
+    #[cold]
+    pub(crate) fn count_compressed(&mut self, id: EntryId) {
+        let mut compressed = std::mem::take(&mut self.compressed);
+        compressed.count(self.record(id));
+        self.compressed = compressed;
+    }
+
+    /// Stops counting the live record `id` if it is compressed.
+    #[cold]
+    pub(crate) fn uncount_compressed(&mut self, id: EntryId) {
+        let mut compressed = std::mem::take(&mut self.compressed);
+        compressed.uncount(self.record(id));
+        self.compressed = compressed;
+    }
+
+    /// The counts of the records that are compressed with `dictionary`.
+    #[must_use]
+    pub fn compressed_with(&self, dictionary: u8) -> CompressedCounts {
+        self.compressed.of(dictionary)
+    }
+
     /// The number of records with the handle of a stub or of a copy.
     #[must_use]
     pub fn handles(&self) -> usize {
@@ -600,6 +628,7 @@ impl<T> Table<T> {
         if let Some(cold) = &mut self.cold {
             cold.counts = ColdCounts::default();
         }
+        self.compressed = Compressed::default();
         self.len = 0;
         self.requested = 0;
         self.drained = 0;
@@ -667,6 +696,9 @@ impl<T> Table<T> {
         });
 
         assert_eq!(counts, self.cold_counts(), "the cold and movable records");
+        let mut compressed = Compressed::default();
+        self.each_pos(|segment, pos| compressed.count(self.record(segment.slot(pos).id())));
+        self.compressed.check(&compressed);
         assert_eq!(
             (len, len),
             (self.len, self.slab.live()),

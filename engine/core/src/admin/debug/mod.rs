@@ -290,7 +290,7 @@ fn populate(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             if let Some(size) = size.filter(|size| *size > 0) {
                 value.resize(size, 0);
             }
-            db.put(&key, TAG_STRING, body_of(&value), ExpireTime::Clear);
+            db.import(&key, TAG_STRING, body_of(&value), ExpireTime::Clear);
             // With tiering, move the value to disk if memory is over `maxmemory`.
             spill_if_full(ctx, &key);
         }

@@ -9,7 +9,7 @@ use dovetail_base::DbIndex;
 use dovetail_command::module::{may_suspend, resume, suspend};
 use dovetail_command::{Ctx, Waiting};
 use dovetail_dataset::keyspace::Entry;
-use dovetail_dataset::value::string::StringRef;
+use dovetail_dataset::value::string::len_of;
 use dovetail_dataset::value::{Kind, elements_of, kind_of};
 use std::collections::BTreeMap;
 
@@ -51,10 +51,7 @@ impl Histograms {
         };
         if entry.is_cold() {
             self.cold += 1;
-        } else if let Some(len) = StringRef::of(entry)
-            .map(|string| string.as_bytes().len())
-            .or_else(|| elements_of(entry))
-        {
+        } else if let Some(len) = len_of(entry).or_else(|| elements_of(entry)) {
             *self.by_type[row].entry(rounded(len)).or_default() += 1;
         }
     }

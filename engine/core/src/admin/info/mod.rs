@@ -17,11 +17,12 @@ use super::row;
 use crate::ctx::{ServerCtx, ServerSpec};
 use crate::memory::facts;
 use crate::stats::CommandStats;
-use crate::{client, cluster, memory, persistence, replication, stats, tiering};
+use crate::{client, cluster, compression, memory, persistence, replication, stats, tiering};
 use dovetail_command::Outcome;
 use dovetail_command::ctx::{ProcessStats, TlsCertificates};
 use dovetail_command::options::{db_indexes, is};
 use dovetail_command::rows::{ANY_STATE, PER_SHARD};
+use dovetail_dataset::keyspace::Keyspace;
 use dovetail_resp::Args;
 use dovetail_seam::value_type::ModuleValue as _;
 
@@ -81,6 +82,8 @@ enum Shown {
     ByName,
     /// Like `ByDefault` if the server has a store for cold values, and like `ByName` otherwise.
     WithTiering,
+    /// Like `ByDefault` if values in memory are compressed, and like `ByName` otherwise.
+    WithCompression,
 }
 
 /// The title of a section, when it is shown, and the function that writes its fields. The title is also the argument
@@ -98,6 +101,11 @@ const SECTIONS: &[Section] = &[
         persistence::info::persistence,
     ),
     ("Tiered", Shown::WithTiering, tiering::info::tiered),
+    (
+        "Compression",
+        Shown::WithCompression,
+        compression::info::compression,
+    ),
     ("Threads", Shown::ByDefault, server::threads),
     ("Stats", Shown::ByDefault, stats::info::stats),
     (
@@ -136,11 +144,10 @@ fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 
 /// The text of the sections that `args` asks for and whose titles `is_offered` accepts.
 pub fn sections(ctx: &mut ServerCtx<'_>, args: &Args<'_>, is_offered: fn(&str) -> bool) -> String {
-    let has_tier = ctx.keyspace.tier().is_some();
     let view = View::of(ctx);
     let mut out = InfoFields::appending_to(String::new());
     for &(title, shown, put) in SECTIONS {
-        if is_offered(title) && is_wanted(title, shown, args, has_tier) {
+        if is_offered(title) && is_wanted(title, shown, args, view.ctx.keyspace) {
             out.begin_section(title);
             put(&view, &mut out);
         }
@@ -163,6 +170,7 @@ pub(crate) fn samples(view: &View<'_, '_>) -> Samples {
         server::cpu,
         cluster::info::cluster,
         tiering::info::tiered,
+        compression::info::compression,
     ];
     InfoFields::samples_of(|out| {
         for section in sections {
@@ -206,8 +214,13 @@ fn modules(view: &View<'_, '_>, out: &mut InfoFields) {
 }
 
 /// Whether the arguments of INFO select the section `title`.
-fn is_wanted(title: &str, shown: Shown, args: &Args<'_>, has_tier: bool) -> bool {
-    let by_default = shown == Shown::ByDefault || (shown == Shown::WithTiering && has_tier);
+fn is_wanted(title: &str, shown: Shown, args: &Args<'_>, keyspace: &Keyspace) -> bool {
+    let by_default = match shown {
+        Shown::ByDefault => true,
+        Shown::WithTiering => keyspace.tier().is_some(),
+        Shown::WithCompression => keyspace.uses_compression(),
+        Shown::WithAll | Shown::ByName => false,
+    };
     if args.len() == 1 {
         return by_default;
     }

@@ -9,8 +9,9 @@
 
 use super::claims::{Claims, Loss};
 use super::directory::pack_paged_key;
-use super::loading::{ColdKeyError, HandleSet, SavedType, pack_cold_key};
+use super::loading::{ColdKeyError, HandleSet, SavedNumbers, SavedType, pack_cold_key};
 use super::{ColdSnapshot, Tier, TieredKeyspace, paged_value};
+use crate::keyspace::compression::saved_dictionaries;
 use crate::keyspace::{Entry, Expired, Keyspace, LoadCounts};
 use crate::rdb::{Event, Reader, Sink, Source, Writer};
 use dovetail_base::DbIndex;
@@ -29,6 +30,8 @@ pub enum CheckpointField {
     Index,
     /// The names of the module types, in the order of their numbers.
     Types,
+    /// A dictionary with which strings are compressed.
+    Dictionary,
     /// The seed of the hashes of the keys. With the same seed, loading fills the table in order.
     Seed,
     /// The handles of values that `dovetail-check` has found damaged. Their keys or pages are not loaded.
@@ -40,11 +43,12 @@ pub enum CheckpointField {
 }
 
 impl CheckpointField {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Keys,
         Self::PagedKey,
         Self::Index,
         Self::Types,
+        Self::Dictionary,
         Self::Seed,
         Self::Lost,
     ];
@@ -55,6 +59,7 @@ impl CheckpointField {
         match self {
             Self::Index => b"cold-index",
             Self::Types => b"cold-types",
+            Self::Dictionary => b"cold-dictionary",
             Self::Seed => b"cold-seed",
             Self::Lost => b"cold-lost",
             Self::Keys => b"cold-keys",
@@ -110,7 +115,8 @@ impl CheckpointWriter {
         self.keys.capacity()
     }
 
-    /// Writes what loading must know before the first key: the hash seed, the module types, and the sizes of the databases.
+    /// Writes what loading must know before the first key: the hash seed, the module types, the dictionaries, and the sizes
+    /// of the databases.
     ///
     /// # Errors
     /// Those of the sink. The same holds for the other methods that write.
@@ -124,6 +130,9 @@ impl CheckpointWriter {
             CheckpointField::Types.name(),
             type_names(keyspace).join(" ").as_bytes(),
         )?;
+        for field in saved_dictionaries(keyspace) {
+            writer.plain_aux(CheckpointField::Dictionary.name(), &field)?;
+        }
 
         for (index, db) in (0..).zip(keyspace.iter()) {
             if !db.is_empty() {
@@ -334,8 +343,7 @@ pub struct LoadedKeys {
 pub struct CheckpointLoad {
     tier: Rc<Tier>,
     claims: Claims,
-    /// The module types, by their numbers in the file.
-    types: Vec<SavedType>,
+    numbers: SavedNumbers,
 }
 
 impl CheckpointLoad {
@@ -348,7 +356,7 @@ impl CheckpointLoad {
         Some(Self {
             tier,
             claims: Claims::new(unclaimed),
-            types: Vec::new(),
+            numbers: SavedNumbers::default(),
         })
     }
 
@@ -368,7 +376,8 @@ impl CheckpointLoad {
             // `IndexReader` reads these two.
             CheckpointField::Index | CheckpointField::Seed => {}
             CheckpointField::Lost => self.claims.declare_lost(value)?,
-            CheckpointField::Types => self.types = saved_types(keyspace, value),
+            CheckpointField::Types => self.numbers.types = saved_types(keyspace, value),
+            CheckpointField::Dictionary => self.numbers.dictionaries.load(keyspace, value)?,
             CheckpointField::Keys => {
                 return self.load_cold_keys(keyspace, value, expired).map(Some);
             }
@@ -391,7 +400,7 @@ impl CheckpointLoad {
         let tier = Rc::clone(&self.tier);
         let mut tiering = TieredKeyspace { keyspace, tier };
         let counts =
-            tiering.load_cold_keys(db, packed, &mut self.claims, &self.types, expired, usage)?;
+            tiering.load_cold_keys(db, packed, &mut self.claims, &self.numbers, expired, usage)?;
         Ok(LoadedKeys { db, counts })
     }
 

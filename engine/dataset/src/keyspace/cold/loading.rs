@@ -7,9 +7,11 @@
 use super::claims::Claims;
 use super::spill::{may_spill, spill_wholly, stub_of};
 use super::{Spilled, Tier, TieredKeyspace};
+use crate::keyspace::compression::SavedDictionaries;
 use crate::keyspace::{Entry, Expired, Key, Keyspace, LoadCounts};
 use crate::rdb::Usage;
 use crate::value::expiring::is_expiring_tag;
+use crate::value::string::TAG_STRING_COMPRESSED;
 use crate::value::{TAG_MODULE, Value};
 use dovetail_base::DbIndex;
 use dovetail_memory::{InnerSummary, Lookup, NewBody, Store, Stub};
@@ -36,6 +38,13 @@ pub enum ColdKeyError {
     NoDatabase(DbIndex),
     /// This program lacks the module type with this name.
     NoType(String),
+    /// A cold string is compressed, and this program cannot open its dictionary.
+    NoDictionary {
+        /// The value of `value-compression` when the string was compressed.
+        backend: String,
+        /// The error of the backend.
+        why: String,
+    },
     /// The store does not take the elements of a paged value that had no page.
     NoRoom,
     /// A paged value must be read, because this program computes other hashes. One of its pages is damaged.
@@ -57,6 +66,10 @@ impl fmt::Display for ColdKeyError {
             Self::NoDatabase(DbIndex(db)) => write!(
                 out,
                 "there are keys in database {db}, but there are not so many databases (see the directive databases)"
+            ),
+            Self::NoDictionary { backend, why } => write!(
+                out,
+                "a cold string needs value-compression {backend}, but {why}"
             ),
             Self::NoType(name) => write!(
                 out,
@@ -125,6 +138,14 @@ pub(super) fn pack_cold_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
     true
 }
 
+/// The things to which the cold keys of a checkpoint refer by number.
+#[derive(Debug, Default)]
+pub(super) struct SavedNumbers {
+    /// The module types, by their numbers in the file.
+    pub(super) types: Vec<SavedType>,
+    pub(super) dictionaries: SavedDictionaries,
+}
+
 /// A module type that a checkpoint lists.
 #[derive(Debug)]
 pub(super) struct SavedType {
@@ -186,9 +207,10 @@ impl<'b> ColdKey<'b> {
             inner = Some(summary);
         }
 
-        // `note` is the number of a module value's type. Other values do not use it.
+        // `note` is the number of a module value's type, or of a compressed string's dictionary. Other values do not use it.
         let is_possible = match tag {
             TAG_MODULE => usize::from(note) < module_types,
+            TAG_STRING_COMPRESSED => note != 0,
             _ => note == 0,
         };
         is_possible.then_some(Self {
@@ -237,7 +259,7 @@ impl TieredKeyspace<'_> {
     }
 
     /// Stores the cold keys in `packed` in the database `db`, with `usage`, and claims their handles. A key whose value
-    /// is lost is skipped. `types` has the module types, by their numbers in `packed`.
+    /// is lost is skipped.
     ///
     /// # Errors
     /// When a key is damaged or exists already, or its handle cannot be claimed. The keys before it stay loaded.
@@ -246,11 +268,12 @@ impl TieredKeyspace<'_> {
         db: DbIndex,
         mut packed: &[u8],
         claims: &mut Claims,
-        types: &[SavedType],
+        numbers: &SavedNumbers,
         expired: Expired,
         usage: Option<Usage>,
     ) -> Result<LoadCounts, ColdKeyError> {
         let keyspace = &mut *self.keyspace;
+        let types = &numbers.types;
         let mut counts = LoadCounts::default();
         let mut group = Vec::new();
         while !packed.is_empty() {
@@ -273,6 +296,8 @@ impl TieredKeyspace<'_> {
 
                 if key.tag == TAG_MODULE {
                     key.renumber_type(types, keyspace)?;
+                } else if key.tag == TAG_STRING_COMPRESSED {
+                    numbers.dictionaries.check(key.stub.note)?;
                 }
 
                 let db = keyspace.load_target(db);

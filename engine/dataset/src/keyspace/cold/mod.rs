@@ -155,7 +155,8 @@ impl Tier {
         limits: Limits,
     ) {
         let scratch_clock = Rc::default();
-        let scratch = new_scratch(&limits, Rc::clone(&scratch_clock));
+        let mut scratch = new_scratch(&limits, Rc::clone(&scratch_clock));
+        keyspace.common.compression.prepare(&mut scratch);
         let tier = Rc::new(Self {
             store: RefCell::new(store),
             min_bytes,
@@ -256,7 +257,7 @@ impl Tier {
     }
 
     /// Whether a snapshot scans the store. Removed values free no space in it until then.
-    fn is_scanning(&self) -> bool {
+    pub(super) fn is_scanning(&self) -> bool {
         self.is_scanning.get()
     }
 

@@ -9,7 +9,7 @@ use super::{Tier, TieredKeyspace, bytes};
 use crate::keyspace::evict::Evicted;
 use crate::keyspace::{Db, Entry, Key};
 use crate::value::expiring;
-use crate::value::{TAG_MODULE, Value, module, object_in_memory};
+use crate::value::{TAG_MODULE, Value, compressed, module, object_in_memory};
 use dovetail_base::DbIndex;
 use dovetail_memory::{Among, Body, Locator, Store, Stub, Unchecked};
 use dovetail_seam::cold::{Handle, Refusal, VALUE_BYTES_MAX};
@@ -54,9 +54,10 @@ pub(in crate::keyspace) fn may_spill(entry: Entry<'_>) -> bool {
 /// The stub that the record of the hot `entry` keeps when its value is only in the store, at
 /// `handle`.
 pub(super) fn stub_of(entry: Entry<'_>, handle: u32) -> Stub {
+    let dictionary = compressed::head_of(entry).map(|head| head.dictionary);
     Stub {
         handle,
-        note: module::number_of(entry).unwrap_or(0),
+        note: module::number_of(entry).or(dictionary).unwrap_or(0),
         inner: expiring::summarize(entry),
     }
 }

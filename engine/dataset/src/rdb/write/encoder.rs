@@ -4,9 +4,11 @@ use super::{CHUNK_BYTES, Encoder, LongTexts};
 use crate::rdb::read::Usage;
 use crate::rdb::values::NODE_LISTPACK;
 use crate::rdb::{Format, opcodes, value_types};
+use crate::value::compressed::decompress;
 use crate::value::expiring::is_expiring_tag;
 use crate::value::hash::HashRef;
 use crate::value::list::ListRef;
+use crate::value::string::TAG_STRING_COMPRESSED;
 use crate::value::zset::{Direction, ZsetRef};
 use crate::value::{Item, Kind, TAG_SET_INTSET, TAG_STREAM, Value, kind_of, with_text};
 use dovetail_base::number::{Digits, parse_i64};
@@ -261,6 +263,7 @@ impl Encoder<'_> {
         };
 
         match kind_of(entry) {
+            Kind::String if entry.tag() == TAG_STRING_COMPRESSED => self.compressed_text(entry),
             Kind::String => self.text(bytes),
             Kind::List => {
                 // A list with one node, which is a listpack.
@@ -286,6 +289,12 @@ impl Encoder<'_> {
         debug_assert!(!pack.is_empty(), "a reader skips an empty set");
         self.length(pack.len() as u64);
         pack.iter().for_each(|member| self.write_item(member));
+    }
+
+    /// Writes a string that is compressed in memory as any other string: files know nothing of dictionaries.
+    #[inline(never)]
+    fn compressed_text(&mut self, entry: EntryRef<'_, Value>) {
+        self.text(&decompress(entry).expect("the caller has checked the tag"));
     }
 
     /// Writes a list, a hash or a sorted set element by element, for servers that do not know the listpacks of

@@ -1,0 +1,76 @@
+//! LZ4 with a dictionary: it saves less memory than Zstandard, but decompresses about twice as fast and needs no C library.
+//!
+//! Shape: `lz4_flex` decompresses. It cannot train a dictionary, and it indexes the whole dictionary again for each value
+//! that it compresses, so `trainer` and `encoder` do these two jobs.
+//! Format: one LZ4 block, whose matches can reach back into the dictionary.
+
+mod encoder;
+mod trainer;
+
+pub use trainer::train;
+
+use super::{Training, check_length};
+use dovetail_seam::compression::{Compressor, Samples};
+use dovetail_seam::error::SeamError;
+use encoder::Encoder;
+use lz4_flex::block::decompress_into_with_dict;
+use std::task::Poll;
+
+/// A match can begin at most this many bytes back.
+const DISTANCE_MAX: usize = u16::MAX as usize;
+
+#[derive(Debug)]
+struct Lz4 {
+    encoder: Encoder,
+    training: Training,
+}
+
+/// Opens a compressor. A dictionary is any bytes that values are likely to contain.
+///
+/// # Errors
+/// When `dictionary` is longer than a match can reach.
+pub fn open(dictionary: &[u8]) -> Result<Box<dyn Compressor>, SeamError> {
+    if dictionary.len() > DISTANCE_MAX {
+        let why = format!("a dictionary for lz4 has at most {DISTANCE_MAX} bytes");
+        return Err(SeamError::damaged(why));
+    }
+    Ok(Box::new(Lz4 {
+        encoder: Encoder::new(dictionary),
+        training: Training::default(),
+    }))
+}
+
+impl Compressor for Lz4 {
+    fn compress(&mut self, value: &[u8], into: &mut Vec<u8>) -> Result<(), SeamError> {
+        self.encoder.compress(value, into);
+        Ok(())
+    }
+
+    fn decompress(&mut self, compressed: &[u8], into: &mut [u8]) -> Result<(), SeamError> {
+        let restored = decompress_into_with_dict(compressed, into, self.encoder.dictionary());
+        let restored = restored.map_err(|why| SeamError::damaged(why.to_string()))?;
+        check_length(restored, into.len())
+    }
+
+    fn start_training(&mut self, samples: Samples) {
+        self.training.start(samples, train);
+    }
+
+    fn poll_training(&mut self) -> Poll<Vec<u8>> {
+        self.training.poll()
+    }
+}
+
+/// The eight bytes at `at`, as a number.
+#[inline]
+fn word_at(bytes: &[u8], at: usize) -> u64 {
+    let word = bytes[at..].first_chunk().expect("eight bytes are left");
+    u64::from_le_bytes(*word)
+}
+
+/// Maps `word` to a number of `bits` bits, by Fibonacci hashing.
+#[inline]
+#[expect(clippy::cast_possible_truncation, reason = "the result has few bits")]
+const fn hash(word: u64, bits: u32) -> usize {
+    (word.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - bits)) as usize
+}

@@ -1,0 +1,33 @@
+//! The compressors for values in memory, which `value-compression` selects.
+
+pub mod lz4;
+mod training;
+#[cfg(feature = "zstd")]
+mod zstd;
+
+pub use training::Training;
+
+use dovetail_seam::compression::CompressorEntry;
+use dovetail_seam::error::SeamError;
+
+/// Why a program without the cargo feature `zstd` refuses this algorithm.
+pub(crate) const NO_ZSTD: &str = "zstd needs a library that this program was built without. The packages have it; \
+                                  with cargo, build with `--features zstd`";
+
+/// The built-in compressors. Every build knows the name `zstd`, so that it can say how to get it.
+pub static COMPRESSORS: &[CompressorEntry] = &[
+    CompressorEntry::new("lz4", lz4::open),
+    #[cfg(feature = "zstd")]
+    CompressorEntry::new("zstd", zstd::open),
+    #[cfg(not(feature = "zstd"))]
+    CompressorEntry::new("zstd", |_| Err(SeamError::unsupported(NO_ZSTD))),
+];
+
+/// Checks that a library has restored as many bytes as the value has.
+fn check_length(restored: usize, expected: usize) -> Result<(), SeamError> {
+    if restored == expected {
+        return Ok(());
+    }
+    let why = format!("it has {restored} bytes instead of {expected}");
+    Err(SeamError::damaged(why))
+}

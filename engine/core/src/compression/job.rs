@@ -1,0 +1,119 @@
+//! The background work of compression: polls the training of dictionaries, and sweeps the keys in slices.
+
+use crate::NEVER;
+use crate::server_state::{Pace, ServerState, TimeSlice};
+use crate::stats::Job;
+use dovetail_base::Micros;
+use dovetail_config::BackendName;
+use dovetail_dataset::keyspace::compression::Trial;
+use dovetail_seam::error::SeamError;
+use dovetail_seam::log_event;
+
+/// The length of a slice of the sweep, in nanoseconds and in buckets of keys.
+const SLICE_NANOS: u64 = 500_000;
+const SLICE_STEPS: u32 = 1024;
+/// How often an idle server asks whether the training has ended.
+const POLL_PERIOD: Micros = Micros::from_millis(5);
+/// After compression is switched off, strings are decompressed only while less than this percentage of `maxmemory` is used.
+const DECOMPRESS_PERCENT: u64 = 90;
+
+/// The hook of compression.
+#[derive(Debug, Default)]
+pub(crate) struct CompressionJob {
+    pace: Pace,
+    /// Set if the sweep cannot run now. The next cycle of periodic work tries again.
+    is_postponed: bool,
+    /// When the job needs its next iteration; `None` if it only waits for writes.
+    due: Option<Micros>,
+}
+
+impl CompressionJob {
+    pub(crate) fn due(&self) -> Micros {
+        self.due.unwrap_or(NEVER)
+    }
+
+    /// Frees what compression no longer needs.
+    pub(crate) fn on_cron(&mut self, server: &mut ServerState) {
+        if server.keyspace.uses_compression() && !server.is_loading_any() {
+            server.keyspace.tidy_compression();
+        }
+        self.is_postponed = false;
+        self.due = None;
+    }
+
+    #[inline]
+    pub(crate) fn tick(&mut self, server: &mut ServerState) {
+        if server.keyspace.uses_compression() {
+            self.work(server);
+        }
+    }
+
+    #[inline(never)]
+    fn work(&mut self, server: &mut ServerState) {
+        let now = server.now;
+        if let Some(trial) = server.keyspace.train_dictionary(now.monotonic) {
+            server
+                .host
+                .log(log_event::COMPRESSION_NOTE, &describe(&trial));
+        }
+
+        if server.keyspace.is_sweeping() && !self.is_postponed && self.pace.is_due(now) {
+            if must_postpone_sweep(server) {
+                self.is_postponed = true;
+            } else {
+                let nanos = sweep_slice(server);
+                self.pace.rest(now, nanos);
+            }
+        }
+
+        self.due = if server.keyspace.is_sweeping() && !self.is_postponed {
+            Some(self.pace.next())
+        } else if server.keyspace.is_training_dictionary() {
+            Some(now.monotonic.plus(POLL_PERIOD))
+        } else {
+            None
+        };
+    }
+}
+
+/// Runs one slice of the sweep, and returns its nanoseconds.
+fn sweep_slice(server: &mut ServerState) -> u64 {
+    let mut slice = TimeSlice::begin(server, Job::Compression).limited(SLICE_NANOS, SLICE_STEPS);
+    server.keyspace.sweep_strings(&mut || slice.goes_on());
+    slice.finish(server)
+}
+
+fn must_postpone_sweep(server: &mut ServerState) -> bool {
+    // Copy-on-write would copy every page that the sweep changes.
+    let save = server.persistence.running_save();
+    if save.is_some_and(|save| !save.is_in_slices()) {
+        return true;
+    }
+
+    // Switching compression off must not cause evictions or refused writes.
+    let is_off = server.config.compression.backend == BackendName::NONE;
+    let maxmemory = server.config.memory.maxmemory.bytes;
+    is_off && maxmemory > 0 && server.used_memory() >= maxmemory / 100 * DECOMPRESS_PERCENT
+}
+
+/// The line for the server's log about a training that has ended.
+fn describe(trial: &Result<Trial, SeamError>) -> String {
+    let trial = match trial {
+        Ok(trial) if trial.dictionary_bytes > 0 => trial,
+        Ok(_) => {
+            return "No compression dictionary could be trained on the sampled strings".to_owned();
+        }
+        Err(why) => return format!("A new compression dictionary cannot be used: {why}"),
+    };
+    let Trial {
+        dictionary_bytes,
+        old_ratio,
+        new_ratio,
+        is_adopted,
+    } = *trial;
+    let verdict = if is_adopted { "Using" } else { "Discarding" };
+    format!(
+        "{verdict} a new compression dictionary of {dictionary_bytes} bytes. It shrinks the samples {new_ratio:.2} times, \
+         compared with {old_ratio:.2} times before"
+    )
+}

@@ -1,0 +1,106 @@
+//! Compression of strings in a real server, whose dictionary is trained on a thread and whose snapshots are forked.
+
+use anyhow::{Context, Result, ensure};
+use dovetail_tests::{Client, Setup, Value, one_poller, until};
+
+const KEYS: usize = 400;
+
+/// The value of the field `name` in INFO.
+fn info(client: &mut Client, name: &str) -> Result<String> {
+    let info = client.say("INFO compression persistence")?.text();
+    let mut lines = info.lines();
+    let text = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    Ok(text.with_context(|| format!("no {name}"))?.to_owned())
+}
+
+fn await_info(client: &mut Client, name: &str, value: &str) -> Result<()> {
+    until(name, || Ok((info(client, name)? == value).then_some(())))
+}
+
+/// A JSON document of about 800 bytes whose field names occur only once in it.
+fn document(number: usize) -> String {
+    let field = |index: usize| {
+        let name = (index as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        format!("\"{name:x}\":{}", number * index % 97)
+    };
+    format!("{{{}}}", Vec::from_iter((0..36).map(field)).join(","))
+}
+
+fn a_replica_and_a_snapshot_get_the_strings_that_were_written(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().option("value-compression", "lz4");
+    let primary = launch.option("repl-diskless-sync-delay", "0").start()?;
+    let mut client = primary.client()?;
+    let plain_server = setup.launch().option("value-compression", "none").start()?;
+    let mut plain = plain_server.client()?;
+    for number in 0..KEYS {
+        let set = ["SET", &format!("k{number}"), &document(number)];
+        client.call(&set)?;
+        plain.call(&set)?;
+    }
+    let digest = plain.say("DEBUG DIGEST")?;
+
+    until("a dictionary is in use", || {
+        let is_trained = info(&mut client, "compression_dictionary_bytes")? != "0";
+        Ok(is_trained.then_some(()))
+    })?;
+    await_info(&mut client, "compression_sweep_in_progress", "0")?;
+    ensure!(client.say("DEBUG DIGEST")? == digest);
+    ensure!(client.say("DUMP k7")? == plain.say("DUMP k7")?);
+
+    // A child writes the snapshot, and the replica compresses the strings while it loads them.
+    let launch = setup.launch().option("value-compression", "lz4");
+    let replica = launch.start()?;
+    let mut follower = replica.client()?;
+    follower.say(&format!("REPLICAOF 127.0.0.1 {}", primary.port()))?;
+    until("the replica has all keys", || {
+        Ok((follower.say("DEBUG DIGEST")? == digest).then_some(()))
+    })?;
+    until("the replica has a dictionary", || {
+        let is_trained = info(&mut follower, "compression_dictionary_bytes")? != "0";
+        Ok(is_trained.then_some(()))
+    })
+}
+
+fn bitop_combines_more_compressed_strings_than_it_can_at_once(setup: &Setup) -> Result<()> {
+    let server = setup.launch().option("value-compression", "lz4").start()?;
+    let mut client = server.client()?;
+    for (number, fill) in ["\x01", "\x02", "\x04", "\x08", "\x10"].iter().enumerate() {
+        client.call(&["SET", &format!("k{number}"), &fill.repeat(60_000)])?;
+    }
+    ensure!(matches!(
+        client.say("MEMORY USAGE k0")?,
+        Value::Integer(..1000)
+    ));
+
+    client.expect("BITOP OR all k0 k1 k2 k3 k4", ":60000\r\n")?;
+    client.expect("BITCOUNT all", ":300000\r\n")
+}
+
+fn a_compressed_hyperloglog_can_be_changed(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().option("value-compression", "lz4");
+    let server = launch.option("value-compression-always", "yes").start()?;
+    let mut client = server.client()?;
+    for sparse_bytes_max in ["3000", "0"] {
+        client.call(&["CONFIG", "SET", "hll-sparse-max-bytes", sparse_bytes_max])?;
+        client.say("DEL h")?;
+        client.expect("PFADD h a b c", ":1\r\n")?;
+        let requests = [
+            ("PFADD copy a", ":0\r\n"),
+            ("PFADD copy d", ":1\r\n"),
+            ("PFCOUNT copy", ":3\r\n"),
+        ];
+        for (request, reply) in requests {
+            let bytes = client.say("GET h")?;
+            client.call(&[&b"SET"[..], b"copy", bytes.bytes().context("a string")?])?;
+            client.expect(request, reply)?;
+            client.expect("PFADD copy a b c", ":0\r\n")?;
+        }
+    }
+    Ok(())
+}
+
+one_poller!(
+    a_replica_and_a_snapshot_get_the_strings_that_were_written,
+    bitop_combines_more_compressed_strings_than_it_can_at_once,
+    a_compressed_hyperloglog_can_be_changed,
+);
