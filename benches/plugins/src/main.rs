@@ -6,7 +6,7 @@
 //!     cargo run --release -- compare ack=quorum,first-replica
 //!     cargo run --release -- compare link=none,to-file
 //!     cargo run --release -- compare cold=log,slots
-//!     cargo run --release -- compare value-compression=none,lz4,prefix
+//!     cargo run --release -- compare real-work workload=cache value-compression=none,lz4,prefix
 //!     cargo run --release -- compare index=flat,hnsw,signs
 //!
 //! It is also a server in which directives name them, at the start or by CONFIG SET:
