@@ -126,7 +126,7 @@ pub(super) struct Compression {
     dictionaries: Rc<Dictionaries>,
     state: RefCell<State>,
     /// Holds the output of the compressor until it is copied into a record.
-    buffer: Cell<Vec<u8>>,
+    buffer: RefCell<Vec<u8>>,
 }
 
 impl Compression {
@@ -149,7 +149,7 @@ impl Compression {
     }
 
     pub(super) fn return_buffer(&self, buffer: Vec<u8>) {
-        self.buffer.set(buffer);
+        self.buffer.replace(buffer);
     }
 
     /// The tag and body with which a value is stored. They are those that were given, unless the value is a string that is
