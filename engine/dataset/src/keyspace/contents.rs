@@ -2,7 +2,7 @@
 
 use super::{Db, Entry, ExpireTime, Key, Stored};
 use crate::value::string::{TAG_STRING, text_body_of};
-use crate::value::{Value, compressed};
+use crate::value::{Value, compressed, hash};
 use dovetail_memory::{Body, Lookup, NewBody, Store};
 
 /// The value and expire time of a key.
@@ -23,6 +23,9 @@ enum OwnedBody {
 impl OwnedBody {
     /// A tag and a copy of the body of `entry` that are valid in any database.
     fn of(entry: Entry<'_>) -> (u8, Self) {
+        if let Some((tag, bytes)) = hash::standalone(entry) {
+            return (tag, Self::Bytes(bytes.into()));
+        }
         // The copy may outlive the dictionary.
         if let Some(text) = compressed::decompress(entry) {
             return match text_body_of(&text) {
@@ -136,7 +139,8 @@ impl Db {
         self.import(key, contents.tag, body, expire_time)
     }
 
-    /// Like [`Self::put`], for a whole value of any type. A string is compressed if the configuration asks for that.
+    /// Like [`Self::put`], for a whole value of any type that comes from a client, or from another key or server. A hash shares
+    /// its field names with the others in this database, and a string is compressed if the configuration asks for that.
     pub fn import(
         &mut self,
         key: &Key<'_>,
@@ -144,6 +148,9 @@ impl Db {
         body: NewBody<'_, Value>,
         expire_time: ExpireTime,
     ) -> Stored {
+        let mut buffer = Vec::new();
+        let (tag, body) = hash::share(self.store.templates_mut(), tag, body, &mut buffer);
+
         let mut compressed = self.common.compression.take_buffer();
         let (tag, body) = self.common.compression.compress(tag, body, &mut compressed);
         let stored = self.put(key, tag, body, expire_time);

@@ -5,6 +5,7 @@
 use super::{Db, Key, KeyHasher, Keyspace};
 use crate::rdb::{Batch, ModuleBlock};
 use crate::value::expiring::{is_expiring_tag, note_stored};
+use crate::value::hash::share;
 use crate::value::module::{ModuleTypes, StoredType};
 use crate::value::restore::Limits;
 use crate::value::{TAG_MODULE, tag_fits};
@@ -161,6 +162,7 @@ impl Keyspace {
         let mut compressed = Vec::new();
         let mut counts = LoadCounts::default();
         let mut has_ttls_inside = false;
+        let mut buffer = Vec::new();
         for (index, hash) in hashes.into_iter().enumerate() {
             if counts.skips(batch.key(index), batch.expire_time(index), now_ms, expired) {
                 continue;
@@ -189,7 +191,12 @@ impl Keyspace {
 
             let access_bits = db.access().initial_bits_for(loaded.usage);
             let bytes = loaded.key;
-            let (tag, body) = (loaded.tag, loaded.body);
+            let (tag, body) = share(
+                db.store.templates_mut(),
+                loaded.tag,
+                loaded.body,
+                &mut buffer,
+            );
             let (tag, body) = common.compression.compress(tag, body, &mut compressed);
             let Lookup::Vacant(vacant) = db.store.entry(hash, bytes) else {
                 return Err(Duplicate { key: bytes.into() });

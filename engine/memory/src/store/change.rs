@@ -11,6 +11,7 @@ use crate::record::{Kind, NewBody, Plan, RecordMut, Stub};
 use crate::segment::{Segment, SlotPos};
 use crate::slab::{EntryId, Room};
 use crate::table::{AccessBits, Mobility, NewKeys};
+use crate::templates::{TEMPLATE_TAG, TemplateHead, TemplateId, Templates, template_in};
 
 /// The result of looking up a key for writing.
 #[derive(Debug)]
@@ -45,6 +46,12 @@ impl<'a, T> VacantEntry<'a, T> {
     #[must_use]
     pub fn with_access(self, access: AccessBits) -> Self {
         Self { access, ..self }
+    }
+
+    /// The templates of the store, to find one for the new record.
+    #[inline]
+    pub fn templates_mut(&mut self) -> &mut Templates {
+        self.store.templates_mut()
     }
 
     /// Inserts the key. Only the low four bits of `tag` are stored.
@@ -108,6 +115,30 @@ impl<'a, T> EntryMut<'a, T> {
         entry
     }
 
+    /// Updates the users of templates. Call it before the record gets a body that refers to `new`.
+    pub(super) fn count_template(&mut self, new: Option<TemplateId>) {
+        let old = self.record().template();
+        self.store.templates_mut().count(old, new);
+    }
+
+    /// The templates of the store, to find one for this record.
+    #[inline]
+    pub fn templates_mut(&mut self) -> &mut Templates {
+        self.store.templates_mut()
+    }
+
+    /// Replaces the first bytes of the body. They must not be changed in any other way, because the store counts the users of
+    /// each template.
+    ///
+    /// # Panics
+    /// If the record does not begin with a head.
+    pub fn set_template_head(&mut self, head: TemplateHead) {
+        assert_eq!(self.tag(), TEMPLATE_TAG, "the record has a head");
+        self.count_template(head.template);
+        let bytes = self.bytes_mut().expect("the body is bytes");
+        bytes[..TemplateHead::BYTES].copy_from_slice(&head.to_bytes());
+    }
+
     #[inline]
     fn record_mut(&mut self) -> RecordMut<'_> {
         // SAFETY: the store is exclusively ours and so are its records.
@@ -120,6 +151,10 @@ impl<'a, T> EntryMut<'a, T> {
     /// If the old or the new tag is [`COMPRESSED_TAG`], which changes only together with the body.
     #[inline]
     pub fn set_tag(&mut self, tag: u8) {
+        debug_assert!(
+            self.record().template().is_none(),
+            "the template would keep its user"
+        );
         let old_tag = self.tag();
         if old_tag.max(tag) >= COMPRESSED_TAG {
             assert!(
@@ -156,6 +191,7 @@ impl<'a, T> EntryMut<'a, T> {
                 self.store.table.uncount_compressed(self.id);
             }
             self.store.count_body(old_tag, tag, &body);
+            self.count_template(template_in(tag, &body));
         }
 
         let old = self.record().plan();
