@@ -51,9 +51,14 @@ fn value() -> impl Strategy<Value = Value> {
     ]
 }
 
+/// Any tag that goes with any body.
+fn tag() -> impl Strategy<Value = u8> {
+    (0_u8..16).prop_filter("it needs a head", |tag| *tag != crate::COMPRESSED_TAG)
+}
+
 fn item() -> impl Strategy<Value = Item> {
     let expire_time = prop::option::of(prop_oneof![0_u64..1000, 0_u64..1 << 63]);
-    (0_u8..16, value(), expire_time).prop_map(|(tag, value, expire_time)| Item {
+    (tag(), value(), expire_time).prop_map(|(tag, value, expire_time)| Item {
         tag,
         value,
         expire_time,
@@ -63,7 +68,7 @@ fn item() -> impl Strategy<Value = Item> {
 fn op() -> impl Strategy<Value = Op> {
     prop_oneof![
         8 => (0..KEYS, item()).prop_map(|(key, item)| Op::Put(key, item)),
-        1 => (0..KEYS, 0_u8..16).prop_map(|(key, tag)| Op::SetTag(key, tag)),
+        1 => (0..KEYS, tag()).prop_map(|(key, tag)| Op::SetTag(key, tag)),
         2 => (0..KEYS, prop::option::of(0_u64..1000)).prop_map(|(k, d)| Op::SetExpireTime(k, d)),
         3 => (0..KEYS, prop_oneof![0_usize..300, 0_usize..70_000])
             .prop_map(|(key, len)| Op::Resize(key, len)),

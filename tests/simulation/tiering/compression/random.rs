@@ -10,6 +10,7 @@ use crate::tiering::node::{Disks, Node};
 use crate::tiering::workload::pick;
 use dovetail_base::rng::Rng;
 use dovetail_base::{ConnId, Micros};
+use dovetail_seam::machine::Machine as _;
 use dovetail_tests::Value;
 use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::SimDisk;
