@@ -51,9 +51,9 @@ fn value() -> impl Strategy<Value = Value> {
     ]
 }
 
-/// Any tag that goes with any body.
+/// Any tag but [`crate::COMPRESSED_TAG`], whose bodies need a head.
 fn tag() -> impl Strategy<Value = u8> {
-    (0_u8..16).prop_filter("it needs a head", |tag| *tag != crate::COMPRESSED_TAG)
+    prop_oneof![0..crate::COMPRESSED_TAG, crate::COMPRESSED_TAG + 1..16]
 }
 
 fn item() -> impl Strategy<Value = Item> {
