@@ -4,7 +4,11 @@ use std::io::{self, Write};
 use std::process::Command;
 
 /// The tests that cannot pass with each string compressed: a part of the test's name, and the reason.
-const LEFT_OUT: &[(&str, &str)] = &[("memory_usage_of_every_type", MEASURES_MEMORY)];
+const LEFT_OUT: &[(&str, &str)] = &[
+    ("memory_usage_of_every_type", MEASURES_MEMORY),
+    ("memory_commands_report_plausible_values", MEASURES_MEMORY),
+    ("memory_purge_returns_memory_to_the_system", MEASURES_MEMORY),
+];
 
 const MEASURES_MEMORY: &str = "it measures the memory of strings";
 

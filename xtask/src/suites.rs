@@ -27,7 +27,7 @@ pub(crate) struct Suite {
     pub(crate) question: &'static str,
     /// Whether it runs only with `--long`, or when the command line names it.
     pub(crate) is_long: bool,
-    /// Whether its tests run at the depth `quick`, also with `--long`, because its build is not optimized.
+    /// Whether its tests run at the depth `quick`, also with `--long`: its build is not optimized, or it repeats other suites.
     pub(crate) is_quick: bool,
     /// Whether it mostly waits for downloads, servers and clients. Such suites run beside those that compute.
     pub(crate) waits: bool,

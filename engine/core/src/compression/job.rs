@@ -4,7 +4,7 @@ use crate::NEVER;
 use crate::server_state::{Pace, ServerState, TimeSlice};
 use crate::stats::Job;
 use dovetail_base::Micros;
-use dovetail_config::BackendName;
+use dovetail_config::{BackendName, Config};
 use dovetail_dataset::keyspace::compression::Trial;
 use dovetail_seam::error::SeamError;
 use dovetail_seam::log_event;
@@ -79,8 +79,27 @@ impl CompressionJob {
 /// Runs one slice of the sweep, and returns its nanoseconds.
 fn sweep_slice(server: &mut ServerState) -> u64 {
     let mut slice = TimeSlice::begin(server, Job::Compression).limited(SLICE_NANOS, SLICE_STEPS);
-    server.keyspace.sweep_strings(&mut || slice.goes_on());
+    let Some(limit) = decompression_limit(&server.config) else {
+        server.keyspace.sweep_strings(&mut || slice.goes_on());
+        return slice.finish(server);
+    };
+
+    // A whole slice can decompress megabytes, so take single steps and check the memory in between.
+    while server.keyspace.is_sweeping() && server.used_memory() < limit {
+        server.keyspace.sweep_strings(&mut || false);
+        if !slice.goes_on() {
+            break;
+        }
+    }
     slice.finish(server)
+}
+
+/// The used memory, in bytes, at which the sweep stops decompressing: switching compression off must not cause evictions or
+/// refused writes. `None` if compression is on, or if there is no `maxmemory`.
+fn decompression_limit(config: &Config) -> Option<u64> {
+    let is_off = config.compression.backend == BackendName::NONE;
+    let maxmemory = config.memory.maxmemory.bytes;
+    (is_off && maxmemory > 0).then_some(maxmemory / 100 * DECOMPRESS_PERCENT)
 }
 
 fn must_postpone_sweep(server: &mut ServerState) -> bool {
@@ -89,11 +108,7 @@ fn must_postpone_sweep(server: &mut ServerState) -> bool {
     if save.is_some_and(|save| !save.is_in_slices()) {
         return true;
     }
-
-    // Switching compression off must not cause evictions or refused writes.
-    let is_off = server.config.compression.backend == BackendName::NONE;
-    let maxmemory = server.config.memory.maxmemory.bytes;
-    is_off && maxmemory > 0 && server.used_memory() >= maxmemory / 100 * DECOMPRESS_PERCENT
+    decompression_limit(&server.config).is_some_and(|limit| server.used_memory() >= limit)
 }
 
 /// The line for the server's log about a training that has ended.

@@ -117,7 +117,7 @@ fn drifting_data_gets_a_new_dictionary_and_the_old_one_goes_with_its_last_string
     assert_eq!(rig.metric("compression_trainings"), 1, "the data is alike");
 
     rig.fill(1, 1..700);
-    rig.fill(1, 1..300);
+    rig.fill(1, 1..700);
     assert_eq!(rig.metric("compression_trainings"), 2);
     assert_eq!(rig.metric("compression_dictionaries"), 2);
     assert!((0..700).all(|number| rig.is_small(number)));
