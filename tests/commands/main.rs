@@ -8,6 +8,7 @@
 mod clients;
 mod cold_values;
 mod compact_hashes;
+mod compression;
 mod debug;
 mod hot_keys;
 mod limits;

@@ -27,7 +27,7 @@ pub(crate) struct Suite {
     pub(crate) question: &'static str,
     /// Whether it runs only with `--long`, or when the command line names it.
     pub(crate) is_long: bool,
-    /// Whether its tests run at the depth `quick`, also with `--long`, because its build is not optimized.
+    /// Whether its tests run at the depth `quick`, also with `--long`: its build is not optimized, or it repeats other suites.
     pub(crate) is_quick: bool,
     /// Whether it mostly waits for downloads, servers and clients. Such suites run beside those that compute.
     pub(crate) waits: bool,
@@ -37,6 +37,8 @@ pub(crate) struct Suite {
     pub(crate) lines: &'static [Line],
     /// The store to which the servers of this suite spill all their values, as with `--tiered`.
     pub(crate) tiered: Option<&'static str>,
+    /// The compressor with which the servers of this suite compress all their strings, as with `--compressed`.
+    pub(crate) compressed: Option<&'static str>,
 }
 
 /// A program and its arguments, separated by spaces. `HOST` stands for the target triple of this machine.
@@ -52,6 +54,7 @@ const fn suite(name: &'static str, question: &'static str, lines: &'static [Line
         needs: &[],
         lines,
         tiered: None,
+        compressed: None,
     }
 }
 
@@ -78,6 +81,11 @@ impl Suite {
 
     const fn tiered(mut self, store: &'static str) -> Self {
         self.tiered = Some(store);
+        self
+    }
+
+    const fn compressed(mut self, compressor: &'static str) -> Self {
+        self.compressed = Some(compressor);
         self
     }
 }
@@ -372,6 +380,15 @@ pub(crate) const SUITES: &[Suite] = &[
         .needs(SERVERS)
         .waits(),
     suite(
+        "compressed",
+        "do clients notice nothing when each string is compressed?",
+        one!(Cargo, test_optimized!(), "--test commands --test types --test search"),
+    )
+    .compressed("lz4")
+    .quick()
+    .needs(SERVERS)
+    .waits(),
+    suite(
         "peers",
         "does it answer as Redis 8, its modules and Valkey 9 do, and do their data cross?",
         one!(Cargo, test_optimized!(), unselected!(), "--test commands --test types --test search --test process --test persistence --test replication", "-- --ignored with_peers_"),
@@ -445,7 +462,7 @@ pub(crate) const SUITES: &[Suite] = &[
     .long(),
     suite(
         "zstd",
-        "does the compression of cold values work with Zstandard?",
+        "does compression work with Zstandard, in memory and for cold values?",
         &[
             (
                 Program::Cargo,
@@ -454,6 +471,10 @@ pub(crate) const SUITES: &[Suite] = &[
             (
                 Program::Cargo,
                 "test --profile ci --package dovetail-backends --no-default-features --features zstd --lib cold::compression",
+            ),
+            (
+                Program::Cargo,
+                "test --profile ci --package dovetail-conformance --features dovetail-backends/zstd --lib compressors",
             ),
         ],
     )

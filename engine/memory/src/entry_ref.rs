@@ -104,6 +104,12 @@ impl<'a, T> EntryRef<'a, T> {
         &*self.slab.context
     }
 
+    /// The data that the owner has given the store with `set_dictionaries`, to decompress the bodies of records.
+    #[inline]
+    pub fn dictionaries(&self) -> &'a dyn Any {
+        &*self.slab.dictionaries
+    }
+
     /// The template that the record uses; `None` also if it is cold.
     #[must_use]
     #[inline]

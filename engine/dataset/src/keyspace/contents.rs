@@ -1,7 +1,8 @@
 //! The value and expire time of a key, detached from its name, for RENAME, MOVE and COPY.
 
 use super::{Db, Entry, ExpireTime, Key, Stored};
-use crate::value::{Value, hash};
+use crate::value::string::{TAG_STRING, text_body_of};
+use crate::value::{Value, compressed, hash};
 use dovetail_memory::{Body, Lookup, NewBody, Store};
 
 /// The value and expire time of a key.
@@ -24,6 +25,13 @@ impl OwnedBody {
     fn of(entry: Entry<'_>) -> (u8, Self) {
         if let Some((tag, bytes)) = hash::standalone(entry) {
             return (tag, Self::Bytes(bytes.into()));
+        }
+        // The copy may outlive the dictionary.
+        if let Some(text) = compressed::decompress(entry) {
+            return match text_body_of(&text) {
+                NewBody::Object(value) => (TAG_STRING, Self::Object(value)),
+                _ => (TAG_STRING, Self::Bytes(text.into())),
+            };
         }
         let body = match entry.body() {
             Body::Int(number) => Self::Int(number),
@@ -131,8 +139,8 @@ impl Db {
         self.import(key, contents.tag, body, expire_time)
     }
 
-    /// Like [`Self::put`], for a value of any type that comes from another key or server. A hash shares its field names with
-    /// the others in this database.
+    /// Like [`Self::put`], for a whole value of any type that comes from a client, or from another key or server. A hash shares
+    /// its field names with the others in this database, and a string is compressed if the configuration asks for that.
     pub fn import(
         &mut self,
         key: &Key<'_>,
@@ -142,6 +150,11 @@ impl Db {
     ) -> Stored {
         let mut buffer = Vec::new();
         let (tag, body) = hash::share(self.store.templates_mut(), tag, body, &mut buffer);
-        self.put(key, tag, body, expire_time)
+
+        let mut compressed = self.common.compression.take_buffer();
+        let (tag, body) = self.common.compression.compress(tag, body, &mut compressed);
+        let stored = self.put(key, tag, body, expire_time);
+        self.common.compression.return_buffer(compressed);
+        stored
     }
 }

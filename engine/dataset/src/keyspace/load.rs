@@ -159,6 +159,7 @@ impl Keyspace {
             })
             .collect();
 
+        let mut compressed = Vec::new();
         let mut counts = LoadCounts::default();
         let mut has_ttls_inside = false;
         let mut buffer = Vec::new();
@@ -196,6 +197,7 @@ impl Keyspace {
                 loaded.body,
                 &mut buffer,
             );
+            let (tag, body) = common.compression.compress(tag, body, &mut compressed);
             let Lookup::Vacant(vacant) = db.store.entry(hash, bytes) else {
                 return Err(Duplicate { key: bytes.into() });
             };
@@ -251,6 +253,7 @@ impl Keyspace {
             self.discard_contents(old);
         }
         self.eviction.has_unregistered_keys = true;
+        self.common.compression.note_new_dataset();
         self.update_expired_elements();
         self.common.count_changes(1);
     }

@@ -161,6 +161,8 @@ pub(crate) struct Slab {
     large_bytes: usize,
     /// The current time in unix milliseconds. The owner of the store keeps it up to date.
     pub(crate) clock: Rc<Cell<u64>>,
+    /// Data of the store's owner, which `EntryRef::dictionaries` returns.
+    pub(crate) dictionaries: Rc<dyn Any>,
     /// Data of the store's owner, which `EntryRef::context` returns.
     pub(crate) context: Rc<dyn Any>,
     /// The lists of names that the records share. They are here because an `EntryRef` reaches only the slab.
@@ -179,6 +181,7 @@ impl Slab {
             live_bytes: 0,
             large: 0,
             large_bytes: 0,
+            dictionaries: Rc::new(()),
             clock: Rc::default(),
             context: Rc::new(()),
             templates: Templates::default(),

@@ -18,6 +18,7 @@ use std::ptr::NonNull;
 use std::rc::Rc;
 
 use crate::capture::{Capture, Captures, ChangeHook};
+use crate::compressed::COMPRESSED_TAG;
 use crate::entry_ref::EntryRef;
 use crate::expire_times::ExpireTimes;
 use crate::groups::Groups;
@@ -28,7 +29,7 @@ use crate::radix_queue::Locator;
 use crate::record::NewBody;
 use crate::segment::{Segment, SlotPos};
 use crate::table::{Among, NewKeys, Position, Table};
-use crate::templates::{TEMPLATE_TAG, Templates, template_in};
+use crate::templates::{Templates, template_in};
 pub use change::{Lookup, VacantEntry};
 pub use entry::EntryMut;
 pub use indexes::{Draw, Due, DueInside};
@@ -72,6 +73,11 @@ impl<T> Store<T> {
     /// Sets the data that [`EntryRef::context`] returns for all entries.
     pub fn set_context(&mut self, context: Rc<dyn Any>) {
         self.table.slab.context = context;
+    }
+
+    /// Sets the data that [`EntryRef::dictionaries`] returns for all entries.
+    pub fn set_dictionaries(&mut self, dictionaries: Rc<dyn Any>) {
+        self.table.slab.dictionaries = dictionaries;
     }
 
     /// The lists of names that the records share.
@@ -150,8 +156,8 @@ impl<T> Store<T> {
     ) -> Position {
         self.captures.before_change(&self.table, probe);
         let word = expire_time.map(|expire_time| self.expire_times.word(expire_time));
-        if tag >= TEMPLATE_TAG {
-            self.inner_expire_times.count(0, tag);
+        if tag >= COMPRESSED_TAG {
+            self.count_body(0, tag, &body);
             self.templates_mut().count(None, template_in(tag, &body));
         }
         let position = self.table.insert(probe, key, tag, body, word);
@@ -164,6 +170,15 @@ impl<T> Store<T> {
                 .note_change(&mut self.table, probe.locator(), None, expire_time);
         }
         position
+    }
+
+    /// Updates the counts by tag for a record that gets `tag` and `body`. `old_tag` is 0 for a new record.
+    #[inline]
+    fn count_body(&mut self, old_tag: u8, tag: u8, body: &NewBody<'_, T>) {
+        self.inner_expire_times.count(old_tag, tag);
+        if let (COMPRESSED_TAG, NewBody::Bytes(bytes)) = (tag, body) {
+            self.table.compressed.count_body(bytes);
+        }
     }
 
     /// Passes the record of `key` to the capture and the hook before it changes.

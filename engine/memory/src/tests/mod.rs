@@ -108,9 +108,12 @@ pub(crate) fn key(number: usize) -> Vec<u8> {
     format!("key:{number}").into_bytes()
 }
 
-/// `tag`, or another one if the store would take the first bytes of the body for the number of a template.
+/// `tag`, or another one if the store would take the first bytes of the body for the number of a template or a dictionary.
 fn plain_tag(tag: u8) -> u8 {
-    if tag == TEMPLATE_TAG { 0 } else { tag }
+    match tag {
+        TEMPLATE_TAG | crate::COMPRESSED_TAG => 0,
+        plain => plain,
+    }
 }
 
 /// Inserts key `number` with its number as body.
