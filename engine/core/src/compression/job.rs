@@ -103,9 +103,9 @@ fn decompression_limit(config: &Config) -> Option<u64> {
 }
 
 fn must_postpone_sweep(server: &mut ServerState) -> bool {
-    // Copy-on-write would copy every page that the sweep changes.
-    let save = server.persistence.running_save();
-    if save.is_some_and(|save| !save.is_in_slices()) {
+    // After a fork, copy-on-write would copy every page that the sweep changes. A snapshot in slices would buffer every
+    // string that the sweep changes, however slow its receiver is.
+    if server.persistence.running_save().is_some() {
         return true;
     }
     decompression_limit(&server.config).is_some_and(|limit| server.used_memory() >= limit)
