@@ -76,6 +76,18 @@ fn bitop_combines_more_compressed_strings_than_it_can_at_once(setup: &Setup) -> 
     client.expect("BITCOUNT all", ":300000\r\n")
 }
 
+fn bitop_decompresses_no_more_than_its_budget_allows(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().option("value-compression", "lz4");
+    let server = launch.option("command-max-memory", "1mb").start()?;
+    let mut client = server.client()?;
+    client.call(&["SET", "k", &"x".repeat(60_000)])?;
+
+    client.expect("BITOP OR all k k", ":60000\r\n")?;
+    let refused = client.say(&format!("BITOP OR all{}", " k".repeat(100)))?;
+    ensure!(refused.text().contains("command-max-memory"));
+    Ok(())
+}
+
 fn a_compressed_hyperloglog_can_be_changed(setup: &Setup) -> Result<()> {
     let launch = setup.launch().option("value-compression", "lz4");
     let server = launch.option("value-compression-always", "yes").start()?;
@@ -102,5 +114,6 @@ fn a_compressed_hyperloglog_can_be_changed(setup: &Setup) -> Result<()> {
 one_poller!(
     a_replica_and_a_snapshot_get_the_strings_that_were_written,
     bitop_combines_more_compressed_strings_than_it_can_at_once,
+    bitop_decompresses_no_more_than_its_budget_allows,
     a_compressed_hyperloglog_can_be_changed,
 );

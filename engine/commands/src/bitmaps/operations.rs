@@ -14,7 +14,7 @@ use dovetail_command::string_edits::{text_len, text_of};
 use dovetail_command::{CmdError, Ctx, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{EventClasses, ExpireTime};
 use dovetail_dataset::value::string::{
-    INLINE_BYTES_MAX, StringRef, TAG_STRING_EDITED, body_of_shared,
+    INLINE_BYTES_MAX, StringRef, TAG_STRING_COMPRESSED, TAG_STRING_EDITED, body_of_shared, len_of,
 };
 use dovetail_memory::NewBody;
 use dovetail_resp::Args;
@@ -206,6 +206,21 @@ fn propagate_bitop<'a>(
     ctx.propagate_as(&argv.collect::<Vec<_>>());
 }
 
+/// Checks that the command may hold uncompressed copies of all its compressed sources at once.
+fn check_decompression_budget(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let db = ctx.keyspace.peek_db(ctx.db);
+    let mut bytes = 0;
+    for arg in args.iter_from(3) {
+        if let Some(entry) = db.peek(&ctx.keyspace.key(arg))
+            && entry.tag() == TAG_STRING_COMPRESSED
+            && !entry.is_cold()
+        {
+            bytes += len_of(entry).unwrap_or(0) as u64;
+        }
+    }
+    ctx.check_memory_budget(args, bytes)
+}
+
 /// Computes the result of BITOP from its source keys. A missing key counts as an empty string.
 /// The request waits while a long result is computed in steps.
 fn combine_all(
@@ -214,6 +229,10 @@ fn combine_all(
     operator: Operator,
     short: &mut [u8; INLINE_BYTES_MAX],
 ) -> Result<Combined, CmdError> {
+    if ctx.keyspace.uses_compression() {
+        check_decompression_budget(ctx, args)?;
+    }
+
     let db = ctx.keyspace.peek_db(ctx.db);
     let source = |arg| match db.read(&ctx.keyspace.key(arg)) {
         None => Ok(StringRef::Inline(b"")),
