@@ -7,7 +7,7 @@ use std::rc::Rc;
 use dovetail_test_depth::by_depth;
 use proptest::prelude::*;
 
-use super::{Counted, CountedPages, hash, key};
+use super::{Counted, CountedPages, hash, key, plain_tag};
 use crate::{Body, Lookup, NewBody, Store};
 
 #[derive(Clone, Debug, PartialEq)]
@@ -51,9 +51,8 @@ fn value() -> impl Strategy<Value = Value> {
     ]
 }
 
-/// Any tag but [`crate::COMPRESSED_TAG`], whose bodies need a head.
 fn tag() -> impl Strategy<Value = u8> {
-    prop_oneof![0..crate::COMPRESSED_TAG, crate::COMPRESSED_TAG + 1..16]
+    (0_u8..16).prop_map(plain_tag)
 }
 
 fn item() -> impl Strategy<Value = Item> {
