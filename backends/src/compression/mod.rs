@@ -8,6 +8,7 @@ mod zstd;
 pub use training::Training;
 
 use dovetail_seam::compression::CompressorEntry;
+#[cfg(not(feature = "zstd"))]
 use dovetail_seam::error::SeamError;
 
 /// Why a program without the cargo feature `zstd` refuses this algorithm.
@@ -22,12 +23,3 @@ pub static COMPRESSORS: &[CompressorEntry] = &[
     #[cfg(not(feature = "zstd"))]
     CompressorEntry::new("zstd", |_| Err(SeamError::unsupported(NO_ZSTD))),
 ];
-
-/// Checks that a library has restored as many bytes as the value has.
-fn check_length(restored: usize, expected: usize) -> Result<(), SeamError> {
-    if restored == expected {
-        return Ok(());
-    }
-    let why = format!("it has {restored} bytes instead of {expected}");
-    Err(SeamError::damaged(why))
-}

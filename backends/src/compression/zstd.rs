@@ -2,7 +2,7 @@
 //!
 //! Format: one frame of RFC 8878, without its magic number, content size, dictionary ID and checksum.
 
-use super::{Training, check_length};
+use super::Training;
 use dovetail_seam::compression::{Compressor, Samples};
 use dovetail_seam::error::{ErrorKind, SeamError};
 use std::fmt;
@@ -79,7 +79,12 @@ impl Compressor for Zstd {
 
     fn decompress(&mut self, compressed: &[u8], into: &mut [u8]) -> Result<(), SeamError> {
         let restored = self.decoder.decompress(into, compressed);
-        check_length(restored.map_err(damaged)?, into.len())
+        let restored = restored.map_err(damaged)?;
+        if restored != into.len() {
+            let why = format!("it has {restored} bytes instead of {}", into.len());
+            return Err(SeamError::damaged(why));
+        }
+        Ok(())
     }
 
     fn start_training(&mut self, samples: Samples) {

@@ -4,17 +4,13 @@
 //! hash tables each offer a match, and the longest one wins. A short match is given up if the next position has a longer one.
 //! Source: the LZ4 block format, `doc/lz4_Block_format.md` in the reference implementation.
 
-use super::{DISTANCE_MAX, hash, word_at};
+use super::{DISTANCE_MAX, LENGTH_CONTINUES, MATCH_BYTES_MIN, hash, word_at};
 use std::fmt;
 
-/// The shortest match that the format can express.
-const MATCH_BYTES_MIN: usize = 4;
 /// The format requires that a block ends with this many literals,
 const LAST_LITERALS: usize = 5;
 /// and that its last match begins at least this many bytes before its end.
 const LAST_MATCH_MARGIN: usize = 12;
-/// The token of a sequence has four bits for each of two lengths. This value says that more bytes of the length follow.
-const LENGTH_CONTINUES: u8 = 15;
 
 /// A match of this length is taken without a look at the next position.
 const GOOD_MATCH_BYTES: usize = 8;
@@ -68,8 +64,14 @@ impl Encoder {
         encoder
     }
 
-    pub(super) fn dictionary(&self) -> &[u8] {
-        &self.window[..self.dictionary_len]
+    /// Lends the dictionary with at least `bytes` bytes of scratch space after it. Also returns the dictionary's length.
+    pub(super) fn window_with_room(&mut self, bytes: usize) -> (&mut [u8], usize) {
+        let len = self.dictionary_len + bytes;
+        if self.window.len() < len {
+            self.window.reserve_exact(len - self.window.len());
+            self.window.resize(len, 0);
+        }
+        (&mut self.window, self.dictionary_len)
     }
 
     /// Appends the block for `value` to `into`.
@@ -178,7 +180,9 @@ fn write_literals(into: &mut Vec<u8>, literals: &[u8], match_len: usize) {
     let four_bits = |len| u8::try_from(len).unwrap_or(u8::MAX).min(LENGTH_CONTINUES);
     into.push(four_bits(literals.len()) << 4 | four_bits(match_len));
     write_rest_of_length(into, literals.len());
-    into.extend_from_slice(literals);
+    if !literals.is_empty() {
+        into.extend_from_slice(literals);
+    }
 }
 
 /// Writes the part of `len` that does not fit into the token: bytes of 255, and then a lower one.

@@ -1,23 +1,27 @@
 //! LZ4 with a dictionary: it saves less memory than Zstandard, but decompresses about twice as fast and needs no C library.
 //!
-//! Shape: `lz4_flex` decompresses. It cannot train a dictionary, and it indexes the whole dictionary again for each value
-//! that it compresses, so `trainer` and `encoder` do these two jobs.
+//! Shape: `lz4_flex` cannot train a dictionary, indexes it again for each value, and calls `memcpy` for each match in it.
+//! So `trainer`, `encoder` and `decoder` do these jobs, and the tests compare them with that library.
 //! Format: one LZ4 block, whose matches can reach back into the dictionary.
 
+mod decoder;
 mod encoder;
 mod trainer;
 
 pub use trainer::train;
 
-use super::{Training, check_length};
+use super::Training;
 use dovetail_seam::compression::{Compressor, Samples};
 use dovetail_seam::error::SeamError;
 use encoder::Encoder;
-use lz4_flex::block::decompress_into_with_dict;
 use std::task::Poll;
 
 /// A match can begin at most this many bytes back.
 const DISTANCE_MAX: usize = u16::MAX as usize;
+/// The shortest match that the format can express.
+const MATCH_BYTES_MIN: usize = 4;
+/// The token of a sequence has four bits for each of two lengths. This value says that more bytes of the length follow.
+const LENGTH_CONTINUES: u8 = 15;
 
 #[derive(Debug)]
 struct Lz4 {
@@ -47,9 +51,15 @@ impl Compressor for Lz4 {
     }
 
     fn decompress(&mut self, compressed: &[u8], into: &mut [u8]) -> Result<(), SeamError> {
-        let restored = decompress_into_with_dict(compressed, into, self.encoder.dictionary());
-        let restored = restored.map_err(|why| SeamError::damaged(why.to_string()))?;
-        check_length(restored, into.len())
+        // The encoder's copy of the dictionary serves both directions, so the CPU caches only one.
+        let (window, start) = self
+            .encoder
+            .window_with_room(into.len() + decoder::SPARE_BYTES);
+        let output = start..start + into.len();
+        decoder::decode(compressed, window, output.clone())
+            .ok_or_else(|| SeamError::damaged("not an LZ4 block of the expected length"))?;
+        into.copy_from_slice(&window[output]);
+        Ok(())
     }
 
     fn start_training(&mut self, samples: Samples) {
