@@ -296,17 +296,19 @@ fn settings_without_effect_are_reported() {
 #[test]
 fn set_refuses_values_that_need_a_missing_feature() {
     let mut config = Config::default();
-    for (name, on, off) in [
-        ("tls-dh-params-file", "dh.pem", ""),
-        ("rdb-del-sync-files", "yes", "no"),
-        ("rdma-port", "6380", "0"),
-        ("client-default-resp", "3", "2"),
-        ("locale-collate", "de_DE.UTF-8", ""),
+    for (name, on, off, reason) in [
+        ("tls-dh-params-file", "dh.pem", "", "elliptic-curve"),
+        ("rdb-del-sync-files", "yes", "no", "does not delete"),
+        ("rdma-port", "6380", "0", "does not support RDMA"),
+        ("client-default-resp", "3", "2", "HELLO 3"),
+        ("locale-collate", "de_DE.UTF-8", "", "compares bytes"),
     ] {
         let error = set(&mut config, name, on).unwrap_err().to_string();
-        let start =
-            format!("CONFIG SET failed (possibly related to argument '{name}') - Dovetail ");
-        assert!(error.starts_with(&start), "{error}");
+        let start = format!("CONFIG SET failed (possibly related to argument '{name}') - ");
+        assert!(
+            error.starts_with(&start) && error.contains(reason),
+            "{error}"
+        );
         assert!(set(&mut config, name, off).unwrap().is_empty());
     }
     let pairs: [(&[u8], &[u8]); 2] = [(b"timeout", b"5"), (b"rdb-del-sync-files", b"yes")];
