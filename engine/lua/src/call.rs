@@ -8,6 +8,8 @@ use std::borrow::Cow;
 
 /// An output of a library function up to this many bytes needs no check.
 const SHORT_OUTPUT_BYTES: usize = 64 << 10;
+/// The factor by which the buffer of a longer output grows.
+const OUTPUT_GROWTH: usize = 4;
 
 /// A Rust function that scripts can call.
 pub(super) type Native<'a> = sys::Native<Api<'a>>;
@@ -137,13 +139,27 @@ impl<'a> Lua<'a> {
         Ok(())
     }
 
-    /// Returns an error if `out` is too long. Without this limit, encoding a table that contains itself would never
-    /// end.
+    /// Returns an error if `out` is too long, and otherwise makes room for it to grow. Without this limit, encoding a
+    /// table that contains itself would never end.
     #[inline]
-    pub(super) fn check_output(&self, out: &[u8]) -> Result<()> {
+    pub(super) fn check_output(&self, out: &mut Vec<u8>) -> Result<()> {
+        if out.len() <= SHORT_OUTPUT_BYTES {
+            return Ok(());
+        }
         // The output is then copied into a string of Lua.
-        if out.len() > SHORT_OUTPUT_BYTES && out.len() > self.heap().left() / 2 {
+        let (needed, left) = (2 * out.len(), self.heap().left());
+        if needed > left {
             return Err(raise::text(self, "not enough memory"));
+        }
+
+        // A buffer that doubles can leave twice its size behind in freed copies, which stay resident for a while. These
+        // sizes lead up to the limit in larger steps, and the unused part is never touched.
+        if out.capacity() < needed {
+            let mut capacity = left;
+            while capacity / OUTPUT_GROWTH >= needed {
+                capacity /= OUTPUT_GROWTH;
+            }
+            out.reserve_exact(capacity - out.len());
         }
         Ok(())
     }

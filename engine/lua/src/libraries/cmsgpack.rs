@@ -54,7 +54,7 @@ fn pack(lua: &mut Lua<'_>) -> Result<Return> {
     for value in lua.args() {
         writer.value(value, 0)?;
     }
-    lua.check_output(&writer.out)?;
+    lua.check_output(&mut writer.out)?;
     lua.result(Value::String(&writer.out))
 }
 
@@ -67,7 +67,7 @@ struct Writer<'a> {
 impl Writer<'_> {
     /// Appends `value`. Values that MessagePack cannot hold, and tables that are nested too deeply, become nil.
     fn value(&mut self, value: Value<'_>, depth: usize) -> Result<()> {
-        self.lua.check_output(&self.out)?;
+        self.lua.check_output(&mut self.out)?;
         self.steps.reach(self.out.len())?;
 
         match value {

@@ -175,7 +175,7 @@ fn pack(lua: &mut Lua<'_>) -> Result<Return> {
     };
 
     while let Some(item) = format.next()? {
-        lua.check_output(&out)?;
+        lua.check_output(&mut out)?;
         // Report the progress, so that a long output yields to the executor now and then.
         steps.reach(out.len())?;
         out.resize(out.len() + format.padding(item, out.len()), 0);
@@ -211,7 +211,7 @@ fn pack(lua: &mut Lua<'_>) -> Result<Return> {
         }
     }
 
-    lua.check_output(&out)?;
+    lua.check_output(&mut out)?;
     lua.result(Value::String(&out))
 }
 

@@ -57,7 +57,7 @@ impl Writer<'_> {
     /// Checks the size of the output, and yields to the executor now and then.
     #[inline]
     fn note_progress(&mut self) -> Result<()> {
-        self.lua.check_output(&self.out)?;
+        self.lua.check_output(&mut self.out)?;
         self.steps.reach(self.out.len())
     }
 

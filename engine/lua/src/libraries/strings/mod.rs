@@ -333,7 +333,7 @@ fn substitute_text(lua: &Lua<'_>) -> Result<Return> {
     }
 
     out.extend_from_slice(&text[copied..]);
-    lua.check_output(&out)?;
+    lua.check_output(&mut out)?;
     lua.push(Value::String(&out));
     lua.push(number(count));
     Ok(Return::Values(2))
