@@ -282,10 +282,11 @@ pub(crate) const SUITES: &[Suite] = &[
             (Program::LeakySanitizer, sanitized_memory!("memory_order::")),
         ],
     ),
+    // Scripts run on a stack of their own, which the sanitizer has to be told about.
     suite(
         "lua-asan",
         "is the unsafe code around Lua's C API sound under AddressSanitizer?",
-        one!(Sanitizer, "test --package dovetail-lua", sanitized!()),
+        one!(Sanitizer, "test --package dovetail-lua --features corosensei/sanitizer", sanitized!()),
     ),
     suite(
         "backends-asan",
