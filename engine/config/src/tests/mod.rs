@@ -301,7 +301,7 @@ fn set_refuses_values_that_need_a_missing_feature() {
         ("rdb-del-sync-files", "yes", "no", "does not delete"),
         ("rdma-port", "6380", "0", "does not support RDMA"),
         ("client-default-resp", "3", "2", "HELLO 3"),
-        ("locale-collate", "de_DE.UTF-8", "", "compares bytes"),
+        ("locale-collate", "de_DE.UTF-8", "", "byte by byte"),
     ] {
         let error = set(&mut config, name, on).unwrap_err().to_string();
         let start = format!("CONFIG SET failed (possibly related to argument '{name}') - ");
