@@ -255,11 +255,14 @@ pub(super) fn push_reply(lua: &Lua<'_>) -> Result<Return> {
         }));
     }
 
-    if bytes.len() >= pace::LONG_BYTES {
-        // Instructions on a long reply may be slow, so yield to the executor more often.
-        lua.link().hurry(lua);
-    }
+    let len = bytes.len();
     convert::push_reply(lua, bytes)?;
+    drop(reply);
+
+    if len >= pace::LONG_BYTES {
+        // Instructions on a long reply may be slow, so yield to the executor more often.
+        lua.link().expect_slow_instructions(lua, len)?;
+    }
     Ok(Return::Values(1))
 }
 

@@ -61,9 +61,13 @@ impl<'a> EngineLink<'a> {
         bytes.saturating_mul(HEAP_FACTOR).min(MEMORY_BYTES_MAX)
     }
 
+    pub(super) fn is_near_limit(&self, lua: &Lua<'_>) -> bool {
+        lua.heap().used() > self.share() / HEAP_FACTOR
+    }
+
     /// Collects garbage if the VM is near its limit. Lua would wait until memory use has doubled.
     pub(super) fn collect_if_near_limit(&self, lua: &Lua<'_>) {
-        if lua.heap().used() > self.share() / HEAP_FACTOR {
+        if self.is_near_limit(lua) {
             lua.collect_garbage();
             self.live_bytes.set(lua.heap().used());
         }
@@ -153,6 +157,14 @@ impl<'a> EngineLink<'a> {
             // an old value.
             self.tick_every(lua, pace::INSTRUCTIONS_MAX.min(every * 2));
         }
+        Ok(())
+    }
+
+    /// Like [`Self::hurry`], for a function that a script can call in a loop. Each call restarts the count of
+    /// instructions, so the `steps` of the call have to cause the tick instead.
+    pub(super) fn expect_slow_instructions(&self, lua: &Lua<'_>, steps: usize) -> Result<()> {
+        self.charge(lua, steps)?;
+        self.hurry(lua);
         Ok(())
     }
 

@@ -126,6 +126,7 @@ fn add_guards(lua: &mut Lua<'_>) -> Result<Return> {
         lua.table(4)?,
         &[
             ("insert", insert),
+            ("remove", remove),
             ("foreach", visit_table),
             ("foreachi", visit_table),
             ("sort", visit_table),
@@ -194,12 +195,30 @@ fn insert(lua: &mut Lua<'_>) -> Result<Return> {
     if lua.arg_count() <= 2 {
         return Ok(Return::Builtin);
     }
-    let len = lua.table(0)?.border();
+    let len = list_len(lua)?;
     let position = lua.arg_as_number(1).unwrap_or(0.0);
     if !INSERT_POSITIONS.contains(&position) {
         return Err(lua.bad(2, "position out of bounds"));
     }
     lua.builtin(len + truncated_to_i32(position.min(0.0)).unsigned_abs() as usize)
+}
+
+/// `table.remove`, which moves all elements after the position.
+fn remove(lua: &mut Lua<'_>) -> Result<Return> {
+    match lua.given(1) {
+        Some(_) => lua.builtin(list_len(lua)?),
+        None => Ok(Return::Builtin),
+    }
+}
+
+/// The length of the first argument, for a function that visits each index. A few scattered keys can give a table a length
+/// of billions, so a length that could not fit in the heap is an error.
+fn list_len(lua: &Lua<'_>) -> Result<usize> {
+    let len = lua.table(0)?.border();
+    if len > lua.heap().used() {
+        return Err(lua.bad(1, "table is too sparse"));
+    }
+    Ok(len)
 }
 
 /// `getmetatable`. As in Redis, `_G` has a read-only metatable, and the libraries have none.
@@ -314,7 +333,7 @@ fn new_coroutine(lua: &mut Lua<'_>) -> Result<Return> {
 
 /// `table.foreach`, `table.foreachi` and `table.sort`. They can call each other without running one instruction.
 fn visit_table(lua: &mut Lua<'_>) -> Result<Return> {
-    let len = lua.table(0)?.border();
+    let len = list_len(lua)?;
     lua.builtin(pace::CALL_STEPS + len)
 }
 

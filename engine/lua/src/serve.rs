@@ -95,10 +95,7 @@ impl Runner<'_, '_> {
                     Yield::Ready
                 }
                 Resume::Collect => {
-                    if self.environment == Environment::Scripts {
-                        // The arguments of the last script are still in its global variables.
-                        self.set_keys_and_argv(0..0, 0..0)?;
-                    }
+                    self.drop_arguments()?;
                     lua.link().collect_all(lua);
                     Yield::Ready
                 }
@@ -147,7 +144,15 @@ impl Runner<'_, '_> {
                 2
             }
         };
-        Ok(self.call(args, |result| self.store_reply(result, protocol)))
+        self.call(args, |result| self.store_reply(result, protocol))
+    }
+
+    /// Empties the global variables KEYS and ARGV, which keep alive whatever the last script has put into them.
+    fn drop_arguments(&self) -> Result<()> {
+        match self.environment {
+            Environment::Scripts => self.set_keys_and_argv(0..0, 0..0),
+            Environment::Functions => Ok(()),
+        }
     }
 
     fn set_keys_and_argv(&self, keys: Range<usize>, args: Range<usize>) -> Result<()> {
@@ -181,14 +186,18 @@ impl Runner<'_, '_> {
 
         api.loading.set(Some(first_id));
         sandbox::show_globals(lua, Stored::GlobalsWhileLoading)?;
-        let outcome = self.call(0, |_| ScriptOutcome::Replied);
+        let outcome = self.call(0, |_| ScriptOutcome::Replied)?;
         sandbox::show_globals(lua, Stored::Globals)?;
         api.loading.set(None);
         Ok(outcome)
     }
 
     /// Pops a function and its `args` arguments, and calls it under the limits of a script. `on_result` gets its result.
-    fn call(&self, args: u8, on_result: impl FnOnce(Value<'_>) -> ScriptOutcome) -> ScriptOutcome {
+    fn call(
+        &self,
+        args: u8,
+        on_result: impl FnOnce(Value<'_>) -> ScriptOutcome,
+    ) -> Result<ScriptOutcome> {
         let lua = self.lua;
         let link = lua.link();
         // Compiled scripts or a lower budget may have brought the limit near.
@@ -206,8 +215,12 @@ impl Runner<'_, '_> {
             }
         });
 
-        link.collect_if_near_limit(lua);
-        outcome
+        if link.is_near_limit(lua) {
+            // All that survives this collection raises the limit of the next script.
+            self.drop_arguments()?;
+            link.collect_if_near_limit(lua);
+        }
+        Ok(outcome)
     }
 
     /// Converts the `result` of a script to its reply, in the shared buffers.

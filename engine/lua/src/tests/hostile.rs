@@ -144,6 +144,7 @@ fn work_inside_the_functions_of_lua_causes_ticks() {
          end \
          table.foreach(tree, table.foreach)",
         "for _ = 1, 1000 do collectgarbage() end",
+        "local next_match = ('a'):rep(3e4):gmatch('aaaaaaaaa%d') for _ = 1, 20 do next_match() end",
     ] {
         assert_eq!(begin(&mut Scripts::new(1), work), Yield::Tick, "{work}");
     }
@@ -157,5 +158,43 @@ fn errors_of_callbacks_have_no_position_in_the_prelude() {
     ] {
         let source = format!("local function fail() error('e', 2) end return (select(2, {call}))");
         assert_eq!(result_of(&source), "$1\r\ne\r\n", "{call}");
+    }
+}
+
+#[test]
+fn a_loop_over_long_replies_causes_ticks() {
+    let mut scripts = Scripts::new(1);
+    let mut step = begin(&mut scripts, "for _ = 1, 100 do redis.call('GET') end");
+    let vm = scripts.vm.as_mut().unwrap();
+    let reply = format!("$200000\r\n{}\r\n", "x".repeat(200_000));
+    let buffer = &vm.buffers().reply;
+    buffer
+        .borrow_mut()
+        .tail()
+        .extend_from_slice(reply.as_bytes());
+    while step == Yield::Call {
+        step = vm.resume(Resume::Reply).unwrap();
+    }
+    assert_eq!(step, Yield::Tick);
+}
+
+#[test]
+fn values_left_in_argv_do_not_raise_the_limit_of_the_next_script() {
+    let source = "local args, text = ARGV, ('x'):rep(5e4) \
+                  pcall(function() for index = 1, 1000 do args[index] = text .. index end end) \
+                  return gcinfo() < 6000";
+    let mut scripts = with_small_budget();
+    for _ in 0..3 {
+        assert_eq!(run_script(&mut scripts, source), ":1\r\n");
+    }
+}
+
+#[test]
+fn a_table_cannot_claim_more_elements_than_the_heap_has_bytes() {
+    let keys = Vec::from_iter((0..20).map(|power| format!("[{}] = 1", 5 << power)));
+    let list = format!("{{ 1, 1, 1, 1, {} }}", keys.join(", "));
+    for call in ["remove(list, 1)", "insert(list, 1, 1)", "sort(list)"] {
+        let found = result_of(&format!("local list = {list} table.{call}"));
+        assert!(found.contains("table is too sparse"), "{call}: {found}");
     }
 }

@@ -219,11 +219,18 @@ fn first_match(lua: &mut Lua<'_>) -> Result<Return> {
 
 /// `string.gmatch`.
 fn all_matches(lua: &mut Lua<'_>) -> Result<Return> {
-    if let Some(steps) = steps_of_builtin(lua) {
-        return lua.builtin(steps);
+    match steps_of_builtin(lua) {
+        Some(steps @ ..=QUICK_STEPS) => lua.builtin(steps),
+        Some(steps) => {
+            // Each call of the iterator can take all these steps.
+            lua.link().expect_slow_instructions(lua, steps)?;
+            Ok(Return::Builtin)
+        }
+        None => {
+            Stored::LongGmatch.push(lua);
+            Ok(Return::Forward)
+        }
     }
-    Stored::LongGmatch.push(lua);
-    Ok(Return::Forward)
 }
 
 /// `next_match(text, pattern, from, may_anchor)`: finds the next match at offset `from` or later, for `gmatch`, and for `gsub` with a function or a table. Returns
