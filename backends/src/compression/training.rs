@@ -17,7 +17,7 @@ impl Training {
     pub fn start(&mut self, samples: Samples, train: fn(&Samples) -> Vec<u8>) {
         let (sender, result) = channel();
         self.result = Some(result);
-        // Nobody receives the dictionary if the compressor was dropped meanwhile.
+        // The send fails if the compressor was dropped meanwhile, and then the dictionary is no longer needed.
         let work = move || drop(sender.send(train(&samples)));
         // If the thread cannot start, the sender is dropped, and `poll` reports a failed training.
         drop(spawn_background("dictionary", Box::new(work)));

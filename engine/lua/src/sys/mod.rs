@@ -388,7 +388,7 @@ impl<C: Context> Lua<C> {
     }
 }
 
-/// What is left to do for a native function once Lua may raise errors again.
+/// How [`enter`] ends a native function. These steps can raise Lua errors, so they run after its Rust code has returned.
 #[derive(Clone, Copy)]
 enum Exit {
     Values(c_int),
