@@ -56,6 +56,7 @@ impl Facility {
                 "busy-poll-us",
                 "io-threads",
                 "replicaof",
+                "quorum-members",
             ],
             Self::Persistence => &["save", "appendonly"],
             Self::ColdStore => &["tiered-store"],

@@ -22,6 +22,7 @@ mod facility;
 mod get_set;
 mod lists;
 mod load;
+mod members;
 mod memory_limit;
 mod modules;
 mod number;
@@ -72,6 +73,7 @@ pub use lists::{
     OutputLimits, Percentiles, ReplicaOf, SavePoint, SavePoints, ShutdownOptions, SlotStats,
 };
 pub use load::{ConfigSource, LoadError, fatal_headline};
+pub use members::{MemberAddress, MemberList};
 pub use memory_limit::MemoryLimit;
 pub use number::{memory_text, parse_memory};
 pub use rewrite::rewrite_users;

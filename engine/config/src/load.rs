@@ -234,6 +234,7 @@ impl Config {
         if !already_set.contains(&"snapshot-method") {
             self.persistence.snapshot_method = self.default_snapshot_method();
         }
+        self.apply_member_defaults(|name| already_set.contains(&name));
 
         // CONFIG REWRITE needs to know which values come from included files.
         self.included.clear();
@@ -272,7 +273,11 @@ impl Config {
                        remove the lines, or aclfile";
             return Some(("aclfile", why));
         }
-        None
+        if self.has_members() && self.replication.replicaof.0.is_some() {
+            let why = "replicaof is not allowed with quorum-members, because the members elect their primary";
+            return Some(("replicaof", why));
+        }
+        self.member_conflict()
     }
 }
 

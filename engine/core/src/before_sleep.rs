@@ -20,7 +20,7 @@ use crate::persistence::{
     begin_due_save, check_save, flush_aof, next_aof_flush, run_scheduled_aof_switch,
     write_snapshot_slice,
 };
-use crate::replication::{ensure_aof_mark, execute_received, write_marker};
+use crate::replication::{ensure_aof_mark, execute_received, next_election_step, write_marker};
 use crate::scripting::{next_relay, relay_to_children, run_script_slice};
 use crate::shutdown::{
     begin_deferred_shutdown, begin_last_save, continue_shutdown, finish_shutdown,
@@ -418,7 +418,7 @@ impl Engine {
     fn next_replication(&self) -> Micros {
         let server = &self.server;
         match server.scripts.busy {
-            Some(_) => NEVER,
+            Some(_) => next_election_step(server),
             None => self.replicator.due(server).min(next_shutdown_step(server)),
         }
     }

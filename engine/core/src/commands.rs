@@ -34,6 +34,9 @@ pub static SERVER_FAMILIES: &[&[ServerSpec]] = &[
 
 pub use crate::admin::info::sections;
 
+/// The commands that a server has in addition if it starts with `quorum-members`.
+pub const DISCOVERY: &[ServerSpec] = crate::replication::DISCOVERY_COMMANDS;
+
 /// ACL.
 pub const ACL: &[ServerSpec] = crate::acl::commands::SPECS;
 /// CLIENT.

@@ -7,7 +7,7 @@ use crate::client::{
 use crate::cluster::is_for_bus;
 use crate::outbound::{ConnectionEvent, Purpose, outbound_event};
 use crate::process::use_poller;
-use crate::replication::forget_replica;
+use crate::replication::{forget_replica, on_member_event};
 use crate::shutdown::handle_signals;
 use dovetail_base::{ConnId, ListenerPurpose};
 use dovetail_seam::machine::{Action, ConnectTicket, Machine as _};
@@ -162,6 +162,7 @@ impl Engine {
             Purpose::Primary => self
                 .replicator
                 .on_event(server, &mut self.loader, ticket, event),
+            Purpose::Member => on_member_event(server, ticket, event),
             Purpose::Fanout => self.fanouts.on_event(server, ticket, &event),
             Purpose::SlotMigration => self.node.on_event(server, ticket, event),
         }

@@ -1,11 +1,12 @@
 //! Histories of concurrent clients under random faults, which `dovetail-history` must find linearizable.
 //!
 //! Shape: a seed chooses the `Options` of the servers, and then the faults of a `Run`. A `Setting` says who nominates the
-//! primaries: an adversary, Sentinel or the cluster bus.
+//! primaries: an adversary, the members, Sentinel or the cluster bus.
 
 mod adversary;
 mod client;
 mod cluster;
+mod election;
 mod expiry;
 mod faults;
 mod moves;
@@ -53,6 +54,11 @@ fn is_refused(seeds: u64, judge: Judge, change: impl Fn(&mut Options)) -> bool {
 #[test]
 fn histories_are_linearizable_whichever_server_is_nominated() {
     hold(12, 350, adversary::judge);
+}
+
+#[test]
+fn histories_are_linearizable_when_the_members_elect() {
+    hold(6, 350, election::judge);
 }
 
 #[test]

@@ -6,12 +6,13 @@ use crate::backend::{BackendName, Selector};
 use crate::choice::{DisklessLoad, PropagationError, choice};
 use crate::directive::group;
 use crate::lists::ReplicaOf;
+use crate::members::MemberList;
 use crate::setting::{Kind, OrAuto, Secret, Text};
 
 const REPLICAS_CONTINUE: &str = "A Dovetail replica that cannot write to disk always logs the error and keeps \
     running. Remove this setting, and monitor rdb_last_bgsave_status and aof_last_write_status in INFO.";
 
-fn check_log_name(name: &[u8]) -> Result<(), ConfigError> {
+fn check_name(name: &[u8]) -> Result<(), ConfigError> {
     let fits = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     let is_valid = (1..=64).contains(&name.len()) && name.iter().all(fits);
     ConfigError::unless(is_valid, "must be 1 to 64 letters, digits, - and _")
@@ -96,7 +97,7 @@ group! {
         repl_backlog_ttl_secs: u64 = 3600,
         "repl-backlog-ttl", LONG, Mutable, Live;
 
-        /// Priority for promotion by Sentinel. The replica with the lowest number is promoted first, but a
+        /// Priority for promotion by Sentinel or the `quorum-members`. The replica with the lowest number is promoted first, but a
         /// replica with 0 is never promoted.
         replica_priority: u32 = 100,
         "replica-priority" | "slave-priority", COUNT, Mutable, Live;
@@ -156,6 +157,23 @@ group! {
         replication_copies: u32 = 3,
         "replication-copies", int(1, 1000), Mutable, Live;
 
+        /// The servers that elect a primary among themselves, without Sentinel. Give all of them the same
+        /// list. It changes these defaults: `replication-mode quorum`, `replication-copies` to the length of
+        /// the list, `appendonly yes`, `appendfsync always` and `repl-diskless-sync-delay 0`. See
+        /// docs/operations/failover.md.
+        quorum_members: MemberList = MemberList::default(),
+        "quorum-members", Kind::List { shape: "host:port of each member" }, Mutable, Live;
+
+        /// The name under which clients ask the `quorum-members` for their primary with SENTINEL commands.
+        quorum_name: Text = Text::from("mymaster"),
+        "quorum-name", Kind::Checked { shape: "letters, digits, - and _", check: check_name }, Mutable, Live;
+
+        /// In an election, a member counts as down when it has not answered for this many milliseconds. A
+        /// primary that is silent for longer is replaced, so the value must exceed your slowest command and
+        /// three network round trips. A process that has exited is noticed at once.
+        quorum_election_timeout_ms: u32 = 500,
+        "quorum-election-timeout-ms", int(50, 3_600_000), Mutable, Live;
+
         /// Length of the primary's read lease in milliseconds, in the replication modes quorum and all; 0
         /// turns leases off. After a majority confirms the primary, it serves reads for this long without
         /// asking again. A failover takes at least as long as the lease. Leases are safe only if the servers'
@@ -207,7 +225,7 @@ group! {
 
         /// Name of this dataset in the replication log. Each primary needs its own.
         replication_log_name: Text = Text::from("dovetail"),
-        "replication-log-name", Kind::Checked { shape: "letters, digits, - and _", check: check_log_name },
+        "replication-log-name", Kind::Checked { shape: "letters, digits, - and _", check: check_name },
         StartOnly, Live;
 
         /// A replication link that receives all changes, in addition to the replicas and `replication-log`.

@@ -60,6 +60,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("writes-refused", writes_refused),
     ("not-linearizable", not_linearizable),
     ("slots-undecided", slots_undecided),
+    ("members-down", members_down),
     ("members-chained", members_chained),
     ("replica-stopped", replica_stopped),
     ("tiered-replica-stopped", tiering::replica_stopped),
@@ -265,6 +266,20 @@ fn slots_undecided(view: &CheckInput<'_, '_>) -> Option<String> {
         "No shard serves {} slots, the first of which is {first}: the shard of node {node} has not said whether it has taken them",
         slots.len()
     ))
+}
+
+fn members_down(view: &CheckInput<'_, '_>) -> Option<String> {
+    let members = view
+        .ctx
+        .server
+        .replication
+        .absent_members(view.ctx.now.monotonic);
+    (!members.is_empty()).then(|| {
+        format!(
+            "These members cannot help to elect a primary: {}",
+            members.join(", ")
+        )
+    })
 }
 
 fn members_chained(view: &CheckInput<'_, '_>) -> Option<String> {

@@ -26,6 +26,8 @@ pub(crate) enum Purpose {
     Migration,
     /// Replication from this server's primary.
     Primary,
+    /// Heartbeats to a member of this shard, for its election.
+    Member,
     /// A slot migration. The connection leads to the target, or to the owner that this node asks for its slots.
     SlotMigration,
     /// The requests of handlers to another node.
@@ -189,7 +191,12 @@ pub(crate) fn write_login(out: &mut Vec<u8>, login: &[impl AsRef<[u8]>]) -> bool
 pub(crate) fn server_login(config: &Config) -> Vec<Vec<u8>> {
     let settings = &config.replication;
     let user = settings.masteruser.as_bytes();
-    let password = settings.masterauth.expose();
+    let mut password = settings.masterauth.expose();
+    // The members of a shard have the same clients, so they have the same password.
+    if password.is_empty() && user.is_empty() && config.has_members() {
+        password = config.security.requirepass.expose();
+    }
+
     let words = [user, password].map(<[u8]>::to_vec);
     if password.is_empty() {
         Vec::new()

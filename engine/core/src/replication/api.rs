@@ -3,7 +3,7 @@
 use super::backlog::Backlog;
 use super::history::{History, ReplicationId};
 use super::primary_state::Primary;
-use super::quorum::check_changes;
+use super::quorum::{check_changes, check_member_changes};
 use super::replicas::Replicas;
 use super::restart_check::RestartCheck;
 use super::roles::start_streaming;
@@ -212,6 +212,7 @@ impl Replication {
 
 /// Applies CONFIG SET.
 pub(crate) fn apply_config(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result<(), SetError> {
+    check_member_changes(ctx, changes)?;
     let replication = &mut *ctx.server.replication;
     let was_linearizable = replication.is_linearizable();
     replication.apply(ctx.config);

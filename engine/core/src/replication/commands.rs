@@ -91,6 +91,11 @@ fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.server.cluster.is_some() {
         return refuse("ERR REPLICAOF not allowed in cluster mode.");
     }
+    if ctx.config.has_members() {
+        return refuse(
+            "ERR REPLICAOF not allowed with quorum-members. Use FAILOVER to move the primary.",
+        );
+    }
 
     let host = args.get(1);
     let port = args.get(2);
@@ -221,6 +226,9 @@ fn replconf(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         if is(option, "getack") {
             // Ignore GETACK here: only a primary sends it, and the primary's commands do not reach this handler.
             return Ok(());
+        }
+        if is(option, "heartbeat") {
+            return quorum::on_heartbeat(ctx, value);
         }
         if is(option, "quorum") && ctx.server.replication.is_linearizable() {
             return take_report(ctx, &argv);
@@ -390,6 +398,9 @@ fn accept_failover(ctx: &mut ServerCtx<'_>, id: Option<ReplicationId>) -> Outcom
     let line = format!("MASTER MODE enabled (failover request from '{client}')");
     ctx.host.log(log_event::ROLE_CHANGED, &line);
     roles::become_primary(ctx);
+    ctx.server
+        .replication
+        .claim_election(ctx.now.monotonic, ctx.config);
     debug_assert!(
         !ctx.server.replication.is_replica(),
         "two servers would replicate from each other"

@@ -121,7 +121,21 @@ pub(super) fn failover(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.ok();
         return Ok(());
     }
+    begin_failover(ctx, request)
+}
 
+/// Like `FAILOVER TIMEOUT timeout`.
+pub(super) fn fail_over_to_any(ctx: &mut ServerCtx<'_>, timeout: Micros) -> Outcome {
+    let request = FailoverRequest {
+        timeout: Some(timeout),
+        ..FailoverRequest::default()
+    };
+    begin_failover(ctx, request)
+}
+
+/// Pauses writes so that the target can catch up, and replies OK.
+fn begin_failover(ctx: &mut ServerCtx<'_>, request: FailoverRequest) -> Outcome {
+    let state = ctx.server.replication.failover();
     if let Some(text) = refusal(ctx, &request, state) {
         return refuse(text);
     }
@@ -177,10 +191,21 @@ fn refusal(
         Some("ERR FAILOVER with force option requires both a timeout and target HOST and IP.")
     } else if target.is_none() {
         Some("ERR FAILOVER target HOST and PORT is not a replica.")
+    } else if request.target.is_some() && target.is_some_and(|row| !may_take_over(replication, row))
+    {
+        Some("ERR FAILOVER target is not in quorum-members.")
     } else if request.target.is_some() && target.is_some_and(|row| row.stage != Stage::Online) {
         Some("ERR FAILOVER target replica is not online.")
     } else {
         None
+    }
+}
+
+/// Whether the replica may become the primary. If the shard has an election, only its members may.
+fn may_take_over(replication: &Replication, row: &Replica) -> bool {
+    match row.ballot {
+        Some(ballot) => replication.is_eligible(ballot.id()),
+        None => !replication.has_election(),
     }
 }
 
@@ -243,6 +268,7 @@ fn synced_failover_target(replication: &Replication, clients: &Clients) -> Optio
     let offset = replication.final_offset?;
     let has_all = |row: &&Replica| row.is_follower() && row.acked_offset >= offset;
     let rows = replication.replicas.servers().filter(has_all);
+    let rows = rows.filter(|row| may_take_over(replication, row));
     let mut rows = rows.filter_map(|row| Some((replica_address(row, clients)?, row.port)));
     rows.find(|row| {
         pending_failover

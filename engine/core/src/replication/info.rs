@@ -35,7 +35,7 @@ pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
         out.put("replication_copies", config.replication_copies);
         out.put("replication_min_acks", replication.min_acks());
     }
-    super::quorum::info(replication, out);
+    super::quorum::info(replication, view.ctx.now.monotonic, out);
 }
 
 /// Writes the replication IDs and their offsets, and what is known of the origin of the data.

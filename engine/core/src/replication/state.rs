@@ -16,7 +16,7 @@ use super::failover::{FailoverPhase, PendingFailover, Promotion};
 use super::history::{History, ReplicationId};
 use super::overruns::Overruns;
 use super::primary_state::{Primary, PrimaryConn};
-use super::quorum::Quorum;
+use super::quorum::{Election, Quorum};
 use super::received_stream::Stream;
 use super::replicas::{FileTransfer, Replica, Replicas, Stage};
 use super::restart_check::RestartCheck;
@@ -120,6 +120,8 @@ pub(crate) struct Replication {
     pub(super) needs_majority: bool,
     /// The state for that. It follows `needs_majority` at the end of an iteration, once the dataset is loaded.
     pub(super) quorum: Option<Box<Quorum>>,
+    /// Set if the shard elects its own primary.
+    pub(super) election: Option<Box<Election>>,
     /// Set after the process was suspended, until a replica or Sentinel confirms that this is still the
     /// primary.
     pub(super) stalled: Option<Stall>,
@@ -210,6 +212,7 @@ impl Replication {
             final_offset: None,
             needs_majority: false,
             quorum: None,
+            election: None,
             stalled: None,
             restart_check: None,
             is_complete: false,

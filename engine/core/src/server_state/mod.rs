@@ -382,8 +382,12 @@ impl ServerState {
 /// All commands, with the names that the configuration gives them.
 fn command_table(options: &EngineOptions) -> Result<CommandTable, RenameError> {
     let config = &options.config;
-    let mut commands =
-        CommandTable::new(options.server_families, options.families, options.modules);
+    let mut server_families = options.server_families.to_vec();
+    if config.has_members() {
+        server_families.push(crate::commands::DISCOVERY);
+    }
+
+    let mut commands = CommandTable::new(&server_families, options.families, options.modules);
     for rename in &config.security.rename_command.0 {
         commands.rename(&rename.from, &rename.to)?;
     }

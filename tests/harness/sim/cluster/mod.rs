@@ -143,11 +143,7 @@ impl Cluster {
     /// # Panics
     /// When there are 65,535 already.
     pub fn add(&mut self, name: &str, program: Box<dyn Program>) -> NodeId {
-        let number = u16::try_from(self.nodes.len() + 1).expect("a cluster is small");
-        let [high, low] = number.to_be_bytes();
-        let net = self
-            .net
-            .machine(IpAddr::V4(Ipv4Addr::new(10, 0, high, low)));
+        let net = self.net.machine(ip_of(self.nodes.len()));
         for other in &self.nodes {
             net.set_delay(other.net(), DELAY_US);
             other.net().set_delay(&net, DELAY_US);
@@ -157,6 +153,11 @@ impl Cluster {
         let node = NodeId(self.nodes.len() - 1);
         self.start(node);
         node
+    }
+
+    /// The IP addresses that the next `count` machines will get.
+    pub fn next_addresses(&self, count: usize) -> impl Iterator<Item = IpAddr> + use<> {
+        (self.nodes.len()..).take(count).map(ip_of)
     }
 
     /// Checks all data of each program after so many of its turns, because there are many programs.
@@ -455,4 +456,11 @@ impl Cluster {
             }
         }
     }
+}
+
+/// The IP address of the machine with this index.
+fn ip_of(index: usize) -> IpAddr {
+    let number = u16::try_from(index + 1).expect("a cluster is small");
+    let [high, low] = number.to_be_bytes();
+    IpAddr::V4(Ipv4Addr::new(10, 0, high, low))
 }

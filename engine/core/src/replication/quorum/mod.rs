@@ -3,9 +3,11 @@
 //! Shape: `dovetail_quorum` has the rules. A server that was made a primary is a nominee until a majority confirms it
 //! (`nominee`). Then it writes markers, and lets its replies wait for rounds of acknowledgements (`term`). A replica votes in
 //! its handshake, and acknowledges rounds (`follower`). `file` keeps the promise, and `synced` how far the AOF must reach.
+//! With `quorum-members`, the servers choose the nominee themselves (`election`).
 //! Invariants: 1. no reply shows data unless a round or a lease of the present epoch covers it; 2. no report and no
 //! acknowledgement is sent while the file lacks something that it depends on.
 
+mod election;
 mod file;
 mod follower;
 mod nominee;
@@ -14,6 +16,10 @@ mod status;
 mod synced;
 mod term;
 
+pub(crate) use election::{
+    DISCOVERY_COMMANDS, Election, due as next_election_step, on_member_event,
+};
+pub(super) use election::{check_member_changes, on_heartbeat};
 pub(crate) use follower::read_marker;
 pub(super) use follower::{
     SyncPermission, acknowledged_offset, advance_vote, continue_vote, leave_for_other_mode,
@@ -271,6 +277,7 @@ fn close(server: &mut ServerState) {
     }
     file::save(server);
     server.replication.quorum = None;
+    election::tick(server);
 }
 
 /// Leaves the shard, because the data are about to be discarded. This server can then join another shard, or found one.
@@ -323,6 +330,7 @@ pub(super) fn tick(server: &mut ServerState) {
 /// step as a primary or a nominee.
 fn advance(server: &mut ServerState) {
     synced::record(server);
+    election::tick(server);
     if server.scripts.busy.is_some() {
         term::count_acknowledgements(server);
         return;

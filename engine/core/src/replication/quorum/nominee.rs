@@ -39,6 +39,11 @@ pub(crate) struct Ballot {
 }
 
 impl Ballot {
+    /// The sender.
+    pub(crate) const fn id(&self) -> ServerId {
+        self.report.id
+    }
+
     /// Whether the sender is a nominee, which wants to copy the data of this server.
     pub(crate) fn is_of_nominee(&self) -> bool {
         self.report.role == Role::Nominee
@@ -130,11 +135,20 @@ pub(super) fn campaign(server: &mut ServerState) {
     let Stage::Nominated(campaign) = &quorum.stage else {
         return;
     };
+    if !server.replication.may_campaign() {
+        return;
+    }
 
     let voter = &quorum.voter;
     let rows = waiting_replicas(server).into_iter();
     let rows = rows.filter(|(_, ballot)| ballot.received_at >= campaign.since);
     let mut reports: Vec<_> = rows.map(|(_, ballot)| ballot.report).collect();
+    // Only the servers that take part in the election may be founders.
+    reports.retain(|report| {
+        report.data.is_some()
+            || voter.marker().is_some()
+            || server.replication.is_eligible(report.id)
+    });
     // During the pause after a failed copy, ignore the replicas that are ahead.
     if now < campaign.next_copy && voter.marker().is_some() {
         reports.retain(|report| report.position() <= voter.position());
@@ -236,10 +250,12 @@ fn begin_copying(server: &mut ServerState, id: ServerId) {
         return;
     };
 
-    // Behind NAT, only the address that the node has announced on the bus leads to it.
+    // Behind NAT, only the address that the node has announced on the bus, or the one in `quorum-members`, leads to it.
     let announced = ballot.node.and_then(|node| address_of_node(server, node));
-    let (host, port) = match announced.map(|target| target.peer) {
-        Some(Endpoint::Ip(address)) => (address.ip().to_string(), address.port()),
+    let listed = server.replication.member_address(id);
+    let (host, port) = match (announced.map(|target| target.peer), listed) {
+        (None, Some(member)) => (member.host.clone(), member.port),
+        (Some(Endpoint::Ip(address)), _) => (address.ip().to_string(), address.port()),
         _ => {
             let host = roles::replica_address(row, &server.clients);
             (host.unwrap_or_default(), row.port)
@@ -302,6 +318,15 @@ pub(super) fn due(server: &ServerState) -> Micros {
 }
 
 impl super::Replication {
+    /// Counts the time of this nominee's campaign from `now`, because it has only just been elected.
+    pub(super) fn restart_campaign(&mut self, now: Micros) {
+        if let Some(quorum) = self.quorum.as_deref_mut()
+            && let Stage::Nominated(campaign) = &mut quorum.stage
+        {
+            *campaign = Campaign::new(now);
+        }
+    }
+
     /// The node of the cluster from which this nominee copies.
     pub(in crate::replication) fn copied_node(&self) -> Option<NodeId> {
         match self.quorum.as_ref()?.stage {

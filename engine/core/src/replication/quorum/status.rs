@@ -9,7 +9,7 @@ use dovetail_base::Micros;
 use dovetail_config::Config;
 
 /// Adds the fields of the quorum to the `replication` section of INFO.
-pub(crate) fn info(replication: &Replication, out: &mut InfoFields) {
+pub(crate) fn info(replication: &Replication, now: Micros, out: &mut InfoFields) {
     let Some(quorum) = replication.quorum.as_deref() else {
         return;
     };
@@ -32,6 +32,7 @@ pub(crate) fn info(replication: &Replication, out: &mut InfoFields) {
         out.put("quorum_position", marker.position);
         out.put("quorum_members", &marker.members);
     }
+    super::election::info(replication, now, out);
 }
 
 /// Whether the shard could count on this server if another one failed now: it is a member, has forgotten nothing, and leads or
@@ -80,6 +81,9 @@ pub(crate) fn why_unconfirmed(replication: &Replication, config: &Config) -> Opt
 
     Some(match &quorum.stage {
         Stage::Following(_) => return None,
+        Stage::Nominated(_) if !replication.may_campaign() => {
+            "the members have not elected it".to_owned()
+        }
         Stage::Leading(term) if !term.is_overdue() => return None,
         Stage::Leading(_) => "too few replicas acknowledge within repl-ack-timeout-ms".to_owned(),
         Stage::Copying(_) => "it copies the data of a replica that is ahead".to_owned(),

@@ -431,6 +431,11 @@ fn check_members(server: &mut ServerState) {
     let now = server.now.monotonic;
     let replication = &mut server.replication;
     let stream_end = replication.backlog.end();
+    let ids = replication
+        .replicas
+        .iter()
+        .filter_map(|row| Some(row.ballot?.id()));
+    let outsiders: Vec<_> = ids.filter(|id| !replication.is_eligible(*id)).collect();
     let Some(quorum) = replication.quorum.as_deref_mut() else {
         return;
     };
@@ -459,7 +464,8 @@ fn check_members(server: &mut ServerState) {
         };
         let is_alive = now.minus(row.last_heard) <= SILENCE_MAX;
         let has_caught_up = required_offset.is_some_and(|required| offset >= required);
-        if is_alive && (marker.members.contains(id) || has_caught_up) && !working.contains(&id) {
+        let may_join = has_caught_up && !outsiders.contains(&id);
+        if is_alive && (marker.members.contains(id) || may_join) && !working.contains(&id) {
             working.push(id);
         }
     }

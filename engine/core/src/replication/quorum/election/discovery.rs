@@ -1,0 +1,285 @@
+//! Sentinel's discovery commands, with which a client finds the primary by asking any member.
+//!
+//! Shape: a member describes the shard as a sentinel would, and lists the other members both as replicas and as sentinels.
+//! It names a primary only while it is connected to one that serves. Otherwise, clients go on to the next member.
+
+use super::{Election, Peer};
+use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, server_spec};
+use crate::pubsub::{Publication, Topic, deliver};
+use crate::replication::failover::fail_over_to_any;
+use crate::server_state::ServerState;
+use dovetail_base::Micros;
+use dovetail_command::rows::{ADMIN, CLIENTS_ONLY};
+use dovetail_command::{CmdError, Flags, Group, Outcome, docs, refuse};
+use dovetail_config::{Config, MemberAddress};
+use dovetail_quorum::{Fitness, Role};
+use dovetail_resp::{Args, Reply};
+
+/// How long SENTINEL FAILOVER pauses writes for a replica to catch up.
+const FAILOVER_TIMEOUT: Micros = Micros::from_secs(5);
+
+/// The commands that only a server with `quorum-members` has.
+pub(crate) const SPECS: &[ServerSpec] = &[row("sentinel", -2, |_, _| {
+    Err(CmdError::Arity("sentinel".into()))
+})
+.doc("", "Finds the primary of this shard.")
+.subcommands(SUBCOMMANDS)];
+
+const SUBCOMMANDS: &[ServerSpec] = &[
+    row("ckquorum", 3, check_quorum).doc(
+        "master-name",
+        "Checks that this member is connected to a majority.",
+    ),
+    row("failover", 3, failover).flags(ADMIN).doc(
+        "master-name",
+        "Moves the primary: away from this member, or else to it.",
+    ),
+    row("get-master-addr-by-name", 3, address)
+        .doc("master-name", "Returns the address of the primary."),
+    row("get-primary-addr-by-name", 3, address)
+        .doc("primary-name", "Returns the address of the primary."),
+    row("help", 2, help).doc("", "Explains the subcommands."),
+    row("master", 3, primary).doc("master-name", "Describes the primary."),
+    row("masters", 2, primaries).doc("", "Describes the primary, in a list."),
+    row("primaries", 2, primaries).doc("", "Describes the primary, in a list."),
+    row("primary", 3, primary).doc("primary-name", "Describes the primary."),
+    row("replicas", 3, replicas).doc(
+        "master-name",
+        "Describes the members that are not the primary.",
+    ),
+    row("sentinels", 3, sentinels).doc("master-name", "Describes the other members."),
+    row("slaves", 3, replicas).doc(
+        "master-name",
+        "Describes the members that are not the primary.",
+    ),
+];
+
+const fn row(name: &'static str, arity: i16, run: ServerHandler) -> ServerSpec {
+    server_spec(name, arity, run)
+        .of(
+            Group::Sentinel,
+            "2.8.4",
+            "O(N) where N is the number of members",
+        )
+        .flags(CLIENTS_ONLY.union(Flags::ALLOW_BUSY))
+}
+
+/// The field names and values that describe one member.
+struct Fields(Vec<(&'static str, String)>);
+
+impl Fields {
+    fn new(name: String, peer: &Peer, flags: &str) -> Self {
+        let id = peer.status().map(|status| status.id().to_string());
+        Self(vec![
+            ("name", name),
+            ("ip", peer.address().host.clone()),
+            ("port", peer.address().port.to_string()),
+            ("runid", id.unwrap_or_default()),
+            ("flags", flags.to_owned()),
+        ])
+    }
+
+    fn with(mut self, name: &'static str, value: impl ToString) -> Self {
+        self.0.push((name, value.to_string()));
+        self
+    }
+
+    fn write(&self, reply: &mut Reply<'_>) {
+        reply.map(self.0.len());
+        for (name, value) in &self.0 {
+            reply.field(name).bulk(value.as_bytes());
+        }
+    }
+}
+
+fn write_all(reply: &mut Reply<'_>, all: &[Fields]) {
+    reply.array(all.len());
+    all.iter().for_each(|fields| fields.write(reply));
+}
+
+/// The election of the shard that the third argument names.
+fn named<'a>(ctx: &'a ServerCtx<'_>, args: &Args<'_>) -> Result<&'a Election, CmdError> {
+    if args.get(2) != ctx.config.replication.quorum_name.as_bytes() || !ctx.config.has_members() {
+        return Err("ERR No such master with that name".into());
+    }
+    ctx.server
+        .replication
+        .election
+        .as_deref()
+        .ok_or(CmdError::LOADING)
+}
+
+/// `SENTINEL GET-MASTER-ADDR-BY-NAME name`: the host and port of the primary, or null if this member knows none.
+fn address(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let primary = named(ctx, args).ok().and_then(Election::serving_primary);
+    match primary.map(|primary| primary.address().clone()) {
+        Some(MemberAddress { host, port }) => {
+            ctx.reply.bulks([host, port.to_string()]);
+        }
+        None => {
+            ctx.reply.null_array();
+        }
+    }
+    Ok(())
+}
+
+/// Describes the primary. Without one that serves, describes the last one as down.
+fn describe_primary(election: &Election, config: &Config) -> Option<Fields> {
+    let (peer, flags) = match election.serving_primary() {
+        Some(peer) => (peer, "master"),
+        None => {
+            let mut peers = election.peers.iter();
+            let last = peers.find(|peer| Some(peer.address()) == election.announced.as_ref());
+            (last.or(election.peers.first())?, "s_down,o_down,master")
+        }
+    };
+
+    let settings = &config.replication;
+    let others = election.peers.len() - 1;
+    let fields = Fields::new(settings.quorum_name.to_text(), peer, flags)
+        .with(
+            "down-after-milliseconds",
+            settings.quorum_election_timeout_ms,
+        )
+        .with("role-reported", "master")
+        .with("config-epoch", election.own.status.report.promise.number)
+        .with("num-slaves", others)
+        .with("num-other-sentinels", others)
+        .with("quorum", settings.replication_copies / 2 + 1);
+    Some(fields)
+}
+
+fn primary(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let fields = describe_primary(named(ctx, args)?, ctx.config).ok_or(CmdError::LOADING)?;
+    fields.write(&mut ctx.reply);
+    Ok(())
+}
+
+fn primaries(ctx: &mut ServerCtx<'_>, _: &Args<'_>) -> Outcome {
+    let election = ctx.server.replication.election.as_deref();
+    let fields = election.and_then(|election| describe_primary(election, ctx.config));
+    write_all(&mut ctx.reply, fields.as_slice());
+    Ok(())
+}
+
+/// `SENTINEL REPLICAS name`. Only the members that follow the present primary are up.
+fn replicas(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let election = named(ctx, args)?;
+    let primary = election.serving_primary();
+    let primary_address = primary.map(Peer::address);
+    let primary_id = primary.and_then(Peer::status).map(|status| status.id());
+
+    let describe = |peer: &Peer| {
+        let status = peer.status().filter(|_| peer.is_up(ctx.now.monotonic));
+        let follows = status.is_some_and(|status| {
+            let has_data = status.report.role == Role::Replica && status.report.is_complete;
+            has_data && primary_id.is_some() && status.stance.choice == primary_id
+        });
+        let flags = if follows { "slave" } else { "s_down,slave" };
+
+        Fields::new(peer.address().to_string(), peer, flags)
+            .with("role-reported", "slave")
+            .with("master-link-status", if follows { "ok" } else { "err" })
+            .with(
+                "master-host",
+                primary_address.map_or("?", |address| &address.host),
+            )
+            .with(
+                "master-port",
+                primary_address.map_or(0, |address| address.port),
+            )
+            .with("slave-priority", status.map_or(0, |status| status.priority))
+    };
+
+    let others = election
+        .peers
+        .iter()
+        .filter(|peer| Some(peer.address()) != primary_address);
+    let all: Vec<_> = others.map(describe).collect();
+    write_all(&mut ctx.reply, &all);
+    Ok(())
+}
+
+fn sentinels(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let election = named(ctx, args)?;
+    let own = election.peer(election.own.status.id()).map(Peer::address);
+    let describe = |peer: &Peer| {
+        let is_up = peer.is_up(ctx.now.monotonic);
+        let flags = if is_up { "sentinel" } else { "s_down,sentinel" };
+        Fields::new(peer.address().to_string(), peer, flags)
+    };
+
+    let others = election
+        .peers
+        .iter()
+        .filter(|peer| Some(peer.address()) != own);
+    let all: Vec<_> = others.map(describe).collect();
+    write_all(&mut ctx.reply, &all);
+    Ok(())
+}
+
+fn check_quorum(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let election = named(ctx, args)?;
+    let own = &election.own.status;
+    let peers = election.answering(ctx.now.monotonic);
+    let usable = 1 + peers.filter(|(_, peer)| own.is_connected_to(peer)).count();
+    let needed = ctx.config.replication.replication_copies as usize / 2 + 1;
+
+    if usable < needed {
+        let line =
+            format!("NOQUORUM {usable} usable Sentinels. An election needs {needed} members");
+        return Err(CmdError::text(line));
+    }
+    let line =
+        format!("OK {usable} usable Sentinels. Quorum and failover authorization can be reached");
+    ctx.reply.simple(&line);
+    Ok(())
+}
+
+/// `SENTINEL FAILOVER name`: the primary hands over to a replica, and a replica takes over itself.
+fn failover(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let election = named(ctx, args)?;
+    if election.serving_primary().is_none() {
+        return refuse("INPROG This member knows no primary: an election is in progress");
+    }
+    if election.own.status.stance.is_elected {
+        return fail_over_to_any(ctx, FAILOVER_TIMEOUT);
+    }
+    if election.own.status.stance.fitness != Fitness::Fit {
+        return refuse("NOGOODSLAVE This member cannot take over. Send the command to the primary");
+    }
+
+    ctx.server
+        .replication
+        .claim_election(ctx.now.monotonic, ctx.config);
+    ctx.reply.ok();
+    Ok(())
+}
+
+fn help(ctx: &mut ServerCtx<'_>, _: &Args<'_>) -> Outcome {
+    docs::help(ctx, "sentinel");
+    Ok(())
+}
+
+/// Publishes `+switch-master` when another member has begun to serve. Some clients, such as Jedis, wait for this message.
+pub(super) fn announce_primary(election: &mut Election, server: &mut ServerState) {
+    let Some(new) = election.serving_primary().map(Peer::address) else {
+        return;
+    };
+    if election.announced.as_ref() == Some(new) {
+        return;
+    }
+
+    // After a restart, this member does not know which primary its subscribers have.
+    let old = election.announced.as_ref().unwrap_or(new);
+    let name = server.config.replication.quorum_name.to_text();
+    let message = format!("{name} {} {} {} {}", old.host, old.port, new.host, new.port);
+    election.announced = Some(new.clone());
+
+    let publication = Publication {
+        topic: Topic::Channel,
+        channel: "+switch-master".into(),
+        message: message.into(),
+    };
+    deliver(&mut server.ctx(), &publication);
+}

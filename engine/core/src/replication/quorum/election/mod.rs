@@ -1,0 +1,318 @@
+//! Lets a shard elect its own primary, without Sentinel (decision 0053).
+//!
+//! Shape: this server exchanges heartbeats with every member (`peer`). From their statuses, `dovetail_quorum` decides which
+//! member it wants as the primary. Once a majority agrees, this server becomes the nominee or its replica (`role`), and the
+//! rest of `quorum` takes over. Clients find the primary with Sentinel's commands (`discovery`).
+//! Invariant: the election only changes roles, as REPLICAOF would. No guarantee about data depends on it.
+
+mod discovery;
+mod info;
+mod peer;
+mod role;
+
+pub(crate) use discovery::SPECS as DISCOVERY_COMMANDS;
+pub(super) use info::info;
+pub(in crate::replication) use peer::on_heartbeat;
+pub(crate) use peer::on_member_event;
+
+use super::Quorum;
+use crate::AT_ONCE;
+use crate::ctx::ServerCtx;
+use crate::persistence::PersistenceRestriction;
+use crate::replication::state::Replication;
+use crate::server_state::ServerState;
+use dovetail_base::Micros;
+use dovetail_config::{Changes, Config, MemberAddress, SetError};
+use dovetail_dataset::keyspace::Db;
+use dovetail_quorum::{Health, ServerId, Stance, Status};
+use peer::{Heartbeat, Peer};
+
+/// A member sends this many heartbeats within `quorum-election-timeout-ms`.
+const HEARTBEATS_PER_TIMEOUT: u64 = 5;
+/// A member that was asked to take over tries for this many timeouts.
+const CLAIM_TIMEOUTS: u64 = 2;
+
+/// This server's part in the election of its shard.
+#[derive(Debug)]
+pub(crate) struct Election {
+    /// All entries of `quorum-members`. This server finds its own by connecting to it.
+    peers: Vec<Peer>,
+    /// The latest status of this server.
+    own: Heartbeat,
+    /// The elected member for which this server has taken its role.
+    obeyed: Option<ServerId>,
+    /// The primary that clients were last told about.
+    announced: Option<MemberAddress>,
+    /// Until when this server asks the others to elect it in place of the present primary.
+    claim_until: Micros,
+    /// Since when this server has had a problem that would keep it from serving.
+    degraded_since: Option<Micros>,
+    /// When [`Self::advance`] must run next.
+    due: Micros,
+}
+
+impl Election {
+    fn new(server: &mut ServerState) -> Option<Self> {
+        let quorum = server.replication.quorum.as_deref()?;
+        let status = Status {
+            report: quorum.report(server.now.monotonic),
+            members: None,
+            reaches: Vec::new(),
+            health: Health::Busy,
+            priority: 0,
+            has_keys: false,
+            is_claiming: false,
+            is_serving: false,
+            stance: Stance::default(),
+        };
+
+        Some(Self {
+            peers: Vec::new(),
+            own: Heartbeat::first(server.rng.bits(), status),
+            obeyed: None,
+            announced: None,
+            claim_until: Micros(0),
+            degraded_since: None,
+            due: AT_ONCE,
+        })
+    }
+
+    /// Revises the choice of this server, adapts its role, and sends the heartbeats that are due.
+    fn advance(&mut self, server: &mut ServerState) {
+        self.update_peers(server);
+        for peer in &mut self.peers {
+            peer.maintain_connection(server);
+        }
+
+        let Some(mut status) = self.observe(server) else {
+            return;
+        };
+        let peers: Vec<_> = self
+            .answering(server.now.monotonic)
+            .map(|(_, status)| status)
+            .collect();
+        let copies = server.config.replication.replication_copies as usize;
+        status.stance = status.decide(&peers, copies);
+
+        // While a primary is elected, positions change with every write and matter to nobody.
+        let is_news = self.own.update(status, self.obeyed.is_none());
+        role::obey(self, server);
+        discovery::announce_primary(self, server);
+
+        for peer in &mut self.peers {
+            peer.send_if_due(server, &self.own, is_news);
+        }
+        let next_check = server.now.monotonic.plus(heartbeat_period(&server.config));
+        let peers_due = self.peers.iter().map(|peer| peer.due(server));
+        self.due = peers_due.fold(next_check, Micros::min);
+    }
+
+    /// Adds and removes peers after a change of `quorum-members`.
+    fn update_peers(&mut self, server: &mut ServerState) {
+        let addresses = &server.config.replication.quorum_members.0;
+        if self.peers.iter().map(Peer::address).eq(addresses) {
+            return;
+        }
+
+        let mut former = std::mem::take(&mut self.peers);
+        for address in addresses {
+            let known = former.iter().position(|peer| peer.address() == address);
+            self.peers.push(match known {
+                Some(index) => former.swap_remove(index),
+                None => Peer::new(address.clone()),
+            });
+        }
+        former.iter_mut().for_each(|peer| peer.close(server));
+    }
+
+    /// The present status of this server, with its last stance.
+    fn observe(&mut self, server: &ServerState) -> Option<Status> {
+        let now = server.now.monotonic;
+        let quorum = server.replication.quorum.as_deref()?;
+        let stance = self.own.status.stance;
+        if stance.is_elected {
+            self.claim_until = Micros(0);
+        }
+
+        Some(Status {
+            report: quorum.report(now),
+            members: quorum.voter.marker().map(|marker| marker.members.clone()),
+            reaches: self.answering(now).map(|(_, peer)| peer.id()).collect(),
+            health: self.judge_health(server, quorum),
+            priority: server.config.replication.replica_priority,
+            has_keys: !server.keyspace.iter().all(Db::is_empty),
+            is_claiming: now < self.claim_until,
+            is_serving: server.replication.is_confirmed_primary(),
+            stance,
+        })
+    }
+
+    fn judge_health(&mut self, server: &ServerState, quorum: &Quorum) -> Health {
+        let now = server.now.monotonic;
+        let is_elected = self.own.status.stance.is_elected;
+        let has_disk_failed =
+            quorum.file.failure().is_some() || server.persistence.progress().failure.is_some();
+        let has_problem = has_disk_failed
+            || server.scripts.busy.is_some()
+            || server.persistence.restriction() == PersistenceRestriction::ReadOnly
+            || (is_elected && server.replication.lacks_majority(now, &server.config));
+
+        // A failover costs more than a problem that passes quickly.
+        self.degraded_since = has_problem.then(|| self.degraded_since.unwrap_or(now));
+        let has_lasted = |since| now.minus(since) >= timeout(&server.config);
+        let is_degraded = self.degraded_since.is_some_and(has_lasted);
+
+        if is_degraded && has_disk_failed {
+            Health::DiskFailed
+        } else if !is_elected && !role::can_change(server) {
+            Health::Busy
+        } else if is_degraded {
+            Health::Degraded
+        } else {
+            Health::Good
+        }
+    }
+
+    /// The other members that have answered in time, with their statuses.
+    fn answering(&self, now: Micros) -> impl Iterator<Item = (&Peer, &Status)> {
+        let peers = self.peers.iter().filter(move |peer| peer.is_up(now));
+        let peers = peers.filter_map(|peer| Some((peer, peer.status()?)));
+        peers.filter(|(_, status)| status.id() != self.own.status.id())
+    }
+
+    /// The entry of the member `id`, which can be this server.
+    fn peer(&self, id: ServerId) -> Option<&Peer> {
+        let peers = self.peers.iter();
+        let matches = peers.filter(|peer| peer.status().is_some_and(|status| status.id() == id));
+        // After a server has moved, its former address can still have its last status.
+        matches.max_by_key(|peer| peer.up_until())
+    }
+
+    /// The status of the member that this server has chosen, if a majority has elected that member.
+    fn elected(&self) -> Option<&Status> {
+        let own = &self.own.status;
+        let choice = own.stance.choice?;
+        let chosen = if choice == own.id() {
+            own
+        } else {
+            self.peer(choice)?.status()?
+        };
+        chosen.stance.is_elected.then_some(chosen)
+    }
+
+    /// The entry of the elected member, once that answers clients.
+    fn serving_primary(&self) -> Option<&Peer> {
+        let elected = self.elected().filter(|elected| elected.is_serving)?;
+        self.peer(elected.id())
+    }
+}
+
+/// The interface of the election for the rest of replication.
+impl Replication {
+    /// Whether the shard elects its own primary.
+    pub(crate) const fn has_election(&self) -> bool {
+        self.election.is_some()
+    }
+
+    /// Whether this nominee may begin an epoch. Without a majority of pre-votes, it would only depose a working primary.
+    pub(super) fn may_campaign(&self) -> bool {
+        let election = self.election.as_deref();
+        election.is_none_or(|election| election.own.status.stance.is_elected)
+    }
+
+    /// Whether the server `id` may become a member. One that takes no part in the election could not help to replace a primary.
+    pub(in crate::replication) fn is_eligible(&self, id: ServerId) -> bool {
+        let election = self.election.as_deref();
+        election.is_none_or(|election| election.peer(id).is_some())
+    }
+
+    /// The entry of the server `id` in `quorum-members`.
+    pub(super) fn member_address(&self, id: ServerId) -> Option<&MemberAddress> {
+        self.election.as_ref()?.peer(id).map(Peer::address)
+    }
+
+    /// Asks the members to elect this server in place of the present primary.
+    pub(in crate::replication) fn claim_election(&mut self, now: Micros, config: &Config) {
+        if let Some(election) = &mut self.election {
+            election.claim_until = now.plus(Micros(timeout(config).0 * CLAIM_TIMEOUTS));
+            election.due = AT_ONCE;
+        }
+    }
+}
+
+/// Does the work of the election in this iteration, and starts or ends the election as `quorum-members` says.
+#[inline]
+pub(super) fn tick(server: &mut ServerState) {
+    let is_wanted = server.config.has_members() && server.replication.quorum.is_some();
+    if is_wanted == server.replication.has_election() && server.now.monotonic < due(server) {
+        return;
+    }
+
+    let election = server.replication.election.take();
+    let Some(mut election) = election.or_else(|| Election::new(server).map(Box::new)) else {
+        return;
+    };
+    if is_wanted {
+        election.advance(server);
+        server.replication.election = Some(election);
+    } else {
+        election
+            .peers
+            .iter_mut()
+            .for_each(|peer| peer.close(server));
+    }
+}
+
+/// When [`tick`] must run next, if no event comes before.
+#[inline]
+pub(crate) fn due(server: &ServerState) -> Micros {
+    match server.replication.election.as_deref() {
+        None => Micros::NEVER,
+        // Clients of the other members wait for this news.
+        Some(election)
+            if election.own.status.is_serving != server.replication.is_confirmed_primary() =>
+        {
+            AT_ONCE
+        }
+        Some(election) => election.due,
+    }
+}
+
+/// Checks the `changes` of CONFIG SET against the election.
+///
+/// # Errors
+/// When they contradict `quorum-members`, or set it on a server that has started without it.
+pub(in crate::replication) fn check_member_changes(
+    ctx: &mut ServerCtx<'_>,
+    changes: &Changes,
+) -> Result<(), SetError> {
+    if !ctx.config.has_members() {
+        return Ok(());
+    }
+
+    if !changes.before().has_members() && ctx.commands.find(b"sentinel").is_none() {
+        let why = "Add this directive to the configuration file, and restart the server";
+        return Err(SetError::refused("quorum-members", why.to_owned()));
+    }
+
+    // The number of copies follows the list, unless the operator has chosen to have spare members.
+    let before = &changes.before().replication;
+    let had_spares = before.replication_copies < before.quorum_members.copies();
+    let settings = &mut ctx.config.replication;
+    if !had_spares && !changes.is_given("replication-copies") {
+        settings.replication_copies = settings.quorum_members.copies();
+    }
+
+    match ctx.config.member_conflict() {
+        Some((directive, why)) => Err(SetError::refused(directive, why.to_owned())),
+        None => Ok(()),
+    }
+}
+
+fn timeout(config: &Config) -> Micros {
+    Micros::from_millis(config.replication.quorum_election_timeout_ms.into())
+}
+
+fn heartbeat_period(config: &Config) -> Micros {
+    Micros(timeout(config).0 / HEARTBEATS_PER_TIMEOUT)
+}

@@ -1,0 +1,378 @@
+//! The connection to one member, and the heartbeats on it.
+//!
+//! Shape: `REPLCONF heartbeat` carries the status of the sender, and its reply the status of the receiver. Only one is in
+//! flight. A member is up for one timeout from when a heartbeat that it has answered was *sent*, so an old reply that has
+//! waited in a buffer proves nothing.
+
+use super::{heartbeat_period, timeout};
+use crate::AT_ONCE;
+use crate::ctx::{Caller as _, ServerCtx};
+use crate::outbound::{
+    ConnectionEvent, Purpose, close_connection, open_connection, send_bytes, server_login,
+    write_login,
+};
+use crate::server_state::ServerState;
+use dovetail_aof::write::command;
+use dovetail_base::Micros;
+use dovetail_command::{CmdError, Outcome, refuse};
+use dovetail_config::MemberAddress;
+use dovetail_quorum::Status;
+use dovetail_resp::{Value, ValueReader};
+use dovetail_seam::host::Lookup;
+use dovetail_seam::log_event;
+use dovetail_seam::machine::ConnectTicket;
+use dovetail_seam::outbound::Target;
+use dovetail_seam::poller::Close;
+use std::fmt;
+
+/// The maximum length of a reply, in bytes.
+const REPLY_BYTES_MAX: usize = 64 << 10;
+/// How often the result of a DNS lookup is checked.
+const LOOKUP_PERIOD: Micros = Micros::from_millis(10);
+
+/// A status as it travels between members.
+#[derive(Clone, Debug)]
+pub(super) struct Heartbeat {
+    /// The random name of the sender's process.
+    run: u64,
+    /// Orders the statuses of one process, which arrive on two connections.
+    version: u64,
+    pub(super) status: Status,
+}
+
+impl Heartbeat {
+    pub(super) const fn first(run: u64, status: Status) -> Self {
+        Self {
+            run,
+            version: 0,
+            status,
+        }
+    }
+
+    /// Replaces the status of this server. Returns whether the others should hear of it before the next regular heartbeat.
+    pub(super) fn update(&mut self, status: Status, does_position_matter: bool) -> bool {
+        if !does_position_matter {
+            self.status.report.data = status.report.data;
+        }
+        self.version += 1;
+        std::mem::replace(&mut self.status, status) != self.status
+    }
+
+    fn parse(text: &[u8]) -> Option<Self> {
+        let mut fields = str::from_utf8(text).ok()?.splitn(3, ' ');
+        Some(Self {
+            run: fields.next()?.parse().ok()?,
+            version: fields.next()?.parse().ok()?,
+            status: Status::parse(fields.next()?)?,
+        })
+    }
+}
+
+impl fmt::Display for Heartbeat {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} {} {}", self.run, self.version, self.status)
+    }
+}
+
+#[derive(Debug)]
+enum Link {
+    /// There is no connection. The next attempt is at this time.
+    Down(Micros),
+    /// A connection has been opening since this time.
+    Connecting(ConnectTicket, Micros),
+    Open(Connection),
+}
+
+#[derive(Debug)]
+struct Connection {
+    ticket: ConnectTicket,
+    reader: ValueReader,
+    /// When the last heartbeat was sent. `None` before the first.
+    sent_at: Option<Micros>,
+    awaits_reply: bool,
+    /// Whether the member has answered a heartbeat on this connection.
+    has_worked: bool,
+}
+
+/// One entry of `quorum-members`.
+#[derive(Debug)]
+pub(super) struct Peer {
+    address: MemberAddress,
+    link: Link,
+    /// The newest status of the server at this address.
+    last: Option<Heartbeat>,
+    up_until: Micros,
+    /// The status of this server has changed since the last heartbeat.
+    has_news: bool,
+    /// Why the member is down. It is logged when it changes.
+    problem: Option<String>,
+}
+
+impl Peer {
+    pub(super) const fn new(address: MemberAddress) -> Self {
+        Self {
+            address,
+            link: Link::Down(AT_ONCE),
+            last: None,
+            up_until: Micros(0),
+            has_news: false,
+            problem: None,
+        }
+    }
+
+    pub(super) const fn address(&self) -> &MemberAddress {
+        &self.address
+    }
+
+    /// The last status of the member, even if it is down.
+    pub(super) fn status(&self) -> Option<&Status> {
+        self.last.as_ref().map(|heartbeat| &heartbeat.status)
+    }
+
+    pub(super) const fn up_until(&self) -> Micros {
+        self.up_until
+    }
+
+    pub(super) fn is_up(&self, now: Micros) -> bool {
+        now < self.up_until
+    }
+
+    pub(super) fn problem(&self) -> Option<&str> {
+        self.problem.as_deref()
+    }
+
+    const fn ticket(&self) -> Option<ConnectTicket> {
+        match &self.link {
+            Link::Down(_) => None,
+            Link::Connecting(ticket, _) | Link::Open(Connection { ticket, .. }) => Some(*ticket),
+        }
+    }
+
+    /// When the link needs its next step: a connection attempt, a heartbeat, or giving up.
+    fn link_due(&self, server: &ServerState) -> Micros {
+        let config = &server.config;
+        match &self.link {
+            Link::Down(again) => *again,
+            Link::Connecting(_, since) => since.plus(timeout(config)),
+            Link::Open(connection) => match connection.sent_at {
+                Some(at) if connection.awaits_reply => at.plus(timeout(config)),
+                Some(at) if !self.has_news => at.plus(heartbeat_period(config)),
+                _ => AT_ONCE,
+            },
+        }
+    }
+
+    /// When the election must look at this member next.
+    pub(super) fn due(&self, server: &ServerState) -> Micros {
+        if self.is_up(server.now.monotonic) {
+            self.link_due(server).min(self.up_until)
+        } else {
+            self.link_due(server)
+        }
+    }
+
+    /// Connects when an attempt is due. Gives up a silent connection, because TCP could take a minute to notice that the
+    /// network works again.
+    pub(super) fn maintain_connection(&mut self, server: &mut ServerState) {
+        if server.now.monotonic < self.link_due(server) {
+            return;
+        }
+        match &self.link {
+            Link::Down(_) => self.connect(server),
+            Link::Open(connection) if !connection.awaits_reply => {}
+            Link::Connecting(..) | Link::Open(_) => {
+                self.fail(server, "no reply within quorum-election-timeout-ms");
+            }
+        }
+    }
+
+    fn connect(&mut self, server: &mut ServerState) {
+        let now = server.now.monotonic;
+        let MemberAddress { host, port } = &self.address;
+        match server.host.resolve(host, *port) {
+            Lookup::Pending => self.link = Link::Down(now.plus(LOOKUP_PERIOD)),
+            Lookup::Unknown(why) => self.fail(server, &why.to_string()),
+            Lookup::Known(peer) => {
+                let tls_host = server.config.tls.tls_replication.then(|| host.clone());
+                let ticket = open_connection(server, Purpose::Member, Target { peer, tls_host });
+                self.link = Link::Connecting(ticket, now);
+            }
+        }
+    }
+
+    /// Sends `own` if a heartbeat is due. With `is_news`, one is due as soon as the last has its reply.
+    pub(super) fn send_if_due(&mut self, server: &mut ServerState, own: &Heartbeat, is_news: bool) {
+        self.has_news |= is_news;
+        let is_due = server.now.monotonic >= self.link_due(server);
+        let Link::Open(connection) = &mut self.link else {
+            return;
+        };
+        if connection.awaits_reply || !is_due {
+            return;
+        }
+
+        let mut request = Vec::new();
+        if connection.sent_at.is_none() {
+            write_login(&mut request, &server_login(&server.config));
+        }
+        let text = own.to_string();
+        command(
+            &mut request,
+            [b"REPLCONF", b"heartbeat".as_slice(), text.as_bytes()],
+        );
+        send_bytes(server, connection.ticket, &request);
+
+        connection.sent_at = Some(server.now.monotonic);
+        connection.awaits_reply = true;
+        self.has_news = false;
+    }
+
+    pub(super) fn close(&mut self, server: &mut ServerState) {
+        if let Some(ticket) = self.ticket() {
+            close_connection(server, ticket, Close::Now);
+        }
+        self.link = Link::Down(AT_ONCE);
+    }
+
+    /// Marks the member as down, and plans the next attempt to connect.
+    fn fail(&mut self, server: &mut ServerState, why: &str) {
+        self.close(server);
+        self.link = Link::Down(server.now.monotonic.plus(heartbeat_period(&server.config)));
+        self.up_until = self.up_until.min(server.now.monotonic);
+
+        if self.problem.as_deref() != Some(why) {
+            let line = format!("The member {} is down: {why}", self.address);
+            server.host.log(log_event::QUORUM_PROBLEM, &line);
+            self.problem = Some(why.to_owned());
+        }
+    }
+
+    fn on_event(&mut self, server: &mut ServerState, own: &Heartbeat, event: ConnectionEvent<'_>) {
+        match (event, &mut self.link) {
+            (ConnectionEvent::Open, Link::Connecting(ticket, _)) => {
+                self.link = Link::Open(Connection {
+                    ticket: *ticket,
+                    reader: ValueReader::new(REPLY_BYTES_MAX),
+                    sent_at: None,
+                    awaits_reply: false,
+                    has_worked: false,
+                });
+            }
+            (ConnectionEvent::Received(bytes), Link::Open(connection)) => {
+                connection.reader.push(bytes);
+                if let Err(why) = self.read_replies(server, own) {
+                    self.fail(server, &why);
+                }
+            }
+            // CLIENT KILL must not cause a failover. If the process has died, the next attempt fails within a round trip.
+            (ConnectionEvent::Ended(_), Link::Open(connection)) if connection.has_worked => {
+                self.link = Link::Down(AT_ONCE);
+            }
+            (ConnectionEvent::Ended(error), _) => {
+                self.link = Link::Down(AT_ONCE);
+                self.fail(
+                    server,
+                    error.as_deref().unwrap_or("it has closed the connection"),
+                );
+            }
+            _ => {}
+        }
+    }
+
+    /// Handles the complete replies. An error says why the member cannot take part.
+    fn read_replies(&mut self, server: &mut ServerState, own: &Heartbeat) -> Result<(), String> {
+        while let Link::Open(connection) = &mut self.link
+            && let Some(reply) = connection.reader.pull().map_err(|bad| bad.to_string())?
+        {
+            let text = match reply {
+                // The reply to AUTH.
+                Value::Status(_) => continue,
+                Value::Bulk(text) => text,
+                Value::Error(line) => return Err(format!("it replies '{}'", line.escape_ascii())),
+                _ => Vec::new(),
+            };
+            let heartbeat = Heartbeat::parse(&text).ok_or("its reply is not a heartbeat")?;
+            check_identity(own, &heartbeat)?;
+
+            connection.awaits_reply = false;
+            connection.has_worked = true;
+            let sent_at = connection.sent_at.unwrap_or_default();
+            self.up_until = sent_at.plus(timeout(&server.config));
+            self.store(heartbeat);
+
+            if self.problem.take().is_some() {
+                let line = format!("The member {} is up", self.address);
+                server.host.log(log_event::QUORUM_CHANGED, &line);
+            }
+        }
+        Ok(())
+    }
+
+    fn store(&mut self, new: Heartbeat) {
+        let is_newer = |last: &Heartbeat| last.run == new.run && last.version > new.version;
+        if !self.last.as_ref().is_some_and(is_newer) {
+            self.last = Some(new);
+        }
+    }
+}
+
+/// Checks that the sender of `other` can be in the same shard as this server.
+fn check_identity(own: &Heartbeat, other: &Heartbeat) -> Result<(), &'static str> {
+    if other.status.id() == own.status.id() && other.run != own.run {
+        Err(
+            "it has the same quorum ID as this server, so one of the two has a copy of the other's quorum-config-file",
+        )
+    } else if own.status.is_in_other_shard(&other.status) {
+        Err(
+            "it has the data of another shard. To let it join this one, restart it with an empty directory",
+        )
+    } else {
+        Ok(())
+    }
+}
+
+/// Handles an event of the connection to a member.
+pub(crate) fn on_member_event(
+    server: &mut ServerState,
+    ticket: ConnectTicket,
+    event: ConnectionEvent<'_>,
+) {
+    let Some(mut election) = server.replication.election.take() else {
+        return;
+    };
+
+    let mut peers = election.peers.iter_mut();
+    if let Some(peer) = peers.find(|peer| peer.ticket() == Some(ticket)) {
+        peer.on_event(server, &election.own, event);
+        election.due = AT_ONCE;
+    }
+    server.replication.election = Some(election);
+}
+
+/// Handles `REPLCONF heartbeat status`, and replies with the status of this server.
+pub(in crate::replication) fn on_heartbeat(ctx: &mut ServerCtx<'_>, text: &[u8]) -> Outcome {
+    if !ctx.may_run("psync") {
+        return refuse("NOPERM Only a user who may run PSYNC can vote");
+    }
+    let heartbeat = Heartbeat::parse(text).ok_or(CmdError::Syntax)?;
+    let Some(election) = ctx.server.replication.election.as_deref_mut() else {
+        return if ctx.server.persistence.is_loading() {
+            Err(CmdError::LOADING)
+        } else {
+            refuse("ERR This server has no quorum-members")
+        };
+    };
+
+    // Only a reply shows which process is at an address, so the status of an unknown one is ignored.
+    let is_sender = |peer: &&mut Peer| {
+        peer.last
+            .as_ref()
+            .is_some_and(|last| last.run == heartbeat.run)
+    };
+    if let Some(peer) = election.peers.iter_mut().find(is_sender) {
+        peer.store(heartbeat);
+        election.due = AT_ONCE;
+    }
+    ctx.reply.bulk(election.own.to_string().as_bytes());
+    Ok(())
+}

@@ -1,0 +1,119 @@
+//! Gives this server the role that follows from the election: the nominee, or a replica of the elected member.
+//!
+//! Without an elected member, the server keeps its role. A former primary then refuses requests as soon as its replicas stop
+//! acknowledging, and continues in the same epoch if it is elected again.
+
+use super::{Election, timeout};
+use crate::dispatch::flush_propagation;
+use crate::replication::data_loss::DataLossPolicy;
+use crate::replication::disconnect::reconnect_to_primary;
+use crate::replication::failover::{FailoverPhase, abort_failover, end_promotion};
+use crate::replication::primary_state::PrimaryConn;
+use crate::replication::{execute_received, roles};
+use crate::server_state::ServerState;
+use dovetail_config::{MemberAddress, Text};
+use dovetail_quorum::Status;
+use dovetail_seam::log_event;
+
+/// Whether this server can take another role now.
+pub(super) fn can_change(server: &ServerState) -> bool {
+    !server.is_loading_any() && server.scripts.busy.is_none() && server.shutdown.pending().is_none()
+}
+
+/// Takes the role that the election gives this server, unless it has that role or cannot change it now.
+pub(super) fn obey(election: &mut Election, server: &mut ServerState) {
+    let Some(elected) = election.elected().map(Status::id) else {
+        if election.obeyed.take().is_some() {
+            let line = "This server has no primary: it is looking for a majority to elect one";
+            server.host.log(log_event::QUORUM_CHANGED, line);
+        }
+        return;
+    };
+    let is_new = election.obeyed != Some(elected);
+
+    let has_obeyed = if elected == election.own.status.id() {
+        lead(server, is_new)
+    } else {
+        let peer = election.peer(elected);
+        peer.is_some_and(|peer| follow(server, peer.address(), is_new))
+    };
+    if has_obeyed {
+        election.obeyed = Some(elected);
+    }
+}
+
+/// Makes this server the nominee. Returns false if that has to wait.
+fn lead(server: &mut ServerState, is_new: bool) -> bool {
+    if !can_change(server) {
+        return false;
+    }
+
+    let now = server.now.monotonic;
+    let replication = &mut server.replication;
+    let is_copying = replication.is_copying_as_nominee() || replication.is_copying_lost_data();
+    let primary = replication.primary().filter(|_| !is_copying);
+    match primary.map(|primary| now.minus(primary.down_since)) {
+        None if !is_new => return true,
+        None => replication.restart_campaign(now),
+        Some(waited) if replication.failover() == FailoverPhase::InProgress => {
+            // The target of the FAILOVER would have claimed the election by now.
+            if waited >= timeout(&server.config) {
+                abort_failover(&mut server.ctx());
+            }
+            return true;
+        }
+        Some(_) => {
+            execute_received(server);
+            roles::become_primary(&mut server.ctx());
+        }
+    }
+
+    let line = "A majority of the members has elected this server";
+    server.host.log(log_event::ROLE_CHANGED, line);
+    true
+}
+
+/// Makes this server a replica of the member at `address`. Returns false if that has to wait.
+fn follow(server: &mut ServerState, address: &MemberAddress, is_new: bool) -> bool {
+    let now = server.now.monotonic;
+    let host = Text::from(address.host.as_str());
+    let replication = &server.replication;
+    let is_copying = replication.is_copying_as_nominee() || replication.is_copying_lost_data();
+    let primary = replication.primary();
+
+    // After a break, the old connection may be dead, or the next attempt may be seconds away.
+    let is_following = primary.is_some_and(|primary| {
+        let is_connected = primary.is_online() || primary.is_syncing();
+        let works = is_connected && now.minus(primary.last_heard()) < timeout(&server.config);
+        primary.is_at(&host, address.port) && !is_copying && (works || !is_new)
+    });
+    if is_following {
+        return true;
+    }
+
+    if !can_change(server) {
+        // A snapshot that is loaded as it arrives would hold this server until `repl-timeout`.
+        if primary.is_some_and(|primary| matches!(primary.conn(), PrimaryConn::Receiving(..))) {
+            reconnect_to_primary(&mut server.ctx());
+        }
+        return false;
+    }
+
+    match server.replication.failover() {
+        FailoverPhase::None => {}
+        FailoverPhase::WaitingForSync => abort_failover(&mut server.ctx()),
+        FailoverPhase::InProgress => end_promotion(server),
+    }
+
+    let line = format!("The members have elected {address}: this server is its replica");
+    server.host.log(log_event::ROLE_CHANGED, &line);
+    execute_received(server);
+    flush_propagation(&mut server.ctx());
+    roles::become_replica_of(
+        &mut server.ctx(),
+        host,
+        address.port,
+        DataLossPolicy::LastWrites,
+    );
+    true
+}

@@ -1,0 +1,244 @@
+//! `quorum-members`: three processes elect their primary, and tell clients where it is.
+
+use crate::shard::await_field;
+use anyhow::{Context as _, Result, ensure};
+use dovetail_tests::durable::field;
+use dovetail_tests::process::{free_port, tail};
+use dovetail_tests::setup::Setup;
+use dovetail_tests::{Launch, Server, Value, one_poller, until};
+
+one_poller! {
+    members_replace_a_killed_primary_and_take_it_back,
+    an_operator_moves_the_primary,
+    a_member_is_replaced_by_one_at_another_address,
+    a_single_server_becomes_a_shard_with_its_data,
+    directives_that_contradict_the_election_are_refused,
+}
+
+const OK: &str = "+OK\r\n";
+const ANN: &str = "$3\r\nann\r\n";
+
+struct Members {
+    launch: Launch,
+    servers: Vec<Server>,
+}
+
+impl Members {
+    /// Starts three members, and returns when all can vote and the first is the primary.
+    fn start(launch: Launch) -> Result<Self> {
+        let ports = [free_port()?, free_port()?, free_port()?];
+        let launch = with_members(launch, &ports);
+        let start = |port| {
+            let mut server = launch.spawn(port)?;
+            server.wait_ready()?;
+            Ok(server)
+        };
+        let servers = ports.into_iter().map(start).collect::<Result<_>>()?;
+
+        let mut members = Self { launch, servers };
+        members.settle()?;
+        members.servers[0].client()?.expect("SET owner ann", OK)?;
+        Ok(members)
+    }
+
+    /// Waits until all servers have a vote and name the same primary, and moves that to the front.
+    fn settle(&mut self) -> Result<()> {
+        let servers = &self.servers;
+        let found = until("one primary", || {
+            let mut named = Vec::new();
+            for server in servers {
+                let has_vote =
+                    field(&mut server.client()?, "quorum_has_vote").is_ok_and(|it| it == "1");
+                named.push(named_port(server)?.filter(|_| has_vote));
+            }
+            let is_named = |server: &Server| named.iter().all(|port| *port == Some(server.port()));
+            Ok(servers.iter().position(is_named))
+        });
+
+        let primary = found.with_context(|| tail(&servers[0].log()))?;
+        self.servers.swap(0, primary);
+        Ok(())
+    }
+}
+
+/// The timeout is so long that a slow machine causes no failover. The exit of a process needs no timeout.
+fn with_members(launch: Launch, ports: &[u16]) -> Launch {
+    launch
+        .without("quorum-members")
+        .option("quorum-members", &list(ports))
+        .option("quorum-election-timeout-ms", "10000")
+        .option("repl-ack-timeout-ms", "1000000")
+}
+
+fn list(ports: &[u16]) -> String {
+    let members: Vec<_> = ports
+        .iter()
+        .map(|port| format!("127.0.0.1:{port}"))
+        .collect();
+    members.join(" ")
+}
+
+fn named_port(member: &Server) -> Result<Option<u16>> {
+    let reply = member
+        .client()?
+        .say("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster")?;
+    Ok(match reply {
+        Value::Array(address) => Some(address[1].text().parse()?),
+        _ => None,
+    })
+}
+
+fn kill(mut server: Server) -> Result<Server> {
+    server.send_kill()?;
+    server.wait_exit()?;
+    Ok(server)
+}
+
+fn members_replace_a_killed_primary_and_take_it_back(setup: &Setup) -> Result<()> {
+    let mut members = Members::start(setup.launch())?;
+    let mut subscriber = members.servers[1].client()?;
+    subscriber.say("SUBSCRIBE +switch-master")?;
+
+    let old = kill(members.servers.remove(0))?;
+    let old_port = old.port();
+    members.settle()?;
+    let new_port = members.servers[0].port();
+    members.servers[0].client()?.expect("GET owner", ANN)?;
+
+    let message = subscriber.read()?.encode();
+    let switch = format!("mymaster 127.0.0.1 {old_port} 127.0.0.1 {new_port}\r\n");
+    ensure!(
+        message.ends_with(switch.as_bytes()),
+        "{}",
+        message.escape_ascii()
+    );
+    until("the alert", || {
+        Ok(members.servers[0]
+            .log()
+            .contains("Alert (members-down)")
+            .then_some(()))
+    })?;
+
+    let mut returned = members.launch.spawn_in(old.into_dir(), old_port)?;
+    returned.wait_ready()?;
+    members.servers.push(returned);
+    members.settle()?;
+    ensure!(
+        members.servers[0].port() == new_port,
+        "the old primary has deposed the new one"
+    );
+    Ok(())
+}
+
+fn an_operator_moves_the_primary(setup: &Setup) -> Result<()> {
+    let mut members = Members::start(setup.launch())?;
+    let failover_to = |target: &Server| format!("FAILOVER TO 127.0.0.1 {}", target.port());
+    let sentinel_failover = |_: &Server| "SENTINEL FAILOVER mymaster".to_owned();
+    let requests: [(usize, &dyn Fn(&Server) -> String); 2] =
+        [(0, &failover_to), (2, &sentinel_failover)];
+
+    for (asked, request) in requests {
+        let target = &members.servers[2];
+        let port = target.port();
+        members.servers[asked]
+            .client()?
+            .expect(&request(target), OK)?;
+        await_field(target, "quorum_state", |state| state == "primary")?;
+
+        members.settle()?;
+        ensure!(
+            members.servers[0].port() == port,
+            "another member has taken over"
+        );
+        members.servers[0].client()?.expect("GET owner", ANN)?;
+    }
+    Ok(())
+}
+
+fn a_member_is_replaced_by_one_at_another_address(setup: &Setup) -> Result<()> {
+    let mut members = Members::start(setup.launch())?;
+    kill(members.servers.remove(2))?;
+
+    let ports = [
+        members.servers[0].port(),
+        members.servers[1].port(),
+        free_port()?,
+    ];
+    let mut new = with_members(members.launch.clone(), &ports).spawn(ports[2])?;
+    new.wait_ready()?;
+    for server in &members.servers {
+        let reply = server
+            .client()?
+            .call(&["CONFIG", "SET", "quorum-members", &list(&ports)])?;
+        ensure!(reply == Value::ok(), "{reply:?}");
+    }
+    members.servers.push(new);
+    members.settle()?;
+
+    // The new member is now half of the majority.
+    let settled = field(&mut members.servers[2].client()?, "quorum_members")?;
+    await_field(&members.servers[1], "quorum_members", |now| now == settled)?;
+    kill(members.servers.remove(0))?;
+    members.settle()?;
+    members.servers[0].client()?.expect("GET owner", ANN)
+}
+
+fn a_single_server_becomes_a_shard_with_its_data(setup: &Setup) -> Result<()> {
+    let single = setup.launch().option("appendonly", "yes").start()?;
+    single.client()?.expect("SET owner ann", OK)?;
+    let single = kill(single)?;
+
+    let ports = [free_port()?, free_port()?, single.port()];
+    let launch = with_members(setup.launch(), &ports);
+    let mut servers = vec![launch.spawn(ports[0])?, launch.spawn(ports[1])?];
+    servers.push(launch.spawn_in(single.into_dir(), ports[2])?);
+    servers.iter_mut().try_for_each(Server::wait_ready)?;
+
+    let mut members = Members { launch, servers };
+    members.settle()?;
+    kill(members.servers.remove(0))?;
+    members.settle()?;
+    members.servers[0].client()?.expect("GET owner", ANN)
+}
+
+fn directives_that_contradict_the_election_are_refused(setup: &Setup) -> Result<()> {
+    let ensure_refused = |server: &Server, words: &[&str], why: &str| -> Result<()> {
+        let reply = server.client()?.call(words)?;
+        ensure!(
+            reply.is_error() && reply.text().contains(why),
+            "{words:?}: {reply:?}"
+        );
+        Ok(())
+    };
+
+    let ports = [free_port()?, free_port()?, free_port()?];
+    let mut alone = with_members(setup.launch(), &ports).spawn(ports[0])?;
+    alone.wait_ready()?;
+    ensure!(named_port(&alone)?.is_none());
+    ensure_refused(&alone, &["SET", "owner", "ann"], "No majority")?;
+    ensure_refused(&alone, &["REPLICAOF", "NO", "ONE"], "Use FAILOVER")?;
+    ensure_refused(
+        &alone,
+        &["CONFIG", "SET", "replication-mode", "async"],
+        "needs replication-mode",
+    )?;
+    ensure_refused(
+        &alone,
+        &["CONFIG", "SET", "replication-copies", "5"],
+        "must not exceed",
+    )?;
+    ensure_refused(
+        &alone,
+        &["CONFIG", "SET", "quorum-members", "a:1 b:2"],
+        "3 to 15",
+    )?;
+    ensure_refused(&alone, &["SENTINEL", "MASTER", "other"], "No such master")?;
+
+    let plain = setup.launch().start()?;
+    ensure_refused(
+        &plain,
+        &["CONFIG", "SET", "quorum-members", &list(&ports)],
+        "restart",
+    )?;
+    ensure_refused(&plain, &["SENTINEL", "MASTERS"], "unknown command")
+}
