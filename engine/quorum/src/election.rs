@@ -26,8 +26,10 @@ impl Status {
         let choice = choose(&own, &peers);
 
         let has_won = own.stance.is_elected || electorate.could_confirm(supports_this);
+        let supporters = peers.iter().filter(|peer| supports_this(peer));
         Stance {
             choice,
+            supporters: supporters.map(|peer| peer.id()).collect(),
             is_elected: choice == Some(self.id()) && has_won,
             fitness: own.stance.fitness,
         }
@@ -78,10 +80,12 @@ fn choose(own: &Status, peers: &[&Status]) -> Option<ServerId> {
     let may_stay =
         |member: &Status| member.stance.is_elected && (is_fit(member) || !has_fit_member);
     let is_present_choice = |member: &Status| Some(member.id()) == own.stance.choice;
+    // Such a member is about to lose its majority. Going back to it could make two members take turns for ever.
+    let counts_on_former_choice = |member: &Status| member.stance.supporters.contains(&own.id());
 
     best(&|member| member.is_claiming && is_fit(member))
         .or_else(|| best(&|member| may_stay(member) && is_present_choice(member)))
-        .or_else(|| best(&may_stay))
+        .or_else(|| best(&|member| may_stay(member) && !counts_on_former_choice(member)))
         .or_else(|| best(&|member| member.stance.fitness > Fitness::Unfit))
 }
 

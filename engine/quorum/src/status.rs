@@ -29,10 +29,12 @@ pub enum Fitness {
 }
 
 /// A member's position in the election.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stance {
     /// The server that it wants as the primary, which can be itself. This is its pre-vote.
     pub choice: Option<ServerId>,
+    /// The other members whose choice it is, as far as it knows.
+    pub supporters: Vec<ServerId>,
     /// Whether it is the choice of a majority.
     pub is_elected: bool,
     /// How good a candidate it is.
@@ -76,12 +78,17 @@ impl Status {
             let mut words = text.split(' ');
             words.find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
         };
-        let reaches = field("reaches")?.split_terminator(',');
+        let ids = |name| {
+            field(name)?
+                .split_terminator(',')
+                .map(ServerId::parse)
+                .collect::<Option<_>>()
+        };
 
         Some(Self {
             report: Report::parse(field("report")?)?,
             members: field("members").and_then(Members::parse),
-            reaches: reaches.map(ServerId::parse).collect::<Option<_>>()?,
+            reaches: ids("reaches")?,
             health: Health::parse(field("health")?)?,
             priority: field("priority")?.parse().ok()?,
             has_keys: field("keys")?.parse().ok()?,
@@ -89,6 +96,7 @@ impl Status {
             is_serving: field("serving")?.parse().ok()?,
             stance: Stance {
                 choice: field("choice").and_then(ServerId::parse),
+                supporters: ids("supporters")?,
                 is_elected: field("elected")?.parse().ok()?,
                 fitness: Fitness::parse(field("fitness")?)?,
             },
@@ -98,9 +106,13 @@ impl Status {
 
 impl fmt::Display for Status {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "report={} reaches=", self.report)?;
-        for id in &self.reaches {
-            write!(out, "{id},")?;
+        write!(out, "report={}", self.report)?;
+        for (name, ids) in [
+            ("reaches", &self.reaches),
+            ("supporters", &self.stance.supporters),
+        ] {
+            write!(out, " {name}=")?;
+            ids.iter().try_for_each(|id| write!(out, "{id},"))?;
         }
         if let Some(members) = &self.members {
             write!(out, " members={members}")?;

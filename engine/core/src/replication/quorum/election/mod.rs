@@ -129,7 +129,7 @@ impl Election {
     fn observe(&mut self, server: &ServerState) -> Option<Status> {
         let now = server.now.monotonic;
         let quorum = server.replication.quorum.as_deref()?;
-        let stance = self.own.status.stance;
+        let stance = self.own.status.stance.clone();
         if stance.is_elected {
             self.claim_until = Micros(0);
         }

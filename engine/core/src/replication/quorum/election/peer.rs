@@ -27,6 +27,8 @@ use std::fmt;
 
 /// The maximum length of a reply, in bytes.
 const REPLY_BYTES_MAX: usize = 64 << 10;
+/// The time between two attempts to connect to a member that is down.
+const RECONNECT_PAUSE: Micros = Micros::from_millis(100);
 /// How often the result of a DNS lookup is checked.
 const LOOKUP_PERIOD: Micros = Micros::from_millis(10);
 
@@ -237,7 +239,7 @@ impl Peer {
     /// Marks the member as down, and plans the next attempt to connect.
     fn fail(&mut self, server: &mut ServerState, why: &str) {
         self.close(server);
-        self.link = Link::Down(server.now.monotonic.plus(heartbeat_period(&server.config)));
+        self.link = Link::Down(server.now.monotonic.plus(RECONNECT_PAUSE));
         self.up_until = self.up_until.min(server.now.monotonic);
 
         if self.problem.as_deref() != Some(why) {
