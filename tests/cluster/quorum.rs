@@ -12,6 +12,8 @@ const SLOT: u16 = 3_300;
 
 fn quorum(copies: usize) -> Result<Launch> {
     let launch = dovetail()?.option("replication-mode", "quorum");
+    // A busy machine must cause no failover. The members notice a killed process at once anyway.
+    let launch = launch.option("quorum-election-timeout-ms", "5000");
     Ok(launch.option("replication-copies", &copies.to_string()))
 }
 
@@ -49,21 +51,39 @@ fn a_write_of_the_majority_outlives_the_election_of_a_replica_that_lacks_it() ->
     let mut cluster = cluster()?;
     let [informed, behind] = replicas_of(&cluster, 0)?;
     cluster.client().call(&["SET", "b", "old"])?;
+    cluster.members[informed].say("CONFIG SET cluster-replica-no-failover yes")?;
     // With these it cannot connect again.
     cluster.members[behind].say("CONFIG SET masteruser unknown masterauth wrong")?;
     cluster.members[behind].say("CLIENT KILL TYPE master")?;
     cluster.client().call(&["SET", "b", "new"])?;
-    cluster.members[informed].freeze()?;
     cluster.members[0].kill()?;
-    until("the replica without the write is elected", || {
-        Ok(has(&cluster.members[behind], "role:master")?.then_some(()))
-    })?;
+
     let mut client = cluster.members[behind].client()?;
-    let reply = client.say("GET b")?;
-    ensure!(reply.is_error(), "one of three answers: {reply}");
     client.call(&["CONFIG", "SET", "masteruser", "", "masterauth", ""])?;
-    cluster.members[informed].wake()?;
+    until("the replica without the write is elected", || {
+        Ok(has(&cluster.members[behind], "quorum_state:primary")?.then_some(()))
+    })?;
     ensure_value(&cluster, "new")
+}
+
+#[test]
+fn the_loss_of_a_machine_with_most_primaries_loses_no_write_and_stops_no_shard() -> Result<()> {
+    let mut cluster = cluster()?;
+    let [replica, _] = replicas_of(&cluster, 2)?;
+    let keys = ["a", "b", "c"];
+    for key in keys {
+        cluster.client().call(&["SET", key, "before"])?;
+    }
+
+    for member in [0, 1, replica] {
+        cluster.members[member].kill()?;
+    }
+    for key in keys {
+        let found = cluster.client().call(&["SET", key, "after", "GET"])?.text();
+        // The client repeats a write whose outcome is uncertain.
+        ensure!(found == "before" || found == "after", "{key}: {found:?}");
+    }
+    Ok(())
 }
 
 #[test]

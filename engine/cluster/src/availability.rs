@@ -3,7 +3,7 @@
 //! A node that does not answer this node is suspected (PFAIL). It has failed (FAIL) when a majority of the primaries
 //! with slots suspects it. The first node that sees this majority tells all others.
 
-use crate::failover::on_sibling_report;
+use crate::bus::Leadership;
 use crate::flags::{MessageFlags, NodeFlags};
 use crate::message::{Body, GossipEntry, Heartbeat};
 use crate::node::{ME, Node, NodeKey};
@@ -36,7 +36,8 @@ impl Availability {
     }
 
     /// Updates the cluster state (`ok` or `fail`). It checks slot coverage, that this node reaches a majority of the
-    /// primaries with slots, and that its pause after a start or a partition is over.
+    /// primaries with slots, and that its pause after a start or a partition is over. A node whose shard elects its own
+    /// primary needs only the coverage and the majority of that shard.
     pub(crate) fn judge(&mut self, state: &mut NodeState) {
         let now = state.time();
         let needs_all = state.settings.requires_full_coverage;
@@ -51,7 +52,9 @@ impl Availability {
             }
         }
 
-        let is_cut_off = reachable < state.table.majority();
+        let leadership = state.replication.leadership;
+        let needs_primaries = leadership == Leadership::ByPrimaries;
+        let is_cut_off = needs_primaries && reachable < state.table.majority();
         // While this node is cut off, keep extending the pause that follows its return.
         if is_cut_off && state.table.voters() > 0 {
             let pause = state
@@ -61,9 +64,10 @@ impl Availability {
             self.pause_until = self.pause_until.max(now.plus(pause));
         }
 
-        let must_wait = now < self.pause_until || state.replication.may_lack_data;
+        let is_too_early = needs_primaries && now < self.pause_until;
+        let must_wait = is_too_early || state.replication.may_lack_data;
         let is_pausing = state.table.me().is_primary() && must_wait;
-        let is_ok = is_covered && !is_cut_off && !is_pausing;
+        let is_ok = is_covered && !is_cut_off && !is_pausing && leadership != Leadership::CutOff;
 
         if is_ok != state.is_ok {
             state.is_ok = is_ok;
@@ -72,6 +76,8 @@ impl Availability {
                 "Cluster state changed: ok"
             } else if is_cut_off {
                 "Cluster state changed: fail. This node cannot reach a majority of the primaries"
+            } else if leadership == Leadership::CutOff {
+                "Cluster state changed: fail. This node cannot reach a primary that a majority of its shard has elected"
             } else if !is_covered {
                 "Cluster state changed: fail. Some slots have no working primary; CLUSTER NODES shows which"
             } else {
@@ -186,7 +192,6 @@ pub(crate) fn on_report(
 ) {
     let now = state.time();
     let unix_ms = state.now.unix_ms();
-    on_sibling_report(state, sender, key, entry.flags.intersects(NodeFlags::DOWN));
 
     let Some(node) = state.table.get_mut(key) else {
         return;

@@ -3,8 +3,10 @@
 //! Shape: each replica waits, so that the replica with the most data starts its election first. It asks all
 //! primaries with slots for their votes, in a new epoch. A majority makes it the primary, with that epoch for its
 //! slots.
+//! A linearizable shard elects its primary itself. There, a manual failover ends in a claim to that election.
 //! Not here: the change of the role itself (`ownership`).
 
+use crate::bus::Leadership;
 use crate::flags::{MessageFlags, NodeFlags};
 use crate::message::{Body, Header, Heartbeat};
 use crate::node::{ME, Node, NodeKey};
@@ -12,7 +14,7 @@ use crate::state::NodeState;
 use dovetail_base::Micros;
 use dovetail_base::slot_set::slots_in;
 use dovetail_seam::log_event;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// The longest base delay before a replica starts an election. Redis always uses this value.
 const DELAY_MAX: Micros = Micros::from_millis(500);
@@ -58,8 +60,8 @@ pub(crate) struct Failover {
     manual: Option<(ManualFailover, Micros)>,
     /// The deadline for the answer of the replica that this primary has asked to take over.
     offered_until: Option<Micros>,
-    /// The other replicas that cannot reach this node's primary, with the time of their last report.
-    cut_off: BTreeMap<NodeKey, Micros>,
+    /// A manual failover wants the linearizable shard to elect this node before this time. The server takes the request.
+    claim_until: Option<Micros>,
 }
 
 impl Failover {
@@ -97,7 +99,10 @@ impl Failover {
     pub(crate) fn cancel(&mut self) {
         self.election = None;
         self.manual = None;
-        self.cut_off.clear();
+    }
+
+    pub(crate) const fn take_claim(&mut self) -> Option<Micros> {
+        self.claim_until.take()
     }
 
     /// Ends the election, because `nodes.conf` could not be saved and so the request for votes was never sent.
@@ -109,6 +114,14 @@ impl Failover {
 /// Schedules an election, asks for votes when that is due, or ends the election if this node may not be a candidate.
 pub(crate) fn advance_election(state: &mut NodeState) {
     let is_manual = matches!(state.failover.manual, Some((ManualFailover::Ready, _)));
+    if state.replication.leadership != Leadership::ByPrimaries {
+        state.failover.election = None;
+        if is_manual {
+            state.failover.manual = None;
+            claim_shard(state);
+        }
+        return;
+    }
     if !may_stand(state, is_manual) {
         state.failover.election = None;
         return;
@@ -129,6 +142,12 @@ pub(crate) fn advance_election(state: &mut NodeState) {
     if state.failover.election_due() <= now {
         request_votes(state, is_manual);
     }
+}
+
+/// Asks the election of a linearizable shard to choose this node, for `cluster-manual-failover-timeout`.
+pub(crate) fn claim_shard(state: &mut NodeState) {
+    let until = state.time().plus(state.settings.manual_failover_timeout);
+    state.failover.claim_until = Some(until);
 }
 
 /// Sets the time at which this replica asks for votes. Replicas with more data ask first, and a random
@@ -200,7 +219,7 @@ fn request_votes(state: &mut NodeState, is_manual: bool) {
     }
     let line = format!("Requesting votes to replace the primary, in epoch {epoch}");
     state.host.log(log_event::CLUSTER_FAILOVER, &line);
-    let flags = MessageFlags::FORCED_VOTE.only_if(is_manual || has_lost_shard(state));
+    let flags = MessageFlags::FORCED_VOTE.only_if(is_manual);
     state.broadcast(&Body::VoteRequest, flags);
 }
 
@@ -371,39 +390,7 @@ fn may_stand(state: &NodeState, is_manual: bool) -> bool {
         None => factor == 0 && state.replication.has_keys,
     };
 
-    let needs_successor = primary.has_failed() || has_lost_shard(state);
-    needs_successor && !state.settings.never_fails_over && is_fresh
-}
-
-/// Notes whether `sender` can reach the node `key`, if that is the primary of both `sender` and this node.
-pub(crate) fn on_sibling_report(
-    state: &mut NodeState,
-    sender: NodeKey,
-    key: NodeKey,
-    is_down: bool,
-) {
-    let is_its_replica = |replica| state.table.primary_of(replica) == Some(key);
-    if !state.replication.is_linearizable || !is_its_replica(ME) || !is_its_replica(sender) {
-        return;
-    }
-    if is_down {
-        state.failover.cut_off.insert(sender, state.time());
-    } else {
-        state.failover.cut_off.remove(&sender);
-    }
-}
-
-/// Whether most members of this linearizable shard cannot reach its primary. It cannot serve then, although the other
-/// primaries may see nothing wrong with it.
-fn has_lost_shard(state: &NodeState) -> bool {
-    if !state.replication.is_linearizable || !state.table.my_primary().is_some_and(Node::is_down) {
-        return false;
-    }
-    let is_recent = |at: &&Micros| state.time().minus(**at) <= state.settings.report_lifetime();
-    // Spare replicas send no reports.
-    let reports = state.failover.cut_off.values().filter(is_recent).count();
-    let members = state.replication.copies.min(2 + siblings(state).count());
-    reports + usize::from(!state.replication.is_spare) > members / 2
+    primary.has_failed() && !state.settings.never_fails_over && is_fresh
 }
 
 /// The other replicas of the same primary.
@@ -476,13 +463,7 @@ fn why_no_vote(state: &NodeState, sender: NodeKey, header: &Header<'_>) -> Optio
     let is_forced = header.message_flags.intersects(MessageFlags::FORCED_VOTE);
     let is_outdated = |slot| {
         let owner = state.table.owner(slot).and_then(|key| state.table.get(key));
-        // A replica may have missed the last epoch of its primary, and learns it from no other node. In a linearizable
-        // shard that does no harm: the slot record restores the slots of that epoch.
-        let counts =
-            |owner: &&Node| !state.replication.is_linearizable || Some(owner.id) != header.primary;
-        owner
-            .filter(counts)
-            .is_some_and(|owner| owner.config_epoch > header.config_epoch)
+        owner.is_some_and(|owner| owner.config_epoch > header.config_epoch)
     };
 
     let shard = state.table.get(sender).and_then(|node| node.shard);

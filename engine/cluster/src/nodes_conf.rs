@@ -127,6 +127,8 @@ pub struct ClusterRecord {
     pub copied_slots: SlotSet,
     /// Nodes that may take over slots of this one, with these slots; see [`crate::ClusterBus::set_granted_slots`].
     pub granted_slots: Vec<(NodeId, SlotSet)>,
+    /// Slots whose owners have not named their shards since they got them. An elected node does not take these over.
+    pub doubtful_slots: SlotSet,
     /// All nodes. One has the flag `MYSELF`.
     pub nodes: Vec<NodeRecord>,
 }
@@ -376,6 +378,9 @@ impl ClusterRecord {
         if !self.copied_slots.is_empty() {
             text += &format!(" copiedSlots {}", ranges_text(&self.copied_slots));
         }
+        if !self.doubtful_slots.is_empty() {
+            text += &format!(" doubtfulSlots {}", ranges_text(&self.doubtful_slots));
+        }
         for (target, slots) in &self.granted_slots {
             text += &format!(" grantedSlots {target}:{}", ranges_text(slots));
         }
@@ -463,6 +468,7 @@ impl ClusterRecord {
                 ["currentEpoch", epoch] => self.current_epoch = read_number(epoch)?,
                 ["lastVoteEpoch", epoch] => self.last_vote_epoch = read_number(epoch)?,
                 ["copiedSlots", ranges] => self.copied_slots = read_ranges(ranges)?,
+                ["doubtfulSlots", ranges] => self.doubtful_slots = read_ranges(ranges)?,
                 ["grantedSlots", grant] => self.granted_slots.push(read_grant(grant)?),
                 // Skip unknown variables: a newer server may have written them.
                 [_, _] => {}

@@ -130,6 +130,28 @@ fn maintain_link(state: &mut NodeState, members: &mut Members, key: NodeKey) {
     }
 }
 
+/// Sends PING to a node ahead of time. Replaces the connection if it has not worked for `patience`, which is shorter than
+/// the node timeout.
+pub(crate) fn probe(state: &mut NodeState, key: NodeKey, patience: Micros) {
+    let now = state.time();
+    let Some(node) = state.table.get(key) else {
+        return;
+    };
+    let open_link = node.link.filter(|link| state.links.is_open(*link));
+    if let (Some(link), None) = (open_link, node.ping_sent_at) {
+        state.send_heartbeat(link, Heartbeat::Ping);
+        return;
+    }
+
+    let is_useless = open_link.is_none() || node.silence(now) > patience;
+    if is_useless && now.minus(node.link_since) > patience {
+        if let Some(link) = node.link {
+            state.close_link(link);
+        }
+        connect(state, key);
+    }
+}
+
 /// Connects to a node that has no connection, unless the last attempt is too recent.
 fn connect(state: &mut NodeState, key: NodeKey) {
     let now = state.time();

@@ -184,7 +184,8 @@ fn config(topology: Topology, host: usize, directives: &str) -> String {
         Topology::Sentinel => format!("replicaof {primary}"),
         Topology::Cluster => format!(
             "cluster-enabled yes\ncluster-node-timeout {DOWN_AFTER_MS}\ncluster-replica-validity-factor 0\n\
-             cluster-require-full-coverage no\ncluster-allow-replica-migration no"
+             cluster-require-full-coverage no\ncluster-allow-replica-migration no\n\
+             quorum-election-timeout-ms {DOWN_AFTER_MS}"
         ),
     };
     format!("{common}save \"\"\nappendonly yes\nrepl-diskless-sync-delay 0\n{role}\n{directives}\n")

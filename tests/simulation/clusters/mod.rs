@@ -14,6 +14,7 @@ mod requested_failover;
 mod returning_primaries;
 mod searches;
 mod sentinel_failover;
+mod shard_elections;
 mod single_server;
 mod slot_grants;
 mod slot_group;

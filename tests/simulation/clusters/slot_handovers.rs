@@ -109,9 +109,8 @@ fn a_replica_that_has_missed_the_move_cannot_take_the_slot_back() {
         isolate(cluster, &[stale]);
         shards.move_until(cluster, "success")?;
         await_reply(cluster, &shards.target, "SET b new", "OK")?;
-        // Failed elections give it a newer epoch than the target has.
-        await_reply(cluster, &[stale], "CLUSTER FAILOVER FORCE", "OK")?;
-        cluster.run_for(SECOND);
+        // With both steps, it has a newer epoch than the target.
+        await_reply(cluster, &[stale], "CLUSTER BUMPEPOCH", "BUMPED")?;
         await_reply(cluster, &[stale], "CLUSTER FAILOVER TAKEOVER", "OK")?;
         cluster.repair_all();
         cluster.run_for(Micros::from_secs(3));
@@ -124,8 +123,6 @@ fn a_replica_that_has_missed_the_move_cannot_take_the_slot_back() {
 fn the_source_keeps_an_offered_slot_closed_while_the_target_is_silent() {
     run(1, &|cluster| {
         let shards = Shards::new(cluster)?;
-        let partial = "CONFIG SET cluster-require-full-coverage no";
-        await_reply(cluster, &shards.source[..1], partial, "OK")?;
         shards.move_until_offer(cluster)?;
         isolate(cluster, &shards.target);
         cluster.run_for(Micros::from_secs(6));
@@ -157,12 +154,14 @@ fn a_new_primary_of_the_source_learns_that_the_target_has_taken_the_slot() {
         shards.move_until_offer(cluster)?;
         cluster.set_traffic_between(&shards.target, &shards.source, Traffic::Held);
         await_reply(cluster, &shards.target, "SET b new", "OK")?;
+        let no_candidate = "CONFIG SET replica-priority 0";
+        await_reply(cluster, &shards.source[2..], no_candidate, "OK")?;
         cluster.kill(shards.source[0], CrashKind::Power);
         await_reply(
             cluster,
             &shards.source[1..2],
-            "CLUSTER FAILOVER TAKEOVER",
-            "OK",
+            "INFO",
+            "quorum_state:primary",
         )?;
         cluster.run_for(SECOND);
         let found = reply(cluster, shards.source[1], "GET b");
@@ -182,12 +181,6 @@ fn an_operator_can_reopen_a_slot_whose_target_is_lost() {
             cluster.kill(node, CrashKind::Power);
         }
         let source = &shards.source[..1];
-        await_reply(
-            cluster,
-            source,
-            "CONFIG SET cluster-require-full-coverage no",
-            "OK",
-        )?;
         await_reply(cluster, source, &format!("CLUSTER DELSLOTS {SLOT}"), "OK")?;
         await_reply(cluster, source, &format!("CLUSTER ADDSLOTS {SLOT}"), "OK")?;
         await_reply(cluster, source, "GET b", "old")
@@ -326,7 +319,7 @@ fn a_primary_that_is_demoted_as_it_records_an_offer_can_be_copied() {
         shards.move_until(cluster, "failover-paused")?;
         cluster.run_for(Micros::from_millis(10));
         isolate(cluster, &[former, third]);
-        await_reply(cluster, &[nominee], "CLUSTER FAILOVER FORCE", "OK")?;
+        await_reply(cluster, &[nominee], "CLUSTER FAILOVER TAKEOVER", "OK")?;
         await_reply(cluster, &[nominee], "INFO", "quorum_state:nominee")?;
         cluster.repair_all();
         isolate(cluster, &[third]);

@@ -44,12 +44,15 @@ impl SlotServers {
         lines: &[&str],
         mut cold: Option<SimBlocks>,
     ) -> Self {
+        let is_linearizable =
+            lines.contains(&"replication-mode quorum") || lines.contains(&"replication-mode all");
         let settings = Settings {
             node_timeout: SECOND,
+            requires_full_coverage: !is_linearizable,
             ..Settings::default()
         };
         let history = SlotHistory::default();
-        if lines.contains(&"replication-mode quorum") || lines.contains(&"replication-mode all") {
+        if is_linearizable {
             history.allow_unvoted_rivals();
         }
         let lines = [&SOON, lines].concat();

@@ -3,7 +3,7 @@
 //! Errors are the texts that clients get, without `ERR`.
 
 use super::ClusterBus;
-use crate::failover::{begin_forced_failover, begin_manual_failover};
+use crate::failover::{begin_forced_failover, begin_manual_failover, claim_shard};
 use crate::members::Members;
 use crate::node::{ME, Node, NodeKey};
 use crate::nodes_conf::{NodeAddress, OpenSlot};
@@ -215,6 +215,8 @@ impl ClusterBus {
             FailoverMode::Takeover => {
                 self.state.take_new_epoch();
                 self.ownership.take_over(&mut self.state);
+                // Without a claim, the elected primary of a linearizable shard would take its slots back.
+                claim_shard(&mut self.state);
             }
         }
         Ok(())

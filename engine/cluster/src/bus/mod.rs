@@ -7,10 +7,12 @@
 mod admin;
 mod receive;
 mod report;
+mod shard_election;
 mod slot_migration;
 
 pub use admin::{FailoverMode, Refused};
 pub use report::{ClusterStats, LinkStats, Shard, ShardNode};
+pub use shard_election::{Leadership, ShardMate};
 
 use crate::availability::Availability;
 use crate::describe;
@@ -156,7 +158,8 @@ impl ClusterBus {
             return;
         }
         let is_pause_new = status.has_paused_writes && !self.state.replication.has_paused_writes;
-        self.state.is_changed |= status.may_lack_data != self.state.replication.may_lack_data;
+        self.state.is_changed |= status.may_lack_data != self.state.replication.may_lack_data
+            || status.leadership != self.state.replication.leadership;
         self.state.replication = status;
         self.state.table.me_mut().offset = status.offset;
         // Check a manual failover again: it may be waiting for the replication offset that was just set.

@@ -299,7 +299,8 @@ impl ClusterBus {
         // Record the config epoch in which the node has named its shard itself.
         node.shard_confirmed_in = header.config_epoch;
         // This node's primary has moved to another shard. Its replicas do not follow it there by themselves.
-        let has_left = decides_my_shard && node.shard.is_some_and(|former| former != shard);
+        let former = node.shard;
+        let has_left = decides_my_shard && former.is_some_and(|former| former != shard);
         node.moved_to = has_left.then_some(shard);
         if !has_left && node.shard != Some(shard) {
             node.shard = Some(shard);
@@ -310,6 +311,9 @@ impl ClusterBus {
             }
         }
 
+        if !has_left {
+            self.ownership.on_named_shard(state, sender, header, former);
+        }
         if state.table.me().shard == Some(shard) {
             // If the sender is an older primary of this shard, this node takes its slots.
             self.ownership.on_shard_mate(state, sender, header);

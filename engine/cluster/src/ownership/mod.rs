@@ -32,6 +32,11 @@ pub(crate) struct Ownership {
     copied_slots: SlotSet,
     /// The targets of migrations that may take over, with their slots.
     pub(crate) granted_slots: Vec<(NodeId, SlotSet)>,
+    /// Slots whose owners have not named their shards since they got them. Such an owner may have left the shard in
+    /// which the table has it. Only a node of a linearizable shard notes these slots.
+    doubtful: SlotSet,
+    /// The highest config epoch in which a node of this linearizable shard has named another primary than this node.
+    rival_epoch: Option<u64>,
 }
 
 impl Ownership {
@@ -40,6 +45,7 @@ impl Ownership {
         let mut ownership = Self {
             copied_slots: record.copied_slots.clone(),
             granted_slots: record.granted_slots.clone(),
+            doubtful: record.doubtful_slots.clone(),
             ..Self::default()
         };
 
@@ -258,6 +264,7 @@ impl Ownership {
             }
 
             state.table.set_owner(slot, Some(claimant));
+            self.note_new_owner(state, slot, owner, claimant);
             if Some(claimant) == my_primary {
                 // Do not clear `migrating`: this replica may already know that its primary is moving the slot to
                 // another node.
@@ -373,8 +380,11 @@ impl Ownership {
     pub(crate) fn take_over(&mut self, state: &mut NodeState) {
         let former = state.table.primary_of(ME);
         let slots = former.map(|former| state.table.take_slots(former));
-        let mut slots = slots.unwrap_or_default();
+        self.promote(state, slots.unwrap_or_default());
+    }
 
+    /// Makes this node the primary of its shard and the owner of `slots`, and tells all nodes.
+    fn promote(&mut self, state: &mut NodeState, mut slots: SlotSet) {
         // Also claim the slots whose import the former primary had finished; it may have told only its replicas.
         // Skip them if the last contact was long ago, because they may have moved back since.
         let longest = state.settings.node_timeouts(3);

@@ -5,6 +5,7 @@
 mod connections;
 mod send;
 
+use crate::bus::Leadership;
 use crate::failover::Failover;
 use crate::held::HeldMessages;
 use crate::host::ClusterHost;
@@ -31,10 +32,8 @@ pub struct ReplicationStatus {
     pub may_lack_data: bool,
     /// Whether a majority of the shard must confirm its primary. Then the bus never moves this node to another shard.
     pub is_linearizable: bool,
-    /// The number of members that a linearizable shard should have: `replication-copies`.
-    pub copies: usize,
-    /// Whether this node is in a linearizable shard, but is none of the members, whose votes count.
-    pub is_spare: bool,
+    /// Who chooses the primary of this node's shard.
+    pub leadership: Leadership,
     /// Whether the server has paused writes, as
     /// [`ClusterView::must_pause_writes`](crate::ClusterView::must_pause_writes) demands.
     pub has_paused_writes: bool,

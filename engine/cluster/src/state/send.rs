@@ -155,18 +155,7 @@ impl NodeState {
             self.write_entry(node, out);
         }
 
-        // A spare (a replica without a vote in its linearizable shard) does not report its primary:
-        // the other replicas would count that as the report of a member.
-        let unreported = if self.replication.is_spare {
-            self.table.me().primary
-        } else {
-            None
-        };
-        for node in self
-            .table
-            .suspected()
-            .filter(|node| Some(node.id) != unreported)
-        {
+        for node in self.table.suspected() {
             self.write_entry(node, out);
         }
     }

@@ -117,7 +117,8 @@ group! {
         cluster_port: u16 = 0,
         "cluster-port", PORT, StartOnly, Live;
 
-        /// Whether to refuse all commands on keys while any hash slot is not served by a node.
+        /// Whether to refuse all commands on keys while any hash slot is not served by a node. The default
+        /// is `no` if the node starts with `replication-mode quorum` or `all`.
         cluster_require_full_coverage: bool = true,
         "cluster-require-full-coverage", Kind::Bool, Mutable(ClusterBus), Live;
 

@@ -92,6 +92,9 @@ impl Node {
                 // Slot migrations may have been waiting for `nodes.conf` to be saved.
                 self.next_tick = AT_ONCE;
             }
+            if let Some(until) = bus.take_claim() {
+                server.replication.claim_election_until(until);
+            }
             if let Some(why) = bus.failure()
                 && server.shutdown.failure().is_none()
             {
@@ -158,6 +161,7 @@ impl Node {
 
         self.follow_slot_owners(server);
         self.follow_role(server, previous, view);
+        server.replication.wake_election();
         server.set_write_pause(WritePause::Takeover, view.must_pause_writes);
 
         fail_overtaken_imports(server, view);
@@ -348,8 +352,7 @@ fn replication_status(server: &mut ServerState) -> ReplicationStatus {
         has_keys: !is_loading && server.keyspace.iter().any(|db| !db.is_empty()),
         may_lack_data: replication.may_lack_data(),
         is_linearizable: replication.is_linearizable(),
-        copies: server.config.replication.replication_copies as usize,
-        is_spare: replication.is_linearizable() && replication.is_spare(),
+        leadership: replication.leadership(),
         // With an open grant, a migration's target may take slots to which the promoted replica
         // would accept writes. So the takeover waits.
         has_paused_writes: server.clients.has_write_pause(WritePause::Takeover)

@@ -42,7 +42,6 @@ impl Rig {
         rig.bus.state.table.me_mut().shard = Some(id(MINE));
         rig.bus.set_replication(ReplicationStatus {
             is_linearizable,
-            copies: 3,
             ..ReplicationStatus::default()
         });
         rig
@@ -225,4 +224,40 @@ fn an_operator_can_send_a_replica_after_its_primary_into_another_shard() {
     assert!(rig.bus.replicate(id(4), true).is_ok());
     assert_eq!(rig.bus.my_shard(), id(OTHER));
     assert!(rig.bus.shares_shard_id());
+}
+
+#[test]
+fn an_elected_node_takes_its_slots_back_from_a_newer_primary_of_its_shard() {
+    let mut rig = Rig::in_shard(true);
+    rig.bus.state.replication.leadership = Leadership::Elected(id(1));
+    rig.hear(&SUCCESSOR);
+    assert_eq!((rig.primary(), rig.bus.owns(0)), (None, false));
+
+    rig.bus.lead_shard();
+    assert!(rig.bus.owns(0));
+    let epoch = rig.bus.state.table.me().config_epoch;
+    assert!(epoch > SUCCESSOR.epoch);
+
+    rig.bus.lead_shard();
+    assert_eq!(rig.bus.state.table.me().config_epoch, epoch);
+}
+
+#[test]
+fn an_elected_node_leaves_a_former_member_the_slots_of_its_new_shard() {
+    let mut rig = Rig::in_shard(true);
+    rig.hear(&STRANGER);
+    rig.hear(&SUCCESSOR);
+    // The primary of this node has moved to the other shard and has been promoted there. Only a third node reports that.
+    let slots: SlotSet = STRANGER.slots.clone().collect();
+    let update = Body::Update {
+        config_epoch: 7,
+        owner: id(4),
+        slots: slots.bits(),
+    };
+    rig.receive(&STRANGER, &update, MessageFlags::none());
+
+    let saved = ClusterRecord::read(rig.bus.record().write().as_bytes()).expect("a whole file");
+    assert_eq!(saved.doubtful_slots, slots);
+    rig.bus.lead_shard();
+    assert_eq!((rig.bus.owns(0), rig.bus.owns(5001)), (true, false));
 }

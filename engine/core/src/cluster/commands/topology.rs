@@ -5,7 +5,7 @@ use crate::cluster::redirect::client_side;
 use crate::cluster::trim_stats::migration_fields;
 use crate::ctx::ServerCtx;
 use dovetail_cluster::{ClientSide, NodeId, NodeView, ShardNode};
-use dovetail_command::Outcome;
+use dovetail_command::{Outcome, refuse};
 use dovetail_config::EndpointType;
 use dovetail_resp::{Args, Reply};
 use std::collections::BTreeMap;
@@ -68,8 +68,20 @@ pub(super) fn replicas(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
+/// Refuses to tell clients where the slots are while this node is cut off from its linearizable shard. It would keep naming a
+/// primary that has been replaced, whereas an error makes a client ask another node.
+fn check_contact_with_shard(ctx: &mut ServerCtx<'_>) -> Outcome {
+    if bus(ctx)?.is_cut_off_from_shard() {
+        return refuse(
+            "CLUSTERDOWN This node is cut off from the majority of its shard. Ask another node",
+        );
+    }
+    Ok(())
+}
+
 /// `CLUSTER SHARDS`: replies with the slots of each shard, and all its nodes, also those that have failed.
 pub(super) fn shards(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    check_contact_with_shard(ctx)?;
     let client = client_side(ctx);
     let shards = bus(ctx)?.shards();
     let version = ctx.config.process.redis_version;
@@ -142,6 +154,7 @@ fn write_shard_node(reply: &mut Reply<'_>, member: &ShardNode, client: ClientSid
 /// `CLUSTER SLOTS`: replies with each range's first and last slot, its primary, and the replicas that can
 /// answer reads.
 pub(super) fn slots(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    check_contact_with_shard(ctx)?;
     let client = client_side(ctx);
     let bus = bus(ctx)?;
     let view = bus.newest_view();

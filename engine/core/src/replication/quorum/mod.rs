@@ -3,7 +3,7 @@
 //! Shape: `dovetail_quorum` has the rules. A server that was made a primary is a nominee until a majority confirms it
 //! (`nominee`). Then it writes markers, and lets its replies wait for rounds of acknowledgements (`term`). A replica votes in
 //! its handshake, and acknowledges rounds (`follower`). `file` keeps the promise, and `synced` how far the AOF must reach.
-//! With `quorum-members`, the servers choose the nominee themselves (`election`).
+//! With `quorum-members`, and in a cluster, the servers choose the nominee themselves (`election`).
 //! Invariants: 1. no reply shows data unless a round or a lease of the present epoch covers it; 2. no report and no
 //! acknowledgement is sent while the file lacks something that it depends on.
 
@@ -155,14 +155,6 @@ impl Replication {
     pub(crate) fn is_without_shard(&self) -> bool {
         self.quorum.as_deref().is_some_and(|quorum| {
             matches!(quorum.stage, Stage::Nominated(_)) && quorum.voter.shard().is_none()
-        })
-    }
-
-    /// Whether this server is none of the members of its linearizable shard, as far as it knows.
-    pub(crate) fn is_spare(&self) -> bool {
-        self.quorum.as_deref().is_some_and(|quorum| {
-            let members = quorum.file.members();
-            members.is_none_or(|members| !members.contains(quorum.voter.id()))
         })
     }
 

@@ -16,12 +16,16 @@ pub(in crate::replication::quorum) fn info(
     };
 
     let state = match election.elected() {
+        _ if !election.is_in_charge() => "off",
         None => "searching",
         Some(elected) if elected.id() == election.own.status.id() => "elected",
         Some(_) => "following",
     };
     out.put("quorum_election", state);
-    if let Some(primary) = election.serving_primary() {
+    // A cluster has its own commands to find the primary.
+    if election.in_cluster.is_none()
+        && let Some(primary) = election.serving_primary()
+    {
         out.put("quorum_primary", primary.address());
     }
 
@@ -55,6 +59,7 @@ impl Replication {
         let describe = |peer: &Peer| {
             let why = match election.state_of(peer, now) {
                 "down" => peer.problem()?,
+                "one-way" if election.in_cluster.is_some() => "it cannot connect to this node",
                 "one-way" => {
                     "it cannot connect to this server, or does not have it in quorum-members"
                 }

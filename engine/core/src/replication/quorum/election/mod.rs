@@ -3,8 +3,10 @@
 //! Shape: this server exchanges heartbeats with every member (`peer`). From their statuses, `dovetail_quorum` decides which
 //! member it wants as the primary. Once a majority agrees, this server becomes the nominee or its replica (`role`), and the
 //! rest of `quorum` takes over. Clients find the primary with Sentinel's commands (`discovery`).
+//! In a cluster, the bus lists the members and carries out the change of roles (`cluster`).
 //! Invariant: the election only changes roles, as REPLICAOF would. No guarantee about data depends on it.
 
+mod cluster;
 mod discovery;
 mod info;
 mod peer;
@@ -21,11 +23,12 @@ use crate::ctx::ServerCtx;
 use crate::persistence::PersistenceRestriction;
 use crate::replication::state::Replication;
 use crate::server_state::ServerState;
+use cluster::{InCluster, Seat};
 use dovetail_base::Micros;
 use dovetail_config::{Changes, Config, MemberAddress, SetError};
 use dovetail_dataset::keyspace::Db;
 use dovetail_quorum::{Health, ServerId, Stance, Status};
-use peer::{Heartbeat, Peer};
+use peer::{Heartbeat, Listing, Peer};
 
 /// A member sends this many heartbeats within `quorum-election-timeout-ms`.
 const HEARTBEATS_PER_TIMEOUT: u64 = 5;
@@ -35,8 +38,10 @@ const CLAIM_TIMEOUTS: u64 = 2;
 /// This server's part in the election of its shard.
 #[derive(Debug)]
 pub(crate) struct Election {
-    /// All entries of `quorum-members`. This server finds its own by connecting to it.
+    /// All entries of `quorum-members`. This server finds its own by connecting to it. In a cluster, the other nodes of
+    /// the shard.
     peers: Vec<Peer>,
+    in_cluster: Option<InCluster>,
     /// The latest status of this server.
     own: Heartbeat,
     /// The elected member for which this server has taken its role.
@@ -68,7 +73,8 @@ impl Election {
 
         Some(Self {
             peers: Vec::new(),
-            own: Heartbeat::first(server.rng.bits(), status),
+            in_cluster: server.cluster.is_some().then(InCluster::default),
+            own: Heartbeat::first(server.rng.bits(), Seat::of(server), status),
             obeyed: None,
             announced: None,
             claim_until: Micros(0),
@@ -79,6 +85,14 @@ impl Election {
 
     /// Revises the choice of this server, adapts its role, and sends the heartbeats that are due.
     fn advance(&mut self, server: &mut ServerState) {
+        // The votes of one shard mean nothing in another.
+        if self.own.seat != Seat::of(server)
+            && let Some(fresh) = Self::new(server)
+        {
+            self.peers.iter_mut().for_each(|peer| peer.close(server));
+            *self = fresh;
+        }
+
         self.update_peers(server);
         for peer in &mut self.peers {
             peer.maintain_connection(server);
@@ -87,6 +101,9 @@ impl Election {
         let Some(mut status) = self.observe(server) else {
             return;
         };
+        if self.in_cluster.is_some() {
+            cluster::prepare(self, server, &mut status);
+        }
         let peers: Vec<_> = self
             .answering(server.now.monotonic)
             .map(|(_, status)| status)
@@ -96,8 +113,12 @@ impl Election {
 
         // While a primary is elected, positions change with every write and matter to nobody.
         let is_news = self.own.update(status, self.obeyed.is_none());
-        role::obey(self, server);
-        discovery::announce_primary(self, server);
+        if self.in_cluster.is_some() {
+            cluster::obey(self, server);
+        } else {
+            role::obey(self, server);
+            discovery::announce_primary(self, server);
+        }
 
         for peer in &mut self.peers {
             peer.send_if_due(server, &self.own, is_news);
@@ -107,19 +128,28 @@ impl Election {
         self.due = peers_due.fold(next_check, Micros::min);
     }
 
-    /// Adds and removes peers after a change of `quorum-members`.
+    /// Adds and removes peers after a change of `quorum-members`, or of the shard in a cluster.
     fn update_peers(&mut self, server: &mut ServerState) {
-        let addresses = &server.config.replication.quorum_members.0;
-        if self.peers.iter().map(Peer::address).eq(addresses) {
+        let listings = if self.in_cluster.is_some() {
+            cluster::listings(server)
+        } else {
+            let addresses = server.config.replication.quorum_members.0.iter().cloned();
+            let listing = |address| Listing {
+                address,
+                node: None,
+            };
+            addresses.map(listing).collect()
+        };
+        if self.peers.iter().map(Peer::listing).eq(&listings) {
             return;
         }
 
         let mut former = std::mem::take(&mut self.peers);
-        for address in addresses {
-            let known = former.iter().position(|peer| peer.address() == address);
+        for listing in listings {
+            let known = former.iter().position(|peer| *peer.listing() == listing);
             self.peers.push(match known {
                 Some(index) => former.swap_remove(index),
-                None => Peer::new(address.clone()),
+                None => Peer::new(listing),
             });
         }
         former.iter_mut().for_each(|peer| peer.close(server));
@@ -200,6 +230,11 @@ impl Election {
         chosen.stance.is_elected.then_some(chosen)
     }
 
+    /// Whether the election decides who is the primary. In a cluster, there are times when the bus does.
+    fn is_in_charge(&self) -> bool {
+        self.in_cluster.as_ref().is_none_or(InCluster::is_in_charge)
+    }
+
     /// The entry of the elected member, once that answers clients.
     fn serving_primary(&self) -> Option<&Peer> {
         let elected = self.elected().filter(|elected| elected.is_serving)?;
@@ -217,7 +252,9 @@ impl Replication {
     /// Whether this nominee may begin an epoch. Without a majority of pre-votes, it would only depose a working primary.
     pub(super) fn may_campaign(&self) -> bool {
         let election = self.election.as_deref();
-        election.is_none_or(|election| election.own.status.stance.is_elected)
+        election.is_none_or(|election| {
+            election.own.status.stance.is_elected || !election.is_in_charge()
+        })
     }
 
     /// Whether the server `id` may become a member. One that takes no part in the election could not help to replace a primary.
@@ -233,17 +270,23 @@ impl Replication {
 
     /// Asks the members to elect this server in place of the present primary.
     pub(in crate::replication) fn claim_election(&mut self, now: Micros, config: &Config) {
+        self.claim_election_until(now.plus(Micros(timeout(config).0 * CLAIM_TIMEOUTS)));
+    }
+
+    /// Like [`Self::claim_election`], but gives up at the time `until`.
+    pub(crate) fn claim_election_until(&mut self, until: Micros) {
         if let Some(election) = &mut self.election {
-            election.claim_until = now.plus(Micros(timeout(config).0 * CLAIM_TIMEOUTS));
+            election.claim_until = until;
             election.due = AT_ONCE;
         }
     }
 }
 
-/// Does the work of the election in this iteration, and starts or ends the election as `quorum-members` says.
+/// Does the work of the election in this iteration, and starts or ends the election as the directives say.
 #[inline]
 pub(super) fn tick(server: &mut ServerState) {
-    let is_wanted = server.config.has_members() && server.replication.quorum.is_some();
+    let has_peers = server.config.has_members() || server.cluster.is_some();
+    let is_wanted = has_peers && server.replication.quorum.is_some();
     if is_wanted == server.replication.has_election() && server.now.monotonic < due(server) {
         return;
     }

@@ -4,16 +4,18 @@
 //! flight. A member is up for one timeout from when a heartbeat that it has answered was *sent*, so an old reply that has
 //! waited in a buffer proves nothing.
 
+use super::cluster::Seat;
 use super::{heartbeat_period, timeout};
 use crate::AT_ONCE;
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::outbound::{
-    ConnectionEvent, Purpose, close_connection, open_connection, send_bytes, server_login,
-    write_login,
+    ConnectionEvent, Purpose, close_connection, connect_to_node, open_connection, send_bytes,
+    server_login, write_login,
 };
 use crate::server_state::ServerState;
 use dovetail_aof::write::command;
 use dovetail_base::Micros;
+use dovetail_cluster::NodeId;
 use dovetail_command::{CmdError, Outcome, refuse};
 use dovetail_config::MemberAddress;
 use dovetail_quorum::Status;
@@ -29,6 +31,11 @@ use std::fmt;
 const REPLY_BYTES_MAX: usize = 64 << 10;
 /// The time between two attempts to connect to a member that is down.
 const RECONNECT_PAUSE: Micros = Micros::from_millis(100);
+/// The same for a node of a cluster that takes no part in elections.
+const FOREIGN_PAUSE: Micros = Micros::from_secs(1);
+/// The replies of such a node: one of Dovetail, and one of Redis or Valkey.
+const OTHER_MODE: &str = "ERR This node has another replication-mode";
+const OTHER_PROGRAM: &str = "ERR Unrecognized REPLCONF option";
 /// How often the result of a DNS lookup is checked.
 const LOOKUP_PERIOD: Micros = Micros::from_millis(10);
 
@@ -39,14 +46,16 @@ pub(super) struct Heartbeat {
     run: u64,
     /// Orders the statuses of one process, which arrive on two connections.
     version: u64,
+    pub(super) seat: Option<Seat>,
     pub(super) status: Status,
 }
 
 impl Heartbeat {
-    pub(super) const fn first(run: u64, status: Status) -> Self {
+    pub(super) const fn first(run: u64, seat: Option<Seat>, status: Status) -> Self {
         Self {
             run,
             version: 0,
+            seat,
             status,
         }
     }
@@ -61,10 +70,12 @@ impl Heartbeat {
     }
 
     fn parse(text: &[u8]) -> Option<Self> {
-        let mut fields = str::from_utf8(text).ok()?.splitn(3, ' ');
+        let text = str::from_utf8(text).ok()?;
+        let mut fields = text.splitn(3, ' ');
         Some(Self {
             run: fields.next()?.parse().ok()?,
             version: fields.next()?.parse().ok()?,
+            seat: Seat::find_in(text),
             status: Status::parse(fields.next()?)?,
         })
     }
@@ -72,7 +83,8 @@ impl Heartbeat {
 
 impl fmt::Display for Heartbeat {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{} {} {}", self.run, self.version, self.status)
+        write!(out, "{} {} {}", self.run, self.version, self.status)?;
+        self.seat.map_or(Ok(()), |seat| write!(out, " {seat}"))
     }
 }
 
@@ -96,10 +108,17 @@ struct Connection {
     has_worked: bool,
 }
 
-/// One entry of `quorum-members`.
+/// One entry of `quorum-members`, or another node of this shard on the cluster bus.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Listing {
+    pub(super) address: MemberAddress,
+    pub(super) node: Option<NodeId>,
+}
+
+/// A listed server, and what this one knows about it.
 #[derive(Debug)]
 pub(super) struct Peer {
-    address: MemberAddress,
+    listing: Listing,
     link: Link,
     /// The newest status of the server at this address.
     last: Option<Heartbeat>,
@@ -108,22 +127,37 @@ pub(super) struct Peer {
     has_news: bool,
     /// Why the member is down. It is logged when it changes.
     problem: Option<String>,
+    /// The node works, but runs another program or another `replication-mode`.
+    is_foreign: bool,
 }
 
 impl Peer {
-    pub(super) const fn new(address: MemberAddress) -> Self {
+    pub(super) const fn new(listing: Listing) -> Self {
         Self {
-            address,
+            listing,
             link: Link::Down(AT_ONCE),
             last: None,
             up_until: Micros(0),
             has_news: false,
             problem: None,
+            is_foreign: false,
         }
     }
 
     pub(super) const fn address(&self) -> &MemberAddress {
-        &self.address
+        &self.listing.address
+    }
+
+    pub(super) const fn listing(&self) -> &Listing {
+        &self.listing
+    }
+
+    pub(super) const fn node(&self) -> Option<NodeId> {
+        self.listing.node
+    }
+
+    pub(super) const fn is_foreign(&self) -> bool {
+        self.is_foreign
     }
 
     /// The last status of the member, even if it is down.
@@ -190,13 +224,17 @@ impl Peer {
 
     fn connect(&mut self, server: &mut ServerState) {
         let now = server.now.monotonic;
-        let MemberAddress { host, port } = &self.address;
+        let MemberAddress { host, port } = &self.listing.address;
         match server.host.resolve(host, *port) {
             Lookup::Pending => self.link = Link::Down(now.plus(LOOKUP_PERIOD)),
             Lookup::Unknown(why) => self.fail(server, &why.to_string()),
             Lookup::Known(peer) => {
                 let tls_host = server.config.tls.tls_replication.then(|| host.clone());
-                let ticket = open_connection(server, Purpose::Member, Target { peer, tls_host });
+                let target = Target { peer, tls_host };
+                let ticket = match self.listing.node {
+                    Some(node) => connect_to_node(server, Purpose::Member, node, target),
+                    None => open_connection(server, Purpose::Member, target),
+                };
                 self.link = Link::Connecting(ticket, now);
             }
         }
@@ -239,11 +277,18 @@ impl Peer {
     /// Marks the member as down, and plans the next attempt to connect.
     fn fail(&mut self, server: &mut ServerState, why: &str) {
         self.close(server);
-        self.link = Link::Down(server.now.monotonic.plus(RECONNECT_PAUSE));
+        let is_refusal = why.contains(OTHER_MODE) || why.contains(OTHER_PROGRAM);
+        self.is_foreign = self.listing.node.is_some() && is_refusal;
+        let pause = if self.is_foreign {
+            FOREIGN_PAUSE
+        } else {
+            RECONNECT_PAUSE
+        };
+        self.link = Link::Down(server.now.monotonic.plus(pause));
         self.up_until = self.up_until.min(server.now.monotonic);
 
         if self.problem.as_deref() != Some(why) {
-            let line = format!("The member {} is down: {why}", self.address);
+            let line = format!("The member {} is down: {why}", self.address());
             server.host.log(log_event::QUORUM_PROBLEM, &line);
             self.problem = Some(why.to_owned());
         }
@@ -294,16 +339,17 @@ impl Peer {
                 _ => Vec::new(),
             };
             let heartbeat = Heartbeat::parse(&text).ok_or("its reply is not a heartbeat")?;
-            check_identity(own, &heartbeat)?;
+            check_identity(own, &heartbeat, self.listing.node)?;
 
             connection.awaits_reply = false;
             connection.has_worked = true;
             let sent_at = connection.sent_at.unwrap_or_default();
             self.up_until = sent_at.plus(timeout(&server.config));
+            self.is_foreign = false;
             self.store(heartbeat);
 
             if self.problem.take().is_some() {
-                let line = format!("The member {} is up", self.address);
+                let line = format!("The member {} is up", self.address());
                 server.host.log(log_event::QUORUM_CHANGED, &line);
             }
         }
@@ -318,9 +364,16 @@ impl Peer {
     }
 }
 
-/// Checks that the sender of `other` can be in the same shard as this server.
-fn check_identity(own: &Heartbeat, other: &Heartbeat) -> Result<(), &'static str> {
-    if other.status.id() == own.status.id() && other.run != own.run {
+/// Checks that the sender of `other` can be in the same shard as this server. In a cluster, it must be the `node`.
+fn check_identity(
+    own: &Heartbeat,
+    other: &Heartbeat,
+    node: Option<NodeId>,
+) -> Result<(), &'static str> {
+    let expected = own.seat.zip(node).map(|(own, node)| Seat { node, ..own });
+    if other.seat != expected {
+        Err("the server at that address is not a node of this shard")
+    } else if other.status.id() == own.status.id() && other.run != own.run {
         Err(
             "it has the same quorum ID as this server, so one of the two has a copy of the other's quorum-config-file",
         )
@@ -358,8 +411,12 @@ pub(in crate::replication) fn on_heartbeat(ctx: &mut ServerCtx<'_>, text: &[u8])
     }
     let heartbeat = Heartbeat::parse(text).ok_or(CmdError::Syntax)?;
     let Some(election) = ctx.server.replication.election.as_deref_mut() else {
-        return if ctx.server.persistence.is_loading() {
+        let is_in_cluster = ctx.server.cluster.is_some();
+        let is_starting = is_in_cluster && ctx.server.replication.is_linearizable();
+        return if is_starting || ctx.server.persistence.is_loading() {
             Err(CmdError::LOADING)
+        } else if is_in_cluster {
+            refuse(OTHER_MODE)
         } else {
             refuse("ERR This server has no quorum-members")
         };
@@ -373,8 +430,8 @@ pub(in crate::replication) fn on_heartbeat(ctx: &mut ServerCtx<'_>, text: &[u8])
     };
     if let Some(peer) = election.peers.iter_mut().find(is_sender) {
         peer.store(heartbeat);
-        election.due = AT_ONCE;
     }
+    election.due = AT_ONCE;
     ctx.reply.bulk(election.own.to_string().as_bytes());
     Ok(())
 }

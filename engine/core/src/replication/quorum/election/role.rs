@@ -23,10 +23,7 @@ pub(super) fn can_change(server: &ServerState) -> bool {
 /// Takes the role that the election gives this server, unless it has that role or cannot change it now.
 pub(super) fn obey(election: &mut Election, server: &mut ServerState) {
     let Some(elected) = election.elected().map(Status::id) else {
-        if election.obeyed.take().is_some() {
-            let line = "This server has no primary: it is looking for a majority to elect one";
-            server.host.log(log_event::QUORUM_CHANGED, line);
-        }
+        note_search(election, server);
         return;
     };
     let is_new = election.obeyed != Some(elected);
@@ -39,6 +36,14 @@ pub(super) fn obey(election: &mut Election, server: &mut ServerState) {
     };
     if has_obeyed {
         election.obeyed = Some(elected);
+    }
+}
+
+/// Notes that no member is elected.
+pub(super) fn note_search(election: &mut Election, server: &mut ServerState) {
+    if election.obeyed.take().is_some() {
+        let line = "This server has no primary: it is looking for a majority to elect one";
+        server.host.log(log_event::QUORUM_CHANGED, line);
     }
 }
 

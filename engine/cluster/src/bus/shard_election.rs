@@ -1,0 +1,96 @@
+//! The interface for the election of a linearizable shard, which the server runs with the other nodes of the shard.
+//!
+//! Shape: the bus says which nodes are in the shard, and passes on an operator's request for a failover. The server reports
+//! the outcome as a [`Leadership`]. The elected node claims the shard's slots in a new config epoch, without asking the other
+//! primaries, and the rest of the shard follows that claim (decision 0053).
+
+use super::ClusterBus;
+use crate::node::Node;
+use crate::pings;
+use dovetail_base::Micros;
+use dovetail_base::node_id::NodeId;
+use std::net::SocketAddr;
+
+/// Who chooses the primary of this node's shard, and with which outcome.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Leadership {
+    /// The primaries of the cluster vote, as in Redis. The shard is not linearizable, or not yet.
+    #[default]
+    ByPrimaries,
+    /// The shard elects its primary, and has none at this moment.
+    Searching,
+    /// The search has lasted, so this node is probably on the minority side of its shard.
+    CutOff,
+    /// The shard has elected this node, which can be the reporting node itself.
+    Elected(NodeId),
+}
+
+/// Another node of this node's shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ShardMate {
+    /// Its node ID.
+    pub id: NodeId,
+    /// Where it accepts commands.
+    pub address: SocketAddr,
+    /// Whether it is a primary that has slots, or that this node replicates.
+    pub is_leading: bool,
+}
+
+impl ClusterBus {
+    /// The ID of this node's shard. `None` on a replica whose primary has not announced one.
+    #[must_use]
+    pub fn known_shard(&self) -> Option<NodeId> {
+        self.state.table.my_shard_primary()?.shard
+    }
+
+    /// The other nodes of this node's shard whose addresses are known, with their ports for TLS if `uses_tls`.
+    #[must_use]
+    pub fn shard_mates(&self, uses_tls: bool) -> Vec<ShardMate> {
+        let Some(shard) = self.known_shard() else {
+            return Vec::new();
+        };
+        let my_primary = self.state.table.me().primary;
+
+        let describe = |node: &Node| {
+            let port = crate::describe::view_of(&self.state, node).port(uses_tls);
+            Some(ShardMate {
+                id: node.id,
+                address: SocketAddr::new(node.address.ip?, port),
+                is_leading: node.is_primary() && (node.has_slots() || my_primary == Some(node.id)),
+            })
+        };
+        let nodes = self.state.table.others().map(|(_, node)| node);
+        let mates = nodes.filter(|node| node.shard == Some(shard) && node.moved_to.is_none());
+        mates.filter_map(describe).collect()
+    }
+
+    /// The node that this one replicates, even if the view does not show it yet.
+    #[must_use]
+    pub fn my_primary(&self) -> Option<NodeId> {
+        self.state.table.me().primary
+    }
+
+    /// Makes this node the primary of its shard, with all the shard's slots. Call it as long as the node is elected, because
+    /// a former primary can come back with a newer config epoch.
+    pub fn lead_shard(&mut self) {
+        self.ownership.lead_shard(&mut self.state);
+    }
+
+    /// Asks the node `id` for its role and slots at once. Replaces a connection that has been silent for `patience`.
+    pub fn probe(&mut self, id: NodeId, patience: Micros) {
+        if let Some(key) = self.state.table.find_member(id) {
+            pings::probe(&mut self.state, key, patience);
+        }
+    }
+
+    /// Returns a time, once, if a manual failover wants the shard to elect this node before then.
+    pub const fn take_claim(&mut self) -> Option<Micros> {
+        self.state.failover.take_claim()
+    }
+
+    /// Whether this node has lost contact with the majority of its linearizable shard, so that its view may be outdated.
+    #[must_use]
+    pub fn is_cut_off_from_shard(&self) -> bool {
+        self.state.replication.leadership == Leadership::CutOff
+    }
+}

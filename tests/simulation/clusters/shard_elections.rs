@@ -1,0 +1,240 @@
+//! The linearizable shards of a cluster elect their own primaries, whatever has happened to the other shards.
+
+use super::run_more;
+use super::slot_handovers::{await_reply, ensure, reply};
+use super::slot_moves::SAFE;
+use super::slot_servers::{SlotServers, ask};
+use super::slot_takeovers::{QUORUM, own_line};
+use dovetail_base::Micros;
+use dovetail_tests::sim::Traffic;
+use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId};
+
+const SECOND: Micros = Micros::from_secs(1);
+const LOOK: Micros = Micros::from_millis(20);
+/// `quorum-election-timeout-ms`, and some round trips and fsyncs. It is below the node timeout, so the bus cannot have helped.
+const FAILOVER_MAX: Micros = Micros::from_millis(900);
+/// A key of each of three shards.
+const KEYS: [&str; 3] = ["b", "c", "a"];
+
+/// The nodes of a shard. The first one begins as the primary.
+type Shard = [NodeId; 3];
+
+/// Runs `test` on a cluster of `N` shards that serve.
+fn with_shards<const N: usize>(test: fn(&mut Cluster, [Shard; N]) -> Result<(), String>) {
+    run_more(1, 20, &|cluster| {
+        let nodes = SlotServers::new(cluster, N, 2 * N, &[SAFE, QUORUM].concat()).nodes;
+        cluster.check_data_after(1_000);
+        let shards: [Shard; N] = std::array::from_fn(|at| [0, N, 2 * N].map(|row| nodes[at + row]));
+
+        for (shard, key) in shards.iter().zip(KEYS) {
+            await_reply(cluster, &shard[..1], &format!("SET {key} first"), "OK")?;
+            await_votes(cluster, shard)?;
+        }
+        test(cluster, shards)
+    });
+}
+
+/// Waits until each node has a vote that it would keep in a restart.
+fn await_votes(cluster: &mut Cluster, nodes: &[NodeId]) -> Result<(), String> {
+    let has_vote = "has_vote:1\r\nquorum_complete:1\r\nquorum_durable:1";
+    let await_vote = |node: &NodeId| await_reply(cluster, &[*node], "INFO replication", has_vote);
+    nodes.iter().try_for_each(await_vote)
+}
+
+/// Waits until one of `nodes` has the first value of `key` and acknowledges a write. Returns that node.
+fn await_service(
+    cluster: &mut Cluster,
+    nodes: &[NodeId],
+    key: &str,
+    limit: Micros,
+) -> Result<NodeId, String> {
+    let request = format!("SET {key} first GET");
+    let mut primary = None;
+    cluster.run_until(limit, LOOK, &mut |cluster| {
+        let serves = |node: &NodeId| reply(cluster, *node, &request) == "first";
+        primary = nodes.iter().copied().find(serves);
+        primary.is_some()
+    });
+    primary.ok_or_else(|| format!("no write to {key} within {} ms", limit.as_millis()))
+}
+
+/// Waits until `node` redirects clients to `primary` for the first key.
+fn await_redirection(cluster: &mut Cluster, node: NodeId, primary: NodeId) -> Result<(), String> {
+    let address = cluster.address(primary).to_string();
+    await_reply(cluster, &[node], "GET b", &address)
+}
+
+#[test]
+fn all_shards_serve_after_the_loss_of_a_machine_with_most_primaries() {
+    with_shards(|cluster, [first, second, third]| {
+        let machine = [first[0], second[0], third[1]];
+        let others: Vec<NodeId> = cluster
+            .nodes()
+            .filter(|node| !machine.contains(node))
+            .collect();
+        cluster.partition(&machine, &others, Traffic::Held);
+
+        let successor = await_service(cluster, &first[1..], KEYS[0], FAILOVER_MAX)?;
+        await_service(cluster, &second[1..], KEYS[1], FAILOVER_MAX)?;
+        await_service(cluster, &third[..1], KEYS[2], LOOK)?;
+        await_redirection(cluster, third[0], successor)
+    });
+}
+
+#[test]
+fn a_shard_serves_and_fails_over_while_all_other_shards_are_gone() {
+    with_shards(|cluster, [shard, second, third]| {
+        for node in [second, third].concat() {
+            cluster.kill(node, CrashKind::Power);
+        }
+        cluster.run_for(Micros::from_secs(3));
+        await_service(cluster, &shard[..1], "b", LOOK)?;
+
+        cluster.kill(shard[0], CrashKind::Process);
+        await_service(cluster, &shard[1..], "b", FAILOVER_MAX).map(drop)
+    });
+}
+
+#[test]
+fn a_primary_that_is_cut_off_sends_clients_to_other_nodes_for_the_slots() {
+    with_shards(|cluster, [[primary, replicas @ ..]]| {
+        cluster.partition(&[primary], &replicas, Traffic::Held);
+        let successor = await_service(cluster, &replicas, "b", FAILOVER_MAX)?;
+        for request in ["CLUSTER SLOTS", "CLUSTER SHARDS", "GET b"] {
+            await_reply(cluster, &[primary], request, "CLUSTERDOWN")?;
+        }
+        await_reply(cluster, &[primary], "CLUSTER INFO", "cluster_state:fail")?;
+
+        cluster.repair_all();
+        await_redirection(cluster, primary, successor)
+    });
+}
+
+#[test]
+fn a_takeover_without_a_majority_does_not_keep_the_slots() {
+    with_shards(|cluster, [[primary, replica, outsider], other, _]| {
+        // Only the other shards tell each side about the claims of the other.
+        cluster.partition(&[outsider], &[primary, replica], Traffic::Held);
+        await_reply(cluster, &[outsider], "CLUSTER FAILOVER TAKEOVER", "OK")?;
+        cluster.run_for(Micros::from_secs(2));
+
+        await_service(cluster, &[primary], "b", FAILOVER_MAX)?;
+        await_redirection(cluster, other[0], primary)
+    });
+}
+
+#[test]
+fn any_two_nodes_serve_after_a_power_failure_of_all() {
+    with_shards(|cluster, [shard]| {
+        for absent in shard {
+            for node in shard {
+                cluster.kill(node, CrashKind::Power);
+            }
+            let present: Vec<NodeId> = shard.into_iter().filter(|node| *node != absent).collect();
+            for node in &present {
+                cluster.start(*node);
+            }
+            await_service(cluster, &present, "b", Micros::from_secs(3))?;
+            await_votes(cluster, &present)?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_replica_with_no_failover_votes_but_is_elected_only_on_request() {
+    with_shards(|cluster, [[primary, replicas @ ..]]| {
+        for replica in replicas {
+            let request = "CONFIG SET cluster-replica-no-failover yes";
+            await_reply(cluster, &[replica], request, "OK")?;
+        }
+        cluster.run_for(SECOND);
+        cluster.kill(primary, CrashKind::Process);
+        let elected = await_service(cluster, &replicas, "b", Micros::from_secs(3));
+        ensure(elected.is_err(), "a replica has taken over by itself")?;
+
+        await_reply(cluster, &replicas[1..], "CLUSTER FAILOVER FORCE", "OK")?;
+        await_service(cluster, &replicas[1..], "b", FAILOVER_MAX).map(drop)
+    });
+}
+
+#[test]
+fn each_kind_of_manual_failover_moves_the_primary_for_good() {
+    with_shards(|cluster, [[first, second, third]]| {
+        for (node, request) in [
+            (second, "CLUSTER FAILOVER"),
+            (third, "CLUSTER FAILOVER FORCE"),
+            (first, "CLUSTER FAILOVER TAKEOVER"),
+        ] {
+            await_reply(cluster, &[node], request, "OK")?;
+            await_service(cluster, &[node], "b", FAILOVER_MAX)?;
+            cluster.run_for(Micros::from_secs(6));
+            await_service(cluster, &[node], "b", LOOK)?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_primary_hands_over_before_it_shuts_down() {
+    with_shards(|cluster, [[primary, replicas @ ..]]| {
+        let _caller = cluster.post(primary, &["SHUTDOWN"]);
+        await_service(cluster, &replicas, "b", Micros::from_millis(400)).map(drop)
+    });
+}
+
+#[test]
+fn an_operator_can_continue_without_a_majority() {
+    with_shards(|cluster, [[primary, lost, survivor]]| {
+        cluster.kill(primary, CrashKind::Power);
+        cluster.kill(lost, CrashKind::Power);
+        await_reply(cluster, &[survivor], "GET b", "CLUSTERDOWN")?;
+
+        await_reply(cluster, &[survivor], "CLUSTER FAILOVER TAKEOVER", "OK")?;
+        await_reply(
+            cluster,
+            &[survivor],
+            "CONFIG SET replication-mode async",
+            "OK",
+        )?;
+        await_reply(cluster, &[survivor], "GET b", "first")
+    });
+}
+
+#[test]
+fn the_primary_stays_while_a_shard_changes_its_mode_and_back() {
+    with_shards(|cluster, [[primary, replicas @ ..]]| {
+        for mode in ["async", "quorum"] {
+            let request = format!("CONFIG SET replication-mode {mode}");
+            await_reply(cluster, &[primary], &request, "OK")?;
+            cluster.run_for(Micros::from_secs(3));
+            await_service(cluster, &[primary], "b", SECOND)?;
+        }
+
+        await_votes(cluster, &replicas)?;
+        cluster.kill(primary, CrashKind::Process);
+        await_service(cluster, &replicas, "b", Micros::from_secs(2)).map(drop)
+    });
+}
+
+#[test]
+fn the_shard_follows_a_replica_in_another_mode_that_an_operator_promotes() {
+    with_shards(|cluster, [[primary, replica, foreign]]| {
+        await_reply(
+            cluster,
+            &[foreign],
+            "CONFIG SET replication-mode async",
+            "OK",
+        )?;
+        cluster.run_for(SECOND);
+        await_reply(cluster, &[foreign], "CLUSTER FAILOVER", "OK")?;
+        cluster.run_for(Micros::from_secs(4));
+
+        await_service(cluster, &[foreign], "b", LOOK)?;
+        let id = ask(cluster, foreign, "MYID");
+        [primary, replica].into_iter().try_for_each(|node| {
+            let line = own_line(cluster, node);
+            ensure(line.contains(&id), &line)
+        })
+    });
+}
