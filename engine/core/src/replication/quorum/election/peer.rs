@@ -6,7 +6,7 @@
 
 use super::{heartbeat_period, timeout};
 use crate::AT_ONCE;
-use crate::ctx::{Caller as _, ServerCtx};
+use crate::ctx::ServerCtx;
 use crate::outbound::{
     ConnectionEvent, Purpose, close_connection, open_connection, send_bytes, server_login,
     write_login,
