@@ -7,7 +7,7 @@
 use super::cluster::Seat;
 use super::{heartbeat_period, timeout};
 use crate::AT_ONCE;
-use crate::ctx::{Caller as _, ServerCtx};
+use crate::ctx::ServerCtx;
 use crate::outbound::{
     ConnectionEvent, Purpose, close_connection, connect_to_node, open_connection, send_bytes,
     server_login, write_login,
