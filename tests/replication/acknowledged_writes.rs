@@ -117,10 +117,11 @@ fn requests_that_wait_too_long_fail_and_say_whether_they_may_have_had_an_effect(
     );
     let refusal = client.say("SET key refused")?.text();
     ensure!(refusal.starts_with("READONLY No majority"), "{refusal}");
+    ensure!(client.read_to_close()?.is_empty());
     ruler.expect("CONFIG SET repl-ack-timeout-ms 1000000", "+OK\r\n")?;
     shard.reach(&[true, true]);
     await_serving(&shard.servers[0])?;
-    client.expect("GET key", "$5\r\nother\r\n")?;
+    ruler.expect("GET key", "$5\r\nother\r\n")?;
     ensure_same_digests(&shard.all())
 }
 

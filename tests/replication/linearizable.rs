@@ -86,6 +86,7 @@ fn a_deposed_primary_answers_no_read(setup: &Setup) -> Result<()> {
         replicate_from(old, new.port())?;
         let reply = reader.read()?.text();
         ensure!(reply.starts_with("READONLY "), "lease {lease}: {reply}");
+        let mut reader = old.client()?;
         for request in ["WATCH owner", "MULTI"] {
             reader.expect(request, OK)?;
         }

@@ -206,7 +206,10 @@ impl Group {
     /// The address of the primary, if all sentinels report the same one.
     fn agreed(&self) -> Result<Option<SocketAddr>> {
         let named = self.sentinels.iter().map(|it| primary_by(it.port()));
-        let named = named.collect::<Result<Vec<_>>>()?;
+        // A sentinel that is cut off from the others names no primary that does not serve.
+        let Ok(named) = named.collect::<Result<Vec<_>>>() else {
+            return Ok(None);
+        };
         Ok(named.iter().all(|at| *at == named[0]).then_some(named[0]))
     }
 

@@ -363,7 +363,7 @@ pub(crate) const SUITES: &[Suite] = &[
             "--tests -- --ignored with_root_"
         ),
     )
-    .needs(&["build"])
+    .needs(SERVERS)
     .waits(),
     target!("differential", "does it answer as Redis does?"),
     target!("clients", "do the client libraries work with it?"),

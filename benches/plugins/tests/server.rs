@@ -142,7 +142,9 @@ fn config_set_chooses_backends_of_another_crate_and_built_in_ones_again() {
     server.set("replication-mode first-replica");
     assert_eq!(server.info("replication_min_acks"), "1");
     // No replica confirms it. The first error comes until the shard is founded, and after the first timeout.
-    let reply = server.call("SET k v");
+    // The server disconnects a client that it refuses for that reason.
+    let mut refused = Client::connect(&Address::Unix(server.socket.clone())).unwrap();
+    let reply = text_of(&refused.say("SET k v").unwrap());
     let errors = ["READONLY No majority", "UNCERTAIN "];
     assert!(
         errors.iter().any(|error| reply.starts_with(error)),

@@ -24,6 +24,8 @@ const WAIT_MS: &str = "500";
 const RECONNECT_PAUSE: Duration = Duration::from_millis(30);
 /// How long the servers may take to settle after the last fault, and to answer a final read.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+/// The number of the first client that [`Clients::add_roaming`] adds. It is also the server in its records.
+const FIRST_ROAMING_CLIENT: u32 = 1000;
 
 /// How the clients behave.
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +52,7 @@ struct Shared {
 pub struct Clients {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
+    next_roaming_client: u32,
 }
 
 impl Clients {
@@ -71,7 +74,44 @@ impl Clients {
                 threads.push(thread::spawn(move || shared.work(client, server, addr)));
             }
         }
-        Self { shared, threads }
+        Self {
+            shared,
+            threads,
+            next_roaming_client: FIRST_ROAMING_CLIENT,
+        }
+    }
+
+    /// Adds a client that finds the primary by itself, such as a client library, and returns its number. `send` runs an
+    /// operation at most once, and must return within a few seconds.
+    pub fn add_roaming(
+        &mut self,
+        mut send: impl FnMut(&Operation) -> Outcome + Send + 'static,
+    ) -> u32 {
+        let client = self.next_roaming_client;
+        self.next_roaming_client += 1;
+        let shared = Arc::clone(&self.shared);
+        self.threads.push(thread::spawn(move || {
+            while !shared.is_over.load(Ordering::SeqCst) {
+                let next = |generator: &mut Generator| generator.next(client);
+                let is_ok = shared.record(client, client, next, &mut send);
+                thread::sleep(if is_ok {
+                    shared.habits.pause
+                } else {
+                    RECONNECT_PAUSE
+                });
+            }
+        }));
+        client
+    }
+
+    /// When `client` first got a write acknowledged that it began since this time, in microseconds.
+    #[must_use]
+    pub fn first_write_since(&self, client: u32, micros: u64) -> Option<u64> {
+        let state = self.shared.state();
+        let latest = state.1.records().iter().rev();
+        let since = latest.take_while(|record| record.invoked >= micros);
+        let writes = since.filter(|record| record.client == client && record.has_written());
+        writes.filter_map(|record| record.completed).min()
     }
 
     /// The time of the history, in microseconds.
@@ -186,12 +226,33 @@ impl Shared {
         link: &mut Option<Link>,
         next: impl FnOnce(&mut Generator) -> Operation,
     ) -> bool {
+        self.record(client, server, next, |operation| self.send(operation, link))
+    }
+
+    /// Draws an operation with `next`, runs it with `send`, and records it. Returns whether it has succeeded.
+    fn record(
+        &self,
+        client: u32,
+        server: u32,
+        next: impl FnOnce(&mut Generator) -> Operation,
+        send: impl FnOnce(&Operation) -> Outcome,
+    ) -> bool {
         let mut state = self.state();
         let operation = next(&mut state.0);
         let id = state
             .1
             .invoke(client, server, operation.clone(), self.now());
         drop(state);
+
+        let outcome = send(&operation);
+        let is_ok = matches!(outcome, Outcome::Ok(_));
+        let mut state = self.state();
+        state.0.observe(client, &operation, &outcome);
+        state.1.complete(id, outcome, self.now());
+        is_ok
+    }
+
+    fn send(&self, operation: &Operation, link: &mut Option<Link>) -> Outcome {
         let mut commands = operation.commands();
         let waits = self.habits.waits && !operation.is_read();
         commands.extend(waits.then(|| ["WAIT", "1", WAIT_MS].map(str::to_owned).to_vec()));
@@ -215,11 +276,7 @@ impl Shared {
         if replies.is_none_or(|replies| replies.iter().any(is_fatal)) {
             *link = None;
         }
-        let is_ok = matches!(outcome, Outcome::Ok(_));
-        let mut state = self.state();
-        state.0.observe(client, &operation, &outcome);
-        state.1.complete(id, outcome, self.now());
-        is_ok
+        outcome
     }
 }
 

@@ -1,8 +1,9 @@
-//! Three copies of each shard, with three sentinels or as a cluster. Each process has a host of its own.
+//! Three copies of each shard, with three sentinels, on their own or as a cluster. Each process has a host of its own.
 
 use std::fs;
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use dovetail_history::await_primaries;
@@ -16,19 +17,23 @@ const PORT: u16 = 6379;
 const COPIES: usize = 3;
 /// After this many milliseconds without a reply, a primary is replaced.
 const DOWN_AFTER_MS: u32 = 700;
+/// The name under which clients ask for the primary.
+pub(super) const NAME: &str = "db";
 const CONFIG_FILE: &str = "server.conf";
 
 /// The mechanism that replaces a primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Topology {
     Sentinel,
+    /// The servers elect their primary, with `quorum-members`.
+    Members,
     Cluster,
 }
 
 impl Topology {
     pub(super) fn shards(self) -> usize {
         match self {
-            Self::Sentinel => 1,
+            Self::Sentinel | Self::Members => 1,
             Self::Cluster => 3,
         }
     }
@@ -41,7 +46,26 @@ impl Topology {
     pub(super) fn hosts(self) -> usize {
         match self {
             Self::Sentinel => COPIES + 3,
-            Self::Cluster => self.servers().end,
+            Self::Members | Self::Cluster => self.servers().end,
+        }
+    }
+
+    /// The hosts that answer Sentinel's discovery commands.
+    pub(super) fn discovery(self) -> Range<usize> {
+        match self {
+            Self::Sentinel => self.servers().end..self.hosts(),
+            Self::Members => self.servers(),
+            Self::Cluster => 0..0,
+        }
+    }
+
+    /// The longest time for which a client library may be unable to write while a majority is healthy and connected.
+    pub(super) fn outage_max(self) -> Duration {
+        match self {
+            // A sentinel that was paused is in TILT mode for 30 seconds, and replaces a silent connection after 15.
+            Self::Sentinel | Self::Cluster => Duration::from_secs(50),
+            // The election takes about a second. A client may then wait for a timeout at each server that it asks.
+            Self::Members => Duration::from_secs(10),
         }
     }
 }
@@ -99,6 +123,7 @@ impl<'a> Deployment<'a> {
         }
         let joined = match topology {
             Topology::Sentinel => await_sentinels(),
+            Topology::Members => await_primaries(&deployment.addrs(), 1),
             Topology::Cluster => form_cluster(),
         };
         joined.with_context(|| deployment.keep_logs())?;
@@ -107,6 +132,13 @@ impl<'a> Deployment<'a> {
 
     pub(super) fn addrs(&self) -> Vec<SocketAddr> {
         self.topology.servers().map(addr).collect()
+    }
+
+    /// Waits until each shard has one primary and every server has its vote, so that any one host may fail.
+    pub(super) fn await_whole(&self) -> Result<()> {
+        await_primaries(&self.addrs(), self.topology.shards())?;
+        let mut servers = self.topology.servers();
+        servers.try_for_each(|host| await_reply(host, "INFO replication", "quorum_has_vote:1"))
     }
 
     fn spawn(&self, host: usize, dir: TempDir) -> Result<Server> {
@@ -175,13 +207,17 @@ fn config(topology: Topology, host: usize, directives: &str) -> String {
     let primary = format!("{} {PORT}", Network::ip(0));
     if !topology.servers().contains(&host) {
         return format!(
-            "{common}sentinel monitor db {primary} 2\nsentinel failover-timeout db 2000\n\
-             sentinel down-after-milliseconds db {DOWN_AFTER_MS}\n"
+            "{common}sentinel monitor {NAME} {primary} 2\nsentinel failover-timeout {NAME} 2000\n\
+             sentinel down-after-milliseconds {NAME} {DOWN_AFTER_MS}\n"
         );
     }
     let role = match topology {
         Topology::Sentinel if host == 0 => String::new(),
         Topology::Sentinel => format!("replicaof {primary}"),
+        Topology::Members => {
+            let members = Vec::from_iter(topology.servers().map(|host| addr(host).to_string()));
+            format!("quorum-members {}\nquorum-name {NAME}", members.join(" "))
+        }
         Topology::Cluster => format!(
             "cluster-enabled yes\ncluster-node-timeout {DOWN_AFTER_MS}\ncluster-replica-validity-factor 0\n\
              cluster-require-full-coverage no\ncluster-allow-replica-migration no"

@@ -1,9 +1,14 @@
 //! Real processes in network namespaces get cuts, pauses and kills, and the checker judges what their clients have seen.
 //!
+//! Outside a cluster, redis-py and ioredis work too. They reach both sides of a partition, and must find the primary while
+//! the fault lasts. Each round reports their longest outage.
+//!
 //! `DOVETAIL_CUT_SECONDS` sets how long each test goes on, and `DOVETAIL_SEED` its first seed. A seed repeats the choice
-//! of faults, but not the timing.
+//! of faults, but not the timing. A run with `DOVETAIL_CUT_SECONDS` expects a machine that has the time for it, and fails
+//! if an outage exceeds `Topology::outage_max`.
 
 mod deployment;
+mod libraries;
 mod network;
 
 use std::io::{self, Write as _};
@@ -17,7 +22,8 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 
-use self::deployment::{Deployment, Topology, ask};
+use self::deployment::{Deployment, NAME, Topology, ask};
+use self::libraries::{Library, Process};
 use self::network::Network;
 
 /// The time with random faults, unless the environment says otherwise.
@@ -36,6 +42,8 @@ const ALL: &str = "replication-mode all\nreplication-copies 3";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     Isolate,
+    /// The server and the sentinel that clients ask first are cut off together.
+    IsolateWithSentinel,
     DropIncoming,
     DropOutgoing,
     /// The host and some others are cut off from the rest.
@@ -63,12 +71,34 @@ const FAULTS: [Fault; 10] = [
     Fault::RewriteAof,
 ];
 
+/// The faults that leave a majority healthy and connected.
+const TOLERATED_FAULTS: [Fault; 6] = [
+    Fault::Isolate,
+    Fault::IsolateWithSentinel,
+    Fault::DropIncoming,
+    Fault::DropOutgoing,
+    Fault::Pause,
+    Fault::Kill,
+];
+
 /// One history.
 struct Round<'a> {
     deployment: Deployment<'a>,
     random: SmallRng,
     /// The faults with their times, for the message of a failure.
     faults: Vec<String>,
+    /// Whether the shard serves while one copy is missing.
+    tolerates_loss: bool,
+    libraries: Vec<LibraryClient>,
+    outage_max: Duration,
+}
+
+/// A client library that takes part in a round.
+struct LibraryClient {
+    library: Library,
+    /// Its number in the history.
+    client: u32,
+    longest_outage: Duration,
 }
 
 impl Round<'_> {
@@ -90,6 +120,11 @@ impl Round<'_> {
         routes.retain(|(from, to)| from != to);
         match fault {
             Fault::Isolate => routes.retain(|&(from, to)| from == host || to == host),
+            Fault::IsolateWithSentinel => {
+                let sentinel = topology.servers().end;
+                let is_inside = |other| other == host || other == sentinel;
+                routes.retain(|&(from, to)| is_inside(from) != is_inside(to));
+            }
             Fault::DropIncoming => routes.retain(|&(_, to)| to == host),
             Fault::DropOutgoing => routes.retain(|&(from, _)| from == host),
             Fault::Split => routes.retain(|&(from, to)| side[from] != side[to]),
@@ -113,7 +148,10 @@ impl Round<'_> {
         let topology = self.deployment.topology;
         let (host, words) = match (fault, topology) {
             (Fault::RewriteAof, _) => (host, "BGREWRITEAOF".to_owned()),
-            (_, Topology::Sentinel) => (topology.servers().end, "SENTINEL FAILOVER db".to_owned()),
+            (_, Topology::Sentinel) => {
+                (topology.servers().end, format!("SENTINEL FAILOVER {NAME}"))
+            }
+            (_, Topology::Members) => (host, "FAILOVER TIMEOUT 1000".to_owned()),
             (_, Topology::Cluster) => {
                 let option = ["", " FORCE", " TAKEOVER"][self.random.random_range(0..3)];
                 (
@@ -143,20 +181,63 @@ impl Round<'_> {
         }
     }
 
+    /// Waits until each library has written since this time of the history, and notes how long that took.
+    fn await_libraries(&mut self, clients: &Clients, since: u64) -> Result<()> {
+        for user in &mut self.libraries {
+            let library = user.library;
+            let first_write = || clients.first_write_since(user.client, since);
+            wait(&format!("a write of {library}"), || first_write().is_some())?;
+
+            let outage = Duration::from_micros(first_write().unwrap_or(since) - since);
+            user.longest_outage = user.longest_outage.max(outage);
+            self.faults
+                .push(format!("{library} writes after {outage:.1?}"));
+            ensure!(
+                outage <= self.outage_max,
+                "{library} could not write for {outage:.1?}, although a majority was healthy"
+            );
+        }
+        Ok(())
+    }
+
+    /// Waits until all clients write again, after all faults have ended.
+    fn await_recovery(&mut self, clients: &Clients) -> Result<()> {
+        self.await_libraries(clients, clients.now())?;
+        await_writes(clients)
+    }
+
+    /// One fault at a primary of a whole shard. It lasts until the libraries have found the next primary.
+    fn lasting_fault(&mut self, clients: &Clients) -> Result<()> {
+        self.deployment.await_whole()?;
+        let primaries = primaries(&self.deployment.addrs());
+        let host = primaries.first().copied().unwrap_or(0);
+        let fault = TOLERATED_FAULTS[self.random.random_range(0..TOLERATED_FAULTS.len())];
+        self.inject(fault, host, clients)?;
+        self.await_libraries(clients, clients.now())?;
+        self.heal(clients)
+    }
+
     /// Cuts off a primary until it is replaced, so that each history has a failover.
-    fn depose_primary(&mut self, clients: &Clients, can_write: bool) -> Result<()> {
-        await_writes(clients)?;
+    fn depose_primary(&mut self, clients: &Clients) -> Result<()> {
+        self.await_recovery(clients)?;
         let addrs = self.deployment.addrs();
         let before = primaries(&addrs);
         let host = before.first().copied().unwrap_or(0);
         self.maybe_stop_writes(host, clients);
-        self.inject(Fault::Isolate, host, clients)?;
+        // A lone sentinel that kept clients with its primary would stop them until the partition ends.
+        let fault = match self.deployment.topology {
+            Topology::Sentinel => Fault::IsolateWithSentinel,
+            Topology::Members | Topology::Cluster => Fault::Isolate,
+        };
+        self.inject(fault, host, clients)?;
+        let cut_at = clients.now();
         wait("a failover", || {
             primaries(&addrs).iter().any(|it| !before.contains(it))
         })?;
         // In a cluster, the writes of other shards say nothing about this one.
         thread::sleep(Duration::from_millis(self.random.random_range(200..1000)));
-        if can_write {
+        if self.tolerates_loss {
+            self.await_libraries(clients, cut_at)?;
             await_writes(clients)?;
         }
         self.heal(clients)
@@ -180,7 +261,7 @@ impl Round<'_> {
         }
         self.heal(clients)?;
         if self.random.random_bool(0.6) {
-            await_writes(clients)?;
+            self.await_recovery(clients)?;
         }
         Ok(())
     }
@@ -197,30 +278,65 @@ impl Round<'_> {
         self.heal(clients)
     }
 
-    /// Without `faults_for`, the failover is the only fault. Returns the verdict and the number of acknowledged writes.
-    fn run(&mut self, directives: &str, faults_for: Option<Duration>) -> Result<(Verdict, usize)> {
+    /// Without `faults_for`, the failover is the only fault, and no library works. Returns the verdict and the number of acknowledged writes.
+    fn run(&mut self, faults_for: Option<Duration>) -> Result<(Verdict, usize)> {
         let shards = self.deployment.topology.shards();
         let generator = Generator::new(self.random.random(), &Workload::ALL.repeat(shards));
         let habits = Habits {
             pause: Duration::from_millis(3),
             waits: false,
         };
-        let clients = Clients::start(&self.deployment.addrs(), generator, habits);
-        self.depose_primary(&clients, directives != ALL)?;
+        let mut clients = Clients::start(&self.deployment.addrs(), generator, habits);
+        if faults_for.is_some() {
+            self.start_libraries(&mut clients)?;
+        }
+
+        self.depose_primary(&clients)?;
         if let Some(span) = faults_for {
             let end = Instant::now() + span;
             while Instant::now() < end {
-                self.random_faults(&clients)?;
+                let can_outlast = self.tolerates_loss && !self.libraries.is_empty();
+                if can_outlast && self.random.random_bool(0.3) {
+                    self.lasting_fault(&clients)?;
+                } else {
+                    self.random_faults(&clients)?;
+                }
             }
             if self.random.random_bool(0.3) {
                 self.lose_data(&clients)?;
             }
         }
-        await_writes(&clients)?;
+
+        self.await_recovery(&clients)?;
         let writes = clients.writes_since(0);
         let history = clients.finish(shards)?;
         self.deployment.heal()?;
         Ok((history.check(TIMEOUT), writes))
+    }
+
+    fn start_libraries(&mut self, clients: &mut Clients) -> Result<()> {
+        let hosts = self.deployment.topology.discovery();
+        if hosts.is_empty() {
+            return Ok(());
+        }
+        for library in Library::ALL {
+            let mut process = Process::start(library, hosts.clone())?;
+            self.libraries.push(LibraryClient {
+                library,
+                client: clients.add_roaming(move |operation| process.run(operation)),
+                longest_outage: Duration::ZERO,
+            });
+        }
+        Ok(())
+    }
+
+    /// The longest outage of each library, for the report.
+    fn outages(&self) -> String {
+        let describe = |user: &LibraryClient| {
+            let (library, outage) = (user.library, user.longest_outage);
+            format!(", {library} waited at most {outage:.1?}")
+        };
+        String::from_iter(self.libraries.iter().map(describe))
     }
 }
 
@@ -249,27 +365,33 @@ fn judge(
     is_expected: fn(&Verdict) -> bool,
 ) -> Result<()> {
     // With `everysec`, a server may hold a write back while the disk is busy, and a kill of all servers would lose it.
-    let fsync = if seed.is_multiple_of(2) {
+    let fsync = if seed.is_multiple_of(2) && topology != Topology::Members {
         "no"
     } else {
         "always"
     };
     let config = format!("{directives}\nappendfsync {fsync}");
+    let outage_max = match number_in("DOVETAIL_CUT_SECONDS")? {
+        Some(_) => topology.outage_max(),
+        None => TIMEOUT,
+    };
     let mut round = Round {
         deployment: Deployment::start(topology, network, &config)?,
         random: SmallRng::seed_from_u64(seed),
         faults: Vec::new(),
+        tolerates_loss: directives != ALL,
+        libraries: Vec::new(),
+        outage_max,
     };
-    let judged = round
-        .run(directives, faults_for)
-        .and_then(|(verdict, writes)| {
-            ensure!(is_expected(&verdict), "{verdict}");
-            let faults = round.faults.iter().filter(|it| it.contains("host")).count();
-            Ok(writeln!(
-                io::stderr(),
-                "{topology:?}, seed {seed}: {faults} faults, {writes} writes, {verdict}"
-            )?)
-        });
+    let judged = round.run(faults_for).and_then(|(verdict, writes)| {
+        ensure!(is_expected(&verdict), "{verdict}");
+        let faults = round.faults.iter().filter(|it| it.contains("host")).count();
+        let outages = round.outages();
+        Ok(writeln!(
+            io::stderr(),
+            "{topology:?}, seed {seed}: {faults} faults, {writes} writes, {verdict}{outages}"
+        )?)
+    });
     judged.with_context(|| {
         let (faults, logs) = (round.faults.join("\n"), round.deployment.keep_logs());
         format!("DOVETAIL_SEED={seed}, appendfsync {fsync}; {logs}\n{faults}")
@@ -339,6 +461,12 @@ fn with_root_history_is_linearizable_under_leases_with_sentinel() -> Result<()> 
 #[ignore = "needs root"]
 fn with_root_history_is_linearizable_under_all_with_sentinel() -> Result<()> {
     stays_linearizable(Topology::Sentinel, ALL)
+}
+
+#[test]
+#[ignore = "needs root"]
+fn with_root_history_is_linearizable_with_members_that_elect_their_primary() -> Result<()> {
+    stays_linearizable(Topology::Members, "")
 }
 
 #[test]

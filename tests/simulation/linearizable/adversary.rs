@@ -28,6 +28,8 @@ pub(super) struct Adversary;
 impl Setting for Adversary {
     const PACE: Micros = Micros::from_millis(1500);
     const RECOVERY: Micros = Micros::from_secs(30);
+    /// A silent connection is given up after 3 seconds, and a nominee may first try to copy from a server that is cut off.
+    const OUTAGE_MAX: Option<Micros> = Some(Micros::from_secs(10));
 
     fn disturb(&mut self, run: &mut Run<'_>) {
         let one = run.any(&run.servers());
@@ -59,16 +61,30 @@ impl Setting for Adversary {
 
     /// One nomination of any server must be enough.
     fn on_repair(&mut self, run: &mut Run<'_>) {
-        // Commands that were sent before must not run after these.
-        run.cluster.run_for(Micros::from_millis(10));
-        for node in run.servers() {
-            run.order(node, &["FAILOVER", "ABORT"]);
-        }
-        run.cluster.run_for(Micros::from_millis(10));
+        abort_failovers(run, &run.servers());
         let nominee = run.any(&run.servers());
         let nominee = run.any(&[nominee, run.primary(0)]);
         nominate(run, nominee, &run.shards[0].others(nominee));
     }
+
+    /// One nomination within the majority must be enough, whatever the other servers do.
+    fn on_outage(&mut self, run: &mut Run<'_>, majority: &[NodeId]) {
+        abort_failovers(run, majority);
+        let nominee = run.any(majority);
+        let mut followers = majority.to_vec();
+        followers.retain(|follower| *follower != nominee);
+        nominate(run, nominee, &followers);
+    }
+}
+
+/// A server refuses `REPLICAOF` while it hands over its role.
+fn abort_failovers(run: &mut Run<'_>, servers: &[NodeId]) {
+    // Commands that were sent before must not run after these.
+    run.cluster.run_for(Micros::from_millis(10));
+    for node in servers {
+        run.order(*node, &["FAILOVER", "ABORT"]);
+    }
+    run.cluster.run_for(Micros::from_millis(10));
 }
 
 pub(super) fn nominate(run: &mut Run<'_>, nominee: NodeId, followers: &[NodeId]) {

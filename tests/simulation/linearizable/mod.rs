@@ -1,13 +1,15 @@
 //! Histories of concurrent clients under random faults, which `dovetail-history` must find linearizable.
 //!
 //! Shape: a seed chooses the `Options` of the servers, and then the faults of a `Run`. A `Setting` says who nominates the
-//! primaries: an adversary, Sentinel or the cluster bus.
+//! primaries: an adversary, Sentinel or the cluster bus. `liveness` also demands that a healthy majority serves.
 
 mod adversary;
+mod availability;
 mod client;
 mod cluster;
 mod expiry;
 mod faults;
+mod liveness;
 mod moves;
 mod options;
 mod random;

@@ -27,6 +27,9 @@ pub(super) trait Setting {
     const PACE: Micros;
     /// The longest time from the last fault until all servers work.
     const RECOVERY: Micros;
+    /// The longest time without writes while a majority of a shard is healthy and connected. `None` turns the check of
+    /// `liveness` off.
+    const OUTAGE_MAX: Option<Micros> = None;
     /// Whether servers send clients to the primary of a key.
     const REDIRECTS: bool = false;
     /// How many faults of this setting come with 19 of the common ones.
@@ -42,6 +45,19 @@ pub(super) trait Setting {
 
     /// All faults have ended.
     fn on_repair(&mut self, _run: &mut Run<'_>) {}
+
+    /// Whether everything else works that is needed to make one of these healthy servers the primary.
+    fn can_fail_over(&mut self, _run: &mut Run<'_>, _majority: &[NodeId]) -> bool {
+        true
+    }
+
+    /// The shard does not serve, although these servers could. An operator acts now.
+    fn on_outage(&mut self, _run: &mut Run<'_>, _majority: &[NodeId]) {}
+
+    /// Whether a client that asks for the primary is sent to this server, whomever it asks.
+    fn leads_clients_to(&mut self, _run: &mut Run<'_>, _primary: NodeId) -> bool {
+        true
+    }
 }
 
 /// The servers and clients of a run.
@@ -120,7 +136,7 @@ impl<'a> Run<'a> {
     /// Runs the clients through `faults` faults, and returns the verdict on their history.
     ///
     /// # Errors
-    /// When a shard does not serve without faults, unless the history is refused anyway.
+    /// When a shard does not serve although it could, unless the history is refused anyway.
     pub(super) fn judge<S: Setting>(
         mut self,
         setting: &mut S,
@@ -130,21 +146,32 @@ impl<'a> Run<'a> {
         self.add_clients::<S>();
         self.cluster.check_data_after(ITERATIONS_PER_DATA_CHECK);
         self.await_service(S::RECOVERY)?;
-        for _ in 0..faults {
+        let end = self.suffer(setting, faults);
+        let end = end.and_then(|()| self.await_service(S::RECOVERY));
+        let end = end.and_then(|()| self.read_all(S::RECOVERY));
+        match self.recorder.borrow().check() {
+            Verdict::Linearizable => end.map(|()| Verdict::Linearizable),
+            other => Ok(other),
+        }
+    }
+
+    /// Causes the faults and ends them, and checks in between that the shards serve whenever they can.
+    fn suffer<S: Setting>(&mut self, setting: &mut S, faults: u32) -> Result<(), String> {
+        for faults_left in (0..faults).rev() {
             self.disturb(setting);
             self.pause(S::PACE);
+            // Some faults must hit a shard that is still recovering. The check then follows the later fault.
+            let is_burst = S::OUTAGE_MAX.is_some() && faults_left > 0 && self.one_in(3);
+            if !is_burst {
+                self.check_liveness(setting)?;
+            }
             if self.one_in(3) {
                 self.repair(setting);
                 self.recover(S::PACE);
             }
         }
         self.repair(setting);
-        let end = self.await_service(S::RECOVERY);
-        let end = end.and_then(|()| self.read_all(S::RECOVERY));
-        match self.recorder.borrow().check() {
-            Verdict::Linearizable => end.map(|()| Verdict::Linearizable),
-            other => Ok(other),
-        }
+        self.check_liveness(setting)
     }
 
     fn add_clients<S: Setting>(&mut self) {
@@ -201,7 +228,8 @@ impl<'a> Run<'a> {
         self.ensure(has_read, "the last reads get no answer")
     }
 
-    fn ensure(&mut self, holds: bool, otherwise: &str) -> Result<(), String> {
+    /// Unless `holds`, fails with the state of all servers.
+    pub(super) fn ensure(&mut self, holds: bool, otherwise: &str) -> Result<(), String> {
         if holds {
             return Ok(());
         }

@@ -76,16 +76,12 @@ impl Shard {
 
     /// Whether the shard is whole, and acknowledges a write.
     pub(super) fn serves(&mut self, cluster: &mut Cluster) -> bool {
-        // In a cluster, one of these keys is in the slots of this shard, also after slots have moved.
-        let writes: Vec<_> = (0..16)
-            .map(|part| ["SET".to_owned(), key_in(part), "1".to_owned()])
-            .collect();
-        let takes_one = |cluster: &mut Cluster, node| {
-            let replies = cluster.ask_all(node, &writes);
-            replies.is_some_and(|replies| replies.contains(&Value::ok()))
-        };
         self.can_lose_one = self.is_whole(cluster);
-        self.can_lose_one && self.nodes().into_iter().any(|it| takes_one(cluster, it))
+        self.can_lose_one
+            && self
+                .nodes()
+                .into_iter()
+                .any(|node| takes_write(cluster, node))
     }
 
     /// Whether all servers have a vote and follow one primary, and the members are among them.
@@ -121,6 +117,16 @@ impl Shard {
         };
         self.servers.iter().map(info).collect()
     }
+}
+
+/// Whether a server acknowledges a write.
+pub(super) fn takes_write(cluster: &mut Cluster, node: NodeId) -> bool {
+    // In a cluster, one of these keys is in the slots of its shard, also after slots have moved.
+    let writes: Vec<_> = (0..16)
+        .map(|part| ["SET".to_owned(), key_in(part), "1".to_owned()])
+        .collect();
+    let replies = cluster.ask_all(node, &writes);
+    replies.is_some_and(|replies| replies.contains(&Value::ok()))
 }
 
 /// A key in this sixteenth of the hash slots.

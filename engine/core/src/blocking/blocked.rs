@@ -36,6 +36,8 @@ pub(crate) enum UnblockReason {
     Satisfied,
     /// The server has become a primary or a replica.
     RoleChange,
+    /// This primary of a linearizable shard is cut off from its majority.
+    NoMajority,
 }
 
 /// One blocked client.

@@ -16,8 +16,8 @@ pub(crate) struct ReplyStart {
     pub(super) last_write: u64,
     /// The length of the connection's replies, in bytes.
     pub(super) reply_bytes: usize,
-    /// The command is EXEC, and none of the queued commands shows data.
-    pub(super) is_exec_without_data: bool,
+    /// The reply shows no data although its command can, as with an EXEC whose queued commands show none.
+    pub(super) shows_no_data: bool,
 }
 
 impl ReplyStart {
@@ -29,7 +29,7 @@ impl ReplyStart {
     /// Notes that the command is EXEC, with `args`.
     pub(crate) fn note_exec(&mut self, ctx: &ServerCtx<'_>, args: &Args<'_>) {
         // An EXEC with arguments has conditions on keys, so its reply reveals data.
-        self.is_exec_without_data = args.len() == 1 && queue_shows_nothing(ctx);
+        self.shows_no_data = args.len() == 1 && queue_shows_nothing(ctx);
     }
 }
 
@@ -42,7 +42,7 @@ pub(crate) fn note_reply_start(ctx: &mut ServerCtx<'_>) -> Option<ReplyStart> {
     may_wait.then(|| ReplyStart {
         last_write: ctx.session().last_write_offset(),
         reply_bytes: ctx.reply.buf.len(),
-        is_exec_without_data: false,
+        shows_no_data: false,
     })
 }
 
@@ -138,7 +138,7 @@ fn classify_noted_reply(ctx: &mut ServerCtx<'_>, command: CommandId, start: Repl
     let row = ctx.commands.row(command);
     // The replies of SYNCSLOTS show the slot record, which a majority must confirm like data.
     let is_handover = replication.is_linearizable() && row.spec.name == "syncslots";
-    if start.is_exec_without_data || (shows_nothing(row) && !is_handover) {
+    if start.shows_no_data || (shows_nothing(row) && !is_handover) {
         // The reply does not depend on the dataset, so it need not wait for replicas.
         conn.delayed_mut().note_unrelated(end - start.reply_bytes);
         return;

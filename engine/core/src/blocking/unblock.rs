@@ -7,6 +7,7 @@ use crate::blocking::UnblockReason;
 use crate::cluster::cluster_state;
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::redirection;
+use crate::replication::no_quorum_error;
 use crate::replication::wait::WAITAOF_NEEDS_AOF;
 use crate::server_state::ServerState;
 use crate::shutdown::SHUTDOWN_FAILED;
@@ -25,6 +26,9 @@ const MIGRATE_INTERRUPTED: CmdError =
     CmdError::fixed("IOERR MIGRATE was interrupted before the target instance had replied");
 const ROLE_CHANGED: CmdError = CmdError::fixed(
     "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)",
+);
+const WAIT_WITHOUT_MAJORITY: CmdError = CmdError::fixed(
+    "UNCERTAIN This master has lost contact with its replicas, so it cannot tell how many have the writes",
 );
 const TOO_FEW_REPLICAS: CmdError = CmdError::fixed("NOREPLICAS Not enough good replicas to write.");
 
@@ -145,6 +149,10 @@ fn end_blocked_command(ctx: &mut ServerCtx<'_>, waiting: &BlockedClient, how: Wa
         // An earlier write offset of 0 makes the reply count as that of a write.
         reply_start = reply_start.map(|start| start.with_last_write(0));
     }
+    if let (WaitEnd::Unblocked(UnblockReason::NoMajority), Some(start)) = (&how, &mut reply_start) {
+        // Otherwise the error would wait for the majority whose loss it reports.
+        start.shows_no_data = true;
+    }
 
     if let WaitEnd::Finished {
         written_to: Some(end),
@@ -214,6 +222,7 @@ fn reply_to_waiting(ctx: &mut ServerCtx<'_>, on: &BlockedOn, how: WaitEnd) -> Ou
             let text = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
             return Err(CmdError::fixed(text));
         }
+        (WaitEnd::Unblocked(UnblockReason::NoMajority), _) => return Err(dismiss(ctx, on)),
         (WaitEnd::Unblocked(UnblockReason::RoleChange), _) | (_, BlockedOn::Flush) => {
             // Close the connection, so that a client with a connection pool searches for the new primary.
             ctx.server.clients.close_after_reply(ctx.conn);
@@ -234,6 +243,16 @@ fn reply_to_waiting(ctx: &mut ServerCtx<'_>, on: &BlockedOn, how: WaitEnd) -> Ou
         (_, BlockedOn::Durability { offset, .. }) => reply_to_waitaof(ctx, *offset),
     }
     Ok(())
+}
+
+/// Sends away a client that waits on a primary without a majority, and returns its error.
+fn dismiss(ctx: &mut ServerCtx<'_>, on: &BlockedOn) -> CmdError {
+    ctx.server.replication.note_refused_client(ctx.conn);
+    match on {
+        BlockedOn::Keys { .. } => CmdError::fixed(no_quorum_error(ctx.server.cluster.is_some())),
+        // After READONLY, a library might repeat the whole pipeline, with the write before the WAIT.
+        _ => WAIT_WITHOUT_MAJORITY,
+    }
 }
 
 /// Writes the reply of WAITAOF: whether the local disk has the changes up to `offset`, and how many

@@ -218,6 +218,11 @@ impl Clients {
         self.read_replies.clear();
     }
 
+    /// The CLIENT ID that the next connection will get.
+    pub(crate) const fn next_client_id(&self) -> u64 {
+        self.next_client_id
+    }
+
     /// Returns the CLIENT ID for the next connection.
     pub(crate) fn take_client_id(&mut self) -> u64 {
         debug_assert!(

@@ -58,8 +58,8 @@ pub(crate) use links::Links;
 pub(crate) use primary::note_overrun;
 pub(crate) use primary_state::{Primary, PrimaryConn};
 pub(crate) use quorum::{
-    chained_members, change_shard, check_requirements, foreign_replicas, has_lease, leave_shard,
-    why_unconfirmed, write_marker,
+    chained_members, change_shard, check_publisher, check_requirements, foreign_replicas,
+    has_lease, leave_shard, why_unconfirmed, write_marker,
 };
 pub(crate) use received_stream::Stream;
 pub(crate) use replicas::{Replica, SnapshotParts, Stage};
@@ -244,6 +244,7 @@ impl Replicator {
         let due = next_failover_step(server)
             .min(next_stall_wakeup(&server.replication))
             .min(next_restart_check(server))
+            .min(quorum::next_dismissal(server))
             .min(quorum::due(server));
         if server.replication.primary.is_some() || !server.replication.replicas.is_empty() {
             due.min(self.next_second)

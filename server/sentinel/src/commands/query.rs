@@ -50,8 +50,13 @@ pub(super) fn sentinels(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
     write_all(&mut call.reply, all)
 }
 
+/// `SENTINEL GET-MASTER-ADDR-BY-NAME name`. The reply has no flags, so only a null can tell a client to ask another
+/// sentinel.
 pub(super) fn get_address(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
-    let Some(watched) = monitor.by_name(call.args.get(2)) else {
+    let watched = monitor.by_name(call.args.get(2));
+    let is_known =
+        |watched: &&WatchedPrimary| !watched.is_left_behind(&monitor.peers, &monitor.state);
+    let Some(watched) = watched.filter(is_known) else {
         call.reply.null_array();
         return Ok(());
     };

@@ -70,7 +70,7 @@ pub(crate) struct Abort(pub(crate) LogEvent, pub(crate) Retry);
 /// When an automatic failover may follow an attempt that has failed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Retry {
-    /// After twice `failover-timeout`.
+    /// After twice `failover-timeout`, or sooner in a linearizable shard.
     Late,
     /// After a short random delay: the votes were split, so no other sentinel leads.
     Soon,
@@ -208,6 +208,12 @@ impl Attempt {
                     }
                     None => Ok(Step::Wait),
                 }
+            }
+            // If the lost replica was promoted after all, it cannot serve without the votes of the others.
+            Stage::SendPromotion(id) | Stage::AwaitPromotion(id)
+                if group.is_linearizable() && !group.node(ServerId::Replica(*id)).is_up() =>
+            {
+                Err(Abort(log_event::MINUS_ABORT_SLAVE_TIMEOUT, Retry::Soon))
             }
             &mut Stage::SendPromotion(id) => {
                 let server = ServerId::Replica(id);

@@ -65,8 +65,8 @@ impl Reconfiguration {
                 && group.node(ServerId::Replica(*id)).is_up()
         };
         let is_primary_left = group.primary.is_up() && !self.is_primary_told;
-        // End the failover if the new primary is down too, so that this sentinel can vote for the next one.
-        let is_lost = !group.node(self.promoted).is_up();
+        // End the failover if the new primary is down too or gets no majority, so that this sentinel can begin the next one.
+        let is_lost = group.node(self.promoted).unusable_since().is_some();
         let has_work_left = is_primary_left || others.iter().any(is_left);
         let is_over = has_timed_out || is_lost || !has_work_left;
 

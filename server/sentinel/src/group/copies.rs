@@ -4,6 +4,7 @@
 //! but the shard serves only when a majority follows one server.
 
 use super::{Group, Replica};
+use crate::ids::ReplicaId;
 use crate::server_info::Role;
 use crate::state::SentinelState;
 
@@ -20,7 +21,21 @@ impl Group {
     /// Whether so many servers work that one of them could serve. Always true if the shard needs no majority.
     pub(crate) fn has_working_majority(&self) -> bool {
         let working = self.nodes().filter(|node| node.is_up()).count();
-        self.copies().is_none_or(|copies| working > copies / 2)
+        self.copies().is_none_or(|copies| working > copies / 2) || self.forced_primary().is_some()
+    }
+
+    /// The server that an operator has told to continue without a majority, while the primary is down. It has left the
+    /// shard and acts as a primary, so it serves by itself.
+    pub(super) fn forced_primary(&self) -> Option<ReplicaId> {
+        if self.primary.is_up() {
+            return None;
+        }
+        let is_forced = |replica: &Replica| {
+            let node = &replica.node;
+            node.is_up() && node.has_left_shard && node.role == Role::Primary
+        };
+        let mut replicas = self.replicas.iter();
+        replicas.find_map(|(id, replica)| is_forced(replica).then_some(*id))
     }
 
     /// Whether the replicas that work and were told to follow the primary are a majority by themselves. If the primary has

@@ -29,6 +29,9 @@ pub(crate) struct Replica {
     /// The run id that the replica had when this sentinel last saw it in sync with the primary; `None` if it never
     /// did.
     synced_run_id: Option<String>,
+    /// When this server was last replaced as the primary because no majority had confirmed it. `None` if it has been in
+    /// sync with a working primary since then.
+    rejected_at: Option<Micros>,
 }
 
 impl Replica {
@@ -126,17 +129,19 @@ impl Group {
         let replica = Replica {
             node: self.new_node(ServerId::Replica(id), address, now),
             synced_run_id: None,
+            rejected_at: None,
         };
         self.replicas.insert(id, replica);
     }
 
     /// Adds a replica, announces it, and connects to it.
-    fn discover_replica(&mut self, address: Address, state: &mut SentinelState) {
+    fn discover_replica(&mut self, address: Address, state: &mut SentinelState) -> ReplicaId {
         let id = ReplicaId(state.next_id());
         self.add_replica(id, address, state.time());
         self.emit(log_event::PLUS_SLAVE, ServerId::Replica(id), state);
         state.file.note_change();
         self.maintain(ServerId::Replica(id), false, state);
+        id
     }
 
     /// Closes the connections to all servers.
@@ -164,15 +169,20 @@ impl Group {
         let text = format!("{} {from} {new}", self.name);
         self.emit_text(log_event::PLUS_SWITCH_MASTER, text, state);
 
-        let others = self.replicas.values().map(|replica| &replica.node.address);
-        let others = others
-            .chain([old])
-            .filter(|address| !state.is_same(address, to));
-        let others: Vec<Address> = others.cloned().collect();
+        let replicas = self.replicas.values();
+        let mut others: Vec<(Address, Option<Micros>)> = replicas
+            .map(|replica| (replica.node.address.clone(), replica.rejected_at))
+            .collect();
+        others.push((old.clone(), self.primary.refusing_since));
+        others.retain(|(address, _)| !state.is_same(address, to));
+
         self.restart_at(to.clone(), state);
         self.maintain(ServerId::Primary, false, state);
-        for address in others {
-            self.discover_replica(address, state);
+        for (address, rejected_at) in others {
+            let id = self.discover_replica(address, state);
+            if let Some(replica) = self.replicas.get_mut(&id) {
+                replica.rejected_at = rejected_at;
+            }
         }
     }
 }
@@ -364,15 +374,17 @@ impl Group {
         value: &Value,
         state: &mut SentinelState,
     ) {
-        let lacks_quorum = matches!(value, Value::Error(why) if why.starts_with(b"NOQUORUM"));
-        if lacks_quorum
-            && !(server == ServerId::Primary && self.has_majority_without_primary(state))
-        {
-            // No other server would do better. And while the primary is up, the replicas are sent back to it.
-            self.node_mut(server).note_valid_reply(state.time());
-        }
         if self.node_mut(server).on_pong(value, state) && server == ServerId::Primary {
             self.rebooted_at = None;
+        }
+
+        // Clients are kept away from a server without a majority in any case. But unless another server would do better,
+        // it is not replaced: while it counts as up, the replicas are sent back to it.
+        let is_replaceable =
+            server == ServerId::Primary && self.has_majority_without_primary(state);
+        let node = self.node_mut(server);
+        if node.refusing_since.is_some() && !is_replaceable {
+            node.note_valid_reply(state.time());
         }
     }
 
@@ -435,6 +447,9 @@ impl Group {
             && replica.node.follows(&self.primary.address, state)
         {
             replica.synced_run_id = Some(replica.node.server_info.run_id.clone());
+            if self.primary.unusable_since().is_none() {
+                replica.rejected_at = None;
+            }
         }
     }
 

@@ -53,6 +53,9 @@ impl Group {
         selector: ReplicaSelector<'_>,
         state: &SentinelState,
     ) -> Option<ReplicaId> {
+        if let Some(chosen_by_operator) = self.forced_primary() {
+            return Some(chosen_by_operator);
+        }
         selector.select(self, |replica| {
             let follows = self.is_with_primary(replica, state);
             // The new primary of a linearizable shard copies what it lacks.
@@ -150,6 +153,9 @@ impl ReplicaSelector<'_> {
 
     /// The best eligible replica among those that are `usable`: lowest priority number, then highest offset, then
     /// first run id.
+    ///
+    /// Servers that have just failed to get a majority come last. They often have the highest offsets, so two of them on
+    /// the small side of a partition would otherwise replace each other forever.
     fn select(self, group: &Group, is_usable: impl Fn(&Replica) -> bool) -> Option<ReplicaId> {
         let all = group.replicas.iter();
         let eligible =
@@ -157,7 +163,8 @@ impl ReplicaSelector<'_> {
         let best = eligible.min_by_key(|(_, replica)| {
             let info = &replica.node.server_info;
             let name = info.run_id.to_ascii_lowercase();
-            (info.priority, Reverse(info.offset), name.is_empty(), name)
+            let rank = (info.priority, Reverse(info.offset), name.is_empty(), name);
+            (replica.rejected_at, rank)
         });
         best.map(|(id, _)| *id)
     }

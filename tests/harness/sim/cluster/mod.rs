@@ -358,6 +358,19 @@ impl Cluster {
         self.nodes[node.0].is_alive()
     }
 
+    /// Whether a machine's program runs, and is not frozen.
+    #[must_use]
+    pub fn is_running(&self, node: NodeId) -> bool {
+        self.is_alive(node) && !self.nodes[node.0].is_frozen()
+    }
+
+    /// Whether packets flow from one machine to another, with no more than the usual delay.
+    #[must_use]
+    pub fn reaches(&self, from: NodeId, to: NodeId) -> bool {
+        let [from, to] = [from, to].map(|node| self.nodes[node.0].net());
+        from.reaches_within(to, Micros(*DELAY_US.end()))
+    }
+
     /// Crashes a machine's program.
     pub fn kill(&mut self, node: NodeId, crash: CrashKind) {
         self.log_event(&format!("{} crashes: {crash:?}", self.name(node)));

@@ -159,6 +159,10 @@ impl Node {
         self.program.take_lines()
     }
 
+    pub(super) fn is_frozen(&self) -> bool {
+        self.is_frozen
+    }
+
     pub(super) fn set_frozen(&mut self, is_frozen: bool) {
         self.is_frozen = is_frozen;
     }

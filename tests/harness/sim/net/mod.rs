@@ -160,6 +160,14 @@ impl SimNetwork {
         state.change_route(self.machine, to.machine, &mut change);
     }
 
+    /// Whether packets flow from this machine to another, with at most this delay.
+    #[must_use]
+    pub fn reaches_within(&self, to: &Self, delay_max: Micros) -> bool {
+        let state = self.state.borrow();
+        let route = state.route_between(self.machine, to.machine);
+        !route.is_held && !route.is_refused && *route.delay_us.end() <= delay_max.0
+    }
+
     /// Resets every connection between this machine and another.
     pub fn reset_connections(&self, other: &Self) {
         self.state

@@ -515,6 +515,10 @@ impl NetworkState {
         self.active.range(first..).next().copied()
     }
 
+    pub(super) fn route_between(&self, from: usize, to: usize) -> &Route {
+        &self.machines[from].routes[to]
+    }
+
     /// Changes a route; packets that it no longer holds travel on.
     pub(super) fn change_route(
         &mut self,

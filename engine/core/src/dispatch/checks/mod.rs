@@ -43,7 +43,9 @@ use super::request_info::{
 use crate::client::{Awaited, PauseScope, SessionFlags};
 use crate::evict::{Eviction, OUT_OF_MEMORY};
 use crate::persistence::PersistenceRestriction;
-use crate::replication::{FailoverPhase, ReplicationId, ReplicationRestriction, no_quorum_error};
+use crate::replication::{
+    FailoverPhase, ReplicationId, ReplicationRestriction, check_publisher, no_quorum_error,
+};
 use dovetail_acl::DeniedIn;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_base::number::parse_u64;
@@ -203,9 +205,10 @@ pub(crate) fn admit_client(
 
     let request = request_flags(ctx, command, args);
     check_persistence(ctx, command, request)?;
-    check_role(ctx, request)?;
-    if ctx.server.replication.is_linearizable() && uses_data(ctx, command, args, request) {
-        check_linearizable(ctx, flags, command)?;
+    if ctx.server.replication.is_linearizable() {
+        check_linearizable(ctx, flags, command, args, request)?;
+    } else {
+        check_role(ctx, request)?;
     }
 
     // A replica's commands are postponed only if they write: it must still acknowledge earlier changes during a
@@ -360,7 +363,7 @@ fn check_after_disk_error(
 fn check_role(ctx: &ServerCtx<'_>, request: RequestFlags) -> Result<(), CmdError> {
     let writes = request.any.intersects(Flags::WRITE);
     let is_refused = match ctx.server.replication.restriction() {
-        // `check_linearizable` decides what may run without a quorum.
+        // `check_confirmed` decides what may run without a quorum.
         ReplicationRestriction::None | ReplicationRestriction::NoQuorum { .. } => false,
         ReplicationRestriction::Stale { .. } | ReplicationRestriction::BehindReplica => {
             !request.all.intersects(Flags::STALE)
@@ -391,8 +394,41 @@ fn uses_data(
     request.any.intersects(USES_DATA) || (runs_queue(ctx, command) && (args.len() > 1 || watches()))
 }
 
-/// Refuses a request that uses data of a linearizable shard, if no majority could confirm its reply.
+/// Does the work of [`check_role`] in a linearizable shard, where reads and messages need a confirmed primary too.
 fn check_linearizable(
+    ctx: &mut ServerCtx<'_>,
+    flags: SessionFlags,
+    command: CommandId,
+    args: &Args<'_>,
+    request: RequestFlags,
+) -> Result<(), CmdError> {
+    if !uses_data(ctx, command, args, request) {
+        check_role(ctx, request)?;
+        let row = ctx.commands.row(command);
+        if row.spec.group == Group::Pubsub && row.flags.intersects(Flags::MAY_REPLICATE) {
+            check_publisher(ctx, args.get(1))?;
+        }
+        return Ok(());
+    }
+
+    let admitted = check_role(ctx, request).and_then(|()| check_confirmed(ctx, flags, command));
+    if admitted.is_err() {
+        ctx.server.replication.note_refused_client(ctx.conn);
+        return admitted;
+    }
+
+    let traits = |id| ctx.commands.row(id).spec.traits;
+    let mut queue = commands_of_exec(ctx, command).iter();
+    if queue.any(|queued| traits(queued.command).intersects(Traits::LEAVES_PRIMARY)) {
+        return Err(CmdError::fixed(
+            "ERR In this replication-mode, a transaction cannot both use data and change the role of the server",
+        ));
+    }
+    Ok(())
+}
+
+/// Refuses a request that uses data of a linearizable shard, if no majority could confirm its reply.
+fn check_confirmed(
     ctx: &ServerCtx<'_>,
     flags: SessionFlags,
     command: CommandId,
@@ -413,14 +449,6 @@ fn check_linearizable(
     if ctx.server.replication.is_replica() && !accepts_old_data {
         return Err(CmdError::fixed(
             "READONLY This server is a replica, and its data may be old. Ask the master, or send READONLY first.",
-        ));
-    }
-
-    let traits = |id| ctx.commands.row(id).spec.traits;
-    let mut queue = commands_of_exec(ctx, command).iter();
-    if queue.any(|queued| traits(queued.command).intersects(Traits::LEAVES_PRIMARY)) {
-        return Err(CmdError::fixed(
-            "ERR In this replication-mode, a transaction cannot both use data and change the role of the server",
         ));
     }
     Ok(())

@@ -3,9 +3,11 @@
 //! Shape: `dovetail_quorum` has the rules. A server that was made a primary is a nominee until a majority confirms it
 //! (`nominee`). Then it writes markers, and lets its replies wait for rounds of acknowledgements (`term`). A replica votes in
 //! its handshake, and acknowledges rounds (`follower`). `file` keeps the promise, and `synced` how far the AOF must reach.
+//! `dismissal` sends clients away while this server cannot serve them.
 //! Invariants: 1. no reply shows data unless a round or a lease of the present epoch covers it; 2. no report and no
 //! acknowledgement is sent while the file lacks something that it depends on.
 
+mod dismissal;
 mod file;
 mod follower;
 mod nominee;
@@ -14,6 +16,7 @@ mod status;
 mod synced;
 mod term;
 
+pub(crate) use dismissal::check_publisher;
 pub(crate) use follower::read_marker;
 pub(super) use follower::{
     SyncPermission, acknowledged_offset, advance_vote, continue_vote, leave_for_other_mode,
@@ -31,6 +34,7 @@ use crate::NEVER;
 use crate::ctx::ServerCtx;
 use crate::expire::update_expiry;
 use crate::server_state::ServerState;
+use dismissal::Dismissal;
 use dovetail_base::Micros;
 use dovetail_config::AppendFsync;
 use dovetail_quorum::{Marker, Report, Role, Voter};
@@ -45,6 +49,7 @@ pub(crate) struct Quorum {
     voter: Voter,
     file: PromiseFile,
     synced: SyncedFile,
+    dismissal: Dismissal,
     stage: Stage,
     lease: GrantedLease,
     /// All that this server has acknowledged is on its disk, so that it keeps its vote in a restart.
@@ -241,6 +246,7 @@ fn open(server: &mut ServerState, mut marker: Option<Marker>, has_aof: bool) {
         voter,
         file,
         synced,
+        dismissal: Dismissal::default(),
         stage: Stage::Following(NEVER),
         // The last process may have granted a lease in its last moment.
         lease: GrantedLease {
@@ -359,6 +365,14 @@ fn advance(server: &mut ServerState) {
     if server.keyspace.keeps_expired != server.replication.is_nominee() {
         update_expiry(&mut server.ctx());
     }
+    dismissal::advance(server);
+}
+
+/// When [`tick`] must next look for clients to send away.
+#[inline]
+pub(super) fn next_dismissal(server: &ServerState) -> Micros {
+    let quorum = server.replication.quorum.as_deref();
+    quorum.map_or(NEVER, |quorum| quorum.dismissal.due())
 }
 
 /// Joins or leaves after CONFIG SET. All connections begin again, because servers vote in the handshake.

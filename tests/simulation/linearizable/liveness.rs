@@ -1,0 +1,136 @@
+//! The check of availability: while a majority of a shard is healthy and connected, the shard acknowledges writes.
+//!
+//! A [`Setting`] turns the check on with `OUTAGE_MAX`. If its failovers need more than the shard's own servers, as with
+//! Sentinel, `can_fail_over` says when the rest works too. The faults stay in place while the check waits.
+
+use super::options::Mode;
+use super::run::{Run, Setting};
+use super::shard::{field, takes_write};
+use dovetail_base::Micros;
+use dovetail_quorum::{Members, ServerId};
+use dovetail_tests::sim::cluster::{Cluster, NodeId};
+
+/// The pause between two attempts to write.
+const ATTEMPT_PAUSE: Micros = Micros::from_millis(100);
+
+/// A server that runs, and still has everything that it has acknowledged.
+#[derive(Debug)]
+struct Healthy {
+    node: NodeId,
+    id: ServerId,
+    /// The members of the shard, as far as this server knows.
+    members: Members,
+}
+
+impl Healthy {
+    fn examine(cluster: &mut Cluster, node: NodeId) -> Option<Self> {
+        if !cluster.is_running(node) {
+            return None;
+        }
+        let info = cluster.ask(node, &["INFO", "replication"])?.text();
+        if field(&info, "quorum_complete") != "1" {
+            return None;
+        }
+        Some(Self {
+            node,
+            id: ServerId::parse(field(&info, "quorum_id"))?,
+            members: Members::parse(field(&info, "quorum_members"))?,
+        })
+    }
+}
+
+impl Run<'_> {
+    /// Demands a write from each shard that has a healthy and connected majority, within `S::OUTAGE_MAX`.
+    ///
+    /// # Errors
+    /// When such a shard acknowledges none, or clients are sent elsewhere.
+    pub(super) fn check_liveness<S: Setting>(&mut self, setting: &mut S) -> Result<(), String> {
+        let Some(bound) = S::OUTAGE_MAX else {
+            return Ok(());
+        };
+        let deadline = self.cluster.now().plus(bound);
+
+        for shard in 0..self.shards.len() {
+            let Some(majority) = self.working_majority(shard, setting) else {
+                continue;
+            };
+            if self.is_serving(shard, setting) {
+                continue;
+            }
+
+            let names = Vec::from_iter(majority.iter().map(|node| self.cluster.name(*node)));
+            let names = names.join(", ");
+            self.cluster.log_event(&format!("{names} must serve"));
+            setting.on_outage(self, &majority);
+            let mut is_serving = false;
+            while !is_serving && self.cluster.now() < deadline {
+                self.cluster.run_for(ATTEMPT_PAUSE);
+                is_serving = self.is_serving(shard, setting);
+            }
+
+            // A planned crash may have taken the majority away meanwhile.
+            let holds = is_serving || self.working_majority(shard, setting).is_none();
+            let millis = bound.as_millis();
+            let complaint = format!("no service for {millis} ms, although {names} are healthy");
+            self.ensure(holds, &complaint)?;
+        }
+        Ok(())
+    }
+
+    /// Whether a server of the shard acknowledges a write, and clients find that server.
+    fn is_serving(&mut self, shard: usize, setting: &mut impl Setting) -> bool {
+        let mut nodes = self.shards[shard].nodes().into_iter();
+        let cluster = &mut *self.cluster;
+        let primary = nodes.find(|node| cluster.is_running(*node) && takes_write(cluster, *node));
+        primary.is_some_and(|primary| setting.leads_clients_to(self, primary))
+    }
+
+    /// The largest group of healthy servers that reach each other, and are enough to serve.
+    fn working_majority(
+        &mut self,
+        shard: usize,
+        setting: &mut impl Setting,
+    ) -> Option<Vec<NodeId>> {
+        let copies = self.shards[shard].copies;
+        let needed = match self.options.mode {
+            Mode::Async => return None,
+            Mode::Quorum | Mode::Leases => copies / 2 + 1,
+            Mode::All => copies,
+        };
+        let nodes = self.shards[shard].nodes().into_iter();
+        let healthy = Vec::from_iter(nodes.filter_map(|node| Healthy::examine(self.cluster, node)));
+
+        let mut groups = subsets(&healthy);
+        groups.retain(|group| group.len() >= needed && is_majority(group));
+        groups.sort_by_key(|group| std::cmp::Reverse(group.len()));
+        let mut groups = groups
+            .iter()
+            .map(|group| Vec::from_iter(group.iter().map(|server| server.node)));
+        groups
+            .find(|group| are_connected(self.cluster, group) && setting.can_fail_over(self, group))
+    }
+}
+
+/// Whether these servers are a majority of the members. During a change of the members, each may know other ones.
+fn is_majority(group: &[&Healthy]) -> bool {
+    let is_in_group = |id| group.iter().any(|server| server.id == id);
+    let mut views = group.iter().map(|server| &server.members);
+    views.all(|members| members.has_majority(is_in_group))
+}
+
+/// Whether each of these machines reaches all the others without a fault.
+pub(super) fn are_connected(cluster: &Cluster, nodes: &[NodeId]) -> bool {
+    let reaches_all = |from: &NodeId| nodes.iter().all(|to| cluster.reaches(*from, *to));
+    nodes.iter().all(reaches_all)
+}
+
+/// All selections of these few items.
+pub(super) fn subsets<T>(items: &[T]) -> Vec<Vec<&T>> {
+    let mut subsets = vec![Vec::new()];
+    for item in items {
+        let mut with_item = subsets.clone();
+        with_item.iter_mut().for_each(|subset| subset.push(item));
+        subsets.extend(with_item);
+    }
+    subsets
+}
