@@ -12,6 +12,8 @@ one_poller! {
     an_operator_moves_the_primary,
     a_member_is_replaced_by_one_at_another_address,
     a_single_server_becomes_a_shard_with_its_data,
+    members_that_have_reached_maxclients_still_fail_over,
+    a_copy_of_the_primary_is_refused,
     directives_that_contradict_the_election_are_refused,
 }
 
@@ -157,7 +159,8 @@ fn an_operator_moves_the_primary(setup: &Setup) -> Result<()> {
 
 fn a_member_is_replaced_by_one_at_another_address(setup: &Setup) -> Result<()> {
     let mut members = Members::start(setup.launch())?;
-    kill(members.servers.remove(2))?;
+    // It keeps running and replicating, but is no longer listed.
+    let replaced = members.servers.remove(2);
 
     let ports = [
         members.servers[0].port(),
@@ -174,6 +177,8 @@ fn a_member_is_replaced_by_one_at_another_address(setup: &Setup) -> Result<()> {
     }
     members.servers.push(new);
     members.settle()?;
+
+    kill(replaced)?;
 
     // The new member is now half of the majority.
     let settled = field(&mut members.servers[2].client()?, "quorum_members")?;
@@ -198,6 +203,48 @@ fn a_single_server_becomes_a_shard_with_its_data(setup: &Setup) -> Result<()> {
     members.settle()?;
     kill(members.servers.remove(0))?;
     members.settle()?;
+    members.servers[0].client()?.expect("GET owner", ANN)
+}
+
+fn members_that_have_reached_maxclients_still_fail_over(setup: &Setup) -> Result<()> {
+    let mut members = Members::start(setup.launch().option("maxclients-reserved", "0"))?;
+    let primary = members.servers.remove(0);
+    let mut clients = Vec::new();
+    for replica in &members.servers {
+        let mut client = replica.client()?;
+        client.expect("CONFIG SET maxclients 1", OK)?;
+        clients.push(client);
+    }
+
+    kill(primary)?;
+    until("a new primary", || {
+        let mut states = clients
+            .iter_mut()
+            .map(|client| field(client, "quorum_state"));
+        Ok(states
+            .any(|state| state.is_ok_and(|state| state == "primary"))
+            .then_some(()))
+    })?;
+    for client in &mut clients {
+        client.expect("CONFIG SET maxclients 100", OK)?;
+    }
+    members.settle()?;
+    members.servers[0].client()?.expect("GET owner", ANN)
+}
+
+fn a_copy_of_the_primary_is_refused(setup: &Setup) -> Result<()> {
+    let mut members = Members::start(setup.launch())?;
+    let replaced = kill(members.servers.remove(2))?;
+    let (port, dir) = (replaced.port(), replaced.into_dir());
+    std::fs::copy(
+        members.servers[0].dir().join("quorum.conf"),
+        dir.path().join("quorum.conf"),
+    )?;
+
+    let _copy = members.launch.spawn_in(dir, port)?;
+    for server in &mut members.servers {
+        server.wait_log("it has the same quorum ID")?;
+    }
     members.servers[0].client()?.expect("GET owner", ANN)
 }
 

@@ -140,7 +140,9 @@ impl<'a> Electorate<'a> {
 
     fn fitness(&self) -> Fitness {
         let own = self.own;
-        let is_candidate = own.priority > 0 || own.is_claiming || own.stance.is_elected;
+        let must_found = self.members.is_none() && own.has_keys;
+        let is_candidate =
+            own.priority > 0 || own.is_claiming || own.stance.is_elected || must_found;
         let can_vote = |member: &Status| member.health != Health::DiskFailed;
 
         if !is_candidate || own.health == Health::Busy || !self.could_confirm(|_| true) {

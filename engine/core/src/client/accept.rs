@@ -85,9 +85,15 @@ impl Acceptor {
         self.warn_of_maxclients(server);
 
         // A few more connections are reserved for local operators, so that they can still inspect a
-        // full server.
-        let with_operators = max_clients + server.config.limits.maxclients_reserved as usize;
-        let is_operator = conn.session.is_local() && server.clients.counted() < with_operators;
+        // full server, and for the members of its shard, so that it can still take part in a failover.
+        let mut reserved = server
+            .replication
+            .places_for_members(&conn.session.socket_info.peer);
+        if reserved > 0 || conn.session.is_local() {
+            reserved += server.config.limits.maxclients_reserved as usize;
+        }
+
+        let is_operator = server.clients.counted() < max_clients + reserved;
         if is_operator {
             conn.session.flags.set(SessionFlags::OPERATOR);
         }

@@ -4,6 +4,7 @@
 //! Invariant: while it is unclear whether this server or the target of a failover is the primary, this
 //! server accepts no writes.
 
+use super::quorum::handover_timeout;
 use super::replicas::{Replica, Stage};
 use super::roles::{self, replica_address};
 use crate::NEVER;
@@ -124,13 +125,9 @@ pub(super) fn failover(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     begin_failover(ctx, request)
 }
 
-/// Like `FAILOVER TIMEOUT timeout`.
-pub(super) fn fail_over_to_any(ctx: &mut ServerCtx<'_>, timeout: Micros) -> Outcome {
-    let request = FailoverRequest {
-        timeout: Some(timeout),
-        ..FailoverRequest::default()
-    };
-    begin_failover(ctx, request)
+/// Like `FAILOVER` without options.
+pub(super) fn fail_over_to_any(ctx: &mut ServerCtx<'_>) -> Outcome {
+    begin_failover(ctx, FailoverRequest::default())
 }
 
 /// Pauses writes so that the target can catch up, and replies OK.
@@ -152,7 +149,12 @@ fn begin_failover(ctx: &mut ServerCtx<'_>, request: FailoverRequest) -> Outcome 
         "the writes that the other failover has stopped would never run"
     );
     pause_writes(ctx, WritePause::Failover);
-    let timeout = request.timeout.unwrap_or(Micros::NEVER);
+    // With an election, a target that has failed must not stop the shard.
+    let default_timeout = ctx
+        .config
+        .has_members()
+        .then(|| handover_timeout(ctx.config));
+    let timeout = request.timeout.or(default_timeout).unwrap_or(Micros::NEVER);
     ctx.server.replication.pending_failover = Some(PendingFailover {
         target: request.target,
         deadline: ctx.now.monotonic.plus(timeout),
@@ -268,7 +270,14 @@ fn synced_failover_target(replication: &Replication, clients: &Clients) -> Optio
     let offset = replication.final_offset?;
     let has_all = |row: &&Replica| row.is_follower() && row.acked_offset >= offset;
     let rows = replication.replicas.servers().filter(has_all);
-    let rows = rows.filter(|row| may_take_over(replication, row));
+    let declines = |row: &Replica| {
+        let is_named = pending_failover.target.is_some();
+        !is_named
+            && row
+                .ballot
+                .is_some_and(|ballot| replication.declines_election(ballot.id()))
+    };
+    let rows = rows.filter(|row| may_take_over(replication, row) && !declines(row));
     let mut rows = rows.filter_map(|row| Some((replica_address(row, clients)?, row.port)));
     rows.find(|row| {
         pending_failover

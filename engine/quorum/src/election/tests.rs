@@ -177,6 +177,7 @@ fn a_new_shard_waits_for_all_servers_and_starts_from_the_one_with_keys() {
         member.members = None;
     }
     shard.0[1].has_keys = true;
+    shard.0[1].priority = 0;
     shard.connect(|from, to| from != 1 && to != 1);
     assert_eq!(shard.settle(), []);
 

@@ -22,7 +22,7 @@ pub(crate) use dismissal::check_publisher;
 pub(crate) use election::{
     DISCOVERY_COMMANDS, Election, due as next_election_step, on_member_event,
 };
-pub(super) use election::{check_member_changes, on_heartbeat};
+pub(super) use election::{check_member_changes, handover_timeout, on_heartbeat};
 pub(crate) use follower::read_marker;
 pub(super) use follower::{
     SyncPermission, acknowledged_offset, advance_vote, continue_vote, leave_for_other_mode,

@@ -447,7 +447,8 @@ fn check_members(server: &mut ServerState) {
     let required_offset = term.new_member_offset.replace(stream_end);
 
     // A replica is working if it has voted in this epoch and is not silent. A new member must also
-    // have caught up with the end of the stream at the previous check.
+    // have caught up with the end of the stream at the previous check. A server that has left the
+    // election does not count, so that a listed one replaces it.
     let epoch = marker.position.epoch;
     let mut working = vec![epoch.primary];
     for row in replication.replicas.iter() {
@@ -464,8 +465,8 @@ fn check_members(server: &mut ServerState) {
         };
         let is_alive = now.minus(row.last_heard) <= SILENCE_MAX;
         let has_caught_up = required_offset.is_some_and(|required| offset >= required);
-        let may_join = has_caught_up && !outsiders.contains(&id);
-        if is_alive && (marker.members.contains(id) || may_join) && !working.contains(&id) {
+        let is_wanted = !outsiders.contains(&id) && (marker.members.contains(id) || has_caught_up);
+        if is_alive && is_wanted && !working.contains(&id) {
             working.push(id);
         }
     }

@@ -8,15 +8,11 @@ use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, server_spec};
 use crate::pubsub::{Publication, Topic, deliver};
 use crate::replication::failover::fail_over_to_any;
 use crate::server_state::ServerState;
-use dovetail_base::Micros;
 use dovetail_command::rows::{ADMIN, CLIENTS_ONLY};
 use dovetail_command::{CmdError, Flags, Group, Outcome, docs, refuse};
 use dovetail_config::{Config, MemberAddress};
 use dovetail_quorum::{Fitness, Role};
 use dovetail_resp::{Args, Reply};
-
-/// How long SENTINEL FAILOVER pauses writes for a replica to catch up.
-const FAILOVER_TIMEOUT: Micros = Micros::from_secs(5);
 
 /// The commands that only a server with `quorum-members` has.
 pub(crate) const SPECS: &[ServerSpec] = &[row("sentinel", -2, |_, _| {
@@ -243,7 +239,7 @@ fn failover(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         return refuse("INPROG This member knows no primary: an election is in progress");
     }
     if election.own.status.stance.is_elected {
-        return fail_over_to_any(ctx, FAILOVER_TIMEOUT);
+        return fail_over_to_any(ctx);
     }
     if election.own.status.stance.fitness != Fitness::Fit {
         return refuse("NOGOODSLAVE This member cannot take over. Send the command to the primary");

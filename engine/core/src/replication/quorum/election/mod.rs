@@ -24,7 +24,7 @@ use crate::persistence::PersistenceRestriction;
 use crate::replication::state::Replication;
 use crate::server_state::ServerState;
 use cluster::{InCluster, Seat};
-use dovetail_base::Micros;
+use dovetail_base::{Endpoint, Micros};
 use dovetail_config::{Changes, Config, MemberAddress, SetError};
 use dovetail_dataset::keyspace::Db;
 use dovetail_quorum::{Health, ServerId, Stance, Status};
@@ -32,8 +32,11 @@ use peer::{Heartbeat, Listing, Peer};
 
 /// A member sends this many heartbeats within `quorum-election-timeout-ms`.
 const HEARTBEATS_PER_TIMEOUT: u64 = 5;
-/// A member that was asked to take over tries for this many timeouts.
-const CLAIM_TIMEOUTS: u64 = 2;
+/// A step of a requested failover is given up after this many timeouts.
+const TIMEOUTS_PER_HANDOVER: u64 = 2;
+
+/// A member needs one connection for heartbeats and one for replication. A third replaces one of them.
+const PLACES_PER_MEMBER: usize = 3;
 
 /// This server's part in the election of its shard.
 #[derive(Debug)]
@@ -184,6 +187,7 @@ impl Election {
             quorum.file.failure().is_some() || server.persistence.progress().failure.is_some();
         let has_problem = has_disk_failed
             || server.scripts.busy.is_some()
+            || server.shutdown.pending().is_some()
             || server.persistence.restriction() == PersistenceRestriction::ReadOnly
             || (is_elected && server.replication.lacks_majority(now, &server.config));
 
@@ -263,6 +267,26 @@ impl Replication {
         election.is_none_or(|election| election.peer(id).is_some())
     }
 
+    /// Whether the server `id` has said that it does not want to be elected.
+    pub(in crate::replication) fn declines_election(&self, id: ServerId) -> bool {
+        let peer = self
+            .election
+            .as_ref()
+            .and_then(|election| election.peer(id));
+        peer.and_then(Peer::status)
+            .is_some_and(|status| status.priority == 0)
+    }
+
+    /// How many connections beyond `maxclients` are reserved for the machine of `client`, because a member runs there.
+    pub(crate) fn places_for_members(&self, client: &Endpoint) -> usize {
+        match self.election.as_deref() {
+            Some(election) if election.peers.iter().any(|peer| peer.runs_at(client)) => {
+                election.peers.len() * PLACES_PER_MEMBER
+            }
+            _ => 0,
+        }
+    }
+
     /// The entry of the server `id` in `quorum-members`.
     pub(super) fn member_address(&self, id: ServerId) -> Option<&MemberAddress> {
         self.election.as_ref()?.peer(id).map(Peer::address)
@@ -270,7 +294,7 @@ impl Replication {
 
     /// Asks the members to elect this server in place of the present primary.
     pub(in crate::replication) fn claim_election(&mut self, now: Micros, config: &Config) {
-        self.claim_election_until(now.plus(Micros(timeout(config).0 * CLAIM_TIMEOUTS)));
+        self.claim_election_until(now.plus(handover_timeout(config)));
     }
 
     /// Like [`Self::claim_election`], but gives up at the time `until`.
@@ -354,6 +378,11 @@ pub(in crate::replication) fn check_member_changes(
 
 fn timeout(config: &Config) -> Micros {
     Micros::from_millis(config.replication.quorum_election_timeout_ms.into())
+}
+
+/// How long each step of a requested failover can take: waiting for the target to catch up, and electing it.
+pub(in crate::replication) fn handover_timeout(config: &Config) -> Micros {
+    Micros(timeout(config).0 * TIMEOUTS_PER_HANDOVER)
 }
 
 fn heartbeat_period(config: &Config) -> Micros {

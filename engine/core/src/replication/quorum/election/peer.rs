@@ -14,11 +14,11 @@ use crate::outbound::{
 };
 use crate::server_state::ServerState;
 use dovetail_aof::write::command;
-use dovetail_base::Micros;
+use dovetail_base::{Endpoint, Micros};
 use dovetail_cluster::NodeId;
 use dovetail_command::{CmdError, Outcome, refuse};
 use dovetail_config::MemberAddress;
-use dovetail_quorum::Status;
+use dovetail_quorum::{ServerId, Status};
 use dovetail_resp::{Value, ValueReader};
 use dovetail_seam::host::Lookup;
 use dovetail_seam::log_event;
@@ -119,6 +119,8 @@ pub(super) struct Listing {
 #[derive(Debug)]
 pub(super) struct Peer {
     listing: Listing,
+    /// The address of the last connection.
+    resolved: Option<Endpoint>,
     link: Link,
     /// The newest status of the server at this address.
     last: Option<Heartbeat>,
@@ -135,6 +137,7 @@ impl Peer {
     pub(super) const fn new(listing: Listing) -> Self {
         Self {
             listing,
+            resolved: None,
             link: Link::Down(AT_ONCE),
             last: None,
             up_until: Micros(0),
@@ -171,6 +174,16 @@ impl Peer {
 
     pub(super) fn is_up(&self, now: Micros) -> bool {
         now < self.up_until
+    }
+
+    /// Whether `client` has the IP address of this member.
+    pub(super) fn runs_at(&self, client: &Endpoint) -> bool {
+        match (&self.resolved, client) {
+            (Some(Endpoint::Ip(own)), Endpoint::Ip(other)) => {
+                own.ip().to_canonical() == other.ip().to_canonical()
+            }
+            _ => false,
+        }
     }
 
     pub(super) fn problem(&self) -> Option<&str> {
@@ -229,6 +242,7 @@ impl Peer {
             Lookup::Pending => self.link = Link::Down(now.plus(LOOKUP_PERIOD)),
             Lookup::Unknown(why) => self.fail(server, &why.to_string()),
             Lookup::Known(peer) => {
+                self.resolved = Some(peer.clone());
                 let tls_host = server.config.tls.tls_replication.then(|| host.clone());
                 let target = Target { peer, tls_host };
                 let ticket = match self.listing.node {
@@ -294,7 +308,12 @@ impl Peer {
         }
     }
 
-    fn on_event(&mut self, server: &mut ServerState, own: &Heartbeat, event: ConnectionEvent<'_>) {
+    fn on_event(
+        &mut self,
+        server: &mut ServerState,
+        known: &Known<'_>,
+        event: ConnectionEvent<'_>,
+    ) {
         match (event, &mut self.link) {
             (ConnectionEvent::Open, Link::Connecting(ticket, _)) => {
                 self.link = Link::Open(Connection {
@@ -307,7 +326,7 @@ impl Peer {
             }
             (ConnectionEvent::Received(bytes), Link::Open(connection)) => {
                 connection.reader.push(bytes);
-                if let Err(why) = self.read_replies(server, own) {
+                if let Err(why) = self.read_replies(server, known) {
                     self.fail(server, &why);
                 }
             }
@@ -327,7 +346,7 @@ impl Peer {
     }
 
     /// Handles the complete replies. An error says why the member cannot take part.
-    fn read_replies(&mut self, server: &mut ServerState, own: &Heartbeat) -> Result<(), String> {
+    fn read_replies(&mut self, server: &mut ServerState, known: &Known<'_>) -> Result<(), String> {
         while let Link::Open(connection) = &mut self.link
             && let Some(reply) = connection.reader.pull().map_err(|bad| bad.to_string())?
         {
@@ -339,7 +358,7 @@ impl Peer {
                 _ => Vec::new(),
             };
             let heartbeat = Heartbeat::parse(&text).ok_or("its reply is not a heartbeat")?;
-            check_identity(own, &heartbeat, self.listing.node)?;
+            check_identity(known, &heartbeat, self.listing.node)?;
 
             connection.awaits_reply = false;
             connection.has_worked = true;
@@ -364,9 +383,16 @@ impl Peer {
     }
 }
 
+/// The servers that the member at an address must differ from.
+struct Known<'a> {
+    own: &'a Heartbeat,
+    /// The members that are up at other addresses.
+    others: Vec<ServerId>,
+}
+
 /// Checks that the sender of `other` can be in the same shard as this server. In a cluster, it must be the `node`.
 fn check_identity(
-    own: &Heartbeat,
+    Known { own, others }: &Known<'_>,
     other: &Heartbeat,
     node: Option<NodeId>,
 ) -> Result<(), &'static str> {
@@ -376,6 +402,10 @@ fn check_identity(
     } else if other.status.id() == own.status.id() && other.run != own.run {
         Err(
             "it has the same quorum ID as this server, so one of the two has a copy of the other's quorum-config-file",
+        )
+    } else if others.contains(&other.status.id()) {
+        Err(
+            "it has the same quorum ID as the member at another address: it is listed twice, or has a copy of that member's files",
         )
     } else if own.status.is_in_other_shard(&other.status) {
         Err(
@@ -396,9 +426,15 @@ pub(crate) fn on_member_event(
         return;
     };
 
-    let mut peers = election.peers.iter_mut();
-    if let Some(peer) = peers.find(|peer| peer.ticket() == Some(ticket)) {
-        peer.on_event(server, &election.own, event);
+    let is_sender = |peer: &Peer| peer.ticket() == Some(ticket);
+    let others = election
+        .answering(server.now.monotonic)
+        .filter(|(peer, _)| !is_sender(peer));
+    let others = others.map(|(_, status)| status.id()).collect();
+    let own = &election.own;
+
+    if let Some(peer) = election.peers.iter_mut().find(|peer| is_sender(peer)) {
+        peer.on_event(server, &Known { own, others }, event);
         election.due = AT_ONCE;
     }
     server.replication.election = Some(election);
