@@ -19,6 +19,7 @@ use dovetail_resp::Protocol;
 use dovetail_seam::log_event::LogLevel;
 use dovetail_seam::replication::ChangeTargets;
 use std::cell::Cell;
+use std::ops::ControlFlow;
 
 /// The bit of `redis.set_repl` for the append-only file.
 const REPL_AOF: u8 = 1;
@@ -81,6 +82,7 @@ impl sys::Context for Api<'_> {
         let api = lua.context();
         api.link.check_kill(lua)?;
         match &api.debugger {
+            _ if event == HookEvent::Call => api.link.charge_call(lua),
             Some(debugger) => debugger.on_hook(lua, event),
             None => api.link.tick(lua),
         }
@@ -89,6 +91,10 @@ impl sys::Context for Api<'_> {
     fn on_collection(lua: &sys::Lua<Self>) -> Result<()> {
         // A collection takes as long as many instructions. The debugger must not stop here: its commands need slots.
         lua.link().tick(lua)
+    }
+
+    fn on_source_piece(&self) -> ControlFlow<()> {
+        self.link.tick_in_parser()
     }
 }
 
@@ -186,7 +192,7 @@ pub(super) fn store_args(lua: &Lua<'_>) -> Result<()> {
     let mut argv = lua.link().buffers.argv.borrow_mut();
     argv.clear();
     // The copies are outside the Lua heap, so its memory limit does not cover them.
-    let limit = lua.link().copy_limit(lua);
+    let limit = lua.link().memory.copy_limit(lua);
 
     for value in lua.args() {
         match value {
@@ -235,7 +241,7 @@ pub(super) fn execute(lua: &Lua<'_>) -> Result<()> {
         "the script would read the reply of an older call"
     );
     // The budget of the script grows with the values that it reads.
-    lua.heap().set_limit(link.memory_limit());
+    lua.heap().set_limit(link.memory.limit());
     Ok(())
 }
 
@@ -385,6 +391,8 @@ fn sha1hex(lua: &mut Lua<'_>) -> Result<Return> {
     let (1, Some(value)) = (lua.arg_count(), lua.arg(0)) else {
         return Err(raise::reply("ERR wrong number of arguments"));
     };
-    let digest = sha1_smol::Sha1::from(as_bytes(value).unwrap_or_default()).digest();
+    let text = as_bytes(value).unwrap_or_default();
+    lua.link().charge(lua, text.len())?;
+    let digest = sha1_smol::Sha1::from(text).digest();
     lua.result(Value::String(digest.to_string().as_bytes()))
 }

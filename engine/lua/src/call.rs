@@ -1,7 +1,9 @@
 //! How the Rust functions that scripts can call are defined, and how they read their arguments.
 
 use crate::api::{Api, Lua};
+use crate::link::Watch;
 use crate::numbers::{LUA_DIGITS, write_general};
+use crate::pace;
 use crate::raise::{self, Error, Result};
 use crate::sys::{self, Return, Table, Value};
 use std::borrow::Cow;
@@ -10,6 +12,8 @@ use std::borrow::Cow;
 const SHORT_OUTPUT_BYTES: usize = 64 << 10;
 /// The factor by which the buffer of a longer output grows.
 const OUTPUT_GROWTH: usize = 4;
+/// The arguments of a call with up to this many need no check.
+const FEW_ARGS: usize = 8;
 
 /// A Rust function that scripts can call.
 pub(super) type Native<'a> = sys::Native<Api<'a>>;
@@ -81,6 +85,58 @@ impl<'a> Lua<'a> {
     pub(super) fn builtin(&self, steps: usize) -> Result<Return> {
         self.link().charge(self, steps)?;
         Ok(Return::Builtin)
+    }
+
+    /// Shows each key of `table` and its value to `visit`, as [`Table::try_for_each`] does, and charges the work.
+    #[inline]
+    pub(super) fn traverse<E: From<Error>>(
+        &self,
+        table: Table<'_>,
+        mut visit: impl FnMut(Value<'_>, Value<'_>) -> std::result::Result<(), E>,
+    ) -> std::result::Result<(), E> {
+        let link = self.link();
+        link.charge(self, pace::empty_slot_steps(self))?;
+        table.try_for_each(|key, value| {
+            link.charge(self, pace::ENTRY_STEPS)?;
+            visit(key, value)
+        })
+    }
+
+    /// The number of keys in `table`. Needs [`PAIR_SLOTS`](sys::PAIR_SLOTS) free slots.
+    pub(super) fn count_pairs(&self, table: Table<'_>) -> Result<usize> {
+        let mut count = 0;
+        self.traverse(table, |_, _| {
+            count += 1;
+            Result::Ok(())
+        })?;
+        Ok(count)
+    }
+
+    /// Prepares for one of Lua's own functions to call the argument at `index` many times, or to index it if it is a
+    /// table. A Lua function needs nothing, because its instructions are counted.
+    pub(super) fn watch_callback(&self, index: usize) {
+        let can_call_c = match self.arg(index) {
+            Some(Value::Function(function)) => function.is_c_function(),
+            Some(Value::Table(table)) => table.has_metatable(),
+            _ => false,
+        };
+        if can_call_c {
+            self.link().watch_calls(self, Watch::Callbacks);
+        }
+    }
+
+    /// Charges a function that converts any number of arguments to numbers. They could be thousands of references to one
+    /// long string, so they have the same limit as the arguments of a command.
+    #[inline]
+    pub(super) fn charge_args(&self) -> Result<()> {
+        if self.arg_count() <= FEW_ARGS {
+            return Ok(());
+        }
+        let bytes = self.args().map(string_len).fold(0, usize::saturating_add);
+        if bytes > self.link().memory.copy_limit(self) {
+            return Err(raise::text(self, "not enough memory"));
+        }
+        self.link().charge(self, bytes)
     }
 
     /// An argument, unless it is missing or nil.
@@ -184,6 +240,14 @@ pub(super) fn address(value: Value<'_>) -> usize {
     match value {
         Value::Table(table) => table.address(),
         Value::Function(object) | Value::Thread(object) => object.address(),
+        _ => 0,
+    }
+}
+
+/// The length of a string; 0 for other values.
+pub(super) const fn string_len(value: Value<'_>) -> usize {
+    match value {
+        Value::String(text) => text.len(),
         _ => 0,
     }
 }

@@ -9,7 +9,6 @@ use crate::raise::Result;
 use crate::stored::Stored;
 use crate::sys::{PAIR_SLOTS, Refusal, Table, Value};
 use dovetail_resp::{Protocol, Reply};
-use std::convert::Infallible;
 
 /// The steps for reading one value of the reply from its table, and writing it.
 const VALUE_STEPS: usize = 3;
@@ -234,8 +233,17 @@ struct Writer<'a, 'r> {
 }
 
 impl Writer<'_, '_> {
+    /// Takes `steps` from the budget, and yields to the executor now and then.
     fn spend(&mut self, steps: usize) {
         self.left = self.left.saturating_sub(steps);
+        if self.lua.link().charge(self.lua, steps).is_err() {
+            self.abandon();
+        }
+    }
+
+    /// Writes no more values, because the script was killed. The caller of [`to_reply`] then discards the reply.
+    const fn abandon(&mut self) {
+        self.left = 0;
     }
 
     fn write(&mut self, value: Value<'_>) {
@@ -303,8 +311,12 @@ impl Writer<'_, '_> {
             }
             (Stored::Ok, Value::String(text)) => write_status(self.reply, as_line(text)),
             (Stored::Double, Value::Number(value)) => self.reply.double(value),
-            (Stored::Map, Value::Table(map)) => self.write_map(map),
-            (Stored::Set, Value::Table(set)) => self.write_set(set),
+            (Stored::Map, Value::Table(map)) => {
+                self.write_map(map).unwrap_or_else(|_killed| self.abandon());
+            }
+            (Stored::Set, Value::Table(set)) => {
+                self.write_set(set).unwrap_or_else(|_killed| self.abandon());
+            }
             (Stored::BigNumber, Value::String(digits)) => {
                 let digits = String::from_utf8_lossy(digits).replace(['\r', '\n'], " ");
                 self.reply.big_number(&digits);
@@ -322,26 +334,30 @@ impl Writer<'_, '_> {
         self.nested.uncounted.push(code.into());
     }
 
-    fn write_map(&mut self, map: Table<'_>) {
-        let len = self.count_pairs(map);
+    fn write_map(&mut self, map: Table<'_>) -> Result<()> {
+        let len = self.count_pairs(map)?;
         self.reply.map(len);
-        for_each_pair(map, |key, value| {
+        self.lua.traverse(map, |key, value| {
             self.write(key);
             self.write(value);
-        });
+            Ok(())
+        })
     }
 
-    fn write_set(&mut self, set: Table<'_>) {
-        let len = self.count_pairs(set);
+    fn write_set(&mut self, set: Table<'_>) -> Result<()> {
+        let len = self.count_pairs(set)?;
         self.reply.set(len);
-        for_each_pair(set, |member, _| self.write(member));
+        self.lua.traverse(set, |member, _| {
+            self.write(member);
+            Ok(())
+        })
     }
 
     /// Counts the pairs of a map or set, and pays for writing them.
-    fn count_pairs(&mut self, table: Table<'_>) -> usize {
-        let len = count_pairs(table);
+    fn count_pairs(&mut self, table: Table<'_>) -> Result<usize> {
+        let len = self.lua.count_pairs(table)?;
         self.spend(len * 2 * VALUE_STEPS);
-        len
+        Ok(len)
     }
 
     /// Writes a table with the strings `format` and `string`. Returns false if one is missing.
@@ -380,22 +396,6 @@ impl Writer<'_, '_> {
             lua.pop_with(|element| self.write(element));
         }
     }
-}
-
-/// Shows each key of `table` and its value to `visit`. Needs [`PAIR_SLOTS`] free slots.
-#[inline]
-pub(super) fn for_each_pair(table: Table<'_>, mut visit: impl FnMut(Value<'_>, Value<'_>)) {
-    let Ok(()) = table.try_for_each::<Infallible>(|key, value| {
-        visit(key, value);
-        Ok(())
-    });
-}
-
-/// The number of keys in `table`. Needs [`PAIR_SLOTS`] free slots.
-pub(super) fn count_pairs(table: Table<'_>) -> usize {
-    let mut count = 0;
-    for_each_pair(table, |_, _| count += 1);
-    count
 }
 
 /// The text up to the first NUL, because Redis handles it as a C string.

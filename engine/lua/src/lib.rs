@@ -17,6 +17,7 @@ mod functions;
 mod libraries;
 mod link;
 mod lua_vm;
+mod memory;
 mod numbers;
 mod pace;
 mod raise;
@@ -28,6 +29,7 @@ pub mod shebang;
 mod stored;
 #[expect(unsafe_code, reason = "this module wraps Lua's C API")]
 mod sys;
+mod tables;
 #[cfg(test)]
 mod tests;
 

@@ -1,32 +1,37 @@
-//! The VM's connection to the executor: how a script yields, how it is killed, and how much memory it may use.
+//! The VM's connection to the executor: how a script yields, and how it is killed.
 
 use crate::api::Lua;
 use crate::exchange::{KillReason, Resume, SharedBuffers, Yield};
+use crate::lua_vm::Environment;
+use crate::memory::Memory;
 use crate::pace;
 use crate::raise::{Error, Result, ScriptError};
 use crate::sys::HookEvent;
 use corosensei::Yielder;
 use std::cell::Cell;
+use std::ops::ControlFlow;
 
-/// The memory limit for all scripts together, in bytes.
-pub(super) const MEMORY_BYTES_MAX: usize = 1 << 30;
-/// A script may take this many times its budget. Lua collects garbage only when its memory has doubled, and not when an
-/// allocation fails; and its values take more bytes than their text.
-pub(super) const HEAP_FACTOR: usize = 4;
-/// Less garbage than this is not worth a full collection.
-pub(super) const GARBAGE_BYTES_MIN: usize = 64 << 10;
+/// Why the hook also runs at every call. Ordinary scripts give it no reason, and so do not pay for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Watch {
+    /// One of Lua's own functions can call a C function many times, without running an instruction.
+    Callbacks,
+    /// There are coroutines. Each counts its own instructions, so it could run for a while even after a kill.
+    Coroutines,
+}
 
 /// The VM's connection to the executor.
 pub(super) struct EngineLink<'a> {
     yielder: &'a Yielder<Resume, Yield>,
     pub(super) buffers: &'a SharedBuffers,
+    pub(super) memory: Memory<'a>,
     /// Set from a kill until the script has ended.
     killed: Cell<Option<KillReason>>,
     /// How many instructions run between two yields to the executor (ticks). `None` in the debugger, which sets the
     /// hook itself.
     interval: Cell<Option<u32>>,
-    /// The bytes that were in use after the last full garbage collection, such as those of compiled scripts.
-    live_bytes: Cell<usize>,
+    /// Set while calls count like instructions.
+    watch: Cell<Option<Watch>>,
     /// The steps that [`Self::charge`] has counted since the last tick.
     builtin_steps: Cell<usize>,
 }
@@ -36,55 +41,12 @@ impl<'a> EngineLink<'a> {
         Self {
             yielder,
             buffers,
+            memory: Memory::new(buffers),
             killed: Cell::default(),
             interval: Cell::default(),
-            live_bytes: Cell::default(),
+            watch: Cell::default(),
             builtin_steps: Cell::default(),
         }
-    }
-
-    /// The memory limit of the VM while the present script runs.
-    pub(super) fn memory_limit(&self) -> usize {
-        let free = self.buffers.free_bytes.get();
-        self.share().saturating_add(free).min(MEMORY_BYTES_MAX)
-    }
-
-    /// The bytes that one call or reply may copy out of the VM: all that it holds once, and its share for repeated strings.
-    pub(super) fn copy_limit(&self, lua: &Lua<'_>) -> usize {
-        (self.share() + lua.heap().used()).min(MEMORY_BYTES_MAX)
-    }
-
-    /// The memory that the VM may use even if `maxmemory` has nothing free.
-    fn share(&self) -> usize {
-        let budget = self.buffers.budget_bytes.get().unwrap_or(usize::MAX);
-        let bytes = budget.saturating_add(self.live_bytes.get());
-        bytes.saturating_mul(HEAP_FACTOR).min(MEMORY_BYTES_MAX)
-    }
-
-    pub(super) fn is_near_limit(&self, lua: &Lua<'_>) -> bool {
-        lua.heap().used() > self.share() / HEAP_FACTOR
-    }
-
-    /// Collects garbage if the VM is near its limit. Lua would wait until memory use has doubled.
-    pub(super) fn collect_if_near_limit(&self, lua: &Lua<'_>) {
-        if self.is_near_limit(lua) {
-            lua.collect_garbage();
-            self.live_bytes.set(lua.heap().used());
-        }
-    }
-
-    /// Frees all garbage. A collection only halves Lua's string table and its buffer for concatenation, so it takes several.
-    pub(super) fn collect_all(&self, lua: &Lua<'_>) {
-        let heap = lua.heap();
-        loop {
-            let before = heap.used();
-            lua.collect_garbage();
-            if before.saturating_sub(heap.used()) < GARBAGE_BYTES_MIN {
-                break;
-            }
-        }
-        self.live_bytes.set(heap.used());
-        heap.release_spare();
     }
 
     /// Yields to the executor while no script runs, and returns the next piece of work.
@@ -98,21 +60,36 @@ impl<'a> EngineLink<'a> {
     pub(super) fn suspend(&self, lua: &Lua<'_>, step: Yield) -> Result<Resume> {
         // A script may have caught the error of its kill in another coroutine. It must not run any more commands.
         self.check_kill(lua)?;
+        self.exchange(step).map_err(|reason| self.kill(lua, reason))
+    }
+
+    /// Yields to the executor and returns its answer, or the reason why the script must end.
+    #[inline]
+    fn exchange(&self, step: Yield) -> std::result::Result<Resume, KillReason> {
         match self.yielder.suspend(step) {
-            Resume::Kill(reason) => Err(self.kill(lua, reason)),
-            Resume::Quit => Err(self.kill(lua, KillReason::ByUser)),
+            Resume::Kill(reason) => Err(reason),
+            Resume::Quit => Err(KillReason::ByUser),
             answer => Ok(answer),
         }
     }
 
+    /// Yields a tick without touching the Lua state. After a break, the caller must call [`Self::check_kill`].
+    pub(super) fn tick_in_parser(&self) -> ControlFlow<()> {
+        if let Err(reason) = self.exchange(Yield::Tick) {
+            self.killed.set(Some(reason));
+            return ControlFlow::Break(());
+        }
+        ControlFlow::Continue(())
+    }
+
     /// Ends the script. Returns the error that the caller must raise.
     ///
-    /// A script may catch that error, so the hook raises it again at every instruction. Each coroutine has its own hook,
-    /// which is changed when it next runs.
+    /// A script may catch that error, so the hook raises it again at every instruction and call. Other coroutines have
+    /// hooks of their own, which notice the kill at their next call ([`Watch::Coroutines`]).
     #[cold]
     pub(super) fn kill(&self, lua: &Lua<'_>, reason: KillReason) -> Error {
         self.killed.set(Some(reason));
-        lua.set_hook(1, HookEvent::Count);
+        lua.set_hook(1, HookEvent::Call);
         Box::new(ScriptError::Killed)
     }
 
@@ -135,15 +112,49 @@ impl<'a> EngineLink<'a> {
         self.killed.take()
     }
 
-    /// Notes that one of Lua's own functions is about to take up to `steps` steps, and yields a tick if one is due.
+    /// Notes that one of Lua's own functions is about to take up to `steps` steps, and yields a tick if one is due. An
+    /// error if the script was killed.
     #[inline]
     pub(super) fn charge(&self, lua: &Lua<'_>, steps: usize) -> Result<()> {
         let total = self.builtin_steps.get().saturating_add(steps);
         self.builtin_steps.set(total);
         if total < pace::BUILTIN_STEPS_MAX {
-            return Ok(());
+            return self.check_kill(lua);
         }
         self.tick(lua)
+    }
+
+    /// Makes the hook run at every call, at least until the script ends. New coroutines inherit that.
+    pub(super) fn watch_calls(&self, lua: &Lua<'_>, reason: Watch) {
+        let before = self.watch.get();
+        self.watch.set(before.max(Some(reason)));
+        // Setting the hook restarts the count of instructions, so a loop must not be able to repeat it.
+        if before.is_none() {
+            self.renew_hook(lua);
+        }
+    }
+
+    /// Undoes [`Self::watch_calls`] after a script has ended.
+    pub(super) fn unwatch_calls(&self, lua: &Lua<'_>, environment: Environment) {
+        match (self.watch.get(), environment) {
+            // A library can keep a coroutine in a variable, and resume it in a later call.
+            (None, _) | (Some(Watch::Coroutines), Environment::Functions) => {}
+            (Some(_), _) => {
+                self.watch.set(None);
+                self.renew_hook(lua);
+            }
+        }
+    }
+
+    /// Counts a call that the hook has seen. No more calls than instructions run between two ticks.
+    pub(super) fn charge_call(&self, lua: &Lua<'_>) -> Result<()> {
+        // The hook of the debugger always sees calls.
+        if self.watch.get().is_none() {
+            return Ok(());
+        }
+        let every = self.interval.get().unwrap_or(pace::INSTRUCTIONS_MAX);
+        let steps = pace::BUILTIN_STEPS_MAX / every as usize;
+        self.charge(lua, steps.max(pace::CALL_STEPS))
     }
 
     /// Yields to the executor (a tick), and sets after how many instructions the next tick comes.
@@ -177,6 +188,17 @@ impl<'a> EngineLink<'a> {
 
     pub(super) fn tick_every(&self, lua: &Lua<'_>, instructions: u32) {
         self.interval.set(Some(instructions));
-        lua.set_hook(instructions, HookEvent::Count);
+        self.renew_hook(lua);
+    }
+
+    fn renew_hook(&self, lua: &Lua<'_>) {
+        let Some(instructions) = self.interval.get() else {
+            return;
+        };
+        let finest = match self.watch.get() {
+            Some(_) => HookEvent::Call,
+            None => HookEvent::Count,
+        };
+        lua.set_hook(instructions, finest);
     }
 }

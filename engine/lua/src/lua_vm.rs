@@ -8,7 +8,8 @@
 use crate::api::Api;
 use crate::debugger::Debugger;
 use crate::exchange::{Resume, SharedBuffers, Yield};
-use crate::link::{EngineLink, GARBAGE_BYTES_MIN};
+use crate::link::EngineLink;
+use crate::memory::GARBAGE_BYTES_MIN;
 use crate::{serve, sys};
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};

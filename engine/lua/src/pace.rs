@@ -4,6 +4,9 @@
 //! Lua code yields after a certain number of instructions. Instructions on long strings are slow, so this number
 //! shrinks when the script gets a long string, or when a tick comes late. Library functions that are written in Rust
 //! count their own [`Steps`].
+//!
+//! Work can also hide from the count of instructions: in other coroutines, and in C functions that call C functions. As
+//! soon as a script makes either possible, calls are counted too ([`Watch`](crate::link::Watch)).
 
 use crate::api::Lua;
 use crate::raise::Result;
@@ -22,6 +25,10 @@ pub(super) const BUILTIN_STEPS_MAX: usize = 8_000_000;
 pub(super) const CALL_STEPS: usize = BUILTIN_STEPS_MAX / 2000;
 /// The steps that a new coroutine is charged, because it counts its instructions from zero.
 pub(super) const COROUTINE_STEPS: usize = BUILTIN_STEPS_MAX / 32;
+/// The steps for reading one entry of a table.
+pub(super) const ENTRY_STEPS: usize = 8;
+/// A traversal skips this many bytes of empty slots in one step.
+const EMPTY_BYTES_PER_STEP: usize = 64;
 /// How many steps a library function written in Rust makes between two ticks (yields to the executor).
 const STEPS: usize = 16 * 1024;
 
@@ -50,6 +57,13 @@ impl<'a> Steps<'a> {
         self.next_tick = done + STEPS;
         self.lua.link().tick(self.lua)
     }
+}
+
+/// The most steps that a traversal spends on empty slots. A table keeps its slots when its keys are removed, and Lua does
+/// not tell how many it has, so this assumes that the table fills the heap.
+#[inline]
+pub(super) fn empty_slot_steps(lua: &Lua<'_>) -> usize {
+    lua.heap().used() / EMPTY_BYTES_PER_STEP
 }
 
 /// Notes that a function gives the script a string of `len` bytes; a long one makes ticks more frequent. An error if

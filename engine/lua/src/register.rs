@@ -3,12 +3,15 @@
 use crate::api::{self, Lua};
 use crate::call::as_bytes;
 use crate::exchange::Registration;
-use crate::link::HEAP_FACTOR;
+use crate::memory::HEAP_FACTOR;
 use crate::raise::{self, Error, Result};
 use crate::serve::keep_compiled;
 use crate::shebang::{Declared, INVALID_NAME, is_valid_name};
 use crate::sys::{Return, Table, Value};
 use std::borrow::Cow;
+
+/// The steps that a new function is charged for each earlier one, with which it is compared.
+const COMPARISON_STEPS: usize = 64;
 
 /// Pushes the `redis` table for a library that is being loaded. It cannot call commands, because loading must have
 /// the same result on every server.
@@ -29,6 +32,9 @@ fn register_function(lua: &mut Lua<'_>) -> Result<Return> {
     if !is_valid_name(&registration.name) {
         return Err(raise::reply(INVALID_NAME));
     }
+
+    let earlier = lua.link().buffers.registered.borrow().len();
+    lua.link().charge(lua, earlier * COMPARISON_STEPS)?;
 
     let mut registered = lua.link().buffers.registered.borrow_mut();
     if registered
@@ -87,7 +93,7 @@ fn read_named(lua: &Lua<'_>, named: Table<'_>) -> Result<Registration> {
     let mut callback_key = None;
     let mut flags = Some(no_flags());
 
-    named.try_for_each(|key, value| {
+    lua.traverse(named, |key, value| {
         let line = "ERR named argument key given to redis.register_function is not a string";
         let key = as_bytes(key).ok_or_else(|| raise::reply(line))?;
         let text = |name| {

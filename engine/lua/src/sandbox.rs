@@ -9,19 +9,21 @@ use crate::api::{self, Lua};
 use crate::call::{Native, as_bytes, type_name};
 use crate::convert::as_line;
 use crate::exchange::{Resume, Yield};
+use crate::link::Watch;
 use crate::lua_vm::Environment;
 use crate::numbers::{leading_short_decimal, truncated_to_i32};
 use crate::raise::{self, Result};
 use crate::stored::{self, Stored};
-use crate::sys::{BYTE_CODE_MARK, Failed, Return, Value};
-use crate::{libraries, pace, random, register};
+use crate::sys::{Failed, Return, Value};
+use crate::{libraries, pace, random, register, tables};
+use std::ffi::CString;
 
 const READONLY: &str = "Attempt to modify a readonly table";
 /// `unpack` returns fewer values than this.
 const UNPACK_MAX: f64 = 8000.0;
-/// The positions that `table.insert` accepts. Lua moves all that stands behind the position, even if that is nothing,
-/// and keeps 32 bits of it.
-const INSERT_POSITIONS: std::ops::Range<f64> = -1e5..2_147_483_648.0;
+/// `loadstring` yields after each piece of this many bytes. A byte can be slow to compile: the parser walks all earlier jumps
+/// of an expression or a block whenever it adds one.
+const SOURCE_PIECE_BYTES: usize = 512;
 
 /// What prelude.lua returns, in this order.
 const FROM_PRELUDE: [Stored; 10] = [
@@ -121,17 +123,12 @@ fn add_guards(lua: &mut Lua<'_>) -> Result<Return> {
             ("randomseed", random::random_seed),
         ],
     )?;
-    libraries::guard_strings(lua, lua.table(3)?)?;
-    lua.guard(
-        lua.table(4)?,
-        &[
-            ("insert", insert),
-            ("remove", remove),
-            ("foreach", visit_table),
-            ("foreachi", visit_table),
-            ("sort", visit_table),
-        ],
-    )?;
+    lua.guard(math, &[("max", variadic), ("min", variadic)])?;
+
+    let string = lua.table(3)?;
+    lua.guard(string, &[("char", variadic), ("format", variadic)])?;
+    libraries::guard_strings(lua, string)?;
+    tables::guard_tables(lua, lua.table(4)?)?;
     Ok(Return::Values(0))
 }
 
@@ -182,43 +179,11 @@ fn pairs(lua: &mut Lua<'_>) -> Result<Return> {
 }
 
 /// `rawset` and `setmetatable`, which the proxy's own metatable could not stop.
-fn refuse_proxy(lua: &mut Lua<'_>) -> Result<Return> {
+pub(super) fn refuse_proxy(lua: &mut Lua<'_>) -> Result<Return> {
     if is_given_proxy(lua) {
         return Err(raise::without_position(READONLY));
     }
     Ok(Return::Builtin)
-}
-
-/// `table.insert`, which ignores metatables too.
-fn insert(lua: &mut Lua<'_>) -> Result<Return> {
-    refuse_proxy(lua)?;
-    if lua.arg_count() <= 2 {
-        return Ok(Return::Builtin);
-    }
-    let len = list_len(lua)?;
-    let position = lua.arg_as_number(1).unwrap_or(0.0);
-    if !INSERT_POSITIONS.contains(&position) {
-        return Err(lua.bad(2, "position out of bounds"));
-    }
-    lua.builtin(len + truncated_to_i32(position.min(0.0)).unsigned_abs() as usize)
-}
-
-/// `table.remove`, which moves all elements after the position.
-fn remove(lua: &mut Lua<'_>) -> Result<Return> {
-    match lua.given(1) {
-        Some(_) => lua.builtin(list_len(lua)?),
-        None => Ok(Return::Builtin),
-    }
-}
-
-/// The length of the first argument, for a function that visits each index. A few scattered keys can give a table a length
-/// of billions, so a length that could not fit in the heap is an error.
-fn list_len(lua: &Lua<'_>) -> Result<usize> {
-    let len = lua.table(0)?.border();
-    if len > lua.heap().used() {
-        return Err(lua.bad(1, "table is too sparse"));
-    }
-    Ok(len)
 }
 
 /// `getmetatable`. As in Redis, `_G` has a read-only metatable, and the libraries have none.
@@ -296,21 +261,26 @@ fn xpcall(lua: &mut Lua<'_>) -> Result<Return> {
     Ok(Return::BuiltinWithPushed)
 }
 
-/// `loadstring`, which must not load byte code.
+/// `loadstring`, which must not load byte code, and must yield while it compiles.
 fn load_string(lua: &mut Lua<'_>) -> Result<Return> {
     /// The steps for compiling one byte.
     const BYTE_STEPS: usize = 16;
-    let Some(Value::String(source)) = lua.arg(0) else {
-        return Ok(Return::Builtin);
-    };
-    if source.first() != Some(&BYTE_CODE_MARK) {
-        return lua.builtin(source.len() * BYTE_STEPS);
+    let source = lua.string(0)?;
+    // The source is the default chunk name.
+    let name = lua.string(usize::from(lua.given(1).is_some()))?;
+    let name = CString::new(as_line(&name)).expect("a line has no NUL");
+
+    lua.link()
+        .charge(lua, source.len().saturating_mul(BYTE_STEPS))?;
+    let compiled = lua.compile_in_pieces(&source, &name, SOURCE_PIECE_BYTES);
+    lua.link().check_kill(lua)?;
+    if compiled.is_ok() {
+        return Ok(Return::Values(1));
     }
 
-    // A space in front makes Lua parse byte code as text, and so refuse it. The source is the default chunk name.
-    lua.push(Value::String(&[b" ", source].concat()));
-    lua.push_arg(usize::from(lua.given(1).is_some()));
-    Ok(Return::BuiltinWithPushed)
+    lua.push(Value::Nil);
+    lua.insert_below(1);
+    Ok(Return::Values(2))
 }
 
 /// `collectgarbage`. The collector works for all scripts, so one of them cannot change how.
@@ -328,13 +298,14 @@ fn collect_garbage(lua: &mut Lua<'_>) -> Result<Return> {
 
 /// `coroutine.create` and `coroutine.wrap`.
 fn new_coroutine(lua: &mut Lua<'_>) -> Result<Return> {
+    lua.link().watch_calls(lua, Watch::Coroutines);
     lua.builtin(pace::COROUTINE_STEPS)
 }
 
-/// `table.foreach`, `table.foreachi` and `table.sort`. They can call each other without running one instruction.
-fn visit_table(lua: &mut Lua<'_>) -> Result<Return> {
-    let len = list_len(lua)?;
-    lua.builtin(pace::CALL_STEPS + len)
+/// A function that converts any number of arguments to numbers, such as `math.max`.
+fn variadic(lua: &mut Lua<'_>) -> Result<Return> {
+    lua.charge_args()?;
+    Ok(Return::Builtin)
 }
 
 /// Returns a function that calls the argument. An error of level 2 then has no position, as if one of Lua's own

@@ -3,8 +3,8 @@
 use crate::api::Lua;
 use crate::call::{address, as_bytes, type_name};
 use crate::exchange::{Resume, ScriptOutcome, Yield};
-use crate::link::MEMORY_BYTES_MAX;
 use crate::lua_vm::Environment;
+use crate::memory::MEMORY_BYTES_MAX;
 use crate::raise::{self, Result};
 use crate::stored::Stored;
 use crate::sys::{Failed, Return, Value};
@@ -24,6 +24,7 @@ pub(super) fn serve(lua: &Lua<'_>, environment: Environment) -> Result<()> {
     sandbox::install(lua, environment)?;
     lua.push_table(0, 0, |_| Result::Ok(()))?;
     Stored::Compiled.pop(lua);
+    lua.link().memory.add_sandbox(lua);
     match lua.context().debugger {
         None => lua.link().tick_every(lua, pace::INSTRUCTIONS_MAX),
         Some(_) => debugger::watch_lines(lua),
@@ -79,24 +80,26 @@ impl Runner<'_, '_> {
                     Yield::Finished(self.run(id, keys, protocol)?)
                 }
                 Resume::Compile { id } => match self.compile(debugger::SCRIPT) {
-                    Ok(()) => {
+                    Ok(code_bytes) => {
                         keep_compiled(lua, id)?;
+                        lua.link().memory.set_code(id, code_bytes);
                         Yield::Compiled
                     }
                     Err(Failed) => Yield::CompileFailed,
                 },
                 Resume::Load { first_id } => match self.compile(LIBRARY) {
-                    Ok(()) => Yield::Finished(self.load_library(first_id)?),
+                    Ok(code_bytes) => Yield::Finished(self.load_library(first_id, code_bytes)?),
                     Err(Failed) => Yield::CompileFailed,
                 },
                 Resume::Forget { id } => {
                     lua.push(Value::Nil);
                     keep_compiled(lua, id)?;
+                    lua.link().memory.forget_code(id);
                     Yield::Ready
                 }
                 Resume::Collect => {
                     self.drop_arguments()?;
-                    lua.link().collect_all(lua);
+                    lua.link().memory.collect_all(lua);
                     Yield::Ready
                 }
                 Resume::Quit => return Ok(()),
@@ -105,18 +108,19 @@ impl Runner<'_, '_> {
         }
     }
 
-    /// Compiles the source in the buffer `text` and pushes its function, or writes the error to that buffer.
-    fn compile(&self, chunk: &CStr) -> std::result::Result<(), Failed> {
+    /// Compiles the source in the buffer `text` and pushes its function, or writes the error to that buffer. Returns
+    /// the bytes that it has allocated.
+    fn compile(&self, chunk: &CStr) -> std::result::Result<usize, Failed> {
         let lua = self.lua;
         let mut source = lua.link().buffers.text.borrow_mut();
         lua.heap().set_limit(MEMORY_BYTES_MAX);
-        let compiled = lua.compile(&source, chunk);
+        let (compiled, bytes) = lua.heap().measure(|| lua.compile(&source, chunk));
 
         source.clear();
         if compiled.is_err() {
             lua.pop_with(|error| source.extend_from_slice(&as_bytes(error).unwrap_or_default()));
         }
-        compiled
+        compiled.map(|()| bytes)
     }
 
     /// Runs script or function `id`. The first `key_count` arguments in the shared buffer `argv` are its keys.
@@ -178,17 +182,30 @@ impl Runner<'_, '_> {
     }
 
     /// Pops the code of a library and runs it, so that it registers its functions with ids from `first_id` on.
-    fn load_library(&self, first_id: usize) -> Result<ScriptOutcome> {
+    fn load_library(&self, first_id: usize, code_bytes: usize) -> Result<ScriptOutcome> {
         let lua = self.lua;
         let api = lua.context();
         let restarts_random = false;
         api.begin(restarts_random);
 
+        let memory = &lua.link().memory;
+        memory.set_code(first_id, code_bytes);
         api.loading.set(Some(first_id));
         sandbox::show_globals(lua, Stored::GlobalsWhileLoading)?;
-        let outcome = self.call(0, |_| ScriptOutcome::Replied)?;
+        let (outcome, value_bytes) = lua
+            .heap()
+            .measure(|| self.call(0, |_| ScriptOutcome::Replied));
+        let outcome = outcome?;
         sandbox::show_globals(lua, Stored::Globals)?;
         api.loading.set(None);
+
+        if outcome == ScriptOutcome::Replied {
+            // The values that the library has created count as code, but only up to the budget. Otherwise each library
+            // could multiply the limit of the next one.
+            memory.set_code(first_id, code_bytes + value_bytes.min(memory.budget()));
+        } else {
+            memory.forget_code(first_id);
+        }
         Ok(outcome)
     }
 
@@ -201,24 +218,29 @@ impl Runner<'_, '_> {
         let lua = self.lua;
         let link = lua.link();
         // Compiled scripts or a lower budget may have brought the limit near.
-        link.collect_if_near_limit(lua);
-        lua.heap().set_limit(link.memory_limit());
+        link.memory.collect_if_near_limit(lua);
+        lua.heap().set_limit(link.memory.limit());
 
         let called = lua.call(args, 1, Some(self.on_error));
-        let outcome = lua.pop_with(|value| match (link.take_kill(), called) {
-            (None, Ok(())) => on_result(value),
-            (None, Err(Failed)) => self.store_error(value),
-            (Some(reason), _) => {
-                link.tick_every(lua, pace::INSTRUCTIONS_MAX);
-                *link.buffers.text.borrow_mut() = format!("ERR {}", reason.text()).into_bytes();
-                ScriptOutcome::Failed { counted: false }
-            }
+        let mut outcome = lua.pop_with(|value| match called {
+            _ if link.is_killed() => ScriptOutcome::Failed { counted: false },
+            Ok(()) => on_result(value),
+            Err(Failed) => self.store_error(value),
         });
+        link.unwatch_calls(lua, self.environment);
 
-        if link.is_near_limit(lua) {
-            // All that survives this collection raises the limit of the next script.
+        // The kill can also have come while the result was converted.
+        if let Some(reason) = link.take_kill() {
+            link.tick_every(lua, pace::INSTRUCTIONS_MAX);
+            link.buffers.result.borrow_mut().clear(0);
+            *link.buffers.text.borrow_mut() = format!("ERR {}", reason.text()).into_bytes();
+            outcome = ScriptOutcome::Failed { counted: false };
+        }
+
+        if link.memory.is_near_limit(lua) {
+            // All that survives this collection takes memory away from the next script.
             self.drop_arguments()?;
-            link.collect_if_near_limit(lua);
+            link.memory.collect_if_near_limit(lua);
         }
         Ok(outcome)
     }
@@ -229,7 +251,7 @@ impl Runner<'_, '_> {
         let link = lua.link();
         let mut buf = link.buffers.result.borrow_mut();
         // A table can hold one string many times.
-        let bytes_max = buf.most().min(link.copy_limit(lua));
+        let bytes_max = buf.most().min(link.memory.copy_limit(lua));
         buf.limit(bytes_max);
         let mut reply = Reply {
             buf: &mut buf,
@@ -258,7 +280,7 @@ impl Runner<'_, '_> {
             false
         });
 
-        if text.ends_with(b"not enough memory") && link.memory_limit() < MEMORY_BYTES_MAX {
+        if text.ends_with(b"not enough memory") && link.memory.limit() < MEMORY_BYTES_MAX {
             text.extend_from_slice(MEMORY_HINT);
         }
         ScriptOutcome::Failed { counted }

@@ -40,6 +40,8 @@ pub(super) enum Stored {
     LongGsub,
     /// The function of prelude.lua that runs another one in a new coroutine.
     RunInCoroutine,
+    /// The order function that `table.sort` gets if it has none, and could take long.
+    LessThan,
 }
 
 const NAMES: [(Stored, &str); 12] = [

@@ -1,6 +1,7 @@
 //! Tests of the Lua VM without an engine: suspend, resume and kill.
 
 mod hostile;
+mod limits;
 mod sharing;
 
 use super::{

@@ -106,6 +106,7 @@ impl Debugger {
     pub(super) fn on_hook(&self, lua: &Lua<'_>, event: HookEvent) -> Result<()> {
         match event {
             HookEvent::Count => self.on_tick(lua),
+            HookEvent::Call => Ok(()),
             HookEvent::Line => match lua.frame(0).and_then(|frame| script_line(&frame)) {
                 Some(line) => self.on_line(lua, line),
                 None => Ok(()),

@@ -42,6 +42,7 @@ fn signed(lua: &Lua<'_>, value: u32) -> Result<Return> {
 
 /// Applies `operator` to all arguments from left to right.
 fn combine(lua: &Lua<'_>, operator: impl Fn(u32, u32) -> u32) -> Result<Return> {
+    lua.charge_args()?;
     let mut value = bits(lua, 0)?;
     for index in 1..lua.arg_count() {
         value = operator(value, bits(lua, index)?);

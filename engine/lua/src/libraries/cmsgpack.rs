@@ -3,7 +3,6 @@
 use super::{Indexes, OUTPUT_BYTES, RESULTS_MAX};
 use crate::api::Lua;
 use crate::call::Native;
-use crate::convert::count_pairs;
 use crate::numbers::{exact_integer, truncated};
 use crate::pace::Steps;
 use crate::raise::{self, Error, Result};
@@ -84,7 +83,7 @@ impl Writer<'_> {
     fn table(&mut self, table: Table<'_>, depth: usize) -> Result<()> {
         let lua = self.lua;
         lua.reserve(PAIR_SLOTS)?;
-        if let Some(Indexes { count, highest }) = Indexes::of(table)
+        if let Some(Indexes { count, highest }) = Indexes::of(lua, table)?
             && count == highest
         {
             let len = count.unsigned_abs() as usize;
@@ -96,8 +95,14 @@ impl Writer<'_> {
             return Ok(());
         }
 
-        write_head(&mut self.out, count_pairs(table), (0x80, 15), None, 0xde);
-        table.try_for_each(|key, value| {
+        write_head(
+            &mut self.out,
+            lua.count_pairs(table)?,
+            (0x80, 15),
+            None,
+            0xde,
+        );
+        lua.traverse(table, |key, value| {
             self.value(key, depth)?;
             self.value(value, depth)
         })

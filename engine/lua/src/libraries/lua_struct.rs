@@ -158,6 +158,7 @@ fn push_integer(out: &mut Vec<u8>, value: u64, size: usize, order: Order) {
 
 /// `struct.pack(format, value, ...)`: returns the values as a binary string.
 fn pack(lua: &mut Lua<'_>) -> Result<Return> {
+    lua.charge_args()?;
     let text = lua.string(0)?;
     let mut format = Format::new(lua, &text);
     let mut steps = Steps::new(lua);

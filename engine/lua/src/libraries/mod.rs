@@ -11,7 +11,7 @@ pub(super) use strings::{add_pattern_helpers, guard_strings};
 
 use crate::api::Lua;
 use crate::numbers::exact_integer;
-use crate::raise::Result;
+use crate::raise::{Error, Result};
 use crate::sys::{Table, Value};
 
 /// How many values a function may return.
@@ -37,22 +37,39 @@ struct Indexes {
 
 impl Indexes {
     /// `None` if `table` has any other key. Needs [`PAIR_SLOTS`](crate::sys::PAIR_SLOTS) free slots.
-    fn of(table: Table<'_>) -> Option<Self> {
+    fn of(lua: &Lua<'_>, table: Table<'_>) -> Result<Option<Self>> {
         let mut indexes = Self {
             count: 0,
             highest: 0,
         };
-        let visited = table.try_for_each(|key, _| {
+        let visited = lua.traverse(table, |key, _| {
             let Value::Number(key) = key else {
-                return Err(());
+                return Err(Stop::OtherKey);
             };
             let Some(Ok(index @ 1..)) = exact_integer(key).map(i32::try_from) else {
-                return Err(());
+                return Err(Stop::OtherKey);
             };
             indexes.count += 1;
             indexes.highest = indexes.highest.max(index);
             Ok(())
         });
-        visited.is_ok().then_some(indexes)
+
+        match visited {
+            Ok(()) => Ok(Some(indexes)),
+            Err(Stop::OtherKey) => Ok(None),
+            Err(Stop::Failed(error)) => Err(error),
+        }
+    }
+}
+
+/// Why [`Indexes::of`] ends its traversal early.
+enum Stop {
+    OtherKey,
+    Failed(Error),
+}
+
+impl From<Error> for Stop {
+    fn from(error: Error) -> Self {
+        Self::Failed(error)
     }
 }

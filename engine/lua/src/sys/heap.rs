@@ -6,6 +6,7 @@
 use dovetail_memory::prefetch;
 use std::alloc::{self, Layout};
 use std::cell::Cell;
+use std::ffi::c_int;
 use std::ptr::{self, NonNull};
 
 /// The alignment of Lua's objects, which hold only pointers, integers and doubles.
@@ -14,6 +15,10 @@ const ALIGN: usize = 8;
 const CLASS_BYTES: usize = 16;
 /// The largest block that is recycled: the hash part of a table with 32 fields.
 const SMALL_BYTES_MAX: usize = 1280;
+/// The size of a slot in the array part of a table: a value and its type.
+const ELEMENT_BYTES: usize = size_of::<(f64, c_int)>();
+/// The size of a slot in the hash part of a table: a value, and a key with its type and a link.
+const FIELD_BYTES: usize = ELEMENT_BYTES + size_of::<(f64, c_int, usize)>();
 
 /// The first word of a block in a free list: the next block of the same class.
 type Link = Option<NonNull<u8>>;
@@ -22,6 +27,10 @@ type Link = Option<NonNull<u8>>;
 pub(crate) struct Heap {
     /// The bytes that Lua has asked for and not freed.
     used: Cell<usize>,
+    /// The bytes that Lua has asked for since the start, including freed ones. Wraps around.
+    allocated: Cell<usize>,
+    /// The length that Lua has asked for in its last successful request.
+    last_len: Cell<usize>,
     limit: Cell<usize>,
     /// Whether an allocation beyond the limit fails. Lua raises an error if one does, so this is true only while Lua
     /// code runs.
@@ -37,6 +46,8 @@ impl Heap {
     pub(super) const fn new(spare_max: usize) -> Self {
         Self {
             used: Cell::new(0),
+            allocated: Cell::new(0),
+            last_len: Cell::new(0),
             limit: Cell::new(usize::MAX),
             may_fail: Cell::new(false),
             free_lists: [const { Cell::new(None) }; _],
@@ -49,6 +60,13 @@ impl Heap {
     #[inline]
     pub(crate) const fn used(&self) -> usize {
         self.used.get()
+    }
+
+    /// Runs `work`, and also returns how many bytes it has allocated. Freeing does not reduce that number.
+    pub(crate) fn measure<R>(&self, work: impl FnOnce() -> R) -> (R, usize) {
+        let before = self.allocated.get();
+        let result = work();
+        (result, self.allocated.get().wrapping_sub(before))
     }
 
     /// The bytes of Lua's objects and of the free lists.
@@ -93,8 +111,9 @@ impl Heap {
         old_len: usize,
         new_len: usize,
     ) -> *mut u8 {
-        let may_fail = new_len > old_len && self.may_fail.get();
-        if may_fail && new_len - old_len > self.left() {
+        let growth = new_len.saturating_sub(old_len);
+        let may_fail = growth > 0 && self.may_fail.get();
+        if may_fail && growth > self.left() && !self.could_complete_rehash(old_len, new_len) {
             return ptr::null_mut();
         }
 
@@ -118,7 +137,26 @@ impl Heap {
             return resized;
         }
         self.used.set(self.used.get() - old_len + new_len);
+        self.allocated
+            .set(self.allocated.get().wrapping_add(growth));
+        self.last_len.set(new_len);
         resized
+    }
+
+    /// Whether this request could be the second of the two with which Lua resizes a table. It must then succeed.
+    ///
+    /// Lua first grows the array part, then allocates a new hash part, and only then moves the keys (`resize` in
+    /// ltable.c). After an error in between, the array would hide keys that are still in the old hash part: their values
+    /// would be lost, and a traversal would never end. Whenever keys move to the array, the new hash part is no larger
+    /// than the old one, which Lua frees right away.
+    ///
+    /// Another request can have the same sizes by chance. The heap then stays over its limit by that one block, and
+    /// cannot grow any further.
+    #[cold]
+    fn could_complete_rehash(&self, old_len: usize, new_len: usize) -> bool {
+        let is_part = |len: usize, slot| len.is_multiple_of(slot) && (len / slot).is_power_of_two();
+        let follows_array = is_part(self.last_len.get(), ELEMENT_BYTES) && !self.is_over_limit();
+        follows_array && old_len == 0 && is_part(new_len, FIELD_BYTES) && new_len <= self.used()
     }
 
     /// Returns a block of `size` bytes, which must not be 0, or null if the system has no memory.

@@ -13,6 +13,7 @@
 //! Lua's own libraries are not memory safe for all arguments. The functions that no wrapper could make safe are
 //! removed here, and `sandbox` checks the arguments of the others. See decision 0049.
 
+mod compile;
 mod heap;
 mod inspect;
 mod stack;
@@ -27,14 +28,12 @@ use mlua_sys::{self as ffi, lua_CFunction, lua_Debug, lua_State};
 use stack::Common;
 use std::cell::Cell;
 use std::ffi::{CStr, c_int, c_void};
-use std::ops::Deref;
+use std::ops::{ControlFlow, Deref};
 use std::ptr::{self, NonNull};
 
 /// The most bytes of freed blocks that the heap keeps for reuse. The unit tests keep none, so that a sanitizer sees
 /// every use after free.
 const SPARE_BYTES_MAX: usize = if cfg!(test) { 0 } else { 512 << 10 };
-/// The first byte of a chunk of Lua byte code, which Lua would run without verifying it.
-pub(crate) const BYTE_CODE_MARK: u8 = 0x1b;
 /// The global functions that are removed from a new state. `newproxy` creates userdata, `load` runs Lua code inside the
 /// parser, `getfenv` and `setfenv` reach hidden tables, and the others use files.
 const REMOVED: &[&CStr] = &[
@@ -72,12 +71,16 @@ pub(crate) trait Context: Sized {
 
     /// Called after a forced garbage collection at the end of a native function. There may be no free slot.
     fn on_collection(lua: &Lua<Self>) -> Result<(), Self::Error>;
+
+    /// Called between two pieces of [`Lua::compile_in_pieces`]. It gets no stack, because the parser is using it.
+    fn on_source_piece(&self) -> ControlFlow<()>;
 }
 
 /// Why the hook runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HookEvent {
     Count,
+    Call,
     Line,
 }
 
@@ -257,16 +260,11 @@ impl<C: Context> Lua<C> {
         unsafe { ffi::lua_replace(self.state, ffi::LUA_GLOBALSINDEX) };
     }
 
-    /// Compiles `source`, and pushes its function. Byte code is a syntax error.
-    pub(crate) fn compile(&self, source: &[u8], chunk: &CStr) -> Result<(), Failed> {
-        if source.first() == Some(&BYTE_CODE_MARK) {
-            // A space in front makes Lua parse byte code as text.
-            return self.compile(&[b" ", source].concat(), chunk);
-        }
+    /// Pushes a function that applies Lua's `<` to its two arguments. It is meant for [`Self::push_guard`].
+    pub(crate) fn push_less_than(&self) {
         self.expect_push();
-        let (bytes, len) = (source.as_ptr().cast(), source.len());
-        // SAFETY: there is room for the function or the error, and the parser runs in protected mode.
-        self.protected(|| unsafe { ffi::luaL_loadbuffer(self.state, bytes, len, chunk.as_ptr()) })
+        // SAFETY: there is room, and the heap does not fail.
+        unsafe { ffi::lua_pushcclosure(self.state, less_than, 0) };
     }
 
     /// Pops a function and its `args` arguments, calls it, and pushes `results` results. If it raises an error,
@@ -327,12 +325,14 @@ impl<C: Context> Lua<C> {
         unsafe { ffi::lua_gc(self.state, ffi::LUA_GCCOLLECT, 0) };
     }
 
-    /// Makes the running coroutine call [`Context::on_hook`] after each `instructions` instructions, and for
-    /// [`HookEvent::Line`] also before each line. New coroutines inherit the setting.
+    /// Makes the running coroutine call [`Context::on_hook`] after each `instructions` instructions. With
+    /// [`HookEvent::Call`] it also does so before each call, and with [`HookEvent::Line`] before each call and each line.
+    /// New coroutines inherit the setting.
     pub(crate) fn set_hook(&self, instructions: u32, finest: HookEvent) {
         let mask = match finest {
             HookEvent::Count => ffi::LUA_MASKCOUNT,
-            HookEvent::Line => ffi::LUA_MASKCOUNT | ffi::LUA_MASKLINE,
+            HookEvent::Call => ffi::LUA_MASKCOUNT | ffi::LUA_MASKCALL,
+            HookEvent::Line => ffi::LUA_MASKCOUNT | ffi::LUA_MASKCALL | ffi::LUA_MASKLINE,
         };
         let count = c_int::try_from(instructions).unwrap_or(c_int::MAX);
         // SAFETY: this only sets fields of the state, and `hook` fits the state's context.
@@ -451,10 +451,20 @@ unsafe fn run_native<C: Context>(state: *mut lua_State) -> Exit {
     exit
 }
 
+/// The function of [`Lua::push_less_than`]. Errors jump over this frame, so it has nothing to drop.
+unsafe extern "C-unwind" fn less_than(state: *mut lua_State) -> c_int {
+    // SAFETY: Lua has called this function, and treats a missing argument as not less.
+    let is_less = unsafe { ffi::lua_lessthan(state, 1, 2) };
+    // SAFETY: a call has free slots.
+    unsafe { ffi::lua_pushboolean(state, is_less) };
+    1
+}
+
 /// The hook of every state. Errors jump over this frame, so it has nothing to drop when it raises one.
 unsafe extern "C-unwind" fn hook<C: Context>(state: *mut lua_State, record: *mut lua_Debug) {
     // SAFETY: Lua passes a valid record.
     let event = match unsafe { (*record).event } {
+        ffi::LUA_HOOKCALL => HookEvent::Call,
         ffi::LUA_HOOKLINE => HookEvent::Line,
         _ => HookEvent::Count,
     };

@@ -434,6 +434,12 @@ impl Object<'_> {
         // SAFETY: the slot is in use.
         unsafe { ffi::lua_topointer(self.stack.state, self.slot) }.addr()
     }
+
+    /// Whether this is a function that is written in C or Rust.
+    pub(crate) fn is_c_function(self) -> bool {
+        // SAFETY: the slot is in use.
+        unsafe { ffi::lua_iscfunction(self.stack.state, self.slot) != 0 }
+    }
 }
 
 impl Table<'_> {
@@ -459,6 +465,10 @@ impl Table<'_> {
             stack.top.set(stack.top.get() - 1);
         }
         has_metatable
+    }
+
+    pub(crate) fn has_metatable(self) -> bool {
+        self.push_metatable() && self.0.stack.pop_with(|_metatable| true)
     }
 
     /// Makes `metatable` the metatable of this table.

@@ -3,6 +3,7 @@
 use super::heap::Heap;
 use super::{Context, Failed, HookEvent, Lua, Refusal, Value, run};
 use dovetail_base::rng::Rng;
+use std::ops::ControlFlow;
 use std::ptr;
 
 struct NoContext;
@@ -20,6 +21,10 @@ impl Context for NoContext {
 
     fn on_collection(_: &Lua<Self>) -> Result<(), Refusal> {
         Ok(())
+    }
+
+    fn on_source_piece(&self) -> ControlFlow<()> {
+        ControlFlow::Continue(())
     }
 }
 
@@ -140,4 +145,28 @@ fn a_table_cannot_change_during_a_traversal() {
         });
         filled.unwrap();
     });
+}
+
+/// Adding a key makes Lua resize both parts of this table. The limit is raised until there is room for all of that.
+#[test]
+fn a_table_keeps_its_keys_wherever_the_memory_runs_out() {
+    let source = b"local list = { a = 1, b = 1, c = 1, [1] = 1 } \
+                   return function() return list[1] end, function() list.d = 1 end";
+    let mut failures = 0;
+    for room in (0..400).step_by(8) {
+        with_lua(|lua| {
+            lua.compile(source, c"=test").unwrap();
+            lua.call(0, 2, None).unwrap();
+
+            lua.heap().set_limit(lua.heap().used() + room);
+            let added = lua.call(0, 1, None);
+            lua.pop_with(|_result| ());
+            failures += usize::from(added.is_err());
+
+            lua.heap().set_limit(usize::MAX);
+            lua.call(0, 1, None).unwrap();
+            assert_eq!(lua.pop_number(), Some(1.0), "{room} bytes");
+        });
+    }
+    assert!(failures > 0);
 }

@@ -5,7 +5,7 @@ use super::*;
 use dovetail_test_depth::{by_depth, is_long};
 
 /// Creates a VM whose scripts have a budget of 1 MB.
-fn with_small_budget() -> Scripts {
+pub(super) fn with_small_budget() -> Scripts {
     let mut scripts = Scripts::new(1);
     scripts.load(b"return 1").unwrap();
     let buffers = scripts.vm.as_ref().unwrap().buffers();

@@ -47,7 +47,7 @@ pub(super) fn run_script(scripts: &mut Scripts, source: &str) -> String {
     run_callee(scripts.vm.as_mut().unwrap(), id)
 }
 
-fn run_callee(vm: &mut LuaVm, id: usize) -> String {
+pub(super) fn run_callee(vm: &mut LuaVm, id: usize) -> String {
     vm.buffers().argv.borrow_mut().clear();
     let with = Resume::Run {
         id,

@@ -155,7 +155,7 @@ impl Writer<'_> {
         let Some(Indexes {
             count: count @ 1..,
             highest,
-        }) = Indexes::of(table)
+        }) = Indexes::of(self.lua, table)?
         else {
             return Ok(None);
         };
@@ -193,7 +193,7 @@ impl Writer<'_> {
     fn object(&mut self, table: Table<'_>, depth: i64) -> Result<()> {
         self.out.push(b'{');
         let first_member = self.out.len();
-        table.try_for_each(|key, value| {
+        self.lua.traverse(table, |key, value| {
             let Some(name) = as_bytes(key) else {
                 let reason = "table key must be a number or string";
                 return Err(self.encode_error(type_name(key), reason));

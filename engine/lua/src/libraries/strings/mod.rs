@@ -8,7 +8,7 @@ mod pattern;
 mod tests;
 
 use crate::api::Lua;
-use crate::call::{as_bytes, is_true};
+use crate::call::{as_bytes, is_true, string_len};
 use crate::numbers::{truncated, truncated_to_i32};
 use crate::pace;
 use crate::raise::{self, Result};
@@ -25,6 +25,8 @@ const QUICK_STEPS: usize = 200_000;
 const LINEAR_STEPS: usize = 8_000_000;
 /// Lua's own `gsub` gets no longer replacement than this, because it copies it for each match.
 const QUICK_REPLACEMENT_BYTES: usize = 256;
+/// How many `__index` tables Lua follows in one lookup.
+const INDEX_CHAIN_MAX: usize = 100;
 /// The longest text of a number, in bytes.
 const NUMBER_BYTES_MAX: usize = 24;
 
@@ -221,12 +223,8 @@ fn first_match(lua: &mut Lua<'_>) -> Result<Return> {
 fn all_matches(lua: &mut Lua<'_>) -> Result<Return> {
     match steps_of_builtin(lua) {
         Some(steps @ ..=QUICK_STEPS) => lua.builtin(steps),
-        Some(steps) => {
-            // Each call of the iterator can take all these steps.
-            lua.link().expect_slow_instructions(lua, steps)?;
-            Ok(Return::Builtin)
-        }
-        None => {
+        // Each call of Lua's own iterator could take all the steps, and nothing would charge them.
+        _ => {
             Stored::LongGmatch.push(lua);
             Ok(Return::Forward)
         }
@@ -288,13 +286,31 @@ fn expand(
     Ok(())
 }
 
+/// Like [`steps_of_builtin`], including the work for the replacements. Copied bytes do not count, because the memory limit
+/// bounds them.
+fn steps_of_builtin_gsub(lua: &Lua<'_>) -> Option<usize> {
+    let per_match = match lua.arg(2) {
+        Some(Value::String(replacement)) => memchr::memchr_iter(b'%', replacement).count(),
+        Some(Value::Table(table)) if table.has_metatable() => INDEX_CHAIN_MAX,
+        _ => 0,
+    };
+    let replacing = lua.arg(0).map_or(0, string_len).saturating_mul(per_match);
+    if replacing > LINEAR_STEPS {
+        return None;
+    }
+    Some(steps_of_builtin(lua)? + replacing)
+}
+
 /// `string.gsub`.
 fn substitute(lua: &mut Lua<'_>) -> Result<Return> {
-    match (lua.arg(2), steps_of_builtin(lua)) {
+    match (lua.arg(2), steps_of_builtin_gsub(lua)) {
         (Some(Value::String(replacement)), _) if replacement.len() > QUICK_REPLACEMENT_BYTES => {
             substitute_text(lua)
         }
-        (_, Some(steps)) => lua.builtin(steps),
+        (_, Some(steps)) => {
+            lua.watch_callback(2);
+            lua.builtin(steps)
+        }
         (Some(Value::Function(_) | Value::Table(_)), None) => {
             // Check the limit here, where an error has the name that the script has used.
             limit(lua)?;
