@@ -25,6 +25,9 @@ pub(super) struct Memory<'a> {
     loaded: RefCell<BTreeMap<usize, usize>>,
     /// The sum of `loaded` and the size of the sandbox. This is an upper bound, because loading also creates garbage.
     code_bytes: Cell<usize>,
+    /// The bytes that were alive when the first function ran after loading a library. Unlike `code_bytes`, this does not
+    /// include the garbage of loading, whose room functions could otherwise fill with their own values.
+    settled_bytes: Cell<Option<usize>>,
 }
 
 impl<'a> Memory<'a> {
@@ -34,6 +37,7 @@ impl<'a> Memory<'a> {
             live_bytes: Cell::default(),
             loaded: RefCell::default(),
             code_bytes: Cell::default(),
+            settled_bytes: Cell::default(),
         }
     }
 
@@ -46,6 +50,16 @@ impl<'a> Memory<'a> {
     pub(super) fn set_code(&self, id: usize, bytes: usize) {
         let before = self.loaded.borrow_mut().insert(id, bytes).unwrap_or(0);
         self.code_bytes.update(|sum| sum - before + bytes);
+        self.settled_bytes.set(None);
+    }
+
+    /// Takes back the room for the garbage that loading libraries has created. Collects only if code was loaded since the
+    /// last call, so that loading many libraries costs one collection.
+    pub(super) fn settle_code(&self, lua: &Lua<'_>) {
+        if self.settled_bytes.get().is_none() {
+            self.collect_down_to(lua, 0);
+            self.settled_bytes.set(Some(self.live_bytes.get()));
+        }
     }
 
     /// Takes back the room of the script or library `id`.
@@ -79,7 +93,8 @@ impl<'a> Memory<'a> {
     }
 
     fn live_code_bytes(&self) -> usize {
-        self.live_bytes.get().min(self.code_bytes.get())
+        let bytes = self.live_bytes.get().min(self.code_bytes.get());
+        bytes.min(self.settled_bytes.get().unwrap_or(usize::MAX))
     }
 
     /// Whether the heap has grown so much since the last collection that its garbage could make a script fail.

@@ -126,7 +126,7 @@ fn add_guards(lua: &mut Lua<'_>) -> Result<Return> {
     lua.guard(math, &[("max", variadic), ("min", variadic)])?;
 
     let string = lua.table(3)?;
-    lua.guard(string, &[("char", variadic), ("format", variadic)])?;
+    lua.guard(string, &[("char", variadic), ("format", format)])?;
     libraries::guard_strings(lua, string)?;
     tables::guard_tables(lua, lua.table(4)?)?;
     Ok(Return::Values(0))
@@ -306,6 +306,14 @@ fn new_coroutine(lua: &mut Lua<'_>) -> Result<Return> {
 fn variadic(lua: &mut Lua<'_>) -> Result<Return> {
     lua.charge_args()?;
     Ok(Return::Builtin)
+}
+
+/// `string.format`.
+fn format(lua: &mut Lua<'_>) -> Result<Return> {
+    /// The most steps for formatting one number, which can have 400 digits.
+    const NUMBER_STEPS: usize = 1000;
+    lua.charge_args()?;
+    lua.builtin(lua.arg_count() * NUMBER_STEPS)
 }
 
 /// Returns a function that calls the argument. An error of level 2 then has no position, as if one of Lua's own

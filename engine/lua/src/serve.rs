@@ -143,6 +143,7 @@ impl Runner<'_, '_> {
                 0
             }
             Environment::Functions => {
+                link.memory.settle_code(lua);
                 self.push_arguments(0..key_count)?;
                 self.push_arguments(key_count..count)?;
                 2

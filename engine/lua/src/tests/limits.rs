@@ -93,6 +93,10 @@ fn loops_inside_library_functions_can_be_killed() {
         (&strings, "for _ = 1, 400 do table.concat(list) end"),
         (&digits, "for _ = 1, 12 do math.max(unpack(list)) end"),
         (&digits, "for _ = 1, 12 do bit.bor(unpack(list)) end"),
+        (
+            &numbers,
+            "for _ = 1, 40 do (''):format(unpack(list, 1, 1000)) end",
+        ),
     ] {
         assert_interruptible(setup, work);
     }
@@ -231,6 +235,27 @@ fn variables_of_a_library_do_not_raise_the_limit() {
         load(&mut functions, "grow", &grow);
         assert_eq!(call(&mut functions, "grow"), ":0\r\n");
     }
+}
+
+#[test]
+fn garbage_from_loading_libraries_does_not_become_room_for_variables() {
+    let mut functions = Functions::new(1);
+    for number in 0..5 {
+        let litter = format!(
+            "for i = 1, 50 do local _ = ('z'):rep(2e4) .. i end \
+             redis.register_function('litter{number}', function() end)"
+        );
+        load(&mut functions, &format!("litter{number}"), &litter);
+    }
+    let code = format!(
+        "local hoard = {{}} \
+         redis.register_function('hoard', function() for i = 1, 100 do hoard[i] = ('y'):rep(2e4) .. i end end) \
+         redis.register_function('grow', function() local kept = {{}} {GROW} end)"
+    );
+    load(&mut functions, "library", &code);
+
+    call(&mut functions, "hoard");
+    assert_eq!(call(&mut functions, "grow"), ":0\r\n");
 }
 
 #[test]
