@@ -33,7 +33,7 @@ fn print<B: dovetail_log::Broker>(arguments: Arguments, backends: &Backends) -> 
     use dovetail_commands::FAMILIES;
     use dovetail_core::commands::SERVER_FAMILIES;
     use dovetail_log::Position;
-    use dovetail_log::feed::{self, Begin, Gap};
+    use dovetail_log::feed::{self, Begin, Gap, Migrations};
     use std::io::{self, Write as _};
 
     /// The exit code after a gap.
@@ -45,11 +45,17 @@ fn print<B: dovetail_log::Broker>(arguments: Arguments, backends: &Backends) -> 
         ),
         None => Begin::AtSnapshot(arguments.snapshot),
     };
+    let migrations = if arguments.migrations {
+        Migrations::Shown
+    } else {
+        Migrations::Hidden
+    };
     let commands = CommandTable::new(SERVER_FAMILIES, FAMILIES, backends.modules());
     let Err(error) = feed::run::<B>(
         &arguments.address,
         &arguments.name,
         &begin,
+        migrations,
         &commands,
         &mut io::stdout().lock(),
     );

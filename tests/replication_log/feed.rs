@@ -4,12 +4,12 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::deadline::patiently;
-use dovetail_tests::process::{TempDir, free_port};
+use dovetail_tests::process::{TempDir, free_port, tail};
 use dovetail_tests::replicas::await_same_offset;
 use dovetail_tests::{Launch, Server, until};
 
 use crate::group::{await_problem, await_state, await_stored, follower, launch, program};
-use crate::log::{Log, Place as _, each_log};
+use crate::log::{Log, Place, each_log};
 
 each_log! {
     on_kafka:
@@ -21,7 +21,7 @@ each_log! {
 }
 
 /// Starts a feed. The log of the result is its output.
-fn feed(log: &Log, options: &[&str]) -> Result<Server> {
+pub(crate) fn feed(log: &impl Place, options: &[&str]) -> Result<Server> {
     let mut command = Command::new(program()?);
     command
         .args(["--feed", &log.addresses(), "--name", log.name()])
@@ -30,11 +30,18 @@ fn feed(log: &Log, options: &[&str]) -> Result<Server> {
 }
 
 /// Waits for the line of the key `last`. Returns the position and the rest of each line up to it, without heartbeats.
-fn read(feed: &Server, last: &str) -> Result<Vec<(String, String)>> {
+pub(crate) fn read(feed: &Server, last: &str) -> Result<Vec<(String, String)>> {
     let wanted = format!(r#""keys":["{last}"]"#);
-    let complete =
-        || Ok(Some(feed.log()).filter(|text| text.contains(&wanted) && text.ends_with('\n')));
-    let text = patiently(|| until(&wanted, complete)).with_context(|| feed.log())?;
+    let complete = || {
+        let text = feed.log();
+        let has_line = text.contains(&wanted) && text.ends_with('\n');
+        ensure!(
+            has_line || !text.contains("Begin again"),
+            "the feed has a gap"
+        );
+        Ok(has_line.then_some(text))
+    };
+    let text = patiently(|| until(&wanted, complete)).with_context(|| tail(&feed.log()))?;
     let mut lines = Vec::new();
     for line in text
         .lines()
@@ -50,6 +57,22 @@ fn read(feed: &Server, last: &str) -> Result<Vec<(String, String)>> {
         }
     }
     Ok(lines)
+}
+
+/// Like [`read`], but returns only the command and the arguments of each line, as in `SET a 1`.
+pub(crate) fn commands(feed: &Server, last: &str) -> Result<Vec<String>> {
+    let lines = read(feed, last)?;
+    lines.iter().map(|(_, rest)| command_of(rest)).collect()
+}
+
+pub(crate) fn command_of(line: &str) -> Result<String> {
+    let after = |name: &str| line.split(name).nth(1).with_context(|| line.to_owned());
+    let name = after(r#""command":""#)?
+        .split('"')
+        .next()
+        .unwrap_or_default();
+    let args = after(r#""args":"#)?.replace(['"', '[', ']', '}'], "");
+    Ok(format!("{name} {}", args.replace(',', " ")))
 }
 
 fn the_feed_has_each_command_and_goes_on_after_any_line(log: Log) -> Result<()> {

@@ -69,6 +69,12 @@ pub(crate) fn await_problem(server: &Server, text: &str) -> Result<()> {
     reached.with_context(|| format!("the log of the server ends with:\n{}", tail(&server.log())))
 }
 
+/// Waits until the output of a server or a feed has `text`.
+pub(crate) fn await_log(server: &Server, text: &str) -> Result<()> {
+    let found = until(text, || Ok(server.log().contains(text).then_some(())));
+    found.with_context(|| tail(&server.log()))
+}
+
 /// Kills a server, and starts it again at once with what is on its disk.
 pub(crate) fn restart(launch: &Launch, server: Server) -> Result<Server> {
     let port = server.port();
@@ -92,13 +98,18 @@ impl Network {
 
     /// Whether nothing arrives in either direction, although connections stay open and new ones are accepted.
     pub(crate) fn set_silent(&self, silent: bool) {
-        let conditions = ProxyConditions {
-            silent,
-            ..ProxyConditions::default()
-        };
         for proxy in &self.0 {
-            proxy.set(Direction::ToServer, conditions);
-            proxy.set(Direction::FromServer, conditions);
+            set_silent(proxy, silent);
         }
     }
+}
+
+/// Whether nothing passes `proxy` in either direction.
+pub(crate) fn set_silent(proxy: &Proxy, silent: bool) {
+    let conditions = ProxyConditions {
+        silent,
+        ..ProxyConditions::default()
+    };
+    proxy.set(Direction::ToServer, conditions);
+    proxy.set(Direction::FromServer, conditions);
 }

@@ -2,11 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use dovetail_base::rng::Rng;
 use dovetail_tests::deadline::patiently;
 use dovetail_tests::durable::seed;
 use dovetail_tests::nats::Cluster;
+use dovetail_tests::process::tail;
 use dovetail_tests::replicas::{await_same_offset, ensure_same_digests};
 use dovetail_tests::setup::is_long;
 use dovetail_tests::{Launch, Server, load::Load};
@@ -184,15 +185,24 @@ fn launch_of(index: usize, log: &Cluster, network: &Network) -> Result<Launch> {
     Ok(launch.option("replication-log", &network.addresses()))
 }
 
+/// How long failures go on, after each kind has happened once.
+pub(crate) fn span() -> Result<Duration> {
+    let minutes = std::env::var("DOVETAIL_MINUTES").ok();
+    let minutes = minutes.map_or(Ok(MINUTES_LONG), |text| text.parse())?;
+    Ok(Duration::from_secs(if is_long() {
+        60 * minutes
+    } else {
+        0
+    }))
+}
+
 /// The data also have counters and other lists, which differ if a change is lost or doubled.
 #[test]
 fn no_change_is_lost_doubled_or_reordered_by_random_failures() -> Result<()> {
     let mut group = Group::start()?;
     let begun = Instant::now();
     let seed = seed()?;
-    let minutes = std::env::var("DOVETAIL_MINUTES").ok();
-    let minutes = minutes.map_or(Ok(MINUTES_LONG), |text| text.parse())?;
-    let span = Duration::from_secs(if is_long() { 60 * minutes } else { 0 });
+    let span = span()?;
     let mut rng = Rng::new(seed);
     let mut round = 0;
     while round < FAILURES || begun.elapsed() < span {
@@ -203,6 +213,8 @@ fn no_change_is_lost_doubled_or_reordered_by_random_failures() -> Result<()> {
         for server in group.all() {
             ensure_complete(server, &confirmed).with_context(context)?;
         }
+        let log = group.primary().log();
+        ensure!(!log.contains("have a gap"), "{}: {}", context(), tail(&log));
         round += 1;
     }
     Ok(())

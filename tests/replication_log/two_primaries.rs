@@ -189,7 +189,8 @@ fn a_replaced_primary_that_restarts_after_its_successor_has_ended_is_refused(
     copy.client()?.expect("GET from", "$3\r\nnew\r\n")
 }
 
-/// Restarts a primary with an AOF that lacks its last write, and `torn_bytes` bytes before that. Also returns a follower.
+/// Restarts a primary with an AOF that lacks its last write, and the last `torn_bytes` bytes of the mark after the write
+/// before. Also returns a follower.
 fn restart_with_old_aof(log: &Log, torn_bytes: usize) -> Result<[Server; 2]> {
     let durable = durable(log)?;
     let (primary, copy) = (durable.start()?, follower(log)?.start()?);
@@ -204,9 +205,10 @@ fn restart_with_old_aof(log: &Log, torn_bytes: usize) -> Result<[Server; 2]> {
     for file in fs::read_dir(dir.path().join("appendonlydir"))? {
         let path = file?.path();
         if let Ok(text) = fs::read_to_string(&path)
-            && let Some(last_write) = text.find("*3\r\n$3\r\nSET\r\n$4\r\nfrom\r\n$5\r\nnewer")
+            && let Some(mark) = text.find("backup\r\n#REPL:")
+            && let Some(len) = text[mark..].find("\r\n#AT:")
         {
-            fs::write(path, &text[..last_write - torn_bytes])?;
+            fs::write(path, &text[..mark + len + 2 - torn_bytes])?;
         }
     }
 
@@ -258,7 +260,7 @@ fn a_primary_with_an_aof_goes_on_after_a_crash(log: Log) -> Result<()> {
             await_field(&mut client, name, "0")?;
         }
 
-        // The log ends with a heartbeat, which the AOF lacks.
+        // The log ends with a heartbeat, which is no record of the AOF.
         let sequence = await_stored(&primary)?;
         until("a heartbeat", || {
             Ok((await_stored(&primary)? > sequence).then_some(()))
@@ -267,6 +269,7 @@ fn a_primary_with_an_aof_goes_on_after_a_crash(log: Log) -> Result<()> {
         primary = restart(&with_aof, primary)?;
         primary.client()?.expect("GET before", "$1\r\n1\r\n")?;
         patiently(|| await_state(&primary, "publishing"))?;
+        ensure!(!primary.log().contains("have a gap"), "{}", primary.log());
     }
 
     primary.client()?.expect("SET after 1", "+OK\r\n")?;

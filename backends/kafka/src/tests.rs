@@ -45,6 +45,7 @@ fn change(offset: u64) -> Message {
         next_db: 0,
         part: Part::Whole,
         bytes: Bytes::from_static(b"x"),
+        epoch: None,
     })
 }
 
@@ -58,6 +59,7 @@ async fn messages_stay_in_order_across_transactions_and_changes_of_the_leader() 
         snapshot: position(0),
         next_sequence: 2,
         begin: 1,
+        epoch: None,
     };
     let first = writer.append(&Message::Snapshot(known.clone()), 1).await;
     assert_eq!(first.unwrap().await.unwrap(), 1);
@@ -105,6 +107,7 @@ async fn messages_are_read_with_each_codec() {
         part: Part::Whole,
         // librdkafka does not compress what would not shrink.
         bytes: Bytes::from(vec![b'x'; 10_000]),
+        epoch: None,
     });
 
     for codec in ["gzip", "snappy", "lz4", "zstd"] {

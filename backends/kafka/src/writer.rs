@@ -78,6 +78,7 @@ impl KafkaWriter {
 
 impl Writer for KafkaWriter {
     const ENDS_WITH_AN_ERROR: bool = true;
+    const IS_FENCED_BY_NAME: bool = true;
 
     async fn append(&mut self, message: &Message, _sequence: u64) -> Result<Confirmation> {
         let (sent, delivery) = oneshot::channel();

@@ -1,5 +1,7 @@
 //! Decides whether a primary may write to the log.
 //!
+//! Shape: the log stays with the primary that writes to it, for as long as that one answers. In a linearizable shard a
+//! majority has decided already, so the higher epoch takes the log at once, and a lower one never gets it back.
 //! Invariant: a server gets its writer last, after all checks, because a new writer may fence the rightful primary.
 
 use crate::broker::{Broker, Writer as _};
@@ -10,7 +12,7 @@ use crate::requests::Responder;
 use crate::source::refusal;
 use crate::standing::Standing;
 use anyhow::{Result, anyhow, bail, ensure};
-use dovetail_seam::replication::LinkStatus;
+use dovetail_seam::replication::{Epoch, LinkStatus};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -41,36 +43,23 @@ impl From<Result<End>> for Attempt {
     }
 }
 
-/// Makes this server the writer of the log. Returns `None` after it has reported why the server is refused.
+/// Makes this server the writer of the log. `epoch` is its own, if it leads a linearizable shard. Returns `None` after it
+/// has reported why the server is refused.
 pub(crate) async fn admit<B: Broker>(
     control: &Arc<Control>,
     log: &B,
+    epoch: Option<Epoch>,
 ) -> Result<Option<Admitted<B::Writer>>> {
-    let position = find_end(log).await?.position;
-    if let Some(other) = log.other_primary().await? {
-        control.with_standing(Standing::on_other_primary);
-        let why = format!(
-            "Another primary writes to this log, with the replication id {other}. The changes of this server do not \
-             reach it. Stop one of the two, or make it a replica of the other; datasets of their own need a \
-             replication-log-name each"
-        );
-        control.report_problem(LinkStatus::REFUSED, why);
-        return Ok(None);
-    }
-
-    // A server that may lack changes of the log must compare its data with the log first.
-    if let Some(position) = position
-        && (control.must_compare()
-            || control.with_standing(|standing| standing.is_in_doubt(position)))
-        && let Some(why) = refusal(control, log, position).await?
-    {
+    let end = find_end(log).await?;
+    let position = end.position;
+    if let Some(why) = objection(control, log, &end, epoch).await? {
         control.report_problem(LinkStatus::REFUSED, why);
         return Ok(None);
     }
 
     // `requests` answers other servers from now on. A new writer may fence another primary, so
     // check first that no server has written meanwhile.
-    let requests = Responder::start(control, log).await?;
+    let requests = Responder::start(control, log, epoch).await?;
     unchanged_end(log, position).await?;
     let writer = log.writer().await?;
     // The former writer may have appended messages until it was fenced.
@@ -80,6 +69,66 @@ pub(crate) async fn admit<B: Broker>(
         requests,
         writer,
     }))
+}
+
+/// Why this server must not write to a log that has this `end`. `None` if it may.
+async fn objection(
+    control: &Control,
+    log: &impl Broker,
+    end: &End,
+    epoch: Option<Epoch>,
+) -> Result<Option<String>> {
+    if let Some((own, written)) = epoch.zip(end.epoch) {
+        if own.supersedes(written) {
+            return Ok(None);
+        }
+        if written.supersedes(own) {
+            return Ok(Some(format!(
+                "The primary of epoch {} has taken the log over, and this server has only epoch {}. Make it a replica of \
+                 that primary. If the whole shard was restored from a backup, delete the log",
+                written.number, own.number
+            )));
+        }
+    }
+
+    if let Some(other) = rival(log, epoch).await? {
+        control.with_standing(Standing::on_other_primary);
+        return Ok(Some(format!(
+            "Another primary writes to this log, with the replication id {other}. The changes of this server do not \
+             reach it. Stop one of the two, or make it a replica of the other; datasets of their own need a \
+             replication-log-name each"
+        )));
+    }
+
+    // A server that may lack changes of the log must compare its data with the log first.
+    let Some(position) = end.position else {
+        return Ok(None);
+    };
+    let is_in_doubt = match epoch {
+        // An election says nothing about a log that another shard has written, or a server in another mode.
+        Some(_) => end.epoch != epoch,
+        None => {
+            control.must_compare()
+                || control.with_standing(|standing| standing.is_in_doubt(position))
+        }
+    };
+    if !is_in_doubt {
+        return Ok(None);
+    }
+    refusal(control, log, position).await
+}
+
+/// Asks whether another primary writes to the log, and returns its replication ID. A primary that `epoch` has replaced
+/// does not count.
+async fn rival(log: &impl Broker, epoch: Option<Epoch>) -> Result<Option<String>> {
+    let Some(answer) = log.other_primary().await? else {
+        return Ok(None);
+    };
+
+    let (id, theirs) = answer.split_once(' ').unwrap_or((&answer, ""));
+    let epochs = epoch.zip(Epoch::parse(theirs));
+    let is_replaced = epochs.is_some_and(|(own, theirs)| own.supersedes(theirs));
+    Ok((!is_replaced).then(|| id.to_owned()))
 }
 
 /// The end of the log. Fails if its changes no longer end at `position`.
@@ -101,10 +150,11 @@ pub(crate) async fn readmit<B: Broker>(
     client: &B::Client,
     log: &B,
     writer: &mut B::Writer,
+    epoch: Option<Epoch>,
     is_own: impl Fn(Position) -> bool,
 ) -> Result<Attempt> {
     if B::Writer::ENDS_WITH_AN_ERROR {
-        return replace_writer(client, log, writer, is_own).await;
+        return replace_writer(client, log, writer, epoch, is_own).await;
     }
 
     // The writer has survived the error, so only the end of the log must be found again.
@@ -128,13 +178,14 @@ async fn replace_writer<B: Broker>(
     client: &B::Client,
     log: &B,
     writer: &mut B::Writer,
+    epoch: Option<Epoch>,
     is_own: impl Fn(Position) -> bool,
 ) -> Result<Attempt> {
     // A new writer would fence another primary, so check first that the log is still ours.
     let inspect = async {
         // The log may have been deleted.
         B::open(client).await?;
-        anyhow::Ok((log.other_primary().await?, find_end(log).await?))
+        anyhow::Ok((rival(log, epoch).await?, find_end(log).await?))
     };
     let (other_primary, end) = match inspect.await {
         Ok(found) => found,

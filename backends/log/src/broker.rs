@@ -94,7 +94,7 @@ pub trait Broker: Clone + 'static {
 
     /// Subscribes to the requests of other servers. The returned future answers them until it is dropped.
     async fn answer(&self, requests: Rc<Requests>) -> Result<LocalBoxFuture<'static, ()>>;
-    /// Asks whether another primary writes to the log. If so, returns its answer: its replication ID.
+    /// Asks whether another primary writes to the log. If so, returns its answer; see [`Requests::answer`].
     async fn other_primary(&self) -> Result<Option<String>>;
     /// Asks the primary for a new snapshot. Returns whether it has answered.
     async fn ask_for_snapshot(&self) -> bool;
@@ -106,6 +106,10 @@ pub trait Broker: Clone + 'static {
 pub trait Writer {
     /// Whether the primary needs a new writer after an error.
     const ENDS_WITH_AN_ERROR: bool;
+    /// Whether the broker tells writers apart, and refuses all messages of a former one. A broker that only compares
+    /// sequences may accept a delayed message whose predecessor it has refused. So a primary that can be replaced at any
+    /// moment sends it one message at a time.
+    const IS_FENCED_BY_NAME: bool = false;
 
     /// Sends `message` without waiting for its confirmation. `sequence` follows those of all messages before it. A broker
     /// that skips sequences may give the message a later one.

@@ -3,11 +3,26 @@
 use crate::pipe::{EngineEnd, TaskEnd, pipe};
 use crate::standing::{Claim, Standing};
 use dovetail_seam::poller::Wake;
-use dovetail_seam::replication::{LinkNotice, LinkRole, LinkStatus};
+use dovetail_seam::replication::{Epoch, LinkNotice, LinkRole, LinkStatus};
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::timeout;
+
+/// A step that keeps the log from advancing is reported as a problem once it has taken this long.
+const STALL: Duration = Duration::from_secs(10);
+/// The beginning of that problem.
+const STALLED: &str = "The log does not advance: ";
+
+/// The epoch of a server in this `role`, if it leads a linearizable shard.
+const fn epoch_of(role: Option<LinkRole>) -> Option<Epoch> {
+    match role {
+        Some(LinkRole::Leader(epoch)) => Some(epoch),
+        _ => None,
+    }
+}
 
 #[derive(Debug)]
 struct Reports {
@@ -85,6 +100,36 @@ impl Control {
         };
         // This cannot fail: `self` owns the sender of the channel.
         let _always = changes.wait_for(is_reached).await;
+    }
+
+    /// The epoch of this server, if it leads a linearizable shard.
+    pub(crate) fn epoch(&self) -> Option<Epoch> {
+        epoch_of(*self.role.borrow())
+    }
+
+    /// Waits until the server is no longer a primary, or has another `epoch`.
+    pub(crate) async fn until_replaced(&self, epoch: Option<Epoch>) {
+        let mut changes = self.role.subscribe();
+        let is_over = |role: &Option<LinkRole>| {
+            matches!(role, None | Some(LinkRole::Replica)) || epoch_of(*role) != epoch
+        };
+        // This cannot fail: `self` owns the sender of the channel.
+        let _always = changes.wait_for(is_over).await;
+    }
+
+    /// Runs a `step` during which the log does not advance. If it takes long, reports the `cause` as a problem, unless
+    /// an earlier problem is still shown.
+    pub(crate) async fn watch<T>(&self, cause: &str, step: impl Future<Output = T>) -> T {
+        let mut step = std::pin::pin!(step);
+        if let Ok(done) = timeout(STALL, &mut step).await {
+            return done;
+        }
+
+        let shown = self.status().problem;
+        if shown.is_empty() || shown.starts_with(STALLED) {
+            self.report_problem("waiting", format!("{STALLED}{cause}"));
+        }
+        step.await
     }
 
     /// Whether this primary may have lost changes that it wrote to the log, and so must compare its data with the

@@ -12,7 +12,7 @@ use dovetail_aof::{AofItem, Reader};
 use dovetail_base::DbIndex;
 use dovetail_base::number::parse_u64;
 use dovetail_core::psync::ReplicationId;
-use dovetail_seam::replication::Boundary;
+use dovetail_seam::replication::{Boundary, Epoch};
 
 /// The target size of a message. It is well below 1 MiB, because brokers refuse larger messages.
 const MESSAGE_BYTES: u64 = 256 << 10;
@@ -21,6 +21,7 @@ const MESSAGE_BYTES: u64 = 256 << 10;
 #[derive(Debug)]
 pub(crate) struct Cutter {
     id: ReplicationId,
+    epoch: Option<Epoch>,
     pending: Vec<u8>,
     /// The offset of the first pending byte.
     start: u64,
@@ -45,11 +46,12 @@ struct Search {
 }
 
 impl Cutter {
-    /// A cutter for a stream that continues at `start`, where `db` is selected.
-    pub(crate) fn new(start: Position, db: DbIndex) -> Self {
+    /// A cutter for a stream that continues at `start`, where `db` is selected. Its messages have `epoch`.
+    pub(crate) fn new(start: Position, db: DbIndex, epoch: Option<Epoch>) -> Self {
         let offset = start.offset;
         Self {
             id: start.id,
+            epoch,
             pending: Vec::new(),
             start: offset,
             complete: Boundary { offset, db },
@@ -178,6 +180,7 @@ impl Cutter {
             next_db: next_db.0,
             part,
             bytes: Bytes::from(bytes),
+            epoch: self.epoch,
         });
         self.start = end;
     }
@@ -196,7 +199,7 @@ mod tests {
             id: ReplicationId::draw(&mut Rng::new(1)),
             offset: START,
         };
-        Cutter::new(position, DbIndex(0))
+        Cutter::new(position, DbIndex(0), None)
     }
 
     /// Changes, each with the database that is selected behind it.

@@ -16,6 +16,13 @@ use dovetail_aof::{AofItem, Reader};
 use dovetail_base::number::parse_u64;
 use dovetail_core::psync::ReplicationId;
 use futures_util::StreamExt as _;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A follower reports a problem after so long without a message. An idle primary writes a heartbeat every ten seconds.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+const SILENT: &str = "No primary has written to the log for a minute, not even a heartbeat, so the data may be old. \
+    See replication_log_problem on the primary";
 
 /// A gap in the log: changes that the follower needs are missing there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -218,6 +225,7 @@ async fn send_changes(
     gap: &mut Option<Gap>,
 ) -> Result<()> {
     let mut tail = Tail::open(log, start.sequence).await?;
+    let mut last_message = Instant::now();
     loop {
         let (sequence, message) = match tail.next().await? {
             Next::Message(sequence, message) => (sequence, message),
@@ -227,10 +235,17 @@ async fn send_changes(
                 continue;
             }
             Next::Silence => {
+                if last_message.elapsed() >= SILENCE_MAX {
+                    control.report_problem("following", SILENT.to_owned());
+                }
                 pipe.report_alive();
                 continue;
             }
         };
+        if last_message.elapsed() >= SILENCE_MAX {
+            control.report_state("following");
+        }
+        last_message = Instant::now();
         control.report_sequence(sequence);
 
         let position = Position {

@@ -96,7 +96,8 @@ async fn run<B: Broker>(
     address: B::Address,
     requests: UnboundedReceiver<TaskEnd>,
 ) {
-    let client = match B::connect(address).await {
+    let connect = control.watch("its servers do not answer", B::connect(address));
+    let client = match connect.await {
         Ok(client) => client,
         Err(error) => {
             control.report_problem("failed", format!("Cannot use replication-log: {error}"));

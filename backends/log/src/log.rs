@@ -7,6 +7,7 @@ use crate::broker::{Broker, Extent};
 use crate::message::{Changes, Message, Part, Position};
 use anyhow::Result;
 use dovetail_core::psync::ReplicationId;
+use dovetail_seam::replication::Epoch;
 use std::ops::Range;
 
 /// The commands that a primary sends only to hear from its replicas.
@@ -26,6 +27,8 @@ pub(crate) struct End {
     pub(crate) db: u32,
     /// The sequence of the last message, valid or not.
     pub(crate) last: u64,
+    /// The epoch of the last valid message, if a linearizable shard has written it.
+    pub(crate) epoch: Option<Epoch>,
 }
 
 /// Where a follower continues to read.
@@ -42,21 +45,28 @@ pub(crate) struct Start {
 /// sequence number of the log's last message.
 pub(crate) async fn find_end(log: &impl Broker) -> Result<End> {
     let Extent { first, last } = log.extent().await?;
+    let mut last_epoch = None;
     for sequence in (first.max(1)..=last).rev() {
-        let (position, db) = match log.read(sequence).await? {
+        let Some(message) = log.read(sequence).await? else {
+            continue;
+        };
+        let epoch = *last_epoch.get_or_insert(message.epoch());
+
+        let (position, db) = match message {
             // Skip a long change whose last part is missing: the publisher writes that change again.
-            Some(Message::Changes(changes)) if changes.part.is_unfinished() => continue,
-            Some(Message::Changes(changes)) => (changes.end(), changes.next_db),
+            Message::Changes(changes) if changes.part.is_unfinished() => continue,
+            Message::Changes(changes) => (changes.end(), changes.next_db),
             // Only an announcement that starts the log over defines a position.
-            Some(Message::Snapshot(announcement)) if announcement.begin == sequence => {
+            Message::Snapshot(announcement) if announcement.begin == sequence => {
                 (announcement.at, 0)
             }
-            Some(Message::Snapshot(_)) | None => continue,
+            Message::Snapshot(_) => continue,
         };
         return Ok(End {
             position: Some(position),
             db,
             last,
+            epoch,
         });
     }
 
@@ -64,6 +74,7 @@ pub(crate) async fn find_end(log: &impl Broker) -> Result<End> {
         position: None,
         db: 0,
         last,
+        epoch: last_epoch.flatten(),
     })
 }
 

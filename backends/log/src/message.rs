@@ -7,6 +7,7 @@ use bytes::Bytes;
 use dovetail_base::crc64::Crc64;
 use dovetail_base::number::parse_u64;
 use dovetail_core::psync::ReplicationId;
+use dovetail_seam::replication::Epoch;
 use std::fmt;
 
 /// The version of the format.
@@ -26,6 +27,8 @@ const FIELDS: [&str; 11] = [
     "Dovetail-Snapshot-Sequence",
     "Dovetail-Begin",
 ];
+/// Only the messages of a linearizable shard have this field. The checksum covers it only then, after the others.
+const EPOCH: &str = "Dovetail-Epoch";
 const CHECKSUM: &str = "Dovetail-Checksum";
 
 /// The reason why a message is ignored.
@@ -106,6 +109,8 @@ pub struct Changes {
     pub part: Part,
     /// Commands in the Redis protocol.
     pub bytes: Bytes,
+    /// The epoch of the primary that has written the message, if its shard is linearizable.
+    pub epoch: Option<Epoch>,
 }
 
 /// Announces a snapshot that the broker has stored.
@@ -122,6 +127,8 @@ pub struct Announcement {
     /// The sequence of the announcement that begins the gapless part of the log. It is this announcement's own
     /// sequence if the log starts over with this snapshot.
     pub begin: u64,
+    /// The epoch of the primary that has written the message, if its shard is linearizable.
+    pub epoch: Option<Epoch>,
 }
 
 /// A verified message of the log: either changes, or the announcement of a snapshot.
@@ -183,10 +190,23 @@ impl Message {
         *id = position.id.to_string();
         *offset = position.offset.to_string();
 
-        let checksum = checksum(fields.iter().map(String::as_str), &self.payload());
-        let headers = FIELDS.into_iter().zip(fields);
-        let headers = headers.filter(|(_, value)| !value.is_empty());
-        headers.chain([(CHECKSUM, checksum)]).collect()
+        let mut headers: Vec<_> = FIELDS.into_iter().zip(fields).collect();
+        headers.extend(self.epoch().map(|epoch| (EPOCH, epoch.to_string())));
+        let values = headers.iter().map(|(_, value)| value.as_str());
+        let checksum = checksum(values, &self.payload());
+
+        headers.retain(|(_, value)| !value.is_empty());
+        headers.push((CHECKSUM, checksum));
+        headers
+    }
+
+    /// The epoch of the primary that has written this message, if its shard is linearizable.
+    #[must_use]
+    pub const fn epoch(&self) -> Option<Epoch> {
+        match self {
+            Self::Changes(changes) => changes.epoch,
+            Self::Snapshot(announcement) => announcement.epoch,
+        }
     }
 
     /// The bytes of the changes. An announcement has none.
@@ -215,15 +235,20 @@ impl Message {
         if format != FORMAT {
             return Err("a newer version has written it: update this server");
         }
-        if text(CHECKSUM) != checksum(fields.iter().copied(), payload) {
+        let epoch = header(EPOCH);
+        if text(CHECKSUM) != checksum(fields.iter().copied().chain(epoch), payload) {
             return Err("it is damaged");
         }
 
-        Self::from_fields(fields, payload).ok_or("its fields make no sense")
+        Self::from_fields(fields, epoch, payload).ok_or("its fields make no sense")
     }
 
     /// Builds a message from the values of [`FIELDS`]. `None` if one of them cannot be parsed.
-    fn from_fields(fields: [&str; FIELDS.len()], payload: &Bytes) -> Option<Self> {
+    fn from_fields(
+        fields: [&str; FIELDS.len()],
+        epoch: Option<&str>,
+        payload: &Bytes,
+    ) -> Option<Self> {
         let [
             _format,
             id,
@@ -245,6 +270,10 @@ impl Message {
         };
 
         let start = position(id, offset)?;
+        let epoch = match epoch {
+            Some(text) => Some(Epoch::parse(text)?),
+            None => None,
+        };
         if object.is_empty() {
             return Some(Self::Changes(Changes {
                 start,
@@ -252,6 +281,7 @@ impl Message {
                 next_db: next_db.parse().ok()?,
                 part: Part::parse(part)?,
                 bytes: payload.clone(),
+                epoch,
             }));
         }
 
@@ -261,6 +291,7 @@ impl Message {
             snapshot: position(snapshot_id, snapshot_offset)?,
             next_sequence: parse_u64(next_sequence.as_bytes())?,
             begin: parse_u64(begin.as_bytes())?,
+            epoch,
         }))
     }
 }
@@ -291,6 +322,7 @@ mod tests {
             next_db: 3,
             part: Part::Whole,
             bytes: Bytes::from_static(b"*1\r\n$4\r\nPING\r\n"),
+            epoch: Epoch::parse("f:3@a"),
         }
     }
 
@@ -319,6 +351,7 @@ mod tests {
             snapshot: changes.start,
             next_sequence: 12,
             begin: 2,
+            epoch: None,
         };
         for message in [Message::Changes(changes), Message::Snapshot(announcement)] {
             assert_eq!(read(&message, &[], &message.payload()), Ok(message));
@@ -333,6 +366,8 @@ mod tests {
         assert_eq!(read(&message, &[], &other), Err("it is damaged"));
         let moved = read(&message, &[("Dovetail-Offset", "101")], &payload);
         assert_eq!(moved, Err("it is damaged"));
+        let promoted = read(&message, &[("Dovetail-Epoch", "f:4@a")], &payload);
+        assert_eq!(promoted, Err("it is damaged"));
         let newer = read(&message, &[("Dovetail-Format", "2")], &payload);
         assert_eq!(
             newer,

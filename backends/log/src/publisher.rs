@@ -3,7 +3,8 @@
 //! Shape: the publisher acts as a replica of the engine, and asks for all changes after the end of the log. If the
 //! engine no longer has them, or has another dataset, it sends a snapshot first. Messages are pipelined.
 //! Invariants: the engine keeps a change until the log has confirmed it. Only one of two primaries can write: the
-//! other one's next message is refused, and it stops.
+//! other one's next message is refused, and it stops. In a linearizable shard, the engine sends only changes that a
+//! majority has confirmed, and a snapshot is announced only when such changes have reached or passed it.
 
 use crate::admission::{Admitted, Attempt, admit, readmit, unchanged_end};
 use crate::broker::{Broker, Confirmation, StoredSnapshot, Writer};
@@ -11,13 +12,13 @@ use crate::control::Control;
 use crate::cutter::Cutter;
 use crate::log::End;
 use crate::message::{Announcement, Changes, Message, Position};
-use crate::pipe::Received;
 use crate::requests::Responder;
-use crate::source::{Answer, Source, Wanted, ask};
+use crate::source::{ALIVE_INTERVAL, Answer, Source, Wanted, ask};
 use crate::standing::Claim;
 use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_base::DbIndex;
 use dovetail_core::psync::{ReplicationId, SnapshotEnd};
+use dovetail_seam::replication::Epoch;
 use futures_util::stream::{FuturesOrdered, StreamExt as _};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -30,11 +31,11 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep};
 const LINGER: Duration = Duration::from_millis(4);
 /// How often the publisher tells the engine which changes the log has confirmed.
 const ACK_INTERVAL: Duration = Duration::from_millis(50);
-/// How often the publisher acknowledges even without progress, because the engine drops a replica that is silent for
-/// long.
-const ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before the publisher tries again after a failure.
 const RETRY: Duration = Duration::from_secs(1);
+/// The first pause before the publisher starts over. After a failover, the first attempt may only have crossed the last
+/// message of the former primary.
+const RESTART: Duration = Duration::from_millis(250);
 /// While the publisher has to start over again and again, its pause doubles up to this. Each start may cost a snapshot.
 const RETRY_MAX: Duration = Duration::from_secs(8);
 /// The pause before the publisher tries again after a refusal, for example because another primary writes to the
@@ -53,19 +54,27 @@ pub(crate) async fn run<B: Broker>(control: &Arc<Control>, client: &B::Client) {
         if control.has_ended() {
             return;
         }
+
+        let epoch = control.epoch();
         tokio::select! {
-            () = publish_with_retries::<B>(control, client) => {}
-            () = control.until_primary(false) => control.report_state("idle"),
+            // A publisher must not take another step in an epoch that is over.
+            biased;
+            () = control.until_replaced(epoch) => control.report_state("idle"),
+            () = publish_with_retries::<B>(control, client, epoch) => {}
         }
     }
 }
 
 /// Starts over after each error. Never returns.
-async fn publish_with_retries<B: Broker>(control: &Arc<Control>, client: &B::Client) {
-    let mut pause = RETRY;
+async fn publish_with_retries<B: Broker>(
+    control: &Arc<Control>,
+    client: &B::Client,
+    epoch: Option<Epoch>,
+) {
+    let mut pause = RESTART;
     loop {
         let begun = Instant::now();
-        let Err(error) = publish::<B>(control, client).await else {
+        let Err(error) = publish::<B>(control, client, epoch).await else {
             // The log has refused this server. Either the server adopts the log's data, or an operator must act.
             sleep(REFUSED_RETRY).await;
             continue;
@@ -75,7 +84,7 @@ async fn publish_with_retries<B: Broker>(control: &Arc<Control>, client: &B::Cli
 
         // An attempt that has lasted long has either worked, or has waited for the broker.
         if begun.elapsed() > RETRY_MAX {
-            pause = RETRY;
+            pause = RESTART;
         }
         sleep(pause).await;
         pause = (pause * 2).min(RETRY_MAX);
@@ -106,6 +115,7 @@ struct Stored {
 
 /// The state with which a publisher starts to append to the log.
 struct Beginning {
+    epoch: Option<Epoch>,
     /// The replication ID of the next changes.
     id: ReplicationId,
     /// The stream position at which the changes in the log end.
@@ -126,7 +136,11 @@ struct Publisher<'a, B: Broker> {
     writer: B::Writer,
     source: Source,
     id: ReplicationId,
+    /// The epoch of this primary, if it leads a linearizable shard.
+    epoch: Option<Epoch>,
     cutter: Cutter,
+    /// Messages that wait for room among the unconfirmed ones.
+    queued: VecDeque<Changes>,
     /// The end of the changes that the log has confirmed.
     confirmed: Position,
     /// The sequence of the next message. A broker that skips sequences may give it a later one.
@@ -144,6 +158,8 @@ struct Publisher<'a, B: Broker> {
     /// Bytes of changes since the last snapshot.
     since_snapshot: u64,
     running_snapshot: Option<JoinHandle<Result<Stored>>>,
+    /// A snapshot that is announced once the log has all changes before it.
+    stored_snapshot: Option<Stored>,
     /// The tasks that remove old messages and snapshots in the background.
     removal: JoinSet<()>,
     /// The messages that were sent since the running snapshot began.
@@ -152,19 +168,28 @@ struct Publisher<'a, B: Broker> {
 }
 
 /// Writes changes to the log until an error. Returns `Ok` at once if the log refuses this server.
-async fn publish<B: Broker>(control: &Arc<Control>, client: &B::Client) -> Result<()> {
-    let log = B::open(client).await?;
+async fn publish<B: Broker>(
+    control: &Arc<Control>,
+    client: &B::Client,
+    epoch: Option<Epoch>,
+) -> Result<()> {
+    let open = B::open(client);
+    let log = control.watch("its servers do not answer", open).await?;
+    let cause = "this server waits for the broker, or for the answer of another primary";
     let Some(Admitted {
         end,
         requests,
         mut writer,
-    }) = admit(control, &log).await?
+    }) = control.watch(cause, admit(control, &log, epoch)).await?
     else {
         return Ok(());
     };
 
     // Ask the engine for the changes after the end of the log, as a replica would.
-    let mut source = ask(control, Wanted::ChangesAfter(end.position)).await?;
+    let cause = "this server sends it no data yet, because of another save, paused writes, a slow script or \
+        repl-diskless-sync-delay";
+    let asked = ask(control, Wanted::ChangesAfter(end.position));
+    let mut source = control.watch(cause, asked).await?;
     let last_snapshot = log.last_announcement().await?.map(|(_, last)| last);
     // Record which part of the log this server is about to write, also for its next start.
     control.claim(Claim {
@@ -183,6 +208,7 @@ async fn publish<B: Broker>(control: &Arc<Control>, client: &B::Client) -> Resul
                 None => 0,
             };
             Beginning {
+                epoch,
                 id,
                 confirmed,
                 db: end.db,
@@ -192,15 +218,30 @@ async fn publish<B: Broker>(control: &Arc<Control>, client: &B::Client) -> Resul
             }
         }
         Answer::Snapshot(position, snapshot_end) => {
+            if let Some(lost) = end.position {
+                control.warn(format!(
+                    "This server cannot continue the log after {lost}, so its readers have a gap and need a snapshot. \
+                     See last_full_sync_reason in INFO"
+                ));
+            }
             control.note(format!("Writing a snapshot of {position} to the log"));
-            let object = source.store_snapshot(&log, position, snapshot_end).await?;
-            let beginning = begin_with_snapshot(&log, &mut writer, &end, position, object).await?;
-            // This snapshot also serves the followers that have asked for one meanwhile.
-            requests.take_snapshot_request();
+            let stored = source.store_snapshot(&log, position, snapshot_end);
+            let object = control.watch("a snapshot is being written", stored).await?;
+
             if matches!(snapshot_end, SnapshotEnd::Marker(_)) {
                 // The engine sends changes only when it knows that the snapshot has arrived.
                 source.acknowledge(position.offset).await?;
             }
+            if epoch.is_some() {
+                let cause = "no majority has confirmed the data in its first snapshot";
+                let confirmed = source.await_change(position.offset);
+                control.watch(cause, confirmed).await?;
+            }
+
+            // This snapshot also serves the followers that have asked for one meanwhile.
+            let stored = Stored { position, object };
+            let beginning = begin_with_snapshot(&log, &mut writer, &end, stored, epoch).await?;
+            requests.take_snapshot_request();
             beginning
         }
     };
@@ -213,13 +254,13 @@ async fn publish<B: Broker>(control: &Arc<Control>, client: &B::Client) -> Resul
         .await
 }
 
-/// Announces the snapshot taken at `position`. The log starts over from that snapshot, whatever it held before.
+/// Announces a snapshot from which the log starts over, whatever it held before.
 async fn begin_with_snapshot(
     log: &impl Broker,
     writer: &mut impl Writer,
     end: &End,
-    position: Position,
-    object: StoredSnapshot,
+    Stored { position, object }: Stored,
+    epoch: Option<Epoch>,
 ) -> Result<Beginning> {
     let sequence = unchanged_end(log, end.position).await?.last + 1;
     let announcement = Announcement {
@@ -228,6 +269,7 @@ async fn begin_with_snapshot(
         snapshot: position,
         next_sequence: sequence + 1,
         begin: sequence,
+        epoch,
     };
 
     // Followers recognize a restart of the log by an announcement whose sequence is its `begin`.
@@ -238,6 +280,7 @@ async fn begin_with_snapshot(
     );
 
     Ok(Beginning {
+        epoch,
         id: position.id,
         confirmed: position,
         db: 0,
@@ -280,7 +323,9 @@ impl<'a, B: Broker> Publisher<'a, B> {
             writer,
             source,
             id: start.id,
-            cutter: Cutter::new(position, DbIndex(start.db)),
+            epoch: start.epoch,
+            cutter: Cutter::new(position, DbIndex(start.db), start.epoch),
+            queued: VecDeque::new(),
             confirmed: start.confirmed,
             next_sequence: start.next_sequence,
             unconfirmed: VecDeque::new(),
@@ -291,6 +336,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
             snapshot_bytes: start.snapshot_bytes,
             since_snapshot: 0,
             running_snapshot: None,
+            stored_snapshot: None,
             removal: JoinSet::new(),
             marks: VecDeque::new(),
             requests,
@@ -308,14 +354,18 @@ impl<'a, B: Broker> Publisher<'a, B> {
 
         loop {
             if !received.bytes.is_empty() {
-                self.send_changes(std::mem::take(&mut received)).await?;
+                let mut messages = Vec::new();
+                self.cutter
+                    .add(std::mem::take(&mut received), &mut messages)?;
+                self.queued.extend(messages);
                 // Let changes collect briefly: one message costs as much as hundreds of changes.
                 next_read = Instant::now() + LINGER;
             }
 
             self.continue_snapshot().await?;
+            self.send_queued().await?;
             // With too many messages in flight, stop reading: the engine's backlog keeps the changes.
-            let has_room = self.unconfirmed.len() < IN_FLIGHT_MAX;
+            let has_room = self.has_room();
             let pipe = &self.source.pipe;
             let read = async {
                 tokio::time::sleep_until(next_read).await;
@@ -336,15 +386,22 @@ impl<'a, B: Broker> Publisher<'a, B> {
         }
     }
 
-    /// Cuts bytes of the replication stream into messages, and appends them to the log.
-    async fn send_changes(&mut self, received: Received) -> Result<()> {
-        let mut messages = Vec::new();
-        self.cutter.add(received, &mut messages)?;
-        for changes in messages {
+    /// Whether another message may be sent before the log has confirmed the earlier ones.
+    fn has_room(&self) -> bool {
+        let may_pipeline = self.epoch.is_none() || B::Writer::IS_FENCED_BY_NAME;
+        let in_flight_max = if may_pipeline { IN_FLIGHT_MAX } else { 1 };
+        self.unconfirmed.len() < in_flight_max
+    }
+
+    /// Appends queued messages to the log, as long as there is room.
+    async fn send_queued(&mut self) -> Result<()> {
+        while self.has_room()
+            && let Some(changes) = self.queued.pop_front()
+        {
             self.since_snapshot += changes.bytes.len() as u64;
             let sequence = self.next_sequence;
             self.next_sequence += 1;
-            if self.running_snapshot.is_some() {
+            if self.is_taking_snapshot() {
                 self.marks.push_back(Mark {
                     offset: changes.start.offset,
                     sequence,
@@ -444,7 +501,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
         };
         let is_own = |position: Position| position == self.confirmed || position.id == self.id;
         tokio::select! {
-            end = readmit(self.client, &self.log, &mut self.writer, is_own) => end,
+            end = readmit(self.client, &self.log, &mut self.writer, self.epoch, is_own) => end,
             error = keep_alive => Err(error),
         }
     }
@@ -487,6 +544,10 @@ impl<'a, B: Broker> Publisher<'a, B> {
         Ok(())
     }
 
+    const fn is_taking_snapshot(&self) -> bool {
+        self.running_snapshot.is_some() || self.stored_snapshot.is_some()
+    }
+
     /// Starts a snapshot when one is due, and announces it once it is stored. New followers start from that
     /// snapshot, so older messages can be removed.
     async fn continue_snapshot(&mut self) -> Result<()> {
@@ -495,20 +556,23 @@ impl<'a, B: Broker> Publisher<'a, B> {
             .take_if(|running| running.is_finished())
         {
             match running.await? {
-                Ok(stored) => self.announce_snapshot(stored).await?,
+                Ok(stored) => self.stored_snapshot = Some(stored),
                 Err(error) => {
                     let text = format!("There is no new snapshot in the log: {error:#}");
                     self.control.report_problem("publishing", text);
                 }
             }
-            // The marks list the messages that were sent while this snapshot was being stored.
-            self.marks.clear();
-            return Ok(());
+        }
+
+        // A snapshot that is ahead of the log may have changes that no majority ever confirms.
+        let is_reached = |stored: &mut Stored| stored.position.offset <= self.confirmed.offset;
+        if let Some(stored) = self.stored_snapshot.take_if(is_reached) {
+            return self.announce_snapshot(stored).await;
         }
 
         let is_due = self.since_snapshot >= SNAPSHOT_INTERVAL_BYTES.max(self.snapshot_bytes);
         // Start no snapshot while old ones are being removed: the removal would delete the new one too.
-        if self.running_snapshot.is_some() || !self.removal.is_empty() {
+        if self.is_taking_snapshot() || !self.removal.is_empty() {
             return Ok(());
         }
         if !self.requests.take_snapshot_request() && !is_due {
@@ -516,6 +580,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
         }
 
         self.since_snapshot = 0;
+        self.marks.clear();
         let control = Arc::clone(self.control);
         let log = self.log.clone();
         self.running_snapshot = Some(spawn_local(async move {
@@ -554,6 +619,7 @@ impl<'a, B: Broker> Publisher<'a, B> {
             snapshot: stored.position,
             next_sequence: next_sequence.unwrap_or(sequence),
             begin: self.begin,
+            epoch: self.epoch,
         };
 
         let sequence = match announce(&mut self.writer, &announcement, sequence).await {
@@ -562,6 +628,8 @@ impl<'a, B: Broker> Publisher<'a, B> {
         };
         self.next_sequence = sequence + 1;
         self.control.report_sequence(sequence);
+        // This ends the problem of an earlier snapshot that has failed.
+        self.control.report_state("publishing");
         self.snapshot_bytes = stored.object.bytes;
 
         if let Some(former) = self.last_snapshot.replace(announcement.clone()) {

@@ -4,6 +4,7 @@ use crate::broker::Broker;
 use crate::control::Control;
 use anyhow::{Error, Result};
 use dovetail_core::psync::ReplicationId;
+use dovetail_seam::replication::Epoch;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use tokio::task::{JoinHandle, spawn_local};
 pub struct Requests {
     control: Arc<Control>,
     id: Cell<Option<ReplicationId>>,
+    epoch: Option<Epoch>,
     /// Set when a follower needs a new snapshot, because the log no longer has the changes that it lacks.
     wants_snapshot: Cell<bool>,
 }
@@ -24,12 +26,18 @@ impl Requests {
     /// The request for a new snapshot.
     pub const SNAPSHOT: &'static str = "snapshot";
 
-    /// Takes a request, and returns the answer: the replication ID of this server, once it is known.
+    /// Takes a request, and returns the answer: the replication ID of this server, once it is known. The primary of a
+    /// linearizable shard adds a space and its epoch.
     pub fn answer(&self, request: &[u8]) -> String {
         if request == Self::SNAPSHOT.as_bytes() {
             self.wants_snapshot.set(true);
         }
-        self.id.get().map(|id| id.to_string()).unwrap_or_default()
+
+        let id = self.id.get().map(|id| id.to_string()).unwrap_or_default();
+        match self.epoch {
+            Some(epoch) => format!("{id} {epoch}"),
+            None => id,
+        }
     }
 
     /// Warns that this server cannot answer requests now.
@@ -48,10 +56,15 @@ pub(crate) struct Responder {
 }
 
 impl Responder {
-    pub(crate) async fn start(control: &Arc<Control>, log: &impl Broker) -> Result<Self> {
+    pub(crate) async fn start(
+        control: &Arc<Control>,
+        log: &impl Broker,
+        epoch: Option<Epoch>,
+    ) -> Result<Self> {
         let requests = Rc::new(Requests {
             control: Arc::clone(control),
             id: Cell::new(None),
+            epoch,
             wants_snapshot: Cell::new(false),
         });
         let task = spawn_local(log.answer(Rc::clone(&requests)).await?);

@@ -11,12 +11,17 @@ use dovetail_core::psync::{
     Ancestors, DataLossPolicy, DatasetSummary, Handshake, ReceiveState, ReplicaInfo, ReplicationId,
     SnapshotEnd, SnapshotReceiver, Step,
 };
+use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
+use tokio::time::timeout;
 
 /// The server version that the publisher reports to the engine, so that the followers can read the snapshots.
 const READABLE_VERSION: &str = "9.0.0";
 /// The size of the buffer for a snapshot on its way from the engine to the broker.
 const SNAPSHOT_BUFFER_BYTES: usize = 1 << 20;
+/// How often the publisher acknowledges even without progress, because the engine drops a replica that is silent for
+/// long.
+pub(crate) const ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The reason for not writing to a log that has changes which this server lacks. An operator must decide which data
 /// to keep.
@@ -28,6 +33,11 @@ const STALE_AOF: &str = "The log has changes that the AOF of this server may lac
     the data of the log. To write those of this server to it instead, delete the log";
 const REPLACED: &str = "Another primary has written changes to the log that this server lacks. REPLICAOF replication-log 0 \
     takes over the data of the log. To write those of this server to it instead, delete the log";
+const FOREIGN: &str = "The log has changes that this shard lacks. Datasets of their own need a replication-log-name \
+    each. To write the data of this shard to it instead, delete the log";
+/// No operator is needed here: the engine has accepted the offer of the log.
+const RECOVERING: &str =
+    "The log has more than the AOF of this server, which reads the rest from it now";
 
 /// A connection to the engine, after the engine has answered PSYNC.
 #[derive(Debug)]
@@ -181,40 +191,44 @@ pub(crate) async fn refusal(
 
     // `must_compare` says that this primary may have lost changes that it wrote to the log.
     let has_aof = !control.must_compare();
-    if has_aof {
-        // Another primary may have written to the log in place of this server.
-        if control.with_standing(|standing| standing.may_be_replaced(position)) {
-            return Ok(Some(REPLACED.to_owned()));
-        }
-
-        // An AOF has no heartbeats, so it usually ends a little before the log.
-        let last_change = before_heartbeats(log, position).await?;
-        let changes_only = DatasetSummary {
-            place: Some((last_change.id, last_change.offset)),
-            ..dataset_summary
-        };
-        if changes_only
-            .refusal(&report, DataLossPolicy::Nothing)
-            .is_none()
-        {
-            return Ok(None);
-        }
+    let is_leader = control.epoch().is_some();
+    // Another primary may have written to the log in place of this server.
+    if has_aof && !is_leader && control.with_standing(|standing| standing.may_be_replaced(position))
+    {
+        return Ok(Some(REPLACED.to_owned()));
     }
 
     // Do not offer to replace data of unknown origin: this server may have the only copy.
     let has_origin = report.history.previous.is_some() || report.keys == 0;
-    let is_offer = refusal.is_offer && has_origin;
-    if is_offer {
-        handshake.send_offer(position.id, position.offset, &mut request);
-        read_reply(&pipe, &mut handshake, &mut request).await?;
+    let is_offer = refusal.is_offer && has_origin && !is_leader;
+    let is_accepted = is_offer && offer(&pipe, position).await?;
+    if !has_aof {
+        return Ok(Some(if is_offer { OLDER } else { OTHER }.to_owned()));
+    }
+    if is_accepted {
+        return Ok(Some(RECOVERING.to_owned()));
     }
 
-    let why = match (has_aof, is_offer) {
-        (true, _) => STALE_AOF,
-        (false, true) => OLDER,
-        (false, false) => OTHER,
+    // A server that lacks only heartbeats loses nothing if it starts the log over from a snapshot.
+    let last_change = before_heartbeats(log, position).await?;
+    let changes_only = DatasetSummary {
+        place: Some((last_change.id, last_change.offset)),
+        ..dataset_summary
     };
-    Ok(Some(why.to_owned()))
+    let refusal = changes_only.refusal(&report, DataLossPolicy::Nothing);
+    let why = if is_leader { FOREIGN } else { STALE_AOF };
+    Ok(refusal.map(|_| why.to_owned()))
+}
+
+/// Offers the engine the data of the log, which end at `position`. Returns whether it takes them.
+async fn offer(pipe: &TaskEnd, position: Position) -> Result<bool> {
+    let mut request = Vec::new();
+    Handshake::default().send_offer(position.id, position.offset, &mut request);
+    pipe.send(request).await?;
+
+    let reply = pipe.receive().await?.bytes;
+    pipe.settle(reply.len());
+    Ok(reply.starts_with(b"+OK"))
 }
 
 /// Sends `request` to the engine, and continues the replication handshake until it is complete.
@@ -282,6 +296,21 @@ impl Source {
                 ReceiveState::Incomplete => self.unread = self.pipe.receive().await?,
             }
         }
+    }
+
+    /// Waits until the engine sends a change after the snapshot at `offset`. In a linearizable shard, that shows that a
+    /// majority has all that is in the snapshot.
+    ///
+    /// # Errors
+    /// When the engine has closed the connection.
+    pub(crate) async fn await_change(&mut self, offset: u64) -> Result<()> {
+        while self.unread.bytes.is_empty() {
+            match timeout(ALIVE_INTERVAL, self.pipe.receive()).await {
+                Ok(received) => self.unread.append(received?),
+                Err(_) => self.acknowledge(offset).await?,
+            }
+        }
+        Ok(())
     }
 
     /// Tells the engine that the log has all changes before `offset`.

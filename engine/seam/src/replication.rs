@@ -114,14 +114,64 @@ pub trait ReplicationLink: fmt::Debug {
 /// The replication role that the engine reports to a link. It decides whether the link gets changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkRole {
-    /// The server has no changes for the link, because it is a replica or is loading its data.
+    /// The server has no changes for the link: it is a replica, is loading its data, or waits for a majority to
+    /// confirm it as the primary.
     Replica,
     /// The server is a primary, and passes its changes to the link.
     Primary,
     /// The server is a primary that may have lost data since its last write to the link. The link first compares the
     /// server's data with its own.
     ReturnedPrimary,
+    /// A majority of a linearizable shard has confirmed the server as the primary of this epoch. A [`LinkConnection`]
+    /// gets a change only when a majority has it. A snapshot can be ahead of that: it is confirmed once the first
+    /// byte after it arrives.
+    Leader(Epoch),
 }
+
+/// The time in which one server is the primary of a linearizable shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Epoch {
+    /// The random name of the shard.
+    pub shard: u64,
+    /// Grows with each election.
+    pub number: u64,
+    /// The random name of the primary. It orders two epochs that have the same number.
+    pub primary: u64,
+}
+
+impl Epoch {
+    /// Whether this epoch has replaced `other`. Epochs of different shards have no order.
+    #[must_use]
+    pub fn supersedes(self, other: Self) -> bool {
+        self.shard == other.shard && (self.number, self.primary) > (other.number, other.primary)
+    }
+
+    /// Parses `SHARD:NUMBER@PRIMARY`, as [`fmt::Display`] writes it.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let (shard, rest) = text.split_once(':')?;
+        let (number, primary) = rest.split_once('@')?;
+        Some(Self {
+            shard: u64::from_str_radix(shard, 16).ok()?,
+            number: number.parse().ok()?,
+            primary: u64::from_str_radix(primary, 16).ok()?,
+        })
+    }
+}
+
+impl fmt::Display for Epoch {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            out,
+            "{:016x}:{}@{:016x}",
+            self.shard, self.number, self.primary
+        )
+    }
+}
+
+/// A transaction that begins with a `PING` of this argument belongs to a slot migration. It adds or deletes keys on
+/// this server, but changes nothing in the cluster as a whole. Only servers with a replication log write it.
+pub const MIGRATION_TAG: &[u8] = b"slot-migration";
 
 /// The host name that makes a replica follow a link instead of a server: `replicaof replication-log 0`.
 pub const LINK_HOST: &str = "replication-log";

@@ -32,4 +32,7 @@ pub struct Arguments {
     /// Save the latest snapshot to this RDB file before printing changes
     #[arg(long, value_name = "FILE", conflicts_with = "after")]
     pub snapshot: Option<PathBuf>,
+    /// Also print the keys that slot migrations add to this shard or delete from it
+    #[arg(long)]
+    pub migrations: bool,
 }

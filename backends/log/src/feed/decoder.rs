@@ -1,6 +1,6 @@
 //! Turns the messages of the log into lines of JSON, and notices gaps.
 
-use super::Gap;
+use super::{Gap, Migrations};
 use crate::message::{Changes, Message, Part, Position};
 use anyhow::{Context as _, Result};
 use base64::Engine as _;
@@ -10,6 +10,7 @@ use dovetail_base::number::parse_u64;
 use dovetail_command::CommandTable;
 use dovetail_command::keys::keys_of;
 use dovetail_resp::Args;
+use dovetail_seam::replication::MIGRATION_TAG;
 use serde_json::{Value, json};
 use std::io::Write as _;
 
@@ -29,20 +30,38 @@ impl Joined {
     }
 }
 
+/// What a command is a part of.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Within {
+    Nothing,
+    /// A transaction, whose MULTI is at this byte of the output.
+    Transaction {
+        line: usize,
+    },
+    /// A transaction that belongs to a slot migration.
+    Migration,
+}
+
 /// Decodes the messages of one log, in order.
 pub(super) struct Decoder<'a> {
     /// The consumer has all commands before this position.
     position: Position,
     commands: &'a CommandTable,
+    migrations: Migrations,
     /// A long change waits for its last part, because a new primary may continue the log without it.
     unfinished: Option<Joined>,
 }
 
 impl<'a> Decoder<'a> {
-    pub(super) fn new(position: Position, commands: &'a CommandTable) -> Self {
+    pub(super) fn new(
+        position: Position,
+        commands: &'a CommandTable,
+        migrations: Migrations,
+    ) -> Self {
         Self {
             position,
             commands,
+            migrations,
             unfinished: None,
         }
     }
@@ -105,12 +124,13 @@ impl<'a> Decoder<'a> {
         Some(joined)
     }
 
-    /// Returns a line of JSON for each command in `joined` that the consumer does not have yet.
-    /// SELECT only sets the `db` of later lines, and REPLCONF is left out.
+    /// Returns a line of JSON for each command in `joined` that the consumer does not have yet. SELECT only sets the `db`
+    /// of later lines. The commands with which servers talk to their replicas are left out, except for the heartbeat.
     fn lines(&self, joined: &Joined) -> Result<Vec<u8>> {
         let mut reader = Reader::for_stream(joined.start.offset).with_arg_limit(u64::MAX);
         reader.push(&joined.bytes);
         let mut db = u64::from(joined.db);
+        let mut within = Within::Nothing;
         let mut out = Vec::new();
 
         while let Some(item) = reader
@@ -121,23 +141,47 @@ impl<'a> Decoder<'a> {
                 continue;
             };
             let command = String::from_utf8_lossy(args.get(0)).to_ascii_uppercase();
-            if command == "SELECT" {
-                db = args
-                    .try_get(1)
-                    .and_then(parse_u64)
-                    .context("SELECT names no database")?;
-            } else if end > self.position.offset && command != "REPLCONF" {
-                let position = Position {
-                    id: joined.start.id,
-                    offset: end,
-                };
-                let (command, keys) = (Value::from(command), json!(self.keys(&args)));
-                let args: Value = args.iter_from(1).map(string).collect();
-                writeln!(
-                    out,
-                    r#"{{"position":"{position}","db":{db},"command":{command},"keys":{keys},"args":{args}}}"#
-                )?;
+            let is_shown = match (command.as_str(), args.try_get(1), within) {
+                ("SELECT", number, _) => {
+                    let number = number.and_then(parse_u64);
+                    db = number.context("SELECT names no database")?;
+                    false
+                }
+                ("MULTI", ..) => {
+                    within = Within::Transaction { line: out.len() };
+                    true
+                }
+                ("PING", Some(MIGRATION_TAG), Within::Transaction { line }) => {
+                    // This transaction only carries the tag, so take its MULTI back.
+                    out.truncate(line);
+                    within = Within::Migration;
+                    false
+                }
+                ("EXEC", ..) => {
+                    std::mem::replace(&mut within, Within::Nothing) != Within::Migration
+                }
+                ("REPLCONF" | "CLUSTER", ..) | ("PING", Some(_), _) => false,
+                (.., Within::Migration) => self.migrations == Migrations::Shown,
+                _ => true,
+            };
+            if !is_shown || end <= self.position.offset {
+                continue;
             }
+
+            let position = Position {
+                id: joined.start.id,
+                offset: end,
+            };
+            let (command, keys) = (Value::from(command), json!(self.keys(&args)));
+            let args: Value = args.iter_from(1).map(string).collect();
+            let tag = match within {
+                Within::Migration => r#","migration":true"#,
+                _ => "",
+            };
+            writeln!(
+                out,
+                r#"{{"position":"{position}","db":{db},"command":{command},"keys":{keys},"args":{args}{tag}}}"#
+            )?;
         }
         Ok(out)
     }
@@ -188,13 +232,14 @@ mod tests {
             next_db: 0,
             part,
             bytes: Bytes::copy_from_slice(bytes),
+            epoch: None,
         })
     }
 
     /// The commands and offsets of the lines, or the reason of the gap.
     fn decode(after: Position, messages: &[Message]) -> Result<String, &'static str> {
         let commands = CommandTable::new(SERVER_FAMILIES, &[], &[]);
-        let mut decoder = Decoder::new(after, &commands);
+        let mut decoder = Decoder::new(after, &commands, Migrations::Hidden);
         let mut found = Vec::new();
         for (sequence, message) in (1..).zip(messages) {
             let lines = decoder.add(sequence, message.clone());
@@ -227,6 +272,36 @@ mod tests {
     }
 
     #[test]
+    fn markers_and_migrations_are_no_changes() {
+        let mut bytes = Vec::new();
+        let stream = "PING quorum:1@a+2,CLUSTER SYNCSLOTS FINISH,PING slot-migration,DEL a,\
+            MULTI,SELECT 0,PING slot-migration,DEL moved,EXEC,MULTI,DEL b,EXEC,PING";
+        for command in stream.split(',') {
+            dovetail_aof::write::command(&mut bytes, command.split(' ').collect::<Vec<_>>());
+        }
+
+        let commands = CommandTable::new(SERVER_FAMILIES, &[], &[]);
+        let shown = |migrations| {
+            let mut decoder = Decoder::new(at(1, 0), &commands, migrations);
+            let lines = decoder.add(1, message(at(1, 0), Part::Whole, &bytes));
+            let lines = String::from_utf8(lines.unwrap()).unwrap();
+            let describe = |line| {
+                let line: Value = serde_json::from_str(line).unwrap();
+                let words = [&line["command"], &line["args"][0]].map(Value::as_str);
+                let tag = line.get("migration").map(|_| "(migration)");
+                let words: Vec<_> = words.into_iter().chain([tag]).flatten().collect();
+                words.join(" ")
+            };
+            lines.lines().map(describe).collect::<Vec<_>>().join(",")
+        };
+        assert_eq!(shown(Migrations::Hidden), "DEL a,MULTI,DEL b,EXEC,PING");
+        assert_eq!(
+            shown(Migrations::Shown),
+            "DEL a,DEL moved (migration),MULTI,DEL b,EXEC,PING"
+        );
+    }
+
+    #[test]
     fn each_kind_of_gap_is_an_error() {
         let without_middle = [
             message(at(1, 0), Part::First, &SAVE[..3]),
@@ -248,6 +323,7 @@ mod tests {
             snapshot: at(2, 14),
             next_sequence: 2,
             begin: 1,
+            epoch: None,
         })];
         assert_eq!(
             decode(at(1, 14), &anew),

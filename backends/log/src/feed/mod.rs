@@ -1,6 +1,6 @@
 //! The feed of changes (change data capture): reads the log, and writes each command as a line of JSON.
 //!
-//! Invariant: the lines are all commands after the first position, each once and in order. Otherwise the feed ends with
+//! Invariant: the lines are all changes after the first position, each once and in order. Otherwise the feed ends with
 //! a [`Gap`].
 
 mod decoder;
@@ -27,6 +27,15 @@ pub enum Begin {
     After(Position),
     /// At the last snapshot in the log. With a path, the feed first saves the snapshot there.
     AtSnapshot(Option<PathBuf>),
+}
+
+/// Whether the feed has the commands by which a slot migration adds keys to one shard and deletes them from another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Migrations {
+    /// They are left out, because they change nothing in the cluster as a whole.
+    Hidden,
+    /// Their lines have `"migration":true`. A copy of a single shard needs them.
+    Shown,
 }
 
 /// The error of a feed whose next changes are not in the log. Another attempt from the same position does not help.
@@ -58,6 +67,7 @@ pub fn run<B: Broker>(
     addresses: &str,
     name: &str,
     begin: &Begin,
+    migrations: Migrations,
     commands: &CommandTable,
     out: &mut dyn Write,
 ) -> Result<Infallible> {
@@ -74,7 +84,7 @@ pub fn run<B: Broker>(
             Begin::AtSnapshot(path) => last_snapshot(&log, path.as_deref()).await?,
         };
 
-        let mut decoder = Decoder::new(position, commands);
+        let mut decoder = Decoder::new(position, commands, migrations);
         let mut tail = Tail::open(&log, change_begin(&log, sequence).await?).await?;
         loop {
             // An invalid message counts as missing. If it had changes, the next valid one shows the gap.

@@ -373,9 +373,9 @@ fn cluster_incomplete(view: &CheckInput<'_, '_>) -> Option<String> {
 }
 
 fn replication_log(view: &CheckInput<'_, '_>) -> Option<String> {
-    let mut links = view.ctx.server.replication.links().iter();
-    let problem = links.find_map(|link| link.status().map(|status| status.problem))?;
-    (!problem.is_empty()).then(|| format!("The log between the servers: {problem}"))
+    let mut statuses = view.ctx.server.replication.link_statuses();
+    let status = statuses.find(|status| !status.problem.is_empty())?;
+    Some(format!("The log between the servers: {}", status.problem))
 }
 
 fn replica_stopped(view: &CheckInput<'_, '_>) -> Option<String> {

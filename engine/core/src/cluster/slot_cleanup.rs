@@ -187,7 +187,7 @@ fn loses_writes(server: &ServerState, lost: &SlotSet) -> bool {
 pub(super) fn empty_slot_now(server: &mut ServerState, slot: u16) {
     let was_waiting = server.migrations.slots.apply(SlotEvent::Emptied, [slot]);
     if was_waiting && server.has_keys_in(slot) && may_delete(server, slot) {
-        delete_slot(server, slot, usize::MAX);
+        delete_foreign_slot(server, slot, usize::MAX);
     }
 }
 
@@ -294,7 +294,7 @@ fn delete_some_lost_keys(server: &mut ServerState, slice: &mut TimeSlice) {
     let slots: Vec<_> = server.migrations.slots.emptying().iter().collect();
     for slot in slots {
         if server.has_keys_in(slot) && may_delete(server, slot) {
-            let deleted = delete_slot(server, slot, budget);
+            let deleted = delete_foreign_slot(server, slot, budget);
             server.migrations.trims.count_deleted(deleted);
             budget -= deleted;
         }
@@ -355,6 +355,15 @@ fn is_replica_node(server: &ServerState) -> bool {
         .as_deref()
         .and_then(|bus| bus.present_view().nodes.first());
     me.is_some_and(|me| me.primary.is_some())
+}
+
+/// Like [`delete_slot`], for keys that live on at another node.
+fn delete_foreign_slot(server: &mut ServerState, slot: u16, most: usize) -> usize {
+    let propagation = &mut server.propagation;
+    server.replication.begin_migrated(propagation, DbIndex(0));
+    let deleted = delete_slot(server, slot, most);
+    server.replication.end_migrated(&mut server.propagation);
+    deleted
 }
 
 /// Deletes up to `most` keys of a slot in all databases. Returns how many there were.

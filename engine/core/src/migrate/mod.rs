@@ -538,11 +538,20 @@ fn remove_migrated(server: &mut ServerState, db: DbIndex, moved: &[Bytes]) -> Op
     if is_recorded {
         server.propagation.begin_unit();
     }
+    let is_resharding = moved.first().is_some_and(|name| is_leaving(server, name));
+    if is_resharding {
+        server
+            .replication
+            .begin_migrated(&mut server.propagation, db);
+    }
     for name in moved {
         if remove_key(&mut server.keyspace, db, name) && is_recorded {
             let by = RemovalCommand::Del;
             server.propagation.record_removal(db, name, by);
         }
+    }
+    if is_resharding {
+        server.replication.end_migrated(&mut server.propagation);
     }
     if is_recorded {
         server.propagation.end_unit();
@@ -550,6 +559,13 @@ fn remove_migrated(server: &mut ServerState, db: DbIndex, moved: &[Bytes]) -> Op
 
     pass_on_changes(&mut server.ctx());
     is_recorded.then(|| server.propagation.end_offset())
+}
+
+/// Whether the hash slot of the key `name` is migrating to another node of the cluster.
+fn is_leaving(server: &ServerState, name: &[u8]) -> bool {
+    let slot = dovetail_base::hash_slot::slot_of(name);
+    let bus = server.cluster.as_deref();
+    bus.is_some_and(|bus| bus.present_view().migrating.contains_key(&slot))
 }
 
 /// Whether this server may still change its data. In a cluster or a linearizable shard, one that is no longer the primary

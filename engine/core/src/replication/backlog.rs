@@ -6,9 +6,12 @@
 //! Cost: appending copies once. Full blocks are sent to replicas without a copy.
 //! Units: offsets are bytes since the start of the stream.
 
+use super::data_loss::Ancestors;
+use super::history::ReplicationId;
 use bytes::Bytes;
 use dovetail_resp::ReplyBuf;
 use std::collections::VecDeque;
+use std::ops::Range;
 
 /// Size of a block.
 const BLOCK_BYTES: usize = 64 << 10;
@@ -27,6 +30,10 @@ pub(crate) struct Backlog {
     open: Vec<u8>,
     /// Offset of the first byte in the backlog.
     begin: u64,
+    /// The earlier replication IDs of these bytes. A replication log can be several failovers behind.
+    earlier_ids: Ancestors,
+    /// The offset up to which the AOF describes the stream; see `aof_backlog`.
+    pub(super) described: u64,
 }
 
 impl Backlog {
@@ -35,6 +42,7 @@ impl Backlog {
     pub(crate) fn new(offset: u64) -> Self {
         Self {
             begin: offset,
+            described: offset,
             ..Self::default()
         }
     }
@@ -139,6 +147,48 @@ impl Backlog {
         end
     }
 
+    /// Appends a copy of exactly these `offsets` to `out`. The backlog must cover them.
+    pub(super) fn copy(&self, offsets: Range<u64>, out: &mut Vec<u8>) {
+        let index = |offset: u64| usize::try_from(offset - self.begin).unwrap_or(usize::MAX);
+        let (mut position, end) = (index(offsets.start), index(offsets.end));
+
+        while position < end {
+            let block = self.full.get(position / BLOCK_BYTES);
+            let block = block.map_or(self.open.as_slice(), |block| &block[..]);
+            let from = position % BLOCK_BYTES;
+            let len = (end - position).min(BLOCK_BYTES - from);
+            out.extend_from_slice(&block[from..from + len]);
+            position += len;
+        }
+    }
+
+    /// Removes the bytes from offset `end` on.
+    pub(super) fn truncate(&mut self, end: u64) {
+        if end < self.begin {
+            *self = Self::new(end);
+            return;
+        }
+
+        let len = usize::try_from(end - self.begin).unwrap_or(usize::MAX);
+        if let Some(block) = self.full.get(len / BLOCK_BYTES) {
+            self.open = block.to_vec();
+            self.full.truncate(len / BLOCK_BYTES);
+        }
+        self.open.truncate(len % BLOCK_BYTES);
+        self.described = self.described.min(end);
+    }
+
+    /// Notes that the stream has had the replication ID `id` up to offset `end`, and has another one from there on.
+    pub(super) fn end_id(&mut self, id: ReplicationId, end: u64) {
+        self.earlier_ids.limit_to(end);
+        self.earlier_ids.add(id, end);
+    }
+
+    /// Whether this stream is the same as that of the earlier replication ID `id`, up to `offset`.
+    pub(super) fn descends_from(&self, id: ReplicationId, offset: u64) -> bool {
+        self.earlier_ids.include(id, offset)
+    }
+
     /// Asserts that all full blocks have the same fixed size, on which the offset calculations rely.
     pub(super) fn check(&self) {
         assert!(
@@ -213,6 +263,21 @@ mod tests {
             reads += 1;
         }
         assert!(received == all[17..] && reads > 2, "{reads}");
+    }
+
+    #[test]
+    fn a_truncated_backlog_keeps_its_beginning_and_can_grow_again() {
+        let all = sample(3 * BLOCK_BYTES + 100);
+        for len in [0, 7, BLOCK_BYTES, BLOCK_BYTES + 7, all.len() - 1] {
+            let mut backlog = Backlog::new(1000);
+            backlog.append(&all);
+            backlog.truncate(1000 + len as u64);
+            backlog.append(&all[len..]);
+
+            let mut copy = Vec::new();
+            backlog.copy(1003..backlog.end() - 2, &mut copy);
+            assert!(copy == all[3..all.len() - 2], "{len}");
+        }
     }
 
     #[test]

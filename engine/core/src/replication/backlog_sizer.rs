@@ -22,6 +22,12 @@ const DISCONNECTED_MIN: Micros = Micros::from_secs(60);
 /// The remembered peak rate falls by 1/128 per second: by half in a minute and a half.
 const RATE_DECAY: u64 = 128;
 
+/// The smallest `auto` backlog of a server with a replication log and `memory` bytes. After a restart or a failover the
+/// log continues from the backlog, and the write rate does not tell how far it is behind.
+pub(super) fn bytes_for_log(memory: u64) -> u64 {
+    DATASET_BYTES_MIN.min(memory / MEMORY_SHARE)
+}
+
 /// Measures the stream and computes the size of the backlog.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct BacklogSizer {

@@ -282,9 +282,13 @@ fn take_offer(ctx: &mut ServerCtx<'_>, position: &[u8]) -> Outcome {
     let offset = parts.next().and_then(parse_u64);
     let (id, offset) = id.zip(offset).ok_or(CmdError::Syntax)?;
 
-    // A replication log may still offer data: it compares exact positions, and this server's AOF
-    // may be an old backup.
-    if ctx.server.replication.is_complete && !ctx.conn.is_link() {
+    // This server's AOF may be an old backup. A replication log can tell, because it compares exact positions. Without
+    // a log, a server knows its position only after a clean shutdown, and then no replica can be ahead of it.
+    let replication = &ctx.server.replication;
+    let is_exact = replication.history.previous.is_some()
+        && !replication.has_confirming_link()
+        && !replication.is_linearizable();
+    if replication.is_complete && !ctx.conn.is_link() && !is_exact {
         ctx.reply.simple(&COMPLETE[1..]);
         return Ok(());
     }

@@ -137,7 +137,20 @@ impl Ancestors {
         self.0[ANCESTORS_MAX - 1].is_none()
     }
 
-    fn include(&self, id: ReplicationId, offset: u64) -> bool {
+    /// The offset up to which the dataset has the changes of the stream `id`.
+    pub(super) fn end_of(&self, id: ReplicationId) -> Option<u64> {
+        let mut known = self.0.iter().flatten();
+        known.find(|(known, _)| *known == id).map(|(_, end)| *end)
+    }
+
+    /// Notes that no earlier stream is shared beyond `offset`.
+    pub(super) fn limit_to(&mut self, offset: u64) {
+        for (_, end) in self.0.iter_mut().flatten() {
+            *end = offset.min(*end);
+        }
+    }
+
+    pub(super) fn include(&self, id: ReplicationId, offset: u64) -> bool {
         let mut known = self.0.iter().flatten();
         known.any(|(known, end)| *known == id && offset <= *end)
     }

@@ -87,14 +87,17 @@ fn backlog_fields(view: &View<'_, '_>, out: &mut InfoFields) {
 
 /// Writes the state of the link to the replication log, if there is one.
 fn replication_log_fields(replication: &Replication, out: &mut InfoFields) {
-    let links = replication.added_links.iter();
-    for status in links.filter_map(|link| link.status()) {
+    for status in replication.link_statuses() {
+        // A second connection may be taking a snapshot.
         let rows = replication.replicas.iter();
-        let row = rows.filter(|row| row.conn.is_link()).last();
+        let rows = rows.filter(|row| row.conn.is_link() && !row.wants_snapshot_only);
+        let row = rows.last();
         out.put("replication_log_state", status.state);
         out.put("replication_log_sequence", status.sequence);
         if let Some(row) = row {
-            let behind = replication.backlog.end().saturating_sub(row.acked_offset);
+            let behind = replication
+                .end_for(row.conn)
+                .saturating_sub(row.acked_offset);
             out.put("replication_log_behind_bytes", behind);
         }
         if !status.problem.is_empty() {

@@ -203,14 +203,7 @@ impl Links {
     /// Tells the links this server's role. A replica also closes their connections, so that it does not send changes
     /// back to the log that they may have come from.
     fn report_role_to_links(&mut self, server: &mut ServerState) {
-        let role = if server.replication.is_replica() || server.replication.is_nominee() {
-            LinkRole::Replica
-        } else if server.replication.must_compare {
-            LinkRole::ReturnedPrimary
-        } else {
-            LinkRole::Primary
-        };
-
+        let role = server.replication.link_role();
         if self.role.replace(role) == Some(role) {
             return;
         }

@@ -7,6 +7,7 @@
 //! Invariant: changes are passed on to replicas before the client gets its reply, in the same order as to
 //! the AOF.
 
+mod aof_backlog;
 mod aof_mark;
 mod api;
 mod apply;
@@ -23,6 +24,7 @@ mod field_ttls;
 mod handshake;
 mod history;
 pub(crate) mod info;
+mod link_stream;
 mod links;
 mod missing_modules;
 mod overruns;
@@ -44,6 +46,7 @@ mod state;
 mod sync_refusal;
 pub(crate) mod wait;
 
+pub(crate) use aof_backlog::BacklogLoader;
 pub(crate) use aof_mark::{AofMark, ensure_aof_mark};
 pub(crate) use api::apply_config;
 pub(crate) use apply::{execute_received, has_arg};

@@ -78,7 +78,15 @@ impl Sender {
             .map(|row| (row.conn, row.sent_offset))
             .collect();
         for (id, sent_offset) in lacking {
-            self.send_to_replica(server, id, sent_offset, end);
+            let end = if id.is_link() {
+                let released = server.replication.released_to_links();
+                released.map_or(0, |boundary| boundary.offset)
+            } else {
+                end
+            };
+            if sent_offset < end {
+                self.send_to_replica(server, id, sent_offset, end);
+            }
         }
 
         update_unsent_bytes(&mut server.replication, &mut server.clients);
@@ -105,7 +113,13 @@ impl Sender {
         };
 
         let backlog = &server.replication.backlog;
-        let sent_now = backlog.read(sent_before, WINDOW_BYTES, conn.output_mut());
+        let sent_now = if end == backlog.end() {
+            backlog.read(sent_before, WINDOW_BYTES, conn.output_mut())
+        } else {
+            let until = end.min(sent_before + WINDOW_BYTES as u64);
+            backlog.copy(sent_before..until, conn.output_mut().tail());
+            until
+        };
         debug_assert!(
             sent_before < sent_now && sent_now <= end,
             "{id:?} has the changes up to {sent_before} and was sent those up to {sent_now}"
@@ -119,8 +133,10 @@ impl Sender {
     /// Appends commands that are only for replicas, such as PING, after the changes of this iteration. With `is_round`,
     /// the last one asks for acknowledgements.
     fn append_replica_only_commands(&mut self, server: &mut ServerState, is_round: bool) {
-        // The stream of a nominee must not grow: it may have to continue that of a replica.
-        if !server.replication.streams() || server.replication.is_nominee() {
+        // The stream of a nominee must not grow: it may have to continue that of a replica. After a restart, the same
+        // holds for the stream in the replication log.
+        let is_frozen = server.replication.is_nominee() || server.replication.awaits_log();
+        if !server.replication.streams() || is_frozen {
             server.replication.replica_only.clear();
             return;
         }
@@ -142,6 +158,9 @@ impl Sender {
             self.last_ping = server.now.monotonic;
             self.needs_ping = false;
             command(&mut replica_only, [b"PING"]);
+            server.replication.release_heartbeats();
+        } else if server.replication.withholds_much() && !has_final_offset {
+            server.replication.release_heartbeats();
         }
 
         // Send no GETACK during a cluster failover: the replica waits for exactly the offset that it was told.

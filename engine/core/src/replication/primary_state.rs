@@ -214,6 +214,8 @@ pub(crate) struct Primary {
     pub(super) run_id: Option<Vec<u8>>,
     /// The earlier replication IDs of the primary's data.
     pub(super) ancestors: Ancestors,
+    /// In a linearizable shard: the primary's previous replication ID, and the offset at which that has ended.
+    pub(super) fork: Option<(ReplicationId, u64)>,
     /// Why this replica keeps its data and does not follow the primary.
     pub(super) refusal: Option<SyncRefusal>,
     /// The minimum number of keys in the primary's snapshot. A smaller one is refused, so that this replica keeps
@@ -247,6 +249,7 @@ impl Primary {
             data_loss_policy: DataLossPolicy::Nothing,
             run_id: None,
             ancestors: Ancestors::default(),
+            fork: None,
             refusal: None,
             keys_min: 0,
             recovery: None,

@@ -44,10 +44,11 @@ pub(crate) fn primary_in_cluster(server: &ServerState) -> Option<(Text, u16)> {
 fn begin_restart_check(server: &mut ServerState) {
     let replication = &server.replication;
     // A confirming link leads to a replication log, which stores changes that this server may lack.
-    // The wait for it has no limit if the local data may be old or missing.
+    // Even an intact AOF may be an old one, and writes on top of it would be lost when the log answers. Only in a
+    // cluster is the wait limited: its nodes learn of a successor over the bus, and accept no REPLICAOF to end it.
     let log = if !replication.has_confirming_link() {
         LogWait::Over
-    } else if replication.must_compare {
+    } else if replication.must_compare || server.cluster.is_none() {
         LogWait::Unlimited
     } else {
         LogWait::Limited

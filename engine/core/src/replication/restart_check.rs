@@ -50,8 +50,7 @@ pub(super) enum LogWait {
     Over,
     /// An operator has promoted this follower. Only writes wait, until [`WAIT_FOR_LOG`] or a refusal.
     AfterPromotion,
-    /// The server has all its own writes from the AOF, but may have been replaced. It serves no data until
-    /// [`WAIT_FOR_LOG`].
+    /// A node of a cluster has loaded an intact AOF. It serves no data until [`WAIT_FOR_LOG`].
     Limited,
     /// The data may be old or missing. The server serves none until the log or an operator decides.
     Unlimited,

@@ -69,6 +69,7 @@ impl Snapshots {
             .replicas
             .iter()
             .filter(|row| matches!(row.stage, Stage::PsyncRequested(_) | Stage::SyncRequested))
+            .filter(|row| !row.conn.is_link() || server.replication.released_to_links().is_some())
             .map(|row| (row.conn, row.stage, row.supports_psync2))
             .collect();
         for (id, stage, supports_psync2) in asking {
@@ -84,7 +85,7 @@ impl Snapshots {
                 queue_full_resync(server, id, SyncCommand::Sync, reason);
                 continue;
             };
-            match partial_resync_offset(server, place) {
+            match partial_resync_offset(server, id, place) {
                 Ok(offset) => {
                     accept_partial_resync(server, id, offset, supports_psync2);
                     has_continued = true;
@@ -544,10 +545,11 @@ fn queue_full_resync(server: &mut ServerState, id: ConnId, command: SyncCommand,
     }
 }
 
-/// The offset from which a replica can continue, or why it needs a full resync. `place` is its
+/// The offset from which the replica `conn` can continue, or why it needs a full resync. `place` is its
 /// replication id and offset.
 fn partial_resync_offset(
     server: &ServerState,
+    conn: ConnId,
     place: Option<(ReplicationId, u64)>,
 ) -> Result<u64, String> {
     let Some((id, offset)) = place else {
@@ -555,7 +557,9 @@ fn partial_resync_offset(
     };
 
     let replication = &server.replication;
-    if !replication.history.continues(id, offset) {
+    // A link is worth the longer memory: after a full resync, the readers of its log have a gap.
+    let is_earlier = conn.is_link() && replication.backlog.descends_from(id, offset);
+    if !replication.history.continues(id, offset) && !is_earlier {
         let own_id = replication.history.id;
         return Err(format!(
             "its replication id {id} at offset {offset} does not match this server's ({own_id})"

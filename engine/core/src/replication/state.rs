@@ -10,7 +10,7 @@
 //! (`primary`, `replica`).
 
 use super::backlog::Backlog;
-use super::backlog_sizer::BacklogSizer;
+use super::backlog_sizer::{BacklogSizer, bytes_for_log};
 use super::data_loss::Ancestors;
 use super::failover::{FailoverPhase, PendingFailover, Promotion};
 use super::history::{History, ReplicationId};
@@ -133,6 +133,8 @@ pub(crate) struct Replication {
     pub(super) must_compare: bool,
     /// The replication ID in the last mark of the AOF's current file.
     pub(super) marked_id: Option<ReplicationId>,
+    /// The earliest time for the next mark in the AOF that follows no change.
+    pub(super) next_idle_mark: Micros,
     /// The replication ID with which this primary has started, if it had neither data nor a history then.
     pub(super) blank_id: Option<ReplicationId>,
     /// Whether the server's log says already that a replica has offered lost data too late.
@@ -215,6 +217,7 @@ impl Replication {
             is_complete: false,
             must_compare: false,
             marked_id: None,
+            next_idle_mark: Micros(0),
             blank_id: None,
             has_reported_conflict: false,
             replica_only: Vec::new(),
@@ -326,7 +329,9 @@ impl Replication {
 
     /// Online replicas that have not acknowledged `offset`.
     pub(crate) fn lagging(&self, offset: u64) -> impl Iterator<Item = &Replica> {
-        let is_behind = move |row: &&Replica| row.is_follower() && row.acked_offset < offset;
+        let is_behind = move |row: &&Replica| {
+            row.is_follower() && row.acked_offset < offset.min(self.end_for(row.conn))
+        };
         self.replicas.iter().filter(is_behind)
     }
 
@@ -506,18 +511,14 @@ impl Replication {
         })
     }
 
-    /// The offset and database at the end of the stream, if the replica `conn` has been sent all of it. Otherwise
+    /// The offset and database at the end of what the link `conn` may get, if it has been sent all of that. Otherwise
     /// `None`, because its output may stop in the middle of a change.
     #[must_use]
     pub(super) fn boundary_for(&self, conn: ConnId) -> Option<Boundary> {
-        let offset = self.backlog.end();
-        let db = self.db;
+        let end = self.released_to_links()?;
         let has_all =
-            |row: &Replica| row.conn == conn && row.is_follower() && row.sent_offset == offset;
-        self.replicas
-            .iter()
-            .any(has_all)
-            .then_some(Boundary { offset, db })
+            |row: &Replica| row.conn == conn && row.is_follower() && row.sent_offset == end.offset;
+        self.replicas.iter().any(has_all).then_some(end)
     }
 
     /// Converts an offset of the propagated changes to one of the replication stream. 0 if the stream began
@@ -541,7 +542,10 @@ impl Replication {
         );
         self.history = History::new(position.id);
         self.ancestors = position.ancestors;
-        self.backlog = Backlog::new(position.offset);
+        // Keep a backlog that was rebuilt from the AOF.
+        if self.backlog.end() != position.offset {
+            self.backlog = Backlog::new(position.offset);
+        }
         self.last_change = Some(position.offset);
         self.db = position.db;
         self.is_streaming = true;
@@ -566,6 +570,15 @@ impl Replication {
         let end = self.backlog.end();
         if id != self.history.id {
             self.ancestors.add(self.history.id, end);
+
+            // A replica that is behind still gets a part of the old stream from its new primary.
+            let fork = self
+                .primary
+                .as_mut()
+                .and_then(|primary| primary.fork.take());
+            let fork = fork.filter(|(forked, _)| *forked == self.history.id);
+            let shared = fork.map_or(end, |(_, offset)| offset);
+            self.backlog.end_id(self.history.id, shared);
         }
         self.history.change_id(id, end);
     }
@@ -626,7 +639,14 @@ impl Replication {
             most => most,
         };
         let wanted = config.replication.repl_backlog_size.0;
-        wanted.unwrap_or_else(|| self.backlog_sizer.backlog_bytes(self.backlog.end(), memory))
+        wanted.unwrap_or_else(|| {
+            let bytes = self.backlog_sizer.backlog_bytes(self.backlog.end(), memory);
+            if self.has_confirming_link() {
+                bytes.max(bytes_for_log(memory))
+            } else {
+                bytes
+            }
+        })
     }
 
     /// Trims the backlog to its configured size, but keeps everything that a connected replica still needs.

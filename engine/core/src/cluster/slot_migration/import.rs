@@ -14,7 +14,7 @@ use super::state::{Dialect, Stage};
 use super::table::SlotEvent;
 use crate::client::{Conn, SessionFlags};
 use crate::cluster::slot_cleanup::empty_slot_now;
-use crate::ctx::ServerCtx;
+use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::{
     Dispatcher, ReplayError, Source, check_maxmemory, find_command, replay_change,
 };
@@ -472,7 +472,15 @@ fn execute_one(
     if check_maxmemory(&mut dispatcher.ctx, dispatcher.eviction, command, args).is_err() {
         return Err("this node has no memory for them (see maxmemory)".to_owned());
     }
-    replay_change(dispatcher, Source::Import, command, args).map_err(|error| match error {
+
+    let ctx = &mut dispatcher.ctx;
+    let db = ctx.session().db();
+    ctx.server.replication.begin_migrated(ctx.propagation, db);
+    let done = replay_change(dispatcher, Source::Import, command, args);
+    let ctx = &mut dispatcher.ctx;
+    ctx.server.replication.end_migrated(ctx.propagation);
+
+    done.map_err(|error| match error {
         ReplayError::Refused(error) => format!("{} is refused here: {error}", command_name()),
         ReplayError::Failed(error) | ReplayError::Unreadable(error) => {
             format!(

@@ -244,6 +244,7 @@ fn replay_some(
             continue;
         };
 
+        loading.backlog.add_command(&args);
         let command_name = args.get(0);
         if command_name.eq_ignore_ascii_case(b"multi") {
             part.queue = Some(Vec::new());
@@ -263,6 +264,9 @@ fn replay_some(
         {
             if let Some(text) = args.try_get(1) {
                 loading.marker = Marker::read(text, loading.marker.take());
+                if let Some(mark) = &mut loading.mark {
+                    mark.add_marker();
+                }
             }
             continue;
         }
@@ -285,7 +289,9 @@ fn replay_some(
 
 /// Notes what an annotation says: a replication position, or that clients have emptied the dataset.
 fn read_annotation(loading: &mut Loading, text: &[u8]) {
+    loading.backlog.add_annotation(text);
     if let Some(mark) = AofMark::read(text, loading.commands, loading.mark.as_ref()) {
+        loading.backlog.add_mark(&mark);
         loading.mark = Some(mark);
     }
     if text == EMPTIED.as_bytes() {

@@ -47,11 +47,21 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
         .persistence
         .take_aof_position(&loading.parts, &server.config);
     let databases = server.config.limits.databases;
-    let position_in_aof = if loading.failed == 0 {
-        position_in_aof.or_else(|| loading.mark?.end_of_aof(loading.commands, databases))
-    } else {
+    let marked = loading
+        .mark
+        .and_then(|mark| mark.end_of_aof(loading.commands, databases));
+    let position_in_aof = if loading.failed > 0 {
         None
+    } else if server.replication.is_linearizable() {
+        // The replication log ends at a marker, like the AOF. Only heartbeats have followed it.
+        marked.or(position_in_aof)
+    } else {
+        position_in_aof.or(marked)
     };
+    if let Some(position) = position_in_aof {
+        let replication = &mut server.replication;
+        loading.backlog.finish(replication, position.offset);
+    }
     if let (None, Some(mark)) = (position_in_aof, &loading.mark) {
         server.replication.descend_from(mark);
     }

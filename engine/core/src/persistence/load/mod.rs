@@ -19,7 +19,8 @@ use super::state::{LoadProgress, snapshot_file};
 use crate::client::Conn;
 use crate::cluster::SlotStates;
 use crate::replication::{
-    Ancestors, AofMark, Primary, PrimaryConn, Replication, ReplicationId, StreamPosition,
+    Ancestors, AofMark, BacklogLoader, Primary, PrimaryConn, Replication, ReplicationId,
+    StreamPosition,
 };
 use crate::server_state::ServerState;
 use crate::tiering::{ReadAhead, is_store_refusing};
@@ -92,6 +93,7 @@ struct Loading {
     marker: Option<Marker>,
     /// The last replication position that was read from the AOF.
     mark: Option<AofMark>,
+    backlog: BacklogLoader,
     slot_states: SlotStates,
     reason: LoadReason,
     /// Loading waits for more bytes from the primary.
@@ -437,6 +439,7 @@ fn new_loading(
     Box::new(Loading {
         parts,
         begun: now.monotonic,
+        backlog: BacklogLoader::new(&server.replication, &server.config),
         notify,
         reason,
         ..Loading::default()

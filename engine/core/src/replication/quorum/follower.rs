@@ -4,7 +4,6 @@ use super::{Stage, acknowledges_from_disk, file};
 use crate::NEVER;
 use crate::ctx::ServerCtx;
 use crate::outbound::send_bytes;
-use crate::replication::backlog::Backlog;
 use crate::replication::data_loss::DataLossPolicy;
 use crate::replication::disconnect::{PrimaryLost, disconnect_replicas};
 use crate::replication::failover::{Promotion, end_promotion, on_promotion_refused};
@@ -156,6 +155,7 @@ fn answer_report(
                 quorum.lease.millis = other.lease_ms;
             }
             let is_safe = other.data.is_some();
+            primary.fork = former;
             rewind(server, former);
             Ok(if is_safe {
                 SyncPermission::Granted
@@ -192,7 +192,7 @@ fn rewind(server: &mut ServerState, former: Option<(ReplicationId, u64)>) {
         && marked.changes == server.keyspace.change_count()
     {
         disconnect_replicas(replication, &mut server.clients);
-        replication.backlog = Backlog::new(end);
+        replication.backlog.truncate(end);
         replication.last_change = replication.last_change.min(Some(end));
         replication.final_offset = None;
     }

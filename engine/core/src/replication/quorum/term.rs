@@ -11,12 +11,13 @@ use crate::replication::replicas::{self, Replica};
 use crate::replication::state::Replication;
 use crate::server_state::ServerState;
 use crate::{AT_ONCE, NEVER};
-use dovetail_base::Micros;
+use dovetail_base::{DbIndex, Micros};
 use dovetail_command::Propagation;
 use dovetail_config::Config;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_quorum::{Epoch, ServerId};
 use dovetail_seam::log_event;
+use dovetail_seam::replication::Boundary;
 use std::collections::VecDeque;
 
 /// An idle primary begins a round this often, so that it notices when it has lost the majority.
@@ -35,6 +36,8 @@ struct Round {
     end: u64,
     /// The offset after the last record before it.
     records_end: u64,
+    /// The database that is selected there.
+    db: DbIndex,
     /// When the iteration began, and when the request was written, by the clock that is read in between.
     began: Micros,
     began_ns: u64,
@@ -195,6 +198,26 @@ impl Replication {
         term.map_or(0, Term::confirmed_end)
     }
 
+    /// Where the last confirmed marker of this epoch ends in the replication stream. Every later primary has the stream
+    /// up to there.
+    pub(in crate::replication) fn confirmed_marker(&self) -> Option<Boundary> {
+        let round = self.term().filter(|term| !term.is_founding)?.confirmed?;
+        Some(Boundary {
+            offset: self.stream_offset(round.records_end),
+            db: round.db,
+        })
+    }
+
+    /// Where the last marker of this epoch ends in the replication stream.
+    pub(in crate::replication) fn marker_end(&self) -> Option<u64> {
+        Some(self.stream_offset(self.term()?.marker_end))
+    }
+
+    /// Whether this server leads an epoch, and a majority acknowledges its rounds in time.
+    pub(in crate::replication) fn has_majority(&self) -> bool {
+        self.confirmed_offset() > 0 && self.term().is_some_and(|term| !term.has_lost_majority())
+    }
+
     /// Makes the next marker one with all fields, for a replica that begins to follow.
     pub(in crate::replication) fn repeat_marker(&mut self) {
         if let Some(term) = self.term_mut() {
@@ -296,6 +319,7 @@ pub(crate) fn begin_round(server: &mut ServerState) {
     let round = Round {
         end: server.propagation.start_offset(),
         records_end: server.propagation.last_record_end(),
+        db: server.replication.db,
         began: server.now.monotonic,
         began_ns: (server.clock_ns)(),
         sent: server.now.monotonic,

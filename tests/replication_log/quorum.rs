@@ -1,0 +1,188 @@
+//! The log of a linearizable shard has only confirmed writes, and goes on with each new primary.
+
+use anyhow::{Result, ensure};
+use dovetail_tests::deadline::patiently;
+use dovetail_tests::durable::field;
+use dovetail_tests::nats::Cluster;
+use dovetail_tests::process::free_port;
+use dovetail_tests::{Client, Launch, until};
+
+use crate::feed::{commands, feed, read};
+use crate::group::{
+    Network, await_log, await_problem, await_state, await_stored, follower, launch, program,
+};
+use crate::log::{Log, Place, each_log};
+use crate::shard::{COPIES, Shard};
+
+each_log! {
+    on_kafka:
+        a_primary_that_is_cut_off_publishes_no_write_and_loses_the_log,
+        the_log_goes_on_after_the_whole_shard_has_restarted,
+        a_shard_does_not_overwrite_the_log_of_another;
+}
+
+fn start(log: &impl Place) -> Result<Shard> {
+    let launch = launch(log)?;
+    let shard = Shard::start([(); COPIES].map(|()| launch.clone()))?;
+    patiently(|| await_stored(shard.primary()))?;
+    Ok(shard)
+}
+
+/// Cuts the primary off from its replicas, and lets it execute a write that no majority gets.
+fn write_in_vain(shard: &Shard) -> Result<()> {
+    shard.set_cut_off(shard.leader, true);
+    let mut client = shard.primary().client()?;
+    // The write must run before the first round is overdue, and so be in the same packet.
+    client.send_raw(b"CONFIG SET repl-ack-timeout-ms 200\r\nSET order paid\r\n")?;
+    let reply = client.read_many(2)?.remove(1);
+    ensure!(reply.text().starts_with("UNCERTAIN"), "{reply}");
+    Ok(())
+}
+
+fn a_primary_that_is_cut_off_publishes_no_write_and_loses_the_log(log: Log) -> Result<()> {
+    let mut shard = start(&log)?;
+    let (running, copy) = (feed(&log, &[])?, follower(&log)?.start()?);
+    shard.write("SET order open")?;
+    read(&running, "order")?;
+
+    write_in_vain(&shard)?;
+    await_problem(shard.primary(), "No majority")?;
+    await_log(shard.primary(), "Alert (replication-log)")?;
+
+    // The former primary still runs, and reaches the broker.
+    shard.elect(1, 2)?;
+    shard.write("SET later 1")?;
+    let found = commands(&running, "later")?;
+    ensure!(!found.contains(&"SET order paid".to_owned()), "{found:?}");
+    ensure!(!running.log().contains("quorum:"), "{}", running.log());
+    shard.await_same_data(&copy)
+}
+
+#[test]
+fn a_snapshot_with_an_unconfirmed_write_is_not_announced() -> Result<()> {
+    let log = Cluster::start(1)?;
+    let mut shard = start(&log)?;
+    shard.write("SET order open")?;
+    await_stored(shard.primary())?;
+    write_in_vain(&shard)?;
+
+    let stored = || {
+        log.client()?
+            .command("$JS.API.STREAM.INFO.OBJ_dovetail-snapshots", "")
+    };
+    // A snapshot of this size is one chunk and its description.
+    ensure!(stored()?.contains(r#""messages":2,"#), "{}", stored()?);
+    log.client()?.request("dovetail.publisher", "snapshot")?;
+    until("a second snapshot", || {
+        Ok(stored()?.contains(r#""messages":4,"#).then_some(()))
+    })?;
+    // The publisher looks at its snapshot every second, and acknowledges then too.
+    let mut client = shard.primary().client()?;
+    let acknowledgements = |client: &mut Client| {
+        let stats = field(client, "cmdstat_replconf")?;
+        let calls = stats.split(['=', ',']).nth(1).unwrap_or_default();
+        anyhow::Ok(calls.parse::<u64>()?)
+    };
+    let before = acknowledgements(&mut client)?;
+    until("two acknowledgements", || {
+        Ok((acknowledgements(&mut client)? >= before + 2).then_some(()))
+    })?;
+
+    shard.elect(1, 2)?;
+    shard.write("SET later 1")?;
+    patiently(|| await_stored(shard.primary()))?;
+
+    let reader = feed(&log, &["--snapshot", "dump.rdb"])?;
+    read(&reader, "later")?;
+    let mut copy = Launch::new(&program()?).spawn_in(reader.into_dir(), free_port()?)?;
+    copy.wait_ready()?;
+    ensure!(copy.client()?.say("GET order")?.text() != "paid");
+    Ok(())
+}
+
+fn the_log_goes_on_after_the_whole_shard_has_restarted(log: Log) -> Result<()> {
+    let mut shard = start(&log)?;
+    let running = feed(&log, &[])?;
+
+    for (signal, leader) in [("TERM", 1), ("KILL", 2)] {
+        shard.write(&format!("SET before {signal}"))?;
+        shard.await_copies()?;
+        shard.restart_all(signal, leader)?;
+        shard.await_votes()?;
+        shard.write(&format!("SET {signal} 1"))?;
+        let found = commands(&running, signal)?;
+        ensure!(found.contains(&format!("SET before {signal}")), "{found:?}");
+    }
+    Ok(())
+}
+
+fn a_shard_does_not_overwrite_the_log_of_another(log: Log) -> Result<()> {
+    let alone = launch(&log)?.without("replication-log");
+    let mut other = Shard::start([(); COPIES].map(|()| alone.clone()))?;
+    let shard = start(&log)?;
+    let copy = follower(&log)?.start()?;
+    shard.write("SET from first")?;
+    shard.await_same_data(&copy)?;
+    drop(shard);
+
+    other.add_option("replication-log", &log.addresses());
+    other.restart_all("KILL", 0)?;
+    await_problem(other.primary(), "The log has changes that this shard lacks")?;
+    copy.client()?.expect("GET from", "$5\r\nfirst\r\n")
+}
+
+#[test]
+fn a_former_primary_that_reaches_the_log_again_is_refused() -> Result<()> {
+    let log = Cluster::start(1)?;
+    let (mut shard, networks) = start_behind_networks(&log)?;
+    let running = feed(&log, &[])?;
+
+    // These writes are confirmed, so the successor publishes them. The old messages arrive afterwards.
+    networks[0].set_silent(true);
+    for number in 0..5 {
+        shard.write(&format!("SET confirmed {number}"))?;
+    }
+    shard.set_cut_off(0, true);
+    shard.elect(1, 2)?;
+    read(&running, "elected")?;
+    networks[0].set_silent(false);
+    await_state(shard.server(0), "refused")?;
+    await_problem(shard.server(0), "The primary of epoch")?;
+
+    shard.write("SET last 1")?;
+    let mut found = commands(&running, "last")?;
+    found.retain(|command| command.starts_with("SET confirmed"));
+    ensure!(found.len() == 5, "{found:?}");
+    Ok(())
+}
+
+#[test]
+fn commands_that_change_no_data_do_not_pile_up_before_the_log() -> Result<()> {
+    let log = Log::on_jetstream()?;
+    let launch = launch(&log)?.without("repl-ping-replica-period");
+    let launch = launch.option("repl-ping-replica-period", "3600");
+    let shard = Shard::start([(); COPIES].map(|()| launch.clone()))?;
+    let sequence = await_stored(shard.primary())?;
+
+    // Like the requests that confirm reads, these messages change no data and get no marker.
+    let mut client = shard.primary().client()?;
+    client.call(&["PUBLISH", "channel", &"m".repeat(100_000)])?;
+    let running = feed(&log, &[])?;
+    await_log(&running, r#""command":"PUBLISH""#)?;
+    ensure!(await_stored(shard.primary())? > sequence);
+    Ok(())
+}
+
+/// Starts a shard in which each server has a network of its own to the log.
+pub(crate) fn start_behind_networks(log: &Cluster) -> Result<(Shard, [Network; COPIES])> {
+    let networks = [Network::to(log)?, Network::to(log)?, Network::to(log)?];
+    let direct = launch(log)?.without("replication-log");
+    let behind = |network: &Network| {
+        let addresses = network.addresses();
+        direct.clone().option("replication-log", &addresses)
+    };
+
+    let shard = Shard::start(networks.each_ref().map(behind))?;
+    await_stored(shard.primary())?;
+    Ok((shard, networks))
+}

@@ -1,0 +1,166 @@
+//! Three servers under `replication-mode quorum`, whose primary the test nominates.
+
+use anyhow::{Context as _, Result, ensure};
+use dovetail_tests::durable::await_field;
+use dovetail_tests::process::tail;
+use dovetail_tests::proxy::Proxy;
+use dovetail_tests::replicas::{await_replication, replicate_from};
+use dovetail_tests::{Launch, Server, until};
+
+use crate::group::{restart, set_silent};
+
+pub(crate) const COPIES: usize = 3;
+
+struct Member {
+    launch: Launch,
+    server: Server,
+    /// The replicas reach this server through it. Clients and the log do not.
+    door: Proxy,
+}
+
+pub(crate) struct Shard {
+    members: Vec<Member>,
+    /// The index of the server that was nominated last.
+    pub(crate) leader: usize,
+}
+
+impl Shard {
+    /// Starts a server with each of `launches`. The first one is the primary.
+    pub(crate) fn start(launches: [Launch; COPIES]) -> Result<Self> {
+        let mut shard = Self {
+            members: Vec::new(),
+            leader: 0,
+        };
+        for (index, launch) in launches.into_iter().enumerate() {
+            let launch = launch
+                .option("replication-mode", "quorum")
+                .option("repl-ack-timeout-ms", "60000")
+                .option("appendonly", "yes")
+                .option("appendfsync", "always");
+            let server = shard.in_role(index, &launch).start()?;
+            let door = Proxy::to(server.port())?;
+            shard.members.push(Member {
+                launch,
+                server,
+                door,
+            });
+        }
+
+        shard.await_votes()?;
+        shard.write("SET founded 1")?;
+        Ok(shard)
+    }
+
+    fn in_role(&self, index: usize, launch: &Launch) -> Launch {
+        if index == self.leader {
+            return launch.clone();
+        }
+        let port = self.members[self.leader].door.port();
+        launch
+            .clone()
+            .option("replicaof", &format!("127.0.0.1 {port}"))
+    }
+
+    pub(crate) fn server(&self, index: usize) -> &Server {
+        &self.members[index].server
+    }
+
+    pub(crate) fn primary(&self) -> &Server {
+        self.server(self.leader)
+    }
+
+    /// The indexes of the two other servers.
+    pub(crate) const fn replicas(&self) -> [usize; 2] {
+        [(self.leader + 1) % COPIES, (self.leader + 2) % COPIES]
+    }
+
+    /// Whether the server `index` and its replicas get nothing from each other.
+    pub(crate) fn set_cut_off(&self, index: usize, is_cut_off: bool) {
+        set_silent(&self.members[index].door, is_cut_off);
+    }
+
+    /// Makes `index` the primary, and `voter` its replica. Returns when they have acknowledged a write.
+    pub(crate) fn elect(&mut self, index: usize, voter: usize) -> Result<()> {
+        self.leader = index;
+        let mut client = self.primary().client()?;
+        client.expect("REPLICAOF NO ONE", "+OK\r\n")?;
+        self.join(voter)?;
+        self.write("SET elected 1")
+    }
+
+    /// Points the server `index` at the primary.
+    pub(crate) fn join(&self, index: usize) -> Result<()> {
+        replicate_from(self.server(index), self.members[self.leader].door.port())
+    }
+
+    /// Gives all servers this directive for their next start.
+    pub(crate) fn add_option(&mut self, name: &str, value: &str) {
+        for member in &mut self.members {
+            member.launch = member.launch.clone().option(name, value);
+        }
+    }
+
+    /// Kills the server `index`, unless it has ended, and starts it with its files and in its present role.
+    pub(crate) fn restart(&mut self, index: usize) -> Result<()> {
+        let launch = self.in_role(index, &self.members[index].launch);
+        let mut member = self.members.remove(index);
+        member.server = restart(&launch, member.server)?;
+        self.members.insert(index, member);
+        Ok(())
+    }
+
+    /// Ends all servers with `signal`, and starts them again with `leader` as the primary.
+    pub(crate) fn restart_all(&mut self, signal: &str, leader: usize) -> Result<()> {
+        let [first, second] = self.replicas();
+        for index in [self.leader, first, second] {
+            let server = &mut self.members[index].server;
+            server.signal(signal)?;
+            until("the end of a server", || server.poll_exit())?;
+        }
+
+        self.leader = leader;
+        (0..COPIES).try_for_each(|index| self.restart(index))
+    }
+
+    /// Repeats a `SET` until the primary acknowledges it.
+    pub(crate) fn write(&self, request: &str) -> Result<()> {
+        let written = until(request, || {
+            let reply = self.primary().client()?.say(request)?;
+            Ok((!reply.is_error()).then_some(()))
+        });
+        written.with_context(|| tail(&self.primary().log()))
+    }
+
+    /// Waits until each server has a vote, and would keep it in a restart.
+    pub(crate) fn await_votes(&self) -> Result<()> {
+        for index in self.replicas() {
+            await_replication(self.server(index))?;
+        }
+        for member in &self.members {
+            for name in ["quorum_has_vote", "quorum_durable"] {
+                let reached = await_field(&mut member.server.client()?, name, "1");
+                reached.with_context(|| tail(&member.server.log()))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until both replicas have all writes so far on their disks.
+    pub(crate) fn await_copies(&self) -> Result<()> {
+        let mut client = self.primary().client()?;
+        client.expect("SET copied 1", "+OK\r\n")?;
+        let reply = client.say("WAITAOF 1 2 0")?;
+        ensure!(!reply.is_error(), "{reply}");
+        Ok(())
+    }
+
+    /// Waits until a `follower` of the log has the data of the primary. Their offsets differ by the last heartbeats.
+    pub(crate) fn await_same_data(&self, follower: &Server) -> Result<()> {
+        let digest = |server: &Server| anyhow::Ok(server.client()?.say("DEBUG DIGEST")?.text());
+        let wanted = digest(self.primary())?;
+        let reached = until("the data of the primary", || {
+            Ok((digest(follower)? == wanted).then_some(()))
+        });
+        reached.with_context(|| tail(&follower.log()))
+    }
+}
