@@ -102,6 +102,11 @@ impl Network {
             set_silent(proxy, silent);
         }
     }
+
+    /// Closes all connections. What has not arrived yet is lost.
+    pub(crate) fn cut(&self) {
+        self.0.iter().for_each(Proxy::cut);
+    }
 }
 
 /// Whether nothing passes `proxy` in either direction.

@@ -62,22 +62,28 @@ fn a_primary_that_is_cut_off_publishes_no_write_and_loses_the_log(log: Log) -> R
 fn a_snapshot_with_an_unconfirmed_write_is_not_announced() -> Result<()> {
     let log = Cluster::start(1)?;
     let mut shard = start(&log)?;
-    shard.write("SET order open")?;
-    await_stored(shard.primary())?;
-    write_in_vain(&shard)?;
+    let mut client = shard.primary().client()?;
+    shard.set_cut_off(shard.leader, true);
+    let mut writer = shard.primary().client()?;
+    writer.send(&["INCR", "unconfirmed"])?;
+    until("the write", || {
+        Ok((!field(&mut client, "cmdstat_incr")?.is_empty()).then_some(()))
+    })?;
 
-    let stored = || {
-        log.client()?
-            .command("$JS.API.STREAM.INFO.OBJ_dovetail-snapshots", "")
+    // Each snapshot has one subject for its chunks, and then one for its description.
+    let subjects = || {
+        let request = "$JS.API.STREAM.INFO.OBJ_dovetail-snapshots";
+        let info = log.client()?.command(request, "")?;
+        let count = info.split(r#""num_subjects":"#).nth(1).unwrap_or_default();
+        anyhow::Ok(count.split(',').next().unwrap_or_default().parse::<u64>()?)
     };
-    // A snapshot of this size is one chunk and its description.
-    ensure!(stored()?.contains(r#""messages":2,"#), "{}", stored()?);
+    let before = subjects()?;
     log.client()?.request("dovetail.publisher", "snapshot")?;
     until("a second snapshot", || {
-        Ok(stored()?.contains(r#""messages":4,"#).then_some(()))
+        Ok((subjects()? >= before + 2).then_some(()))
     })?;
+
     // The publisher looks at its snapshot every second, and acknowledges then too.
-    let mut client = shard.primary().client()?;
     let acknowledgements = |client: &mut Client| {
         let stats = field(client, "cmdstat_replconf")?;
         let calls = stats.split(['=', ',']).nth(1).unwrap_or_default();
@@ -96,8 +102,7 @@ fn a_snapshot_with_an_unconfirmed_write_is_not_announced() -> Result<()> {
     read(&reader, "later")?;
     let mut copy = Launch::new(&program()?).spawn_in(reader.into_dir(), free_port()?)?;
     copy.wait_ready()?;
-    ensure!(copy.client()?.say("GET order")?.text() != "paid");
-    Ok(())
+    copy.client()?.expect("EXISTS unconfirmed", ":0\r\n")
 }
 
 fn the_log_goes_on_after_the_whole_shard_has_restarted(log: Log) -> Result<()> {

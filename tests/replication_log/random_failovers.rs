@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use dovetail_base::rng::Rng;
 use dovetail_tests::durable::seed;
 use dovetail_tests::nats::Cluster;
+use dovetail_tests::process::tail;
 use dovetail_tests::{Server, Value};
 
 use crate::feed::{command_of, feed, read};
@@ -103,6 +104,8 @@ fn fail(
         network.set_silent(false);
     }
     shard.await_votes()?;
+    // A full resync is followed by an AOF rewrite. Changes from before its end cannot be published after a crash.
+    shard.await_copies()?;
     Ok(confirmed)
 }
 
@@ -156,7 +159,7 @@ fn the_log_has_exactly_the_writes_of_the_shard_after_random_failures() -> Result
             shard.await_same_data(&copy)?;
             ensure_complete(&copy, &confirmed)?;
 
-            let lines = read(&running, &last)?;
+            let lines = read(&running, &last).with_context(|| tail(&shard.primary().log()))?;
             ensure_same_lists(&lines, shard.primary())?;
             let (position, _) = lines.last().context("the feed has no line")?;
             feed(&log, &["--after", position])

@@ -121,14 +121,15 @@ async fn objection(
 /// Asks whether another primary writes to the log, and returns its replication ID. A primary that `epoch` has replaced
 /// does not count.
 async fn rival(log: &impl Broker, epoch: Option<Epoch>) -> Result<Option<String>> {
-    let Some(answer) = log.other_primary().await? else {
-        return Ok(None);
-    };
+    let answer = log.other_primary().await?;
+    Ok(answer.and_then(|answer| rival_in(&answer, epoch).map(str::to_owned)))
+}
 
-    let (id, theirs) = answer.split_once(' ').unwrap_or((&answer, ""));
+fn rival_in(answer: &str, epoch: Option<Epoch>) -> Option<&str> {
+    let (id, theirs) = answer.split_once(' ').unwrap_or((answer, ""));
     let epochs = epoch.zip(Epoch::parse(theirs));
     let is_replaced = epochs.is_some_and(|(own, theirs)| own.supersedes(theirs));
-    Ok((!is_replaced).then(|| id.to_owned()))
+    (!is_replaced).then_some(id)
 }
 
 /// The end of the log. Fails if its changes no longer end at `position`.
@@ -204,4 +205,21 @@ async fn replace_writer<B: Broker>(
         Err(error) => return Ok(Attempt::Retry(error)),
     };
     Ok(find_end(log).await.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_earlier_epoch_of_the_same_shard_is_no_rival() {
+        let own = Epoch::parse("f:3@b");
+        for replaced in ["id f:2@c", "id f:3@a", " f:2@a"] {
+            assert_eq!(rival_in(replaced, own), None, "{replaced}");
+        }
+        for answer in ["id f:4@a", "id f:3@c", "id e:1@a", "id"] {
+            assert_eq!(rival_in(answer, own), Some("id"), "{answer}");
+        }
+        assert_eq!(rival_in("id f:1@a", None), Some("id"));
+    }
 }

@@ -44,7 +44,7 @@ const USAGE: &str = "\
 dovetail-server [FILE] [--DIRECTIVE VALUE...]... [-]
        dovetail-server FILE --sentinel
        dovetail-server --check-ready | --check-alive [FILE] [--DIRECTIVE VALUE...]...
-       dovetail-server --feed ADDRESS [--name NAME] [--after POSITION | --snapshot FILE] [--migrations]
+       dovetail-server --feed ADDRESS [--name NAME] [--after POSITION | --snapshot FILE]
        dovetail-server --version | --help";
 
 const MORE: &str = "\
