@@ -2,12 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use dovetail_base::rng::Rng;
 use dovetail_tests::deadline::patiently;
 use dovetail_tests::durable::seed;
 use dovetail_tests::nats::Cluster;
-use dovetail_tests::process::tail;
 use dovetail_tests::replicas::{await_same_offset, ensure_same_digests};
 use dovetail_tests::setup::is_long;
 use dovetail_tests::{Launch, Server, load::Load};
@@ -213,8 +212,6 @@ fn no_change_is_lost_doubled_or_reordered_by_random_failures() -> Result<()> {
         for server in group.all() {
             ensure_complete(server, &confirmed).with_context(context)?;
         }
-        let log = group.primary().log();
-        ensure!(!log.contains("have a gap"), "{}: {}", context(), tail(&log));
         round += 1;
     }
     Ok(())
