@@ -184,15 +184,24 @@ fn launch_of(index: usize, log: &Cluster, network: &Network) -> Result<Launch> {
     Ok(launch.option("replication-log", &network.addresses()))
 }
 
+/// How long failures go on, after each kind has happened once.
+pub(crate) fn span() -> Result<Duration> {
+    let minutes = std::env::var("DOVETAIL_MINUTES").ok();
+    let minutes = minutes.map_or(Ok(MINUTES_LONG), |text| text.parse())?;
+    Ok(Duration::from_secs(if is_long() {
+        60 * minutes
+    } else {
+        0
+    }))
+}
+
 /// The data also have counters and other lists, which differ if a change is lost or doubled.
 #[test]
 fn no_change_is_lost_doubled_or_reordered_by_random_failures() -> Result<()> {
     let mut group = Group::start()?;
     let begun = Instant::now();
     let seed = seed()?;
-    let minutes = std::env::var("DOVETAIL_MINUTES").ok();
-    let minutes = minutes.map_or(Ok(MINUTES_LONG), |text| text.parse())?;
-    let span = Duration::from_secs(if is_long() { 60 * minutes } else { 0 });
+    let span = span()?;
     let mut rng = Rng::new(seed);
     let mut round = 0;
     while round < FAILURES || begun.elapsed() < span {
