@@ -151,7 +151,7 @@ impl Round<'_> {
             (_, Topology::Sentinel) => {
                 (topology.servers().end, format!("SENTINEL FAILOVER {NAME}"))
             }
-            (_, Topology::Members) => (host, "FAILOVER TIMEOUT 1000".to_owned()),
+            (_, Topology::Members) => (host, format!("SENTINEL FAILOVER {NAME}")),
             (_, Topology::Cluster) => {
                 let option = ["", " FORCE", " TAKEOVER"][self.random.random_range(0..3)];
                 (

@@ -31,7 +31,8 @@ impl Connection {
         for command in commands.split(", ") {
             self.0.write(&request(&Vec::from_iter(command.split(' '))));
         }
-        cluster.run_for(MOMENT);
+        // The clock jumps to the next timer, so a single step would end before the server has replied.
+        cluster.run_until(MOMENT, Micros::from_millis(1), &mut |_| false);
         self.received()
     }
 
@@ -104,6 +105,7 @@ fn a_cut_off_primary_disconnects_only_the_clients_that_it_refuses() {
         ["SET k v", "PUBLISH news 1", "MULTI", "INFO"]
             .map(|commands| Connection::open(cluster, primary, commands));
     let mut hellos = Connection::open(cluster, primary, "SUBSCRIBE __sentinel__:hello");
+    let mut switches = Connection::open(cluster, primary, "SUBSCRIBE +switch-master");
     cluster.partition(&[primary], &replicas, Traffic::Held);
     cluster.run_for(DETECTION);
 
@@ -116,6 +118,7 @@ fn a_cut_off_primary_disconnects_only_the_clients_that_it_refuses() {
     assert_eq!(operator.say(cluster, chores), "+OK\r\n+OK\r\n:1\r\n");
     cluster.run_for(DETECTION);
     assert!(hellos.received().ends_with("hi\r\n"));
+    assert_eq!(switches.received(), "");
     assert_eq!(operator.say(cluster, "PING"), "+PONG\r\n");
 }
 
@@ -126,7 +129,6 @@ fn a_demoted_primary_disconnects_the_clients_that_took_it_for_the_primary() {
     let [mut writer, mut publisher, mut subscriber, mut operator] =
         ["SET k v", "PUBLISH news 1", "SUBSCRIBE news", "INFO"]
             .map(|commands| Connection::open(cluster, old, commands));
-    subscriber.received();
     nominate(cluster, new, &[other, old]);
     await_reply(cluster, new, "SET k w", "+OK");
 

@@ -1,12 +1,13 @@
 //! Histories of concurrent clients under random faults, which `dovetail-history` must find linearizable.
 //!
 //! Shape: a seed chooses the `Options` of the servers, and then the faults of a `Run`. A `Setting` says who nominates the
-//! primaries: an adversary, Sentinel or the cluster bus. `liveness` also demands that a healthy majority serves.
+//! primaries: an adversary, the members, Sentinel or the cluster bus. `liveness` also demands that a healthy majority serves.
 
 mod adversary;
 mod availability;
 mod client;
 mod cluster;
+mod election;
 mod expiry;
 mod faults;
 mod liveness;
@@ -55,6 +56,11 @@ fn is_refused(seeds: u64, judge: Judge, change: impl Fn(&mut Options)) -> bool {
 #[test]
 fn histories_are_linearizable_whichever_server_is_nominated() {
     hold(12, 350, adversary::judge);
+}
+
+#[test]
+fn histories_are_linearizable_when_the_members_elect() {
+    hold(6, 350, election::judge);
 }
 
 #[test]
