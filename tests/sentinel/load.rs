@@ -4,6 +4,7 @@ use crate::group::{Group, Member, primary_by};
 use anyhow::{Result, anyhow, ensure};
 use dovetail_tests::value::request;
 use dovetail_tests::{Address, Client, Value, until};
+use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
@@ -29,15 +30,18 @@ enum Target {
 
 impl Target {
     fn connect(&self, attempt: usize) -> Result<Client> {
-        let address = match self {
+        match self {
             Self::Named(sentinels) => {
-                Address::Tcp(primary_by(sentinels[attempt % sentinels.len()])?)
+                // The sentinel may still name a primary that is cut off. The kernel would try to reach it for minutes.
+                let primary = primary_by(sentinels[attempt % sentinels.len()])?;
+                Client::over(
+                    TcpStream::connect_timeout(&primary, TIMEOUT)?,
+                    None,
+                    TIMEOUT,
+                )
             }
-            Self::Fixed(address) => address.clone(),
-        };
-        let mut client = Client::connect(&address)?;
-        client.set_timeout(TIMEOUT)?;
-        Ok(client)
+            Self::Fixed(address) => Client::connect_with_timeout(address, TIMEOUT),
+        }
     }
 }
 

@@ -83,7 +83,7 @@ fn await_reply(host: usize, words: &str, text: &str) -> Result<()> {
     until(&format!("{text:?} from host {host} for {words}"), || {
         let reply = ask(host, words).ok();
         Ok(reply
-            .filter(|reply| reply.to_string().contains(text))
+            .filter(|reply| String::from_utf8_lossy(&reply.encode()).contains(text))
             .map(drop))
     })
 }
