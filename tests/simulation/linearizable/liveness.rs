@@ -3,7 +3,8 @@
 //! A [`Setting`] turns the check on with `OUTAGE_MAX`. If its failovers need more than the shard's own servers, as with
 //! Sentinel, `can_fail_over` says when the rest works too. The faults stay in place while the check waits.
 
-use super::options::Mode;
+use super::adversary::{Adversary, create};
+use super::options::{Mode, Options};
 use super::run::{Run, Setting};
 use super::shard::{field, takes_write};
 use dovetail_base::Micros;
@@ -133,4 +134,28 @@ pub(super) fn subsets<T>(items: &[T]) -> Vec<Vec<&T>> {
         subsets.extend(with_item);
     }
     subsets
+}
+
+/// Cuts the primary off, and nominates no other.
+struct IdleOperator;
+
+impl Setting for IdleOperator {
+    const PACE: Micros = Adversary::PACE;
+    const RECOVERY: Micros = Adversary::RECOVERY;
+    const OUTAGE_MAX: Option<Micros> = Some(Micros::from_secs(2));
+    const HAS_COMMON_FAULTS: bool = false;
+
+    fn disturb(&mut self, run: &mut Run<'_>) {
+        run.isolate(run.servers()[0]);
+    }
+}
+
+#[test]
+fn the_check_fails_if_no_primary_is_nominated_for_a_healthy_majority() {
+    let mut cluster = Cluster::new(0);
+    let mut options = Options::draw(cluster.rng());
+    (options.mode, options.copies) = (Mode::Quorum, 3);
+    let judged = create(&mut cluster, options).judge(&mut IdleOperator, 1);
+    let why = judged.expect_err("the shard has no primary");
+    assert!(why.contains("no service for 2000 ms"), "{why}");
 }

@@ -45,9 +45,10 @@ impl Group {
 
     /// Waits until a write reaches all replicas. A primary may begin to send changes only some time after a full resync.
     pub(super) fn await_writes(&self) -> Result<()> {
-        let mut client = self.primary.client()?;
         let count = self.replicas.len() as u64;
         wait_until(SYNC_TIMEOUT, "no write reaches the replicas", || {
+            // A primary without a majority disconnects a client that it refuses.
+            let mut client = self.primary.client()?;
             let mut accepts = |args: &[&str]| client.ask(args).map(|reply| !reply.is_error());
             let has_written = accepts(&["SET", "probe", ""])? && accepts(&["DEL", "probe"])?;
             Ok(has_written
