@@ -33,8 +33,8 @@ use std::collections::BTreeSet;
 const SWEEP_PERIOD: Micros = Micros::from_millis(100);
 /// A new shard gets at least this long to form, because an operator may still be starting its servers.
 const FOUNDING_PATIENCE: Micros = Micros::from_secs(10);
-/// Sentinels learn of each other and of failovers on this channel. They need it most while a primary is cut off.
-const HELLO_CHANNEL: &[u8] = b"__sentinel__:hello";
+/// Sentinels and their clients learn of a new primary on these channels. They need them most while a primary is cut off.
+const DISCOVERY_CHANNELS: [&[u8]; 2] = [b"__sentinel__:hello", b"+switch-master"];
 
 /// What this server can do for the clients that take it for the primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -105,7 +105,8 @@ pub(crate) fn check_publisher(ctx: &mut ServerCtx<'_>, channel: &[u8]) -> Result
     // The replicas of a cluster forward messages over the bus.
     let is_in_cluster = ctx.config.cluster.cluster_enabled;
     let is_forwarded = is_in_cluster && ctx.server.replication.is_replica();
-    if is_forwarded || channel == HELLO_CHANNEL || !quorum.dismissal.misleads(session) {
+    if is_forwarded || DISCOVERY_CHANNELS.contains(&channel) || !quorum.dismissal.misleads(session)
+    {
         return Ok(());
     }
 
@@ -214,7 +215,7 @@ fn disconnect_listeners(server: &mut ServerState) {
         let mut channels = session.subscriptions().names(Topic::Channel);
         session.has(SessionFlags::PUBSUB | SessionFlags::TRACKING)
             && !session.has(SessionFlags::CLOSING)
-            && !channels.any(|channel| channel == HELLO_CHANNEL)
+            && !channels.any(|channel| DISCOVERY_CHANNELS.contains(&channel.as_ref()))
     };
 
     let conns = (0..server.clients.slots()).filter_map(|slot| server.clients.at(slot));
