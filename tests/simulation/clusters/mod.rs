@@ -18,7 +18,7 @@ mod shard_elections;
 mod single_server;
 mod slot_grants;
 mod slot_group;
-mod slot_handovers;
+pub(crate) mod slot_handovers;
 pub(crate) mod slot_moves;
 pub(crate) mod slot_servers;
 pub(crate) mod slot_takeovers;

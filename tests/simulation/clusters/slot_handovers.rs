@@ -61,7 +61,7 @@ pub(super) fn ensure(holds: bool, otherwise: &str) -> Result<(), String> {
     holds.then_some(()).ok_or_else(|| otherwise.to_owned())
 }
 
-pub(super) fn reply(cluster: &mut Cluster, node: NodeId, request: &str) -> String {
+pub(crate) fn reply(cluster: &mut Cluster, node: NodeId, request: &str) -> String {
     let reply = cluster.ask(node, &request.split(' ').collect::<Vec<_>>());
     reply.as_ref().map(Value::text).unwrap_or_default()
 }

@@ -1,14 +1,16 @@
-//! Three shards of a cluster, whose bus nominates the primaries.
+//! Three shards of a cluster, each of which elects its primary.
 
 use super::options::Options;
 use super::run::{Run, Setting};
 use super::shard::{Server, Shard};
+use crate::clusters::slot_handovers::reply;
 use crate::clusters::slot_servers::{SlotServers, ask};
+use crate::clusters::slot_takeovers::own_line;
 use dovetail_base::Micros;
 use dovetail_history::Verdict;
 use dovetail_tests::Value;
 use dovetail_tests::setup::by_depth;
-use dovetail_tests::sim::cluster::Cluster;
+use dovetail_tests::sim::cluster::{Cluster, NodeId};
 
 const FAULTS: u32 = 10;
 const SHARDS: usize = 3;
@@ -37,7 +39,24 @@ pub(super) struct Bus;
 impl Setting for Bus {
     const PACE: Micros = Micros::from_secs(4);
     const RECOVERY: Micros = Micros::from_secs(90);
+    const OUTAGE_MAX: Option<Micros> = Some(Micros::from_secs(5));
     const REDIRECTS: bool = true;
+
+    /// No node of the shard keeps clients with another primary: each follows this one, or says that it is cut off.
+    fn leads_clients_to(&mut self, run: &mut Run<'_>, primary: NodeId) -> bool {
+        let id = ask(run.cluster, primary, "MYID");
+        let shards = run.shards.iter().map(Shard::nodes);
+        let mut nodes = shards.filter(|nodes| nodes.contains(&primary)).flatten();
+
+        let cluster = &mut *run.cluster;
+        nodes.all(|node| {
+            // A node that has lost its data cannot know that its shard is linearizable.
+            !cluster.is_running(node)
+                || own_line(cluster, node).contains(&id)
+                || ask(cluster, node, "INFO").contains("cluster_state:fail")
+                || reply(cluster, node, "INFO replication").contains("quorum_election:off")
+        })
+    }
 
     fn disturb(&mut self, run: &mut Run<'_>) {
         let shard = run.any_shard();

@@ -39,6 +39,7 @@ struct Moves;
 impl Setting for Moves {
     const PACE: Micros = Bus::PACE;
     const RECOVERY: Micros = Bus::RECOVERY;
+    const OUTAGE_MAX: Option<Micros> = Bus::OUTAGE_MAX;
     const REDIRECTS: bool = true;
     const OWN_FAULTS: u64 = 45;
 
