@@ -87,6 +87,23 @@ fn the_loss_of_a_machine_with_most_primaries_loses_no_write_and_stops_no_shard()
 }
 
 #[test]
+fn a_linearizable_node_needs_no_full_coverage_unless_its_operator_says_so() -> Result<()> {
+    let strict = quorum(1)?.option("cluster-require-full-coverage", "yes");
+    let cluster = Cluster::create(&[quorum(1)?, strict, dovetail()?], 0)?;
+    for (member, expected) in cluster.members.iter().zip(["no", "yes", "yes"]) {
+        let reply = member
+            .client()?
+            .say("CONFIG GET cluster-require-full-coverage")?;
+        let found = reply.items().and_then(|items| Some(items.last()?.text()));
+        ensure!(
+            found.as_deref() == Some(expected),
+            "{found:?} instead of {expected}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
 fn redis_cli_reshards_while_clients_write_and_the_slots_outlive_both_primaries() -> Result<()> {
     let mut cluster = cluster()?;
     let writers = Writers::on(&cluster);

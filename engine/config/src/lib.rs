@@ -166,13 +166,6 @@ impl Config {
         }
     }
 
-    /// The value of `cluster-require-full-coverage` if no line sets it. A linearizable shard serves whenever it has a
-    /// majority, whatever has happened to the other shards.
-    fn default_full_coverage(&self) -> bool {
-        let mode = &self.replication.replication_mode;
-        !(self.cluster.cluster_enabled && (*mode == "quorum" || *mode == "all"))
-    }
-
     /// The addresses to listen on if no line sets `bind`: all addresses if `requirepass` is set, ACL users are
     /// configured, or `protected-mode` is off; otherwise only the loopback addresses.
     #[must_use]

@@ -234,8 +234,8 @@ impl Config {
         if !already_set.contains(&"snapshot-method") {
             self.persistence.snapshot_method = self.default_snapshot_method();
         }
-        if !already_set.contains(&"cluster-require-full-coverage") {
-            self.cluster.cluster_require_full_coverage &= self.default_full_coverage();
+        if self.has_electing_shard() {
+            self.set_shard_defaults(|name| already_set.contains(&name));
         }
         self.apply_member_defaults(|name| already_set.contains(&name));
 

@@ -1,4 +1,4 @@
-//! The value of `quorum-members`, and the defaults that follow from it.
+//! The value of `quorum-members`, and the defaults of a shard that elects its primary.
 
 use super::error::ConfigError;
 use super::setting::{EMPTY, Kind, Setting, Source};
@@ -117,6 +117,23 @@ impl Config {
         }
         if !is_given("appendfsync") {
             self.persistence.appendfsync = AppendFsync::Always;
+        }
+    }
+
+    /// Whether this server is a node of a cluster whose shard elects its own primary.
+    pub(crate) fn has_electing_shard(&self) -> bool {
+        let mode = &self.replication.replication_mode;
+        self.cluster.cluster_enabled && (*mode == "quorum" || *mode == "all")
+    }
+
+    /// Applies the defaults of such a node, except to the directives for which `is_given` holds. With them, a shard serves
+    /// as soon as it has a majority, whatever has happened to the other shards.
+    pub(crate) fn set_shard_defaults(&mut self, is_given: impl Fn(&str) -> bool) {
+        if !is_given("cluster-require-full-coverage") {
+            self.cluster.cluster_require_full_coverage = false;
+        }
+        if !is_given("repl-diskless-sync-delay") {
+            self.replication.repl_diskless_sync_delay_secs = 0;
         }
     }
 

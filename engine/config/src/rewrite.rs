@@ -148,7 +148,9 @@ impl Config {
         let mut default = self.defaults();
         default.persistence.snapshot_method = self.default_snapshot_method();
         default.network.bind = self.default_bind();
-        default.cluster.cluster_require_full_coverage = self.default_full_coverage();
+        if self.has_electing_shard() {
+            default.set_shard_defaults(|_| false);
+        }
         default.replication.quorum_members = self.replication.quorum_members.clone();
         default.apply_member_defaults(|_| false);
         default.replication.quorum_members = MemberList::default();

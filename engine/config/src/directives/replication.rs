@@ -49,7 +49,7 @@ group! {
         "repl-diskless-sync", Kind::Bool, Mutable, Live;
 
         /// Number of seconds that a primary waits for more replicas to arrive before starting a diskless full
-        /// resync.
+        /// resync. The default is 0 in a shard that elects its own primary.
         repl_diskless_sync_delay_secs: u32 = 5,
         "repl-diskless-sync-delay", COUNT, Mutable, Live;
 
