@@ -35,8 +35,8 @@ impl BrokerKind {
                  with cargo, build with `--features jetstream`"
             ),
             Self::Kafka => anyhow!(
-                "replication-log needs the client of Kafka, which this program was built without. Build it with cargo \
-                 and `--features kafka`"
+                "replication-log needs the client of Kafka, which this program was built without. The packages have \
+                 it; with cargo, build with `--features kafka`"
             ),
         }
     }

@@ -1,23 +1,20 @@
 //! A log that was wiped, lacks messages, or has those of strangers.
 
-use std::process::Command;
-
 use anyhow::{Result, ensure};
+use dovetail_tests::dataset;
 use dovetail_tests::deadline::patiently;
 use dovetail_tests::durable::field;
 use dovetail_tests::nats::Cluster;
-use dovetail_tests::process::{TempDir, free_port};
-use dovetail_tests::replicas::{await_same_offset, ensure_same_digests, quick_replication};
-use dovetail_tests::{Launch, Server, dataset};
+use dovetail_tests::replicas::{await_same_offset, ensure_same_digests};
 
-use crate::group::{await_problem, await_state, await_stored, follower, launch, program, restart};
+use crate::group::{await_state, await_stored, follower, launch, restart};
 use crate::log::{Log, each_log};
 
 each_log! {
     on_kafka:
         messages_of_strangers_are_ignored,
         changes_and_snapshots_may_be_longer_than_a_message;
-    on_tansu:
+    on_own_kafka:
         a_missing_message_is_noticed_and_replaced_by_a_new_snapshot,
         a_deleted_snapshot_is_replaced_for_a_new_follower;
 }
@@ -28,7 +25,6 @@ fn a_wiped_log_begins_again_and_followers_lose_nothing() -> Result<()> {
 }
 
 #[test]
-#[ignore = "needs another broker than Tansu 0.6.0 in DOVETAIL_KAFKA"]
 fn a_deleted_topic_begins_again_on_kafka() -> Result<()> {
     wipe(&Log::on_kafka()?)
 }
@@ -173,25 +169,4 @@ fn changes_wait_while_the_log_is_full() -> Result<()> {
     log.client()?
         .command("$JS.API.STREAM.UPDATE.dovetail", &config(10_000_000))?;
     ensure_same_digests(&[&primary, &copy])
-}
-
-#[test]
-fn the_password_in_the_address_is_used_and_a_wrong_one_is_named() -> Result<()> {
-    let port = free_port()?;
-    let mut command = Command::new("nats-server");
-    command.args(format!("-js -sd . -a 127.0.0.1 -p {port} --user ann --pass a@b").split(' '));
-    let mut broker = Server::spawn(command, TempDir::new()?, port)?;
-    broker.wait_log("Server is ready")?;
-    let start = |password: &str| {
-        let address = format!("nats://ann:{password}@127.0.0.1:{port}");
-        let launch = quick_replication(Launch::new(&program()?));
-        launch.option("replication-log", &address).start()
-    };
-
-    let (right, wrong) = (start("a%40b")?, start("other")?);
-    await_state(&right, "publishing")?;
-    await_problem(
-        &wrong,
-        "Changes do not reach the log: cannot connect to NATS: nats: authorization",
-    )
 }

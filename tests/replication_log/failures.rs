@@ -17,7 +17,7 @@ each_log! {
         followers_get_all_changes_and_new_ones_begin_with_a_snapshot,
         a_restarted_primary_continues_the_log_and_a_restarted_follower_continues_to_read,
         a_promoted_follower_continues_the_log;
-    on_tansu:
+    on_own_kafka:
         changes_wait_while_the_log_is_gone,
         no_change_is_lost_when_each_process_is_killed_or_stopped_under_load;
 }
@@ -29,10 +29,7 @@ fn followers_get_all_changes_and_new_ones_begin_with_a_snapshot(log: Log) -> Res
     ensure_same_digests(&[&primary, &first])?;
     let load = Load::on(&primary);
     let second = follower(&log)?.start()?;
-    // Tansu answers a fetch only when it has caught up with the writer. On a slow machine it never does.
-    if !log.is_tansu() {
-        patiently(|| await_state(&second, "following"))?;
-    }
+    patiently(|| await_state(&second, "following"))?;
     ensure!(load.stop()? > 0, "nothing was written");
     patiently(|| ensure_same_digests(&[&primary, &first, &second]))?;
     let reply = first.client()?.say("SET k v")?;

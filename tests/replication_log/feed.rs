@@ -16,7 +16,7 @@ each_log! {
         the_feed_has_each_command_and_goes_on_after_any_line,
         the_feed_goes_on_with_a_promoted_follower,
         readers_with_a_mistyped_name_create_nothing;
-    on_tansu:
+    on_own_kafka:
         a_gap_ends_the_feed_and_a_snapshot_begins_it_again;
 }
 

@@ -1,44 +1,60 @@
 //! A broker of Kafka for one test, and a small client that damages what it stores.
 //!
 //! `DOVETAIL_KAFKA=host:port` names any broker; properties may follow, as in `replication-log`. Without it, and for tests
-//! that kill the broker, each test starts Tansu.
+//! that kill or configure the broker, each test starts the Apache Kafka that `cargo x setup --kafka` has installed.
 
+use std::fs::{self, OpenOptions};
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::SystemTime;
 
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::deadline::TIMEOUT;
-use dovetail_tests::process::{TempDir, free_port};
+use dovetail_tests::process::{TempDir, free_port, tail};
 use dovetail_tests::setup::installed;
 use dovetail_tests::{Server, until};
 
 /// The keys of the requests.
 const PRODUCE: i16 = 0;
 const DELETE_TOPICS: i16 = 20;
+const DELETE_RECORDS: i16 = 21;
 
-/// Deletes a record in the SQLite database of Tansu, which has no request for that.
-const DELETE_RECORD: &str = "
-import sqlite3, sys
-db = sqlite3.connect('tansu.db', timeout=20)
-deleted = db.execute('''delete from record where offset_id = ? and topition in
-    (select p.id from topition p join topic t on p.topic = t.id where t.name = ?)''', (int(sys.argv[1]), sys.argv[2]))
-assert deleted.rowcount == 1
-db.commit()";
+/// The settings of a single broker that starts quickly.
+const PROPERTIES: &str = "
+broker.id=1
+log.dirs=data
+log.cleaner.dedupe.buffer.size=16777216
+log.index.size.max.bytes=1048576
+group.initial.rebalance.delay.ms=0
+offsets.topic.num.partitions=1
+offsets.topic.replication.factor=1
+transaction.state.log.num.partitions=1
+transaction.state.log.replication.factor=1
+transaction.state.log.min.isr=1
+zookeeper.connection.timeout.ms=60000
+zookeeper.session.timeout.ms=60000
+";
 
 pub(crate) struct Broker {
     address: String,
     /// The name of the log. Tests that share a broker have different ones.
     pub(crate) name: String,
-    tansu: Option<Server>,
+    own: Option<Processes>,
+}
+
+struct Processes {
+    kafka: Server,
+    zookeeper: Server,
 }
 
 impl Broker {
-    /// The broker that `DOVETAIL_KAFKA` names, or else a new Tansu.
+    /// The broker that `DOVETAIL_KAFKA` names, or else a new one.
     pub(crate) fn any() -> Result<Self> {
         let Ok(address) = std::env::var("DOVETAIL_KAFKA") else {
-            return Self::tansu();
+            return Self::start();
         };
         let name = format!(
             "dovetail-test-{}",
@@ -47,52 +63,132 @@ impl Broker {
         Ok(Self {
             address,
             name,
-            tansu: None,
+            own: None,
         })
     }
 
-    pub(crate) fn tansu() -> Result<Self> {
-        let port = free_port()?;
+    pub(crate) fn start() -> Result<Self> {
+        Self::start_with(&[], "")
+    }
+
+    /// Starts a broker with a plaintext port, these other `listeners`, and more lines for its `server.properties`.
+    pub(crate) fn start_with(listeners: &[String], properties: &str) -> Result<Self> {
+        let mut command = java("org.apache.zookeeper.server.ZooKeeperServerMain")?;
+        let (dir, zookeeper_port) = (TempDir::new()?, free_port()?);
+        let settings = format!(
+            "dataDir=data\nclientPortAddress=127.0.0.1\nclientPort={zookeeper_port}\nforceSync=no\n"
+        );
+        fs::write(dir.path().join("zoo.cfg"), settings)?;
+        command.arg("zoo.cfg");
+        let zookeeper = Server::spawn(command, dir, zookeeper_port)?;
+
+        let (dir, port) = (TempDir::new()?, free_port()?);
+        let address = format!("127.0.0.1:{port}");
+        let listeners = [&[format!("PLAINTEXT://{address}")], listeners].concat();
+        let settings = format!(
+            "{PROPERTIES}zookeeper.connect=127.0.0.1:{zookeeper_port}\nlisteners={}\n{properties}",
+            listeners.join(",")
+        );
+        fs::write(dir.path().join("server.properties"), settings)?;
+        let kafka = start_kafka(dir, port)?;
+
         Ok(Self {
-            address: format!("127.0.0.1:{port}"),
+            address,
             name: "dovetail".to_owned(),
-            tansu: Some(start_tansu(TempDir::new()?, port)?),
+            own: Some(Processes { kafka, zookeeper }),
         })
     }
 
     /// The value of `replication-log`.
     pub(crate) fn addresses(&self) -> String {
-        match self.tansu {
-            // Tansu 0.6.0 cannot commit a transaction.
-            Some(_) => format!("kafka://{}?dovetail.commit=false", self.address),
-            None => format!("kafka://{}", self.address),
-        }
+        format!("kafka://{}", self.address)
+    }
+
+    fn own(&self) -> Result<&Processes> {
+        let own = self.own.as_ref();
+        own.context("the test has not started this broker")
     }
 
     pub(crate) fn process(&self) -> Result<&Server> {
-        self.tansu
-            .as_ref()
-            .context("the test has not started this broker")
+        Ok(&self.own()?.kafka)
     }
 
     /// Kills the broker, unless it has ended, and starts it with its files.
     pub(crate) fn restart(&mut self) -> Result<()> {
-        let port = self.process()?.port();
-        let dir = self.tansu.take().context("there is no broker")?.into_dir();
-        self.tansu = Some(start_tansu(dir, port)?);
+        let Processes { kafka, zookeeper } = self.own.take().context("there is no broker")?;
+        let port = kafka.port();
+        let dir = kafka.into_dir();
+
+        // The ID of the killed broker would stay taken until its session expires.
+        let server = format!("127.0.0.1:{}", zookeeper.port());
+        for node in ["/brokers/ids/1", "/controller"] {
+            // This fails, harmlessly, if the session has expired already.
+            let mut delete = java("org.apache.zookeeper.ZooKeeperMain")?;
+            delete.args(["-server", &server, "delete", node]).output()?;
+        }
+
+        let kafka = start_kafka(dir, port)?;
+        self.own = Some(Processes { kafka, zookeeper });
         Ok(())
     }
 
-    pub(crate) fn delete_record(&self, topic: &str, offset: u64) -> Result<()> {
-        let mut python = Command::new("python3");
-        python.args([
-            "-c",
-            DELETE_RECORD,
-            &offset.to_string(),
-            &format!("{}.{topic}", self.name),
-        ]);
-        let status = python.current_dir(self.process()?.dir()).status()?;
-        ensure!(status.success(), "there is no record {offset} in {topic}");
+    /// Runs a tool of Kafka, such as `AclCommand`. `ZOOKEEPER` in the arguments stands for its address.
+    pub(crate) fn administer(&self, tool: &str, arguments: &str) -> Result<()> {
+        let zookeeper = format!("127.0.0.1:{}", self.own()?.zookeeper.port());
+        let arguments = arguments.replace("ZOOKEEPER", &zookeeper);
+        run(java(&format!("kafka.admin.{tool}"))?.args(arguments.split(' ')))
+    }
+
+    /// Hides a record that is alone in its batch. No request can delete a record in the middle of a topic, so this turns
+    /// it into a control record in the broker's file. Consumers skip those.
+    pub(crate) fn hide_record(&self, topic: &str, offset: u64) -> Result<()> {
+        // Positions in a record batch (Kafka's documentation, "Message Format").
+        const LENGTH: usize = 8;
+        const CRC: usize = 17;
+        const ATTRIBUTES: usize = 21;
+        const RECORDS: usize = 61;
+        const IS_CONTROL: u8 = 0x20;
+
+        let segment = format!("data/{}.{topic}-0/{:020}.log", self.name, 0);
+        let path = self.process()?.dir().join(segment);
+        let mut bytes = fs::read(&path)?;
+        let mut start = 0;
+        let batch = loop {
+            let header = bytes.get(start..start + RECORDS);
+            let header = header.with_context(|| format!("no batch begins at {offset}"))?;
+            let rest = u32::from_be_bytes(header[LENGTH..LENGTH + 4].try_into()?);
+            let end = start + LENGTH + 4 + usize::try_from(rest)?;
+            if header.starts_with(&offset.to_be_bytes()) {
+                break &mut bytes[start..end];
+            }
+            start = end;
+        };
+
+        // A control record needs a key of two bytes. The length of the key follows a varint and three bytes.
+        let varint = batch[RECORDS..].iter().take_while(|byte| **byte >= 0x80);
+        let key_length = RECORDS + varint.count() + 1 + 3;
+        batch[key_length] = 2 * 2;
+        batch[ATTRIBUTES + 1] |= IS_CONTROL;
+        let crc = crc32c(&batch[ATTRIBUTES..]);
+        batch[CRC..ATTRIBUTES].copy_from_slice(&crc.to_be_bytes());
+
+        let file = OpenOptions::new().write(true).open(path)?;
+        Ok(file.write_all_at(batch, start.try_into()?)?)
+    }
+
+    /// Deletes the oldest records, as retention does.
+    pub(crate) fn delete_records_before(&self, topic: &str, offset: i64) -> Result<()> {
+        let one = 1_i32.to_be_bytes();
+        let body = [
+            &one[..],
+            &self.topic(topic)?,
+            &one,
+            &0_i32.to_be_bytes(),
+            &offset.to_be_bytes(),
+            &10_000_i32.to_be_bytes(),
+        ];
+        let reply = self.request(DELETE_RECORDS, 0, &body.concat())?;
+        ensure!(reply.ends_with(&[0, 0]), "{}", reply.escape_ascii());
         Ok(())
     }
 
@@ -152,27 +248,48 @@ impl Broker {
     }
 }
 
-fn start_tansu(dir: TempDir, port: u16) -> Result<Server> {
-    let program = installed()?.join("kafka/bin/tansu");
+/// The folder with Java and OpenSSL in `bin`, and Kafka in `jars`.
+pub(crate) fn installation() -> Result<PathBuf> {
+    let folder = installed()?.join("kafka");
     ensure!(
-        program.is_file(),
-        "Tansu is missing: `cargo x setup --kafka` installs it"
+        folder.join("jars").is_dir(),
+        "Kafka is missing: `cargo x setup --kafka` installs it"
     );
-    let url = format!("tcp://127.0.0.1:{port}");
-    let mut command = Command::new(program);
-    command.args([
-        "broker",
-        "--listener-url",
-        &url,
-        "--advertised-listener-url",
-        &url,
-    ]);
-    command
-        .args(["--storage-engine", "sqlite://tansu.db"])
-        .stdin(Stdio::null());
-    let tansu = Server::spawn(command, dir, port)?;
-    until("Tansu", || Ok(TcpStream::connect(("127.0.0.1", port)).ok()))?;
-    Ok(tansu)
+    Ok(folder)
+}
+
+/// A command that runs a class of Kafka or ZooKeeper, in a JVM that starts with little CPU time.
+fn java(class: &str) -> Result<Command> {
+    let folder = installation()?;
+    let mut command = Command::new(folder.join("bin/java"));
+    command.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m"]);
+    command.args(["-XX:-UsePerfData", "-Dzookeeper.jmx.log4j.disable=true"]);
+    command.arg("-cp").arg(folder.join("jars/*")).arg(class);
+    command.stdin(Stdio::null());
+    Ok(command)
+}
+
+pub(crate) fn run(command: &mut Command) -> Result<()> {
+    let output = command.output()?;
+    let printed = [output.stdout, output.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed);
+    ensure!(output.status.success(), "{command:?}: {}", tail(&printed));
+    Ok(())
+}
+
+fn start_kafka(dir: TempDir, port: u16) -> Result<Server> {
+    let mut command = java("kafka.Kafka")?;
+    command.arg("server.properties");
+    let mut kafka = Server::spawn(command, dir, port)?;
+
+    // After a restart, the log also has the lines of the earlier runs.
+    let starts = |log: &str| log.matches("[KafkaServer id=1] started").count();
+    let earlier = starts(&kafka.log());
+    until("Kafka", || {
+        kafka.assert_alive()?;
+        Ok((starts(&kafka.log()) > earlier).then_some(()))
+    })?;
+    Ok(kafka)
 }
 
 /// A record batch with one short value.

@@ -5,7 +5,7 @@ use dovetail_tests::nats::Cluster;
 
 use crate::kafka::Broker;
 
-/// Declares each test for both logs. `on_kafka` takes any broker. `on_tansu` starts one that it can kill or damage.
+/// Declares each test for both logs. `on_kafka` takes any broker. `on_own_kafka` starts one that it can kill or damage.
 macro_rules! each_log {
     ($($on:ident: $($name:ident),+;)+) => {$($(
         mod $name {
@@ -70,12 +70,8 @@ impl Log {
         Broker::any().map(Self::Kafka)
     }
 
-    pub(crate) fn on_tansu() -> Result<Self> {
-        Broker::tansu().map(Self::Kafka)
-    }
-
-    pub(crate) fn is_tansu(&self) -> bool {
-        matches!(self, Self::Kafka(broker) if broker.process().is_ok())
+    pub(crate) fn on_own_kafka() -> Result<Self> {
+        Broker::start().map(Self::Kafka)
     }
 
     /// Sends the broker a signal, such as `STOP`.
@@ -111,7 +107,7 @@ impl Log {
                 let request = format!("{{\"seq\":{sequence}}}");
                 jetstream(cluster, "$JS.API.STREAM.MSG.DELETE.dovetail", &request)
             }
-            Self::Kafka(broker) => broker.delete_record("changes", sequence - 1),
+            Self::Kafka(broker) => broker.hide_record("changes", sequence - 1),
         }
     }
 
@@ -121,7 +117,7 @@ impl Log {
             Self::JetStream(cluster) => {
                 jetstream(cluster, "$JS.API.STREAM.PURGE.OBJ_dovetail-snapshots", "")
             }
-            Self::Kafka(broker) => broker.delete_record("snapshots", 0),
+            Self::Kafka(broker) => broker.delete_records_before("snapshots", 1),
         }
     }
 

@@ -11,4 +11,5 @@ mod journal;
 mod kafka;
 mod log;
 mod random_failures;
+mod security;
 mod two_primaries;

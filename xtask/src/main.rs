@@ -9,6 +9,7 @@
 mod book;
 mod compressed;
 mod docs;
+mod kafka;
 mod lab;
 mod package;
 mod peers;
@@ -60,7 +61,7 @@ enum Task {
         /// Install what only long runs use instead: nats-server, and programs such as Celery and nutcracker.
         #[arg(long)]
         programs: bool,
-        /// Build Tansu instead, a broker that speaks the protocol of Kafka. This takes some minutes.
+        /// Install Apache Kafka and Java instead, for the suite `kafka`. This downloads 1.5 GB.
         #[arg(long, conflicts_with = "programs")]
         kafka: bool,
     },
@@ -134,7 +135,7 @@ fn run(task: Task) -> Result<()> {
         Task::Docs { check: false } => docs::write(&workspace),
         Task::Book(args) => book::run(&workspace, args),
         Task::Surface => surface::run(&workspace),
-        Task::Setup { kafka: true, .. } => programs::install_tansu(&workspace),
+        Task::Setup { kafka: true, .. } => kafka::install(&workspace),
         Task::Setup { programs: true, .. } => programs::install(&workspace),
         Task::Setup { .. } => setup::install(&workspace),
         Task::Package { profile, check } if check => package::check(&workspace, &profile),

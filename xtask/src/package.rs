@@ -37,12 +37,13 @@ pub(crate) fn build(workspace: &Workspace, profile: &str) -> Result<PathBuf> {
         install.args(["install", "--quiet", "--locked", "--force", "--root"]);
         output_of(install.arg(&tools).arg(format!("cargo-deb@{CARGO_DEB}")))?;
     }
+    crate::kafka::require_libraries()?;
     crate::docs::write_packaged(workspace)?;
     let mut deb = program(&cargo_deb, "--package dovetail-server --profile");
     deb.args([
         profile,
         "--features",
-        "chinese,phonetic,jetstream,redb,zstd",
+        "chinese,phonetic,jetstream,kafka,redb,zstd",
     ]);
     // Only what is shipped is built with debug symbols. For other profiles, cargo-deb would build everything again.
     // Their packages are not shipped, so they may be larger.
@@ -184,15 +185,33 @@ fn lint_chart(workspace: &Workspace) -> Result<()> {
     }
     let chart = workspace.root.join("server/packaging/helm/dovetail");
     output_of(Command::new(&helm).args(["lint", "--strict"]).arg(&chart))?;
-    let options: [&[&str]; 2] = [&[], &["--set", "replicas=2,passwordSecret=secret"]];
-    for (options, servers) in options.into_iter().zip([1, 2]) {
-        let mut render = Command::new(&helm);
-        render.args(["template", "test"]).arg(&chart).args(options);
-        let rendered = output_of(&mut render)?;
+
+    let render = |values: &str| {
+        let mut command = program(&helm, "template test --namespace shop --set");
+        output_of(command.arg(values).arg(&chart))
+    };
+    for (values, sets) in [
+        ("replicas=0", 1),
+        ("replicas=2,passwordSecret=secret", 2),
+        ("members=3,passwordSecret=secret", 1),
+    ] {
+        let rendered = render(values)?;
         let found = rendered.matches("kind: StatefulSet").count();
-        if found != servers {
-            bail!("the chart has {found} sets of servers, not {servers}:\n{rendered}");
+        if found != sets {
+            bail!("with {values}, the chart has {found} sets of servers, not {sets}:\n{rendered}");
         }
+    }
+
+    let rendered = render("members=3")?;
+    for wanted in [
+        "test-dovetail-2.test-dovetail-members.shop.svc:6379",
+        "publishNotReadyAddresses: true",
+        "kind: PodDisruptionBudget",
+    ] {
+        ensure!(rendered.contains(wanted), "no `{wanted}` in:\n{rendered}");
+    }
+    for values in ["members=2", "members=3,replicas=1"] {
+        ensure!(render(values).is_err(), "the chart accepts {values}");
     }
     println!("the Helm chart is valid");
     Ok(())

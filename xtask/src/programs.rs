@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 
 use crate::setup::{self, npm_install, pip_install};
-use crate::workspace::{Workspace, apt_install, cargo, is_installed, output_of, version_of};
+use crate::workspace::{Workspace, apt_install, is_installed, output_of, version_of};
 
 /// The programs for Python, then the packages that they need.
 const PYTHON: &[&str] = &[
@@ -257,18 +257,6 @@ pub(crate) fn install(workspace: &Workspace) -> Result<()> {
     renew(&folder.join("node"), NODE, "", npm_install)
 }
 
-/// Builds the broker of the suite `kafka`. Neither Debian nor conda-forge has one.
-pub(crate) fn install_tansu(workspace: &Workspace) -> Result<()> {
-    let install = |folder: &Path, packages: &[&str]| {
-        let options = "install --force --locked --debug --features dynostore,libsql --root";
-        let mut command = cargo();
-        command.args(options.split(' ')).arg(folder).args(packages);
-        output_of(command.env("CARGO_PROFILE_DEV_DEBUG", "0")).map(drop)
-    };
-    let folder = setup::folder(workspace).join("kafka");
-    renew(&folder, &["tansu@0.6.0"], "", install)
-}
-
 fn debian() -> Result<()> {
     let packages = DEBIAN.iter().chain(PHP).map(|(_, package)| *package);
     let packages: Vec<&str> = packages.collect();
@@ -298,7 +286,7 @@ fn missing() -> Option<&'static str> {
 
 /// Installs the packages, unless the folder has exactly these. The list of packages is written last, so an
 /// interrupted installation starts again.
-fn renew(
+pub(crate) fn renew(
     folder: &Path,
     packages: &[&str],
     remark: &str,

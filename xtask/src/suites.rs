@@ -331,7 +331,7 @@ pub(crate) const SUITES: &[Suite] = &[
     .waits(),
     suite(
         "setup-kafka",
-        "is a broker installed that speaks the protocol of Kafka?",
+        "is Apache Kafka installed?",
         one!(Xtask, "setup --kafka"),
     )
     .long(),
@@ -413,7 +413,7 @@ pub(crate) const SUITES: &[Suite] = &[
             ),
             (
                 Program::Cargo,
-                concat!(test_optimized!(), " --test replication-log -- --skip on_kafka --skip on_tansu"),
+                concat!(test_optimized!(), " --test replication-log -- --skip on_kafka --skip on_own_kafka"),
             ),
         ],
     )
@@ -437,7 +437,7 @@ pub(crate) const SUITES: &[Suite] = &[
             ),
             (
                 Program::Cargo,
-                concat!(test_optimized!(), " --test replication-log -- on_kafka on_tansu --test-threads 2"),
+                concat!(test_optimized!(), " --test replication-log -- on_kafka on_own_kafka --test-threads 2"),
             ),
         ],
     )

@@ -5,6 +5,12 @@
 
 #![forbid(unsafe_code)]
 
+mod address;
+mod connection;
+
+pub use address::Address;
+pub use connection::Connection;
+
 use anyhow::{Context as _, Result, anyhow};
 use async_nats::connection::State;
 use async_nats::jetstream::consumer::DeliverPolicy;
@@ -18,7 +24,7 @@ use async_nats::jetstream::stream::{
     Config, DiscardPolicy, LastRawMessageErrorKind, RawMessageErrorKind, Stream,
 };
 use async_nats::jetstream::{self, Context, ErrorCode};
-use async_nats::{Client, ConnectOptions, Event, HeaderMap, RequestErrorKind, ServerAddr};
+use async_nats::{HeaderMap, RequestErrorKind};
 use bytes::Bytes;
 use dovetail_log::{
     Announcement, Broker, Confirmation, Extent, Invalid, Message, Messages, Pieces, Requests,
@@ -26,19 +32,14 @@ use dovetail_log::{
 };
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt as _, stream};
-use percent_encoding::percent_decode_str;
 use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
-use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 /// The number of copies of the log and of its snapshots, if there are enough NATS servers.
 const COPIES: usize = 3;
-/// The time between two pings to the connected NATS server. After three intervals of silence the client uses another
-/// server, because a machine without power or network does not close its connections.
-const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// The time between two checks of the connection to NATS.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait for another primary to answer.
@@ -51,7 +52,7 @@ const PIECE_BYTES: usize = 256 << 10;
 /// A handle to the log in NATS: its stream of messages, and its object store with snapshots.
 #[derive(Clone)]
 pub struct JetStream {
-    client: Client,
+    connection: Connection,
     context: Context,
     stream: Stream,
     snapshots: ObjectStore,
@@ -64,28 +65,10 @@ impl fmt::Debug for JetStream {
     }
 }
 
-/// The connection to NATS, for the log of one name.
-#[derive(Debug)]
-pub struct Connection {
-    client: Client,
-    name: String,
-    /// Why the last attempt to connect has failed. A request only says that it has timed out.
-    failure: watch::Receiver<Option<String>>,
-}
-
-impl Connection {
-    /// Adds to the `error` of a request why there is no connection, if that is known.
-    fn explain(&self, error: anyhow::Error) -> anyhow::Error {
-        match &*self.failure.borrow() {
-            Some(failure) => anyhow!("cannot connect to NATS: {failure}"),
-            None => error,
-        }
-    }
-}
-
 impl JetStream {
     /// Opens the log, and creates what is missing.
-    async fn create(Connection { client, name, .. }: &Connection) -> Result<Self> {
+    async fn create(connection: &Connection) -> Result<Self> {
+        let Connection { client, name, .. } = connection;
         let context = jetstream::new(client.clone());
         let config = |copies| Config {
             name: name.to_owned(),
@@ -124,7 +107,7 @@ impl JetStream {
         };
 
         Ok(Self {
-            client: client.clone(),
+            connection: connection.clone(),
             context,
             stream,
             snapshots,
@@ -133,7 +116,8 @@ impl JetStream {
     }
 
     /// Opens the log if it exists.
-    async fn find(Connection { client, name, .. }: &Connection) -> Result<Self> {
+    async fn find(connection: &Connection) -> Result<Self> {
+        let Connection { client, name, .. } = connection;
         let context = jetstream::new(client.clone());
         let stream = context
             .get_stream(name)
@@ -152,7 +136,7 @@ impl JetStream {
         let snapshots = context.get_object_store(bucket(name)).await;
         Ok(Self {
             snapshots: snapshots.context("cannot open the object store for snapshots")?,
-            client: client.clone(),
+            connection: connection.clone(),
             context,
             stream,
             name: name.to_owned(),
@@ -167,39 +151,16 @@ impl JetStream {
 
 impl Broker for JetStream {
     const NAME: &'static str = "jetstream";
-    type Address = (Vec<ServerAddr>, String);
+    type Address = Address;
     type Client = Connection;
     type Writer = Self;
 
-    fn parse(addresses: &str, name: &str) -> Result<Self::Address> {
-        let servers = addresses.split(',').map(|address| {
-            let server = address.trim().parse::<ServerAddr>();
-            server.context("replication-log must be nats://host:port, several separated by commas")
-        });
-        Ok((servers.collect::<Result<_>>()?, name.to_owned()))
+    fn parse(addresses: &str, name: &str) -> Result<Address> {
+        Address::parse(addresses, name).context("the address of the replication log is invalid")
     }
 
-    async fn connect((servers, name): Self::Address) -> Result<Self::Client> {
-        let (report, failure) = watch::channel(None);
-        let on_event = move |event| {
-            match event {
-                Event::Connected => drop(report.send_replace(None)),
-                Event::ClientError(error) => drop(report.send_replace(Some(error.to_string()))),
-                _ => {}
-            }
-            std::future::ready(())
-        };
-
-        let options = login(&servers)
-            .event_callback(on_event)
-            .name("dovetail")
-            .ping_interval(PING_INTERVAL)
-            .retry_on_initial_connect();
-        Ok(Connection {
-            client: options.connect(servers).await?,
-            name,
-            failure,
-        })
+    async fn connect(address: Address) -> Result<Connection> {
+        Connection::start(address).await
     }
 
     async fn open(connection: &Connection) -> Result<Self> {
@@ -217,7 +178,7 @@ impl Broker for JetStream {
         let mut looks = 0;
         while looks < 2 {
             sleep(LOOK_INTERVAL).await;
-            looks = match self.client.connection_state() {
+            looks = match self.connection.client.connection_state() {
                 State::Connected => 0,
                 State::Pending | State::Disconnected => looks + 1,
             };
@@ -274,6 +235,7 @@ impl Broker for JetStream {
             ..OrderedConfig::default()
         };
         let consumer = self.stream.create_consumer(config).await;
+        let consumer = consumer.map_err(|error| self.connection.explain(error.into()));
         let consumer = consumer.context("cannot read the log")?;
         let messages = consumer.messages().await.context("cannot read the log")?;
         Ok(Box::pin(messages.map(|message| {
@@ -294,7 +256,7 @@ impl Broker for JetStream {
         mut content: impl AsyncRead + Unpin,
     ) -> Result<StoredSnapshot> {
         let object = self.snapshots.put(name, &mut content).await;
-        let object = object.map_err(|error| anyhow!("{error}"))?;
+        let object = object.map_err(|error| self.connection.explain(anyhow!("{error}")))?;
         Ok(StoredSnapshot {
             name: object.name,
             bytes: object.size as u64,
@@ -340,8 +302,12 @@ impl Broker for JetStream {
     }
 
     async fn answer(&self, requests: Rc<Requests>) -> Result<LocalBoxFuture<'static, ()>> {
-        let mut questions = self.client.subscribe(self.publisher_subject()).await?;
-        let client = self.client.clone();
+        let mut questions = self
+            .connection
+            .client
+            .subscribe(self.publisher_subject())
+            .await?;
+        let client = self.connection.client.clone();
         Ok(Box::pin(async move {
             while let Some(question) = questions.next().await {
                 let answer = requests.answer(&question.payload);
@@ -356,7 +322,10 @@ impl Broker for JetStream {
     async fn other_primary(&self) -> Result<Option<String>> {
         for _ in 0..QUESTIONS {
             let subject = self.publisher_subject();
-            let question = self.client.request(subject, Requests::WHO.into());
+            let question = self
+                .connection
+                .client
+                .request(subject, Requests::WHO.into());
             match timeout(ANSWER_TIMEOUT, question).await {
                 Ok(Ok(answer)) => {
                     return Ok(Some(String::from_utf8_lossy(&answer.payload).into_owned()));
@@ -371,7 +340,10 @@ impl Broker for JetStream {
 
     async fn ask_for_snapshot(&self) -> bool {
         let subject = self.publisher_subject();
-        let question = self.client.request(subject, Requests::SNAPSHOT.into());
+        let question = self
+            .connection
+            .client
+            .request(subject, Requests::SNAPSHOT.into());
         question.await.is_ok()
     }
 }
@@ -394,14 +366,18 @@ impl Writer for JetStream {
             .payload(message.payload())
             .expected_last_sequence(sequence - 1);
         let sent = self.context.send_publish(subject, message).await?;
-        Ok(Box::pin(async move { Ok(sent.await?.sequence) }))
+        let connection = self.connection.clone();
+        Ok(Box::pin(async move {
+            let stored = sent.await.map_err(|error| connection.explain(error.into()));
+            Ok(stored?.sequence)
+        }))
     }
 
     async fn on_repeated_error(&mut self, error: &anyhow::Error) {
         let error = error.downcast_ref::<PublishError>();
         if error.is_some_and(|error| error.kind() == PublishErrorKind::TimedOut) {
             // The connected NATS server may be cut off from its leader, although it still answers requests.
-            let _ignored = self.client.force_reconnect().await;
+            let _ignored = self.connection.client.force_reconnect().await;
         }
     }
 }
@@ -413,21 +389,6 @@ fn parse(headers: Option<&HeaderMap>, payload: &Bytes) -> Result<Message, Invali
 
 fn valid(headers: &HeaderMap, payload: &Bytes) -> Option<Message> {
     parse(Some(headers), payload).ok()
-}
-
-/// Options with the first user and password, or token, in the addresses. The client would ignore them there.
-fn login(servers: &[ServerAddr]) -> ConnectOptions {
-    let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
-    let credentials = servers
-        .iter()
-        .find_map(|server| Some((server.username()?, server.password())));
-
-    let options = ConnectOptions::new();
-    match credentials {
-        Some((user, Some(password))) => options.user_and_password(decode(user), decode(password)),
-        Some((token, None)) => options.token(decode(token)),
-        None => options,
-    }
 }
 
 /// The name of the object store with the snapshots of the log `name`.

@@ -1,12 +1,15 @@
 //! The value of `replication-log` for Kafka, and the settings of librdkafka that follow from it.
 
 use crate::client::Topic;
-use anyhow::{Context as _, Result, anyhow};
+use crate::security;
+use anyhow::{Context as _, Result, bail};
+use percent_encoding::percent_decode_str;
 use rdkafka::ClientConfig;
+use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::KafkaError;
 use std::fmt;
 
-const SHAPE: &str = "replication-log must be kafka://host:port, several separated by commas, and may end with \
+const SHAPE: &str = "a Kafka address must be kafka://host:port, several separated by commas, and may end with \
     ?property=value&property=value";
 
 /// The brokers, the properties that the operator has chosen for librdkafka, and the name of the log.
@@ -26,8 +29,8 @@ impl fmt::Debug for Address {
 }
 
 impl Address {
-    /// Parses `kafka://HOST:PORT,...?KEY=VALUE&...`. The properties go to librdkafka, except for
-    /// `dovetail.commit`. No error quotes the text, because it may contain a password.
+    /// Parses `kafka://HOST:PORT,...?KEY=VALUE&...`. The values are percent-decoded. The properties go to librdkafka,
+    /// except for `dovetail.commit`. No error quotes the text, because it may contain a password.
     pub(crate) fn parse(text: &str, name: &str) -> Result<Self> {
         let (brokers, properties) = text.split_once('?').unwrap_or((text, ""));
         let brokers = brokers.split(',').map(|broker| {
@@ -49,29 +52,28 @@ impl Address {
             .set("socket.nagle.disable", "true");
 
         let mut commits = true;
+        let mut previous = "";
         for property in properties.split('&').filter(|text| !text.is_empty()) {
             let (key, value) = property.split_once('=').context(SHAPE)?;
+            let value = percent_decode_str(value).decode_utf8_lossy();
             if key == "dovetail.commit" {
                 commits = value
                     .parse()
                     .context("dovetail.commit must be true or false")?;
             } else {
+                check_property(key, &value, previous)?;
                 config.set(key, value);
             }
+            previous = key;
         }
 
-        // Let librdkafka check the properties now, so that a mistake fails the start.
-        match config.create_native_config() {
-            Err(KafkaError::ClientConfig(_, _, key, _)) => Err(anyhow!(
-                "replication-log: this build of librdkafka refuses the property {key}, or its value"
-            )),
-            Err(_) => Err(anyhow!(SHAPE)),
-            Ok(_) => Ok(Self {
-                config,
-                name: name.to_owned(),
-                commits,
-            }),
-        }
+        security::check(&config)?;
+        security::find_system_authorities(&mut config);
+        Ok(Self {
+            config,
+            name: name.to_owned(),
+            commits,
+        })
     }
 
     pub(crate) fn topic(&self, topic: Topic) -> String {
@@ -113,7 +115,9 @@ impl Address {
             .set("acks", "all")
             // The publisher has already collected changes for each message.
             .set("linger.ms", "0")
-            .set("message.timeout.ms", "10000");
+            .set("message.timeout.ms", "10000")
+            // `ConnectionError` needs the lines about closed connections.
+            .set_log_level(RDKafkaLogLevel::Info);
         config
     }
 
@@ -124,35 +128,80 @@ impl Address {
     }
 }
 
+/// Lets librdkafka check a property now, so that a mistake fails the start. `previous` is the key before it.
+fn check_property(key: &str, value: &str, previous: &str) -> Result<()> {
+    let why = match ClientConfig::new().set(key, value).create_native_config() {
+        Ok(_) => return Ok(()),
+        Err(KafkaError::ClientConfig(_, why, _, _)) => why,
+        Err(_) => bail!(SHAPE),
+    };
+
+    // If a password contains `&`, its rest looks like a property.
+    if previous.ends_with("password") {
+        bail!(
+            "the property after {previous} is invalid. If the password contains &, write it as %26"
+        );
+    }
+    if why.contains(value) {
+        bail!("librdkafka refuses the property {key}, or its value");
+    }
+    bail!("librdkafka refuses the property {key}: {}", why.trim());
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn an_address_has_brokers_and_properties() {
-        let text = "kafka://a:1, kafka://b:2?client.id=x&acks=0&sasl.password=a=b";
+        let text = "kafka://a:1, kafka://b:2?client.id=x&acks=0&client.rack=a=b%26c";
         let address = Address::parse(text, "shop").unwrap();
         let config = address.writer_config();
         assert_eq!(config.get("bootstrap.servers"), Some("a:1,b:2"));
         assert_eq!(config.get("client.id"), Some("x"));
-        assert_eq!(config.get("sasl.password"), Some("a=b"));
+        assert_eq!(config.get("client.rack"), Some("a=b&c"));
         assert_eq!(config.get("acks"), Some("all"));
         assert_eq!(config.get("transactional.id"), Some("shop.primary"));
         assert_eq!(address.topic(Topic::Changes), "shop.changes");
     }
 
     #[test]
-    fn an_error_does_not_show_a_password() {
-        for text in [
-            "kafka://",
-            "kafka://a:1,nats://secret",
-            "kafka://user:secret@a:1",
-            "kafka://a:1?secret",
-            "kafka://a:1?pasword=secret",
-            "kafka://a:1?security.protocol=secret",
-        ] {
+    fn an_error_names_the_mistake_and_shows_no_password() {
+        let refuses = |text: &str, mistake: &str| {
             let error = format!("{:#}", Address::parse(text, "shop").unwrap_err());
+            assert!(error.contains(mistake), "{text}: {error}");
             assert!(!error.contains("secret"), "{error}");
+        };
+        refuses("kafka://", SHAPE);
+        refuses("kafka://a:1,nats://secret", SHAPE);
+        refuses("kafka://user:secret@a:1", SHAPE);
+
+        for (properties, mistake) in [
+            ("secret", SHAPE),
+            ("pasword=secret", "the property pasword"),
+            ("sasl.password=a&secret=b", "write it as %26"),
+            ("security.protocol=secret", "the property security.protocol"),
+            ("sasl.jaas.config=secret", "JAAS"),
+            ("sasl.password=secret", "sasl.password has no effect"),
+            ("ssl.ca.location=.", "ssl.ca.location has no effect"),
+            (
+                "security.protocol=SSL&ssl.key.location=secret",
+                "cannot read the file in ssl.key.location",
+            ),
+            (
+                "security.protocol=sasl_ssl",
+                "sasl.mechanism must be one of",
+            ),
+            (
+                "security.protocol=sasl_ssl&sasl.mechanism=GSSAPI",
+                "sasl.mechanism must be one of",
+            ),
+            (
+                "security.protocol=sasl_ssl&sasl.mechanism=PLAIN&sasl.password=secret",
+                "needs the property sasl.username",
+            ),
+        ] {
+            refuses(&format!("kafka://a:1?{properties}"), mistake);
         }
     }
 }

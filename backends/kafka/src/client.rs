@@ -1,7 +1,7 @@
 //! The connection to Kafka: creates the topics, and reads and writes single records.
 
 use crate::address::Address;
-use crate::connection_error::ConnectionError;
+use crate::connection_error::{ConnectionError, name_missing_acl};
 use anyhow::{Context as _, Result, bail};
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
@@ -128,10 +128,30 @@ impl Client {
 
     /// Fails if a topic is missing.
     pub(crate) async fn ensure_topics(&self) -> Result<()> {
-        if let Some(name) = self.inventory().await?.missing.first() {
-            bail!("there is no topic {name}: check the name of the log, or start its primary");
+        let Some(name) = self.inventory().await?.missing.into_iter().next() else {
+            return Ok(());
+        };
+        self.ensure_visible(&name).await?;
+        bail!("there is no topic {name}: check the name of the log, or start its primary")
+    }
+
+    /// Fails if an ACL hides the topic. The list of all topics just leaves such a topic out.
+    async fn ensure_visible(&self, name: &str) -> Result<()> {
+        let probe = Arc::clone(&self.probe).lock_owned().await;
+        let topic = name.to_owned();
+        let look = move || {
+            let metadata = probe.consumer().fetch_metadata(Some(&topic), TIMEOUT)?;
+            let mut topics = metadata.topics().iter();
+            Ok(topics.find_map(|topic| topic.error()).map(Code::from))
+        };
+
+        match self.reached(spawn_blocking(look).await?)? {
+            Some(code @ Code::TopicAuthorizationFailed) => {
+                let error = name_missing_acl(KafkaError::MetadataFetch(code));
+                Err(error.context(format!("cannot open the topic {name}")))
+            }
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     /// Creates the topics that are missing. An operator may have created them with other settings.
@@ -140,6 +160,7 @@ impl Client {
         let copies = brokers.clamp(1, COPIES);
 
         for name in missing {
+            self.ensure_visible(&name).await?;
             let mut new = NewTopic::new(&name, 1, TopicReplication::Fixed(copies.try_into()?))
                 .set("cleanup.policy", "delete")
                 .set("unclean.leader.election.enable", "false");
@@ -150,7 +171,8 @@ impl Client {
             let created = self.admin.create_topics([&new], &options).await;
             match created.context("cannot create a topic")?.pop() {
                 Some(Err((_, code))) if code != Code::TopicAlreadyExists => {
-                    bail!("cannot create the topic {name}: {code}")
+                    let error = name_missing_acl(KafkaError::AdminOp(code));
+                    return Err(error.context(format!("cannot create the topic {name}")));
                 }
                 _ => {}
             }
@@ -185,7 +207,7 @@ impl Client {
         match record.context("the brokers do not answer")? {
             Ok(record) => Ok(record.filter(|record| record.offset() == offset)),
             Err(KafkaError::MessageConsumption(Code::AutoOffsetReset)) => Ok(None),
-            Err(error) => Err(error.into()),
+            Err(error) => Err(name_missing_acl(error)),
         }
     }
 
@@ -214,7 +236,7 @@ impl Client {
             .producer
             .send(record.headers(headers([header])), TIMEOUT)
             .await;
-        let delivery = sent.map_err(|(error, _)| error);
+        let delivery = sent.map_err(|(error, _)| self.connection_error.explain(error));
         Ok(delivery
             .with_context(|| format!("cannot write to {name}"))?
             .offset)
@@ -242,7 +264,7 @@ impl Reader {
     /// Waits for the next record, for any time.
     pub(crate) async fn next(&self) -> Result<OwnedMessage> {
         loop {
-            if let Some(record) = self.next_or_end().await? {
+            if let Some(record) = self.next_or_end().await.map_err(name_missing_acl)? {
                 return Ok(record);
             }
         }

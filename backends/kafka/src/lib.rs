@@ -4,7 +4,8 @@
 //! | --- | --- |
 //! | `address` | the value of `replication-log`, and the settings of librdkafka |
 //! | `client` | creates the topics, and reads and writes single records |
-//! | `connection_error` | why the brokers cannot be reached |
+//! | `connection_error` | why the brokers cannot be reached, or refuse a request |
+//! | `security` | checks the properties for TLS and SASL |
 //! | `writer` | the transactional producer of a primary |
 //! | `snapshots` | snapshots, as pieces in a topic |
 //! | `requests` | requests to the primary and its answers, in a topic |
@@ -19,6 +20,7 @@ mod address;
 mod client;
 mod connection_error;
 mod requests;
+mod security;
 mod snapshots;
 #[cfg(test)]
 mod tests;
@@ -61,7 +63,7 @@ impl Broker for Kafka {
     type Writer = KafkaWriter;
 
     fn parse(addresses: &str, name: &str) -> Result<Address> {
-        Address::parse(addresses, name)
+        Address::parse(addresses, name).context("the address of the replication log is invalid")
     }
 
     async fn connect(address: Address) -> Result<Self> {

@@ -1,5 +1,4 @@
-//! Tests with the mock cluster of librdkafka. Unlike Tansu it commits transactions and has several brokers, but it fences
-//! no writer.
+//! Tests with the mock cluster of librdkafka. It has several brokers and can inject errors, but it fences no writer.
 
 use crate::Kafka;
 use bytes::Bytes;

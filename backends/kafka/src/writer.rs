@@ -6,6 +6,7 @@
 
 use crate::address::Address;
 use crate::client::{TIMEOUT, Topic, headers};
+use crate::connection_error::name_missing_acl;
 use crate::{LAST_ANNOUNCEMENT, sequence_of};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use dovetail_log::{Confirmation, Message, Writer};
@@ -64,6 +65,7 @@ impl KafkaWriter {
 
         start
             .await?
+            .map_err(name_missing_acl)
             .context("cannot become the writer of the log")?;
         Ok(Self {
             jobs,
@@ -90,7 +92,8 @@ impl Writer for KafkaWriter {
         let is_announcement = matches!(message, Message::Snapshot(_));
         let last_announcement = Rc::clone(&self.last_announcement);
         Ok(Box::pin(async move {
-            let delivery = delivery.await??.await?.map_err(|(error, _)| error)?;
+            let delivery = delivery.await??.await?;
+            let delivery = delivery.map_err(|(error, _)| name_missing_acl(error))?;
             let sequence = sequence_of(delivery.offset);
             if is_announcement {
                 last_announcement.set(Some(sequence));

@@ -5,7 +5,7 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Directives of dovetail.conf, for the primary and the replicas.
+# Directives of dovetail.conf, for all servers.
 config:
   # A share of the container's memory limit: see server/packaging/README.md.
   maxmemory: auto
@@ -18,6 +18,11 @@ passwordSecret: ""
 
 # Servers that follow the primary and answer reads, at the service NAME-replicas.
 replicas: 0
+
+# With 3 or more, this many servers elect their own primary, and replace it when it fails (`quorum-members`). Clients
+# find the primary with Sentinel's commands, at the service NAME. Choose the number when you install the chart, and
+# leave `replicas` at 0.
+members: 0
 
 resources:
   requests:
@@ -42,4 +47,5 @@ group: 65534
 
 nodeSelector: {}
 tolerations: []
+# By default, members prefer different nodes.
 affinity: {}

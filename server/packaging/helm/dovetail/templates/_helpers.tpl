@@ -18,12 +18,13 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- end -}}
 
-{{- /* A stateful set. Arguments: root, role (primary or replica), count, and the options of the role. */ -}}
+{{- /* A stateful set. Arguments: root, role (primary, replica or member), count, and the options of the role. */ -}}
 {{- define "dovetail.servers" -}}
 {{- $root := .root -}}
 {{- $values := .root.Values -}}
 {{- $name := include "dovetail.name" .root -}}
-{{- $own := ternary $name (printf "%s-replicas" $name) (eq .role "primary") -}}
+{{- $own := ternary (printf "%s-replicas" $name) $name (eq .role "replica") -}}
+{{- $isMember := eq .role "member" -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -33,8 +34,13 @@ metadata:
     app.kubernetes.io/component: {{ .role }}
 spec:
   replicas: {{ .count }}
-  serviceName: {{ $own }}
+  serviceName: {{ ternary (printf "%s-members" $name) $own $isMember }}
+  # No member is ready until a majority runs, so they must not wait for each other.
   podManagementPolicy: Parallel
+  {{- if $isMember }}
+  # Gives a restarted member time to catch up before an update stops the next one.
+  minReadySeconds: 10
+  {{- end }}
   selector:
     matchLabels:
       {{- include "dovetail.selector" $root | nindent 6 }}
@@ -98,7 +104,7 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-          # A server that loads its data is alive, but not ready.
+          # A server that loads its data is alive, but not ready. A member stays alive without a primary.
           livenessProbe:
             exec:
               command: [/usr/bin/dovetail-server, --check-alive]
@@ -132,6 +138,19 @@ spec:
       {{- with $values.affinity }}
       affinity:
         {{- toYaml . | nindent 8 }}
+      {{- else }}
+      {{- if $isMember }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    {{- include "dovetail.selector" $root | nindent 20 }}
+                    app.kubernetes.io/component: member
+      {{- end }}
       {{- end }}
   volumeClaimTemplates:
     - metadata:
@@ -151,7 +170,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ ternary $name (printf "%s-replicas" $name) (eq .role "primary") }}
+  name: {{ ternary (printf "%s-replicas" $name) $name (eq .role "replica") }}
   labels:
     {{- include "dovetail.labels" .root | nindent 4 }}
 spec:

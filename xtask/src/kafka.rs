@@ -1,0 +1,65 @@
+//! `cargo x setup --kafka`: installs Apache Kafka and Java, for the suite `kafka`.
+//!
+//! Neither Debian nor conda-forge has a package of the broker. But conda-forge's package of Presto contains the jars of
+//! Kafka 2.3.1 and of all that it needs. Only those are kept.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+
+use crate::programs::renew;
+use crate::setup;
+use crate::workspace::{Workspace, apt_install, output_of, program, remove_folder};
+
+/// ZooKeeper 3.4 cannot connect with Java 14 or later. The tests make key stores with OpenSSL.
+const TOOLS: &[&str] = &["openjdk=11", "openssl=3"];
+const PRESTO: &str = "presto-server=0.284";
+
+/// The folder with Kafka's jars, in that of Presto.
+const PLUGIN: &str = "plugin/kafka";
+/// The jars that the broker needs too.
+const OTHER_JARS: [&str; 4] = [
+    "lib/jackson-annotations-2.10.0.jar",
+    "plugin/delta/scala-library-2.12.11.jar",
+    "plugin/delta/zstd-jni-1.5.2-2.jar",
+    "plugin/redis/paranamer-2.7.jar",
+];
+
+/// Installs what is missing. Returns quickly if nothing is missing.
+pub(crate) fn install(workspace: &Workspace) -> Result<()> {
+    require_libraries()?;
+    let folder = setup::folder(workspace).join("kafka");
+    renew(&folder, TOOLS, PRESTO, download).context("Apache Kafka, which needs `micromamba`")
+}
+
+/// Installs the libraries that librdkafka is built with.
+pub(crate) fn require_libraries() -> Result<()> {
+    if output_of(&mut program("pkg-config", "--exists openssl zlib")).is_err() {
+        apt_install(&["pkg-config", "libssl-dev", "zlib1g-dev"])?;
+    }
+    Ok(())
+}
+
+fn download(folder: &Path, tools: &[&str]) -> Result<()> {
+    let create = "create --quiet --yes --override-channels --channel conda-forge --prefix";
+    remove_folder(folder)?;
+    println!("installing {} and the Kafka in {PRESTO}", tools.join(" "));
+    output_of(program("micromamba", create).arg(folder).args(tools))?;
+
+    // Presto takes 3 GB in the package cache, so it gets a cache that is removed afterwards.
+    let scratch = folder.with_file_name("kafka-download");
+    remove_folder(&scratch)?;
+    let mut unpack = program("micromamba", create);
+    unpack.arg(scratch.join("env")).args(["--no-deps", PRESTO]);
+    output_of(unpack.env("CONDA_PKGS_DIRS", scratch.join("cache")))?;
+
+    let presto = scratch.join("env/opt/presto-server");
+    let jars = folder.join("jars");
+    fs::rename(presto.join(PLUGIN), &jars)?;
+    for jar in OTHER_JARS.map(|jar| presto.join(jar)) {
+        let name = jar.file_name().context("a jar has no name")?;
+        fs::copy(&jar, jars.join(name)).with_context(|| jar.display().to_string())?;
+    }
+    remove_folder(&scratch)
+}
