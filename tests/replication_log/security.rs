@@ -11,7 +11,7 @@ use dovetail_tests::process::{TempDir, free_port};
 use dovetail_tests::replicas::ensure_same_digests;
 use dovetail_tests::{Server, until};
 
-use crate::group::{follower, launch};
+use crate::group::{await_state, follower, launch};
 use crate::kafka::{Broker, installation, run};
 use crate::log::Place;
 
@@ -54,7 +54,7 @@ fn ensure_each_replicates(addresses: &[String]) -> Result<()> {
     }
 
     for (mut primary, access) in pairs {
-        primary.wait_ready().with_context(|| primary.log())?;
+        await_publishing(&mut primary)?;
         // librdkafka does not compress what would not shrink.
         let write = format!("SET key {}", "x".repeat(10_000));
         primary.client()?.expect(&write, "+OK\r\n")?;
@@ -74,19 +74,26 @@ fn ensure_each_fails(cases: &[(String, &str)]) -> Result<()> {
     }
 
     for (mut primary, (address, cause)) in primaries.into_iter().zip(cases) {
-        primary.wait_log("Ready to accept")?;
-        await_cause(&primary, cause).with_context(|| address.clone())?;
+        await_cause(&mut primary, cause).with_context(|| address.clone())?;
     }
     Ok(())
 }
 
-fn await_cause(server: &Server, cause: &str) -> Result<()> {
+fn await_publishing(primary: &mut Server) -> Result<()> {
+    primary.wait_log("Ready to accept")?;
+    await_state(primary, "publishing")
+}
+
+/// Waits until the log of the server and INFO have named the cause.
+fn await_cause(server: &mut Server, cause: &str) -> Result<()> {
+    server.wait_log("Ready to accept")?;
+    server.wait_log(cause)?;
+
     let mut client = server.client()?;
-    let reported = until(&format!("the cause `{cause}`"), || {
-        let problem = field(&mut client, "replication_log_problem").unwrap_or_default();
+    until(&format!("the cause `{cause}` in INFO"), || {
+        let problem = field(&mut client, "replication_log_problem")?;
         Ok(problem.contains(cause).then_some(()))
-    });
-    reported.with_context(|| server.log())?;
+    })?;
     ensure_no_password(server)
 }
 
@@ -259,7 +266,6 @@ fn each_missing_acl_is_named_on_own_kafka() -> Result<()> {
     let address = unencrypted(kafka.sasl_plaintext, "PLAIN", "eve", SECRET);
     let access = Access::new(&address, "shop");
     let mut primary = launch(&access)?.spawn(free_port()?)?;
-    primary.wait_log("Ready to accept")?;
 
     for (operation, resource, cause) in [
         ("Describe", "--topic", "Describe on the topic"),
@@ -272,7 +278,7 @@ fn each_missing_acl_is_named_on_own_kafka() -> Result<()> {
             "Write on the transactional ID",
         ),
     ] {
-        await_cause(&primary, &format!("needs an ACL that allows {cause}"))?;
+        await_cause(&mut primary, &format!("needs an ACL that allows {cause}"))?;
         let arguments = format!(
             "--authorizer-properties zookeeper.connect=ZOOKEEPER --add --allow-principal User:eve \
              --resource-pattern-type prefixed --operation {operation} {resource} shop."
@@ -280,7 +286,7 @@ fn each_missing_acl_is_named_on_own_kafka() -> Result<()> {
         kafka.broker.administer("AclCommand", &arguments)?;
     }
 
-    primary.wait_ready()?;
+    await_publishing(&mut primary)?;
     primary.client()?.expect("SET key 1", "+OK\r\n")?;
     let copy = follower(&access)?.start()?;
     patiently(|| ensure_same_digests(&[&primary, &copy]))

@@ -100,7 +100,9 @@ async fn diagnose(summary: String, address: Address) -> String {
     }
 
     // The event says "IO error" for a closed port and an unknown CA alike. An attempt of our own gets the whole error.
-    let Err(error) = address.options().connect(address.servers).await else {
+    // It needs a task, because the future of an event callback must be `Sync`.
+    let attempt = tokio::spawn(address.options().connect(address.servers));
+    let Ok(Err(error)) = attempt.await else {
         return summary;
     };
     let text = one_line(&error.to_string());

@@ -283,6 +283,8 @@ impl Reader {
                     | Code::Resolve
                     | Code::OperationTimedOut,
                 )) => {}
+                // librdkafka looks for the coordinator of the group, but a reader with assigned offsets never needs it.
+                Err(KafkaError::MessageConsumption(Code::GroupAuthorizationFailed)) => {}
                 Err(error) => return Err(error),
             }
         }

@@ -159,7 +159,6 @@ pub(crate) fn name_missing_acl(error: KafkaError) -> anyhow::Error {
             KafkaError::MessageConsumption(_) => "Read on the topic",
             _ => "Write on the topic",
         },
-        Some(Code::GroupAuthorizationFailed) => "Describe on the consumer group",
         Some(Code::TransactionalIdAuthorizationFailed) => "Write on the transactional ID",
         Some(Code::ClusterAuthorizationFailed) => "IdempotentWrite on the cluster",
         _ => return error.into(),
