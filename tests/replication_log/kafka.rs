@@ -9,10 +9,11 @@ use std::net::TcpStream;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::SystemTime;
+use std::thread;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, ensure};
-use dovetail_tests::deadline::TIMEOUT;
+use dovetail_tests::deadline::{TIMEOUT, patiently};
 use dovetail_tests::process::{TempDir, free_port, tail};
 use dovetail_tests::setup::installed;
 use dovetail_tests::{Server, until};
@@ -21,6 +22,8 @@ use dovetail_tests::{Server, until};
 const PRODUCE: i16 = 0;
 const DELETE_TOPICS: i16 = 20;
 const DELETE_RECORDS: i16 = 21;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The settings of a single broker that starts quickly.
 const PROPERTIES: &str = "
@@ -285,10 +288,14 @@ fn start_kafka(dir: TempDir, port: u16) -> Result<Server> {
     // After a restart, the log also has the lines of the earlier runs.
     let starts = |log: &str| log.matches("[KafkaServer id=1] started").count();
     let earlier = starts(&kafka.log());
-    until("Kafka", || {
+    let mut has_started = || {
+        // The log is long, and the JVM needs the CPU time more.
+        thread::sleep(POLL_INTERVAL);
         kafka.assert_alive()?;
         Ok((starts(&kafka.log()) > earlier).then_some(()))
-    })?;
+    };
+    patiently(|| until("the start of Kafka", &mut has_started))
+        .with_context(|| tail(&kafka.log()))?;
     Ok(kafka)
 }
 
