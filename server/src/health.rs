@@ -52,6 +52,10 @@ fn obstacle(answer: &Answer) -> Option<&str> {
         return Some(text);
     }
     let has = |field: &str| answer.replication.lines().any(|line| line == field);
+    if has("quorum_election:searching") {
+        return Some("the members have not elected a primary");
+    }
+
     let lacks_data = has("master_link_status:down") && has("slave_repl_offset:0");
     (lacks_data || has("master_sync_in_progress:1"))
         .then_some("the replica does not have the data of its primary yet")
@@ -182,6 +186,7 @@ mod tests {
             ),
             (of("+PONG", &format!("{down}slave_repl_offset:7\r\n")), true),
             (of("+PONG", "master_sync_in_progress:1\r\n"), false),
+            (of("+PONG", "quorum_election:searching\r\n"), false),
             (of("-MASTERDOWN Link with MASTER is down", ""), false),
             (of("-NOAUTH Authentication required.", ""), true),
         ] {
