@@ -15,5 +15,6 @@ mod quorum;
 mod random_failovers;
 mod random_failures;
 mod restarts;
+mod security;
 mod shard;
 mod two_primaries;
