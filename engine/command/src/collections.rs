@@ -138,6 +138,10 @@ pub fn remove_elements(
     }
 
     finish_removal(ctx, &key, class, event, removed, len);
+    if removed > 0 {
+        let db = ctx.keyspace.peek_db(ctx.db);
+        db.describe_change(&key, |edits, _| edits.removed(args.iter_from(2)));
+    }
     ctx.reply.count(removed);
     Ok(())
 }

@@ -143,7 +143,7 @@ pub fn add_members<'m>(
         Lookup::Vacant(_) if add_options.only_existing => {}
         Lookup::Vacant(vacant) => {
             stored = Stored::Created;
-            tally = create(vacant, member, expected, add_options, &rules)?;
+            tally = create(vacant, &member, expected, add_options, &rules)?;
         }
     }
 
@@ -153,6 +153,9 @@ pub fn add_members<'m>(
     );
     if tally.added + tally.changed > 0 {
         db.changed_elements(key.bytes, tally.added + tally.changed);
+        db.describe_change(key, |edits, entry| {
+            edits.wrote(entry, (0..count).map(|index| member(index).0))
+        });
         let is_increment = add_options.is_increment;
         let event = if is_increment { "zincr" } else { "zadd" };
         notify_write(ctx, key, stored, EventClasses::ZSET, event);

@@ -24,6 +24,8 @@ pub enum Facility {
     ClusterBus,
     /// A replication link.
     ReplicationLink,
+    /// A sink for change data capture.
+    ChangeSink,
 }
 
 impl Facility {
@@ -61,6 +63,7 @@ impl Facility {
             Self::ColdStore => &["tiered-store"],
             Self::ClusterBus => &["cluster-enabled"],
             Self::ReplicationLink => &["replication-log", "replication-link"],
+            Self::ChangeSink => &["cdc-url"],
         }
     }
 
@@ -96,6 +99,9 @@ impl Facility {
             }
             Self::ReplicationLink => {
                 "This engine has no replication link. Set `replication_links` in its `EngineOptions`, or use `Server`."
+            }
+            Self::ChangeSink => {
+                "This engine has no sink for change data capture. Set `change_sink` in its `EngineOptions`, or use `Server`."
             }
         }
     }

@@ -41,6 +41,7 @@ pub use choice::{
     TlsAuthClients, TlsClientUser,
 };
 pub use directive::{Apply, Directive, Effect, Mutability, Visibility};
+pub use directives::cdc::Cdc;
 pub use directives::cluster::Cluster;
 pub use directives::compression::ValueCompression;
 pub use directives::encodings::{Encodings, SliceSize};
@@ -114,6 +115,8 @@ pub struct Config {
     pub persistence: Persistence,
     /// Replication between a primary and its replicas.
     pub replication: Replication,
+    /// Change data capture.
+    pub cdc: Cdc,
     /// Encrypted connections (TLS).
     pub tls: Tls,
     /// Redis Cluster, in which several servers share the keys.

@@ -207,6 +207,12 @@ const HOOKS: &[Hook] = &[
         run: |engine| unblock_satisfied_waits(&mut engine.server),
         due: |_| NEVER,
     },
+    // Change data capture must see the newest role, hash slots and confirmations.
+    Hook {
+        when: BETWEEN_SCRIPTS,
+        run: |engine| engine.cdc.tick(&mut engine.server),
+        due: |engine| engine.cdc.due(&engine.server),
+    },
     // The store for cold values comes after all hooks that run commands, so that it starts their reads in this iteration.
     Hook {
         when: ALWAYS,
@@ -239,7 +245,7 @@ const HOOKS: &[Hook] = &[
 /// inlines its functions. Sixty indirect calls per iteration are slow after a sleep, when no branch is predicted.
 macro_rules! for_each_hook {
     (|$hook:ident| $body:block) => {
-        for_each_hook!($hook $body 0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30)
+        for_each_hook!($hook $body 0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31)
     };
     ($hook:ident $body:block $($row:literal)*) => {{
         const { assert!([$($row),*].len() == HOOKS.len(), "`for_each_hook` lists the number of each row") };

@@ -310,7 +310,7 @@ impl Server for Subsystems<'_> {
             self.persistence,
             self.replication,
             keyspace,
-        )
+        ) + crate::cdc::uncounted_memory(self.stats.cdc(), keyspace)
     }
 
     fn is_cluster_node(&self) -> bool {

@@ -69,6 +69,7 @@ impl EngineOptions {
             cold: None,
             ack_policies: &[],
             replication_links: Vec::new(),
+            change_sink: None,
             cluster: None,
             clock_ns: || 0,
             debugs_scripts: false,
@@ -91,6 +92,7 @@ impl EngineOptions {
             (Facility::MemoryCounter, self.host.counts_memory()),
             (Facility::Persistence, !self.persistence.is_empty()),
             (Facility::ColdStore, self.cold.is_some()),
+            (Facility::ChangeSink, self.change_sink.is_some()),
             (Facility::ClusterBus, self.cluster.is_some()),
             (
                 Facility::ReplicationLink,

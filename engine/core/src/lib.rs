@@ -12,6 +12,7 @@ mod admin;
 mod alerts;
 mod before_sleep;
 mod blocking;
+mod cdc;
 mod check;
 mod client;
 mod cluster;
@@ -61,6 +62,7 @@ pub mod psync {
     };
 }
 
+use crate::cdc::Cdc;
 use crate::client::{Acceptor, Requests, send_all_replies};
 use crate::cluster::Fanouts;
 use crate::compression::CompressionJob;
@@ -80,6 +82,7 @@ use dovetail_command::{Module, Propagation, Spec};
 use dovetail_config::Config;
 use dovetail_memory::PageSource;
 use dovetail_resp::ReplyBuf;
+use dovetail_seam::cdc::ChangeSink;
 use dovetail_seam::cold::ColdStore;
 use dovetail_seam::compression::CompressorEntry;
 use dovetail_seam::eviction::PolicyEntry;
@@ -138,6 +141,8 @@ pub struct EngineOptions {
     pub ack_policies: &'static [AckPolicyEntry],
     /// The replication links: ways to send changes to other servers besides the stream to replicas.
     pub replication_links: Vec<Box<dyn ReplicationLink>>,
+    /// Where change data capture publishes the changed keys. `None` turns it off.
+    pub change_sink: Option<Box<dyn ChangeSink>>,
     /// The bus, if this server is a node of a cluster.
     pub cluster: Option<Box<ClusterBus>>,
     /// The clock that measures how long commands take.
@@ -167,6 +172,7 @@ pub struct Engine {
     loader: Loader,
     replicator: Replicator,
     links: Links,
+    cdc: Cdc,
     node: Node,
     fanouts: Fanouts,
     migrator: Migrator,
@@ -200,6 +206,7 @@ impl Engine {
             .map_err(StartError::Eviction)?;
 
         let http_clients = HttpClients::new(options.http_endpoints);
+        let change_sink = options.change_sink.take();
         let mut server = ServerState::new(options)?;
         admin::config::follow_config(&mut server.ctx());
         if server.replication.is_linearizable() {
@@ -208,6 +215,7 @@ impl Engine {
 
         Ok(Self {
             http_clients,
+            cdc: Cdc::new(change_sink, &mut server),
             server,
             acceptor: Acceptor::default(),
             requests: Requests::default(),

@@ -11,6 +11,7 @@
 //! | [`eviction::EvictionPolicy`] | which key to evict when memory is full | random, ttl, lru, lfu and others |
 //! | [`persistence::Persistence`] | how the dataset is stored | rdb, aof, hybrid, checkpoint; none |
 //! | [`replication::AckPolicy`] | how many replicas must acknowledge a write before its reply | async, quorum, all |
+//! | [`cdc::ChangeSink`] | where the records of change data capture go | Kafka, NATS JetStream |
 //! | [`value_type::ValueType`] | how a value is kept, saved and freed | the types of Redis, JSON, sketches, time series |
 //! | [`index::FieldIndex`] | how a search finds the documents with some value | text, tags, numbers, geo points, shapes, flat, hnsw |
 //!
@@ -23,6 +24,7 @@
 #![forbid(unsafe_code)]
 
 pub mod busy_poll;
+pub mod cdc;
 pub mod cold;
 pub mod compression;
 pub mod disk;

@@ -271,7 +271,13 @@ pub fn finish(ctx: &mut Ctx<'_>, key: &Key<'_>, family: &Family, changed: &Chang
         return;
     }
 
-    ctx.keyspace.db(ctx.db).changed(key.bytes);
+    let db = ctx.keyspace.db(ctx.db);
+    db.changed(key.bytes);
+    db.describe_change(key, |edits, entry| {
+        edits.wrote(entry, expiring.iter().chain(persistent).copied());
+        edits.removed(removed);
+    });
+
     let events = &family.events;
     if !expiring.is_empty() {
         debug_assert!(

@@ -236,7 +236,11 @@ fn write<'a>(
         return false;
     }
 
-    ctx.keyspace.db(ctx.db).changed(key.bytes);
+    let db = ctx.keyspace.db(ctx.db);
+    db.changed(key.bytes);
+    db.describe_change(key, |edits, entry| {
+        edits.wrote(entry, argv.clone().step_by(family.width))
+    });
     record(
         ctx,
         key,

@@ -103,6 +103,16 @@ fn write(
     Ok(())
 }
 
+/// Tells change data capture that the change of the array at argument 1 concerns only these `indexes`.
+#[inline]
+fn describe(ctx: &Ctx<'_>, args: &Args<'_>, indexes: impl Iterator<Item = u64>) {
+    if ctx.keyspace.journal().is_some() {
+        let key = ctx.keyspace.key(args.get(1));
+        let db = ctx.keyspace.peek_db(ctx.db);
+        db.describe_change(&key, |edits, entry| edits.array_wrote(entry, indexes));
+    }
+}
+
 /// Writes the `pairs` of index and value. Returns how many holes they have filled.
 #[inline]
 fn set_all<'a>(
@@ -123,7 +133,9 @@ fn arset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     write(ctx, args, "arset", |array, limits| {
         Ok(set_all(array, (first..end).zip(values), limits))
-    })
+    })?;
+    describe(ctx, args, first..end);
+    Ok(())
 }
 
 /// Replies: how many holes were filled.
@@ -134,20 +146,26 @@ fn armset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let pairs = indexes(args, 2)?.zip(args.iter_from(3).step_by(2));
     write(ctx, args, "armset", |array, limits| {
         Ok(set_all(array, pairs, limits))
-    })
+    })?;
+    describe(ctx, args, args.iter_from(2).step_by(2).filter_map(unsigned));
+    Ok(())
 }
 
 /// Replies: the last index that was written.
 fn arinsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let values = args.iter_from(2);
+    let mut written = 0..0;
     write(ctx, args, "arinsert", |array, limits| {
         let Some(end) = array.cursor.checked_add(values.len() as u64) else {
             return refuse("ERR insert index overflow");
         };
-        set_all(array, (array.cursor..end).zip(values), limits);
+        written = array.cursor..end;
+        set_all(array, written.clone().zip(values), limits);
         array.cursor = end;
         Ok(end - 1)
-    })
+    })?;
+    describe(ctx, args, written);
+    Ok(())
 }
 
 /// Replies: the last index that was written.
@@ -210,11 +228,16 @@ fn remove(
 
 fn ardel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let indexes = indexes(args, 1)?;
+    let mut has_removed = false;
     remove(ctx, args, "ardel", |array, limits| {
         for index in indexes {
-            array.remove(index, limits);
+            has_removed |= array.remove(index, limits);
         }
-    })
+    })?;
+    if has_removed {
+        describe(ctx, args, args.iter_from(2).filter_map(unsigned));
+    }
+    Ok(())
 }
 
 fn ardelrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

@@ -62,6 +62,7 @@ fn store_number(
         let is_new = hash::set_keeping_expire_time(&mut entry, field, text, &limits);
         debug_assert!(!is_new, "a field without a value has a deadline");
         db.changed(key.bytes);
+        db.describe_change(key, |edits, entry| edits.wrote(entry, [field].into_iter()));
         notify(ctx, key, FIELDS, event, [field].into_iter());
     }
 

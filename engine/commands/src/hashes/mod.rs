@@ -78,6 +78,9 @@ fn set_fields<'w>(
     debug_assert!(added <= pairs, "{added} of {pairs} fields are new");
 
     db.changed_elements(key.bytes, pairs);
+    db.describe_change(key, |edits, entry| {
+        edits.wrote(entry, argv.clone().step_by(2))
+    });
     if !ctx.keyspace.notifies().is_empty() {
         if stored == Stored::Created {
             ctx.notify(EventClasses::NEW, "new", key.bytes);

@@ -139,6 +139,7 @@ fn lset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     list::set(&mut entry, index, args.get(3), limits);
     debug_assert!(has_len(&entry, len), "LSET changes no other element");
     db.changed(key.bytes);
+    db.describe_change(&key, |edits, _| edits.list_set(index, args.get(3)));
     ctx.notify(EventClasses::LIST, "lset", key.bytes);
     ctx.reply.ok();
     Ok(())
@@ -171,6 +172,10 @@ fn ltrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             list::remove(&mut entry, 0..kept.start, limits);
         }
         db.changed_elements(key.bytes, len - kept.len());
+        db.describe_change(&key, |edits, entry| {
+            edits.popped(entry, End::Head, kept.start);
+            edits.popped(entry, End::Tail, len - kept.end);
+        });
         ctx.notify(EventClasses::LIST, "ltrim", key.bytes);
     }
     debug_assert!(

@@ -210,18 +210,19 @@ fn push_to<'w>(
     let (len, stored) = match db.entry(key) {
         Lookup::Occupied(mut entry) => {
             let len = list_of(entry.as_ref())?.len() + argv.len();
-            list::push(&mut entry, end, argv, limits);
+            list::push(&mut entry, end, argv.clone(), limits);
             debug_assert!(has_len(&entry, len), "an element was not pushed");
             (len, Stored::Replaced)
         }
         Lookup::Vacant(vacant) => {
             let len = argv.len();
-            list::create(vacant, end, argv, limits);
+            list::create(vacant, end, argv.clone(), limits);
             (len, Stored::Created)
         }
     };
 
     db.changed_elements(key.bytes, pushed);
+    db.describe_change(key, |edits, entry| edits.pushed(entry, end, argv));
     notify_write(ctx, key, stored, EventClasses::LIST, push_event(end));
     Ok(len)
 }
@@ -288,6 +289,8 @@ impl PopEnd for End {
         });
         debug_assert_eq!(written, count, "the elements in the reply");
         finish_removal(ctx, key, EventClasses::LIST, self.pop_event(), count, len);
+        let db = ctx.keyspace.peek_db(ctx.db);
+        db.describe_change(key, |edits, entry| edits.popped(entry, self, count));
     }
 }
 
@@ -413,7 +416,11 @@ pub(super) fn finish_move<'w>(
     is_emptied: bool,
 ) -> Outcome {
     // The push counts the elements: a move is one change.
-    ctx.keyspace.db(ctx.db).changed_elements(from.bytes, 0);
+    let db = ctx.keyspace.db(ctx.db);
+    db.changed_elements(from.bytes, 0);
+    db.describe_change(from, |edits, entry| {
+        edits.popped(entry, from_end, elements.len())
+    });
     push_to(ctx, to, to_end, elements)?;
     ctx.notify(EventClasses::LIST, from_end.pop_event(), from.bytes);
     if is_emptied {

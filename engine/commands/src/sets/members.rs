@@ -76,7 +76,7 @@ fn sadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn add_to<'w>(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
-    members: impl ExactSizeIterator<Item = &'w [u8]>,
+    members: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
 ) -> Result<usize, CmdError> {
     debug_assert!(members.len() > 0, "a new set would be empty");
 
@@ -86,19 +86,23 @@ fn add_to<'w>(
     let (added, stored) = match db.entry(key) {
         Lookup::Occupied(mut entry) => {
             let len = set_of(entry.as_ref())?.len();
-            let added = set::add(&mut entry, members, &limits);
+            let added = set::add(&mut entry, members.clone(), &limits);
             debug_assert!(
                 has_len(&entry, len + added),
                 "a set of {len} members has got another number than {added}"
             );
             (added, Stored::Replaced)
         }
-        Lookup::Vacant(vacant) => (set::create(vacant, members, &limits), Stored::Created),
+        Lookup::Vacant(vacant) => (
+            set::create(vacant, members.clone(), &limits),
+            Stored::Created,
+        ),
     };
     debug_assert!(added <= given, "{added} of {given} members are new");
 
     if added > 0 {
         db.changed_elements(key.bytes, added);
+        db.describe_change(key, |edits, entry| edits.wrote(entry, members));
         notify_write(ctx, key, stored, EventClasses::SET, "sadd");
     }
     Ok(added)
@@ -138,6 +142,8 @@ fn smove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         set::remove(&mut entry, member);
     }
     finish_removal(ctx, &from, EventClasses::SET, "srem", 1, len);
+    let db = ctx.keyspace.peek_db(ctx.db);
+    db.describe_change(&from, |edits, _| edits.removed([member]));
     if is_new {
         add_to(ctx, &to, std::iter::once(member))?;
     }

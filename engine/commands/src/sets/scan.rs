@@ -218,4 +218,6 @@ fn pop_members(ctx: &mut Ctx<'_>, key: &Key<'_>, count: usize, len: usize, draw:
         propagate_list(ctx, &[b"SREM", key.bytes], taken.iter().map(AsRef::as_ref));
     }
     finish_removal(ctx, key, EventClasses::SET, "spop", count, len);
+    let db = ctx.keyspace.peek_db(ctx.db);
+    db.describe_change(key, |edits, _| edits.removed(&taken));
 }

@@ -199,6 +199,12 @@ fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let trimmed = trim.map(|trim| trim.run(stream));
     db.changed(key.bytes);
+    db.describe_change(&key, |edits, entry| {
+        edits.appended(id, args.iter_from(first_field));
+        if let Some(trimmed) = &trimmed {
+            trimmed.describe(edits, entry);
+        }
+    });
 
     // Without options and with an explicit id, the request is propagated as it is.
     let has_options = id_index > 2;
@@ -256,6 +262,7 @@ fn xtrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let trimmed = trim.run(stream);
     if trimmed.count > 0 {
         db.changed_elements(key.bytes, usize::try_from(trimmed.count).unwrap_or(1));
+        db.describe_change(&key, |edits, entry| trimmed.describe(edits, entry));
         if ctx.propagation.is_recording()
             && let Some((name, value)) = trimmed.threshold()
         {
@@ -279,7 +286,9 @@ fn xdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let delete = |stream: &mut Stream| ids.iter().filter(|id| stream.delete(**id)).count();
     let deleted = super::edit(ctx, &key, delete).unwrap_or(0);
     if deleted > 0 {
-        ctx.keyspace.db(ctx.db).changed_elements(key.bytes, deleted);
+        let db = ctx.keyspace.db(ctx.db);
+        db.changed_elements(key.bytes, deleted);
+        db.describe_change(&key, |edits, _| edits.deleted(&ids));
         ctx.notify(EventClasses::STREAM, "xdel", key.bytes);
     }
     ctx.reply.count(deleted);

@@ -33,6 +33,11 @@ impl Removed {
         !self.entries.is_empty()
     }
 
+    /// The ids of the deleted entries.
+    pub(super) fn entries(&self) -> &[StreamId] {
+        &self.entries
+    }
+
     /// Deletes an entry. Returns whether there was one.
     pub(super) fn delete(&mut self, stream: &mut Stream, id: StreamId) -> bool {
         let is_deleted = stream.delete(id);
@@ -81,7 +86,9 @@ impl Removed {
     /// Ends XDELEX or XACKDEL: reports and propagates the removals, and replies with the status codes in `results`.
     pub(super) fn finish(&self, ctx: &mut Ctx<'_>, key: &Key<'_>, results: &[i64]) {
         if self.has_entries() {
-            ctx.keyspace.db(ctx.db).changed(key.bytes);
+            let db = ctx.keyspace.db(ctx.db);
+            db.changed(key.bytes);
+            db.describe_change(key, |edits, _| edits.deleted(&self.entries));
             ctx.notify(EventClasses::STREAM, "xdel", key.bytes);
         }
         self.record(ctx, key.bytes);

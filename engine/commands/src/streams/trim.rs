@@ -6,6 +6,8 @@ use super::{id, node_limits};
 use dovetail_base::number::Digits;
 use dovetail_command::options::{choice, integer, is};
 use dovetail_command::{CmdError, Ctx, refuse};
+use dovetail_dataset::keyspace::Entry;
+use dovetail_dataset::keyspace::journal::Edits;
 use dovetail_dataset::value::stream::{Accuracy, Stream, StreamId, Threshold};
 use dovetail_resp::Args;
 use dovetail_seam::value_type::PageReader;
@@ -242,6 +244,14 @@ pub(super) struct Trimmed {
 }
 
 impl Trimmed {
+    /// Tells change data capture which entries the stream in `entry` has lost.
+    pub(super) fn describe(&self, edits: &mut Edits, entry: Entry<'_>) {
+        if self.count > 0 {
+            edits.trimmed(entry);
+            edits.deleted(self.removed.entries());
+        }
+    }
+
     /// The two arguments that propagate the trim, such as `MAXLEN 5`; `None` if the threshold removed no entries.
     pub(super) fn threshold(&self) -> Option<(&'static [u8], Vec<u8>)> {
         self.threshold.map(|threshold| match threshold {

@@ -1,7 +1,7 @@
 //! Sorted sets: adding and removing members, and changing scores.
 
 use super::bounds::{LexRange, ScoreRange};
-use super::{pages, row, score_at};
+use super::{members_at, pages, row, score_at};
 use crate::common::pages::all_elements;
 use dovetail_command::collections::{finish_removal, range_of, remove_elements};
 use dovetail_command::options::{integer, is};
@@ -9,6 +9,7 @@ use dovetail_command::rows::{CHANGE, DELETE, FAST_GROW, FAST_WRITE, UPDATE};
 use dovetail_command::sorted_sets::{AddOptions, add_members, zset_of};
 use dovetail_command::spec::Handler;
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Outcome, Spec, refuse};
+use dovetail_dataset::keyspace::cold::paged_value;
 use dovetail_dataset::keyspace::{Entry, EventClasses};
 use dovetail_dataset::value::zset::{self, ZsetRef};
 use dovetail_resp::Args;
@@ -225,17 +226,28 @@ fn remove_range(
 ) -> Outcome {
     let key = ctx.key(args.get(1));
     let mut removed = 0;
+    let wants_members = ctx.keyspace.peek_db(ctx.db).wants_description(&key);
     if let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&key) {
         let zset = zset_of(entry.as_ref())?;
         let ranks = ranks(zset);
         let len = zset.len();
         debug_assert!(ranks.end <= len, "{event} removes more than all members");
         removed = ranks.len();
+        // The members of cold pages are removed without being read.
+        let lists_members = wants_members && removed > 0 && paged_value(entry.as_ref()).is_none();
+        let members = lists_members
+            .then(|| members_at(zset, ranks.clone()))
+            .flatten();
+
         // Remove members one by one only if some remain; otherwise the whole key is removed.
         if removed < len {
             zset::remove_range(&mut entry, ranks);
         }
         finish_removal(ctx, &key, EventClasses::ZSET, event, removed, len);
+        if let Some(members) = members {
+            let db = ctx.keyspace.peek_db(ctx.db);
+            db.describe_change(&key, |edits, _| edits.removed(members));
+        }
     }
 
     ctx.reply.count(removed);

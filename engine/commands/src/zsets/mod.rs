@@ -19,6 +19,7 @@ use dovetail_base::double::parse_score;
 use dovetail_command::collections::reply_item;
 use dovetail_command::spec::Handler;
 use dovetail_command::{CmdError, Flags, Group, Spec};
+use dovetail_dataset::keyspace::journal::EDITS_MAX;
 use dovetail_dataset::value::zset::{Direction, ZsetRef};
 use dovetail_dataset::value::{Item, with_text};
 use dovetail_resp::Reply;
@@ -79,4 +80,17 @@ fn reply_member(reply: &mut Reply<'_>, member: Item<'_>, score: f64, with_scores
     if with_scores {
         reply.double(score);
     }
+}
+
+/// The members at `ranks`, for change data capture before they are removed. `None` if there are too many to list.
+#[cold]
+fn members_at(zset: ZsetRef<'_>, ranks: Range<usize>) -> Option<Vec<Vec<u8>>> {
+    if ranks.len() > EDITS_MAX {
+        return None;
+    }
+    let mut members = Vec::with_capacity(ranks.len());
+    zset.range(ranks, Direction::Ascending, |member, _| {
+        members.push(with_text(member, <[u8]>::to_vec))
+    });
+    Some(members)
 }

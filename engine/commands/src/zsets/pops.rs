@@ -1,6 +1,6 @@
 //! Sorted sets: popping members with the lowest or highest scores, including the blocking commands.
 
-use super::{pages, row};
+use super::{members_at, pages, row};
 use crate::common::{PairLayout, PopEnd, multi_pop, multi_pop_or_wait, pop_or_wait};
 use dovetail_command::collections::{finish_removal, non_negative, reply_item};
 use dovetail_command::options::choice;
@@ -146,6 +146,7 @@ impl PopEnd for Direction {
     }
 
     fn pop(self, ctx: &mut Ctx<'_>, key: &Key<'_>, count: usize, layout: PairLayout) {
+        let wants_members = ctx.keyspace.peek_db(ctx.db).wants_description(key);
         let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(key) else {
             return;
         };
@@ -171,10 +172,18 @@ impl PopEnd for Direction {
         });
         debug_assert_eq!(written, count, "the members in the reply");
 
+        let members = wants_members
+            .then(|| members_at(zset, ranks.clone()))
+            .flatten();
+
         // Remove members one by one only if some remain; otherwise the whole key is removed.
         if count < len {
             zset::remove_range(&mut entry, ranks);
         }
         finish_removal(ctx, key, EventClasses::ZSET, self.pop_event(), count, len);
+        if let Some(members) = members {
+            let db = ctx.keyspace.peek_db(ctx.db);
+            db.describe_change(key, |edits, _| edits.removed(members));
+        }
     }
 }

@@ -229,7 +229,12 @@ fn finish_move(
     moved: &[(&[u8], f64)],
     left: usize,
 ) -> Outcome {
-    ctx.keyspace.db(ctx.db).changed(from.bytes);
+    let db = ctx.keyspace.db(ctx.db);
+    db.changed(from.bytes);
+    db.describe_change(from, |edits, _| {
+        edits.removed(moved.iter().map(|(name, _)| name))
+    });
+
     let tally = add_members(
         ctx,
         to,

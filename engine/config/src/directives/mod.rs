@@ -3,6 +3,7 @@
 //! The macro `group!` in `directive.rs` makes a struct field and a row of the table from each directive.
 //! Parsing, CONFIG GET, SET and REWRITE, and the generated documents use the row.
 
+pub(super) mod cdc;
 pub(super) mod cluster;
 pub(super) mod compression;
 pub(super) mod encodings;
@@ -43,6 +44,7 @@ pub(super) static GROUPS: &[(&str, &[Directive])] = &[
     ("Search", search::ROWS),
     ("Persistence", persistence::ROWS),
     ("Replication", replication::ROWS),
+    ("Change data capture", cdc::ROWS),
     ("TLS", tls::ROWS),
     ("Cluster", cluster::ROWS),
     ("Configuration files only", startup::ROWS),

@@ -11,7 +11,7 @@ use crate::setting::{Kind, OrAuto, Secret, Text};
 const REPLICAS_CONTINUE: &str = "A Dovetail replica that cannot write to disk always logs the error and keeps \
     running. Remove this setting, and monitor rdb_last_bgsave_status and aof_last_write_status in INFO.";
 
-fn check_log_name(name: &[u8]) -> Result<(), ConfigError> {
+pub(super) fn check_log_name(name: &[u8]) -> Result<(), ConfigError> {
     let fits = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     let is_valid = (1..=64).contains(&name.len()) && name.iter().all(fits);
     ConfigError::unless(is_valid, "must be 1 to 64 letters, digits, - and _")

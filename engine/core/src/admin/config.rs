@@ -212,6 +212,7 @@ fn resetstat(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     ctx.keyspace.reset_compression_stats();
     ctx.server.persistence.reset_stats();
     ctx.server.replication.reset_stats();
+    ctx.server.stats.cdc_mut().reset_counters();
     ctx.keyspace.stats = KeyspaceStats::default();
     ctx.server.scripts.evicted = 0;
     ctx.reply.ok();

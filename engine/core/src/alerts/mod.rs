@@ -12,6 +12,7 @@ mod tiering;
 
 pub(crate) use history::Alerts;
 
+use crate::cdc;
 use crate::ctx::ServerCtx;
 use crate::memory::reason_to_stop_replica;
 use crate::persistence::PersistenceRestriction;
@@ -70,6 +71,8 @@ const CHECKS: &[(&str, Check)] = &[
     ("memory-exceeded", memory_exceeded),
     ("cluster-incomplete", cluster_incomplete),
     ("replication-log", replication_log),
+    ("cdc-behind", |view| cdc::lagging(view.ctx)),
+    ("cdc-omitted", |view| cdc::omitting(view.ctx)),
     ("primary-lost", primary_lost),
     ("log-failed", log_failed),
     ("save-failed", save_failed),

@@ -19,6 +19,7 @@ mod trim_stats;
 pub(crate) use commands::{SlotStates, await_cluster, cluster_state, follow_snapshot};
 pub(crate) use fanout::{FanoutQueue, Fanouts};
 pub(crate) use redirect::client_side;
+pub(crate) use slot_migration::jobs::settled_slots;
 pub(crate) use slot_migration::redis::internal::{INTERNAL_USER, log_in_internal};
 pub(crate) use slot_migration::state::SlotMigrations;
 pub(crate) use trim_stats::migration_fields;

@@ -35,6 +35,8 @@ jobs! {
     Computation "computation",
     /// The background work of modules, such as building an index.
     Modules "modules",
+    /// Encoding records for change data capture.
+    Cdc "cdc",
     /// Sending the keys of hash slots to another node.
     SlotExport "slot_export",
     /// Storing the keys that another node sends.

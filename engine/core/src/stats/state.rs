@@ -9,6 +9,7 @@ use super::slot_usage::{SlotUsage, SlotUsages};
 use super::slow_replies::SlowReplies;
 use super::slowlog::log::{LoggedRun, RequestTimes, RunCost, SlowEntry, SlowLog};
 use crate::alerts::Alerts;
+use crate::cdc::CdcStatus;
 use crate::ctx::ServerCtx;
 use crate::tiering::TieredRequests;
 use dovetail_base::hash_slot::slot_of;
@@ -37,6 +38,8 @@ pub(crate) struct Stats {
     pub(super) commands: Vec<CommandStats>,
     /// Counters of the requests that need cold values.
     pub(super) tiered: TieredRequests,
+    /// The state and the counters of change data capture.
+    cdc: CdcStatus,
     /// The current problems that an operator should look at.
     alerts: Alerts,
     /// The slow log.
@@ -80,6 +83,7 @@ impl Stats {
             expire_stale_share: 0.0,
             commands: (0..commands).map(|_| CommandStats::default()).collect(),
             tiered: TieredRequests::default(),
+            cdc: CdcStatus::default(),
             alerts: Alerts::default(),
             slowlog: SlowLog::default(),
             slow_replies: SlowReplies::default(),
@@ -267,6 +271,16 @@ impl Stats {
     #[inline]
     pub(crate) const fn tiered_mut(&mut self) -> &mut TieredRequests {
         &mut self.tiered
+    }
+
+    /// The state and the counters of change data capture.
+    pub(crate) const fn cdc(&self) -> &CdcStatus {
+        &self.cdc
+    }
+
+    /// Like [`Self::cdc`], to update them.
+    pub(crate) const fn cdc_mut(&mut self) -> &mut CdcStatus {
+        &mut self.cdc
     }
 
     /// The current problems that an operator should look at.

@@ -9,6 +9,7 @@
 
 use super::common::Common;
 use super::expire_elements::ExpiredElements;
+use super::journal::{Reason, SharedJournal};
 use super::waiters::Waiters;
 use super::watch::Watch;
 use crate::value::{Value, kind_of_tag, module};
@@ -196,8 +197,10 @@ pub(super) struct Observers {
     pub(super) is_cached: bool,
     /// The keys that the states of modules follow, as the indexes of search do.
     pub(super) followed: Option<KeyFilter>,
-    /// Set if any client watches, is blocked on or caches a key, or if keys are `followed`. If it is not set, a write
-    /// skips all these checks.
+    /// The journal of changed keys, for change data capture.
+    pub(super) journal: Option<SharedJournal>,
+    /// Set if any client watches, is blocked on or caches a key, if keys are `followed`, or if there is a `journal`. If it is
+    /// not set, a write skips all these checks.
     any: bool,
 }
 
@@ -210,6 +213,7 @@ impl Observers {
             waiters: Waiters::new(hasher.clone()),
             is_cached: false,
             followed: None,
+            journal: None,
             any: false,
         }
     }
@@ -226,7 +230,7 @@ impl Observers {
     }
 
     fn is_needed(&self) -> bool {
-        self.has_clients() || self.followed.is_some()
+        self.has_clients() || self.followed.is_some() || self.journal.is_some()
     }
 
     fn has_clients(&self) -> bool {
@@ -246,12 +250,29 @@ impl Observers {
     #[inline]
     pub(super) fn key_removed(&self, key: &[u8]) {
         if self.has_any() {
+            self.note_in_journal(key, Reason::Expiry);
             self.note_change_for(key, &mut self.watch.witnesses(key));
+        }
+    }
+
+    /// Adds `key` to the journal, if there is one. A later call for the same key replaces the reason.
+    pub(super) fn note_in_journal(&self, key: &[u8], reason: Reason) {
+        if let Some(journal) = &self.journal {
+            let unix_ms = self.common.unix_ms.get();
+            journal.borrow_mut().note(self.db, key, reason, unix_ms);
+        }
+    }
+
+    /// Tells the journal, if there is one, that any key may have changed.
+    pub(super) fn note_gap_in_journal(&self) {
+        if let Some(journal) = &self.journal {
+            journal.borrow_mut().note_replaced(self.db);
         }
     }
 
     #[inline(never)]
     fn note_change(&self, key: &[u8]) {
+        self.note_in_journal(key, Reason::Write);
         if self.has_clients() {
             self.note_change_for(key, &mut self.watch.watchers(key));
         } else {
@@ -311,6 +332,7 @@ impl Observers {
 
     /// Notes that the database was flushed or replaced, so that clients which cache its keys are told.
     pub(super) fn all_replaced(&self) {
+        self.note_gap_in_journal();
         if self.is_cached {
             self.common.changes.add(Change::Replaced(self.db));
         }
@@ -319,6 +341,7 @@ impl Observers {
     /// Notes that expired fields or members of `key` were removed; the last one expired at `latest`. A client that
     /// ran WATCH after that time sees no difference, so its EXEC does not fail.
     pub(super) fn elements_expired(&self, key: &[u8], latest: u64) {
+        self.note_in_journal(key, Reason::Expiry);
         self.abort_transactions(&mut self.watch.watchers_before(key, latest));
         self.wake_waiters(key);
         self.followed_changed(key);

@@ -30,6 +30,8 @@ pub struct SlowestRemovals {
 pub(super) struct Common {
     /// The current time in unix milliseconds, against which expire times are compared.
     pub(super) now_ms: Cell<u64>,
+    /// The wall clock in unix milliseconds. Unlike `now_ms`, it does not depend on how keys expire.
+    pub(super) unix_ms: Cell<u64>,
     /// The current time, shared with the stores: code that reads a value needs it to hide expired elements.
     pub(super) clock: Rc<Cell<u64>>,
     /// Set if a hash or set may still store an expired field or member.

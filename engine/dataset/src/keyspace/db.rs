@@ -9,6 +9,7 @@ use super::changes::Observers;
 use super::cold::paged_value;
 use super::common::Common;
 use super::evictor::{Evictor, report_hit};
+use super::journal::Reason;
 use super::key::{Key, KeyHasher};
 use super::labels::LabelIndex;
 use crate::rdb::Usage;
@@ -639,6 +640,8 @@ impl Db {
             self.common.note_expire_time(self.index, key.bytes, at);
         }
         self.changed(key.bytes);
+        // No element has changed.
+        self.describe_change(key, |_, _| {});
         true
     }
 
@@ -665,6 +668,7 @@ impl Db {
     pub fn remove_emptied(&mut self, key: &Key<'_>) {
         let object = self.remove_uncounted(key);
         self.common.discard(object);
+        self.observers.note_in_journal(key.bytes, Reason::Write);
     }
 
     /// Whether the key named `bytes` has expired but is still stored.

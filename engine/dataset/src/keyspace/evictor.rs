@@ -4,6 +4,7 @@ use super::access::DbAccess;
 use super::capacity::Capacity;
 use super::cold::may_spill;
 use super::evict::Policy;
+use super::journal::Reason;
 use super::{Db, Key};
 use crate::value::{Value, object_in_memory};
 use ahash::RandomState;
@@ -716,6 +717,7 @@ impl Db {
         let Some(object) = gone else { return false };
         self.common.discard_evicted(object);
         self.changed(key);
+        self.observers.note_in_journal(key, Reason::Eviction);
         true
     }
 }

@@ -236,7 +236,7 @@ impl Keyspace {
     /// Removes expired elements from the value at `key`, and the key if none is left. Returns the number of removed
     /// elements.
     fn remove_elements(&mut self, index: DbIndex, key: &[u8], wanted: Wanted<'_, '_>) -> usize {
-        let is_recorded = self.records_removed;
+        let is_recorded = self.records_removed || self.journal().is_some();
         let names_fields = self.notify.names_fields(EventClasses::HASH);
         if names_fields {
             self.fetch_field_names(index, key);
@@ -292,7 +292,9 @@ impl Keyspace {
         if removed == 0 {
             return 0;
         }
-        self.peek_db(index).observers.elements_expired(key, latest);
+        let db = self.peek_db(index);
+        db.observers.elements_expired(key, latest);
+        db.describe_change(&self.key(key), |edits, _| edits.removed(&elements));
         let expired = ExpiredElements {
             db: index,
             key: key.into(),

@@ -30,6 +30,7 @@ impl Keyspace {
 
     /// Sets the clock of readers, after the time or the way of expiry has changed.
     pub(super) fn update_expiry_clock(&mut self) {
+        self.common.unix_ms.set(self.now.unix_ms());
         self.wall_ms = if self.is_expiry_suspended {
             0
         } else {

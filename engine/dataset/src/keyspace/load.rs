@@ -149,6 +149,7 @@ impl Keyspace {
         let now_ms = self.now.unix_ms();
         let common = Rc::clone(&self.common);
         let db = self.load_target(db);
+        db.observers.note_gap_in_journal();
 
         // Prefetch all buckets first, so that their cache misses overlap.
         let hashes: Vec<u64> = (0..batch.len())

@@ -222,6 +222,11 @@ pub trait ModuleValue: ValueType + Any {
         }
     }
 
+    /// The value as text that other programs can read, for change data capture. With `None`, they get the payload of DUMP.
+    fn to_text(&self) -> Option<Vec<u8>> {
+        None
+    }
+
     /// The whole value as at most [`PACKED_BYTES_MAX`] bytes, if it is small. The engine then stores these bytes in
     /// the record of the key instead of the value, and calls [`ModuleType::unpack`] when it needs the value again.
     fn packed(&self) -> Option<&[u8]> {

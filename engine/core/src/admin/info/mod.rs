@@ -17,12 +17,11 @@ use super::row;
 use crate::ctx::{ServerCtx, ServerSpec};
 use crate::memory::facts;
 use crate::stats::CommandStats;
-use crate::{client, cluster, compression, memory, persistence, replication, stats, tiering};
+use crate::{cdc, client, cluster, compression, memory, persistence, replication, stats, tiering};
 use dovetail_command::Outcome;
 use dovetail_command::ctx::{ProcessStats, TlsCertificates};
 use dovetail_command::options::{db_indexes, is};
 use dovetail_command::rows::{ANY_STATE, PER_SHARD};
-use dovetail_dataset::keyspace::Keyspace;
 use dovetail_resp::Args;
 use dovetail_seam::value_type::ModuleValue as _;
 
@@ -84,6 +83,8 @@ enum Shown {
     WithTiering,
     /// Like `ByDefault` if values in memory are compressed, and like `ByName` otherwise.
     WithCompression,
+    /// Like `ByDefault` if change data capture is on, and like `ByName` otherwise.
+    WithCdc,
 }
 
 /// The title of a section, when it is shown, and the function that writes its fields. The title is also the argument
@@ -113,6 +114,7 @@ const SECTIONS: &[Section] = &[
         Shown::ByDefault,
         replication::info::replication,
     ),
+    ("CDC", Shown::WithCdc, cdc::info),
     ("CPU", Shown::ByDefault, server::cpu),
     ("Modules", Shown::ByDefault, modules),
     ("Commandstats", Shown::WithAll, stats::info::commandstats),
@@ -150,7 +152,7 @@ pub fn sections(ctx: &mut ServerCtx<'_>, args: &Args<'_>, is_offered: fn(&str) -
     let view = View::of(ctx);
     let mut out = InfoFields::appending_to(String::with_capacity(TEXT_BYTES));
     for &(title, shown, put) in SECTIONS {
-        if is_offered(title) && is_wanted(title, shown, args, view.ctx.keyspace) {
+        if is_offered(title) && is_wanted(title, shown, args, view.ctx) {
             out.begin_section(title);
             put(&view, &mut out);
         }
@@ -174,6 +176,7 @@ pub(crate) fn samples(view: &View<'_, '_>) -> Samples {
         cluster::info::cluster,
         tiering::info::tiered,
         compression::info::compression,
+        cdc::info,
     ];
     InfoFields::samples_of(|out| {
         for section in sections {
@@ -217,11 +220,12 @@ fn modules(view: &View<'_, '_>, out: &mut InfoFields) {
 }
 
 /// Whether the arguments of INFO select the section `title`.
-fn is_wanted(title: &str, shown: Shown, args: &Args<'_>, keyspace: &Keyspace) -> bool {
+fn is_wanted(title: &str, shown: Shown, args: &Args<'_>, ctx: &ServerCtx<'_>) -> bool {
     let by_default = match shown {
         Shown::ByDefault => true,
-        Shown::WithTiering => keyspace.tier().is_some(),
-        Shown::WithCompression => keyspace.uses_compression(),
+        Shown::WithTiering => ctx.keyspace.tier().is_some(),
+        Shown::WithCompression => ctx.keyspace.uses_compression(),
+        Shown::WithCdc => ctx.server.stats.cdc().is_on(),
         Shown::WithAll | Shown::ByName => false,
     };
     if args.len() == 1 {

@@ -5,7 +5,7 @@ use crate::cluster::SlotMigrations;
 use crate::server_state::ServerState;
 use dovetail_aof::write::command;
 use dovetail_base::{Micros, Now};
-use dovetail_cluster::{NodeId, SlotSet};
+use dovetail_cluster::{ClusterView, NodeId, SlotSet};
 use dovetail_seam::log_event;
 use std::fmt::Display;
 
@@ -76,6 +76,33 @@ pub(crate) fn hide_arriving_keys(server: &mut ServerState) {
 
     note_copied_slots(server, copied);
     server.keyspace.keeps_expired = server.ctx().keeps_expired();
+}
+
+/// The slots of this node whose keys are all here, and that no other node can be writing to.
+pub(crate) fn settled_slots(view: &ClusterView, migrations: &SlotMigrations) -> SlotSet {
+    let mut slots = view.slots_of_me().clone();
+    for slot in view.migrating.keys().chain(view.importing.keys()) {
+        slots.remove(*slot);
+    }
+
+    let jobs = migrations
+        .running()
+        .filter(|job| job.operation == Operation::Import || job.has_handed_over());
+    let table = &migrations.slots;
+    let others = [
+        table.emptying(),
+        table.orphaned(),
+        table.adopted(),
+        &migrations.known.closed,
+    ];
+    for unsettled in jobs
+        .map(|job| &job.slots)
+        .chain(others)
+        .filter(|slots| !slots.is_empty())
+    {
+        slots = slots.without(unsettled);
+    }
+    slots
 }
 
 /// Records in `nodes.conf` the slots whose keys are only copies, which this node may delete after a crash: those in

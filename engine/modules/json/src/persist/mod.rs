@@ -81,6 +81,12 @@ impl ModuleValue for Document {
         feed(&text);
     }
 
+    fn to_text(&self) -> Option<Vec<u8>> {
+        let mut text = Vec::new();
+        text::print(self.root(), &mut text);
+        Some(text)
+    }
+
     fn packed(&self) -> Option<&[u8]> {
         match self.root().0 {
             Form::Packed(bytes) => Some(bytes),
