@@ -2,6 +2,7 @@
 //!
 //! | directory | what it holds |
 //! | --- | --- |
+//! | [`cdc`] | the sink for change data capture that works with any message broker |
 //! | [`child`] | forked child processes, in which the engine writes snapshots |
 //! | [`cold`] | the stores for values that do not fit into memory |
 //! | [`compression`] | LZ4 and Zstandard with trained dictionaries, for values in memory |
@@ -19,6 +20,7 @@
 
 #![deny(unsafe_code)]
 
+pub mod cdc;
 pub mod child;
 pub mod cold;
 pub mod compression;

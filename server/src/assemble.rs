@@ -12,7 +12,7 @@ use crate::supervisor::{LoadingReports, Supervisor};
 use crate::title::Title;
 use crate::tls::OutgoingFailures;
 use crate::watchdog::Watchdog;
-use crate::{cold, replication_log};
+use crate::{cdc, cold, replication_log};
 use anyhow::{Result, anyhow};
 use dovetail_backends::child::Child;
 use dovetail_backends::debug_children::DebugChildren;
@@ -184,6 +184,7 @@ fn engine(
         replication_links.push((entry.open)(Arc::clone(&waker)).map_err(failed)?);
     }
 
+    let change_sink = cdc::open(&config.cdc, backends.change_sinks(), &waker)?;
     let descriptors = crate::process::descriptors_for_store(&config);
     let cold = cold::open(&config, backends.cold_stores(), waker, descriptors)?;
 
@@ -205,6 +206,7 @@ fn engine(
         cold,
         ack_policies: backends.ack_policies(),
         replication_links,
+        change_sink,
         cluster,
         clock_ns: clock::clock_ns,
         debugs_scripts: true,

@@ -8,8 +8,9 @@ use dovetail_backends::poller::{POLLERS, PollerEntry};
 use dovetail_backends::replication::ACK_POLICIES;
 use dovetail_backends::sys::eventfd::Waker;
 use dovetail_command::module::{self, Module};
-use dovetail_config::{BackendName, Config, Selector, UnknownBackend};
+use dovetail_config::{BackendName, Cdc, Config, Selector, UnknownBackend};
 use dovetail_engine::{INDEXES, MODULES};
+use dovetail_seam::cdc::ChangeSink;
 use dovetail_seam::cold::ColdStoreEntry;
 use dovetail_seam::compression::{CompressorEntry, compressor_names};
 use dovetail_seam::eviction::{PolicyEntry, maxmemory_policies, tiered_policies};
@@ -40,6 +41,27 @@ impl LinkEntry {
     #[must_use]
     pub const fn new(name: &'static str, open: OpenLink) -> Self {
         Self { name, open }
+    }
+}
+
+/// Opens a sink for change data capture. A thread of the sink uses the waker to wake the event loop.
+pub type OpenSink = fn(&Cdc, Arc<Waker>) -> std::io::Result<Box<dyn ChangeSink>>;
+
+/// A sink that the directive `cdc-url` can name.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct SinkEntry {
+    /// The part of the URL before `://`.
+    pub scheme: &'static str,
+    /// Opens the sink when the server starts.
+    pub open: OpenSink,
+}
+
+impl SinkEntry {
+    /// The sink that `cdc-url SCHEME://...` selects.
+    #[must_use]
+    pub const fn new(scheme: &'static str, open: OpenSink) -> Self {
+        Self { scheme, open }
     }
 }
 
@@ -100,6 +122,7 @@ pub struct Backends {
     eviction_policies: &'static [PolicyEntry],
     ack_policies: &'static [AckPolicyEntry],
     links: &'static [LinkEntry],
+    change_sinks: &'static [SinkEntry],
     cold_stores: &'static [ColdStoreEntry],
     compressors: &'static [CompressorEntry],
     /// Without the built-in ones, which the search module brings.
@@ -115,6 +138,7 @@ impl Default for Backends {
             eviction_policies: POLICIES,
             ack_policies: ACK_POLICIES,
             links: &[],
+            change_sinks: &[],
             cold_stores: &cold::STORES,
             compressors: COMPRESSORS,
             indexes: &[],
@@ -170,6 +194,15 @@ impl Backends {
     /// When its name is taken or malformed.
     pub fn with_link(mut self, entry: LinkEntry) -> Result<Self, BackendError> {
         self.links = add("link", self.links, entry, |link| link.name)?;
+        Ok(self)
+    }
+
+    /// Adds a sink for change data capture, for the directive `cdc-url`.
+    ///
+    /// # Errors
+    /// When its scheme is taken or malformed.
+    pub fn with_change_sink(mut self, entry: SinkEntry) -> Result<Self, BackendError> {
+        self.change_sinks = add("change sink", self.change_sinks, entry, |sink| sink.scheme)?;
         Ok(self)
     }
 
@@ -246,6 +279,12 @@ impl Backends {
     #[must_use]
     pub const fn links(&self) -> &'static [LinkEntry] {
         self.links
+    }
+
+    /// The sinks that `cdc-url` can name, besides Kafka and NATS.
+    #[must_use]
+    pub const fn change_sinks(&self) -> &'static [SinkEntry] {
+        self.change_sinks
     }
 
     /// All stores for cold values, the built-in ones first.

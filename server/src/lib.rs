@@ -27,6 +27,7 @@
 //! | `supervisor` | notifies systemd or upstart |
 //! | `tls` | the certificates in use |
 //! | `resources` | how much memory and CPU time the server may use |
+//! | `cdc` | opens the sink for change data capture |
 //! | `restart` | starts the program again in the same process |
 //! | `panic` | writes a bug report when the program panics |
 //! | `sentinel` | the same program as a sentinel |
@@ -38,6 +39,7 @@
 
 mod assemble;
 mod backends;
+mod cdc;
 mod cluster;
 mod cold;
 pub mod command_line;
@@ -68,7 +70,7 @@ mod title;
 mod tls;
 mod watchdog;
 
-pub use backends::{BackendError, Backends, LinkEntry, OpenLink};
+pub use backends::{BackendError, Backends, LinkEntry, OpenLink, OpenSink, SinkEntry};
 pub use dovetail_backends::sys::alloc::Counting as CountingAllocator;
 pub use in_process::Server;
 pub use startup::{main, main_with};

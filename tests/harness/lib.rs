@@ -13,6 +13,7 @@ pub mod differences;
 pub mod durable;
 pub mod generate;
 pub mod load;
+pub mod mirror;
 pub mod module_differences;
 pub mod nats;
 pub mod oracle;

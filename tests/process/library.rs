@@ -64,6 +64,7 @@ fn an_embedded_engine_refuses_what_it_cannot_do() -> Result<()> {
         ("replicaof", "127.0.0.1 7000"),
         ("replication-mode", "quorum"),
         ("replication-log", "nats://127.0.0.1:4222"),
+        ("cdc-url", "nats://127.0.0.1:4222"),
         ("cluster-enabled", "yes"),
         ("logfile", "log"),
     ] {

@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod bad_logs;
+mod cdc;
 mod failures;
 mod feed;
 mod group;

@@ -12,12 +12,14 @@ use crate::workspace::{Workspace, apt_install, is_installed, output_of, version_
 /// The programs for Python, then the packages that they need.
 const PYTHON: &[&str] = &[
     "celery==5.7.0",
+    "confluent-kafka==2.16.2",
     "django==5.2.20",
     "huggingface-hub==1.32.0",
     "langchain-redis==0.2.6",
     "langgraph==1.3.6",
     "langgraph-checkpoint-redis==0.5.2",
     "limits==5.8.0",
+    "nats-py==2.17.0",
     "onnxruntime==1.32.0",
     "pottery==3.0.1",
     "rdbtools-tikon93==0.2.0",

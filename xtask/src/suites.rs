@@ -441,7 +441,7 @@ pub(crate) const SUITES: &[Suite] = &[
             ),
         ],
     )
-    .needs(&["build", "setup-kafka"])
+    .needs(&["build", "setup-kafka", "setup-programs"])
     .long()
     .waits(),
     // redb takes half a minute to build. The suite `tools` checks the code that all such stores share, through the

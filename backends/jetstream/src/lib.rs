@@ -6,9 +6,11 @@
 #![forbid(unsafe_code)]
 
 mod address;
+mod cdc;
 mod connection;
 
 pub use address::Address;
+pub use cdc::NatsTopic;
 pub use connection::Connection;
 
 use anyhow::{Context as _, Result, anyhow};

@@ -3,6 +3,7 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | `address` | the value of `replication-log`, and the settings of librdkafka |
+//! | `cdc` | the topic for change data capture, which has nothing to do with the log |
 //! | `client` | creates the topics, and reads and writes single records |
 //! | `connection_error` | why the brokers cannot be reached, or refuse a request |
 //! | `security` | checks the properties for TLS and SASL |
@@ -17,6 +18,7 @@
 #![forbid(unsafe_code)]
 
 mod address;
+mod cdc;
 mod client;
 mod connection_error;
 mod requests;
@@ -27,6 +29,7 @@ mod tests;
 mod writer;
 
 pub use address::Address;
+pub use cdc::KafkaTopic;
 pub use writer::KafkaWriter;
 
 use anyhow::{Context as _, Result};

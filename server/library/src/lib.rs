@@ -97,5 +97,5 @@ pub use dovetail_engine::{
     EngineOptions, StartError, base, command, config, dataset, options, resp, seam,
 };
 pub use dovetail_server::{
-    BackendError, Backends, CountingAllocator, LinkEntry, Server, main_with,
+    BackendError, Backends, CountingAllocator, LinkEntry, Server, SinkEntry, main_with,
 };

@@ -8,6 +8,7 @@ mod host;
 mod meter;
 mod net;
 mod poller;
+mod topic;
 
 pub use blocks::{BlockFaults, BlockStats, SimBlocks};
 pub use disk::{Call, DiskStats, SimDisk, TornWrite};
@@ -15,3 +16,4 @@ pub use host::{ChildPace, SimProcess};
 pub use meter::{Meter, unmeasured};
 pub use net::{NetworkQuality, SimListenSocket, SimNetwork, SimPeer, Traffic};
 pub use poller::{SimPoller, SimSockets};
+pub use topic::{SimTopic, StoredRecord};

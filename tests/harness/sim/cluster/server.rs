@@ -2,9 +2,9 @@
 
 use super::bus::{BUS_PORT, Process};
 use super::{CrashKind, Program, SlotHistory, StartInfo};
-use crate::sim::SimBlocks;
 use crate::sim::disk::SimDisk;
 use crate::sim::host::{ChildPace, SimProcess};
+use crate::sim::{SimBlocks, SimTopic};
 use dovetail_backends::cold::value_log::{LogSizes, LogStore};
 use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_backends::replication::ACK_POLICIES;
@@ -130,6 +130,7 @@ impl Program for ServerProgram {
         let bus = bus.map(|(settings, bus)| Process::start_bus(bus, settings.clone(), start));
         let store =
             |io| Box::new(LogStore::new(Box::new(io), LogSizes::TINY)) as Box<dyn ColdStore>;
+        let change_sink = (!config.cdc.url.is_empty()).then(|| SimTopic::current().sink());
         let options = EngineOptions {
             config,
             host: process.host(),
@@ -143,6 +144,7 @@ impl Program for ServerProgram {
             persistence: PERSISTENCE_MODES,
             ack_policies: &POLICIES,
             replication_links: Vec::new(),
+            change_sink,
             cluster: bus.map(Box::new),
             cold: self.cold.clone().map(store),
             ..options(seed)

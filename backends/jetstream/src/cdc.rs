@@ -1,0 +1,486 @@
+//! A JetStream stream for change data capture. It has a subject for each key, and keeps only the last message of each.
+//!
+//! Shape: a writer publishes *chains*. The first message of a chain expects the stream to end at a sequence at which the writer was
+//! not fenced, and each further one expects the ID of its predecessor. So any message of another writer breaks the chain, and the
+//! writer checks its claim before it goes on. The claims are headers of empty messages in the same stream, and replacing a claim by
+//! a message without that header fences its writer.
+
+use crate::{Address, COPIES, Connection};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use async_nats::HeaderMap;
+use async_nats::jetstream::consumer::pull::OrderedConfig;
+use async_nats::jetstream::context::PublishErrorKind;
+use async_nats::jetstream::message::{PublishMessage, StreamMessage};
+use async_nats::jetstream::response::Response;
+use async_nats::jetstream::stream::{LastRawMessageErrorKind, Stream};
+use async_nats::jetstream::{self, Context, ErrorCode};
+use bytes::Bytes;
+use dovetail_backends::cdc::{Broker, Claim, Lister, Writer};
+use dovetail_config::Cdc;
+use dovetail_seam::cdc::{Batch, Listed, Record, RecordKey, fingerprint};
+use dovetail_seam::error::{ErrorKind, SeamError};
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use serde_json::{Value, json};
+use std::fmt;
+use std::time::{Duration, Instant};
+use tokio::runtime::Runtime;
+use tokio::time::timeout;
+use xxhash_rust::xxh3::xxh3_128;
+
+/// The header with the key of a record.
+const KEY_HEADER: &str = "Dovetail-Key";
+/// The header with the slots of a claim.
+const SLOTS_HEADER: &str = "Dovetail-Slots";
+/// The bytes of a Redis key that are percent-encoded in its subject.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b':')
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'{')
+    .remove(b'}');
+/// A longer Redis key is replaced by its hash in the subject, because NATS limits the length of a line.
+const SUBJECT_KEY_BYTES_MAX: usize = 512;
+/// A chain has at most this many messages, or little more than this many bytes. Other shards can write between two chains.
+const CHAIN_MESSAGES: usize = 256;
+const CHAIN_BYTES: usize = 1 << 20;
+/// How long a deletion stays in the stream, if the server supports TTLs for messages (NATS 2.11).
+const DELETION_TTL: &str = "24h";
+/// How long a writer or a listing goes on without progress.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The stream that `cdc-url` and `cdc-topic` name.
+#[derive(Clone, Debug)]
+pub struct NatsTopic(Address);
+
+impl NatsTopic {
+    /// Checks the settings, without connecting.
+    ///
+    /// # Errors
+    /// When `url` is invalid.
+    pub fn new(url: &str, config: &Cdc) -> Result<Self> {
+        Address::parse(url, &config.topic.to_text()).map(Self)
+    }
+}
+
+impl Broker for NatsTopic {
+    type Writer = StreamWriter;
+
+    fn connect(&self, name: &str) -> Result<StreamWriter, SeamError> {
+        let client = BlockingClient::connect(&self.0)?;
+        let appender = client.run(Appender::open(&client.connection, name))?;
+        Ok(StreamWriter { appender, client })
+    }
+
+    fn list(&self, out: &mut Lister) -> Result<(), SeamError> {
+        let client = BlockingClient::connect(&self.0)?;
+        client.run(list(&client.connection, out))
+    }
+}
+
+/// A connection that only makes progress while its thread waits for a request.
+struct BlockingClient {
+    connection: Connection,
+    runtime: Runtime,
+}
+
+impl BlockingClient {
+    fn connect(address: &Address) -> Result<Self, SeamError> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
+        let runtime =
+            runtime.map_err(|error| SeamError::io("cannot start the client of NATS", error))?;
+        let connection = runtime.block_on(Connection::start(address.clone()));
+        Ok(Self {
+            connection: connection.map_err(seam_error)?,
+            runtime,
+        })
+    }
+
+    fn run<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T, SeamError> {
+        let result = self.runtime.block_on(work);
+        result.map_err(|error| seam_error(self.connection.explain(error)))
+    }
+}
+
+fn seam_error(error: anyhow::Error) -> SeamError {
+    SeamError::new(ErrorKind::Io, format!("{error:#}"))
+}
+
+/// A writer of the stream.
+pub struct StreamWriter {
+    appender: Appender,
+    client: BlockingClient,
+}
+
+impl fmt::Debug for StreamWriter {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_tuple("StreamWriter")
+            .field(&self.appender.writer)
+            .finish()
+    }
+}
+
+impl Writer for StreamWriter {
+    fn write(&mut self, batches: &[Batch]) -> Result<(), SeamError> {
+        self.client.run(self.appender.write(batches))
+    }
+
+    fn set_claim(&mut self, slots: Option<&str>) -> Result<(), SeamError> {
+        let appender = &mut self.appender;
+        match slots {
+            Some(slots) => self.client.run(appender.store_claim(slots)),
+            None => self.client.run(appender.fence(&appender.writer)),
+        }
+    }
+
+    fn claims(&mut self) -> Result<Vec<Claim>, SeamError> {
+        self.client.run(self.appender.claims())
+    }
+
+    fn fence(&mut self, writer: &str) -> Result<(), SeamError> {
+        self.client.run(self.appender.fence(writer))
+    }
+}
+
+/// A message without the headers that make it part of a chain.
+struct Outgoing {
+    subject: String,
+    headers: HeaderMap,
+    payload: Bytes,
+}
+
+struct Appender {
+    context: Context,
+    stream: Stream<()>,
+    topic: String,
+    writer: String,
+    supports_ttls: bool,
+    has_claim: bool,
+    /// The last sequence of the stream at a moment when this writer was not fenced. `None` after a broken chain.
+    last_sequence: Option<u64>,
+    /// The number of messages that were sent. It makes their IDs unique.
+    sent: u64,
+}
+
+impl Appender {
+    async fn open(connection: &Connection, writer: &str) -> Result<Self> {
+        let context = jetstream::new(connection.client.clone());
+        let topic = connection.name.clone();
+        let info = find_or_create(&context, &topic)
+            .await
+            .with_context(|| format!("cannot open the stream {topic}"))?;
+
+        let config = &info["config"];
+        ensure!(
+            config["max_msgs_per_subject"] == 1 && config["retention"] == "limits",
+            "the stream {topic} must have the retention `limits` and keep one message per subject. Change it, or choose another cdc-topic"
+        );
+        Ok(Self {
+            stream: context.get_stream_no_info(&topic).await?,
+            context,
+            topic,
+            writer: writer.to_owned(),
+            supports_ttls: config["allow_msg_ttl"] == true,
+            has_claim: false,
+            last_sequence: None,
+            sent: 0,
+        })
+    }
+
+    fn subject_of_claim(&self, writer: &str) -> String {
+        format!("{}-writers.{writer}", self.topic)
+    }
+
+    async fn write(&mut self, batches: &[Batch]) -> Result<()> {
+        let mut records = batches.iter().flat_map(Batch::iter).peekable();
+        let (mut messages, mut bytes) = (Vec::new(), 0);
+        while let Some(record) = records.next() {
+            // A tombstone would replace the deletion before any consumer has seen it, so the deletion stands in for it.
+            let has_tombstone = records
+                .next_if(|next| next.key == record.key && next.value.is_none())
+                .is_some();
+            let is_deletion = record
+                .value
+                .is_some_and(|value| has_tombstone && fingerprint(value).is_none());
+            let value = record.value.filter(|_| is_deletion || !has_tombstone);
+
+            let mut message = self.message_of(Record { value, ..record })?;
+            if self.supports_ttls && (has_tombstone || value.is_none()) {
+                message.headers.insert("Nats-TTL", DELETION_TTL);
+            }
+            bytes += message.payload.len();
+            messages.push(message);
+
+            if messages.len() == CHAIN_MESSAGES || bytes >= CHAIN_BYTES || records.peek().is_none()
+            {
+                self.append(&std::mem::take(&mut messages)).await?;
+                bytes = 0;
+            }
+        }
+        Ok(())
+    }
+
+    fn message_of(&self, record: Record<'_>) -> Result<Outgoing> {
+        let key = RecordKey::parse(record.key).context("a record has an invalid key")?;
+        let mut headers = HeaderMap::new();
+        headers.insert(KEY_HEADER, str::from_utf8(record.key)?);
+        Ok(Outgoing {
+            subject: subject_of(&self.topic, &key),
+            headers,
+            payload: Bytes::copy_from_slice(record.value.unwrap_or_default()),
+        })
+    }
+
+    async fn store_claim(&mut self, slots: &str) -> Result<()> {
+        let mut headers = HeaderMap::new();
+        headers.insert(SLOTS_HEADER, slots);
+        let message = Outgoing {
+            subject: self.subject_of_claim(&self.writer),
+            headers,
+            payload: Bytes::new(),
+        };
+        self.append(&[message]).await?;
+        self.has_claim = true;
+        Ok(())
+    }
+
+    /// Publishes `messages` in order, in as many chains as it takes.
+    async fn append(&mut self, mut messages: &[Outgoing]) -> Result<()> {
+        let mut last_progress = Instant::now();
+        while !messages.is_empty() {
+            let stored = self.send_chain(messages).await?;
+            messages = &messages[stored..];
+            if stored > 0 {
+                last_progress = Instant::now();
+            }
+            ensure!(
+                last_progress.elapsed() < TIMEOUT,
+                "other writers keep the stream too busy"
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns how many of `messages` the stream has stored before the chain broke.
+    async fn send_chain(&mut self, messages: &[Outgoing]) -> Result<usize> {
+        let last_sequence = match self.last_sequence.take() {
+            Some(sequence) => sequence,
+            None => self.unfenced_sequence().await?,
+        };
+
+        let mut acks = Vec::with_capacity(messages.len());
+        let mut previous_id = None;
+        for message in messages {
+            self.sent += 1;
+            let id = format!("{}.{}", self.writer, self.sent);
+            let publish = PublishMessage::build()
+                .headers(message.headers.clone())
+                .payload(message.payload.clone());
+            let publish = match previous_id.replace(id.clone()) {
+                Some(previous) => publish.expected_last_message_id(previous),
+                None => publish.expected_last_sequence(last_sequence),
+            };
+            let sent = self
+                .context
+                .send_publish(message.subject.clone(), publish.message_id(id));
+            let sent = timeout(TIMEOUT, sent)
+                .await
+                .context("NATS does not answer")?;
+            acks.push(sent.map_err(|error| match error.kind() {
+                PublishErrorKind::MaxPayloadExceeded => anyhow!(
+                    "a record is too large, so lower cdc-max-record-size or raise max_payload"
+                ),
+                _ => error.into(),
+            })?);
+        }
+
+        let (mut stored, mut sequence) = (0, last_sequence);
+        for ack in acks {
+            match ack.await {
+                Ok(ack) => (stored, sequence) = (stored + 1, ack.sequence),
+                Err(error)
+                    if matches!(
+                        error.kind(),
+                        PublishErrorKind::WrongLastSequence | PublishErrorKind::WrongLastMessageId
+                    ) => {}
+                Err(error) => return Err(error).context("cannot write to the stream"),
+            }
+        }
+        self.last_sequence = (stored == messages.len()).then_some(sequence);
+        Ok(stored)
+    }
+
+    /// The last sequence of the stream. The claim is checked afterwards, so a fence either fails this call or has a higher sequence.
+    async fn unfenced_sequence(&self) -> Result<u64> {
+        let sequence = self
+            .stream
+            .get_info()
+            .await
+            .context("cannot reach the stream")?
+            .state
+            .last_sequence;
+        if self.has_claim && self.claim_of(&self.writer).await?.is_none() {
+            bail!("another server has taken over the stream");
+        }
+        Ok(sequence)
+    }
+
+    async fn claim_of(&self, writer: &str) -> Result<Option<Claim>> {
+        let subject = self.subject_of_claim(writer);
+        match self.stream.get_last_raw_message_by_subject(&subject).await {
+            Ok(StreamMessage {
+                headers, sequence, ..
+            }) => Ok(headers.get(SLOTS_HEADER).map(|slots| Claim {
+                writer: writer.to_owned(),
+                slots: slots.to_string(),
+                version: sequence,
+            })),
+            Err(error) if error.kind() == LastRawMessageErrorKind::NoMessageFound => Ok(None),
+            Err(error) => Err(error).context("cannot read a claim"),
+        }
+    }
+
+    async fn claims(&self) -> Result<Vec<Claim>> {
+        let subjects = self
+            .stream
+            .info_with_subjects(self.subject_of_claim("*"))
+            .await;
+        let mut subjects = subjects.context("cannot read the claims")?;
+        let mut claims = Vec::new();
+        while let Some((subject, _)) = subjects.try_next().await? {
+            let (_, writer) = subject.split_once('.').unwrap_or_default();
+            claims.extend(self.claim_of(writer).await?);
+        }
+        Ok(claims)
+    }
+
+    async fn fence(&self, writer: &str) -> Result<()> {
+        // Purging alone would break no chain, because it adds no message.
+        let subject = self.subject_of_claim(writer);
+        let ack = self.context.publish(subject.clone(), Bytes::new()).await?;
+        ack.await.context("cannot fence the previous writer")?;
+        self.stream
+            .purge()
+            .filter(subject)
+            .await
+            .context("cannot remove a claim")?;
+        Ok(())
+    }
+}
+
+/// Returns the description of the stream. The client's own type for it has no field for the TTLs of messages.
+async fn find_or_create(context: &Context, topic: &str) -> Result<Value> {
+    match context
+        .request(format!("STREAM.INFO.{topic}"), &json!({}))
+        .await?
+    {
+        Response::Ok(info) => return Ok(info),
+        Response::Err { error } if error.error_code() == ErrorCode::STREAM_NOT_FOUND => {}
+        Response::Err { error } => return Err(error.into()),
+    }
+
+    let mut config = json!({
+        "name": topic,
+        "description": "Change data capture of a Dovetail dataset",
+        "subjects": [format!("{topic}.>"), format!("{topic}-writers.*")],
+        "retention": "limits",
+        "max_msgs_per_subject": 1,
+        // The IDs only link the messages of a chain, so the server need not remember them for long.
+        "duplicate_window": Duration::from_secs(1).as_nanos(),
+        "allow_msg_ttl": true,
+        "num_replicas": COPIES,
+    });
+    loop {
+        match context
+            .request(format!("STREAM.CREATE.{topic}"), &config)
+            .await?
+        {
+            Response::Ok(info) => return Ok(info),
+            // A NATS server outside a cluster cannot keep several copies.
+            Response::Err { error }
+                if error.error_code() == ErrorCode::STREAM_REPLICAS_NOT_SUPPORTED
+                    && config["num_replicas"] != 1 =>
+            {
+                config["num_replicas"] = 1.into();
+            }
+            Response::Err { error } => return Err(error.into()),
+        }
+    }
+}
+
+/// `TOPIC.DB.KEY`, or `TOPIC.DB.KEY.PART`.
+fn subject_of(topic: &str, key: &RecordKey) -> String {
+    let db = key.db.0;
+    let head = if (1..=SUBJECT_KEY_BYTES_MAX).contains(&key.name.len()) {
+        format!("{topic}.{db}.{}", percent_encode(&key.name, ESCAPED))
+    } else {
+        format!("{topic}.{db}.#{:032x}", xxh3_128(&key.name))
+    };
+    match key.part {
+        0 => head,
+        part => format!("{head}.{part}"),
+    }
+}
+
+/// Lists the stream, which is compacted already.
+async fn list(connection: &Connection, out: &mut Lister) -> Result<()> {
+    let context = jetstream::new(connection.client.clone());
+    let stream = context
+        .get_stream(&connection.name)
+        .await
+        .context("cannot open the stream")?;
+    let end = stream.cached_info().state.last_sequence;
+
+    // Without a filter, the read includes the claims. This session renews its own, so a message at or after `end` always arrives.
+    let consumer = stream
+        .create_consumer(OrderedConfig::default())
+        .await
+        .context("cannot read the stream")?;
+    let mut messages = consumer
+        .messages()
+        .await
+        .context("cannot read the stream")?;
+    loop {
+        let message = timeout(TIMEOUT, messages.next()).await.ok().flatten();
+        let message = message.context("cannot read the stream: NATS does not answer")??;
+
+        let key = message
+            .headers
+            .as_ref()
+            .and_then(|headers| headers.get(KEY_HEADER));
+        if let Some(key) = out.wanted(key.map_or(b"", |key| key.as_str().as_bytes()))?
+            && let Some(fingerprint) = fingerprint(&message.payload)
+        {
+            out.add(Listed {
+                key,
+                fingerprint: Some(fingerprint),
+            })?;
+        }
+        if message
+            .info()
+            .map_err(|error| anyhow!("{error}"))?
+            .stream_sequence
+            >= end
+        {
+            return Ok(());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_key_is_one_token_of_a_subject() {
+        let subject = |key: &str| subject_of("shop", &RecordKey::parse(key.as_bytes()).unwrap());
+        assert_eq!(subject(r#"{"db":0,"key":"user:7"}"#), "shop.0.user:7");
+        assert_eq!(
+            subject(r#"{"db":2,"key":"a.* >","part":3}"#),
+            "shop.2.a%2E%2A%20%3E.3"
+        );
+        assert!(subject(r#"{"db":0,"key":""}"#).starts_with("shop.0.#"));
+    }
+}

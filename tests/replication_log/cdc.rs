@@ -1,0 +1,443 @@
+//! Change data capture with real brokers: the consumer from the guide keeps SQLite equal to the dataset.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use dovetail_tests::durable::field;
+use dovetail_tests::mirror::Mirror;
+use dovetail_tests::nats::Cluster;
+use dovetail_tests::process::{TempDir, free_port, tail};
+use dovetail_tests::programs::{Background, python_program, run};
+use dovetail_tests::replicas::{
+    await_replication, await_same_offset, quick_replication, replicate_from,
+};
+use dovetail_tests::{Client, Launch, SOURCES, Server, until};
+
+use crate::group::{program, restart};
+use crate::log::{Log, Place as _, each_log};
+
+each_log! {
+    on_kafka:
+        sqlite_follows_crashes_and_failovers,
+        sqlite_follows_a_cluster_through_resharding;
+    on_own_kafka:
+        sqlite_catches_up_after_an_outage_of_the_broker;
+}
+
+/// Prints the tables of the consumer, with bytes in hex.
+const PRINT_TABLES: &str = "
+import ast, sqlite3
+db = sqlite3.connect('copy.db', timeout=30)
+rows = '''SELECT k.db, k.key, k.type, k.expires_at, e.id, e.value, e.expires_at FROM keys k LEFT JOIN elements e USING (db, key)'''
+if db.execute('SELECT count(*) FROM sqlite_master WHERE name = ?', ('elements',)).fetchone()[0]:
+    for *row, value, time in db.execute(rows):
+        value = bytes(1).join(ast.literal_eval(value)) if isinstance(value, str) else value
+        print(*(cell.hex() if isinstance(cell, bytes) else cell for cell in (*row, value, time)), sep=',')
+";
+
+/// The consumer from the guide, in its own folder.
+struct Consumer {
+    process: Background,
+    dir: TempDir,
+}
+
+impl Consumer {
+    /// Starts it. The topic must exist. `extra` is more Python, which runs before the loop.
+    fn start(log: &Log, extra: &str) -> Result<Self> {
+        let guide = fs::read_to_string(Path::new(SOURCES).join("../docs/operations/cdc.md"))?;
+        let blocks = guide
+            .split("```python\n")
+            .skip(1)
+            .filter_map(|rest| rest.split("```").next());
+        let [tables, kafka, nats] = blocks.collect::<Vec<_>>()[..] else {
+            bail!("the guide must have three blocks of Python");
+        };
+
+        let (package, main) = match log {
+            Log::Kafka(_) => ("confluent_kafka", kafka),
+            Log::JetStream(_) => ("nats", nats),
+        };
+        let dir = TempDir::new()?;
+        fs::write(
+            dir.path().join("consumer.py"),
+            [tables, extra, main].concat(),
+        )?;
+        let addresses = log.addresses();
+        let address = addresses
+            .split(',')
+            .next()
+            .unwrap_or_default()
+            .trim_start_matches("kafka://");
+
+        let mut python = python_program(package, &[])?;
+        python
+            .current_dir(dir.path())
+            .args(["consumer.py", address, log.name()]);
+        let process = Background::start(&mut python, dir.path().join("output"))?;
+        Ok(Self { process, dir })
+    }
+
+    /// Waits until SQLite has exactly the keys of `primaries`.
+    fn await_equal(&mut self, primaries: &[&Server]) -> Result<()> {
+        let mut dataset = Mirror::default();
+        for primary in primaries {
+            await_field(primary, "cdc_caught_up", "1")?;
+            let mut client = primary.client()?;
+            dataset.read_server(&mut |db, args| {
+                client.expect(&format!("SELECT {db}"), "+OK\r\n")?;
+                client.call(args)
+            })?;
+        }
+
+        let mut difference = String::new();
+        let equal = self.process.until("SQLite equals the dataset", || {
+            let Err(error) = read_tables(self.dir.path())?.ensure_equals(&dataset) else {
+                return Ok(Some(()));
+            };
+            difference = error.to_string();
+            // Each look starts Python.
+            sleep(Duration::from_millis(300));
+            Ok(None)
+        });
+        equal.context(difference)
+    }
+}
+
+fn read_tables(dir: &Path) -> Result<Mirror> {
+    let unhex = |text: &str| -> Result<Vec<u8>> {
+        let pairs = (0..text.len())
+            .step_by(2)
+            .map(|at| u8::from_str_radix(&text[at..at + 2], 16));
+        Ok(pairs.collect::<Result<_, _>>()?)
+    };
+
+    let mut mirror = Mirror::default();
+    for line in run(
+        Command::new("python3")
+            .args(["-c", PRINT_TABLES])
+            .current_dir(dir),
+        b"",
+    )?
+    .lines()
+    {
+        let [db, name, type_name, expires_at, id, value, time] =
+            line.split(',').collect::<Vec<_>>()[..]
+        else {
+            bail!("unexpected output: {line}");
+        };
+        let key = mirror.0.entry((db.parse()?, unhex(name)?)).or_default();
+        key.type_name = type_name.to_owned();
+        key.expires_at = expires_at.parse().ok();
+        if id != "None" {
+            key.elements
+                .insert(unhex(id)?, (unhex(value)?, time.parse().ok()));
+        }
+    }
+    Ok(mirror)
+}
+
+fn launch(log: &Log) -> Result<Launch> {
+    let launch = quick_replication(Launch::new(&program()?));
+    let launch = launch
+        .option("cdc-url", &log.addresses())
+        .option("cdc-topic", log.name());
+    Ok(launch
+        .option("cdc-partitions", "3")
+        .option("cdc-max-whole-size", "200")
+        .option("cdc-max-record-size", "64kb"))
+}
+
+fn await_field(server: &Server, name: &str, value: &str) -> Result<()> {
+    let mut client = server.client()?;
+    let reached = until(&format!("{name}:{value}"), || {
+        sleep(Duration::from_millis(20));
+        Ok(field(&mut client, name)?.starts_with(value).then_some(()))
+    });
+    reached.with_context(|| format!("the log of the server ends with:\n{}", tail(&server.log())))
+}
+
+fn say_all(client: &mut Client, lines: &[&str]) -> Result<()> {
+    for line in lines {
+        let reply = client.say(line)?;
+        ensure!(!reply.is_error(), "{line}: {reply:?}");
+    }
+    Ok(())
+}
+
+/// Changes keys of all types and sizes. In a cluster, a node executes only the commands for its own keys.
+fn write(server: &Server, round: u32) -> Result<()> {
+    let mut commands: Vec<Vec<Vec<u8>>> = Vec::new();
+    for number in round * 30..(round + 1) * 30 {
+        let lines = format!(
+            "INCR counter:{};HSET hash field{number} value;HPEXPIRE hash 900000 FIELDS 1 field{number};SADD set member{number};\
+             ZADD scores {number}.5 player{number};LPUSH list element{number};LTRIM list 0 49;XADD stream MAXLEN 40 * n {number};\
+             ARSET array {number} element;HSET small:{round} a 1 b 2;SET ttl:{round} v EX 900;JSON.SET document $ [{number}]",
+            number % 20
+        );
+        commands.extend(
+            lines
+                .split(';')
+                .map(|line| line.split(' ').map(Vec::from).collect()),
+        );
+    }
+    let binary = [b"\xff\0. *>".to_vec(), round.to_be_bytes().to_vec()].concat();
+    commands.push(vec![b"SADD".to_vec(), binary.clone(), binary]);
+    commands.push(vec![
+        b"SET".to_vec(),
+        "\u{20ac}\"\n".repeat(200).into(),
+        round.to_string().repeat(70_000).into(),
+    ]);
+
+    let replies = server.client()?.pipeline(&commands)?;
+    let error = replies
+        .iter()
+        .find(|reply| reply.is_error() && !reply.text().starts_with("MOVED"));
+    ensure!(error.is_none(), "{error:?}");
+    Ok(())
+}
+
+fn sqlite_follows_crashes_and_failovers(log: Log) -> Result<()> {
+    let launch = launch(&log)?;
+    let first = launch.start()?;
+    write(&first, 0)?;
+    await_field(&first, "cdc_state", "streaming")?;
+    let mut consumer = Consumer::start(&log, "")?;
+    write(&first, 1)?;
+    say_all(
+        &mut first.client()?,
+        &[
+            "SET brief v PX 1",
+            "MOVE small:0 3",
+            "RENAME small:1 renamed",
+            "SAVE",
+        ],
+    )?;
+    consumer.await_equal(&[&first])?;
+
+    // A crash loses writes that the topic has.
+    write(&first, 2)?;
+    say_all(&mut first.client()?, &["DEL renamed scores", "SWAPDB 3 4"])?;
+    consumer.await_equal(&[&first])?;
+    let first = restart(&launch, first)?;
+    consumer.await_equal(&[&first])?;
+
+    // So does a failover. The old primary stays alive, and goes on taking writes.
+    let second = launch.start()?;
+    replicate_from(&second, first.port())?;
+    await_replication(&second)?;
+    await_same_offset(&[&first, &second])?;
+    replicate_from(&second, free_port()?)?;
+    write(&first, 3)?;
+    consumer.await_equal(&[&first])?;
+    say_all(&mut second.client()?, &["REPLICAOF NO ONE"])?;
+    await_field(&first, "cdc_problem", "another server")?;
+    write(&first, 4)?;
+    write(&second, 5)?;
+    consumer.await_equal(&[&second])?;
+    drop(first);
+
+    say_all(&mut second.client()?, &["FLUSHALL", "SET last 1"])?;
+    consumer.await_equal(&[&second])
+}
+
+/// Makes the consumer end with an error if a key is deleted, or if a counter goes down.
+const ONLY_GROWTH: &str = "
+counters, unchecked = {}, apply
+def apply(key, value):
+    if 'part' not in json.loads(key):
+        after = json.loads(value)['after']
+        if after.get('key', '').startswith('counter:'):
+            assert int(after['value']) >= counters.get(key, 0), value
+            counters[key] = int(after['value'])
+        assert after['type'], value
+    unchecked(key, value)
+";
+
+fn start_cluster(log: &Log) -> Result<[Server; 3]> {
+    let mut nodes = Vec::new();
+    for (index, slots) in ["0 8000", "8001 16383", ""].into_iter().enumerate() {
+        let bus_port = free_port()?.to_string();
+        let node = launch(log)?
+            .option("cluster-enabled", "yes")
+            .option("cluster-port", &bus_port)
+            .start()?;
+        say_all(
+            &mut node.client()?,
+            &[&format!("CLUSTER SET-CONFIG-EPOCH {}", index + 1)],
+        )?;
+        if !slots.is_empty() {
+            say_all(
+                &mut node.client()?,
+                &[&format!("CLUSTER ADDSLOTSRANGE {slots}")],
+            )?;
+        }
+        for other in &nodes {
+            say_all(
+                &mut Server::client(other)?,
+                &[&format!(
+                    "CLUSTER MEET 127.0.0.1 {} {bus_port}",
+                    node.port()
+                )],
+            )?;
+        }
+        nodes.push(node);
+    }
+
+    for node in &nodes {
+        let mut client = node.client()?;
+        until("a cluster", || {
+            let is_ok = client
+                .say("CLUSTER INFO")?
+                .text()
+                .contains("cluster_state:ok");
+            let known = client.say("CLUSTER NODES")?.text();
+            Ok((is_ok && known.lines().count() == 3 && !known.contains("handshake")).then_some(()))
+        })?;
+    }
+    say_all(
+        &mut nodes[2].client()?,
+        &[&format!("CLUSTER REPLICATE {}", id_of(&nodes[1])?)],
+    )?;
+    await_replication(&nodes[2])?;
+    nodes.try_into().ok().context("there are three nodes")
+}
+
+fn id_of(node: &Server) -> Result<String> {
+    Ok(node.client()?.say("CLUSTER MYID")?.text())
+}
+
+/// Waits until `node` is a primary that serves `key`.
+fn await_owner(node: &Server, key: &str) -> Result<()> {
+    let mut client = node.client()?;
+    until("the new owner", || {
+        Ok((!client.say(&format!("GET {key}"))?.is_error()).then_some(()))
+    })
+}
+
+fn sqlite_follows_a_cluster_through_resharding(log: Log) -> Result<()> {
+    let [left, right, replica] = start_cluster(&log)?;
+    await_field(&left, "cdc_state", "streaming")?;
+    let mut consumer = Consumer::start(&log, ONLY_GROWTH)?;
+    let write_all =
+        |round, nodes: [&Server; 2]| nodes.into_iter().try_for_each(|node| write(node, round));
+    write_all(0, [&left, &right])?;
+    consumer.await_equal(&[&left, &right])?;
+
+    // The keys `b` and `a` are in the slots 3300 and 15495.
+    write_all(1, [&left, &right])?;
+    say_all(
+        &mut left.client()?,
+        &[&format!(
+            "CLUSTER MIGRATESLOTS SLOTSRANGE 1 8000 NODE {}",
+            id_of(&right)?
+        )],
+    )?;
+    await_owner(&right, "b")?;
+    write(&right, 2)?;
+    consumer.await_equal(&[&left, &right])?;
+
+    let (source, target) = (id_of(&right)?, id_of(&left)?);
+    say_all(
+        &mut left.client()?,
+        &[&format!("CLUSTER SETSLOT 15495 IMPORTING {source}")],
+    )?;
+    let migrate = format!("MIGRATE 127.0.0.1 {} counter:{{a}} 0 60000", left.port());
+    say_all(&mut right.client()?, &["INCR counter:{a}"])?;
+    consumer.await_equal(&[&left, &right])?;
+    say_all(
+        &mut right.client()?,
+        &[
+            &format!("CLUSTER SETSLOT 15495 MIGRATING {target}"),
+            "INCR counter:{a}",
+            &migrate,
+        ],
+    )?;
+    for node in [&left, &right] {
+        say_all(
+            &mut node.client()?,
+            &[&format!("CLUSTER SETSLOT 15495 NODE {target}")],
+        )?;
+    }
+    consumer.await_equal(&[&left, &right])?;
+
+    write(&right, 3)?;
+    await_same_offset(&[&right, &replica])?;
+    drop(right);
+    say_all(&mut replica.client()?, &["CLUSTER FAILOVER TAKEOVER"])?;
+    await_owner(&replica, "b")?;
+    write(&replica, 4)?;
+    consumer.await_equal(&[&left, &replica])
+}
+
+fn sqlite_catches_up_after_an_outage_of_the_broker(mut log: Log) -> Result<()> {
+    let server = launch(&log)?.option("cdc-buffer-size", "16kb").start()?;
+    write(&server, 0)?;
+    await_field(&server, "cdc_caught_up", "1")?;
+
+    log.signal("KILL")?;
+    let pairs: String = (0..500)
+        .map(|number| format!(" key:{number} value"))
+        .collect();
+    say_all(
+        &mut server.client()?,
+        &[&format!("MSET{pairs}"), "DEL hash counter:3"],
+    )?;
+    let mut client = server.client()?;
+    until("a problem in INFO", || {
+        Ok((!field(&mut client, "cdc_problem")?.is_empty()).then_some(()))
+    })?;
+    ensure!(field(&mut client, "cdc_dropped_changes")? != "0");
+
+    log.restart()?;
+    await_field(&server, "cdc_caught_up", "1")?;
+    ensure!(field(&mut client, "cdc_problem")?.is_empty());
+    Consumer::start(&log, "")?.await_equal(&[&server])
+}
+
+#[test]
+fn shards_share_a_replicated_stream_on_jetstream() -> Result<()> {
+    sqlite_follows_a_cluster_through_resharding(Log::JetStream(Cluster::start(3)?))
+}
+
+/// Commits an old value of the key `k`, and then aborts a copy of its present record.
+const ABORT_A_COPY: &str = "
+import sys
+from confluent_kafka import Consumer, Producer, TopicPartition
+brokers, topic = {'bootstrap.servers': sys.argv[1], 'log_level': 0}, sys.argv[2]
+consumer = Consumer({**brokers, 'group.id': 'unused'})
+consumer.assign([TopicPartition(topic, partition, 0) for partition in range(3)])
+record = consumer.poll(60)
+producer = Producer({**brokers, 'transactional.id': topic + '.test', 'partitioner': 'murmur2'})
+producer.init_transactions(60)
+def check(error, copy):
+    assert not error and copy.partition() == record.partition()
+for value, end in (record.value().replace(b'new', b'old'), producer.commit_transaction), (record.value(), producer.abort_transaction):
+    producer.begin_transaction()
+    producer.produce(topic, value, record.key(), on_delivery=check)
+    producer.flush(60)
+    end(60)
+";
+
+#[test]
+fn an_aborted_record_does_not_count_as_published_on_kafka() -> Result<()> {
+    let log = Log::on_kafka()?;
+    let server = launch(&log)?.start()?;
+    say_all(&mut server.client()?, &["SET k new"])?;
+    await_field(&server, "cdc_caught_up", "1")?;
+
+    let address = log.addresses().replace("kafka://", "");
+    run(
+        python_program("confluent_kafka", &[])?.args(["-c", ABORT_A_COPY, &address, log.name()]),
+        b"",
+    )?;
+    // The flush starts a snapshot.
+    let mut client = server.client()?;
+    say_all(&mut client, &["CONFIG RESETSTAT", "SELECT 1", "FLUSHDB"])?;
+    await_field(&server, "cdc_caught_up", "1")?;
+    ensure!(field(&mut client, "cdc_records")? == "1");
+    Consumer::start(&log, "")?.await_equal(&[&server])
+}

@@ -1,0 +1,120 @@
+//! A consumer that follows `docs/formats/cdc.md`.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use dovetail_tests::mirror::{Mirror, MirroredKey};
+use dovetail_tests::sim::{SimTopic, StoredRecord};
+use serde_json::Value as Json;
+use std::collections::BTreeMap;
+
+/// The envelope of a record. `None` for a tombstone.
+pub(super) fn envelope(record: &StoredRecord) -> Option<Json> {
+    Some(serde_json::from_slice(record.value.as_ref()?).expect("a record is JSON"))
+}
+
+/// The bytes of a string in `after`.
+pub(super) fn decode(after: &Json, text: &str) -> Vec<u8> {
+    if after["encoding"] == "base64" {
+        STANDARD.decode(text).expect("Base64")
+    } else {
+        text.as_bytes().to_vec()
+    }
+}
+
+/// What a consumer knows after `records`.
+pub(super) fn replay(records: &[StoredRecord]) -> Mirror {
+    let mut mirror = Mirror::default();
+    for record in records {
+        let id = (record.key.db.0, record.key.name.to_vec());
+        if record.key.part == 0 {
+            mirror.0.remove(&id);
+        }
+        if let Some(envelope) = envelope(record).filter(|envelope| envelope["op"] != "d") {
+            apply(mirror.0.entry(id).or_default(), &envelope["after"]);
+        }
+    }
+    mirror
+}
+
+fn apply(key: &mut MirroredKey, after: &Json) {
+    key.type_name = after["type"].as_str().expect("a type").to_owned();
+    key.expires_at = after["expires_at"].as_i64();
+    if let Some(first) = after["trimmed_before"].as_str() {
+        key.elements
+            .retain(|id, _| stream_id(id) >= stream_id(first.as_bytes()));
+    }
+
+    let bytes = |value: &Json| match value {
+        Json::Array(fields) => {
+            let fields = fields
+                .iter()
+                .map(|field| decode(after, field.as_str().expect("a field")));
+            fields.collect::<Vec<_>>().join(&0)
+        }
+        _ => decode(after, value.as_str().expect("a string")),
+    };
+    let mut put = |id: Vec<u8>, value: Option<Vec<u8>>, name: &str| match value {
+        Some(value) => key
+            .elements
+            .insert(id, (value, after["elements_expire_at"][name].as_i64())),
+        None => key.elements.remove(&id),
+    };
+
+    match after.get("elements").unwrap_or(&after["value"]) {
+        Json::Null => {}
+        Json::Object(elements) => {
+            for (id, value) in elements {
+                put(
+                    decode(after, id),
+                    (!value.is_null()).then(|| bytes(value)),
+                    id,
+                );
+            }
+        }
+        Json::Array(members) if after["type"] == "set" => {
+            for member in members {
+                put(
+                    bytes(member),
+                    Some(Vec::new()),
+                    member.as_str().expect("a member"),
+                );
+            }
+        }
+        Json::Array(values) => {
+            for (index, value) in values.iter().enumerate() {
+                put(index.to_string().into_bytes(), Some(bytes(value)), "");
+            }
+        }
+        text => drop(put(b"0".to_vec(), Some(bytes(text)), "")),
+    }
+}
+
+fn stream_id(text: &[u8]) -> Vec<u64> {
+    let numbers = str::from_utf8(text).expect("an id").split('-');
+    numbers
+        .map(|number| number.parse().expect("a number"))
+        .collect()
+}
+
+/// Checks that a consumer has `dataset`, whether it has read every record or starts after a compaction, and that no parts are left over.
+pub(super) fn ensure_mirrored(topic: &SimTopic, dataset: &Mirror) -> Result<(), String> {
+    let compacted = topic.compacted();
+    for (consumer, records) in [("old", &topic.records()), ("new", &compacted)] {
+        let compared = replay(records).ensure_equals(dataset);
+        compared.map_err(|error| format!("{consumer} consumer: {error}"))?;
+    }
+
+    let mut next_parts = BTreeMap::new();
+    for record in &compacted {
+        let next = next_parts
+            .entry((record.key.db, &record.key.name))
+            .or_insert(0);
+        if record.key.part != std::mem::replace(next, record.key.part + 1) {
+            return Err(format!(
+                "{:?} does not follow the previous part",
+                record.key
+            ));
+        }
+    }
+    Ok(())
+}
