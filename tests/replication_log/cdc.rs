@@ -23,6 +23,7 @@ use crate::log::{Log, Place as _, each_log};
 each_log! {
     on_kafka:
         sqlite_follows_crashes_and_failovers,
+        a_consumer_learns_why_a_key_is_gone,
         sqlite_follows_a_cluster_through_resharding;
     on_own_kafka:
         sqlite_catches_up_after_an_outage_of_the_broker;
@@ -242,6 +243,52 @@ fn sqlite_follows_crashes_and_failovers(log: Log) -> Result<()> {
 
     say_all(&mut second.client()?, &["FLUSHALL", "SET last 1"])?;
     consumer.await_equal(&[&second])
+}
+
+/// Makes the consumer print the reason for each deletion.
+const PRINT_REASONS: &str = "
+silent = apply
+def apply(key, value):
+    if value and json.loads(value)['op'] == 'd':
+        print(json.loads(key)['key'], json.loads(value)['source']['reason'], flush=True)
+    silent(key, value)
+";
+
+fn a_consumer_learns_why_a_key_is_gone(log: Log) -> Result<()> {
+    let server = launch(&log)?.start()?;
+    await_field(&server, "cdc_state", "streaming")?;
+    let mut consumer = Consumer::start(&log, PRINT_REASONS)?;
+    let mut client = server.client()?;
+
+    say_all(
+        &mut client,
+        &[
+            "MSET a 1 b 1 kept 1",
+            "DEL a",
+            "SET c 1 EX 900",
+            "PEXPIRE b 1",
+        ],
+    )?;
+    until("the expiry", || {
+        Ok((client.say("DBSIZE")?.integer() == Some(2)).then_some(()))
+    })?;
+    say_all(
+        &mut client,
+        &["CONFIG SET maxmemory-policy volatile-lru maxmemory 1"],
+    )?;
+    until("the eviction", || {
+        Ok((client.say("DBSIZE")?.integer() == Some(1)).then_some(()))
+    })?;
+    say_all(&mut client, &["CONFIG SET maxmemory 0"])?;
+    consumer.await_equal(&[&server])?;
+
+    until("three reasons", || {
+        let output = consumer.process.output();
+        Ok(["a write", "b expiry", "c eviction"]
+            .iter()
+            .all(|line| output.contains(line))
+            .then_some(()))
+    })
 }
 
 /// Makes the consumer end with an error if a key is deleted, or if a counter goes down.
