@@ -1,32 +1,32 @@
 //! A decoder for LZ4 blocks whose output follows the dictionary in one buffer.
 //!
 //! A value of 1 KB consists of a hundred short pieces, most of them from the dictionary. With both in one buffer, each
-//! piece is one copy of a fixed size. It may write past the piece, where the next one overwrites it.
+//! short piece is one copy of a fixed size. It may write past the piece, where the next one overwrites it.
 
 use super::{LENGTH_CONTINUES, MATCH_BYTES_MIN};
 use std::ops::Range;
 
-/// Literals and matches up to these lengths are copied with a fixed size.
-const SHORT_LITERALS_BYTES: usize = 16;
+/// A *short* sequence has all its literal length in the token, and a match of at most this many bytes.
 const SHORT_MATCH_BYTES: usize = 32;
+/// The literals of a short sequence are copied with this size.
+const SHORT_LITERALS_BYTES: usize = 16;
+/// The bytes of a block that are read for a short sequence: its token, literals, distance, and one more byte of length.
+const SHORT_SEQUENCE_BYTES: usize = 1 + SHORT_LITERALS_BYTES + 3;
 /// The bytes that the window must have after the output.
-pub(super) const SPARE_BYTES: usize = SHORT_MATCH_BYTES;
+pub(super) const SPARE_BYTES: usize = SHORT_LITERALS_BYTES + SHORT_MATCH_BYTES;
 
 /// Decodes `block` into the range `output` of `window`, which has the dictionary before that range. Returns `None` if
 /// the block is damaged, or does not fill the range exactly.
 pub(super) fn decode(mut block: &[u8], window: &mut [u8], output: Range<usize>) -> Option<()> {
+    let window = &mut window[..output.end + SPARE_BYTES];
     let mut at = output.start;
     loop {
+        (block, at) = decode_short_sequences(block, window, at);
+
         let token = *block.split_off_first()?;
         let len = read_length(token >> 4, &mut block)?;
-        if len > output.end - at {
-            return None;
-        }
-        match block.first_chunk::<SHORT_LITERALS_BYTES>() {
-            Some(chunk) if len <= SHORT_LITERALS_BYTES => *window[at..].first_chunk_mut()? = *chunk,
-            _ => window[at..at + len].copy_from_slice(block.get(..len)?),
-        }
-        block = &block[len..];
+        let literals = block.split_off(..len)?;
+        window.get_mut(at..at + len)?.copy_from_slice(literals);
         at += len;
 
         // The last sequence has no match.
@@ -36,19 +36,49 @@ pub(super) fn decode(mut block: &[u8], window: &mut [u8], output: Range<usize>) 
         block = rest;
         let distance = usize::from(u16::from_le_bytes(*distance));
         let len = read_length(token & LENGTH_CONTINUES, &mut block)? + MATCH_BYTES_MIN;
-        if distance == 0 || distance > at || len > output.end - at {
+        if distance == 0 || distance > at || at + len > output.end {
             return None;
         }
-
-        let from = at - distance;
-        if len <= SHORT_MATCH_BYTES && len <= distance {
-            let chunk: [u8; SHORT_MATCH_BYTES] = *window[from..].first_chunk()?;
-            *window[at..].first_chunk_mut()? = chunk;
-        } else {
-            copy_long_match(window, from, at..at + len);
-        }
+        copy_long_match(window, at - distance, at..at + len);
         at += len;
     }
+}
+
+/// Decodes sequences to position `at` while they are short and far from the ends of the buffers. Returns the rest of
+/// `block`, and the new position.
+///
+/// Most sequences are short, so the CPU predicts all branches here. Inlined, the loop would run out of registers.
+#[inline(never)]
+fn decode_short_sequences<'b>(
+    mut block: &'b [u8],
+    window: &mut [u8],
+    mut at: usize,
+) -> (&'b [u8], usize) {
+    while let Some([token, rest @ ..]) = block.first_chunk::<SHORT_SEQUENCE_BYTES>()
+        && let Some(target) = window[at..].first_chunk_mut::<SPARE_BYTES>()
+    {
+        let literals_len = usize::from(token >> 4);
+        let distance = u16::from_le_bytes([rest[literals_len], rest[literals_len + 1]]);
+        let distance = usize::from(distance);
+        let continues = usize::from(token & LENGTH_CONTINUES == LENGTH_CONTINUES);
+        let match_len = MATCH_BYTES_MIN
+            + usize::from(token & LENGTH_CONTINUES)
+            + continues * usize::from(rest[literals_len + 2]);
+        let match_at = at + literals_len;
+        if token >> 4 == LENGTH_CONTINUES || match_len > SHORT_MATCH_BYTES {
+            break;
+        }
+        if distance < match_len || distance > match_at {
+            break;
+        }
+
+        target[..SHORT_LITERALS_BYTES].copy_from_slice(&rest[..SHORT_LITERALS_BYTES]);
+        let from = match_at - distance;
+        window.copy_within(from..from + SHORT_MATCH_BYTES, match_at);
+        at = match_at + match_len;
+        block = &block[1 + literals_len + size_of::<u16>() + continues..];
+    }
+    (block, at)
 }
 
 /// Reads the rest of a length whose first part is in the token.

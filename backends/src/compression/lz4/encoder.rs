@@ -1,43 +1,48 @@
 //! An encoder for LZ4 blocks that indexes its dictionary once, and then compresses any number of values with it.
 //!
-//! Shape: the value is copied behind the dictionary, so that one position names a byte of either. At each position, three
-//! hash tables each offer a match, and the longest one wins. A short match is given up if the next position has a longer one.
+//! Shape: the value is copied behind the dictionary, so that one position names a byte of either. The search is greedy. It
+//! looks up the next six bytes in a hash table of the dictionary and in one of the value, and takes the longer match.
+//! Matches of four or five bytes would save only a byte or two, and cost both the encoder and the decoder a sequence.
 //! Source: the LZ4 block format, `doc/lz4_Block_format.md` in the reference implementation.
 
 use super::{DISTANCE_MAX, LENGTH_CONTINUES, MATCH_BYTES_MIN, hash, word_at};
 use std::fmt;
+use std::hint::select_unpredictable;
+use std::ops::Range;
 
 /// The format requires that a block ends with this many literals,
 const LAST_LITERALS: usize = 5;
 /// and that its last match begins at least this many bytes before its end.
 const LAST_MATCH_MARGIN: usize = 12;
 
-/// A match of this length is taken without a look at the next position.
-const GOOD_MATCH_BYTES: usize = 8;
-/// The search moves one byte faster after each run of this many bytes without a match.
-const BYTES_PER_SPEEDUP: usize = 64;
+/// The search moves one byte faster after each run of this many positions without a match.
+const MISSES_PER_SPEEDUP: usize = 32;
 /// The sizes of the hash tables, as powers of two. The table for the value is cleared each time, so it is small.
 const DICTIONARY_BITS: u32 = 15;
 const VALUE_BITS: u32 = 11;
+/// Candidates are compared, and short literals are copied, in chunks of this size. That needs no branch on their length.
+const CHUNK_BYTES: usize = 16;
 
-/// Bytes that repeat earlier ones.
-#[derive(Clone, Copy, Debug, Default)]
+/// Bytes of the window that repeat earlier ones.
+#[derive(Clone, Copy, Debug)]
 struct Match {
-    /// 0 if there is no match.
+    at: usize,
     len: usize,
     distance: usize,
 }
 
 pub(super) struct Encoder {
-    /// The dictionary, followed by the value that is being compressed.
+    /// The dictionary, followed by the value that is being compressed, and at least one spare chunk.
     window: Vec<u8>,
     dictionary_len: usize,
-    /// Positions in the dictionary, by the hash of their first four bytes.
-    by_four_bytes: Box<[u16; 1 << DICTIONARY_BITS]>,
-    /// The same by eight bytes. It finds the long matches among the many that begin with a common word.
-    by_eight_bytes: Box<[u16; 1 << DICTIONARY_BITS]>,
-    /// Earlier positions in the value, by the hash of their first four bytes.
-    in_value: Box<[u32; 1 << VALUE_BITS]>,
+    tables: Box<Tables>,
+}
+
+/// Positions in the window, by the hash of the six bytes there. An unused cell says 0, which is just another position to try.
+struct Tables {
+    in_dictionary: [u16; 1 << DICTIONARY_BITS],
+    /// The part of the value that has been searched.
+    in_value: [u32; 1 << VALUE_BITS],
 }
 
 impl fmt::Debug for Encoder {
@@ -49,19 +54,18 @@ impl fmt::Debug for Encoder {
 impl Encoder {
     /// Indexes `dictionary`, which has at most [`DISTANCE_MAX`] bytes.
     pub(super) fn new(dictionary: &[u8]) -> Self {
-        let mut encoder = Self {
+        let mut tables = Box::new(Tables {
+            in_dictionary: [0; _],
+            in_value: [0; _],
+        });
+        for (at, bytes) in (0..=u16::MAX).zip(dictionary.windows(size_of::<u64>())) {
+            tables.in_dictionary[hash(word_at(bytes, 0), DICTIONARY_BITS)] = at;
+        }
+        Self {
             window: dictionary.to_vec(),
             dictionary_len: dictionary.len(),
-            by_four_bytes: Box::new([0; _]),
-            by_eight_bytes: Box::new([0; _]),
-            in_value: Box::new([0; _]),
-        };
-        for (at, bytes) in (0..=u16::MAX).zip(dictionary.windows(size_of::<u64>())) {
-            let word = word_at(bytes, 0);
-            encoder.by_four_bytes[hash(first_four(word), DICTIONARY_BITS)] = at;
-            encoder.by_eight_bytes[hash(word, DICTIONARY_BITS)] = at;
+            tables,
         }
-        encoder
     }
 
     /// Lends the dictionary with at least `bytes` bytes of scratch space after it. Also returns the dictionary's length.
@@ -76,78 +80,88 @@ impl Encoder {
 
     /// Appends the block for `value` to `into`.
     pub(super) fn compress(&mut self, value: &[u8], into: &mut Vec<u8>) {
-        self.window.truncate(self.dictionary_len);
-        self.window.reserve_exact(value.len());
-        self.window.extend_from_slice(value);
-        self.in_value.fill(0);
+        let (window, start) = self.window_with_room(value.len() + CHUNK_BYTES);
+        let end = start + value.len();
+        window[start..end].copy_from_slice(value);
+        // What an earlier value has left behind must not influence the result.
+        window[end..][..CHUNK_BYTES].fill(0);
+        self.tables.in_value.fill(0);
 
-        let end = self.window.len();
-        let mut literals_from = self.dictionary_len;
-        let mut at = literals_from;
-        while at + LAST_MATCH_MARGIN <= end {
-            let mut found = self.longest_match(at);
-            if found.len == 0 {
-                at += 1 + (at - literals_from) / BYTES_PER_SPEEDUP;
-                continue;
-            }
-
-            // One more literal pays off if the match after it is longer by more than that byte.
-            if found.len < GOOD_MATCH_BYTES && at + LAST_MATCH_MARGIN < end {
-                let next = self.longest_match(at + 1);
-                if next.len > found.len + 1 {
-                    at += 1;
-                    found = next;
-                }
-            }
-
-            // The tables may have missed the true beginning of the match.
-            while at > literals_from.max(found.distance)
-                && self.window[at - 1] == self.window[at - 1 - found.distance]
-            {
-                at -= 1;
-                found.len += 1;
-            }
-
-            write_sequence(into, &self.window[literals_from..at], found);
-            at += found.len;
-            literals_from = at;
+        let window = &self.window[..end + CHUNK_BYTES];
+        let mut written = start;
+        while let Some(found) = self.tables.next_match(window, written..end) {
+            write_sequence(into, window, written, found);
+            written = found.at + found.len;
         }
-        write_literals(into, &self.window[literals_from..], 0);
-    }
-
-    /// The longest match that the tables know for the bytes at `at`. It also adds this position to the table of the value.
-    #[inline(always)]
-    #[expect(clippy::cast_possible_truncation, reason = "a window is below 1 MiB")]
-    fn longest_match(&mut self, at: usize) -> Match {
-        let window = self.window.as_slice();
-        let word = word_at(window, at);
-        let four = first_four(word);
-        let candidates = [
-            std::mem::replace(&mut self.in_value[hash(four, VALUE_BITS)], at as u32) as usize,
-            usize::from(self.by_four_bytes[hash(four, DICTIONARY_BITS)]),
-            usize::from(self.by_eight_bytes[hash(word, DICTIONARY_BITS)]),
-        ];
-
-        let matchable = &window[at..window.len() - LAST_LITERALS];
-        let mut best = Match::default();
-        for from in candidates {
-            // An unused cell of a table says 0, which is just another position to try.
-            let distance = at - from;
-            if (1..=DISTANCE_MAX).contains(&distance) && first_four(word_at(window, from)) == four {
-                let len = common_prefix(&window[from..], matchable);
-                if len > best.len {
-                    best = Match { len, distance };
-                }
-            }
-        }
-        best
+        write_literals(into, &window[written..end], 0);
     }
 }
 
-/// The first four bytes of a word from [`word_at`].
+impl Tables {
+    /// The first match that the search finds in the `rest` of the value. It adds the positions that it tries to `in_value`.
+    #[inline(always)]
+    #[expect(clippy::cast_possible_truncation, reason = "a window is below 1 MiB")]
+    fn next_match(&mut self, window: &[u8], rest: Range<usize>) -> Option<Match> {
+        let mut at = rest.start;
+        let mut pace = MISSES_PER_SPEEDUP;
+        while at + LAST_MATCH_MARGIN <= rest.end {
+            let word = word_at(window, at);
+            let in_dictionary = usize::from(self.in_dictionary[hash(word, DICTIONARY_BITS)]);
+            let cell = &mut self.in_value[hash(word, VALUE_BITS)];
+            let in_value = std::mem::replace(cell, at as u32) as usize;
+
+            // Most positions fail this test, so it decides the speed of the search.
+            let begins_alike = |from| word_at(window, from) as u32 == word as u32;
+            if (begins_alike(in_dictionary) || begins_alike(in_value))
+                && let Some(found) = longest_match(window, at, [in_dictionary, in_value])
+            {
+                return Some(fit(window, found, rest));
+            }
+
+            at += pace / MISSES_PER_SPEEDUP;
+            pace += 1;
+        }
+        None
+    }
+}
+
+/// The best match for the bytes at `at` among the `candidates`, judged by their first chunks.
+#[inline(always)]
+fn longest_match(window: &[u8], at: usize, candidates: [usize; 2]) -> Option<Match> {
+    let wanted = chunk_at(window, at);
+    let (mut len, mut distance) = (0, 0);
+    for from in candidates {
+        let equal = ((chunk_at(window, from) ^ wanted).trailing_zeros() / u8::BITS) as usize;
+        let is_better = (equal >= len) & (1..=DISTANCE_MAX).contains(&(at - from));
+        len = select_unpredictable(is_better, equal, len);
+        distance = select_unpredictable(is_better, at - from, distance);
+    }
+
+    if len == CHUNK_BYTES {
+        len += common_prefix(&window[at + len - distance..], &window[at + len..]);
+    }
+    (len >= MATCH_BYTES_MIN).then_some(Match { at, len, distance })
+}
+
+/// Fits `found` into the `rest` of the value. It ends before the last literals, and begins earlier if the search has missed
+/// its true beginning.
+#[inline(always)]
+fn fit(window: &[u8], mut found: Match, rest: Range<usize>) -> Match {
+    found.len = found.len.min(rest.end - LAST_LITERALS - found.at);
+    while found.at > rest.start.max(found.distance)
+        && window[found.at - 1] == window[found.at - 1 - found.distance]
+    {
+        found.at -= 1;
+        found.len += 1;
+    }
+    found
+}
+
+/// The [`CHUNK_BYTES`] at `at`, as a number.
 #[inline]
-const fn first_four(word: u64) -> u64 {
-    word & 0xffff_ffff
+fn chunk_at(window: &[u8], at: usize) -> u128 {
+    let chunk = window[at..at + CHUNK_BYTES].try_into();
+    u128::from_le_bytes(chunk.expect("the range has the length of a chunk"))
 }
 
 /// The number of bytes at the beginning of `one` and `other` that are equal.
@@ -165,24 +179,35 @@ fn common_prefix(one: &[u8], other: &[u8]) -> usize {
     len + rest.take_while(|(left, right)| left == right).count()
 }
 
-/// Writes a sequence: a token, the literals, and the match that follows them.
-#[inline]
-fn write_sequence(into: &mut Vec<u8>, literals: &[u8], found: Match) {
+/// Writes a sequence: a token, the literals from position `written` on, and the match that follows them.
+#[inline(always)]
+fn write_sequence(into: &mut Vec<u8>, window: &[u8], written: usize, found: Match) {
+    let literals_len = found.at - written;
     let match_len = found.len - MATCH_BYTES_MIN;
-    write_literals(into, literals, match_len);
+    if literals_len < usize::from(LENGTH_CONTINUES) {
+        let end = into.len() + 1 + literals_len;
+        into.push(token(literals_len, match_len));
+        into.extend_from_slice(&window[written..written + CHUNK_BYTES]);
+        into.truncate(end);
+    } else {
+        write_literals(into, &window[written..found.at], match_len);
+    }
     into.extend_from_slice(&found.distance.to_le_bytes()[..size_of::<u16>()]);
     write_rest_of_length(into, match_len);
 }
 
-/// Writes the token with both lengths of a sequence, and its literals.
-#[inline]
+/// Writes the token of a sequence, and its literals.
 fn write_literals(into: &mut Vec<u8>, literals: &[u8], match_len: usize) {
-    let four_bits = |len| u8::try_from(len).unwrap_or(u8::MAX).min(LENGTH_CONTINUES);
-    into.push(four_bits(literals.len()) << 4 | four_bits(match_len));
+    into.push(token(literals.len(), match_len));
     write_rest_of_length(into, literals.len());
-    if !literals.is_empty() {
-        into.extend_from_slice(literals);
-    }
+    into.extend_from_slice(literals);
+}
+
+/// The first byte of a sequence, which has four bits for each of its lengths.
+#[inline]
+fn token(literals_len: usize, match_len: usize) -> u8 {
+    let four_bits = |len| u8::try_from(len).unwrap_or(u8::MAX).min(LENGTH_CONTINUES);
+    four_bits(literals_len) << 4 | four_bits(match_len)
 }
 
 /// Writes the part of `len` that does not fit into the token: bytes of 255, and then a lower one.

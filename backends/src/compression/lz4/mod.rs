@@ -74,13 +74,13 @@ impl Compressor for Lz4 {
 /// The eight bytes at `at`, as a number.
 #[inline]
 fn word_at(bytes: &[u8], at: usize) -> u64 {
-    let word = bytes[at..].first_chunk().expect("eight bytes are left");
-    u64::from_le_bytes(*word)
+    let word = bytes[at..at + size_of::<u64>()].try_into();
+    u64::from_le_bytes(word.expect("the range has eight bytes"))
 }
 
-/// Maps `word` to a number of `bits` bits, by Fibonacci hashing.
+/// Maps the first six bytes of `word` to a number of `bits` bits, by Fibonacci hashing.
 #[inline]
 #[expect(clippy::cast_possible_truncation, reason = "the result has few bits")]
 const fn hash(word: u64, bits: u32) -> usize {
-    (word.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - bits)) as usize
+    ((word << 16).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - bits)) as usize
 }

@@ -1,7 +1,7 @@
 //! Trains a dictionary for LZ4: it picks the segments of the samples whose substrings are most frequent.
 //!
 //! Shape: the samples are cut into as many *epochs* as the dictionary has segments. Each epoch contributes the segment whose
-//! distinct *words* (substrings of eight bytes) are most frequent in all samples. These words count as 0 from then on, so
+//! distinct *words* (substrings of six bytes) are most frequent in all samples. These words count as 0 from then on, so
 //! that later segments add something new.
 //! Source: Liao, Petri, Moffat and Wirth, "Effective Construction of Relative Lempel-Ziv Dictionaries", WWW 2016. Words are
 //! counted by their hash, as in the FastCover trainer of Zstandard.
@@ -11,7 +11,7 @@ use dovetail_seam::compression::Samples;
 
 /// With this size, the first 4 KiB of a value can reach the whole dictionary.
 const DICTIONARY_BYTES: usize = 60 << 10;
-const SEGMENT_BYTES: usize = 128;
+const SEGMENT_BYTES: usize = 256;
 /// An epoch is at least this long, so that there is something to choose from.
 const EPOCH_BYTES_MIN: usize = 3 * SEGMENT_BYTES;
 const WORD_BITS: u32 = 18;
@@ -52,7 +52,7 @@ pub fn train(samples: &Samples) -> Vec<u8> {
 struct Counts {
     in_samples: Vec<u32>,
     /// All 0 between two calls of [`Self::best_segment`].
-    in_segment: Vec<u8>,
+    in_segment: Vec<u16>,
 }
 
 impl Counts {
