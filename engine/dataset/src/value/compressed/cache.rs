@@ -11,8 +11,9 @@ use dovetail_base::map::{Map, map};
 use dovetail_memory::heap_bytes;
 use std::collections::VecDeque;
 
-/// The doorkeeper has one cell for this many bytes of the cache, so it remembers a few times more strings than fit.
-const BYTES_PER_DOORKEEPER_CELL: usize = 512;
+/// The doorkeeper has one cell for this many bytes of the cache, so it remembers fewer strings than typically fit. With
+/// a longer memory, it would admit many strings that are evicted before their first hit, and each of those costs more than a miss.
+const BYTES_PER_DOORKEEPER_CELL: usize = 4 << 10;
 /// About the bytes that a copy takes in the map and in the queue, and for its reference count.
 const OVERHEAD_BYTES: usize = 128;
 /// One eviction passes over at most this many copies that were read recently.
@@ -106,7 +107,7 @@ impl ReadCache {
 
     /// Notes a miss in the doorkeeper, and returns whether that still remembers an earlier one.
     fn was_missed_recently(&mut self, hash: u64) -> bool {
-        let cells = self.bytes_max / BYTES_PER_DOORKEEPER_CELL;
+        let cells = self.bytes_max.div_ceil(BYTES_PER_DOORKEEPER_CELL);
         if cells == 0 {
             return false;
         }
