@@ -88,6 +88,19 @@ fn bitop_decompresses_no_more_than_its_budget_allows(setup: &Setup) -> Result<()
     Ok(())
 }
 
+fn bitop_decompresses_a_repeated_source_once(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().option("value-compression", "lz4");
+    let server = launch.option("value-compression-cache-size", "0").start()?;
+    let mut client = server.client()?;
+    client.call(&["SET", "a", &"\x01".repeat(3000)])?;
+    client.call(&["SET", "b", &"\x06".repeat(3000)])?;
+    client.expect("CONFIG RESETSTAT", "+OK\r\n")?;
+
+    client.expect("BITOP XOR all a b a b missing b", ":3000\r\n")?;
+    ensure!(info(&mut client, "compression_cache_misses")? == "2");
+    client.expect("BITCOUNT all", ":6000\r\n")
+}
+
 fn a_compressed_hyperloglog_can_be_changed(setup: &Setup) -> Result<()> {
     let launch = setup.launch().option("value-compression", "lz4");
     let server = launch.option("value-compression-always", "yes").start()?;
@@ -115,5 +128,6 @@ one_poller!(
     a_replica_and_a_snapshot_get_the_strings_that_were_written,
     bitop_combines_more_compressed_strings_than_it_can_at_once,
     bitop_decompresses_no_more_than_its_budget_allows,
+    bitop_decompresses_a_repeated_source_once,
     a_compressed_hyperloglog_can_be_changed,
 );

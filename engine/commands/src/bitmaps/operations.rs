@@ -6,18 +6,20 @@
 
 use super::row;
 use bytes::Bytes;
+use dovetail_base::DbIndex;
 use dovetail_command::collections::{notify_key_miss, notify_write, remove_if_exists};
 use dovetail_command::computation::{STEP_BYTES, Steps};
 use dovetail_command::options::is;
 use dovetail_command::rows::{GROW, OVERWRITE, READ};
 use dovetail_command::string_edits::{text_len, text_of};
 use dovetail_command::{CmdError, Ctx, Keys, Outcome, Spec, refuse};
-use dovetail_dataset::keyspace::{EventClasses, ExpireTime};
+use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Keyspace};
 use dovetail_dataset::value::string::{
     INLINE_BYTES_MAX, StringRef, TAG_STRING_COMPRESSED, TAG_STRING_EDITED, body_of_shared, len_of,
 };
 use dovetail_memory::NewBody;
 use dovetail_resp::Args;
+use std::collections::BTreeMap;
 
 /// BITOP computes its result in blocks of this size. Two blocks and a part of a source fit into the first-level
 /// cache.
@@ -221,7 +223,33 @@ fn check_decompression_budget(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
     ctx.check_memory_budget(args, bytes)
 }
 
-/// Computes the result of BITOP from its source keys. A missing key counts as an empty string.
+/// Reads the source keys. A missing key counts as an empty string.
+///
+/// A compressed string is decompressed once, however often the request names it. No budget limits a replica, so it would
+/// otherwise need much more memory than a primary that does not compress.
+fn read_sources<'k>(
+    keyspace: &'k Keyspace,
+    db: DbIndex,
+    args: &Args<'_>,
+) -> Result<Vec<StringRef<'k>>, CmdError> {
+    let db = keyspace.peek_db(db);
+    let mut copies = BTreeMap::new();
+    let mut sources = Vec::with_capacity(args.len());
+    for key in args.iter_from(3) {
+        let source = match (db.read(&keyspace.key(key)), copies.get(key)) {
+            (None, _) => StringRef::Inline(b""),
+            (Some(_), Some(copy)) => StringRef::Decompressed(Bytes::clone(copy)),
+            (Some(entry), None) => text_of(entry)?,
+        };
+        if let StringRef::Decompressed(copy) = &source {
+            copies.insert(key, copy.clone());
+        }
+        sources.push(source);
+    }
+    Ok(sources)
+}
+
+/// Computes the result of BITOP from its source keys.
 /// The request waits while a long result is computed in steps.
 fn combine_all(
     ctx: &mut Ctx<'_>,
@@ -233,12 +261,7 @@ fn combine_all(
         check_decompression_budget(ctx, args)?;
     }
 
-    let db = ctx.keyspace.peek_db(ctx.db);
-    let source = |arg| match db.read(&ctx.keyspace.key(arg)) {
-        None => Ok(StringRef::Inline(b"")),
-        Some(entry) => text_of(entry),
-    };
-    let sources: Vec<_> = args.iter_from(3).map(source).collect::<Result<_, _>>()?;
+    let sources = read_sources(ctx.keyspace, ctx.db, args)?;
 
     let lens = sources.iter().map(|source| source.as_bytes().len());
     let len = lens.max().unwrap_or(0);
