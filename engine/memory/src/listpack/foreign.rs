@@ -63,8 +63,8 @@ pub fn strip(file: &[u8]) -> Result<&[u8], Unreadable> {
 /// When the listpack is invalid. `visit` may have been called for some elements before.
 pub fn examine<'a>(
     pack: &'a [u8],
-    is_integer: &dyn Fn(&[u8]) -> bool,
-    visit: &mut dyn FnMut(Item<'a>),
+    is_integer: &impl Fn(&[u8]) -> bool,
+    visit: &mut impl FnMut(Item<'a>),
 ) -> Result<Readable, Unreadable> {
     let [low, high, elements @ ..] = pack else {
         return Err(Unreadable::Length);
@@ -76,7 +76,7 @@ pub fn examine<'a>(
     let mut is_canonical = true;
     while !rest.is_empty() {
         let (item, len) = element(rest)?;
-        is_canonical = is_canonical && has_own_encoding(item, rest, is_integer);
+        is_canonical = is_canonical && has_own_encoding(item, &rest[..len], is_integer);
         visit(item);
         rest = &rest[len..];
         count += 1;
@@ -93,7 +93,7 @@ pub fn examine<'a>(
 }
 
 /// The element at the beginning of `bytes`, and its size in bytes.
-#[inline]
+#[inline(always)]
 fn element(bytes: &[u8]) -> Result<(Item<'_>, usize), Unreadable> {
     let head = match bytes[0] {
         0xf5.. => return Err(Unreadable::Element),
@@ -123,17 +123,15 @@ fn element(bytes: &[u8]) -> Result<(Item<'_>, usize), Unreadable> {
     Ok((step(bytes).0, len + width))
 }
 
-/// Whether `item`, decoded from the start of `bytes`, is encoded there exactly as this server would encode it.
+/// Whether `item` is encoded in `bytes` exactly as this server would encode it.
 #[inline]
-fn has_own_encoding(item: Item<'_>, bytes: &[u8], is_integer: &dyn Fn(&[u8]) -> bool) -> bool {
+fn has_own_encoding(item: Item<'_>, bytes: &[u8], is_integer: &impl Fn(&[u8]) -> bool) -> bool {
     match (bytes[0], item) {
         (..=0x7f, _) => true,
         (0x80..=0xbf, Item::Bytes(text)) => !is_integer(text),
         (_, Item::Bytes(text)) if is_integer(text) => false,
-        _ => {
-            // The text is stored unchanged in every encoding, so it is enough to compare the header.
-            bytes.starts_with(Encoded::new(item).head())
-        }
+        // The encodings of one item all differ in their lengths.
+        _ => bytes.len() == Encoded::new(item).len(),
     }
 }
 

@@ -63,12 +63,6 @@ impl<'a> Encoded<'a> {
         usize::from(self.head_len) + self.text.len() + usize::from(self.back_len)
     }
 
-    /// The bytes before the text.
-    #[inline]
-    pub(super) fn head(&self) -> &[u8] {
-        &self.head[..usize::from(self.head_len)]
-    }
-
     /// Always false: an encoded element has at least two bytes.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
@@ -118,10 +112,11 @@ impl<'a> Encoded<'a> {
         let head_len = usize::from(self.head_len);
         let text_end = head_len + self.text.len();
         // Compare the last byte first: texts of equal length, such as `key:17` and `key:18`, often differ
-        // only there.
+        // only there. Integers of one width mostly differ in their second byte. Both tests save calls of `memcmp`.
         bytes[0] == self.head[0]
             && (self.text.is_empty() || bytes.get(text_end - 1) == self.text.last())
-            && (head_len == 1 || bytes.get(1..head_len) == self.head.get(1..head_len))
+            && (head_len == 1 || bytes[1] == self.head[1])
+            && (head_len <= 2 || bytes.get(2..head_len) == self.head.get(2..head_len))
             && bytes.get(head_len..text_end) == Some(self.text)
     }
 }
@@ -268,26 +263,33 @@ pub(super) fn step(bytes: &[u8]) -> (Item<'_>, usize) {
 
 /// Like [`step`], for an element whose head has several bytes.
 fn step_wide(bytes: &[u8]) -> (Item<'_>, usize) {
-    let len = head_and_text(bytes);
-    let item = match bytes[0] {
+    match bytes[0] {
         head @ 0xc0..=0xdf => {
             let bits = i16::from_be_bytes([head & 0x1f, bytes[1]]);
-            Item::Int(i64::from(bits << 3 >> 3))
+            (Item::Int(i64::from(bits << 3 >> 3)), 3)
         }
-        0xe0..=0xef => Item::Bytes(&bytes[2..len]),
-        HEAD_LEN32 => Item::Bytes(&bytes[5..len]),
-        HEAD_INT16 => Item::Int(int_of::<2>(&bytes[1..])),
-        HEAD_INT24 => Item::Int(int_of::<3>(&bytes[1..])),
-        HEAD_INT32 => Item::Int(int_of::<4>(&bytes[1..])),
-        _ => Item::Int(int_of::<8>(&bytes[1..])),
-    };
-    (item, len + back_width(len))
+        0xe0..=0xef => step_text(bytes, 2),
+        HEAD_LEN32 => step_text(bytes, 5),
+        HEAD_INT16 => step_int::<2>(bytes),
+        HEAD_INT24 => step_int::<3>(bytes),
+        HEAD_INT32 => step_int::<4>(bytes),
+        _ => step_int::<8>(bytes),
+    }
 }
 
-/// Decodes a signed little-endian integer of `WIDTH` bytes. A constant width saves a call of `memcpy`.
-fn int_of<const WIDTH: usize>(bytes: &[u8]) -> i64 {
-    let mut wide = [0; 8];
-    wide[..WIDTH].copy_from_slice(&bytes[..WIDTH]);
+/// Like [`step`], for text after a head of `head_len` bytes.
+#[inline]
+fn step_text(bytes: &[u8], head_len: usize) -> (Item<'_>, usize) {
+    let len = head_and_text(bytes);
+    (Item::Bytes(&bytes[head_len..len]), len + back_width(len))
+}
+
+/// Like [`step`], for a signed little-endian integer of `WIDTH` bytes between a head and a back-length of one byte each.
+#[inline]
+fn step_int<const WIDTH: usize>(bytes: &[u8]) -> (Item<'_>, usize) {
+    // Shifts are faster here than a copy to a wider buffer, which the CPU could read only after it has finished the copy.
+    let from_highest = bytes[1..=WIDTH].iter().rev();
+    let bits = from_highest.fold(0, |bits, byte| bits << 8 | i64::from(*byte));
     let unused = 64 - 8 * WIDTH;
-    i64::from_le_bytes(wide) << unused >> unused
+    (Item::Int(bits << unused >> unused), 1 + WIDTH + 1)
 }
