@@ -115,6 +115,30 @@ impl Digits {
     }
 }
 
+/// The decimal text of `value` at the beginning of an array, and its length. `None` unless it has one to eight digits and
+/// no sign.
+///
+/// Unlike [`Digits`], this computes all digits at once in one register, without a loop. Each step splits every lane of
+/// the register into a quotient and a remainder, and divides by a multiplication and a shift.
+#[must_use]
+#[inline]
+pub fn short_digits(value: i64) -> Option<([u8; 8], usize)> {
+    let value @ ..100_000_000 = u64::try_from(value).ok()? else {
+        return None;
+    };
+
+    let fours = (value / 10_000) | ((value % 10_000) << 32);
+    let hundreds = ((fours * 10_486) >> 20) & 0x0000_007f_0000_007f;
+    let twos = hundreds | ((fours - 100 * hundreds) << 16);
+    let tens = ((twos * 103) >> 10) & 0x000f_000f_000f_000f;
+    let digits = tens | ((twos - 10 * tens) << 8);
+
+    // The first digit is in the lowest byte. The number 0 keeps one of its zeros.
+    let leading_zeros = (digits.trailing_zeros() as usize / 8).min(7);
+    let text = (digits | u64::from_le_bytes([b'0'; 8])) >> (8 * leading_zeros);
+    Some((text.to_le_bytes(), 8 - leading_zeros))
+}
+
 /// Appends the decimal text of `value`.
 #[inline]
 pub fn write_i64(out: &mut Vec<u8>, value: i64) {
@@ -185,6 +209,17 @@ mod tests {
         }
         assert_eq!(parse_u64(b"18446744073709551615"), Some(u64::MAX));
         assert_eq!(parse_u64(b"18446744073709551616"), None);
+    }
+
+    #[test]
+    fn short_digits_are_right_for_every_value_of_each_half() {
+        for half in 0..10_000 {
+            for value in [half, half * 10_000, half * 10_000 + 9999 - half] {
+                let (text, len) = short_digits(value).unwrap();
+                assert_eq!(&text[..len], value.to_string().as_bytes());
+            }
+        }
+        assert_eq!([-1, 100_000_000].map(short_digits), [None, None]);
     }
 
     proptest! {

@@ -4,7 +4,6 @@ use super::{CmdError, Ctx, Options, Outcome};
 use crate::options::{deadline_in, parse_as, parse_positive};
 use dovetail_base::Micros;
 use dovetail_base::long_double::LongDouble;
-use dovetail_base::number::Digits;
 use dovetail_dataset::keyspace::{Edited, Entry, EventClasses, Key, Stored};
 use dovetail_dataset::value::expiring::is_hollow;
 use dovetail_dataset::value::{Item, elements_of};
@@ -18,7 +17,7 @@ const ELEMENTS_PER_RECORD: usize = 1024;
 #[inline]
 pub fn reply_item(reply: &mut Reply<'_>, item: Item<'_>) {
     match item {
-        Item::Int(value) => reply.bulk(Digits::of(value).as_bytes()),
+        Item::Int(value) => reply.bulk_integer(value),
         Item::Bytes(bytes) => reply.bulk(bytes),
     }
 }

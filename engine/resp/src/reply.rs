@@ -6,7 +6,7 @@
 use super::buf::ReplyBuf;
 use bytes::Bytes;
 use dovetail_base::double::DoubleText;
-use dovetail_base::number::write_i64;
+use dovetail_base::number::{Digits, short_digits, write_i64};
 
 /// The protocol version of a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -212,6 +212,23 @@ impl Reply<'_> {
         out.truncate(begun + end + 2);
     }
 
+    /// A bulk string with the decimal text of `value`.
+    pub fn bulk_integer(&mut self, value: i64) {
+        let Some((digits, len)) = short_digits(value) else {
+            return self.bulk(Digits::of(value).as_bytes());
+        };
+        let Some(out) = self.buf.room(SHORT_ROOM) else {
+            return;
+        };
+
+        // All eight bytes are copied, because a fixed size needs no call of `memcpy`.
+        out.extend_from_slice(&HEADERS[len][..4]);
+        let end = out.len() + len;
+        out.extend_from_slice(&digits);
+        out.truncate(end);
+        out.extend_from_slice(b"\r\n");
+    }
+
     #[inline(never)]
     fn long_bulk(&mut self, value: &[u8]) {
         if self.buf.room(value.len() + HEADER_ROOM + 2).is_none() {
@@ -405,6 +422,17 @@ mod tests {
             protocol,
         });
         String::from_utf8(buf.to_vec()).unwrap()
+    }
+
+    #[test]
+    fn integers_of_any_length_are_written_as_bulk_strings() {
+        for value in [0, 7, 10, 436_858, 99_999_999, 100_000_000, -1, i64::MIN] {
+            let text = value.to_string();
+            assert_eq!(
+                written(Protocol::Resp2, |reply| reply.bulk_integer(value)),
+                format!("${}\r\n{text}\r\n", text.len())
+            );
+        }
     }
 
     #[test]
