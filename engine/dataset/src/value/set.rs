@@ -289,13 +289,32 @@ impl Form {
 /// The size of the filter of a [`SetBuilder`]: 16 bits for each member of a listpack with the default limit.
 const FILTER_WORDS: usize = 32;
 
+/// A Bloom filter of members.
+#[derive(Debug, Default)]
+struct Filter([u64; FILTER_WORDS]);
+
+impl Filter {
+    /// Adds `member`, and returns true only if it was never added before. An integer must be given as `Item::Int`.
+    fn insert(&mut self, member: Item<'_>, hasher: &ElementHasher) -> bool {
+        let hash = match member {
+            Item::Int(value) => hasher.hash_one(value),
+            Item::Bytes(text) => hasher.hash_one(text),
+        };
+        let [word, bit, ..] = hash.to_le_bytes();
+        let word = &mut self.0[usize::from(word) % FILTER_WORDS];
+        let before = *word;
+        *word |= 1 << (bit % 64);
+        *word != before
+    }
+}
+
 /// Builds a set before a key stores it.
 #[derive(Debug)]
 pub struct SetBuilder<'l> {
     form: Form,
     limits: &'l Limits,
-    /// A Bloom filter of the texts that were added to a listpack. It saves the search for most new members.
-    texts: [u64; FILTER_WORDS],
+    /// Has all members while the set is a listpack. It saves the search for most new members.
+    filter: Filter,
 }
 
 impl<'l> SetBuilder<'l> {
@@ -306,7 +325,7 @@ impl<'l> SetBuilder<'l> {
         Self {
             form,
             limits,
-            texts: [0; FILTER_WORDS],
+            filter: Filter::default(),
         }
     }
 
@@ -324,24 +343,25 @@ impl<'l> SetBuilder<'l> {
 
     /// Adds a member of another set; an integer may be given as `Item::Int` or as text. Returns whether it is new.
     pub fn add_item(&mut self, member: Item<'_>) -> bool {
-        if !matches!(self.form, Form::Large(_))
-            && let Item::Bytes(text) = canonical(member)
-            && self.note_text(text)
-            && let Form::Small(pack) = &mut self.form
-            && push_to_pack(pack, member, self.limits)
-        {
-            return true;
+        if matches!(self.form, Form::Large(_)) {
+            return self.form.add(member, self.limits);
         }
-        self.form.add(member, self.limits)
-    }
 
-    /// Adds `text` to the filter. Returns true only if it was never added before.
-    fn note_text(&mut self, text: &[u8]) -> bool {
-        let [word, bit, ..] = self.limits.hasher.hash_one(text).to_le_bytes();
-        let word = &mut self.texts[usize::from(word) % FILTER_WORDS];
-        let before = *word;
-        *word |= 1 << (bit % 64);
-        *word != before
+        let member = canonical(member);
+        if let Form::Small(pack) = &mut self.form {
+            let is_surely_new = self.filter.insert(member, &self.limits.hasher);
+            return (is_surely_new && push_to_pack(pack, member, self.limits))
+                || self.form.add(member, self.limits);
+        }
+
+        // An intset needs no filter until it becomes a listpack.
+        let is_new = self.form.add(member, self.limits);
+        if let Form::Small(pack) = &self.form {
+            for member in Listpack::new(pack).iter() {
+                self.filter.insert(member, &self.limits.hasher);
+            }
+        }
+        is_new
     }
 
     /// Removes `member` if it exists. It comes from another set, so an integer may be given as `Item::Int` or as
