@@ -226,8 +226,17 @@ fn write<'a>(
         {
             is_changed = set::add(&mut set, argv.clone(), &limits) > 0;
         }
-    } else if !is_new || has_new_expire_time {
-        // For a new collection, `create` has already stored the elements: only their expire times remain to be set.
+    } else if is_new && let NewExpireTime::At(at) = expire_time {
+        // `create` has already stored the elements: only their expire times remain to be set.
+        edit_elements(ctx, key, family, |editor, limits| {
+            for element in argv.clone().step_by(family.width) {
+                // A repeated element has its expire time already, which can be in the past on a replica.
+                if editor.expire_time(element) == Some(None) {
+                    editor.set_expire_time(element, Some(at), limits);
+                }
+            }
+        });
+    } else if !is_new {
         let changes = set_elements(ctx, key, family, expire_time, argv.clone());
         is_changed |= changes.has_changed;
         made_persistent = changes.made_persistent;

@@ -518,8 +518,8 @@ impl HashLoader {
     /// An empty hash, in the encoding that fits `expected` fields.
     pub(crate) fn new(expected: u64, limits: &hash::Limits) -> Self {
         if expected <= limits.entries as u64 {
-            // Room for some short fields saves a reallocation for each.
-            let mut pack = Vec::with_capacity(512);
+            // With this much room, most hashes need no reallocation.
+            let mut pack = Vec::with_capacity(hash::TABLE_BYTES_MAX);
             pack.extend_from_slice(&EMPTY);
             Self::Small(pack, 0, Encoding::Listpack)
         } else {
@@ -546,9 +546,10 @@ impl HashLoader {
             return self.add(field, value, limits);
         }
 
-        let pair = [Encoded::new(item_of(field)), Encoded::new(item_of(value))];
-        listpack::insert_all(pack, end, &pair);
+        Encoded::new(item_of(field)).append_to(pack);
+        Encoded::new(item_of(value)).append_to(pack);
         *fields += 1;
+        listpack::set_count(pack, 2 * *fields);
         Ok(())
     }
 
