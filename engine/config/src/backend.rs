@@ -4,6 +4,7 @@ use super::error::ConfigError;
 use super::setting::{Kind, Setting, Source, single};
 use super::{Config, Directive};
 use std::fmt;
+use std::sync::Arc;
 
 /// A kind of backend that a directive selects by name. Each has its own list of registered names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,9 +27,10 @@ pub enum Selector {
     Link,
 }
 
-/// The registered names of each [`Selector`]. A list is empty until its backends are registered.
+/// The registered names of each [`Selector`]. A list is empty until its backends are registered. The lists are shared,
+/// because each CONFIG SET copies the configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Registered(pub(super) [Vec<String>; Selector::Link as usize + 1]);
+pub(super) struct Registered(pub(super) [Arc<[String]>; Selector::Link as usize + 1]);
 
 /// The value of a directive that selects a backend.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -89,13 +89,14 @@ impl Config {
         selector: Selector,
         names: Vec<String>,
     ) -> Result<(), UnknownBackend> {
-        let registered = &mut self.backends.0[selector as usize];
+        let mut registered = self.backend_names(selector).to_vec();
         registered.retain(|name| names.contains(name));
         for name in names {
             if !registered.contains(&name) {
                 registered.push(name);
             }
         }
+        self.backends.0[selector as usize] = registered.into();
 
         // Setting each affected directive to its own value checks that against the new names.
         for row in all().filter(|row| matches!(row.kind, Kind::Backend(other) if other == selector))

@@ -58,13 +58,31 @@ pub fn all() -> impl Iterator<Item = &'static Directive> {
 /// in the table that ends with `*` stands for all names that begin like it.
 #[must_use]
 pub fn find(name: &[u8]) -> Option<(&'static str, &'static Directive)> {
-    let is_it = |known: &&str| match known.strip_suffix('*') {
-        Some(prefix) => name
+    // This package is optimized for size, which makes plain loops several times faster than a chain of iterators.
+    for (_, rows) in GROUPS {
+        for row in *rows {
+            if stands_for(row.name, name) {
+                return Some((row.name, row));
+            }
+            for alias in row.aliases {
+                if stands_for(alias, name) {
+                    return Some((alias, row));
+                }
+            }
+        }
+    }
+    None
+}
+
+/// Whether the name `known` in the table stands for `name`.
+#[inline(always)]
+fn stands_for(known: &str, name: &[u8]) -> bool {
+    match known.as_bytes() {
+        [prefix @ .., b'*'] => name
             .get(..prefix.len())
-            .is_some_and(|start| start.eq_ignore_ascii_case(prefix.as_bytes())),
-        None => known.as_bytes().eq_ignore_ascii_case(name),
-    };
-    all().find_map(|row| Some((row.names().find(is_it)?, row)))
+            .is_some_and(|start| start.eq_ignore_ascii_case(prefix)),
+        known => known.len() == name.len() && known.eq_ignore_ascii_case(name),
+    }
 }
 
 /// An integer within these bounds.
