@@ -475,12 +475,16 @@ impl Session {
     /// The address of the client. For a unix socket, this is the path of the listener.
     #[must_use]
     pub(crate) fn peer_text(&self) -> String {
-        let end = if self.is_unix() {
+        self.shown_peer().to_string()
+    }
+
+    /// The address that [`Self::peer_text`] formats.
+    pub(super) fn shown_peer(&self) -> &Endpoint {
+        if self.is_unix() {
             &self.socket_info.local
         } else {
             &self.socket_info.peer
-        };
-        end.to_string()
+        }
     }
 
     /// The IP address to which the client has connected; `None` for a unix socket.

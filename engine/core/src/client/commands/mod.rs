@@ -5,7 +5,7 @@ mod modes;
 
 use super::close::kill_client;
 use super::connection::Conn;
-use super::describe;
+use super::describe::append_description;
 use super::pause::{Pause, PauseScope, set_client_pause};
 use super::session::SessionFlags;
 use crate::blocking::UnblockReason;
@@ -167,10 +167,12 @@ fn id(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 
 /// Replies with a line for each of the connections `ids`.
 fn describe(ctx: &mut ServerCtx<'_>, ids: &[ConnId]) -> Outcome {
-    let conns = ids.iter().filter_map(|id| ctx.server.clients.get(*id));
-    let line = |conn| describe::describe(conn, ctx.server.tracking, ctx.commands, ctx.now) + "\n";
-    let text: String = conns.map(line).collect();
-    ctx.reply.verbatim("txt", text.as_bytes());
+    let mut text = Vec::new();
+    for conn in ids.iter().filter_map(|id| ctx.server.clients.get(*id)) {
+        append_description(&mut text, conn, ctx.server.tracking, ctx.commands, ctx.now);
+        text.push(b'\n');
+    }
+    ctx.reply.verbatim("txt", &text);
     Ok(())
 }
 
