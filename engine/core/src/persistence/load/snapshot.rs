@@ -28,6 +28,9 @@ use dovetail_seam::persistence::FileRole;
 
 /// Keys that are prefetched together.
 pub(super) const KEYS_PER_BATCH: usize = 32;
+/// For a snapshot of unknown length, a table gets room for as many keys as these bytes could hold, about two million. That
+/// limits the memory that a wrong number of keys can waste. The table grows if more keys arrive.
+const STREAMED_BYTES_ASSUMED: u64 = 6 << 20;
 
 /// Reads a snapshot from a file, or from the primary as it is received.
 enum SnapshotReader {
@@ -141,7 +144,11 @@ pub(super) fn load_keys(
                 part.db = database(index, server.keyspace.count()).map_err(located)?;
             }
             Event::Resize { keys, .. } => {
-                let left = file.len.saturating_sub(offset);
+                // A diskless resync does not announce its length.
+                let left = match file.len {
+                    0 => STREAMED_BYTES_ASSUMED,
+                    len => len.saturating_sub(offset),
+                };
                 let reserved = keys_that_fit(&server.keyspace, &server.config, keys);
                 server.keyspace.reserve_keys(part.db, reserved, left);
                 if loading.checkpoint.is_none() {
