@@ -103,6 +103,7 @@ impl Assembly {
             listeners: Rc::clone(&event_loop.host.listeners),
             pages: Rc::new(MappedPages::new()),
             account: alloc::Account::current(),
+            allocator_figures: None,
             stop_source,
             config_file: settings.config_file,
             applied: config.clone(),

@@ -62,6 +62,8 @@ pub(crate) struct ServerHost {
     pub(crate) pages: Rc<MappedPages>,
     /// Counts the memory of the engine and its threads.
     pub(crate) account: Account,
+    /// The last statistics of the allocator, and the monotonic time at which they were read.
+    pub(crate) allocator_figures: Option<(alloc::Figures, Micros)>,
     pub(crate) stop_source: StopSource,
     /// Absolute path of the configuration file.
     pub(crate) config_file: Option<PathBuf>,
@@ -87,6 +89,21 @@ pub(crate) struct ServerHost {
 }
 
 impl ServerHost {
+    /// The statistics of the allocator. Collecting them takes a fifth of the time of INFO, so a burst of requests shares them.
+    fn recent_allocator_figures(&mut self) -> alloc::Figures {
+        const AGE_MAX: Micros = Micros::from_millis(10);
+
+        let now = clock::monotonic();
+        if let Some((figures, read_at)) = self.allocator_figures
+            && now.minus(read_at) < AGE_MAX
+        {
+            return figures;
+        }
+        let figures = alloc::figures();
+        self.allocator_figures = Some((figures, now));
+        figures
+    }
+
     /// Starts or ends the watchdog, as `watchdog-period` says.
     pub(crate) fn watch(&mut self, config: &Config) -> Result<(), HostError> {
         let period = config.test_aids.watchdog_period_ms;
@@ -227,7 +244,7 @@ impl ProcessHost for ServerHost {
 
     fn process_stats(&mut self) -> ProcessStats {
         let pages = self.pages.bytes();
-        let figures = alloc::figures();
+        let figures = self.recent_allocator_figures();
         let with_pages = |bytes: usize| u64::try_from(bytes + pages).unwrap_or(u64::MAX);
         ProcessStats {
             used_memory: self.used_memory(),
@@ -350,6 +367,7 @@ impl AllocatorHost for ServerHost {
 
     fn purge_memory(&mut self) {
         alloc::purge();
+        self.allocator_figures = None;
     }
 
     fn malloc_stats(&mut self) -> String {
