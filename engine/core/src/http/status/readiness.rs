@@ -34,6 +34,10 @@ pub(super) fn obstacle(ctx: &ServerCtx<'_>) -> Option<&'static str> {
     {
         return Some("loading");
     }
+    if replication.is_electing() {
+        return Some("electing");
+    }
+
     let cluster = ctx.server.cluster.as_ref();
     if cluster.is_some_and(|bus| !bus.present_view().is_ok) {
         return Some("cluster");

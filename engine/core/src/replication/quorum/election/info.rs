@@ -50,6 +50,12 @@ impl Election {
 }
 
 impl Replication {
+    /// Whether this server is a member that knows no elected primary.
+    pub(crate) fn is_electing(&self) -> bool {
+        let election = self.election.as_deref();
+        election.is_some_and(|election| election.is_in_charge() && election.elected().is_none())
+    }
+
     /// The members that cannot take part in an election, each with the reason.
     pub(crate) fn absent_members(&self, now: Micros) -> Vec<String> {
         let Some(election) = self.election.as_deref() else {
