@@ -134,17 +134,16 @@ fn members_replace_a_killed_primary_and_take_it_back(setup: &Setup) -> Result<()
 
 fn an_operator_moves_the_primary(setup: &Setup) -> Result<()> {
     let mut members = Members::start(setup.launch())?;
-    let failover_to = |target: &Server| format!("FAILOVER TO 127.0.0.1 {}", target.port());
-    let sentinel_failover = |_: &Server| "SENTINEL FAILOVER mymaster".to_owned();
-    let requests: [(usize, &dyn Fn(&Server) -> String); 2] =
-        [(0, &failover_to), (2, &sentinel_failover)];
 
-    for (asked, request) in requests {
+    // FAILOVER goes to the primary, and SENTINEL FAILOVER to the member that is to take over.
+    for asked in [0, 2] {
         let target = &members.servers[2];
         let port = target.port();
-        members.servers[asked]
-            .client()?
-            .expect(&request(target), OK)?;
+        let request = match asked {
+            0 => format!("FAILOVER TO 127.0.0.1 {port}"),
+            _ => "SENTINEL FAILOVER mymaster".to_owned(),
+        };
+        members.servers[asked].client()?.expect(&request, OK)?;
         await_field(target, "quorum_state", |state| state == "primary")?;
 
         members.settle()?;
