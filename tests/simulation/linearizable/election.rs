@@ -44,6 +44,7 @@ struct Members;
 impl Setting for Members {
     const PACE: Micros = Micros::from_millis(1500);
     const RECOVERY: Micros = Micros::from_secs(15);
+    const OUTAGE_MAX: Option<Micros> = Some(Micros::from_secs(5));
     const OWN_FAULTS: u64 = 4;
 
     fn disturb(&mut self, run: &mut Run<'_>) {
