@@ -27,6 +27,7 @@ one_poller! {
     replicas_continue_with_a_primary_that_restarted_from_its_snapshot,
     a_replica_whose_log_was_changed_meanwhile_copies_everything,
     a_replica_that_has_missed_several_restarts_follows_its_primary,
+    a_replica_follows_a_durable_primary_that_has_deleted_its_keys,
     a_replica_that_stops_before_its_resync_still_follows_its_primary,
     the_offset_in_a_snapshot_includes_the_writes_just_before_save,
     replicas_copy_everything_from_a_restarted_primary_whose_log_lacks_a_change,
@@ -238,6 +239,28 @@ fn a_replica_that_has_missed_several_restarts_follows_its_primary(setup: &Setup)
         ensure_same_data(&[&primary, &start_in_dir(&launch, dir)?])?;
     }
     Ok(())
+}
+
+/// The primary cannot tell after a crash where the replica's data come from, but it knows that it has lost no write.
+fn a_replica_follows_a_durable_primary_that_has_deleted_its_keys(setup: &Setup) -> Result<()> {
+    let launch = quick_replication(setup.launch()).option("appendonly", "yes");
+    let launch = launch.option("appendfsync", "always");
+    let (primary, replica, other) = (launch.start()?, launch.start()?, launch.start()?);
+    fill(&mut primary.client()?)?;
+    replicate_from(&replica, primary.port())?;
+    await_same_offset(&[&primary, &replica])?;
+    let dir = stop_with_snapshot(replica)?;
+
+    primary.signal("KILL")?;
+    let primary = start_in_dir(&launch, primary.into_dir())?;
+    replicate_from(&other, primary.port())?;
+    await_replication(&other)?;
+    primary.client()?.expect("FLUSHALL", "+OK\r\n")?;
+    primary.client()?.expect("SET last 1", "+OK\r\n")?;
+
+    let primary = start_in_dir(&launch, stop_with_snapshot(primary)?)?;
+    let launch = launch.option("replicaof", &format!("127.0.0.1 {}", primary.port()));
+    ensure_same_data(&[&primary, &start_in_dir(&launch, dir)?])
 }
 
 /// After a crash, its AOF tells the replica no replication ID. It must not save the random one that it has instead.

@@ -185,17 +185,33 @@ pub(super) struct Annotated {
     pub(super) marker_end: Option<u64>,
 }
 
-/// Annotates the `records` that a replica has made while it executed the end of `backlog`.
-pub(super) fn annotate_received(backlog: &mut Backlog, records: &[u8]) -> Annotated {
+/// Annotates the `records` that a replica has made while it executed the end of `backlog`. `last_marker_end` is the offset
+/// in the stream after the last marker that it has executed.
+pub(super) fn annotate_received(
+    backlog: &mut Backlog,
+    records: &[u8],
+    last_marker_end: Option<u64>,
+) -> Annotated {
     if let Some(annotated) = match_stream(backlog, records) {
         return annotated;
     }
 
+    // The backlog cannot be rebuilt from these records, but the position after them is still known.
     backlog.described = backlog.end();
     Annotated {
         bytes: [AT_UNKNOWN, records].concat(),
-        marker_end: None,
+        marker_end: last_marker_end.filter(|_| ends_with_marker(records)),
     }
+}
+
+fn ends_with_marker(mut records: &[u8]) -> bool {
+    while let Some(command) = Command::first_of(records) {
+        records = &records[command.bytes.len()..];
+        if records.is_empty() {
+            return command.is_marker();
+        }
+    }
+    false
 }
 
 /// Finds `records` in the stream. A replica encodes each change anew, which nearly always gives the same bytes.
@@ -403,13 +419,15 @@ mod tests {
         let mut backlog = Backlog::new(70);
         backlog.append(&stream);
         backlog.append(&encode(&["PING"]));
-        let same = annotate_received(&mut backlog, &encode(&["SET a 1", marker]));
+        let same = annotate_received(&mut backlog, &encode(&["SET a 1", marker]), None);
         assert_eq!(same.marker_end, Some(70 + stream.len() as u64));
         assert_eq!(rebuild(&same.bytes), Some((70, stream)));
 
         backlog.append(&encode(&["SET b 2", marker]));
-        let other = annotate_received(&mut backlog, &encode(&["SET b 3", marker]));
-        assert_eq!(other.marker_end, None);
+        let other = annotate_received(&mut backlog, &encode(&["SET b 3", marker]), Some(200));
+        assert_eq!(other.marker_end, Some(200));
+        let open = annotate_received(&mut backlog, &encode(&[marker, "SET c 4"]), Some(200));
+        assert_eq!(open.marker_end, None);
         assert_eq!(rebuild(&[same.bytes, other.bytes].concat()), None);
     }
 }

@@ -95,7 +95,8 @@ impl Replication {
     ) -> Vec<u8> {
         let (mut bytes, end, db) = if self.is_replica() {
             // Only at a marker is a replica sure that it is between two changes.
-            let annotated = annotate_received(&mut self.backlog, records);
+            let last_marker_end = self.last_marker_end();
+            let annotated = annotate_received(&mut self.backlog, records, last_marker_end);
             (annotated.bytes, annotated.marker_end, self.db)
         } else {
             let bytes = annotate_own(&mut self.backlog, records, batch.bytes);

@@ -294,6 +294,7 @@ fn take_offer(ctx: &mut ServerCtx<'_>, position: &[u8]) -> Outcome {
     // a log, a server knows its position only after a clean shutdown, and then no replica can be ahead of it.
     let replication = &ctx.server.replication;
     let is_exact = replication.history.previous.is_some()
+        && replication.ancestors.can_judge(id)
         && !replication.has_confirming_link()
         && !replication.is_linearizable();
     if replication.is_complete && !ctx.conn.is_link() && !is_exact {

@@ -143,6 +143,11 @@ impl Ancestors {
         known.find(|(known, _)| *known == id).map(|(_, end)| *end)
     }
 
+    /// Whether it is known how much of the stream `id` the dataset has. A crash erases that for the streams before it.
+    pub(super) fn can_judge(&self, id: ReplicationId) -> bool {
+        self.end_of(id).is_some() || self.end_of(ReplicationId::NONE).is_none()
+    }
+
     /// Notes that no earlier stream is shared beyond `offset`.
     pub(super) fn limit_to(&mut self, offset: u64) {
         for (_, end) in self.0.iter_mut().flatten() {

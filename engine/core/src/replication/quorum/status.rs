@@ -98,6 +98,9 @@ pub(crate) fn why_unconfirmed(replication: &Replication, config: &Config) -> Opt
         Stage::Nominated(_) if reports.iter().any(|report| report.data.is_some()) => {
             "its replicas have the data of a shard, and it has other data".to_owned()
         }
+        Stage::Nominated(_) if count >= copies as usize && replication.awaits_log() => {
+            "the replication log has not confirmed that this shard is new".to_owned()
+        }
         Stage::Nominated(_) if count >= copies as usize && quorum.file.members().is_some() => {
             "it has lost its data, and waits for the members that may still have them".to_owned()
         }
