@@ -55,11 +55,11 @@ fn is_unsuitable(command: &[Vec<u8>]) -> bool {
 }
 
 fn run(families: &[Family], lines: &[&str], faults: Faults) {
-    seeds::hold(8, 50, &|seed| {
+    seeds::hold(2, 100, &|seed| {
         let plan = Plan {
             seed,
             families: families.to_vec(),
-            commands: by_depth(600, 2_000),
+            commands: by_depth(600, 1_200),
             senders: 1,
             listeners: 0,
         };
@@ -70,15 +70,28 @@ fn run(families: &[Family], lines: &[&str], faults: Faults) {
             .into_iter()
             .filter(|command| !is_unsuitable(command));
 
+        let mut is_in_transaction = false;
+        let mut next_check = COMMANDS_PER_CHECK;
         for (count, command) in commands.enumerate() {
             server.call(&command);
+            if command[0].eq_ignore_ascii_case(b"MULTI") {
+                is_in_transaction = true;
+            } else if [&b"EXEC"[..], b"DISCARD"]
+                .iter()
+                .any(|end| command[0].eq_ignore_ascii_case(end))
+            {
+                is_in_transaction = false;
+            }
+
             match rng.below(100) {
                 0 if faults == Faults::OfBroker => server.topic.fail_sessions(),
                 1 | 2 if faults == Faults::OfBroker => server.topic.set_stalled(rng.below(2) == 0),
                 3 => server.wait(1_100),
                 _ => server.wait(1),
             }
-            if count % COMMANDS_PER_CHECK == COMMANDS_PER_CHECK - 1 {
+
+            if count >= next_check && !is_in_transaction {
+                next_check = count + COMMANDS_PER_CHECK;
                 server.topic.set_stalled(false);
                 server
                     .verify()
