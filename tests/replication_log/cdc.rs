@@ -24,6 +24,7 @@ each_log! {
     on_kafka:
         sqlite_follows_crashes_and_failovers,
         a_consumer_learns_why_a_key_is_gone,
+        an_emptied_topic_is_filled_again,
         sqlite_follows_a_cluster_through_resharding;
     on_own_kafka:
         sqlite_catches_up_after_an_outage_of_the_broker;
@@ -443,6 +444,52 @@ fn sqlite_catches_up_after_an_outage_of_the_broker(mut log: Log) -> Result<()> {
     await_field(&server, "cdc_caught_up", "1")?;
     ensure!(field(&mut client, "cdc_problem")?.is_empty());
     Consumer::start(&log, "")?.await_equal(&[&server])
+}
+
+/// Runs a line of Python that can use `admin`, an admin client for Kafka, and `topic`.
+fn administer(log: &Log, line: &str) -> Result<()> {
+    let script = format!(
+        "import sys\nfrom confluent_kafka.admin import *\n\
+         admin, topic = AdminClient({{'bootstrap.servers': sys.argv[1], 'log_level': 0}}), sys.argv[2]\n{line}"
+    );
+    let address = log.addresses().replace("kafka://", "");
+    let mut python = python_program("confluent_kafka", &[])?;
+    python.args(["-c", script.as_str(), address.as_str(), log.name()]);
+    run(&mut python, b"")?;
+    Ok(())
+}
+
+fn an_emptied_topic_is_filled_again(log: Log) -> Result<()> {
+    let server = launch(&log)?.start()?;
+    let mut client = server.client()?;
+    say_all(&mut client, &["MSET a 1 b 2"])?;
+    await_field(&server, "cdc_caught_up", "1")?;
+    let snapshots = field(&mut client, "cdc_snapshots")?;
+
+    match &log {
+        Log::Kafka(_) => administer(&log, "admin.delete_topics([topic])[topic].result()")?,
+        Log::JetStream(cluster) => {
+            let subject = format!("$JS.API.STREAM.PURGE.{}", log.name());
+            cluster.client()?.command(&subject, "")?;
+        }
+    }
+    until("another snapshot", || {
+        Ok((field(&mut client, "cdc_snapshots")? != snapshots).then_some(()))
+    })?;
+    await_field(&server, "cdc_caught_up", "1")?;
+    Consumer::start(&log, "")?.await_equal(&[&server])
+}
+
+#[test]
+fn a_topic_without_compaction_is_refused_on_kafka() -> Result<()> {
+    let log = Log::on_kafka()?;
+    administer(
+        &log,
+        "admin.create_topics([NewTopic(topic, 1, 1, config={'cleanup.policy': 'delete'})])[topic].result()",
+    )?;
+    let server = launch(&log)?.start()?;
+    let problem = format!("the topic {} has the cleanup.policy `delete`", log.name());
+    await_field(&server, "cdc_problem", &problem)
 }
 
 #[test]

@@ -127,6 +127,10 @@ impl Writer for StreamWriter {
         self.client.run(self.appender.write(batches))
     }
 
+    fn ensure_intact(&mut self) -> Result<(), SeamError> {
+        self.client.run(self.appender.ensure_claimed())
+    }
+
     fn set_claim(&mut self, slots: Option<&str>) -> Result<(), SeamError> {
         let appender = &mut self.appender;
         match slots {
@@ -321,10 +325,16 @@ impl Appender {
             .context("cannot reach the stream")?
             .state
             .last_sequence;
-        if self.has_claim && self.claim_of(&self.writer).await?.is_none() {
-            bail!("another server has taken over the stream");
-        }
+        self.ensure_claimed().await?;
         Ok(sequence)
+    }
+
+    /// Fails if this writer has lost its claim. A purge removes the claims together with the records.
+    async fn ensure_claimed(&self) -> Result<()> {
+        if self.has_claim && self.claim_of(&self.writer).await?.is_none() {
+            bail!("another server has taken over the stream, or the stream was purged");
+        }
+        Ok(())
     }
 
     async fn claim_of(&self, writer: &str) -> Result<Option<Claim>> {

@@ -85,6 +85,8 @@ impl Claims {
     }
 
     fn store(&mut self, writer: &mut impl Writer, slots: SlotSet) -> Result<(), SeamError> {
+        // A new claim would hide that the topic was emptied.
+        writer.ensure_intact()?;
         writer.set_claim(Some(&text_of(&slots)))?;
         self.slots = slots;
         self.renewed = Instant::now();

@@ -52,6 +52,12 @@ pub trait Writer {
     /// When that fails, for example because this writer was fenced.
     fn write(&mut self, batches: &[Batch]) -> Result<(), SeamError>;
 
+    /// Checks that the broker still has what this writer has stored. It is called before each change or renewal of the claim.
+    ///
+    /// # Errors
+    /// When records or the claim are gone, for example because somebody has deleted or purged the topic.
+    fn ensure_intact(&mut self) -> Result<(), SeamError>;
+
     /// Sets the claim of this writer, or removes it. Each call gives the claim a new version.
     ///
     /// # Errors

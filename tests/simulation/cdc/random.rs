@@ -119,6 +119,31 @@ fn changed_elements_follow_any_command() {
     }
 }
 
+/// No family has LMOVEM. Each move is checked on its own, because a later rewrite would hide a wrong description.
+#[test]
+fn changed_elements_follow_moves_within_and_between_lists() {
+    seeds::hold(2, 20, &|seed| {
+        let mut server = Server::new(seed, &IN_PARTS);
+        let mut rng = Rng::new(seed);
+        let elements: String = (0..100).map(|number| format!(" {number}")).collect();
+        server.say(&format!("RPUSH l{elements}"));
+        server.say(&format!("RPUSH m{elements}"));
+        server.catch_up();
+
+        for keys in ["l l", "l m", "m l"] {
+            for ends in ["LEFT LEFT", "LEFT RIGHT", "RIGHT LEFT", "RIGHT RIGHT"] {
+                for order in ["OBO", "BULK"] {
+                    let count = 2 + rng.below(4);
+                    let line = format!("LMOVEM {keys} {ends} COUNT {count} {order}");
+                    server.say(&line);
+                    server.verify().map_err(|why| format!("{line}: {why}"))?;
+                }
+            }
+        }
+        Ok(())
+    });
+}
+
 #[test]
 fn cold_values_and_pages_are_published() {
     run(
@@ -141,7 +166,7 @@ fn the_topic_recovers_from_faults_and_overflows() {
 /// The other tests have small collections. These take many steps to read, while clients change them.
 #[test]
 fn large_collections_can_change_while_they_are_read() {
-    const WRITES: [&str; 16] = [
+    const WRITES: [&str; 17] = [
         "HSET h {} {v}",
         "HDEL h {}",
         "HPEXPIRE h 40 FIELDS 1 {}",
@@ -154,6 +179,7 @@ fn large_collections_can_change_while_they_are_read() {
         "RPOP l 2",
         "LTRIM l 1 -2",
         "LSET l 5 {}",
+        "LMOVEM l l LEFT LEFT COUNT 3 OBO",
         "LINSERT l BEFORE 0 x",
         "XADD x MAXLEN 290 * f {v}",
         "ARSET a {} {v}",

@@ -147,6 +147,22 @@ fn a_large_collection_gets_records_with_only_the_changed_elements() {
 }
 
 #[test]
+fn many_changed_elements_are_published_in_steps() {
+    let mut server = started(&["cdc-max-whole-size 0"]);
+    server.say("SADD s first");
+    server.catch_up();
+
+    let members: String = (0..3_000).map(|number| format!(" {number}")).collect();
+    let records = records_for(&mut server, &format!("SADD s{members}"));
+    assert!(records.len() > 1, "one step has encoded all members");
+    for (index, record) in records.iter().enumerate() {
+        assert_eq!(record["after"]["part"], index + 2, "it is not a rewrite");
+        assert_eq!(record["after"]["complete"], index + 1 == records.len());
+    }
+    server.verify().unwrap();
+}
+
+#[test]
 fn no_record_exceeds_the_limit_and_omissions_are_reported() {
     let mut server = started(&["cdc-max-record-size 64kb", "value-compression lz4"]);
     let long = |text: &str| text.repeat(200_000 / text.len()).into_bytes();

@@ -3,6 +3,7 @@
 //! Shape: each writer is a transactional producer, and registering its ID again fences it. The claims are in a second topic, keyed
 //! by writer. A writer renews its claim in a transaction too, so a fenced writer cannot.
 
+mod ends;
 mod reader;
 mod writer;
 

@@ -31,6 +31,10 @@ impl PartitionReader {
         Ok(Self(config.create()?))
     }
 
+    pub(super) const fn consumer(&self) -> &BaseConsumer {
+        &self.0
+    }
+
     /// Passes the records at `offsets` to `visit`, up to the present end of the partition.
     pub(super) fn read(
         &self,

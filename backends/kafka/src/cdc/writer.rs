@@ -1,5 +1,6 @@
 //! The transactional producer of one session.
 
+use super::ends::Ends;
 use super::reader::PartitionReader;
 use super::{KafkaTopic, partition_of, seam_error};
 use crate::client::TIMEOUT;
@@ -8,7 +9,7 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use dovetail_backends::cdc::{Claim, Writer};
 use dovetail_seam::cdc::{Batch, Record};
 use dovetail_seam::error::SeamError;
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
@@ -140,6 +141,8 @@ pub struct TopicWriter {
     name: String,
     producer: FencedProducer,
     partitions: i32,
+    ends: Ends,
+    ends_of_claims: Ends,
     reader: PartitionReader,
     claims: BTreeMap<String, Claim>,
     /// The offset of the first claim that has not been read.
@@ -156,13 +159,9 @@ impl TopicWriter {
     pub(super) fn connect(topic: &KafkaTopic, name: &str) -> Result<Self> {
         let producer = FencedProducer::new(topic, name)?;
         let partitions = ensure_topic(topic, &producer, &topic.name, topic.partitions, &[])?;
-        ensure_topic(
-            topic,
-            &producer,
-            &topic.writers_topic(),
-            1,
-            WRITERS_SETTINGS,
-        )?;
+        let writers = topic.writers_topic();
+        let writers_partitions = ensure_topic(topic, &producer, &writers, 1, WRITERS_SETTINGS)?;
+        ensure_compacted(topic, &[&topic.name, &writers])?;
         producer.register().context("cannot register as a writer")?;
 
         let mut config = topic.address.consumer_config();
@@ -173,13 +172,16 @@ impl TopicWriter {
             name: name.to_owned(),
             producer,
             partitions,
+            ends: Ends::new(topic.name.clone(), partitions),
+            ends_of_claims: Ends::new(writers, writers_partitions),
             reader: PartitionReader::new(config)?,
             claims: BTreeMap::new(),
             next_offset: None,
         })
     }
 
-    fn store_claim(&self, writer: &str, slots: Option<&str>) -> Result<()> {
+    fn store_claim(&mut self, writer: &str, slots: Option<&str>) -> Result<()> {
+        self.ends_of_claims.count_record(0);
         let record = Record {
             key: writer.as_bytes(),
             value: slots.map(str::as_bytes),
@@ -221,18 +223,23 @@ impl Writer for TopicWriter {
         let written = self.producer.transact(|producer| {
             let mut records = batches.iter().flat_map(Batch::iter);
             records.try_for_each(|record| {
-                producer.send(
-                    &self.topic.name,
-                    partition_of(record.key, self.partitions),
-                    record,
-                )
+                let partition = partition_of(record.key, self.partitions);
+                self.ends.count_record(partition);
+                producer.send(&self.topic.name, partition, record)
             })
         });
         written.map_err(seam_error)
     }
 
+    fn ensure_intact(&mut self) -> Result<(), SeamError> {
+        let consumer = self.reader.consumer();
+        self.ends.check(consumer).map_err(seam_error)?;
+        self.ends_of_claims.check(consumer).map_err(seam_error)
+    }
+
     fn set_claim(&mut self, slots: Option<&str>) -> Result<(), SeamError> {
-        self.store_claim(&self.name, slots).map_err(seam_error)
+        let name = self.name.clone();
+        self.store_claim(&name, slots).map_err(seam_error)
     }
 
     fn claims(&mut self) -> Result<Vec<Claim>, SeamError> {
@@ -292,6 +299,41 @@ fn ensure_topic(
             ),
         }
     }
+}
+
+/// Refuses topics whose records Kafka deletes by age or size, because keys that do not change would disappear.
+fn ensure_compacted(topic: &KafkaTopic, names: &[&str]) -> Result<()> {
+    let admin: AdminClient<DefaultClientContext> = topic.address.config().create()?;
+    let options = AdminOptions::new().request_timeout(Some(TIMEOUT));
+    let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+    let deadline = Instant::now() + TIMEOUT;
+
+    for name in names {
+        let resource = ResourceSpecifier::Topic(name);
+        let policy = loop {
+            let described = runtime
+                .block_on(admin.describe_configs([&resource], &options))
+                .with_context(|| format!("cannot read the settings of the topic {name}"))?;
+            let mut settings = described.iter().flatten();
+            if let Some(policy) =
+                settings.find_map(|found| found.get("cleanup.policy")?.value.clone())
+            {
+                break policy;
+            }
+
+            // The client drops the error of a topic, so a missing ACL looks like a new topic that this broker does not know yet.
+            ensure!(
+                Instant::now() < deadline,
+                "cannot read the settings of the topic {name}: this user probably needs an ACL that allows DescribeConfigs on the topic"
+            );
+            thread::sleep(Duration::from_millis(100));
+        };
+        ensure!(
+            policy.contains("compact") && !policy.contains("delete"),
+            "the topic {name} has the cleanup.policy `{policy}`, so Kafka would not keep the last record of each key. Change it to `compact`"
+        );
+    }
+    Ok(())
 }
 
 fn create_topic(

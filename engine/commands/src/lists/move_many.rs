@@ -11,6 +11,7 @@ use dovetail_command::options::{choice, is};
 use dovetail_command::rows::{BLOCKING_GROW, GROW, MOVED};
 use dovetail_command::{CmdError, Ctx, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::Key;
+use dovetail_dataset::keyspace::journal::Edits;
 use dovetail_dataset::value::list::{self, End, ListRef};
 use dovetail_dataset::value::{Kind, with_text};
 use dovetail_resp::Args;
@@ -217,6 +218,13 @@ fn transfer(
     let is_emptied = removed.len() == source_len;
     if let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(from) {
         list::remove(&mut entry, removed, limits);
+    }
+
+    // `finish_move` tells change data capture of a pop, but the removed elements were not at the end.
+    if is_same_end && let Some(journal) = ctx.keyspace.journal() {
+        journal
+            .borrow_mut()
+            .edit(ctx.db, from.bytes, Edits::give_up);
     }
 
     let elements = pushed(batch, request).skip(kept);

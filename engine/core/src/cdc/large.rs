@@ -14,15 +14,18 @@ use crate::{AT_ONCE, NEVER};
 use dovetail_base::{DbIndex, Micros};
 use dovetail_command::cold::with_value;
 use dovetail_dataset::keyspace::cold::paged_value;
-use dovetail_dataset::keyspace::journal::{Edits, SharedJournal};
+use dovetail_dataset::keyspace::journal::{Edits, Element, SharedJournal};
 use dovetail_dataset::keyspace::{Entry, KeyName, Keyspace};
 use dovetail_dataset::value::Value;
-use std::collections::{BTreeMap, BTreeSet};
+use dovetail_dataset::value::stream::StreamId;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A value is rewritten at most at this rate, so that one that changes all the time cannot use up a core.
 const REWRITE_BYTES_PER_MICRO: usize = 10;
 /// One step adds at most this many tombstones.
 const TOMBSTONES_PER_STEP: u64 = 256;
+/// One step adds changed elements until their memory reaches this many bytes.
+const CHANGED_BYTES_PER_STEP: usize = 64 << 10;
 
 type Known = BTreeMap<DbIndex, BTreeMap<Box<[u8]>, Large>>;
 
@@ -61,6 +64,18 @@ enum Stage {
     Tombstones,
 }
 
+/// Changed elements that have left the journal, but have no records yet.
+#[derive(Debug)]
+struct Changes {
+    key: KeyName,
+    cause: Cause,
+    header: Header,
+    trimmed_before: Option<StreamId>,
+    elements: std::vec::IntoIter<Element>,
+    /// The bytes of memory of `elements`.
+    memory: usize,
+}
+
 /// The keys that have parts in the topic, or are about to get some.
 #[derive(Debug)]
 pub(super) struct LargeValues {
@@ -68,6 +83,8 @@ pub(super) struct LargeValues {
     known: Known,
     schedule: BTreeSet<(Micros, KeyName)>,
     rewrite: Option<Rewrite>,
+    /// Rewrites pause while this is not empty, because older elements must not follow a new head.
+    backlog: VecDeque<Changes>,
 }
 
 impl LargeValues {
@@ -79,6 +96,7 @@ impl LargeValues {
             known: BTreeMap::new(),
             schedule: BTreeSet::new(),
             rewrite: None,
+            backlog: VecDeque::new(),
         }
     }
 
@@ -119,13 +137,15 @@ impl LargeValues {
                     .borrow_mut()
                     .edit(db, name, Edits::take)
                     .unwrap_or_default();
-                let update = Update {
+                self.backlog.push_back(Changes {
+                    key: (db, name.into()),
+                    cause,
                     header: Header::of(entry),
                     trimmed_before,
-                    elements: &elements,
-                    is_complete: true,
-                };
-                large.update_bytes += large.add_parts(subject, &update, out);
+                    memory: elements.iter().map(memory_of).sum(),
+                    elements: elements.into_iter(),
+                });
+                self.step_backlog(out);
             }
             return;
         }
@@ -147,6 +167,45 @@ impl LargeValues {
         }
     }
 
+    /// Whether changed elements wait for further steps. No more should be taken from the journal, which limits their memory.
+    pub(super) fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty()
+    }
+
+    /// Publishes the next changed elements. Returns false if there are none.
+    fn step_backlog(&mut self, out: &mut Records) -> bool {
+        let Some(changes) = self.backlog.front_mut() else {
+            return false;
+        };
+        let mut elements = Vec::new();
+        let mut memory = 0;
+        while memory < CHANGED_BYTES_PER_STEP
+            && let Some(element) = changes.elements.next()
+        {
+            memory += memory_of(&element);
+            elements.push(element);
+        }
+        changes.memory -= memory;
+
+        let subject = Subject {
+            db: changes.key.0,
+            name: &changes.key.1,
+            cause: changes.cause,
+        };
+        let update = Update {
+            header: changes.header,
+            trimmed_before: changes.trimmed_before.take(),
+            elements: &elements,
+            is_complete: changes.elements.as_slice().is_empty(),
+        };
+        let large = large_of(&mut self.known, subject);
+        large.update_bytes += large.add_parts(subject, &update, out);
+        if update.is_complete {
+            self.backlog.pop_front();
+        }
+        true
+    }
+
     /// Notes that the topic has this part of `subject`, perhaps from another server. Call [`Self::publish`] afterwards.
     pub(super) fn note_part(&mut self, subject: Subject<'_>, part: u64) {
         let large = large_of(&mut self.known, subject);
@@ -156,6 +215,7 @@ impl LargeValues {
     /// Forgets the keys whose names `is_kept` rejects, because another server publishes them.
     pub(super) fn retain(&mut self, is_kept: impl Fn(&[u8]) -> bool) {
         self.rewrite.take_if(|rewrite| !is_kept(&rewrite.key.1));
+        self.backlog.retain(|changes| is_kept(&changes.key.1));
         self.schedule.retain(|(_, (_, name))| is_kept(name));
         for (db, keys) in &mut self.known {
             for (name, _) in keys.extract_if(.., |name, _| !is_kept(name)) {
@@ -166,6 +226,9 @@ impl LargeValues {
 
     /// When [`Self::step`] has work. The cold store wakes the event loop by itself.
     pub(super) fn due(&self) -> Micros {
+        if self.has_backlog() {
+            return AT_ONCE;
+        }
         let Some(rewrite) = &self.rewrite else {
             return self.schedule.first().map_or(NEVER, |(due, _)| *due);
         };
@@ -177,21 +240,28 @@ impl LargeValues {
         }
     }
 
-    /// The number of keys that wait for the end of a rewrite.
+    /// The number of keys that wait for the end of a rewrite, or are in the backlog.
     pub(super) fn pending(&self) -> usize {
-        self.schedule.len() + usize::from(self.rewrite.is_some())
+        self.schedule.len() + usize::from(self.rewrite.is_some()) + self.backlog.len()
     }
 
-    /// The bytes of memory that the running rewrite holds.
+    /// The bytes of memory that the backlog and the running rewrite hold.
     pub(super) fn memory(&self) -> usize {
+        let backlog: usize = self.backlog.iter().map(|changes| changes.memory).sum();
         match self.rewrite.as_ref().map(|rewrite| &rewrite.stage) {
-            Some(Stage::Parts(_, reader)) => reader.memory(),
-            _ => 0,
+            Some(Stage::Parts(_, reader)) => backlog + reader.memory(),
+            _ => backlog,
         }
     }
 
-    /// Takes the next step of a rewrite. Returns false if there is nothing to do now.
+    /// Works on the backlog, and then on a rewrite. Returns false if there is nothing to do now.
     pub(super) fn step(&mut self, keyspace: &mut Keyspace, out: &mut Records) -> bool {
+        let has_published = self.step_backlog(out);
+        let has_rewritten = !self.has_backlog() && self.step_rewrite(keyspace, out);
+        has_published || has_rewritten
+    }
+
+    fn step_rewrite(&mut self, keyspace: &mut Keyspace, out: &mut Records) -> bool {
         let now = keyspace.now().monotonic;
         if self.due() > now {
             return false;
@@ -247,6 +317,10 @@ impl LargeValues {
             keys.remove(subject.name);
         }
     }
+}
+
+fn memory_of(element: &Element) -> usize {
+    size_of::<Element>() + element.bytes()
 }
 
 fn large_of<'k>(known: &'k mut Known, subject: Subject<'_>) -> &'k mut Large {

@@ -325,7 +325,7 @@ impl Publisher {
 
     /// Publishes some changed keys. Like the other steps, it returns false if there is nothing to do now.
     fn step_journal(&mut self, keyspace: &Keyspace, out: &mut Records) -> bool {
-        if self.due_keys == 0 || self.cold.len() >= COLD_KEYS_MAX {
+        if self.due_keys == 0 || self.cold.len() >= COLD_KEYS_MAX || self.large.has_backlog() {
             return false;
         }
 
@@ -356,7 +356,7 @@ impl Publisher {
                 Cause::Change(changed.reason, changed.unix_ms),
                 out,
             );
-            if out.batch.bytes() >= end {
+            if out.batch.bytes() >= end || self.large.has_backlog() {
                 break;
             }
         }
