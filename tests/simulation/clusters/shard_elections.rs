@@ -238,3 +238,62 @@ fn the_shard_follows_a_replica_in_another_mode_that_an_operator_promotes() {
         })
     });
 }
+
+#[test]
+fn a_foreign_node_with_the_shard_id_and_other_slots_stays_apart() {
+    with_shards(|cluster, [[primary, replica, foreign]]| {
+        // The slot of the key `a` has no owner from now on.
+        let members = [primary, replica];
+        for node in members {
+            await_reply(cluster, &[node], "CLUSTER DELSLOTS 15495", "OK")?;
+            cluster.run_for(SECOND);
+        }
+
+        // An asynchronous primary keeps its shard ID in a soft reset, as a Redis replica does.
+        for node in members {
+            cluster.kill(node, CrashKind::Power);
+        }
+        for request in [
+            "CLUSTER FAILOVER TAKEOVER",
+            "CONFIG SET replication-mode async",
+            "FLUSHALL",
+            "CLUSTER RESET SOFT",
+        ] {
+            await_reply(cluster, &[foreign], request, "OK")?;
+            cluster.run_for(SECOND);
+        }
+        for node in members {
+            cluster.start(node);
+        }
+        await_service(cluster, &members, "b", Micros::from_secs(10))?;
+
+        let address = cluster.address(primary);
+        let meet = format!("CLUSTER MEET {} {}", address.ip(), address.port());
+        await_reply(cluster, &[foreign], &meet, "OK")?;
+        cluster.run_for(Micros::from_secs(3));
+        reply(cluster, foreign, "CLUSTER BUMPEPOCH");
+        await_reply(cluster, &[foreign], "CLUSTER ADDSLOTS 15495", "OK")?;
+        cluster.run_for(Micros::from_secs(3));
+
+        let owner = cluster.address(foreign).to_string();
+        for node in members {
+            await_reply(cluster, &[node], "GET a", &owner)?;
+        }
+        await_service(cluster, &members, "b", Micros::from_secs(3)).map(drop)
+    });
+}
+
+#[test]
+fn a_primary_that_is_reset_keeps_nothing_of_its_shard() {
+    with_shards(|cluster, [[primary, ..]]| {
+        let former = ask(cluster, primary, "MYSHARDID");
+        await_reply(cluster, &[primary], "FLUSHALL", "OK")?;
+        await_reply(cluster, &[primary], "CLUSTER RESET SOFT", "OK")?;
+        cluster.run_for(Micros::from_secs(3));
+
+        let shard = ask(cluster, primary, "MYSHARDID");
+        ensure(shard != former, "the shard ID stays")?;
+        let info = reply(cluster, primary, "INFO replication");
+        ensure(!info.contains("quorum_members:"), &info)
+    });
+}

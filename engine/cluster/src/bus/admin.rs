@@ -109,6 +109,9 @@ impl ClusterBus {
             me.shard = Some(shard);
             self.state.current_epoch = 0;
             self.state.last_vote_epoch = 0;
+        } else if self.state.replication.is_linearizable {
+            // The shard elects another primary. With the same shard ID, the two would merge when they meet again.
+            self.state.table.me_mut().shard = Some(NodeId::random(&mut self.state.rng));
         }
         self.state.note_change();
         Ok(was_replica)

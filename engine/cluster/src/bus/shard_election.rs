@@ -32,7 +32,7 @@ pub struct ShardMate {
     pub id: NodeId,
     /// Where it accepts commands.
     pub address: SocketAddr,
-    /// Whether it is a primary that has slots, or that this node replicates.
+    /// Whether it is a primary that has slots of this shard, or that this node replicates.
     pub is_leading: bool,
 }
 
@@ -53,15 +53,28 @@ impl ClusterBus {
 
         let describe = |node: &Node| {
             let port = crate::describe::view_of(&self.state, node).port(uses_tls);
+            let has_our_slots = node.has_slots() && !self.ownership.has_only_doubtful_slots(node);
             Some(ShardMate {
                 id: node.id,
                 address: SocketAddr::new(node.address.ip?, port),
-                is_leading: node.is_primary() && (node.has_slots() || my_primary == Some(node.id)),
+                is_leading: node.is_primary() && (has_our_slots || my_primary == Some(node.id)),
             })
         };
         let nodes = self.state.table.others().map(|(_, node)| node);
         let mates = nodes.filter(|node| node.shard == Some(shard) && node.moved_to.is_none());
         mates.filter_map(describe).collect()
+    }
+
+    /// Notes which of the [`Self::shard_mates`] run another program or another `replication-mode`. Their shard ID alone does
+    /// not make their slots this shard's.
+    pub fn set_foreign_mates(&mut self, mates: Vec<NodeId>) {
+        self.ownership.foreign_mates = mates;
+    }
+
+    /// Whether the node `id` is a member of the cluster, as far as this node knows.
+    #[must_use]
+    pub fn knows(&self, id: NodeId) -> bool {
+        self.state.table.find_member(id).is_some()
     }
 
     /// The node that this one replicates, even if the view does not show it yet.

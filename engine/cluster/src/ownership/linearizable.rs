@@ -7,6 +7,7 @@
 
 use super::Ownership;
 use crate::bus::Leadership;
+use crate::flags::NodeFlags;
 use crate::message::{Header, Heartbeat};
 use crate::node::{ME, Node, NodeKey};
 use crate::state::NodeState;
@@ -64,7 +65,7 @@ impl Ownership {
             let is_wanted = match state.replication.leadership {
                 Leadership::Elected(elected) if elected != node.id => false,
                 Leadership::Elected(elected) if me.is_replica() => me.primary != Some(elected),
-                _ => is_confirmed && is_newer,
+                _ => is_confirmed && is_newer && !self.has_only_doubtful_slots(node),
             };
             node.shard == shard && node.moved_to.is_none() && node.is_primary() && is_wanted
         };
@@ -87,6 +88,28 @@ impl Ownership {
     /// The slots whose owners have not named their shards since they got them.
     pub(crate) const fn doubtful_slots(&self) -> &SlotSet {
         &self.doubtful
+    }
+
+    /// Whether `node` has slots, and none of them is known to belong to the shard that it names.
+    pub(crate) fn has_only_doubtful_slots(&self, node: &Node) -> bool {
+        node.has_slots() && node.slots.without(&self.doubtful).is_empty()
+    }
+
+    /// Whether `node`, which has sent this `header`, may have this shard's ID without belonging to the shard. For example, a
+    /// Redis replica keeps the ID after CLUSTER RESET SOFT. A foreign node that has replaced the primary does belong to it.
+    fn may_be_outsider(&self, state: &NodeState, node: &Node, header: &Header<'_>) -> bool {
+        // Only Valkey and Dovetail nodes set `LIGHT_PUBLISH`.
+        let is_redis = !header.flags.intersects(NodeFlags::LIGHT_PUBLISH);
+        let is_foreign = is_redis || self.foreign_mates.contains(&node.id);
+        let shard = state.table.my_shard();
+        let is_other_owner = |(_, other): (NodeKey, &Node)| {
+            other.id != node.id && other.shard == shard && other.has_slots()
+        };
+
+        is_foreign
+            && node.shard == shard
+            && state.table.me().primary != Some(node.id)
+            && state.table.iter().any(is_other_owner)
     }
 
     /// Notes that a claim has moved `slot` from its `former` owner to `claimant`. Other nodes pass such claims on without
@@ -134,8 +157,10 @@ impl Ownership {
         if has_moved {
             doubtful.extend(node.slots.iter());
         }
-        let confirmed = node.slots.common(&SlotSet::from_bits(header.slots));
-        let doubtful = doubtful.without(&confirmed);
+        if !self.may_be_outsider(state, node, header) {
+            let confirmed = node.slots.common(&SlotSet::from_bits(header.slots));
+            doubtful = doubtful.without(&confirmed);
+        }
 
         state.is_unsaved |= doubtful != self.doubtful;
         self.doubtful = doubtful;
@@ -159,7 +184,8 @@ impl Ownership {
             return;
         };
 
-        let slots = node.slots.common(&SlotSet::from_bits(header.slots));
+        let claimed = node.slots.common(&SlotSet::from_bits(header.slots));
+        let slots = claimed.without(&self.doubtful);
         if !slots.is_empty() {
             self.give_slots(state, &slots, Some(ME));
             let line = format!("leaves {} slots to this node, its successor", slots.len());

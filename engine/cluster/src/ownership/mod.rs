@@ -33,8 +33,11 @@ pub(crate) struct Ownership {
     /// The targets of migrations that may take over, with their slots.
     pub(crate) granted_slots: Vec<(NodeId, SlotSet)>,
     /// Slots whose owners have not named their shards since they got them. Such an owner may have left the shard in
-    /// which the table has it. Only a node of a linearizable shard notes these slots.
+    /// which the table has it. Only a node of a linearizable shard notes these slots. The slots that a foreign node
+    /// with this shard's ID has got from elsewhere stay doubtful.
     doubtful: SlotSet,
+    /// The nodes with the ID of this linearizable shard that run another program or another `replication-mode`.
+    pub(crate) foreign_mates: Vec<NodeId>,
     /// The highest config epoch in which a node of this linearizable shard has named another primary than this node.
     rival_epoch: Option<u64>,
 }

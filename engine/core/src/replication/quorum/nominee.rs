@@ -117,6 +117,12 @@ fn waiting_replicas(server: &ServerState) -> Vec<(&Replica, Ballot)> {
     if let Some(bus) = &server.cluster {
         // A replica may follow this node from the time when it was in another shard. Its keys belong to other slots.
         rows.retain(|(_, ballot)| !ballot.node.is_some_and(|id| bus.is_in_other_shard(id)));
+
+        // After CLUSTER RESET, the former replicas still connect. This node must not copy the shard that it has left.
+        let quorum = server.replication.quorum.as_deref();
+        if quorum.is_some_and(|quorum| quorum.voter.shard().is_none()) {
+            rows.retain(|(_, ballot)| ballot.node.is_none_or(|id| bus.knows(id)));
+        }
     }
     rows.sort_by_key(|(_, ballot)| (ballot.report.id, std::cmp::Reverse(ballot.received_at)));
     rows.dedup_by_key(|(_, ballot)| ballot.report.id);

@@ -120,18 +120,26 @@ fn has_linearizable_shard(election: &Election, server: &ServerState, own: &Statu
     let mut peers = election.answering(server.now.monotonic);
     let exists = own.members.is_some() || peers.any(|(_, peer)| peer.members.is_some());
 
-    let foreigners = election.peers.iter().filter(|peer| peer.is_foreign());
-    let mut foreigners = foreigners.filter_map(Peer::node);
     let is_leading = |id| {
         mates(server)
             .iter()
             .any(|mate| mate.id == id && mate.is_leading)
     };
-    exists && election.own.seat.is_some() && !foreigners.any(is_leading)
+    exists && election.own.seat.is_some() && !foreigners(election).any(is_leading)
+}
+
+/// The nodes with this shard's ID that run another program or another `replication-mode`.
+fn foreigners(election: &Election) -> impl Iterator<Item = NodeId> {
+    let peers = election.peers.iter().filter(|peer| peer.is_foreign());
+    peers.filter_map(Peer::node)
 }
 
 /// Gives this node the role on the bus that follows from the election, and notes the outcome for the bus.
 pub(super) fn obey(election: &mut Election, server: &mut ServerState) {
+    if let Some(bus) = &mut server.cluster {
+        bus.set_foreign_mates(foreigners(election).collect());
+    }
+
     let now = server.now.monotonic;
     let elected = election.elected().and_then(|status| {
         let node = if status.id() == election.own.status.id() {
