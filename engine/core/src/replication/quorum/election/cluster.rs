@@ -107,6 +107,9 @@ pub(super) fn prepare(election: &mut Election, server: &ServerState, status: &mu
         status.stance.is_elected = false;
     }
 
+    // Only the primary creates the shard, although its replicas have keys too.
+    status.has_keys &= bus.my_primary().is_none();
+
     let defers = state.defers_until.is_none_or(|until| now < until);
     if bus.my_primary().is_none() {
         status.priority = status.priority.max(1);
