@@ -297,3 +297,21 @@ fn a_primary_that_is_reset_keeps_nothing_of_its_shard() {
         ensure(!info.contains("quorum_members:"), &info)
     });
 }
+
+#[test]
+fn a_shard_with_data_keeps_its_primary_when_it_becomes_linearizable() {
+    run_more(4, 20, &|cluster| {
+        let nodes = SlotServers::new(cluster, 1, 2, &SAFE).nodes;
+        await_reply(cluster, &nodes[..1], "SET b first", "OK")?;
+        for replica in &nodes[1..] {
+            await_reply(cluster, &[*replica], "INFO keyspace", "keys=1")?;
+        }
+
+        for node in nodes.iter().rev() {
+            let request = "CONFIG SET replication-mode quorum";
+            await_reply(cluster, &[*node], request, "OK")?;
+        }
+        cluster.run_for(Micros::from_secs(3));
+        await_service(cluster, &nodes[..1], "b", Micros::from_secs(10)).map(drop)
+    });
+}
