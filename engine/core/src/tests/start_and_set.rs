@@ -228,9 +228,10 @@ fn each_directive_has_the_same_effect_at_the_start_and_through_config_set() {
     let registered = Engine::new(options(Config::default())).unwrap();
     let default = registered.config();
 
-    // These engines have no disk. The tests of persistence set these directives in both ways.
+    // These engines have no disk. The tests of persistence and replication set these directives in both ways.
     let is_tried = |row: &&Directive| {
-        row.mutability != Mutability::StartOnly && !["appendonly", "save"].contains(&row.name)
+        let needs_disk = ["appendonly", "save", "quorum-members"].contains(&row.name);
+        row.mutability != Mutability::StartOnly && !needs_disk
     };
 
     let mut failures = Vec::new();
