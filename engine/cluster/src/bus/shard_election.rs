@@ -11,7 +11,7 @@ use dovetail_base::Micros;
 use dovetail_base::node_id::NodeId;
 use std::net::SocketAddr;
 
-/// Who chooses the primary of this node's shard, and with which outcome.
+/// Whether the cluster's primaries or the shard's own members choose this shard's primary, and the outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Leadership {
     /// The primaries of the cluster vote, as in Redis. The shard is not linearizable, or not yet.

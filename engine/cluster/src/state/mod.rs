@@ -32,7 +32,7 @@ pub struct ReplicationStatus {
     pub may_lack_data: bool,
     /// Whether a majority of the shard must confirm its primary. Then the bus never moves this node to another shard.
     pub is_linearizable: bool,
-    /// Who chooses the primary of this node's shard.
+    /// Whether the cluster's primaries or the shard's own members choose this shard's primary.
     pub leadership: Leadership,
     /// Whether the server has paused writes, as
     /// [`ClusterView::must_pause_writes`](crate::ClusterView::must_pause_writes) demands.

@@ -201,6 +201,7 @@ pub(crate) fn info(view: &View<'_, '_>, out: &mut InfoFields) {
         ),
         u8::from(is_caught_up),
     );
+
     out.export(
         own_gauge("cdc_pending_keys", "Changed keys that have no records yet."),
         pending_keys,
@@ -212,6 +213,7 @@ pub(crate) fn info(view: &View<'_, '_>, out: &mut InfoFields) {
         ),
         status.paused_slots,
     );
+
     let metric = gauge("cdc_lag_usec")
         .own("cdc_lag_seconds")
         .help("The age of the oldest change that the topic has not stored.");
@@ -254,6 +256,7 @@ pub(crate) fn info(view: &View<'_, '_>, out: &mut InfoFields) {
             status.omitted,
         ),
     ];
+
     for (field, name, help, count) in counters {
         out.export(counter(field).own(name).help(help), count);
     }

@@ -90,7 +90,7 @@ enum State {
     Incomplete,
 }
 
-/// What has happened to the elements of one key.
+/// The changes to the elements of one key.
 #[derive(Debug, Default)]
 pub struct Edits {
     state: State,

@@ -228,7 +228,7 @@ impl Journal {
         }
 
         if self.bytes + KEY_BYTES + name.len() > self.limit {
-            // Nobody would come for the edits of a key that is not queued.
+            // The publisher takes edits only for queued keys, so the edits of any other key would pile up.
             self.edit(db, name, Edits::give_up);
             self.has_gap = true;
             self.dropped += 1;

@@ -251,7 +251,7 @@ fn renew_connection(server: &mut ServerState, patience: Micros) {
 
 /// The interface of the election for the cluster.
 impl Replication {
-    /// Who chooses the primary of this node's shard, and with which outcome.
+    /// Whether the cluster's primaries or the shard's own members choose this shard's primary, and the outcome.
     pub(crate) fn leadership(&self) -> Leadership {
         let election = self.election.as_deref();
         let state = election.and_then(|election| election.in_cluster.as_ref());
