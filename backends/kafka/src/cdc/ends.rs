@@ -24,9 +24,9 @@ impl Ends {
         Self { topic, offsets }
     }
 
-    /// Notes a record for `partition`. If the broker does not store it, the writer ends before the next check.
-    pub(super) fn count_record(&mut self, partition: i32) {
-        *self.offsets.entry(partition).or_default() += 1;
+    /// Notes `count` records for `partition`. If the broker does not store them, the writer ends before the next check.
+    pub(super) fn count_records(&mut self, partition: i32, count: i64) {
+        *self.offsets.entry(partition).or_default() += count;
     }
 
     /// Fails if the topic is gone, has other partitions, or has a partition that ends too early.

@@ -10,6 +10,7 @@ mod writer;
 use crate::address::Address;
 use anyhow::Result;
 use dovetail_backends::cdc::{Broker, Lister};
+use dovetail_backends::sys::alloc::keep_freed_memory_of_c_libraries;
 use dovetail_base::murmur::murmur32;
 use dovetail_config::Cdc;
 use dovetail_seam::cdc::RecordKey;
@@ -54,6 +55,8 @@ impl Broker for KafkaTopic {
     type Writer = TopicWriter;
 
     fn connect(&self, name: &str) -> Result<TopicWriter, SeamError> {
+        // librdkafka allocates a block for each record, and frees them all at the end of a transaction.
+        keep_freed_memory_of_c_libraries();
         TopicWriter::connect(self, name).map_err(seam_error)
     }
 

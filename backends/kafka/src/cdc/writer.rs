@@ -15,12 +15,13 @@ use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use rdkafka::message::DeliveryResult;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _, ProducerContext};
+use rdkafka::util::millis_to_epoch;
 use rdkafka::{ClientContext, Message as _};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::OnceLock;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 /// The number of copies of each topic, if there are enough brokers.
 const COPIES: usize = 3;
@@ -101,10 +102,18 @@ impl FencedProducer {
         committed.map_err(|error| self.explain(error))
     }
 
-    fn send(&self, topic: &str, partition: i32, record: Record<'_>) -> Result<(), KafkaError> {
-        let mut message = BaseRecord::to(topic).partition(partition).key(record.key);
-        message.payload = record.value;
-        self.0.send(message).map_err(|(error, _)| error)
+    fn send(&self, topic: &str, partition: i32, records: &[Record<'_>]) -> Result<(), KafkaError> {
+        // Without a timestamp, librdkafka would read the clock for each record.
+        let now_ms = millis_to_epoch(SystemTime::now());
+        for record in records {
+            let mut message = BaseRecord::to(topic)
+                .partition(partition)
+                .timestamp(now_ms)
+                .key(record.key);
+            message.payload = record.value;
+            self.0.send(message).map_err(|(error, _)| error)?;
+        }
+        Ok(())
     }
 
     fn explain(&self, error: KafkaError) -> anyhow::Error {
@@ -181,13 +190,13 @@ impl TopicWriter {
     }
 
     fn store_claim(&mut self, writer: &str, slots: Option<&str>) -> Result<()> {
-        self.ends_of_claims.count_record(0);
+        self.ends_of_claims.count_records(0, 1);
         let record = Record {
             key: writer.as_bytes(),
             value: slots.map(str::as_bytes),
         };
         self.producer
-            .transact(|producer| producer.send(&self.topic.writers_topic(), 0, record))
+            .transact(|producer| producer.send(&self.topic.writers_topic(), 0, &[record]))
     }
 
     fn read_claims(&mut self) -> Result<Vec<Claim>> {
@@ -220,13 +229,20 @@ impl TopicWriter {
 
 impl Writer for TopicWriter {
     fn write(&mut self, batches: &[Batch]) -> Result<(), SeamError> {
+        // librdkafka walks the records of a partition several times, which is much faster if it has allocated them in a row.
+        let mut by_partition = vec![Vec::new(); self.partitions.unsigned_abs() as usize];
+        for record in batches.iter().flat_map(Batch::iter) {
+            let partition = partition_of(record.key, self.partitions);
+            by_partition[partition.unsigned_abs() as usize].push(record);
+        }
+
         let written = self.producer.transact(|producer| {
-            let mut records = batches.iter().flat_map(Batch::iter);
-            records.try_for_each(|record| {
-                let partition = partition_of(record.key, self.partitions);
-                self.ends.count_record(partition);
-                producer.send(&self.topic.name, partition, record)
-            })
+            for (partition, records) in (0..).zip(&by_partition) {
+                producer.send(&self.topic.name, partition, records)?;
+                self.ends
+                    .count_records(partition, (records.len() as u64).cast_signed());
+            }
+            Ok(())
         });
         written.map_err(seam_error)
     }

@@ -182,6 +182,22 @@ pub fn is_counting() -> bool {
     net() != before
 }
 
+/// Lets the `malloc` of the C library keep up to 32 MiB of freed memory in each arena, for a C library that allocates in bursts.
+///
+/// By default, glibc returns the memory to the kernel after each burst, and takes a page fault for every page in the next one.
+/// This has no effect with another C library, or if that `malloc` also holds the dataset.
+pub fn keep_freed_memory_of_c_libraries() {
+    #[cfg(all(target_env = "gnu", feature = "jemalloc"))]
+    for (parameter, bytes) in [
+        (libc::M_TRIM_THRESHOLD, 32 << 20),
+        (libc::M_TOP_PAD, 4 << 20),
+        (libc::M_MMAP_THRESHOLD, 4 << 20),
+    ] {
+        // SAFETY: the call takes the allocator's lock, and only changes when it asks the kernel for memory.
+        unsafe { libc::mallopt(parameter, bytes) };
+    }
+}
+
 /// Counts memory for the whole process, or for one engine of several in the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Account(u32);

@@ -71,27 +71,21 @@ pub(super) struct Records {
     /// The value of `cdc-max-whole-size`.
     pub(super) max_whole: usize,
     max_record: usize,
-    /// The beginning of `source`, which is the same in all records.
-    source: Vec<u8>,
-    now_ms: u64,
+    /// The fields of the record key that is being written, which the envelope repeats.
+    key_fields: Vec<u8>,
+    trailer: Trailer,
 }
 
 impl Records {
     /// No records yet, with room for about `expected`.
     pub(super) fn new(config: &Config, now_ms: u64, expected: usize) -> Self {
-        let topic = config.cdc.topic.as_bytes();
         Self {
             batch: Batch::with_capacity(expected, SMALL_RECORD_BYTES),
             omitted: 0,
             max_whole: config.cdc.max_whole_size as usize,
             max_record: config.cdc.max_record_size as usize,
-            source: [
-                &br#","source":{"connector":"dovetail","name":""#[..],
-                topic,
-                br#"","ts_ms":"#,
-            ]
-            .concat(),
-            now_ms,
+            key_fields: Vec::new(),
+            trailer: Trailer::new(config, now_ms),
         }
     }
 
@@ -204,14 +198,14 @@ impl Records {
 
     /// Adds a deletion, and its tombstone.
     pub(super) fn add_deletion(&mut self, subject: Subject<'_>) {
-        let (source, now_ms) = (&self.source, self.now_ms);
+        let trailer = self.trailer.of(subject.cause, Op::Delete);
         self.batch.push(
             |out| write_key(subject, 0, out),
             |out| {
                 out.extend_from_slice(br#"{"before":"#);
                 write_key(subject, 0, out);
                 out.extend_from_slice(br#","after":null"#);
-                write_end(source, subject.cause, b'd', now_ms, out);
+                out.extend_from_slice(trailer);
             },
         );
         self.add_tombstone(subject, 0);
@@ -229,12 +223,19 @@ impl Records {
         header: Header,
         write_fields: impl FnOnce(&mut Vec<u8>),
     ) {
-        let (source, now_ms) = (&self.source, self.now_ms);
+        let key_fields = &mut self.key_fields;
+        key_fields.clear();
+        RecordKey::write_fields(subject.db, subject.name, part, key_fields);
+        let trailer = self.trailer.of(subject.cause, Op::Set);
+
         self.batch.push(
-            |out| write_key(subject, part, out),
+            |out| {
+                out.extend_from_slice(key_fields);
+                out.push(b'}');
+            },
             |out| {
                 out.extend_from_slice(br#"{"before":null,"after":"#);
-                RecordKey::write_fields(subject.db, subject.name, part, out);
+                out.extend_from_slice(key_fields);
                 out.extend_from_slice(br#","type":""#);
                 let type_name = header
                     .module
@@ -249,13 +250,7 @@ impl Records {
                 }
                 write_fields(out);
                 out.push(b'}');
-
-                let op = if subject.cause == Cause::Snapshot {
-                    b'r'
-                } else {
-                    b'u'
-                };
-                write_end(source, subject.cause, op, now_ms, out);
+                out.extend_from_slice(trailer);
             },
         );
     }
@@ -266,27 +261,77 @@ fn write_key(subject: Subject<'_>, part: u64, out: &mut Vec<u8>) {
     out.push(b'}');
 }
 
-/// Appends the fields that follow `after`.
-fn write_end(source: &[u8], cause: Cause, op: u8, now_ms: u64, out: &mut Vec<u8>) {
-    let (unix_ms, reason): (u64, &[u8]) = match cause {
-        Cause::Change(Reason::Write, at) => {
-            (at, br#","snapshot":"false","reason":"write"},"op":""#)
+/// Whether a record sets a key or deletes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Op {
+    Set,
+    Delete,
+}
+
+/// The fields that follow `after`. They are encoded once for all successive records that have the same cause.
+#[derive(Debug)]
+struct Trailer {
+    text: Vec<u8>,
+    /// The length of the beginning of `text`, which names the topic and never changes.
+    constant_len: usize,
+    encoded_for: Option<(Cause, Op)>,
+    now_ms: u64,
+}
+
+impl Trailer {
+    fn new(config: &Config, now_ms: u64) -> Self {
+        let text = [
+            &br#","source":{"connector":"dovetail","name":""#[..],
+            config.cdc.topic.as_bytes(),
+            br#"","ts_ms":"#,
+        ]
+        .concat();
+        Self {
+            constant_len: text.len(),
+            text,
+            encoded_for: None,
+            now_ms,
         }
-        Cause::Change(Reason::Expiry, at) => {
-            (at, br#","snapshot":"false","reason":"expiry"},"op":""#)
+    }
+
+    fn of(&mut self, cause: Cause, op: Op) -> &[u8] {
+        if self.encoded_for != Some((cause, op)) {
+            self.encode(cause, op);
         }
-        Cause::Change(Reason::Eviction, at) => {
-            (at, br#","snapshot":"false","reason":"eviction"},"op":""#)
+        &self.text
+    }
+
+    fn encode(&mut self, cause: Cause, op: Op) {
+        let (unix_ms, is_snapshot, reason) = match cause {
+            Cause::Change(Reason::Write, at) => (at, "false", "write"),
+            Cause::Change(Reason::Expiry, at) => (at, "false", "expiry"),
+            Cause::Change(Reason::Eviction, at) => (at, "false", "eviction"),
+            Cause::Snapshot => (self.now_ms, "true", "snapshot"),
+        };
+        let letter = match (op, cause) {
+            (Op::Delete, _) => "d",
+            (Op::Set, Cause::Snapshot) => "r",
+            (Op::Set, Cause::Change(..)) => "u",
+        };
+        self.encoded_for = Some((cause, op));
+
+        let out = &mut self.text;
+        out.truncate(self.constant_len);
+        write_number(unix_ms, out);
+        for text in [
+            r#","snapshot":""#,
+            is_snapshot,
+            r#"","reason":""#,
+            reason,
+            r#""},"op":""#,
+            letter,
+            r#"","ts_ms":"#,
+        ] {
+            out.extend_from_slice(text.as_bytes());
         }
-        Cause::Snapshot => (now_ms, br#","snapshot":"true","reason":"snapshot"},"op":""#),
-    };
-    out.extend_from_slice(source);
-    write_number(unix_ms, out);
-    out.extend_from_slice(reason);
-    out.push(op);
-    out.extend_from_slice(br#"","ts_ms":"#);
-    write_number(now_ms, out);
-    out.push(b'}');
+        write_number(self.now_ms, out);
+        out.push(b'}');
+    }
 }
 
 fn write_number(number: u64, out: &mut Vec<u8>) {

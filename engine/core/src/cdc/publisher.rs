@@ -33,7 +33,7 @@ const STEP_BYTES: usize = 64 << 10;
 /// A batch is created with room for at most this many records.
 const EXPECTED_RECORDS_MAX: usize = 2048;
 /// The hash table is prefetched for the key that follows after this many others.
-const PREFETCH_DISTANCE: usize = 8;
+const PREFETCH_DISTANCE: usize = 16;
 /// No further keys are read while this many wait for the cold store.
 const COLD_KEYS_MAX: usize = 128;
 /// The journal frees its memory after this time without a change.

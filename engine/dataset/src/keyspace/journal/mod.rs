@@ -7,19 +7,17 @@
 
 mod copy;
 mod edits;
+mod queue;
 
 pub use copy::ValueCopy;
 pub use edits::{EDITS_MAX, Edits, Element, ElementValue};
 
 use super::{Db, Entry, Key, KeyHasher, Keyspace};
 use dovetail_base::DbIndex;
-use dovetail_base::map::Map;
+use queue::Queue;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::rc::Rc;
-
-/// The bytes that a key takes in the queue and in its index, not counting its name.
-const KEY_BYTES: usize = size_of::<Queued>() + 2 * size_of::<(u64, u64)>();
 
 /// A journal that the databases write and another feature reads.
 pub type SharedJournal = Rc<RefCell<Journal>>;
@@ -48,28 +46,11 @@ pub struct ChangedKey {
     pub unix_ms: u64,
 }
 
-#[derive(Debug)]
-struct Queued {
-    key: ChangedKey,
-    /// The time of the first change, in unix milliseconds.
-    since_ms: u64,
-    /// The position of the name among all bytes that were ever added to `names`.
-    name_at: usize,
-    name_len: usize,
-}
-
 /// The keys that have changed since the reader last took them.
 #[derive(Debug)]
 pub struct Journal {
     hasher: KeyHasher,
-    queue: VecDeque<Queued>,
-    /// The number of keys that were taken. Each key has the number that this counter will have when its turn comes.
-    taken: usize,
-    /// The number of each queued key, by [`index_key`]. If two keys collide, the second is queued for each of its changes.
-    numbers: Map<u64, usize>,
-    names: Vec<u8>,
-    /// The number of bytes that were removed from the front of `names`.
-    names_removed: usize,
+    queue: Queue,
     followed: BTreeMap<DbIndex, BTreeMap<Box<[u8]>, Edits>>,
     /// The bytes of the queued keys and of all edits.
     bytes: usize,
@@ -77,10 +58,6 @@ pub struct Journal {
     limit: usize,
     has_gap: bool,
     dropped: u64,
-}
-
-fn index_key(db: DbIndex, hash: u64) -> u64 {
-    hash.wrapping_add(db.0.into())
 }
 
 impl Journal {
@@ -98,13 +75,13 @@ impl Journal {
     /// Whether no key is queued.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.queue.is_empty()
+        self.len() == 0
     }
 
     /// The time of the oldest change that is still queued, in unix milliseconds.
     #[must_use]
     pub fn oldest_ms(&self) -> Option<u64> {
-        self.queue.front().map(|queued| queued.since_ms)
+        self.queue.oldest_ms()
     }
 
     /// Whether keys may have changed that are not queued.
@@ -126,32 +103,20 @@ impl Journal {
     /// Whether `key` is queued.
     #[must_use]
     pub fn has(&self, db: DbIndex, key: &Key<'_>) -> bool {
-        self.position_of(db, key).is_some()
+        self.queue.find(db, key.hash, key.bytes).is_some()
     }
 
     /// The key that follows after `skipped` others, for prefetching.
     #[must_use]
     pub fn peek(&self, skipped: usize) -> Option<ChangedKey> {
-        self.queue.get(skipped).map(|queued| queued.key)
+        self.queue.get(skipped)
     }
 
     /// Takes the first key, and replaces the contents of `name` with its name.
     pub fn pop(&mut self, name: &mut Vec<u8>) -> Option<ChangedKey> {
-        let queued = self.queue.pop_front()?;
-        name.clear();
-        name.extend_from_slice(self.name_of(&queued));
-        self.numbers
-            .remove(&index_key(queued.key.db, queued.key.hash));
-        self.taken += 1;
-        self.bytes -= KEY_BYTES + queued.name_len;
-
-        // Move the remaining names only when at least as many bytes are unused, so that the cost is amortized.
-        let unused = queued.name_at + queued.name_len - self.names_removed;
-        if unused >= self.names.len() - unused {
-            self.names.drain(..unused);
-            self.names_removed += unused;
-        }
-        Some(queued.key)
+        let key = self.queue.pop(name)?;
+        self.bytes -= Queue::KEY_BYTES + name.len();
+        Some(key)
     }
 
     /// Begins to collect the edits of a key, relative to its present value.
@@ -198,18 +163,13 @@ impl Journal {
 
     /// Frees the memory that an earlier burst of changes has needed.
     pub fn shrink(&mut self) {
-        self.queue.shrink_to_fit();
-        self.numbers.shrink_to_fit();
-        self.names.shrink_to_fit();
+        self.queue.shrink();
     }
 
     /// The bytes of allocated memory.
     #[must_use]
     pub fn memory(&self) -> usize {
-        let queue = self.queue.capacity() * size_of::<Queued>();
-        // The table has eight buckets for seven entries, and a control byte for each.
-        let numbers = self.numbers.capacity() / 7 * 8 * (size_of::<(u64, usize)>() + 1);
-        queue + numbers + self.names.capacity() + self.edit_bytes
+        self.queue.memory() + self.edit_bytes
     }
 
     /// Notes a change of the key `name`.
@@ -222,12 +182,12 @@ impl Journal {
             reason,
             unix_ms,
         };
-        if let Some(position) = self.position_of(db, &key) {
-            self.queue[position].key = changed;
+        if let Some(position) = self.queue.find(db, key.hash, name) {
+            self.queue.update(position, changed);
             return;
         }
 
-        if self.bytes + KEY_BYTES + name.len() > self.limit {
+        if self.bytes + Queue::KEY_BYTES + name.len() > self.limit {
             // The publisher takes edits only for queued keys, so the edits of any other key would pile up.
             self.edit(db, name, Edits::give_up);
             self.has_gap = true;
@@ -235,16 +195,8 @@ impl Journal {
             return;
         }
 
-        self.numbers
-            .insert(index_key(db, key.hash), self.taken + self.queue.len());
-        self.queue.push_back(Queued {
-            key: changed,
-            since_ms: unix_ms,
-            name_at: self.names_removed + self.names.len(),
-            name_len: name.len(),
-        });
-        self.names.extend_from_slice(name);
-        self.bytes += KEY_BYTES + name.len();
+        self.queue.push(changed, name);
+        self.bytes += Queue::KEY_BYTES + name.len();
     }
 
     /// Notes that any key of `db` may have changed.
@@ -255,16 +207,6 @@ impl Journal {
         self.bytes -= freed;
         self.edit_bytes -= freed;
     }
-
-    fn position_of(&self, db: DbIndex, key: &Key<'_>) -> Option<usize> {
-        let position = self.numbers.get(&index_key(db, key.hash))? - self.taken;
-        let queued = &self.queue[position];
-        (queued.key.db == db && self.name_of(queued) == key.bytes).then_some(position)
-    }
-
-    fn name_of(&self, queued: &Queued) -> &[u8] {
-        &self.names[queued.name_at - self.names_removed..][..queued.name_len]
-    }
 }
 
 impl Keyspace {
@@ -272,11 +214,7 @@ impl Keyspace {
     pub fn start_journal(&mut self, limit: usize) -> SharedJournal {
         let journal = Rc::new(RefCell::new(Journal {
             hasher: self.hasher.clone(),
-            queue: VecDeque::new(),
-            taken: 0,
-            numbers: Map::with_hasher(self.hasher.state().clone()),
-            names: Vec::new(),
-            names_removed: 0,
+            queue: Queue::default(),
             followed: BTreeMap::new(),
             bytes: 0,
             edit_bytes: 0,
