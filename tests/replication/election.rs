@@ -2,6 +2,7 @@
 
 use crate::shard::await_field;
 use anyhow::{Context as _, Result, ensure};
+use dovetail_tests::certificates::Certificates;
 use dovetail_tests::durable::field;
 use dovetail_tests::process::{free_port, tail};
 use dovetail_tests::setup::Setup;
@@ -9,6 +10,7 @@ use dovetail_tests::{Launch, Server, Value, one_poller, until};
 
 one_poller! {
     members_replace_a_killed_primary_and_take_it_back,
+    members_elect_and_fail_over_with_tls,
     an_operator_moves_the_primary,
     a_member_is_replaced_by_one_at_another_address,
     a_single_server_becomes_a_shard_with_its_data,
@@ -49,9 +51,7 @@ impl Members {
         let found = until("one primary", || {
             let mut named = Vec::new();
             for server in servers {
-                let has_vote =
-                    field(&mut server.client()?, "quorum_has_vote").is_ok_and(|it| it == "1");
-                named.push(named_port(server)?.filter(|_| has_vote));
+                named.push(port_named_by_voter(server)?);
             }
             let is_named = |server: &Server| named.iter().all(|port| *port == Some(server.port()));
             Ok(servers.iter().position(is_named))
@@ -88,6 +88,12 @@ fn named_port(member: &Server) -> Result<Option<u16>> {
         Value::Array(address) => Some(address[1].text().parse()?),
         _ => None,
     })
+}
+
+/// The port of the primary that `member` names. `None` until the member has a vote.
+fn port_named_by_voter(member: &Server) -> Result<Option<u16>> {
+    let has_vote = field(&mut member.client()?, "quorum_has_vote").is_ok_and(|vote| vote == "1");
+    Ok(named_port(member)?.filter(|_| has_vote))
 }
 
 fn kill(mut server: Server) -> Result<Server> {
@@ -130,6 +136,38 @@ fn members_replace_a_killed_primary_and_take_it_back(setup: &Setup) -> Result<()
         "the old primary has deposed the new one"
     );
     Ok(())
+}
+
+fn members_elect_and_fail_over_with_tls(setup: &Setup) -> Result<()> {
+    // The members know only each other's TLS ports. The test itself uses the plain ones.
+    let certificates = Certificates::new()?;
+    let tls_ports = [free_port()?, free_port()?, free_port()?];
+    let launch = with_members(setup.launch(), &tls_ports)
+        .option("tls-replication", "yes")
+        .option("tls-check-hostnames", "yes");
+    let mut servers = Vec::new();
+    for port in tls_ports {
+        servers.push((port, certificates.serve(launch.clone(), port).start()?));
+    }
+
+    let await_primary = |servers: &[(u16, Server)]| {
+        until("one primary", || {
+            let mut named = Vec::new();
+            for (_, server) in servers {
+                named.push(port_named_by_voter(server)?);
+            }
+            let is_named =
+                |(port, _): &(u16, Server)| named.iter().all(|named| *named == Some(*port));
+            Ok(servers.iter().position(is_named))
+        })
+    };
+
+    let (_, primary) = servers.remove(await_primary(&servers)?);
+    primary.client()?.expect("SET owner ann", OK)?;
+    kill(primary)?;
+
+    let (_, successor) = &servers[await_primary(&servers)?];
+    successor.client()?.expect("GET owner", ANN)
 }
 
 fn an_operator_moves_the_primary(setup: &Setup) -> Result<()> {

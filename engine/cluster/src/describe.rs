@@ -40,7 +40,8 @@ pub(crate) fn make_record(state: &NodeState, ownership: &Ownership) -> ClusterRe
         last_vote_epoch: state.last_vote_epoch,
         copied_slots: ownership.slots_with_copies().clone(),
         granted_slots: ownership.granted_slots.clone(),
-        doubtful_slots: ownership.doubtful_slots().clone(),
+        linearizable_shard: ownership.doubts.shard(),
+        doubtful_slots: ownership.doubts.slots().clone(),
         nodes: nodes.collect(),
     }
 }

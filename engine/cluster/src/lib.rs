@@ -55,8 +55,8 @@ mod traffic;
 mod view;
 
 pub use bus::{
-    BusOptions, ClusterBus, ClusterStats, FailoverMode, Leadership, LinkStats, PublishedText,
-    Refused, Shard, ShardMate, ShardNode,
+    BusOptions, CheckedMates, ClusterBus, ClusterStats, FailoverMode, Leadership, LinkStats,
+    PublishedText, Refused, Shard, ShardMate, ShardNode,
 };
 pub use dovetail_base::node_id::{ID_DIGITS, NodeId};
 pub use dovetail_base::slot_set::{SLOTS, SlotBits, SlotSet, slots_in};

@@ -161,6 +161,11 @@ impl Node {
             .chain(self.inbound.map(LinkId::Inbound))
     }
 
+    /// Whether the node has opened a connection to this process, and is neither suspected nor failed.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.inbound.is_some() && !self.is_down()
+    }
+
     pub(crate) fn has_failed(&self) -> bool {
         self.has(NodeFlags::FAILED)
     }

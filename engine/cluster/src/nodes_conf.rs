@@ -127,7 +127,9 @@ pub struct ClusterRecord {
     pub copied_slots: SlotSet,
     /// Nodes that may take over slots of this one, with these slots; see [`crate::ClusterBus::set_granted_slots`].
     pub granted_slots: Vec<(NodeId, SlotSet)>,
-    /// Slots whose owners have not named their shards since they got them. An elected node does not take these over.
+    /// The node's shard, if that is linearizable. `doubtful_slots` is complete only for this shard.
+    pub linearizable_shard: Option<NodeId>,
+    /// Slots that may not belong to the shard of their owner. An elected node does not take these over.
     pub doubtful_slots: SlotSet,
     /// All nodes. One has the flag `MYSELF`.
     pub nodes: Vec<NodeRecord>,
@@ -378,6 +380,9 @@ impl ClusterRecord {
         if !self.copied_slots.is_empty() {
             text += &format!(" copiedSlots {}", ranges_text(&self.copied_slots));
         }
+        if let Some(shard) = self.linearizable_shard {
+            text += &format!(" linearizableShard {shard}");
+        }
         if !self.doubtful_slots.is_empty() {
             text += &format!(" doubtfulSlots {}", ranges_text(&self.doubtful_slots));
         }
@@ -468,6 +473,7 @@ impl ClusterRecord {
                 ["currentEpoch", epoch] => self.current_epoch = read_number(epoch)?,
                 ["lastVoteEpoch", epoch] => self.last_vote_epoch = read_number(epoch)?,
                 ["copiedSlots", ranges] => self.copied_slots = read_ranges(ranges)?,
+                ["linearizableShard", id] => self.linearizable_shard = Some(read_id(id)?),
                 ["doubtfulSlots", ranges] => self.doubtful_slots = read_ranges(ranges)?,
                 ["grantedSlots", grant] => self.granted_slots.push(read_grant(grant)?),
                 // Skip unknown variables: a newer server may have written them.

@@ -64,6 +64,22 @@ fn await_redirection(cluster: &mut Cluster, node: NodeId, primary: NodeId) -> Re
     await_reply(cluster, &[node], "GET b", &address)
 }
 
+/// Lets `nodes` forget the owner of the slot of the key `a`. The owner must be the first of them.
+fn remove_slot_of_a(cluster: &mut Cluster, nodes: &[NodeId]) -> Result<(), String> {
+    for node in nodes {
+        await_reply(cluster, &[*node], "CLUSTER DELSLOTS 15495", "OK")?;
+        cluster.run_for(SECOND);
+    }
+    Ok(())
+}
+
+/// Keeps `nodes` from being elected, although they still vote.
+fn decline_election(cluster: &mut Cluster, nodes: &[NodeId]) -> Result<(), String> {
+    let request = "CONFIG SET cluster-replica-no-failover yes";
+    let decline = |node: &NodeId| await_reply(cluster, &[*node], request, "OK");
+    nodes.iter().try_for_each(decline)
+}
+
 #[test]
 fn all_shards_serve_after_the_loss_of_a_machine_with_most_primaries() {
     with_shards(|cluster, [first, second, third]| {
@@ -144,10 +160,7 @@ fn any_two_nodes_serve_after_a_power_failure_of_all() {
 #[test]
 fn a_replica_with_no_failover_votes_but_is_elected_only_on_request() {
     with_shards(|cluster, [[primary, replicas @ ..]]| {
-        for replica in replicas {
-            let request = "CONFIG SET cluster-replica-no-failover yes";
-            await_reply(cluster, &[replica], request, "OK")?;
-        }
+        decline_election(cluster, &replicas)?;
         cluster.run_for(SECOND);
         cluster.kill(primary, CrashKind::Process);
         let elected = await_service(cluster, &replicas, "b", Micros::from_secs(3));
@@ -242,12 +255,8 @@ fn the_shard_follows_a_replica_in_another_mode_that_an_operator_promotes() {
 #[test]
 fn a_foreign_node_with_the_shard_id_and_other_slots_stays_apart() {
     with_shards(|cluster, [[primary, replica, foreign]]| {
-        // The slot of the key `a` has no owner from now on.
         let members = [primary, replica];
-        for node in members {
-            await_reply(cluster, &[node], "CLUSTER DELSLOTS 15495", "OK")?;
-            cluster.run_for(SECOND);
-        }
+        remove_slot_of_a(cluster, &members)?;
 
         // An asynchronous primary keeps its shard ID in a soft reset, as a Redis replica does.
         for node in members {
@@ -276,10 +285,85 @@ fn a_foreign_node_with_the_shard_id_and_other_slots_stays_apart() {
         cluster.run_for(Micros::from_secs(3));
 
         let owner = cluster.address(foreign).to_string();
+        let ensure_apart = |cluster: &mut Cluster| {
+            for node in members {
+                await_reply(cluster, &[node], "GET a", &owner)?;
+            }
+            await_service(cluster, &members, "b", Micros::from_secs(3)).map(drop)
+        };
+        ensure_apart(cluster)?;
+
+        // After their restart, the members hear the node on the bus, but cannot ask it for its mode.
+        await_reply(cluster, &[foreign], "ACL SETUSER default -psync", "OK")?;
         for node in members {
-            await_reply(cluster, &[node], "GET a", &owner)?;
+            cluster.kill(node, CrashKind::Process);
+            cluster.start(node);
         }
-        await_service(cluster, &members, "b", Micros::from_secs(3)).map(drop)
+        cluster.run_for(Micros::from_secs(3));
+        ensure_apart(cluster)
+    });
+}
+
+#[test]
+fn a_node_that_was_down_is_elected_with_the_slots_that_were_added_meanwhile() {
+    with_shards(|cluster, [shard @ [primary, voter, absent]]| {
+        remove_slot_of_a(cluster, &shard)?;
+        cluster.kill(absent, CrashKind::Power);
+        await_reply(cluster, &[primary], "CLUSTER ADDSLOTS 15495", "OK")?;
+        await_reply(cluster, &[primary], "SET a first", "OK")?;
+        cluster.run_for(SECOND);
+
+        decline_election(cluster, &[voter])?;
+        cluster.kill(primary, CrashKind::Power);
+        cluster.start(absent);
+        await_service(cluster, &[absent], "a", Micros::from_secs(5))?;
+        let address = cluster.address(absent).to_string();
+        await_reply(cluster, &[voter], "GET a", &address)
+    });
+}
+
+#[test]
+fn added_slots_outlive_a_primary_that_fails_before_it_has_announced_them() {
+    with_shards(|cluster, [shard @ [primary, replicas @ ..]]| {
+        remove_slot_of_a(cluster, &shard)?;
+        for request in ["CLUSTER ADDSLOTS 15495", "SET a first"] {
+            let answer = reply(cluster, primary, request);
+            ensure(answer == "OK", &answer)?;
+        }
+
+        cluster.kill(primary, CrashKind::Process);
+        await_service(cluster, &replicas, "a", Micros::from_secs(3)).map(drop)
+    });
+}
+
+#[test]
+fn a_node_that_has_never_met_the_last_primary_is_elected_with_its_slots() {
+    run_more(1, 20, &|cluster| {
+        let nodes = SlotServers::new(cluster, 1, 3, &[SAFE, QUORUM].concat()).nodes;
+        let (voters, absent, stranger) = (&nodes[..2], nodes[2], nodes[3]);
+        await_reply(cluster, &[stranger], "CLUSTER RESET HARD", "OK")?;
+        await_reply(cluster, voters, "SET b first", "OK")?;
+        await_votes(cluster, &nodes[..3])?;
+
+        // While one node is down, another joins under its new ID and takes over.
+        cluster.kill(absent, CrashKind::Power);
+        for voter in voters {
+            let address = cluster.address(*voter);
+            let meet = format!("CLUSTER MEET {} {}", address.ip(), address.port());
+            await_reply(cluster, &[stranger], &meet, "OK")?;
+        }
+        let replicate = format!("CLUSTER REPLICATE {}", ask(cluster, voters[0], "MYID"));
+        await_reply(cluster, &[stranger], &replicate, "OK")?;
+        cluster.run_for(Micros::from_secs(2));
+        await_reply(cluster, &[stranger], "CLUSTER FAILOVER", "OK")?;
+        await_service(cluster, &[stranger], "b", Micros::from_secs(5))?;
+        await_votes(cluster, voters)?;
+
+        decline_election(cluster, voters)?;
+        cluster.run_for(SECOND);
+        cluster.kill(stranger, CrashKind::Power);
+        cluster.start(absent);
+        await_service(cluster, &[absent], "b", Micros::from_secs(5)).map(drop)
     });
 }
 

@@ -12,7 +12,7 @@ mod slot_migration;
 
 pub use admin::{FailoverMode, Refused};
 pub use report::{ClusterStats, LinkStats, Shard, ShardNode};
-pub use shard_election::{Leadership, ShardMate};
+pub use shard_election::{CheckedMates, Leadership, ShardMate};
 
 use crate::availability::Availability;
 use crate::describe;
@@ -159,6 +159,7 @@ impl ClusterBus {
         }
         let is_pause_new = status.has_paused_writes && !self.state.replication.has_paused_writes;
         self.state.is_changed |= status.may_lack_data != self.state.replication.may_lack_data
+            || status.is_linearizable != self.state.replication.is_linearizable
             || status.leadership != self.state.replication.leadership;
         self.state.replication = status;
         self.state.table.me_mut().offset = status.offset;
@@ -321,6 +322,7 @@ impl ClusterBus {
     /// Begins, continues or ends an attempt to replace the primary.
     fn maintain_failover(&mut self) {
         failover::advance_manual(&mut self.state);
+        self.ownership.doubts.note_shard(&mut self.state);
         self.ownership.follow_chain(&mut self.state);
         self.ownership.follow_newest(&mut self.state);
         failover::advance_election(&mut self.state);

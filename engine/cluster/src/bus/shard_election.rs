@@ -9,6 +9,7 @@ use crate::node::Node;
 use crate::pings;
 use dovetail_base::Micros;
 use dovetail_base::node_id::NodeId;
+use dovetail_base::slot_set::SlotSet;
 use std::net::SocketAddr;
 
 /// Whether the cluster's primaries or the shard's own members choose this shard's primary, and the outcome.
@@ -36,6 +37,15 @@ pub struct ShardMate {
     pub is_leading: bool,
 }
 
+/// What the heartbeats of the election have shown about the [`ShardMate`]s. The others are down, or have not answered yet.
+#[derive(Debug, Default)]
+pub struct CheckedMates {
+    /// The nodes that currently answer as members of this shard.
+    pub members: Vec<NodeId>,
+    /// The nodes that run another program or another `replication-mode`.
+    pub foreign: Vec<NodeId>,
+}
+
 impl ClusterBus {
     /// The ID of this node's shard. `None` on a replica whose primary has not announced one.
     #[must_use]
@@ -53,7 +63,8 @@ impl ClusterBus {
 
         let describe = |node: &Node| {
             let port = crate::describe::view_of(&self.state, node).port(uses_tls);
-            let has_our_slots = node.has_slots() && !self.ownership.has_only_doubtful_slots(node);
+            let has_our_slots =
+                node.has_slots() && self.ownership.doubts.belongs(&self.state, node);
             Some(ShardMate {
                 id: node.id,
                 address: SocketAddr::new(node.address.ip?, port),
@@ -65,10 +76,15 @@ impl ClusterBus {
         mates.filter_map(describe).collect()
     }
 
-    /// Notes which of the [`Self::shard_mates`] run another program or another `replication-mode`. Their shard ID alone does
-    /// not make their slots this shard's.
-    pub fn set_foreign_mates(&mut self, mates: Vec<NodeId>) {
-        self.ownership.foreign_mates = mates;
+    /// Notes which of the [`Self::shard_mates`] are members. A shard ID alone does not make a node's slots this shard's.
+    pub fn set_checked_mates(&mut self, mates: CheckedMates) {
+        self.ownership.doubts.set_mates(mates);
+    }
+
+    /// The subset of `slots` that this primary can claim without taking them from a node that serves them.
+    #[must_use]
+    pub fn vacant_slots(&self, slots: &SlotSet) -> SlotSet {
+        self.ownership.vacant_slots(&self.state, slots)
     }
 
     /// Whether the node `id` is a member of the cluster, as far as this node knows.

@@ -2,13 +2,12 @@
 //!
 //! Invariants: 1. a primary becomes a replica only of a node with a newer config epoch, so no nodes follow each other in a
 //! circle; 2. it does so only when it has no slots left, because no slot record would restore those that have never moved;
-//! 3. only an operator changes the shard ID of a node; 4. an elected node takes only slots that are known to be its shard's,
-//! because it would serve those of another shard without their keys.
+//! 3. only an operator changes the shard ID of a node; 4. an elected node takes only slots that it or another member knows to
+//! be the shard's (see `doubts`).
 
 use super::Ownership;
 use crate::bus::Leadership;
-use crate::flags::NodeFlags;
-use crate::message::{Header, Heartbeat};
+use crate::message::{Body, Header, Heartbeat};
 use crate::node::{ME, Node, NodeKey};
 use crate::state::NodeState;
 use dovetail_base::node_id::NodeId;
@@ -18,20 +17,25 @@ use dovetail_seam::log_event;
 impl Ownership {
     /// Makes this elected node the primary, with all slots of its shard and the shard's newest config epoch.
     pub(crate) fn lead_shard(&mut self, state: &mut NodeState) {
-        let shard = state.table.my_shard();
-        let mut slots = SlotSet::default();
-        for (_, node) in state.table.others() {
-            if node.shard == shard && node.has_slots() {
-                slots.extend(node.slots.without(&self.doubtful).iter());
-            }
-        }
-
+        let slots = self.slots_of_mates(state);
         let me = state.table.me();
         let is_outbid = self.rival_epoch >= Some(me.config_epoch);
         if me.is_replica() || is_outbid || !slots.is_empty() {
             state.take_new_epoch();
             self.promote(state, slots);
         }
+    }
+
+    /// The slots of this shard that other nodes own.
+    fn slots_of_mates(&self, state: &NodeState) -> SlotSet {
+        let shard = state.table.my_shard();
+        let mut slots = SlotSet::default();
+        for (_, node) in state.table.others() {
+            if node.shard == shard && node.has_slots() {
+                slots.extend(node.slots.without(self.doubts.slots()).iter());
+            }
+        }
+        slots
     }
 
     /// Follows the elected primary of this shard, or without one the primary with the newest config epoch. Two primaries
@@ -65,7 +69,7 @@ impl Ownership {
             let is_wanted = match state.replication.leadership {
                 Leadership::Elected(elected) if elected != node.id => false,
                 Leadership::Elected(elected) if me.is_replica() => me.primary != Some(elected),
-                _ => is_confirmed && is_newer && !self.has_only_doubtful_slots(node),
+                _ => is_confirmed && is_newer && self.doubts.belongs(state, node),
             };
             node.shard == shard && node.moved_to.is_none() && node.is_primary() && is_wanted
         };
@@ -85,54 +89,6 @@ impl Ownership {
         }
     }
 
-    /// The slots whose owners have not named their shards since they got them.
-    pub(crate) const fn doubtful_slots(&self) -> &SlotSet {
-        &self.doubtful
-    }
-
-    /// Whether `node` has slots, and none of them is known to belong to the shard that it names.
-    pub(crate) fn has_only_doubtful_slots(&self, node: &Node) -> bool {
-        node.has_slots() && node.slots.without(&self.doubtful).is_empty()
-    }
-
-    /// Whether `node`, which has sent this `header`, may have this shard's ID without belonging to the shard. For example, a
-    /// Redis replica keeps the ID after CLUSTER RESET SOFT. A foreign node that has replaced the primary does belong to it.
-    fn may_be_outsider(&self, state: &NodeState, node: &Node, header: &Header<'_>) -> bool {
-        // Only Valkey and Dovetail nodes set `LIGHT_PUBLISH`.
-        let is_redis = !header.flags.intersects(NodeFlags::LIGHT_PUBLISH);
-        let is_foreign = is_redis || self.foreign_mates.contains(&node.id);
-        let shard = state.table.my_shard();
-        let is_other_owner = |(_, other): (NodeKey, &Node)| {
-            other.id != node.id && other.shard == shard && other.has_slots()
-        };
-
-        is_foreign
-            && node.shard == shard
-            && state.table.me().primary != Some(node.id)
-            && state.table.iter().any(is_other_owner)
-    }
-
-    /// Notes that a claim has moved `slot` from its `former` owner to `claimant`. Other nodes pass such claims on without
-    /// the shard of the claimant, which may have won them after it has moved to another shard.
-    pub(super) fn note_new_owner(
-        &mut self,
-        state: &NodeState,
-        slot: u16,
-        former: Option<NodeKey>,
-        claimant: NodeKey,
-    ) {
-        let has_shard = state.table.is(claimant, |node| node.shard.is_some());
-        if !state.replication.is_linearizable || !has_shard {
-            return;
-        }
-
-        match former.filter(|former| state.table.are_one_shard(*former, claimant)) {
-            None => self.doubtful.insert(slot),
-            Some(ME) => self.doubtful.remove(slot),
-            Some(_) => return,
-        };
-    }
-
     /// Notes that `sender` names its shard in the heartbeat with this `header`. The table had it in the `former` shard.
     pub(crate) fn on_named_shard(
         &mut self,
@@ -148,22 +104,68 @@ impl Ownership {
             self.rival_epoch = self.rival_epoch.max(Some(header.config_epoch));
         }
 
-        // Of the slots that the table gives to a node that has moved, only those that it claims now are its new shard's.
-        let has_moved = state.replication.is_linearizable && node.shard != former;
-        if !node.has_slots() || (!has_moved && self.doubtful.is_empty()) {
+        let is_elected = state.replication.leadership == Leadership::Elected(node.id);
+        self.doubts.on_named_shard(state, sender, header, former);
+        if is_elected && header.primary.is_none() {
+            self.report_missed_slots(state, sender);
+        }
+    }
+
+    /// Tells the `elected` primary about slots of the shard that it has not taken, because it was down when they came to their
+    /// owner. The message is an UPDATE that names its receiver, which has no other use on the bus.
+    fn report_missed_slots(&self, state: &mut NodeState, elected: NodeKey) {
+        let Some(node) = state.table.get(elected) else {
+            return;
+        };
+        let missed = self.slots_of_mates(state).without(&node.slots);
+        let missed = missed.without(&self.unclaimed);
+        if missed.is_empty() || node.shard != state.table.my_shard() {
             return;
         }
-        let mut doubtful = self.doubtful.clone();
-        if has_moved {
-            doubtful.extend(node.slots.iter());
-        }
-        if !self.may_be_outsider(state, node, header) {
-            let confirmed = node.slots.common(&SlotSet::from_bits(header.slots));
-            doubtful = doubtful.without(&confirmed);
+
+        let report = Body::Update {
+            config_epoch: node.config_epoch,
+            owner: node.id,
+            slots: missed.bits(),
+        };
+        state.send_to(elected, &report);
+    }
+
+    /// Takes the `missed` slots that another member has reported to this node, which it saw elected in `config_epoch`.
+    pub(super) fn on_missed_slots(
+        &mut self,
+        state: &mut NodeState,
+        config_epoch: u64,
+        missed: &SlotSet,
+    ) {
+        let me = state.table.me();
+        let is_elected = state.replication.leadership == Leadership::Elected(me.id);
+        if !is_elected || me.is_replica() || me.config_epoch != config_epoch {
+            return;
         }
 
-        state.is_unsaved |= doubtful != self.doubtful;
-        self.doubtful = doubtful;
+        // The member can be the one that is outdated.
+        let slots = self.vacant_slots(state, missed);
+        if !slots.is_empty() {
+            state.take_new_epoch();
+            self.promote(state, slots);
+        }
+    }
+
+    /// The subset of `slots` that this primary can take if it learns that they are its shard's. Either no node claims them, or
+    /// they are doubtful and their owner, which has this shard's ID, is not connected and so cannot settle the doubt.
+    pub(crate) fn vacant_slots(&self, state: &NodeState, slots: &SlotSet) -> SlotSet {
+        let is_vacant = |slot: &u16| match state.table.owner(*slot) {
+            None => true,
+            Some(ME) => false,
+            Some(owner) => {
+                let is_abandoned = self.doubts.slots().has(*slot)
+                    && state.table.are_one_shard(ME, owner)
+                    && !state.table.is(owner, Node::is_connected);
+                is_abandoned || self.unclaimed.has(*slot)
+            }
+        };
+        slots.iter().filter(is_vacant).collect()
     }
 
     /// Takes the slots of `sender` if it is an older primary of this shard. The heartbeat with this `header` must itself have
@@ -185,7 +187,7 @@ impl Ownership {
         };
 
         let claimed = node.slots.common(&SlotSet::from_bits(header.slots));
-        let slots = claimed.without(&self.doubtful);
+        let slots = claimed.without(self.doubts.slots());
         if !slots.is_empty() {
             self.give_slots(state, &slots, Some(ME));
             let line = format!("leaves {} slots to this node, its successor", slots.len());

@@ -1,8 +1,9 @@
 //! Decides which primary owns a slot: the one that claims it with the highest config epoch.
 //!
 //! This module also changes the role of a node that loses its last slot or wins an election. `setslot` handles the
-//! slots that operators move, and `linearizable` keeps a linearizable shard together.
+//! slots that operators move, `linearizable` keeps a linearizable shard together, and `doubts` keeps outsiders out of it.
 
+mod doubts;
 mod linearizable;
 mod setslot;
 
@@ -13,6 +14,7 @@ use crate::message::{Body, Header};
 use crate::node::{ME, Node, NodeKey};
 use crate::nodes_conf::ClusterRecord;
 use crate::state::NodeState;
+use doubts::Doubts;
 use dovetail_base::node_id::NodeId;
 use dovetail_base::slot_set::{SlotBits, SlotSet, slots_in};
 use dovetail_seam::log_event;
@@ -32,12 +34,7 @@ pub(crate) struct Ownership {
     copied_slots: SlotSet,
     /// The targets of migrations that may take over, with their slots.
     pub(crate) granted_slots: Vec<(NodeId, SlotSet)>,
-    /// Slots whose owners have not named their shards since they got them. Such an owner may have left the shard in
-    /// which the table has it. Only a node of a linearizable shard notes these slots. The slots that a foreign node
-    /// with this shard's ID has got from elsewhere stay doubtful.
-    doubtful: SlotSet,
-    /// The nodes with the ID of this linearizable shard that run another program or another `replication-mode`.
-    pub(crate) foreign_mates: Vec<NodeId>,
+    pub(crate) doubts: Doubts,
     /// The highest config epoch in which a node of this linearizable shard has named another primary than this node.
     rival_epoch: Option<u64>,
 }
@@ -48,7 +45,7 @@ impl Ownership {
         let mut ownership = Self {
             copied_slots: record.copied_slots.clone(),
             granted_slots: record.granted_slots.clone(),
-            doubtful: record.doubtful_slots.clone(),
+            doubts: Doubts::from_record(record),
             ..Self::default()
         };
 
@@ -213,9 +210,14 @@ impl Ownership {
         config_epoch: u64,
         slots: &SlotBits,
     ) {
-        let Some(key) = state.table.find_member(owner).filter(|key| *key != ME) else {
+        let Some(key) = state.table.find_member(owner) else {
             return;
         };
+        if key == ME {
+            self.on_missed_slots(state, config_epoch, &SlotSet::from_bits(slots));
+            return;
+        }
+
         let Some(node) = state
             .table
             .get_mut(key)
@@ -267,7 +269,8 @@ impl Ownership {
             }
 
             state.table.set_owner(slot, Some(claimant));
-            self.note_new_owner(state, slot, owner, claimant);
+            self.doubts
+                .note_new_owner(state, slot, owner, claimant, my_primary);
             if Some(claimant) == my_primary {
                 // Do not clear `migrating`: this replica may already know that its primary is moving the slot to
                 // another node.
@@ -350,6 +353,7 @@ impl Ownership {
         self.importing.clear();
         state.failover.cancel();
         state.table.me_mut().set_role(Some(primary));
+        self.doubts.note_new_role();
         state.note_change();
         if let Some(key) = state.table.find_member(primary) {
             // The primary has a replica now, namely this node, so it becomes a target for replica migration.
@@ -402,6 +406,7 @@ impl Ownership {
         let me = state.table.me_mut();
         me.shard = shard;
         me.set_role(None);
+        self.doubts.note_new_role();
 
         for slot in slots.iter() {
             state.table.set_owner(slot, Some(ME));

@@ -36,6 +36,15 @@ const STRANGER: Peer = Peer {
     shard: Some(OTHER),
 };
 
+/// A node that has this shard's ID, but has got its slots from another shard.
+const OUTSIDER: Peer = Peer {
+    number: 3,
+    primary: None,
+    epoch: 9,
+    slots: 10_001..11_000,
+    shard: Some(MINE),
+};
+
 impl Rig {
     fn in_shard(is_linearizable: bool) -> Self {
         let mut rig = Self::new(1);
@@ -44,7 +53,29 @@ impl Rig {
             is_linearizable,
             ..ReplicationStatus::default()
         });
+        rig.bus.maintain_failover();
         rig
+    }
+
+    /// Restarts from `nodes.conf`.
+    fn restart(&mut self) {
+        let status = self.bus.state.replication;
+        let record = ClusterRecord::read(self.bus.record().write().as_bytes());
+        let options = BusOptions {
+            record: record.expect("a whole file"),
+            ..parts(1)
+        };
+        *self = Self::new(1);
+        self.bus = ClusterBus::new(options, self.now);
+        self.bus.set_replication(status);
+        self.end_iteration();
+    }
+
+    fn check_mates(&mut self, members: &[u64], foreign: &[u64]) {
+        self.bus.set_checked_mates(CheckedMates {
+            members: members.iter().copied().map(id).collect(),
+            foreign: foreign.iter().copied().map(id).collect(),
+        });
     }
 
     fn hear(&mut self, peer: &Peer) {
@@ -143,6 +174,7 @@ fn a_primary_takes_the_slots_of_an_older_one_only_in_its_own_shard() {
     rig.bus.state.take_new_epoch();
     rig.hear(&STRANGER);
     assert!(!rig.bus.owns(5001));
+    rig.check_mates(&[2], &[]);
     rig.hear(&Peer {
         shard: Some(MINE),
         ..STRANGER
@@ -186,6 +218,7 @@ fn a_replica_stays_in_its_shard_when_its_former_primary_moves_to_another_one() {
         ..STRANGER
     });
     assert!(rig.bus.failover(FailoverMode::Takeover).is_err());
+    rig.check_mates(&[3], &[]);
     rig.hear(&Peer {
         number: 3,
         epoch: 6,
@@ -260,4 +293,111 @@ fn an_elected_node_leaves_a_former_member_the_slots_of_its_new_shard() {
     assert_eq!(saved.doubtful_slots, slots);
     rig.bus.lead_shard();
     assert_eq!((rig.bus.owns(0), rig.bus.owns(5001)), (true, false));
+}
+
+#[test]
+fn a_replica_follows_a_node_with_its_shard_id_only_once_that_is_a_member() {
+    let mut rig = Rig::in_shard(true);
+    rig.hear(&SUCCESSOR);
+    rig.check_mates(&[4], &[3]);
+    rig.hear(&OUTSIDER);
+    rig.restart();
+    rig.hear(&OUTSIDER);
+    assert_eq!(rig.primary(), Some(id(4)));
+
+    rig.check_mates(&[3], &[]);
+    rig.hear(&OUTSIDER);
+    assert_eq!(rig.primary(), Some(id(3)));
+}
+
+#[test]
+fn an_elected_node_takes_no_slots_from_a_node_that_has_not_answered_as_a_member() {
+    let mut rig = Rig::in_shard(true);
+    rig.hear(&OUTSIDER);
+    rig.bus.lead_shard();
+    rig.hear(&OUTSIDER);
+    assert!(!rig.bus.owns(10_001));
+}
+
+#[test]
+fn a_shard_without_slots_does_not_follow_an_outsider() {
+    let mut rig = Rig::in_shard(true);
+    rig.bus.remove_own_slots();
+    rig.hear(&OUTSIDER);
+    assert_eq!(rig.primary(), None);
+}
+
+#[test]
+fn an_outsider_with_a_few_slots_of_the_shard_has_not_replaced_its_primary() {
+    let mut rig = Rig::in_shard(true);
+    rig.hear(&SUCCESSOR);
+    rig.check_mates(&[], &[3]);
+    let outsider = Peer {
+        slots: 0..10,
+        ..OUTSIDER
+    };
+    rig.hear(&outsider);
+    rig.hear(&outsider);
+    assert_eq!(rig.primary(), Some(id(4)));
+
+    rig.bus.lead_shard();
+    assert_eq!((rig.bus.owns(0), rig.bus.owns(10)), (false, true));
+}
+
+#[test]
+fn a_node_that_becomes_linearizable_doubts_the_slots_of_other_primaries() {
+    let mut rig = Rig::in_shard(false);
+    rig.hear(&OUTSIDER);
+    rig.bus.state.replication.is_linearizable = true;
+    rig.restart();
+    rig.bus.lead_shard();
+    assert!(!rig.bus.owns(10_001));
+}
+
+#[test]
+fn a_foreign_node_that_has_replaced_the_primary_is_followed_after_a_restart() {
+    let mut rig = Rig::in_shard(true);
+    rig.hear(&Peer {
+        primary: Some(1),
+        epoch: 1,
+        ..SUCCESSOR
+    });
+    rig.bus.state.replication.leadership = Leadership::Elected(id(1));
+    rig.hear(&SUCCESSOR);
+
+    rig.bus.state.replication.leadership = Leadership::ByPrimaries;
+    rig.restart();
+    rig.check_mates(&[], &[4]);
+    rig.hear(&SUCCESSOR);
+    assert_eq!(rig.primary(), Some(id(4)));
+}
+
+#[test]
+fn an_elected_node_takes_reported_slots_unless_another_node_serves_them() {
+    let mut rig = Rig::in_shard(true);
+    rig.hear(&STRANGER);
+    rig.hear(&OUTSIDER);
+    let vacant: SlotSet = (12_000..13_000).collect();
+    assert!(rig.bus.remove_slots(&vacant).is_ok());
+
+    let reported: SlotSet = [5001, 10_001, 12_000].into_iter().collect();
+    let member = Peer {
+        primary: Some(1),
+        epoch: 1,
+        ..SUCCESSOR
+    };
+    let report = |rig: &mut Rig, config_epoch| {
+        let update = Body::Update {
+            config_epoch,
+            owner: id(1),
+            slots: reported.bits(),
+        };
+        rig.receive(&member, &update, MessageFlags::none());
+        rig.bus.state.table.me().slots.common(&reported).ranges()
+    };
+
+    assert_eq!(report(&mut rig, 1), [], "this node is not elected");
+    rig.bus.state.replication.leadership = Leadership::Elected(id(1));
+    assert_eq!(report(&mut rig, 0), [], "the report is outdated");
+    assert_eq!(report(&mut rig, 1), [(12_000, 12_000)]);
 }

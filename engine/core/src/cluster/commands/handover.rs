@@ -233,10 +233,16 @@ pub(super) fn reopen(ctx: &mut ServerCtx<'_>, slots: &SlotSet) -> Outcome {
     Ok(())
 }
 
-/// CLUSTER DELSLOTS overrules the record, too. Otherwise this node would claim the slots again.
+/// Records the slots of CLUSTER ADDSLOTS, so that a successor of this primary learns of them together with their keys.
+pub(super) fn record_added(ctx: &mut ServerCtx<'_>, slots: &SlotSet) {
+    if keeps_record(ctx) {
+        amend(ctx, |record| record.add(slots));
+    }
+}
+
+/// CLUSTER DELSLOTS and FLUSHSLOTS overrule the record, too. Otherwise this node would claim the slots again.
 pub(super) fn disown(ctx: &mut ServerCtx<'_>, slots: &SlotSet) {
-    let owned = ctx.server.migrations.known.record.owned();
-    if keeps_record(ctx) && !owned.common(slots).is_empty() {
+    if keeps_record(ctx) && ctx.server.migrations.known.record.claims_any(slots) {
         amend(ctx, |record| record.disown(slots));
     }
 }

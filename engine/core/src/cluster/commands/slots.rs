@@ -15,6 +15,9 @@ pub(super) fn add(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let slots = listed(ctx, args)?;
     handover::reopen(ctx, &slots)?;
     let result = bus(ctx)?.add_slots(&slots);
+    if result.is_ok() {
+        handover::record_added(ctx, &slots);
+    }
     finish(ctx, result)
 }
 

@@ -196,9 +196,11 @@ impl Handovers {
 
 /// The slots that this shard owns by its record, but not on the bus.
 fn unclaimed(server: &ServerState) -> SlotSet {
-    let owned = server.migrations.known.record.owned().iter();
-    let bus = server.cluster.as_deref();
-    owned
-        .filter(|slot| bus.is_some_and(|bus| !bus.owns(*slot)))
-        .collect()
+    let Some(bus) = server.cluster.as_deref() else {
+        return SlotSet::default();
+    };
+    let record = &server.migrations.known.record;
+    let mut slots = bus.vacant_slots(record.added());
+    slots.extend(record.owned().iter().filter(|slot| !bus.owns(*slot)));
+    slots
 }

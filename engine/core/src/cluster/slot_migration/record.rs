@@ -1,7 +1,7 @@
 //! The slot record: what a linearizable shard has given away and taken. It is part of the replicated state.
 //!
 //! The bus takes config epochs without consensus, so it can be wrong about a slot that has moved. The record cannot. A
-//! slot that has never moved is not in the record, and belongs to the node that the bus names.
+//! slot that has never moved belongs to the node that the bus names.
 //! Invariant: a slot is in at most one of `owned`, `foreign` and the offers.
 
 use dovetail_cluster::{NodeId, SLOTS, SlotSet};
@@ -32,6 +32,9 @@ pub(crate) struct SlotRecord {
     offers: Vec<Offer>,
     /// For each source, the last migration whose slots this shard has taken. A source asks only about its last offer.
     receipts: BTreeMap<NodeId, NodeId>,
+    /// The slots that an operator has given to this shard. A new primary may not have heard of them on the bus. Unlike `owned`
+    /// slots, they yield to the claim of another shard, because an operator can give one slot to two shards.
+    added: SlotSet,
 }
 
 impl SlotRecord {
@@ -41,6 +44,10 @@ impl SlotRecord {
 
     pub(in crate::cluster) const fn foreign(&self) -> &SlotSet {
         &self.foreign
+    }
+
+    pub(super) const fn added(&self) -> &SlotSet {
+        &self.added
     }
 
     pub(super) fn offers(&self) -> &[Offer] {
@@ -56,7 +63,7 @@ impl SlotRecord {
 
     /// The source stops serving slots.
     pub(super) fn offer(&mut self, offer: Offer) {
-        self.owned = self.owned.without(&offer.slots);
+        self.disown(&offer.slots);
         self.offers.push(offer);
     }
 
@@ -73,6 +80,7 @@ impl SlotRecord {
 
     /// The target is about to receive copies of keys.
     pub(in crate::cluster) fn expect(&mut self, slots: &SlotSet) {
+        self.added = self.added.without(slots);
         self.foreign.extend(slots.iter());
     }
 
@@ -88,9 +96,20 @@ impl SlotRecord {
         self.receipts.get(&source) == Some(&name)
     }
 
-    /// An operator takes slots from this shard.
+    /// An operator gives slots without an owner to this shard.
+    pub(in crate::cluster) fn add(&mut self, slots: &SlotSet) {
+        self.added.extend(slots.iter());
+    }
+
+    /// Whether a primary of this shard would claim any of `slots` because of this record.
+    pub(in crate::cluster) fn claims_any(&self, slots: &SlotSet) -> bool {
+        !self.owned.common(slots).is_empty() || !self.added.common(slots).is_empty()
+    }
+
+    /// This shard no longer claims `slots`.
     pub(in crate::cluster) fn disown(&mut self, slots: &SlotSet) {
         self.owned = self.owned.without(slots);
+        self.added = self.added.without(slots);
     }
 
     /// An operator gives slots to this shard, because their owner is gone for good.
@@ -102,7 +121,8 @@ impl SlotRecord {
         });
     }
 
-    /// The record as `id;owned;foreign;offers;receipts`. A slash separates entries, and a colon their fields.
+    /// The record as `id;owned;foreign;offers;receipts`, followed by `+added` if there are such slots. A slash separates
+    /// entries, and a colon their fields.
     pub(super) fn write(&self) -> String {
         let id = self.id.map(|id| id.to_string()).unwrap_or_default();
         let offer = |offer: &Offer| {
@@ -113,7 +133,13 @@ impl SlotRecord {
         let receipt = |(source, name)| format!("{source}:{name}");
         let receipts: Vec<String> = self.receipts.iter().map(receipt).collect();
         let [owned, foreign] = [&self.owned, &self.foreign].map(write_slots);
-        [id, owned, foreign, offers.join("/"), receipts.join("/")].join(";")
+        let text = [id, owned, foreign, offers.join("/"), receipts.join("/")].join(";");
+
+        if self.added.is_empty() {
+            text
+        } else {
+            format!("{text}+{}", write_slots(&self.added))
+        }
     }
 
     /// Reads what [`Self::write`] has written. An empty text is the record of a shard without migrations.
@@ -121,6 +147,7 @@ impl SlotRecord {
         if text.is_empty() {
             return Some(Self::default());
         }
+        let (text, added) = text.split_once('+').unwrap_or((text, ""));
         let [id, owned, foreign, offers, receipts] = fields(text, ';')?;
 
         let offers = offers.split_terminator('/').map(|offer| {
@@ -143,6 +170,7 @@ impl SlotRecord {
             foreign: parse_slots(foreign)?,
             offers: offers.collect::<Option<_>>()?,
             receipts: receipts.collect::<Option<_>>()?,
+            added: parse_slots(added)?,
         })
     }
 }
@@ -197,6 +225,7 @@ mod tests {
         record.take(id(2), id(3), &[1, 9].into_iter().collect());
         record.offer(offer(4, &[9, 20, 21]));
         record.offer(offer(5, &[30]));
+        record.add(&[40, 41, 50].into_iter().collect());
         assert_eq!(SlotRecord::parse(&record.write()), Some(record));
         assert_eq!(SlotRecord::parse(";0-16384;;;"), None);
     }

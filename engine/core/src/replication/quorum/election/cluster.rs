@@ -13,7 +13,7 @@ use crate::replication::state::Replication;
 use crate::replication::{execute_received, roles};
 use crate::server_state::ServerState;
 use dovetail_base::Micros;
-use dovetail_cluster::{Leadership, NodeId, ShardMate};
+use dovetail_cluster::{CheckedMates, Leadership, NodeId, ShardMate};
 use dovetail_config::MemberAddress;
 use dovetail_quorum::Status;
 use dovetail_seam::log_event;
@@ -137,13 +137,29 @@ fn foreigners(election: &Election) -> impl Iterator<Item = NodeId> {
     peers.filter_map(Peer::node)
 }
 
-/// Gives this node the role on the bus that follows from the election, and notes the outcome for the bus.
-pub(super) fn obey(election: &mut Election, server: &mut ServerState) {
-    if let Some(bus) = &mut server.cluster {
-        bus.set_foreign_mates(foreigners(election).collect());
+/// The nodes that currently answer as members of this shard.
+fn members(election: &Election, now: Micros) -> Vec<NodeId> {
+    // A primary whose keys are in no linearizable shard yet may have become linearizable with another shard's ID.
+    let has_separate_data = |status: &Status| status.has_keys && status.members.is_none();
+    if has_separate_data(&election.own.status) {
+        return Vec::new();
     }
 
+    let peers = election.answering(now);
+    let peers = peers.filter(|(_, status)| !has_separate_data(status));
+    peers.filter_map(|(peer, _)| peer.node()).collect()
+}
+
+/// Gives this node the role on the bus that follows from the election, and notes the outcome for the bus.
+pub(super) fn obey(election: &mut Election, server: &mut ServerState) {
     let now = server.now.monotonic;
+    if let Some(bus) = &mut server.cluster {
+        bus.set_checked_mates(CheckedMates {
+            members: members(election, now),
+            foreign: foreigners(election).collect(),
+        });
+    }
+
     let elected = election.elected().and_then(|status| {
         let node = if status.id() == election.own.status.id() {
             election.own.seat?.node
