@@ -122,13 +122,17 @@ pub(super) fn prepare(election: &mut Election, server: &ServerState, status: &mu
 fn has_linearizable_shard(election: &Election, server: &ServerState, own: &Status) -> bool {
     let mut peers = election.answering(server.now.monotonic);
     let exists = own.members.is_some() || peers.any(|(_, peer)| peer.members.is_some());
+    exists && election.own.seat.is_some() && !has_foreign_primary(election, server)
+}
 
+/// Whether the shard's primary runs another program or another `replication-mode`.
+pub(super) fn has_foreign_primary(election: &Election, server: &ServerState) -> bool {
     let is_leading = |id| {
         mates(server)
             .iter()
             .any(|mate| mate.id == id && mate.is_leading)
     };
-    exists && election.own.seat.is_some() && !foreigners(election).any(is_leading)
+    foreigners(election).any(is_leading)
 }
 
 /// The nodes with this shard's ID that run another program or another `replication-mode`.

@@ -112,7 +112,12 @@ impl Election {
             .map(|(_, status)| status)
             .collect();
         let copies = server.config.replication.replication_copies as usize;
-        status.stance = status.decide(&peers, copies);
+        status.stance = if cluster::has_foreign_primary(self, server) {
+            // Abstain. Otherwise, a member that has not heard of that primary yet could be elected, and would depose it.
+            Stance::default()
+        } else {
+            status.decide(&peers, copies)
+        };
 
         // While a primary is elected, positions change with every write and matter to nobody.
         let is_news = self.own.update(status, self.obeyed.is_none());
