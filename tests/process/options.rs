@@ -94,7 +94,7 @@ const BAD: &[(&str, u32, &str)] = &[
     ),
     ("save 1\n", 1, "Invalid save parameters"),
     (
-        "requirepass \"unbalanced\n",
+        "dbfilename \"unbalanced\n",
         1,
         "Unbalanced quotes in configuration line",
     ),

@@ -142,11 +142,14 @@ impl fmt::Display for LoadError {
 impl std::error::Error for LoadError {}
 
 /// The text of `line` for an error message. A `user` line, or one that needs a missing feature, may contain
-/// passwords, so it is cut after the directive and its first value.
+/// passwords, so it is cut after the directive and its first value. The value of a secret is left out.
 fn redacted(line: &[u8], reason: &ConfigError) -> String {
     let text = String::from_utf8_lossy(line);
     let mut argv = text.split_ascii_whitespace();
+    let is_secret =
+        |name: &str| find(name.as_bytes()).is_some_and(|(_, row)| matches!(row.kind, Kind::Secret));
     match (argv.next(), argv.next(), argv.next()) {
+        (Some(name), Some(_), _) if is_secret(name) => format!("{name} ..."),
         (Some(name), Some(value), Some(_))
             if matches!(reason, ConfigError::Missing(_)) || name.eq_ignore_ascii_case("user") =>
         {

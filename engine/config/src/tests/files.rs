@@ -478,6 +478,14 @@ fn a_wrong_rule_is_an_error_that_shows_no_password() {
 }
 
 #[test]
+fn an_error_does_not_show_the_value_of_a_secret() {
+    let line = "cdc-url kafka://a:1, kafka://b:1?sasl.password=hunter2";
+    let text = load(line).unwrap_err().to_string();
+    assert!(text.contains(">>> 'cdc-url ...'"), "{text}");
+    assert!(!text.contains("hunter2"), "{text}");
+}
+
+#[test]
 fn users_are_defined_in_one_place_only() {
     let error = load("user a on\naclfile users").unwrap_err();
     assert!(matches!(error, LoadError::Conflict(_)), "{error}");
