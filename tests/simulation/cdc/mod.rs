@@ -4,4 +4,5 @@ mod consumer;
 mod failovers;
 mod random;
 mod records;
+mod rewrites;
 mod server;

@@ -27,7 +27,7 @@ const OTHERS: [Family; 6] = [
 ];
 /// Makes every collection large, so that each command must describe its change correctly.
 const IN_PARTS: [&str; 2] = ["cdc-max-whole-size 0", "cdc-interval-ms 3"];
-const COLD: [&str; 4] = [
+pub(super) const COLD: [&str; 4] = [
     "tiered-store memory",
     "tiered-spill-all yes",
     "tiered-min-value-size 0",
@@ -166,7 +166,7 @@ fn the_topic_recovers_from_faults_and_overflows() {
 /// The other tests have small collections. These take many steps to read, while clients change them.
 #[test]
 fn large_collections_can_change_while_they_are_read() {
-    const WRITES: [&str; 17] = [
+    const WRITES: [&str; 19] = [
         "HSET h {} {v}",
         "HDEL h {}",
         "HPEXPIRE h 40 FIELDS 1 {}",
@@ -181,6 +181,8 @@ fn large_collections_can_change_while_they_are_read() {
         "LSET l 5 {}",
         "LMOVEM l l LEFT LEFT COUNT 3 OBO",
         "LINSERT l BEFORE 0 x",
+        "LREM l 1 {}",
+        "LREM l -2 {v}",
         "XADD x MAXLEN 290 * f {v}",
         "ARSET a {} {v}",
         "PEXPIRE h 100000",

@@ -130,7 +130,10 @@ fn a_large_collection_gets_records_with_only_the_changed_elements() {
         ("ZREMRANGEBYSCORE z 1 2", json!({"1": null, "2": null})),
         ("LPUSH l new", json!({"-1": "new"})),
         ("RPOP l", json!({"999": null})),
+        ("LREM l 0 5", json!({"10": null, "11": null})),
+        ("LSET l 11 next", json!({"12": "next"})),
         ("ARSET a 3 new", json!({"3": "new"})),
+        ("ARRING a 500 x y", json!({"0": "x", "1": "y"})),
         ("XADD x MAXLEN 400 500 f w", json!({"500-0": ["f", "w"]})),
     ] {
         let records = records_for(&mut server, line);

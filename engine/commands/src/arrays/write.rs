@@ -175,7 +175,10 @@ fn arring(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Some(..=0) => return refuse("ERR size must be positive"),
         Some(size) => size.unsigned_abs(),
     };
+    // `None` if the ring is resized, which moves all its elements.
+    let mut first_written = None;
     write(ctx, args, "arring", |array, limits| {
+        first_written = array.fits_ring(size).then_some(array.cursor % size);
         array.fit_to_ring(size, limits);
         for value in args.iter_from(3) {
             let index = array.cursor % size;
@@ -183,7 +186,13 @@ fn arring(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             array.cursor = index + 1;
         }
         Ok(array.cursor - 1)
-    })
+    })?;
+
+    if let Some(first) = first_written {
+        let written = (first..size).chain(0..first);
+        describe(ctx, args, written.take(args.len() - 3));
+    }
+    Ok(())
 }
 
 /// Replies: 1, or 0 if the key does not exist.

@@ -14,6 +14,7 @@ use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_dataset::keyspace::cold::ListQuery;
+use dovetail_dataset::keyspace::journal::GAPS_MAX;
 use dovetail_dataset::value::item_of;
 use dovetail_dataset::value::list::{self, End, ListRef};
 use dovetail_resp::{Args, Reply};
@@ -212,13 +213,18 @@ fn lrem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         elements_max: usize::MAX,
     };
     // Only pages in the nodes that have matches. The removal finds them again.
-    paged::search(ctx, &key, &query, Purpose::Change)?;
+    let paged_matches = paged::search(ctx, &key, &query, Purpose::Change)?;
 
+    let wants_indexes = ctx.keyspace.peek_db(ctx.db).wants_description(&key);
     let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&key) else {
         ctx.reply.integer(0);
         return Ok(());
     };
-    let len = list_of(entry.as_ref())?.len();
+    let list = list_of(entry.as_ref())?;
+    let len = list.len();
+    // One index more than change data capture can use tells it that there are too many.
+    let find = || list.indexes_of(args.get(3), end, matches_max.min(GAPS_MAX + 1));
+    let indexes = wants_indexes.then(|| paged_matches.unwrap_or_else(find));
     let removed = list::remove_equal(&mut entry, args.get(3), end, matches_max, limits);
     debug_assert!(
         removed <= matches_max,
@@ -226,6 +232,12 @@ fn lrem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     );
 
     finish_removal(ctx, &key, EventClasses::LIST, "lrem", removed, len);
+    if let Some(indexes) = indexes
+        && removed > 0
+    {
+        let db = ctx.keyspace.peek_db(ctx.db);
+        db.describe_change(&key, |edits, entry| edits.list_removed(entry, indexes));
+    }
     ctx.reply.count(removed);
     Ok(())
 }

@@ -9,7 +9,6 @@ use dovetail_command::rows::{CHANGE, DELETE, FAST_GROW, FAST_WRITE, UPDATE};
 use dovetail_command::sorted_sets::{AddOptions, add_members, zset_of};
 use dovetail_command::spec::Handler;
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Outcome, Spec, refuse};
-use dovetail_dataset::keyspace::cold::paged_value;
 use dovetail_dataset::keyspace::{Entry, EventClasses};
 use dovetail_dataset::value::zset::{self, ZsetRef};
 use dovetail_resp::Args;
@@ -234,7 +233,9 @@ fn remove_range(
         debug_assert!(ranks.end <= len, "{event} removes more than all members");
         removed = ranks.len();
         // The members of cold pages are removed without being read.
-        let lists_members = wants_members && removed > 0 && paged_value(entry.as_ref()).is_none();
+        let is_cold =
+            || matches!(zset, ZsetRef::Large(large) if large.has_cold_ranks(ranks.clone()));
+        let lists_members = wants_members && removed > 0 && !is_cold();
         let members = lists_members
             .then(|| members_at(zset, ranks.clone()))
             .flatten();

@@ -5,18 +5,27 @@
 //! the head, reuses the numbers, and ends with tombstones for the parts that are left over. So compaction keeps exactly the
 //! records that a new consumer needs. A value is rewritten when a change cannot be described, or when its changes take more
 //! room than its elements.
+//!
+//! A rewrite scans the live collection, and takes turns with the changes that clients make meanwhile. Each part has the state of its
+//! elements at the time when they were read, and the parts of a key are in the order of those times.
+//! Invariant: a part says that the value is complete only if the parts up to it add up to a value that the key has had. After a
+//! change without a description, the scan goes on without ever saying so, and another rewrite follows. Starting over at once would
+//! leave consumers with only the first elements for as long as such changes keep coming.
 
 use super::envelope::{Cause, Header, Records, Subject, Update};
 use super::publisher::stored;
-use super::reader::{Access, Read, Reader, add_whole};
+use super::reader::{CollectionReader, STEP_BYTES, TextReader, add_whole};
 use crate::tiering::HeldValue;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::{DbIndex, Micros};
-use dovetail_command::cold::with_value;
-use dovetail_dataset::keyspace::cold::paged_value;
-use dovetail_dataset::keyspace::journal::{Edits, Element, SharedJournal};
+use dovetail_command::CmdError;
+use dovetail_command::cold::{unreadable, with_value};
+use dovetail_dataset::keyspace::cold::TieredKeyspace;
+use dovetail_dataset::keyspace::journal::{
+    ChangedElements, Edits, Element, ListPositions, SharedJournal,
+};
 use dovetail_dataset::keyspace::{Entry, KeyName, Keyspace};
-use dovetail_dataset::value::Value;
+use dovetail_dataset::value::object_in_memory;
 use dovetail_dataset::value::stream::StreamId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -24,8 +33,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 const REWRITE_BYTES_PER_MICRO: usize = 10;
 /// One step adds at most this many tombstones.
 const TOMBSTONES_PER_STEP: u64 = 256;
-/// One step adds changed elements until their memory reaches this many bytes.
-const CHANGED_BYTES_PER_STEP: usize = 64 << 10;
 
 type Known = BTreeMap<DbIndex, BTreeMap<Box<[u8]>, Large>>;
 
@@ -52,14 +59,20 @@ struct Rewrite {
     key: KeyName,
     cause: Cause,
     stage: Stage,
-    /// Keeps the value in memory, and its elements in order.
+    /// Keeps a value in memory that would otherwise be spilled as a whole, and fetched again for each step.
     held: HeldValue,
 }
 
 #[derive(Debug)]
 enum Stage {
-    Head(Access),
-    Parts(Header, Reader),
+    Head,
+    Text(Header, TextReader),
+    Elements {
+        reader: CollectionReader,
+        /// How much the scan reads before it lets further changes pass, as [`Element::memory`]. It gets as much as the last changes
+        /// took, so it outruns a collection that grows.
+        credit: usize,
+    },
     /// The value is published. Parts of its former versions can remain.
     Tombstones,
 }
@@ -71,9 +84,26 @@ struct Changes {
     cause: Cause,
     header: Header,
     trimmed_before: Option<StreamId>,
-    elements: std::vec::IntoIter<Element>,
-    /// The bytes of memory of `elements`.
-    memory: usize,
+    elements: ChangedElements,
+    /// Whether consumers have the whole value after these elements. They do not in the middle of a rewrite.
+    completes_value: bool,
+}
+
+impl Changes {
+    /// Takes the edits of `subject`, which must describe all changes up to its present record `entry`.
+    fn take(journal: &SharedJournal, subject: Subject<'_>, entry: Entry<'_>) -> Self {
+        let Subject { db, name, cause } = subject;
+        let taken = journal.borrow_mut().edit(db, name, Edits::take);
+        let (trimmed_before, elements) = taken.unwrap_or_default();
+        Self {
+            key: (db, name.into()),
+            cause,
+            header: Header::of(entry),
+            trimmed_before,
+            elements,
+            completes_value: true,
+        }
+    }
 }
 
 /// The keys that have parts in the topic, or are about to get some.
@@ -83,7 +113,7 @@ pub(super) struct LargeValues {
     known: Known,
     schedule: BTreeSet<(Micros, KeyName)>,
     rewrite: Option<Rewrite>,
-    /// Rewrites pause while this is not empty, because older elements must not follow a new head.
+    /// The rewrite of a key pauses while the key is in here, because older elements must not follow newer ones.
     backlog: VecDeque<Changes>,
 }
 
@@ -116,11 +146,7 @@ impl LargeValues {
             .rewrite
             .as_ref()
             .is_some_and(|rewrite| rewrite.key.0 == db && *rewrite.key.1 == *name);
-        let is_described = self
-            .journal
-            .borrow_mut()
-            .edit(db, name, |edits| edits.is_complete())
-            == Some(true);
+        let is_described = is_described(&self.journal, subject);
         let large = large_of(&mut self.known, subject);
 
         let is_bloated = large.update_bytes > large.rewritten_bytes && large.not_before <= now;
@@ -132,19 +158,8 @@ impl LargeValues {
         {
             // A snapshot has nothing to add to a value that this session has written and followed.
             if cause != Cause::Snapshot {
-                let (trimmed_before, elements) = self
-                    .journal
-                    .borrow_mut()
-                    .edit(db, name, Edits::take)
-                    .unwrap_or_default();
-                self.backlog.push_back(Changes {
-                    key: (db, name.into()),
-                    cause,
-                    header: Header::of(entry),
-                    trimmed_before,
-                    memory: elements.iter().map(memory_of).sum(),
-                    elements: elements.into_iter(),
-                });
+                let changes = Changes::take(&self.journal, subject, entry);
+                self.backlog.push_back(changes);
                 self.step_backlog(out);
             }
             return;
@@ -178,14 +193,14 @@ impl LargeValues {
             return false;
         };
         let mut elements = Vec::new();
-        let mut memory = 0;
-        while memory < CHANGED_BYTES_PER_STEP
+        let mut size = 0;
+        while size < STEP_BYTES
             && let Some(element) = changes.elements.next()
         {
-            memory += memory_of(&element);
+            size += element.size();
             elements.push(element);
         }
-        changes.memory -= memory;
+        let is_last = changes.elements.is_empty();
 
         let subject = Subject {
             db: changes.key.0,
@@ -196,11 +211,11 @@ impl LargeValues {
             header: changes.header,
             trimmed_before: changes.trimmed_before.take(),
             elements: &elements,
-            is_complete: changes.elements.as_slice().is_empty(),
+            is_complete: is_last && changes.completes_value,
         };
         let large = large_of(&mut self.known, subject);
         large.update_bytes += large.add_parts(subject, &update, out);
-        if update.is_complete {
+        if is_last {
             self.backlog.pop_front();
         }
         true
@@ -229,14 +244,10 @@ impl LargeValues {
         if self.has_backlog() {
             return AT_ONCE;
         }
-        let Some(rewrite) = &self.rewrite else {
-            return self.schedule.first().map_or(NEVER, |(due, _)| *due);
-        };
-        let awaits_page = matches!(&rewrite.stage, Stage::Parts(_, reader) if reader.is_awaited());
-        if awaits_page || rewrite.held.is_awaited() {
-            NEVER
-        } else {
-            AT_ONCE
+        match &self.rewrite {
+            None => self.schedule.first().map_or(NEVER, |(due, _)| *due),
+            Some(rewrite) if rewrite.is_awaited() => NEVER,
+            Some(_) => AT_ONCE,
         }
     }
 
@@ -247,26 +258,33 @@ impl LargeValues {
 
     /// The bytes of memory that the backlog and the running rewrite hold.
     pub(super) fn memory(&self) -> usize {
-        let backlog: usize = self.backlog.iter().map(|changes| changes.memory).sum();
-        match self.rewrite.as_ref().map(|rewrite| &rewrite.stage) {
-            Some(Stage::Parts(_, reader)) => backlog + reader.memory(),
-            _ => backlog,
-        }
+        let backlog = self.backlog.iter().map(|changes| changes.elements.memory());
+        let text = match self.rewrite.as_ref().map(|rewrite| &rewrite.stage) {
+            Some(Stage::Text(_, reader)) => reader.memory(),
+            _ => 0,
+        };
+        backlog.sum::<usize>() + text
     }
 
-    /// Works on the backlog, and then on a rewrite. Returns false if there is nothing to do now.
+    /// Works on the backlog, and on a rewrite. Returns false if there is nothing to do now.
     pub(super) fn step(&mut self, keyspace: &mut Keyspace, out: &mut Records) -> bool {
         let has_published = self.step_backlog(out);
-        let has_rewritten = !self.has_backlog() && self.step_rewrite(keyspace, out);
+        let has_rewritten = self.step_rewrite(keyspace, out);
         has_published || has_rewritten
     }
 
     fn step_rewrite(&mut self, keyspace: &mut Keyspace, out: &mut Records) -> bool {
-        let now = keyspace.now().monotonic;
-        if self.due() > now {
-            return false;
+        if self.rewrite.is_none() {
+            self.rewrite = self.begin_rewrite(keyspace.now().monotonic);
         }
-        let Some(mut rewrite) = self.rewrite.take().or_else(|| self.begin_rewrite()) else {
+        let can_go_on = |rewrite: &mut Rewrite| {
+            let has_backlog = self
+                .backlog
+                .iter()
+                .any(|changes| changes.key == rewrite.key);
+            !has_backlog && !rewrite.is_awaited()
+        };
+        let Some(mut rewrite) = self.rewrite.take_if(can_go_on) else {
             return false;
         };
 
@@ -277,9 +295,24 @@ impl LargeValues {
             cause: rewrite.cause,
         };
         let large = large_of(&mut self.known, subject);
-        match rewrite.stage {
-            Stage::Head(access) => rewrite.add_head(keyspace, &self.journal, access, large, out),
-            Stage::Parts(..) => rewrite.add_next_part(keyspace, &self.journal, large, out),
+        match &mut rewrite.stage {
+            Stage::Head => rewrite.add_head(keyspace, &self.journal, large, out),
+            Stage::Text(header, reader) => {
+                let update = Update {
+                    header: *header,
+                    trimmed_before: None,
+                    elements: &[reader.step(out.room(subject))],
+                    is_complete: reader.is_done(),
+                };
+                large.rewritten_bytes += large.add_parts(subject, &update, out);
+                if update.is_complete {
+                    rewrite.stage = Stage::Tombstones;
+                }
+            }
+            Stage::Elements { .. } => {
+                let changes = rewrite.add_elements(keyspace, &self.journal, subject, large, out);
+                self.backlog.extend(changes);
+            }
             Stage::Tombstones if large.highest_part > large.last_part => {
                 large.add_tombstones(subject, out)
             }
@@ -292,13 +325,17 @@ impl LargeValues {
         true
     }
 
-    fn begin_rewrite(&mut self) -> Option<Rewrite> {
+    /// Takes the next rewrite from the schedule, if it is due.
+    fn begin_rewrite(&mut self, now: Micros) -> Option<Rewrite> {
+        if self.schedule.first()?.0 > now {
+            return None;
+        }
         let (_, key) = self.schedule.pop_first()?;
         self.known.get_mut(&key.0)?.get_mut(&key.1)?.due = None;
         Some(Rewrite {
             key,
             cause: Cause::Snapshot,
-            stage: Stage::Head(Access::InPlace),
+            stage: Stage::Head,
             held: HeldValue::default(),
         })
     }
@@ -315,12 +352,15 @@ impl LargeValues {
         {
             // The key is gone, or its value fits into one record again.
             keys.remove(subject.name);
+            self.journal.borrow_mut().unfollow(subject.db, subject.name);
         }
     }
 }
 
-fn memory_of(element: &Element) -> usize {
-    size_of::<Element>() + element.bytes()
+/// Whether the journal has a description of each change of `subject` since its head.
+fn is_described(journal: &SharedJournal, subject: Subject<'_>) -> bool {
+    let mut journal = journal.borrow_mut();
+    journal.edit(subject.db, subject.name, |edits| edits.is_complete()) == Some(true)
 }
 
 fn large_of<'k>(known: &'k mut Known, subject: Subject<'_>) -> &'k mut Large {
@@ -352,21 +392,58 @@ impl Large {
 }
 
 impl Rewrite {
+    fn is_awaited(&self) -> bool {
+        let awaits_page =
+            matches!(&self.stage, Stage::Elements { reader, .. } if reader.is_awaited());
+        awaits_page || self.held.is_awaited()
+    }
+
+    /// Brings the value into memory, except for the cold pages of a collection. Returns false while that is in progress.
+    ///
+    /// # Errors
+    /// When the cold store cannot read the value.
+    fn fetch(&mut self, keyspace: &mut Keyspace) -> Result<bool, CmdError> {
+        let (db, name) = (self.key.0, &*self.key.1);
+        let key = keyspace.key(name);
+        if stored(keyspace, db, &key).is_none() {
+            return Ok(true);
+        }
+        if !self.held.hold(keyspace, db, name)? {
+            return Ok(false);
+        }
+
+        // An expired key is not fetched in the background, but it stays in the topic until it is removed.
+        if stored(keyspace, db, &key).is_some_and(|entry| entry.is_cold())
+            && let Some(mut tiering) = TieredKeyspace::of(keyspace)
+        {
+            let fetched = tiering.fetch_now(db, &key);
+            fetched.map_err(|error| unreadable(name, &error))?;
+        }
+
+        // A held value keeps every page that clients touch in memory, and all its pages may not fit.
+        if let Some(tier) = keyspace.tier()
+            && let Some(value) = stored(keyspace, db, &key).and_then(object_in_memory)
+            && tier.moves_in_pages(value)
+        {
+            self.held.release();
+        }
+        Ok(true)
+    }
+
     /// Replaces all that consumers know of the key, once its value is in memory.
     fn add_head(
         &mut self,
         keyspace: &mut Keyspace,
         journal: &SharedJournal,
-        access: Access,
         large: &mut Large,
         out: &mut Records,
     ) {
-        let (db, name) = (self.key.0, &*self.key.1);
-        let fetched = self.held.hold(keyspace, db, name);
+        let fetched = self.fetch(keyspace);
         if matches!(fetched, Ok(false)) {
             return;
         }
 
+        let (db, name) = (self.key.0, &*self.key.1);
         self.cause = large.waiting.take().unwrap_or(self.cause);
         self.stage = Stage::Tombstones;
         large.last_part = 0;
@@ -383,82 +460,101 @@ impl Rewrite {
             return out.add_deletion(subject);
         };
         let header = Header::of(entry);
-        let mut begin = |entry: Entry<'_>, access| {
-            (!add_whole(out, subject, entry)).then(|| Reader::new(keyspace, entry, access))
-        };
 
-        // An expired key is not fetched, but it stays in the topic until it is removed.
-        let is_paged_module = matches!(paged_value(entry), Some(Value::Module(_)));
-        let reader = fetched.and_then(|_| {
-            if entry.is_cold() || is_paged_module {
-                with_value(keyspace, entry, |entry| begin(entry, Access::Copy))
-            } else {
-                Ok(begin(entry, access))
+        // The next stage is `None` if one record was enough.
+        let next_stage = fetched.and_then(|_| match CollectionReader::of(keyspace, entry) {
+            Some(reader) => {
+                let stage = Stage::Elements { reader, credit: 0 };
+                Ok((!add_whole(out, subject, entry)).then_some(stage))
             }
+            // The value of a module still has cold pages if its key has expired.
+            None => with_value(keyspace, entry, |entry| {
+                let is_whole = add_whole(out, subject, entry);
+                (!is_whole).then(|| Stage::Text(header, TextReader::new(entry)))
+            }),
         });
-        match reader {
-            Ok(Some(reader)) => {
+        match next_stage {
+            Ok(Some(stage)) => {
                 out.add_head(subject, header);
                 journal.borrow_mut().follow(db, name);
-                self.stage = Stage::Parts(header, reader);
+                self.stage = stage;
             }
             Ok(None) => {}
             Err(_) => out.add_unreadable(subject, header),
         }
     }
 
-    fn add_next_part(
+    /// Publishes the next slice of a collection. Returns the changes that must be published before the rewrite goes on.
+    fn add_elements(
         &mut self,
-        keyspace: &Keyspace,
+        keyspace: &mut Keyspace,
         journal: &SharedJournal,
+        subject: Subject<'_>,
         large: &mut Large,
         out: &mut Records,
-    ) {
-        let (db, name) = (self.key.0, &*self.key.1);
-        let subject = Subject {
-            db,
-            name,
-            cause: self.cause,
+    ) -> Option<Changes> {
+        let fetched = self.fetch(keyspace);
+        if matches!(fetched, Ok(false)) {
+            return None;
+        }
+        let Stage::Elements { reader, credit } = &mut self.stage else {
+            return None;
         };
-        let Stage::Parts(header, reader) = &mut self.stage else {
-            return;
-        };
-        let entry = stored(keyspace, db, &keyspace.key(name));
 
-        // Most large values are idle, and are read in place. One that changes meanwhile is read again from a copy.
+        // If the collection is gone, the journal or a snapshot causes the next rewrite.
+        let Subject { db, name, .. } = subject;
+        let entry = stored(keyspace, db, &keyspace.key(name));
+        let Some(entry) = entry.filter(|entry| reader.can_read(*entry)) else {
+            self.stage = Stage::Tombstones;
+            return None;
+        };
+
+        let header = Header::of(entry);
+        let read = fetched.ok().and_then(|_| {
+            let mut step = |positions: &ListPositions| reader.step(entry, positions).ok();
+            let mut journal = journal.borrow_mut();
+            let followed = journal.edit(db, name, |edits| step(edits.positions()));
+            followed.unwrap_or_else(|| step(&ListPositions::default()))
+        });
+        let Some(elements) = read else {
+            out.add_unreadable(subject, header);
+            journal.borrow_mut().unfollow(db, name);
+            large.last_part = 0;
+            self.stage = Stage::Tombstones;
+            return None;
+        };
+
         let is_unchanged = journal
             .borrow_mut()
             .edit(db, name, |edits| edits.is_unchanged())
             == Some(true);
-        if matches!(reader, Reader::InPlace(_)) && !is_unchanged {
-            self.stage = Stage::Head(Access::Copy);
-            return;
-        }
-        if !reader.read_ahead() {
-            return;
-        }
-
-        let header = *header;
-        let (elements, is_complete) = match reader.step(entry, out.room(subject)) {
-            Read::More(elements) => (elements, false),
-            Read::Last(elements) => (elements, true),
-            Read::Failed => {
-                out.add_unreadable(subject, header);
-                journal.borrow_mut().unfollow(db, name);
-                large.last_part = 0;
-                self.stage = Stage::Tombstones;
-                return;
-            }
-        };
+        let is_done = reader.is_done();
         let update = Update {
             header,
             trimmed_before: None,
             elements: &elements,
-            is_complete,
+            is_complete: is_done && is_unchanged,
         };
-        large.rewritten_bytes += large.add_parts(subject, &update, out);
-        if is_complete {
+        if update.is_complete || !elements.is_empty() {
+            large.rewritten_bytes += large.add_parts(subject, &update, out);
+        }
+        *credit = credit.saturating_sub(elements.iter().map(Element::memory).sum());
+
+        // Changes wait for their turn in the journal, except that the last ones complete the value at once.
+        let has_turn = *credit == 0 && matches!(large.waiting, Some(Cause::Change(..)));
+        let mut changes = None;
+        if (has_turn || is_done) && !is_unchanged && is_described(journal, subject) {
+            let cause = large.waiting.take().unwrap_or(subject.cause);
+            let taken = Changes {
+                completes_value: is_done,
+                ..Changes::take(journal, Subject { cause, ..subject }, entry)
+            };
+            *credit = taken.elements.memory();
+            changes = Some(taken);
+        }
+        if is_done {
             self.stage = Stage::Tombstones;
         }
+        changes
     }
 }

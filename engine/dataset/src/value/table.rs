@@ -76,7 +76,7 @@ impl Table {
     }
 
     /// The seed of the hasher.
-    pub(super) const fn seed(&self) -> u64 {
+    pub(crate) const fn seed(&self) -> u64 {
         self.hasher.seed()
     }
 

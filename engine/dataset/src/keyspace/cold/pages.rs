@@ -456,12 +456,13 @@ impl Tier {
         }
     }
 
-    pub(super) fn is_cached(&self, handle: Handle) -> bool {
+    /// Whether [`Self::read_page`] can return this page without waiting for the disk.
+    pub fn is_cached(&self, handle: Handle) -> bool {
         self.paging.borrow().is_cached(handle)
     }
 
     /// Starts to read `page` unless it is in the cache.
-    pub(super) fn prefetch_page(&self, page: &Page) {
+    pub fn prefetch_page(&self, page: &Page) {
         if !self.paging.borrow().is_cached(page.handle()) {
             self.start_page_read(page.handle());
         }

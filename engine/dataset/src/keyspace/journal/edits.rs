@@ -1,10 +1,10 @@
 //! The changed elements of a large collection.
 //!
-//! Shape: each collection is treated as a map from ids to values. A list element keeps its id when others are pushed or popped,
-//! so ids can become negative.
+//! Shape: each collection is treated as a map from ids to values. The id of a list element is its position, not its index.
 //! Invariant: a change that its command does not describe makes the edits *incomplete*. The reader then needs the whole value,
 //! so a command that knows nothing of this module is slow but never wrong.
 
+use super::ListPositions;
 use crate::keyspace::Entry;
 use crate::value::expiring::{expire_time_of, is_expiring_tag};
 use crate::value::hash::HashRef;
@@ -15,7 +15,7 @@ use crate::value::zset::ZsetRef;
 use crate::value::{Value, object_in_memory, with_text};
 use dovetail_base::double::DoubleText;
 use dovetail_base::number::Digits;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map};
 
 /// A command that removes more elements than this by their positions does not list them, because that would take too long.
 pub const EDITS_MAX: usize = 16 << 10;
@@ -45,6 +45,9 @@ pub enum ElementValue {
 }
 
 impl Element {
+    /// The [size](Self::size) of an element whose id and value are empty.
+    pub const SIZE_MIN: usize = 4;
+
     /// An element without a TTL.
     #[must_use]
     pub fn new(id: &[u8], value: ElementValue) -> Self {
@@ -69,6 +72,18 @@ impl Element {
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.strings().map(<[u8]>::len).sum()
+    }
+
+    /// The bytes that the element adds to the size of its collection.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        Self::SIZE_MIN + self.bytes()
+    }
+
+    /// About the bytes of memory that the element takes in [`Edits`].
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        ELEMENT_BYTES + self.bytes()
     }
 }
 
@@ -98,9 +113,39 @@ pub struct Edits {
     elements: BTreeMap<Id, Element>,
     /// The stream has lost its entries below this id, before `elements` were added.
     trimmed_before: Option<StreamId>,
-    /// The id of the first element of a list.
-    list_start: i64,
+    positions: ListPositions,
     bytes: usize,
+}
+
+/// The elements that were taken from [`Edits`], in the order of their ids.
+#[derive(Debug, Default)]
+pub struct ChangedElements {
+    elements: btree_map::IntoIter<Id, Element>,
+    memory: usize,
+}
+
+impl ChangedElements {
+    /// Whether no element is left.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.elements.len() == 0
+    }
+
+    /// The total [`Element::memory`] of the elements that are left.
+    #[must_use]
+    pub const fn memory(&self) -> usize {
+        self.memory
+    }
+}
+
+impl Iterator for ChangedElements {
+    type Item = Element;
+
+    fn next(&mut self) -> Option<Element> {
+        let (_, element) = self.elements.next()?;
+        self.memory -= element.memory();
+        Some(element)
+    }
 }
 
 /// For the reader of the journal.
@@ -118,10 +163,21 @@ impl Edits {
     }
 
     /// Takes the id below which a stream was trimmed, and the elements that have changed afterwards.
-    pub fn take(&mut self) -> (Option<StreamId>, Vec<Element>) {
-        self.bytes = 0;
-        let elements = std::mem::take(&mut self.elements);
-        (self.trimmed_before.take(), elements.into_values().collect())
+    ///
+    /// # Cost
+    /// It does not visit the elements, so the caller can spread that work over several time slices.
+    pub fn take(&mut self) -> (Option<StreamId>, ChangedElements) {
+        let elements = ChangedElements {
+            elements: std::mem::take(&mut self.elements).into_iter(),
+            memory: std::mem::take(&mut self.bytes),
+        };
+        (self.trimmed_before.take(), elements)
+    }
+
+    /// The present positions of the elements of a list.
+    #[must_use]
+    pub const fn positions(&self) -> &ListPositions {
+        &self.positions
     }
 
     pub(super) const fn bytes(&self) -> usize {
@@ -204,7 +260,7 @@ impl Edits {
         for (count, value) in values.enumerate() {
             let index = match end {
                 End::Head => {
-                    self.list_start -= 1;
+                    self.positions.push_head();
                     0
                 }
                 End::Tail => len_before + count,
@@ -226,8 +282,23 @@ impl Edits {
             self.put_at(index, ElementValue::Removed);
         }
         if end == End::Head {
-            self.list_start = self.position_of(count);
+            self.positions.pop_head(count);
         }
+    }
+
+    /// The list has lost the elements that had these `indexes`, which can be in any order.
+    pub fn list_removed(&mut self, entry: Entry<'_>, mut indexes: Vec<usize>) {
+        if !self.positions.has_room_for(indexes.len()) {
+            return self.give_up();
+        }
+
+        // From the tail to the head, no removal changes the index of a later one.
+        indexes.sort_unstable();
+        for index in indexes.into_iter().rev() {
+            self.put_at(index, ElementValue::Removed);
+            self.positions.remove(index);
+        }
+        self.positions.drop_outer_gaps(list_len(entry));
     }
 
     /// The element of a list at `index` has a new value.
@@ -277,16 +348,12 @@ impl Edits {
         while let Some(oldest) = self.elements.first_entry()
             && *oldest.key() < Id::Entry(first)
         {
-            self.bytes -= ELEMENT_BYTES + oldest.remove().bytes();
+            self.bytes -= oldest.remove().memory();
         }
     }
 
-    fn position_of(&self, index: usize) -> i64 {
-        self.list_start.saturating_add_unsigned(index as u64)
-    }
-
     fn put_at(&mut self, index: usize, value: ElementValue) {
-        let position = self.position_of(index);
+        let position = self.positions.position_of(index);
         self.put(
             Id::Position(position),
             Element::new(Digits::of(position).as_bytes(), value),
@@ -294,9 +361,9 @@ impl Edits {
     }
 
     fn put(&mut self, id: Id, element: Element) {
-        self.bytes += ELEMENT_BYTES + element.bytes();
+        self.bytes += element.memory();
         if let Some(older) = self.elements.insert(id, element) {
-            self.bytes -= ELEMENT_BYTES + older.bytes();
+            self.bytes -= older.memory();
         }
     }
 }

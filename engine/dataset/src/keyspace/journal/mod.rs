@@ -5,11 +5,13 @@
 //! Invariant: after any change, either the key is in the queue or the journal reports a *gap*. A gap means that any key may
 //! have changed, as after a flush or when the journal is full.
 
-mod copy;
 mod edits;
+mod positions;
+mod scan;
 
-pub use copy::ValueCopy;
-pub use edits::{EDITS_MAX, Edits, Element, ElementValue};
+pub use edits::{ChangedElements, EDITS_MAX, Edits, Element, ElementValue};
+pub use positions::{GAPS_MAX, ListPositions};
+pub use scan::{ReadPage, Scan, Slice};
 
 use super::{Db, Entry, Key, KeyHasher, Keyspace};
 use dovetail_base::DbIndex;

@@ -308,14 +308,21 @@ impl Array {
         behind.saturating_sub(1)
     }
 
+    /// Whether [`Self::fit_to_ring`] would leave the array as it is.
+    #[must_use]
+    pub fn fits_ring(&self, size: u64) -> bool {
+        let end = self.end();
+        let has_wrapped = (1..end).contains(&self.cursor);
+        size == end || (size > end && !has_wrapped)
+    }
+
     /// Prepares the array for a ring of `size` indexes. If it is longer, or is shorter and has wrapped around, its newest elements move to
     /// the front, oldest first. Elements behind a hole are dropped.
     pub fn fit_to_ring(&mut self, size: u64, limits: Limits) {
-        let end = self.end();
-        let has_wrapped = (1..end).contains(&self.cursor);
-        if size == end || (size > end && !has_wrapped) {
+        if self.fits_ring(size) {
             return;
         }
+        let end = self.end();
         let newest = self.newest() % end;
         let at_age = |age| index_before(newest, age, end);
         let hole = (0..size.min(end)).find(|age| self.get(at_age(*age)).is_none());

@@ -136,6 +136,14 @@ impl<'a> ListRef<'a> {
         }
     }
 
+    /// The indexes of the first `most` elements from `end` that are equal to `element`, in ascending order.
+    #[must_use]
+    pub fn indexes_of(self, element: &[u8], end: End, most: usize) -> Vec<usize> {
+        positions_equal(element, end, most, self.len(), |visit| {
+            self.visit_from(end, visit);
+        })
+    }
+
     /// Visits the elements beginning at `end`, until `visit` returns false.
     pub fn visit_from(self, end: End, visit: &mut dyn FnMut(Item<'_>) -> bool) {
         match (self, end) {

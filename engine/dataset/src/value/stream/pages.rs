@@ -4,7 +4,7 @@
 
 use super::node::Node;
 use super::number::{push_id, take_id};
-use super::{Stream, StreamId, Threshold};
+use super::{Entry, Stream, StreamId, Threshold};
 use crate::value::directory::{IMPOSSIBLE, ensure};
 use dovetail_seam::value_type::{
     Damaged, DirectoryReader, DirectoryWriter, Page, PageReader, PageWriter, Pageable,
@@ -80,6 +80,35 @@ impl Stream {
     /// The page of the cold node with this key.
     pub(super) fn page_of(&self, key: StreamId) -> &Page {
         &self.pages().expect("a node is cold").by_node[&key]
+    }
+
+    /// Visits the entries from `first` to the end of their node, which stays cold if it is. Returns the highest id that belongs to
+    /// the node, or `None` if `read_page` does not have its page.
+    pub(crate) fn visit_node(
+        &self,
+        first: StreamId,
+        read_page: &mut dyn FnMut(&Page) -> Option<Vec<u8>>,
+        visit: &mut dyn FnMut(Entry<'_>),
+    ) -> Option<StreamId> {
+        let next = self.full.range(first..).next();
+        let last = next.map_or(StreamId::MAX, |(key, _)| *key);
+        match next {
+            Some((_, node)) if node.is_cold() => {
+                let mut node = node.clone();
+                node.replace_data(read_page(self.page_of(last))?.into());
+                let entries = node.entries().filter(|entry| entry.id >= first);
+                entries.for_each(visit);
+            }
+            _ => self.range(first, last).for_each(visit),
+        }
+        Some(last)
+    }
+
+    /// The pages of the cold nodes among the next `nodes` from the id `first` on.
+    pub(crate) fn cold_pages_from(&self, first: StreamId, nodes: usize) -> Vec<Page> {
+        let nodes = self.full.range(first..).take(nodes);
+        let cold = nodes.filter(|(_, node)| node.is_cold());
+        cold.map(|(key, _)| self.page_of(*key).clone()).collect()
     }
 
     /// Drops the page of the hot node with this key, which has changed.

@@ -10,6 +10,7 @@ use crate::value::pieces::{Content, Layout, Piece};
 use dovetail_base::varint::{push_text, take_text};
 use dovetail_memory::LeafRef;
 use dovetail_seam::value_type::{DirectoryWriter, Page, PageReader, PageWriter, Pageable};
+use std::cell::RefCell;
 use std::ops::Range;
 
 /// The memory that stays for each cold member, in the index, and for each cold leaf, in the tree and the directory.
@@ -17,6 +18,10 @@ const INDEX_BYTES: usize = 12;
 const LEAF_BYTES: usize = 80 + Page::MEMORY_BYTES;
 /// A split leaves this many members in each leaf.
 const HALF_LEAF: usize = 32;
+
+/// A place between two members, in the order of scores and then bytes.
+#[derive(Clone, Debug)]
+pub(crate) struct Separator(f64, Vec<u8>);
 
 /// The directory of a sorted set.
 #[derive(Clone, Debug, Default)]
@@ -161,17 +166,54 @@ impl Zset {
                 Direction::Descending => ranks.end = start,
             }
 
-            let content = if leaf.is_cold {
-                Content::Cold(self.page_of(leaf).clone())
-            } else {
-                Content::Hot(self.encode(leaf).as_slice().into())
-            };
             Some(Piece {
                 layout,
-                content,
+                content: self.content_of(leaf),
                 wanted,
             })
         })
+    }
+
+    /// The leaves from the highest down, beginning with the one that has the place just below `bound`. Each comes with the bound
+    /// for the leaves below it, if there are any. Unlike a rank, a bound stays valid when the sorted set changes.
+    pub(crate) fn pieces_below(
+        &self,
+        bound: Option<Separator>,
+    ) -> impl Iterator<Item = (Piece, Option<Separator>)> {
+        let first = self.leaf_below(bound.as_ref());
+        let leaves = std::iter::successors(Some(first), |(_, start)| {
+            Some(self.leaf_below(Some(start.as_ref()?)))
+        });
+        leaves.map(|(leaf, start)| {
+            let piece = Piece {
+                layout: Layout::ReversedLeaf,
+                content: self.content_of(leaf),
+                wanted: 0..leaf.len,
+            };
+            (piece, start)
+        })
+    }
+
+    /// The last leaf that begins below `bound`, and where it begins, unless it is the first leaf. No leaf is read.
+    fn leaf_below(&self, bound: Option<&Separator>) -> (LeafRef, Option<Separator>) {
+        // The search passes ever higher separators below the bound. The last of them is the start of the leaf.
+        let start = RefCell::new(None);
+        let leaf = self.ranked.leaf_of_partition(&|score, member| {
+            let is_below = bound.is_none_or(|bound| (score, member) < (bound.0, &bound.1[..]));
+            if is_below {
+                start.replace(Some(Separator(score, member.to_vec())));
+            }
+            is_below
+        });
+        (leaf, start.into_inner())
+    }
+
+    fn content_of(&self, leaf: LeafRef) -> Content {
+        if leaf.is_cold {
+            Content::Cold(self.page_of(leaf).clone())
+        } else {
+            Content::Hot(self.encode(leaf).as_slice().into())
+        }
     }
 
     fn page_of(&self, leaf: LeafRef) -> &Page {
