@@ -41,10 +41,10 @@ impl Address {
         let (servers, files) = text.split_once('?').unwrap_or((text, ""));
         let servers = servers.split(',').map(|server| {
             let server = server.trim().parse::<ServerAddr>().ok();
-            let server = server.filter(|server| !server.is_websocket());
-            server.context(SHAPE)
+            server.filter(is_plain).context(SHAPE)
         });
-        let servers = servers.collect::<Result<_>>()?;
+        let servers = servers.collect::<Result<Vec<_>>>()?;
+        check_logins(&servers)?;
 
         let (mut authorities, mut certificate, mut key) = (None, None, None);
         for option in files.split('&').filter(|text| !text.is_empty()) {
@@ -95,6 +95,34 @@ impl Address {
     }
 }
 
+/// Whether the URL has nothing after its port. The rest of a password with `/` or `#` would end up there, and its start would
+/// count as the port.
+fn is_plain(server: &ServerAddr) -> bool {
+    let url = server.clone().into_inner();
+    !server.is_websocket() && matches!(url.path(), "" | "/") && url.fragment().is_none()
+}
+
+/// Refuses a login that the client would not use.
+fn check_logins(servers: &[ServerAddr]) -> Result<()> {
+    let mut logins = servers
+        .iter()
+        .map(|server| (server.username(), server.password()))
+        .filter(|login| *login != (None, None));
+    let Some(first @ (user, _)) = logins.next() else {
+        return Ok(());
+    };
+
+    ensure!(
+        user.is_some(),
+        "a password needs a user. For a token, write nats://TOKEN@host:port"
+    );
+    ensure!(
+        logins.all(|login| login == first),
+        "all NATS servers share one login, so write it only before the first"
+    );
+    Ok(())
+}
+
 fn decode(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
@@ -110,6 +138,10 @@ mod tests {
             ("ws://ann:secret@a", SHAPE),
             ("nats://ann:a?secret=b@a", SHAPE),
             ("tls://ann:secret@a?pem=Cargo.toml", SHAPE),
+            ("nats://ann:1/secret@a", SHAPE),
+            ("nats://ann:1#secret@a", SHAPE),
+            ("nats://:secret@a", "needs a user"),
+            ("nats://ann:secret@a,nats://bob:secret@b", "one login"),
             ("tls://a?ca=secret", "cannot read the file in ca="),
             ("tls://a?cert=Cargo.toml", "needs both"),
         ] {

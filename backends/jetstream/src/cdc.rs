@@ -4,10 +4,13 @@
 //! not fenced, and each further one expects the ID of its predecessor. So any message of another writer breaks the chain, and the
 //! writer checks its claim before it goes on. The claims are headers of empty messages in the same stream, and replacing a claim by
 //! a message without that header fences its writer.
+//! A purge breaks no chain, because the stream keeps its last sequence. But it removes the claim, and the server accepts a renewal only
+//! while the previous claim is still there.
 
 use crate::{Address, COPIES, Connection};
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use async_nats::HeaderMap;
+use async_nats::header::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE;
 use async_nats::jetstream::consumer::pull::OrderedConfig;
 use async_nats::jetstream::context::PublishErrorKind;
 use async_nats::jetstream::message::{PublishMessage, StreamMessage};
@@ -128,7 +131,8 @@ impl Writer for StreamWriter {
     }
 
     fn ensure_intact(&mut self) -> Result<(), SeamError> {
-        self.client.run(self.appender.ensure_claimed())
+        // A purge could follow any check here, so the next claim carries the check as a condition.
+        Ok(())
     }
 
     fn set_claim(&mut self, slots: Option<&str>) -> Result<(), SeamError> {
@@ -161,7 +165,8 @@ struct Appender {
     topic: String,
     writer: String,
     supports_ttls: bool,
-    has_claim: bool,
+    /// The sequence of this writer's latest claim.
+    claim_sequence: Option<u64>,
     /// The last sequence of the stream at a moment when this writer was not fenced. `None` after a broken chain.
     last_sequence: Option<u64>,
     /// The number of messages that were sent. It makes their IDs unique.
@@ -181,13 +186,22 @@ impl Appender {
             config["max_msgs_per_subject"] == 1 && config["retention"] == "limits",
             "the stream {topic} must have the retention `limits` and keep one message per subject. Change it, or choose another cdc-topic"
         );
+        let is_limited = |limit: &str| config[limit].as_i64() > Some(0);
+        let drops_when_full =
+            config["discard"] != "new" && (is_limited("max_msgs") || is_limited("max_bytes"));
+        ensure!(
+            !is_limited("max_age") && !drops_when_full,
+            "the stream {topic} has limits, so NATS would remove the keys that have not changed for a while. Remove max_age, and \
+             use max_msgs or max_bytes only with the discard policy `new`"
+        );
+
         Ok(Self {
             stream: context.get_stream_no_info(&topic).await?,
             context,
             topic,
             writer: writer.to_owned(),
             supports_ttls: config["allow_msg_ttl"] == true,
-            has_claim: false,
+            claim_sequence: None,
             last_sequence: None,
             sent: 0,
         })
@@ -240,13 +254,16 @@ impl Appender {
     async fn store_claim(&mut self, slots: &str) -> Result<()> {
         let mut headers = HeaderMap::new();
         headers.insert(SLOTS_HEADER, slots);
+        if let Some(previous) = self.claim_sequence {
+            headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, previous.to_string());
+        }
         let message = Outgoing {
             subject: self.subject_of_claim(&self.writer),
             headers,
             payload: Bytes::new(),
         };
         self.append(&[message]).await?;
-        self.has_claim = true;
+        self.claim_sequence = self.last_sequence;
         Ok(())
     }
 
@@ -331,8 +348,12 @@ impl Appender {
 
     /// Fails if this writer has lost its claim. A purge removes the claims together with the records.
     async fn ensure_claimed(&self) -> Result<()> {
-        if self.has_claim && self.claim_of(&self.writer).await?.is_none() {
-            bail!("another server has taken over the stream, or the stream was purged");
+        if let Some(sequence) = self.claim_sequence {
+            let claim = self.claim_of(&self.writer).await?;
+            ensure!(
+                claim.is_some_and(|claim| claim.version == sequence),
+                "another server has taken over the stream, or the stream was purged"
+            );
         }
         Ok(())
     }

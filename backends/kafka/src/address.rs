@@ -2,7 +2,7 @@
 
 use crate::client::Topic;
 use crate::security;
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use percent_encoding::percent_decode_str;
 use rdkafka::ClientConfig;
 use rdkafka::config::RDKafkaLogLevel;
@@ -11,6 +11,15 @@ use std::fmt;
 
 const SHAPE: &str = "a Kafka address must be kafka://host:port, several separated by commas, and may end with \
     ?property=value&property=value";
+
+/// Other names of the properties that this crate reads or sets. If both names were set, either value could win.
+const ALIASES: [(&str, &str); 5] = [
+    ("metadata.broker.list", "bootstrap.servers"),
+    ("request.required.acks", "acks"),
+    ("queue.buffering.max.ms", "linger.ms"),
+    ("delivery.timeout.ms", "message.timeout.ms"),
+    ("sasl.mechanisms", "sasl.mechanism"),
+];
 
 /// The brokers, the properties that the operator has chosen for librdkafka, and the name of the log.
 #[derive(Clone)]
@@ -55,25 +64,48 @@ impl Address {
         let mut previous = "";
         for property in properties.split('&').filter(|text| !text.is_empty()) {
             let (key, value) = property.split_once('=').context(SHAPE)?;
-            let value = percent_decode_str(value).decode_utf8_lossy();
+            let value = percent_decode_str(value).decode_utf8().ok();
+            let value = value.context("a property is not valid UTF-8. Write a % in it as %25")?;
             if key == "dovetail.commit" {
                 commits = value
                     .parse()
                     .context("dovetail.commit must be true or false")?;
             } else {
                 check_property(key, &value, previous)?;
-                config.set(key, value);
+                let alias = ALIASES.iter().find(|(alias, _)| *alias == key);
+                config.set(alias.map_or(key, |(_, name)| name), value);
             }
             previous = key;
         }
 
         security::check(&config)?;
         security::find_system_authorities(&mut config);
-        Ok(Self {
+        let address = Self {
             config,
             name: name.to_owned(),
             commits,
-        })
+        };
+
+        address.ensure_kept_in(&address.consumer_config())?;
+        address.ensure_kept_in(&address.writer_config())?;
+        for key in ["debug", "log_level"] {
+            ensure!(
+                address.config.get(key).is_none(),
+                "{key} has no effect, because the server does not keep the log of librdkafka"
+            );
+        }
+        Ok(address)
+    }
+
+    /// Fails if the settings of a client have replaced a property that the operator has chosen.
+    pub(crate) fn ensure_kept_in(&self, client: &ClientConfig) -> Result<()> {
+        for key in self.config.config_map().into_keys() {
+            ensure!(
+                client.get(key) == self.config.get(key),
+                "the server sets the property {key} itself, so remove it from the address"
+            );
+        }
+        Ok(())
     }
 
     pub(crate) fn topic(&self, topic: Topic) -> String {
@@ -154,7 +186,7 @@ mod tests {
 
     #[test]
     fn an_address_has_brokers_and_properties() {
-        let text = "kafka://a:1, kafka://b:2?client.id=x&acks=0&client.rack=a=b%26c";
+        let text = "kafka://a:1, kafka://b:2?client.id=x&acks=all&client.rack=a=b%26c";
         let address = Address::parse(text, "shop").unwrap();
         let config = address.writer_config();
         assert_eq!(config.get("bootstrap.servers"), Some("a:1,b:2"));
@@ -183,6 +215,23 @@ mod tests {
             ("security.protocol=secret", "the property security.protocol"),
             ("sasl.jaas.config=secret", "JAAS"),
             ("sasl.password=secret", "sasl.password has no effect"),
+            ("sasl.password=secret%ff", "as %25"),
+            ("acks=0", "sets the property acks itself"),
+            ("request.required.acks=0", "sets the property acks itself"),
+            ("group.id=secret", "sets the property group.id itself"),
+            ("debug=all", "debug has no effect"),
+            (
+                "enable.ssl.certificate.verification=true",
+                "verification has no effect",
+            ),
+            (
+                "security.protocol=sasl_ssl&sasl.kerberos.principal=secret",
+                "Kerberos and OAuth are not supported",
+            ),
+            (
+                "security.protocol=ssl&ssl.certificate.location=Cargo.toml",
+                "needs both",
+            ),
             ("ssl.ca.location=.", "ssl.ca.location has no effect"),
             (
                 "security.protocol=SSL&ssl.key.location=secret",

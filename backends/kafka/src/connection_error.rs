@@ -129,7 +129,9 @@ impl ClientContext for ConnectionError {
             return;
         }
 
-        let failure = Failure::parse(line);
+        // The line can quote a broker, which must not add lines to INFO or to the log.
+        let line = line.replace(char::is_control, " ");
+        let failure = Failure::parse(&line);
         let mut cause = self.cause();
         let diagnosed_at = cause.as_ref().and_then(|cause| cause.diagnosed_at);
         if let Some(diagnosis) = failure.diagnose() {

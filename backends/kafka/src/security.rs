@@ -17,11 +17,15 @@ const PROBE: &str = "probe";
 pub(crate) fn check(config: &ClientConfig) -> Result<()> {
     let protocol = protocol(config);
     for (key, value) in config.config_map() {
-        if key.starts_with("ssl.") && !protocol.ends_with("ssl") {
+        let is_about_tls = key.starts_with("ssl.") || key.starts_with("enable.ssl.");
+        if is_about_tls && !protocol.ends_with("ssl") {
             bail!("{key} has no effect unless security.protocol is ssl or sasl_ssl");
         }
         if key.starts_with("sasl.") && !protocol.starts_with("sasl") {
             bail!("{key} has no effect unless security.protocol is sasl_ssl or sasl_plaintext");
+        }
+        if key.contains("sasl.kerberos.") || key.contains("sasl.oauthbearer.") {
+            bail!("{key} has no effect, because Kerberos and OAuth are not supported");
         }
         // OpenSSL would report a missing file as "BIO lib".
         if key.starts_with("ssl.") && key.ends_with(".location") && value != PROBE {
@@ -29,10 +33,17 @@ pub(crate) fn check(config: &ClientConfig) -> Result<()> {
         }
     }
 
+    let has = |file: &str| {
+        let mut keys = ["location", "pem"].into_iter();
+        keys.any(|form| config.get(&format!("ssl.{file}.{form}")).is_some())
+    };
+    ensure!(
+        has("certificate") == has("key"),
+        "a client certificate needs both ssl.certificate.location and ssl.key.location"
+    );
+
     if protocol.starts_with("sasl") {
-        let mechanism = config
-            .get("sasl.mechanism")
-            .or(config.get("sasl.mechanisms"));
+        let mechanism = config.get("sasl.mechanism");
         ensure!(
             mechanism.is_some_and(|name| MECHANISMS.contains(&name)),
             "sasl.mechanism must be one of {}",

@@ -53,6 +53,7 @@ pub trait Writer {
     fn write(&mut self, batches: &[Batch]) -> Result<(), SeamError>;
 
     /// Checks that the broker still has what this writer has stored. It is called before each change or renewal of the claim.
+    /// A broker that has conditional writes should check in [`Self::set_claim`] instead, which leaves no time for a loss in between.
     ///
     /// # Errors
     /// When records or the claim are gone, for example because somebody has deleted or purged the topic.

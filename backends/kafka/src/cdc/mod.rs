@@ -8,7 +8,7 @@ mod reader;
 mod writer;
 
 use crate::address::Address;
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use dovetail_backends::cdc::{Broker, Lister};
 use dovetail_base::murmur::murmur32;
 use dovetail_config::Cdc;
@@ -36,8 +36,13 @@ impl KafkaTopic {
     /// When `url` is invalid.
     pub fn new(url: &str, config: &Cdc) -> Result<Self> {
         let name = config.topic.to_text();
+        let address = Address::parse(url, &name)?;
+        ensure!(
+            address.commits,
+            "change data capture needs a broker that can commit, so remove dovetail.commit"
+        );
         Ok(Self {
-            address: Address::parse(url, &name)?,
+            address,
             name,
             partitions: config.partitions.try_into()?,
             max_record_bytes: config.max_record_size,

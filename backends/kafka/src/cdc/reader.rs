@@ -55,10 +55,13 @@ impl PartitionReader {
                     last_progress = Instant::now();
                 }
                 Some(Ok(_) | Err(KafkaError::PartitionEOF(_))) => break,
-                // librdkafka connects again by itself.
+                // librdkafka connects again by itself. It also looks for the coordinator of the group, which this reader never needs.
                 None
                 | Some(Err(KafkaError::MessageConsumption(
-                    Code::BrokerTransportFailure | Code::AllBrokersDown | Code::Resolve,
+                    Code::BrokerTransportFailure
+                    | Code::AllBrokersDown
+                    | Code::Resolve
+                    | Code::GroupAuthorizationFailed,
                 ))) => {
                     ensure!(
                         last_progress.elapsed() < TIMEOUT,

@@ -76,6 +76,7 @@ impl FencedProducer {
             // The engine limits the records that are on their way.
             .set("queue.buffering.max.messages", "0")
             .set("delivery.report.only.error", "true");
+        topic.address.ensure_kept_in(&config)?;
         Ok(Self(config.create_with_context(Causes::default())?))
     }
 
