@@ -3,8 +3,6 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::thread::sleep;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_tests::durable::field;
@@ -23,6 +21,7 @@ use crate::log::{Log, Place as _, each_log};
 each_log! {
     on_kafka:
         sqlite_follows_crashes_and_failovers,
+        sqlite_follows_collections_that_change_during_their_rewrite,
         a_consumer_learns_why_a_key_is_gone,
         an_emptied_topic_is_filled_again,
         sqlite_follows_a_cluster_through_resharding;
@@ -39,6 +38,16 @@ if db.execute('SELECT count(*) FROM sqlite_master WHERE name = ?', ('elements',)
     for *row, value, time in db.execute(rows):
         value = bytes(1).join(ast.literal_eval(value)) if isinstance(value, str) else value
         print(*(cell.hex() if isinstance(cell, bytes) else cell for cell in (*row, value, time)), sep=',')
+";
+
+/// Makes the consumer print a line after each commit.
+const PRINT_COMMITS: &str = "
+class Announcing:
+    execute, silent = db.execute, db.commit
+    def commit(self):
+        self.silent()
+        print('committed', flush=True)
+db = Announcing()
 ";
 
 /// The consumer from the guide, in its own folder.
@@ -66,7 +75,7 @@ impl Consumer {
         let dir = TempDir::new()?;
         fs::write(
             dir.path().join("consumer.py"),
-            [tables, extra, main].concat(),
+            [tables, PRINT_COMMITS, extra, main].concat(),
         )?;
         let addresses = log.addresses();
         let address = addresses
@@ -96,13 +105,19 @@ impl Consumer {
         }
 
         let mut difference = String::new();
+        let mut commits_seen = None;
         let equal = self.process.until("SQLite equals the dataset", || {
+            // Each look starts Python, so look only after another commit.
+            let output = fs::read_to_string(self.dir.path().join("output"))?;
+            let commits = output.matches("committed").count();
+            if commits_seen.replace(commits) == Some(commits) {
+                return Ok(None);
+            }
+
             let Err(error) = read_tables(self.dir.path())?.ensure_equals(&dataset) else {
                 return Ok(Some(()));
             };
             difference = error.to_string();
-            // Each look starts Python.
-            sleep(Duration::from_millis(300));
             Ok(None)
         });
         equal.context(difference)
@@ -153,11 +168,12 @@ fn launch(log: &Log) -> Result<Launch> {
         .option("cdc-max-record-size", "64kb"))
 }
 
-fn await_field(server: &Server, name: &str, value: &str) -> Result<()> {
+/// Waits until a field of `INFO cdc` begins with `value`.
+pub(crate) fn await_field(server: &Server, name: &str, value: &str) -> Result<()> {
     let mut client = server.client()?;
-    let reached = until(&format!("{name}:{value}"), || {
-        sleep(Duration::from_millis(20));
-        Ok(field(&mut client, name)?.starts_with(value).then_some(()))
+    let line = format!("\n{name}:{value}");
+    let reached = until(line.trim(), || {
+        Ok(client.say("INFO cdc")?.text().contains(&line).then_some(()))
     });
     reached.with_context(|| format!("the log of the server ends with:\n{}", tail(&server.log())))
 }
@@ -244,6 +260,31 @@ fn sqlite_follows_crashes_and_failovers(log: Log) -> Result<()> {
 
     say_all(&mut second.client()?, &["FLUSHALL", "SET last 1"])?;
     consumer.await_equal(&[&second])
+}
+
+fn sqlite_follows_collections_that_change_during_their_rewrite(log: Log) -> Result<()> {
+    let server = launch(&log)?.option("cdc-interval-ms", "0").start()?;
+    await_field(&server, "cdc_state", "streaming")?;
+    let mut consumer = Consumer::start(&log, "")?;
+
+    let mut client = server.client()?;
+    let pairs: String = (0..2_000)
+        .map(|number| format!(" {number} {number:v>100}"))
+        .collect();
+    for (fill, change) in [
+        ("HSET hash", "HDEL hash {}"),
+        ("ZADD scores", "ZADD scores -{} player{}"),
+        ("RPUSH list", "LREM list 1 {}"),
+    ] {
+        say_all(&mut client, &[&format!("{fill}{pairs}")])?;
+        for number in 0..50 {
+            say_all(
+                &mut client,
+                &[&change.replace("{}", &(number * 37).to_string())],
+            )?;
+        }
+    }
+    consumer.await_equal(&[&server])
 }
 
 /// Makes the consumer print the reason for each deletion.
@@ -490,6 +531,24 @@ fn a_topic_without_compaction_is_refused_on_kafka() -> Result<()> {
     let server = launch(&log)?.start()?;
     let problem = format!("the topic {} has the cleanup.policy `delete`", log.name());
     await_field(&server, "cdc_problem", &problem)
+}
+
+/// NATS checks the condition of a claim in another place if the stream has several copies.
+#[test]
+fn a_purge_of_a_replicated_stream_is_noticed_on_jetstream() -> Result<()> {
+    an_emptied_topic_is_filled_again(Log::JetStream(Cluster::start(3)?))
+}
+
+#[test]
+fn a_stream_that_drops_old_messages_is_refused_on_jetstream() -> Result<()> {
+    let cluster = Cluster::start(1)?;
+    let config = r#"{"name":"dovetail","subjects":["dovetail.>","dovetail-writers.*"],"max_msgs_per_subject":1,"max_msgs":9}"#;
+    let mut nats = cluster.client()?;
+    nats.command("$JS.API.STREAM.CREATE.dovetail", config)?;
+
+    let log = Log::JetStream(cluster);
+    let server = launch(&log)?.start()?;
+    await_field(&server, "cdc_problem", "the stream dovetail has limits")
 }
 
 #[test]

@@ -1,4 +1,6 @@
 //! TLS, logins, permissions and compression with real brokers: what works, and what the errors say.
+//!
+//! Each address is tried with both the replication log and change data capture.
 
 use std::fs;
 use std::process::Command;
@@ -7,17 +9,21 @@ use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::certificates::{Certificates, Validity};
 use dovetail_tests::deadline::patiently;
 use dovetail_tests::durable::field;
-use dovetail_tests::process::{TempDir, free_port};
+use dovetail_tests::process::{TempDir, free_port, tail};
 use dovetail_tests::replicas::ensure_same_digests;
-use dovetail_tests::{Server, until};
+use dovetail_tests::{Launch, Server, until};
 
-use crate::group::{await_state, follower, launch};
+use crate::cdc::await_field;
+use crate::group::{await_state, follower, launch, program};
 use crate::kafka::{Broker, installation, run};
 use crate::log::Place;
 
 /// Ann's password, `s3cret&1`, as it is written in an address. All passwords of these tests begin with [`SECRET`].
 const PASSWORD: &str = "s3cret%261";
 const SECRET: &str = "s3cret";
+/// The fields of INFO that say why a broker cannot be used.
+const LOG_PROBLEM: &str = "replication_log_problem";
+const CDC_PROBLEM: &str = "cdc_problem";
 
 /// An address, and the name of a log.
 struct Access {
@@ -32,6 +38,13 @@ impl Access {
             name: name.to_owned(),
         }
     }
+
+    fn with_capture(&self, launch: Launch) -> Launch {
+        launch
+            .option("cdc-url", &self.address)
+            .option("cdc-topic", &format!("cdc-{}", self.name))
+            .option("cdc-partitions", "1")
+    }
 }
 
 impl Place for Access {
@@ -44,13 +57,14 @@ impl Place for Access {
     }
 }
 
-/// Checks that a snapshot and a change reach a follower, through each of the addresses.
+/// Checks that a snapshot and a change reach a follower and the topic, through each of the addresses.
 fn ensure_each_replicates(addresses: &[String]) -> Result<()> {
     // A primary waits for seconds before it writes, so all start together.
     let mut pairs = Vec::new();
     for (number, address) in addresses.iter().enumerate() {
         let access = Access::new(address, &format!("log-{number}"));
-        pairs.push((launch(&access)?.spawn(free_port()?)?, access));
+        let launch = access.with_capture(launch(&access)?);
+        pairs.push((launch.spawn(free_port()?)?, access));
     }
 
     for (mut primary, access) in pairs {
@@ -60,21 +74,40 @@ fn ensure_each_replicates(addresses: &[String]) -> Result<()> {
         primary.client()?.expect(&write, "+OK\r\n")?;
 
         let copy = follower(&access)?.start()?;
-        patiently(|| ensure_same_digests(&[&primary, &copy])).context(access.address)?;
+        patiently(|| ensure_same_digests(&[&primary, &copy])).context(access.address.clone())?;
+        ensure_captured(&primary).context(access.address)?;
         ensure_no_password(&primary)?;
     }
     Ok(())
 }
 
-/// Starts a primary for each address, and checks that it reports the cause next to the address.
+/// Checks that change data capture can write the keys of `primary` to its topic, and read them back.
+fn ensure_captured(primary: &Server) -> Result<()> {
+    let mut client = primary.client()?;
+    await_field(primary, "cdc_caught_up", "1")?;
+    let keys = client.say("DBSIZE")?.integer().context("no number")?;
+    let records: i64 = field(&mut client, "cdc_records")?.parse()?;
+    ensure!(keys > 0 && records >= keys);
+
+    // Only a snapshot that finds the keys in the topic can delete them. Each gets a deletion and a tombstone.
+    client.expect("FLUSHALL", "+OK\r\n")?;
+    await_field(primary, "cdc_records", &format!("{}\r", records + 2 * keys))
+}
+
+/// Starts primaries for each address, and checks that they report the cause next to the address.
 fn ensure_each_fails(cases: &[(String, &str)]) -> Result<()> {
     let mut primaries = Vec::new();
-    for (address, _) in cases {
-        primaries.push(launch(&Access::new(address, "refused"))?.spawn(free_port()?)?);
+    for (address, cause) in cases {
+        // It takes two servers, because change data capture waits until the replication log has confirmed the data.
+        let access = Access::new(address, "refused");
+        let capturing = access.with_capture(Launch::new(&program()?));
+        for (launch, problem) in [(launch(&access)?, LOG_PROBLEM), (capturing, CDC_PROBLEM)] {
+            primaries.push((launch.spawn(free_port()?)?, problem, address, cause));
+        }
     }
 
-    for (mut primary, (address, cause)) in primaries.into_iter().zip(cases) {
-        await_cause(&mut primary, cause).with_context(|| address.clone())?;
+    for (mut primary, problem, address, cause) in primaries {
+        await_cause(&mut primary, problem, cause).with_context(|| address.clone())?;
     }
     Ok(())
 }
@@ -84,16 +117,16 @@ fn await_publishing(primary: &mut Server) -> Result<()> {
     await_state(primary, "publishing")
 }
 
-/// Waits until the log of the server and INFO have named the cause.
-fn await_cause(server: &mut Server, cause: &str) -> Result<()> {
+/// Waits until the log of the server and the field `problem` of INFO have named the cause.
+fn await_cause(server: &mut Server, problem: &str, cause: &str) -> Result<()> {
     server.wait_log("Ready to accept")?;
     server.wait_log(cause)?;
 
     let mut client = server.client()?;
-    until(&format!("the cause `{cause}` in INFO"), || {
-        let problem = field(&mut client, "replication_log_problem")?;
-        Ok(problem.contains(cause).then_some(()))
-    })?;
+    let named = until(&format!("the cause `{cause}` in {problem}"), || {
+        Ok(field(&mut client, problem)?.contains(cause).then_some(()))
+    });
+    named.with_context(|| tail(&server.log()))?;
     ensure_no_password(server)
 }
 
@@ -184,6 +217,15 @@ impl SecureKafka {
         let address = self.encrypted(self.ssl, "ssl");
         let [certificate, key] = ["client.crt", "client.key"].map(|file| issuer.text(file));
         format!("{address}&ssl.certificate.location={certificate}&ssl.key.location={key}")
+    }
+
+    /// Adds ACLs for Eve. `arguments` name operations, and the prefixes of resources.
+    fn allow_eve(&self, arguments: &str) -> Result<()> {
+        let arguments = format!(
+            "--authorizer-properties zookeeper.connect=ZOOKEEPER --add --allow-principal User:eve \
+             --resource-pattern-type prefixed {arguments}"
+        );
+        self.broker.administer("AclCommand", &arguments)
     }
 
     fn as_ann(&self, mechanism: &str, password: &str) -> String {
@@ -278,18 +320,46 @@ fn each_missing_acl_is_named_on_own_kafka() -> Result<()> {
             "Write on the transactional ID",
         ),
     ] {
-        await_cause(&mut primary, &format!("needs an ACL that allows {cause}"))?;
-        let arguments = format!(
-            "--authorizer-properties zookeeper.connect=ZOOKEEPER --add --allow-principal User:eve \
-             --resource-pattern-type prefixed --operation {operation} {resource} shop."
-        );
-        kafka.broker.administer("AclCommand", &arguments)?;
+        let cause = format!("needs an ACL that allows {cause}");
+        await_cause(&mut primary, LOG_PROBLEM, &cause)?;
+        kafka.allow_eve(&format!("--operation {operation} {resource} shop."))?;
     }
 
     await_publishing(&mut primary)?;
     primary.client()?.expect("SET key 1", "+OK\r\n")?;
     let copy = follower(&access)?.start()?;
     patiently(|| ensure_same_digests(&[&primary, &copy]))
+}
+
+/// Also proves that the ACLs in the guide are enough.
+#[test]
+fn each_missing_acl_of_change_data_capture_is_named_on_own_kafka() -> Result<()> {
+    let kafka = SecureKafka::start()?;
+    let address = unencrypted(kafka.sasl_plaintext, "PLAIN", "eve", SECRET);
+    let launch = Access::new(&address, "shop").with_capture(Launch::new(&program()?));
+    let mut primary = launch.spawn(free_port()?)?;
+
+    for (cause, acls) in [
+        (
+            "Describe on the topic",
+            "--operation Create --operation Write --operation Read --topic cdc-shop",
+        ),
+        (
+            "DescribeConfigs on the topic",
+            "--operation DescribeConfigs --topic cdc-shop",
+        ),
+        (
+            "Write on the transactional ID",
+            "--operation Write --transactional-id cdc-shop.",
+        ),
+    ] {
+        let cause = format!("needs an ACL that allows {cause}");
+        await_cause(&mut primary, CDC_PROBLEM, &cause)?;
+        kafka.allow_eve(acls)?;
+    }
+
+    primary.client()?.expect("SET key 1", "+OK\r\n")?;
+    ensure_captured(&primary)
 }
 
 /// Starts NATS with JetStream, and with more lines for its configuration file.
