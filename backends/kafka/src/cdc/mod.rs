@@ -8,7 +8,7 @@ mod reader;
 mod writer;
 
 use crate::address::Address;
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use dovetail_backends::cdc::{Broker, Lister};
 use dovetail_backends::sys::alloc::keep_freed_memory_of_c_libraries;
 use dovetail_base::murmur::murmur32;
@@ -37,8 +37,13 @@ impl KafkaTopic {
     /// When `url` is invalid.
     pub fn new(url: &str, config: &Cdc) -> Result<Self> {
         let name = config.topic.to_text();
+        let address = Address::parse(url, &name)?;
+        ensure!(
+            address.commits,
+            "change data capture needs a broker that can commit, so remove dovetail.commit"
+        );
         Ok(Self {
-            address: Address::parse(url, &name)?,
+            address,
             name,
             partitions: config.partitions.try_into()?,
             max_record_bytes: config.max_record_size,
