@@ -1,11 +1,10 @@
 //! A primary restarts from its AOF, which is ahead of the log, or is an old one.
 
-use std::time::Duration;
-use std::{fs, thread};
+use std::fs;
 
 use anyhow::{Result, ensure};
 use dovetail_tests::Launch;
-use dovetail_tests::durable::{aof_folder, await_field, field, stop};
+use dovetail_tests::durable::{aof_folder, await_field, stop};
 use dovetail_tests::nats::Cluster;
 use dovetail_tests::process::TempDir;
 use dovetail_tests::replicas::{await_same_offset, ensure_same_digests, quick_replication};
@@ -52,33 +51,18 @@ fn changes_that_only_the_aof_has_reach_the_log_after_crashes() -> Result<()> {
 
     let found = commands(&running, "last")?;
     ensure!(
-        found == ["INCR a", "INCR b", "INCR c", "INCR last"],
+        found
+            == [
+                "INCR a",
+                "PUBLISH channel message",
+                "INCR b",
+                "INCR c",
+                "INCR last"
+            ],
         "{found:?}"
     );
     ensure_same_digests(&[&primary, &copy])?;
     await_field(&mut primary.client()?, "sync_full", "0")
-}
-
-#[test]
-fn a_primary_with_an_aof_does_not_give_up_on_an_unreachable_log() -> Result<()> {
-    let mut log = Cluster::start(1)?;
-    let durable = launch(&log)?.option("appendonly", "yes");
-    let primary = durable.start()?;
-    primary.client()?.expect("SET before 1", "+OK\r\n")?;
-    await_stored(&primary)?;
-    log.kill(0);
-
-    // A node of a cluster would serve its data after a minute.
-    let primary = restart(&durable, primary)?;
-    let mut client = primary.client()?;
-    while field(&mut client, "uptime_in_seconds")?.parse::<u64>()? < 65 {
-        thread::sleep(Duration::from_secs(1));
-    }
-    let reply = client.say("SET before 2")?.text();
-    ensure!(reply.starts_with("LOADING "), "{reply}");
-
-    client.expect("REPLICAOF NO ONE", "+OK\r\n")?;
-    client.expect("GET before", "$1\r\n1\r\n")
 }
 
 #[test]

@@ -22,6 +22,7 @@ each_log! {
         a_replaced_primary_that_restarts_does_not_take_the_log_away,
         a_replaced_primary_that_restarts_after_its_successor_has_ended_is_refused,
         a_primary_with_an_old_aof_reads_the_log_first,
+        a_primary_whose_aof_ends_in_a_torn_write_reads_the_log_first,
         a_primary_whose_aof_ends_at_an_unknown_position_waits_for_an_operator,
         a_primary_with_an_aof_goes_on_after_a_crash;
 }
@@ -189,9 +190,8 @@ fn a_replaced_primary_that_restarts_after_its_successor_has_ended_is_refused(
     copy.client()?.expect("GET from", "$3\r\nnew\r\n")
 }
 
-/// Restarts a primary with an AOF that lacks its last write, and the last `torn_bytes` bytes of the mark after the write
-/// before. Also returns a follower.
-fn restart_with_old_aof(log: &Log, torn_bytes: usize) -> Result<[Server; 2]> {
+/// Restarts a primary with an AOF that is cut off after the text `last`, and then has `appended`. Also returns a follower.
+fn restart_with_old_aof(log: &Log, last: &str, appended: &str) -> Result<[Server; 2]> {
     let durable = durable(log)?;
     let (primary, copy) = (durable.start()?, follower(log)?.start()?);
     await_same_offset(&[&primary, &copy])?;
@@ -205,10 +205,9 @@ fn restart_with_old_aof(log: &Log, torn_bytes: usize) -> Result<[Server; 2]> {
     for file in fs::read_dir(dir.path().join("appendonlydir"))? {
         let path = file?.path();
         if let Ok(text) = fs::read_to_string(&path)
-            && let Some(mark) = text.find("backup\r\n#REPL:")
-            && let Some(len) = text[mark..].find("\r\n#AT:")
+            && let Some((before, _)) = text.split_once(last)
         {
-            fs::write(path, &text[..mark + len + 2 - torn_bytes])?;
+            fs::write(path, format!("{before}{last}{appended}"))?;
         }
     }
 
@@ -225,20 +224,30 @@ fn durable(log: &Log) -> Result<Launch> {
 }
 
 fn a_primary_with_an_old_aof_reads_the_log_first(log: Log) -> Result<()> {
-    let [primary, copy] = restart_with_old_aof(&log, 0)?;
+    ensure_reads_the_log_first(&log, "backup\r\n")
+}
+
+fn a_primary_whose_aof_ends_in_a_torn_write_reads_the_log_first(log: Log) -> Result<()> {
+    ensure_reads_the_log_first(&log, "from\r\n$5\r\nnew")
+}
+
+fn ensure_reads_the_log_first(log: &Log, last: &str) -> Result<()> {
+    let [primary, copy] = restart_with_old_aof(log, last, "")?;
     ensure!(insist(&primary, "SET early 1")? == "OK");
     primary.client()?.expect("GET from", "$5\r\nnewer\r\n")?;
     patiently(|| await_state(&primary, "publishing"))?;
     ensure_same_digests(&[&primary, &copy])?;
 
     // The AOF is current again.
-    let primary = restart(&durable(&log)?, primary)?;
+    let primary = restart(&durable(log)?, primary)?;
     primary.client()?.expect("GET from", "$5\r\nnewer\r\n")?;
     patiently(|| await_state(&primary, "publishing"))
 }
 
 fn a_primary_whose_aof_ends_at_an_unknown_position_waits_for_an_operator(log: Log) -> Result<()> {
-    let [primary, copy] = restart_with_old_aof(&log, 5)?;
+    // Another program has appended a command.
+    let [primary, copy] =
+        restart_with_old_aof(&log, "backup\r\n", "*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n")?;
     await_problem(&primary, "The log has changes that the AOF")?;
     ensure_serves_no_data(&primary)?;
     copy.client()?.expect("GET from", "$5\r\nnewer\r\n")?;

@@ -9,6 +9,7 @@ mod clusters;
 mod linearizable;
 mod log;
 mod recovery;
+mod replication_log;
 mod search;
 mod search_rights;
 mod seeds;

@@ -238,6 +238,15 @@ impl Propagation {
         }
     }
 
+    /// The ranges of [`Self::complete_units`] that only replicas get, each with the records that the AOF gets instead.
+    pub fn aof_edits(&self) -> impl Iterator<Item = (Range<usize>, &[u8])> {
+        let end = self.complete_units().len();
+        let edits = self.aof_edits.iter();
+        edits
+            .take_while(move |edit| edit.range.end <= end)
+            .map(|edit| (edit.range.clone(), edit.replacement.as_slice()))
+    }
+
     /// Returns the bytes for the AOF: the `complete` units, with the edits that scripts have asked for.
     #[must_use]
     pub fn for_aof<'a>(&self, complete: &'a [u8]) -> Cow<'a, [u8]> {
@@ -247,11 +256,10 @@ impl Propagation {
 
         let mut edited = Vec::new();
         let mut from = 0;
-        let edits = self.aof_edits.iter();
-        for edit in edits.take_while(|edit| edit.range.end <= complete.len()) {
-            edited.extend_from_slice(&complete[from..edit.range.start]);
-            edited.extend_from_slice(&edit.replacement);
-            from = edit.range.end;
+        for (range, replacement) in self.aof_edits() {
+            edited.extend_from_slice(&complete[from..range.start]);
+            edited.extend_from_slice(replacement);
+            from = range.end;
         }
         edited.extend_from_slice(&complete[from..]);
         Cow::Owned(edited)

@@ -20,7 +20,7 @@ use crate::persistence::{
     begin_due_save, check_save, flush_aof, next_aof_flush, run_scheduled_aof_switch,
     write_snapshot_slice,
 };
-use crate::replication::{ensure_aof_mark, execute_received, next_election_step, write_marker};
+use crate::replication::{execute_received, keep_aof_current, next_election_step, write_marker};
 use crate::scripting::{next_relay, relay_to_children, run_script_slice};
 use crate::shutdown::{
     begin_deferred_shutdown, begin_last_save, continue_shutdown, finish_shutdown,
@@ -262,7 +262,7 @@ impl Engine {
         // Replication links have no sockets in the poller, so their events are handled here.
         if !self.server.replication.links().is_empty() {
             self.serve_links();
-            ensure_aof_mark(&mut self.server);
+            keep_aof_current(&mut self.server);
         }
 
         let server = &mut self.server;

@@ -162,13 +162,10 @@ pub(crate) fn flush_units(
     );
 
     if persistence.keeps_aof() {
-        let mut records = propagation.for_aof(batch.bytes);
-        // A mark in the AOF records the position in the replication stream that it has reached.
-        if replication.marks_aof() {
-            records = replication
-                .with_mark(&records, &batch, propagation.has_diverged())
-                .into();
-        }
+        let records = match replication.describe_batch(propagation) {
+            Some(described) => described.into(),
+            None => propagation.for_aof(batch.bytes),
+        };
         persistence.append(now, &records, batch.end_offset);
     }
 

@@ -98,7 +98,8 @@ impl PersistenceState {
 
     /// Whether the dataset is empty because of changes, and not because this server has started without data.
     fn is_emptied(&self, context: &SaveContext<'_>) -> bool {
-        let has_replicated = context.position.is_some_and(|position| position.offset > 0);
+        let position = context.replication.position();
+        let has_replicated = position.is_some_and(|position| position.offset > 0);
         let has_history =
             self.has_loaded_history || has_replicated || context.keyspace.change_count() > 0;
 
@@ -155,6 +156,10 @@ impl PersistenceState {
             _ => context.snapshot_options(),
         };
         options.is_emptied = save.purpose == SaveKind::Base && self.is_emptied(context);
+        options.backlog = match save.purpose {
+            SaveKind::Base => context.replication.save_backlog(),
+            SaveKind::Snapshot => context.replication.save_backlog_for_replicas(),
+        };
         if save.format == persistence::Format::Commands && !options.allows_child() {
             // All servers recognize a snapshot in a base file by its first bytes, whatever the name of the file is.
             save.format = persistence::Format::Rdb;
@@ -186,6 +191,7 @@ impl PersistenceState {
         let mut options = SnapshotOptions {
             format,
             parts,
+            backlog: context.replication.save_backlog_for_replicas(),
             ..context.snapshot_options()
         };
         if !parts.keys {

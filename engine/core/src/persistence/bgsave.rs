@@ -29,9 +29,6 @@ pub(crate) fn start_save(ctx: &mut ServerCtx<'_>, purpose: SaveKind) -> Result<(
     let started = persistence.start(purpose, &mut context);
     // The saved file is loaded without the earlier changes, so a SELECT must precede the next change.
     ctx.propagation.force_select();
-    if purpose == SaveKind::Base {
-        ctx.server.replication.forget_aof_marks();
-    }
     if started.is_ok() {
         report_fork(ctx);
     }
@@ -179,8 +176,7 @@ pub(crate) fn save_context<'c>(
         config: ctx.config,
         host: ctx.host,
         now: ctx.now,
-        position: ctx.server.replication.position(),
-        marker: ctx.server.replication.marker(),
+        replication: ctx.server.replication,
     };
     (ctx.server.persistence, context)
 }

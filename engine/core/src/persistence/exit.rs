@@ -4,6 +4,7 @@ use super::bgsave::{cancel_running_save, save_context};
 use super::checkpoint::StoredCheckpoint;
 use crate::ctx::ServerCtx;
 use crate::dispatch::flush_propagation;
+use crate::replication::describe_heartbeats;
 use crate::server_state::ServerState;
 use dovetail_config::ShutdownOptions;
 use dovetail_seam::log_event::{self, LogLevel};
@@ -135,6 +136,7 @@ fn close_aof(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> Result<bool, 
     }
 
     flush_propagation(ctx);
+    describe_heartbeats(ctx);
     let line = "Calling fsync() on the AOF file.";
     ctx.host.log(log_event::AOF_CLOSING, line);
     if let Err(error) = ctx.server.persistence.close(ctx.now) {

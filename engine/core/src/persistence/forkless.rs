@@ -12,6 +12,7 @@
 
 use super::caches::Caches;
 use super::write_dataset::{SnapshotOptions, unreadable_value, write_head};
+use crate::replication::SavedBacklog;
 use bytes::Bytes;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_dataset::keyspace::cold::{CheckpointWriter, ColdSnapshot, FrozenValue, Tier};
@@ -317,6 +318,7 @@ pub(super) struct Slices {
     /// The data of modules as they were when the snapshot began. Some are written after the keys.
     module_blocks: Rc<[ModuleBlock]>,
     module_caches: Caches,
+    backlog: SavedBacklog,
     is_captured: bool,
     /// Set while the next cold values are being read. The store wakes the event loop when they are there.
     waits_for_store: bool,
@@ -386,6 +388,7 @@ impl Slices {
             sending_memory: 0,
             module_blocks: Rc::clone(&options.module_blocks),
             module_caches: options.module_caches.clone(),
+            backlog: options.backlog.clone(),
             is_captured: false,
             waits_for_store: false,
             is_handed_over: false,
@@ -478,10 +481,13 @@ impl Slices {
         scanned
     }
 
-    /// Encodes parts of the index of a checkpoint, and then of the caches of modules. Returns whether more may follow. They come first: the
-    /// store removes no value until its index is written, and caches fit the keys the better the less has changed.
+    /// Encodes parts of the index of a checkpoint, of the caches of modules and of the backlog. Returns whether more may follow. They come
+    /// first: the store removes no value until its index is written, and caches fit the keys the better the less has changed.
     fn write_index_and_caches(&self, goes_on: &mut dyn FnMut() -> bool) -> bool {
-        let write = |writer: &mut _| self.module_caches.write_next(writer) == Ok(true);
+        let write = |writer: &mut _| {
+            self.module_caches.write_next(writer) == Ok(true)
+                || self.backlog.write_next(writer) == Ok(true)
+        };
         loop {
             let has_written = {
                 let encoded = &mut *self.encoder.0.borrow_mut();

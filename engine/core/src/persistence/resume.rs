@@ -268,6 +268,7 @@ fn write_contents(
     CheckpointWriter::write_head(&mut writer, context.keyspace)?;
     while checkpoint.write_index(&mut writer)? {}
     options.module_caches.write_all(&mut writer)?;
+    context.replication.save_backlog().write_all(&mut writer)?;
 
     for index in (0..).map(DbIndex).take(context.keyspace.count()) {
         write_database(&mut writer, checkpoint, context.keyspace, index)?;

@@ -6,7 +6,7 @@ use super::caches::Caches;
 use super::checkpoint::StoredCheckpoint;
 use super::state::{PersistenceState, RunningSave, SaveHistory, SavedBy};
 use super::write_dataset::{SnapshotOptions, write_file};
-use crate::replication::{SnapshotParts, StreamPosition};
+use crate::replication::{Replication, SavedBacklog, SnapshotParts};
 use dovetail_base::{Micros, Now};
 use dovetail_command::module::ModuleStates;
 use dovetail_config::Config;
@@ -47,10 +47,8 @@ pub(crate) struct SaveContext<'w> {
     pub(super) host: &'w mut dyn Host,
     /// The current time.
     pub(super) now: Now,
-    /// The position of the dataset in the replication stream, if there is one.
-    pub(super) position: Option<StreamPosition>,
-    /// The last marker of a linearizable shard.
-    pub(super) marker: Option<&'w dovetail_quorum::Marker>,
+    /// The position of the dataset in the replication stream, and the backlog before it.
+    pub(super) replication: &'w Replication,
 }
 
 /// The result of a save in the background.
@@ -126,8 +124,9 @@ impl SaveContext<'_> {
             timestamps: settings.aof_timestamp_enabled,
             checksum_lines: settings.aof_checksum,
             key_delay_us: self.config.test_aids.rdb_key_save_delay_us,
-            position: self.position,
-            marker: self.marker.map(ToString::to_string),
+            position: self.replication.position(),
+            backlog: SavedBacklog::default(),
+            marker: self.replication.marker().map(ToString::to_string),
             is_emptied: false,
             cold: None,
             is_checkpoint: false,

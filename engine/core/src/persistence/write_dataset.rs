@@ -4,7 +4,7 @@
 //! complete even after a power failure. It runs in a forked child, or blocking in the server's process.
 
 use super::caches::Caches;
-use crate::replication::{SnapshotParts, StreamPosition};
+use crate::replication::{SavedBacklog, SnapshotParts, StreamPosition};
 use dovetail_aof::{ChecksumWriter, write as log};
 use dovetail_base::DbIndex;
 use dovetail_command::key_commands::{CommandOutput, write_key};
@@ -49,6 +49,8 @@ pub(super) struct SnapshotOptions {
     pub(super) key_delay_us: i32,
     /// The position of this dataset in the replication stream, if there is one.
     pub(super) position: Option<StreamPosition>,
+    /// The stream before that position, as far as a replication log can still need it.
+    pub(super) backlog: SavedBacklog,
     /// The text of the last marker of a linearizable shard.
     pub(super) marker: Option<String>,
     /// The file is a base without keys that replaces an AOF with changes. A start must not take it for a new, blank AOF.
@@ -396,6 +398,7 @@ fn write_snapshot<S: Sink<Error = SeamError>>(
     }
     write_head(&mut writer, purpose, dataset.functions, options)?;
     options.module_caches.write_all(&mut writer)?;
+    options.backlog.write_all(&mut writer)?;
 
     let databases = if options.parts.keys {
         dataset.databases()
@@ -491,6 +494,11 @@ fn write_commands(sink: FileSink<'_>, dataset: &mut Dataset<'_, '_>) -> Result<(
         dataset.counter.keys, keys,
         "the number of keys in the commands"
     );
+
+    // The position comes last, because it is that of the complete dataset.
+    while options.backlog.annotate_next(&mut out.bytes) {
+        out.flush_if_full();
+    }
     out.flush();
     out.failure.map_or(Ok(()), Err)
 }

@@ -32,6 +32,7 @@ use dovetail_quorum::Marker;
 use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
 use dovetail_seam::log_event;
 use dovetail_seam::poller::Reading;
+use dovetail_seam::replication::Boundary;
 
 /// The shortest time between two lines in the server's log about skipped changes.
 const SKIP_LOG_PAUSE: Micros = Micros::from_secs(10);
@@ -250,7 +251,13 @@ fn apply_commands(
         }
     }
 
+    let server = &dispatcher.ctx.server;
+    let is_described = server.replication.has_confirming_link() && server.persistence.keeps_aof();
     loop {
+        if is_described {
+            note_executed(&mut dispatcher.ctx, stream.reader.cut_at());
+        }
+
         stream.waits_for_store = follower
             .as_mut()
             .is_some_and(|follower| follower.must_wait(&mut dispatcher.ctx, &stream.reader));
@@ -297,6 +304,13 @@ fn apply_commands(
             }
         }
     }
+}
+
+/// Notes which records the stream up to `offset` has caused, so that the AOF can describe where the two differ.
+fn note_executed(ctx: &mut ServerCtx<'_>, offset: u64) {
+    let db = ctx.session().db();
+    let writer = &mut ctx.server.replication.aof_stream;
+    writer.on_executed(Boundary { offset, db }, ctx.propagation);
 }
 
 /// Executes a change outside a transaction, at offset `start`. Returns whether it must run again: it waits for a long

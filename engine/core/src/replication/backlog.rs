@@ -32,8 +32,6 @@ pub(crate) struct Backlog {
     begin: u64,
     /// The earlier replication IDs of these bytes. A replication log can be several failovers behind.
     earlier_ids: Ancestors,
-    /// The offset up to which the AOF describes the stream; see `aof_backlog`.
-    pub(super) described: u64,
 }
 
 impl Backlog {
@@ -42,7 +40,6 @@ impl Backlog {
     pub(crate) fn new(offset: u64) -> Self {
         Self {
             begin: offset,
-            described: offset,
             ..Self::default()
         }
     }
@@ -162,10 +159,26 @@ impl Backlog {
         }
     }
 
+    /// The bytes from `offset` on, in blocks. Only the last one is a copy. The backlog must cover `offset`.
+    pub(super) fn blocks_from(&self, offset: u64) -> impl Iterator<Item = Bytes> {
+        let mut skipped = usize::try_from(offset - self.begin).unwrap_or(usize::MAX);
+        let blocks = self.full.iter().cloned();
+        let blocks = blocks.chain([Bytes::copy_from_slice(&self.open)]);
+
+        blocks.filter_map(move |block| {
+            let from = skipped.min(block.len());
+            skipped -= from;
+            (from < block.len()).then(|| block.slice(from..))
+        })
+    }
+
     /// Removes the bytes from offset `end` on.
     pub(super) fn truncate(&mut self, end: u64) {
         if end < self.begin {
-            *self = Self::new(end);
+            *self = Self {
+                earlier_ids: self.earlier_ids,
+                ..Self::new(end)
+            };
             return;
         }
 
@@ -175,13 +188,22 @@ impl Backlog {
             self.full.truncate(len / BLOCK_BYTES);
         }
         self.open.truncate(len % BLOCK_BYTES);
-        self.described = self.described.min(end);
     }
 
     /// Notes that the stream has had the replication ID `id` up to offset `end`, and has another one from there on.
     pub(super) fn end_id(&mut self, id: ReplicationId, end: u64) {
         self.earlier_ids.limit_to(end);
         self.earlier_ids.add(id, end);
+    }
+
+    /// The earlier replication IDs, each with the offset up to which its stream is the same as this one.
+    pub(super) const fn earlier_ids(&self) -> Ancestors {
+        self.earlier_ids
+    }
+
+    /// Restores [`Self::earlier_ids`] after a restart or a full resync.
+    pub(super) const fn set_earlier_ids(&mut self, ids: Ancestors) {
+        self.earlier_ids = ids;
     }
 
     /// Whether this stream is the same as that of the earlier replication ID `id`, up to `offset`.

@@ -7,8 +7,7 @@
 //! Invariant: changes are passed on to replicas before the client gets its reply, in the same order as to
 //! the AOF.
 
-mod aof_backlog;
-mod aof_mark;
+mod aof_stream;
 mod api;
 mod apply;
 mod backlog;
@@ -46,8 +45,7 @@ mod state;
 mod sync_refusal;
 pub(crate) mod wait;
 
-pub(crate) use aof_backlog::BacklogLoader;
-pub(crate) use aof_mark::{AofMark, ensure_aof_mark};
+pub(crate) use aof_stream::{SavedBacklog, StreamLoader, describe_heartbeats, keep_aof_current};
 pub(crate) use api::apply_config;
 pub(crate) use apply::{execute_received, has_arg};
 pub(crate) use check::check;
@@ -137,12 +135,13 @@ impl Replicator {
                 db,
                 slot_states,
                 marker,
+                stream,
             } => {
                 if let Some(quorum) = &mut server.replication.quorum {
                     quorum.replace_data(marker);
                 }
                 self.follower
-                    .end_loading_from_primary(server, db, &slot_states)
+                    .end_loading_from_primary(server, db, &slot_states, *stream)
             }
             Loaded::BadSnapshot { why, keeps_dataset } => {
                 fail_loading_from_primary(server, &why, keeps_dataset)

@@ -1,5 +1,6 @@
 //! Sends the replication stream to replicas (`replicationFeedSlaves` in Redis), and checks every second whether they are alive.
 
+use super::aof_stream::aof_has_id;
 use super::history::ReplicationId;
 use super::quorum::{begin_round, needs_round};
 use super::replicas::{Replica, Stage};
@@ -80,6 +81,7 @@ impl Sender {
         for (id, sent_offset) in lacking {
             let end = if id.is_link() {
                 let released = server.replication.released_to_links();
+                let released = released.filter(|_| aof_has_id(server));
                 released.map_or(0, |boundary| boundary.offset)
             } else {
                 end
@@ -281,7 +283,10 @@ fn free_unused_backlog(server: &mut ServerState) {
     let ttl = server.config.replication.repl_backlog_ttl_secs;
     let is_old = |since: Micros| server.now.monotonic.minus(since) > Micros::from_secs(ttl);
     let is_alone = server.replication.replicas.iter().next().is_none();
-    let is_wanted = !is_alone || server.replication.waits_for_acks();
+    // A replication log comes back, however long its broker is down.
+    let is_wanted = !is_alone
+        || server.replication.waits_for_acks()
+        || server.replication.has_confirming_link();
     if ttl == 0 || is_wanted || !server.replication.streams() {
         return;
     }

@@ -4,6 +4,7 @@
 //! is written to a file and then loaded; or it is loaded while it is received, if the old dataset is empty or
 //! `repl-diskless-load swapdb` keeps it in service. While loading, the replica reads no changes: the primary buffers them.
 
+use super::aof_stream::StreamLoader;
 use super::disconnect::{PrimaryLost, disconnect_replicas, on_primary_lost};
 use super::durable_offset::LoggedOffsets;
 use super::history::ReplicationId;
@@ -158,12 +159,13 @@ impl Follower {
     }
 
     /// Finishes loading the primary's snapshot. `slot_states` are the migrating slots that it lists. The changes that
-    /// follow it begin in database `db`.
+    /// follow it begin in database `db`. `stream` has the part of the primary's backlog that the snapshot contains.
     pub(super) fn end_loading_from_primary(
         &mut self,
         server: &mut ServerState,
         db: DbIndex,
         slot_states: &SlotStates,
+        stream: StreamLoader,
     ) {
         server.replication.db = db;
         if let Some(conn) = server.clients.get_mut(PRIMARY) {
@@ -179,7 +181,9 @@ impl Follower {
             server.host.log(log_event::PRIMARY_SYNCED, line);
         }
 
-        let offset = server.replication.backlog.end();
+        let (id, offset) = (server.replication.id(), server.replication.backlog.end());
+        stream.restore_backlog(&mut server.replication, id, offset);
+        server.replication.describe_from_here();
         if let Some(primary) = server.replication.primary.as_deref_mut() {
             primary.end_loading(offset, server.now.monotonic);
         }

@@ -2,6 +2,7 @@
 //!
 //! Before a command changes the role, the dispatcher executes the changes that a replica has received.
 
+use super::aof_stream::describe_heartbeats;
 use super::data_loss::DataLossPolicy;
 use super::disconnect::close_primary_conn;
 use super::failover::{FailoverPhase, Promotion};
@@ -30,6 +31,8 @@ pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
     // The changes that this server has executed as a replica are in its backlog already, so only
     // the AOF may get them.
     flush_propagation(ctx);
+    // The AOF must have all of the old stream before it names a new replication ID.
+    describe_heartbeats(ctx);
     let Some(primary) = ctx.server.replication.primary.take() else {
         ctx.server
             .replication

@@ -9,6 +9,7 @@
 //! Not here: encoding changes (`dovetail_command::propagation`), snapshots (`persistence::write_dataset`), sending and receiving
 //! (`primary`, `replica`).
 
+use super::aof_stream::StreamWriter;
 use super::backlog::Backlog;
 use super::backlog_sizer::{BacklogSizer, bytes_for_log};
 use super::data_loss::Ancestors;
@@ -133,10 +134,8 @@ pub(crate) struct Replication {
     /// Whether this primary must first compare its dataset with the log shared between the servers, because that log
     /// may hold changes that it lacks.
     pub(super) must_compare: bool,
-    /// The replication ID in the last mark of the AOF's current file.
-    pub(super) marked_id: Option<ReplicationId>,
-    /// The earliest time for the next mark in the AOF that follows no change.
-    pub(super) next_idle_mark: Micros,
+    /// How much of the stream the AOF describes.
+    pub(super) aof_stream: StreamWriter,
     /// The replication ID with which this primary has started, if it had neither data nor a history then.
     pub(super) blank_id: Option<ReplicationId>,
     /// Whether the server's log says already that a replica has offered lost data too late.
@@ -219,8 +218,7 @@ impl Replication {
             restart_check: None,
             is_complete: false,
             must_compare: false,
-            marked_id: None,
-            next_idle_mark: Micros(0),
+            aof_stream: StreamWriter::default(),
             blank_id: None,
             has_reported_conflict: false,
             replica_only: Vec::new(),
@@ -551,6 +549,7 @@ impl Replication {
         }
         self.last_change = Some(position.offset);
         self.db = position.db;
+        self.describe_from_here();
         self.is_streaming = true;
     }
 
@@ -652,8 +651,13 @@ impl Replication {
         })
     }
 
-    /// Trims the backlog to its configured size, but keeps everything that a connected replica still needs.
+    /// Trims the backlog to its configured size, but keeps everything that a connected replica or the log still needs.
     pub(crate) fn trim(&mut self, config: &Config) {
+        // After a restart, the log has yet to say what it needs. No client writes until then.
+        if self.may_lack_data() && self.has_confirming_link() {
+            return;
+        }
+
         let kept = self
             .backlog
             .end()

@@ -4,7 +4,7 @@ use super::bus::{BUS_PORT, Process};
 use super::{CrashKind, Program, SlotHistory, StartInfo};
 use crate::sim::disk::SimDisk;
 use crate::sim::host::{ChildPace, SimProcess};
-use crate::sim::{SimBlocks, SimTopic};
+use crate::sim::{SimBlocks, SimLog, SimTopic};
 use dovetail_backends::cold::value_log::{LogSizes, LogStore};
 use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_backends::replication::ACK_POLICIES;
@@ -51,6 +51,7 @@ pub struct ServerProgram {
     bus: Option<(Settings, Rc<RefCell<Process>>)>,
     /// The disk for cold values, if the server is tiered.
     cold: Option<SimBlocks>,
+    log: Option<SimLog>,
     lives: u32,
 }
 
@@ -74,6 +75,7 @@ impl ServerProgram {
             process: None,
             bus: None,
             cold: None,
+            log: None,
             lives: 0,
         }
     }
@@ -91,6 +93,15 @@ impl ServerProgram {
     #[must_use]
     pub fn with_cold_disk(self, cold: Option<SimBlocks>) -> Self {
         Self { cold, ..self }
+    }
+
+    /// The same server with this replication log.
+    #[must_use]
+    pub fn with_log(self, log: &SimLog) -> Self {
+        Self {
+            log: Some(log.clone()),
+            ..self
+        }
     }
 
     /// Its disk, to inject faults.
@@ -143,7 +154,7 @@ impl Program for ServerProgram {
             disk: Rc::new(RefCell::new(self.disk.clone())),
             persistence: PERSISTENCE_MODES,
             ack_policies: &POLICIES,
-            replication_links: Vec::new(),
+            replication_links: self.log.iter().map(SimLog::link).collect(),
             change_sink,
             cluster: bus.map(Box::new),
             cold: self.cold.clone().map(store),

@@ -11,7 +11,7 @@ use super::{LoadReason, LoadResult, Loading};
 use crate::ctx::ServerCtx;
 use crate::dispatch::{Dispatcher, ReplayError, find_command, replay_aof_command, shown};
 use crate::persistence::write_dataset::EMPTIED;
-use crate::replication::{AofMark, record_dropped_tail};
+use crate::replication::record_dropped_tail;
 use crate::server_state::ServerState;
 use dovetail_aof::{AofError, AofItem, Reader, Tail};
 use dovetail_base::ids::LOADER;
@@ -240,11 +240,11 @@ fn replay_some(
         if let AofItem::Annotation(text) = item {
             read_annotation(loading, text);
         }
-        let AofItem::Command { args, start, .. } = item else {
+        let AofItem::Command { args, start, end } = item else {
             continue;
         };
 
-        loading.backlog.add_command(&args);
+        loading.stream.add_record(&args, end - start);
         let command_name = args.get(0);
         if command_name.eq_ignore_ascii_case(b"multi") {
             part.queue = Some(Vec::new());
@@ -264,9 +264,6 @@ fn replay_some(
         {
             if let Some(text) = args.try_get(1) {
                 loading.marker = Marker::read(text, loading.marker.take());
-                if let Some(mark) = &mut loading.mark {
-                    mark.add_marker();
-                }
             }
             continue;
         }
@@ -289,11 +286,7 @@ fn replay_some(
 
 /// Notes what an annotation says: a replication position, or that clients have emptied the dataset.
 fn read_annotation(loading: &mut Loading, text: &[u8]) {
-    loading.backlog.add_annotation(text);
-    if let Some(mark) = AofMark::read(text, loading.commands, loading.mark.as_ref()) {
-        loading.backlog.add_mark(&mark);
-        loading.mark = Some(mark);
-    }
+    loading.stream.add_annotation(text);
     if text == EMPTIED.as_bytes() {
         loading.is_emptied = true;
     }

@@ -3,6 +3,7 @@
 use super::opaque::install_blocks;
 use super::{LoadReason, Loaded, Loading, cancel_obsolete_save, seconds};
 use crate::dispatch::update_recording;
+use crate::replication::StreamPosition;
 use crate::server_state::ServerState;
 use crate::shutdown::Shutdown;
 use dovetail_base::DbIndex;
@@ -36,36 +37,13 @@ pub(super) fn finish_loading(server: &mut ServerState, mut loading: Loading) -> 
         db: DbIndex(loading.place.db.unwrap_or(0)),
         slot_states: loading.slot_states,
         marker: loading.marker,
+        stream: Box::new(loading.stream),
     })
 }
 
 /// After loading at startup, prepares the AOF so that new changes are appended after the loaded data.
 fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded> {
-    // The replication position at which the AOF ends comes from the file that a clean shutdown has
-    // left, or else from the last mark in the AOF. It is invalid if a command has failed.
-    let position_in_aof = server
-        .persistence
-        .take_aof_position(&loading.parts, &server.config);
-    let databases = server.config.limits.databases;
-    let marked = loading
-        .mark
-        .and_then(|mark| mark.end_of_aof(loading.commands, databases));
-    let position_in_aof = if loading.failed > 0 {
-        None
-    } else if server.replication.is_linearizable() {
-        // The replication log ends at a marker, like the AOF. Only heartbeats have followed it.
-        marked.or(position_in_aof)
-    } else {
-        position_in_aof.or(marked)
-    };
-    if let Some(position) = position_in_aof {
-        let replication = &mut server.replication;
-        loading.backlog.finish(replication, position.offset);
-    }
-    if let (None, Some(mark)) = (position_in_aof, &loading.mark) {
-        server.replication.descend_from(mark);
-    }
-
+    let position_in_aof = position_in_aof(server, &loading);
     let begun = server.persistence.begin(
         server.now,
         server.propagation.end_offset(),
@@ -76,6 +54,13 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
         fail_loading(&mut server.shutdown, &error.to_string());
         return None;
     }
+    if let Some(note) = loading.stream.closing_note()
+        && server.persistence.keeps_aof()
+    {
+        let end = server.propagation.end_offset();
+        server.persistence.append(server.now, &note, end);
+    }
+
     // A snapshot's replication id and offset are valid only if no AOF is loaded after it: the AOF's changes are not
     // counted in that offset.
     let is_snapshot_only =
@@ -86,6 +71,13 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
         None
     };
 
+    let place = position_in_snapshot.or(position_in_aof);
+    let (stream, replication) = (loading.stream, &mut server.replication);
+    match place {
+        Some(place) => stream.restore_backlog(replication, place.id, place.offset),
+        None => stream.restore_ancestors(replication),
+    }
+
     // A base that was written after changes is empty because clients have deleted the keys. One of another server or of
     // an older version can show that only by its replication offset.
     let is_emptied = loading.is_emptied || loading.place.offset.is_some_and(|offset| offset > 0);
@@ -93,7 +85,7 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
     server.persistence.has_loaded_history = !is_blank;
 
     Some(Loaded::Stored {
-        place: position_in_snapshot.or(position_in_aof).map(Box::new),
+        place: place.map(Box::new),
         has_aof: !is_snapshot_only && !loading.parts.is_empty(),
         may_lack_writes: is_blank || loading.has_dropped_tail,
         expired: loading.expired_names,
@@ -104,6 +96,26 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
             None
         },
     })
+}
+
+/// The replication position at which the loaded AOF ends. It comes from the annotations in the AOF, or from the file that
+/// a clean shutdown has left. After a failed command, the data are not those of that position.
+fn position_in_aof(server: &mut ServerState, loading: &Loading) -> Option<StreamPosition> {
+    let at_shutdown = server
+        .persistence
+        .take_aof_position(&loading.parts, &server.config);
+    let databases = server.config.limits.databases;
+    let described = loading.stream.position();
+    let described = described.filter(|position| position.db.0 < databases);
+
+    if loading.failed > 0 {
+        None
+    } else if server.replication.is_linearizable() {
+        // The replication log ends at a marker, like the AOF. Only heartbeats have followed it.
+        described.or(at_shutdown)
+    } else {
+        at_shutdown.or(described)
+    }
 }
 
 /// Drops a half-loaded snapshot of the primary. The old dataset stays.

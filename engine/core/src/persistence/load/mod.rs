@@ -19,8 +19,7 @@ use super::state::{LoadProgress, snapshot_file};
 use crate::client::Conn;
 use crate::cluster::SlotStates;
 use crate::replication::{
-    Ancestors, AofMark, BacklogLoader, Primary, PrimaryConn, Replication, ReplicationId,
-    StreamPosition,
+    Ancestors, Primary, PrimaryConn, Replication, ReplicationId, StreamLoader, StreamPosition,
 };
 use crate::server_state::ServerState;
 use crate::tiering::{ReadAhead, is_store_refusing};
@@ -91,9 +90,8 @@ struct Loading {
     place: SnapshotPosition,
     /// The last marker of a linearizable shard that was read.
     marker: Option<Marker>,
-    /// The last replication position that was read from the AOF.
-    mark: Option<AofMark>,
-    backlog: BacklogLoader,
+    /// The replication position and the backlog, if the files describe them.
+    stream: StreamLoader,
     slot_states: SlotStates,
     reason: LoadReason,
     /// Loading waits for more bytes from the primary.
@@ -184,6 +182,8 @@ pub(crate) enum Loaded {
         slot_states: SlotStates,
         /// The marker, if the snapshot is that of a linearizable shard.
         marker: Option<Marker>,
+        /// The part of the primary's backlog that the snapshot contains.
+        stream: Box<StreamLoader>,
     },
     /// The snapshot of the primary cannot be loaded.
     BadSnapshot {
@@ -277,6 +277,7 @@ impl Loader {
             reading: Some(OpenPart::Snapshot(SnapshotPart::arriving(reader))),
             begun: server.now.monotonic,
             functions: Some(server.scripts.functions.successor()),
+            stream: StreamLoader::new(&server.replication),
             reason: LoadReason::PrimaryStream,
             ..Loading::default()
         }));
@@ -439,7 +440,7 @@ fn new_loading(
     Box::new(Loading {
         parts,
         begun: now.monotonic,
-        backlog: BacklogLoader::new(&server.replication, &server.config),
+        stream: StreamLoader::new(&server.replication),
         notify,
         reason,
         ..Loading::default()

@@ -7,7 +7,7 @@ use super::spilling::keys_that_fit;
 use super::{LoadReason, LoadResult, Loading, OpenPart, SnapshotPosition, must_pause, rules};
 use crate::persistence::aof_position::STORED_OFFSET_LIMIT;
 use crate::persistence::write_dataset::EMPTIED;
-use crate::replication::{Ancestors, ReplicationId};
+use crate::replication::{Ancestors, ReplicationId, StreamLoader};
 use crate::server_state::ServerState;
 use bytes::Bytes;
 use dovetail_base::map::{self, Set};
@@ -183,6 +183,7 @@ fn load_aux_field(
                 bytes: value.into(),
             });
         }
+        _ if StreamLoader::reads_field(name) => loading.stream.add_field(name, value),
         b"quorum-marker" => loading.marker = Marker::read(value, None),
         _ if name == EMPTIED.as_bytes() => loading.is_emptied = true,
         _ => read_aux_field(server, &mut loading.place, name, value),

@@ -193,6 +193,7 @@ fn rewind(server: &mut ServerState, former: Option<(ReplicationId, u64)>) {
     {
         disconnect_replicas(replication, &mut server.clients);
         replication.backlog.truncate(end);
+        replication.aof_stream.rewind(end);
         replication.last_change = replication.last_change.min(Some(end));
         replication.final_offset = None;
     }

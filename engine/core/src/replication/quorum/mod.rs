@@ -174,11 +174,6 @@ impl Replication {
         self.quorum.as_ref()?.voter.marker()
     }
 
-    /// The offset of the replication stream after that marker, if it has come in the stream.
-    pub(super) fn last_marker_end(&self) -> Option<u64> {
-        self.quorum.as_ref()?.marked.map(|marked| marked.offset)
-    }
-
     /// Whether a term has ended since the last call, so that no round will confirm the replies that wait.
     #[inline]
     pub(crate) fn take_abandoned_replies(&mut self) -> bool {

@@ -1,0 +1,278 @@
+//! Rebuilds the replication position and the backlog while a dataset is loaded.
+//!
+//! Shape: the position advances with each complete change, so an AOF that ends in a torn write still has an exact one.
+
+use super::note::{Batch, Diff, Note, parse_bytes};
+use super::saved::{BYTES_FIELD, NOTE_FIELD};
+use crate::replication::backlog::Backlog;
+use crate::replication::{Ancestors, Replication, ReplicationId, StreamPosition};
+use dovetail_aof::write;
+use dovetail_base::DbIndex;
+use dovetail_base::number::parse_u64;
+use dovetail_resp::Args;
+
+/// Follows the annotations and records of the files that are loaded.
+#[derive(Debug, Default)]
+pub(crate) struct StreamLoader {
+    /// Whether the backlog is wanted, and not only the position.
+    keeps_backlog: bool,
+    /// The earlier replication IDs for the next batch.
+    ancestors: Ancestors,
+    forks: Ancestors,
+    /// `None` before the first batch.
+    stream: Option<Box<Rebuilt>>,
+}
+
+/// How the loaded data relate to the last known position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fit {
+    Exact,
+    /// They also have a part of the next change.
+    Partial,
+    /// They also have changes that no batch describes.
+    Lost,
+}
+
+/// The stream as far as it has been read.
+#[derive(Debug)]
+struct Rebuilt {
+    /// The end of the last complete change.
+    position: StreamPosition,
+    fit: Fit,
+    /// It can end with a part of the next change.
+    backlog: Backlog,
+    /// The database that is selected at the end of `backlog`.
+    db: DbIndex,
+    batch: Batch,
+    /// The bytes of the last difference that have not been read yet.
+    unread: Diff,
+    /// Whether the stream has any bytes in that difference.
+    diff_has_stream: bool,
+    is_in_transaction: bool,
+    scratch: Vec<u8>,
+}
+
+impl StreamLoader {
+    /// A loader for a server with this `replication`. It rebuilds the backlog only for a replication log.
+    pub(crate) fn new(replication: &Replication) -> Self {
+        Self {
+            keeps_backlog: replication.has_confirming_link(),
+            ..Self::default()
+        }
+    }
+
+    /// Whether [`Self::add_field`] reads the auxiliary field `name` of a snapshot.
+    pub(crate) fn reads_field(name: &[u8]) -> bool {
+        name == NOTE_FIELD || name == BYTES_FIELD
+    }
+
+    /// Takes an auxiliary field of a snapshot.
+    pub(crate) fn add_field(&mut self, name: &[u8], value: &[u8]) {
+        if name == NOTE_FIELD {
+            self.add_annotation(value);
+        } else if let Some(stream) = self.followed() {
+            stream.add_bytes(value);
+        }
+    }
+
+    /// Takes an annotation, without its `#`.
+    pub(crate) fn add_annotation(&mut self, text: &[u8]) {
+        if let Some(bytes) = parse_bytes(text) {
+            if let Some(stream) = self.followed() {
+                stream.add_bytes(&bytes);
+            }
+            return;
+        }
+
+        match (Note::parse(text), self.followed()) {
+            (Some(Note::Ancestors(ids)), _) => self.ancestors = ids,
+            (Some(Note::Forks(ids)), _) => self.forks = ids,
+            (Some(Note::Batch(batch)), _) => self.begin_batch(batch),
+            (Some(Note::Diff(diff)), Some(stream)) => stream.begin_diff(diff),
+            (Some(Note::Cut), Some(stream)) => stream.cut_batch(),
+            _ => {}
+        }
+    }
+
+    /// Takes a record, which has `len` bytes in the file.
+    #[inline]
+    pub(crate) fn add_record(&mut self, args: &Args<'_>, len: u64) {
+        if let Some(stream) = self.followed() {
+            stream.add_record(args, len);
+        }
+    }
+
+    #[inline]
+    fn followed(&mut self) -> Option<&mut Rebuilt> {
+        let stream = self.stream.as_deref_mut()?;
+        (stream.fit != Fit::Lost).then_some(stream)
+    }
+
+    fn begin_batch(&mut self, mut batch: Batch) {
+        if !self.keeps_backlog {
+            batch.kept_from = u64::MAX;
+        }
+
+        // A batch can repeat the heartbeats at the end of a base file, or replace those that a new primary has not had.
+        let begin = batch.begin.offset;
+        let (mut backlog, scratch) = match self.stream.take() {
+            Some(last) if last.fit == Fit::Exact && begin <= last.position.offset => {
+                (last.backlog, last.scratch)
+            }
+            _ => (Backlog::new(begin), Vec::new()),
+        };
+        backlog.truncate(begin);
+        backlog.set_earlier_ids(self.forks);
+
+        self.stream = Some(Box::new(Rebuilt {
+            position: StreamPosition {
+                id: batch.id,
+                offset: begin,
+                db: batch.begin.db,
+                ancestors: self.ancestors,
+            },
+            fit: Fit::Exact,
+            backlog,
+            db: batch.begin.db,
+            batch,
+            unread: Diff::default(),
+            diff_has_stream: false,
+            is_in_transaction: false,
+            scratch,
+        }));
+    }
+
+    /// The position of the loaded data, if it is known exactly.
+    pub(crate) fn position(&self) -> Option<StreamPosition> {
+        let stream = self.stream.as_ref()?;
+        (stream.fit == Fit::Exact).then_some(stream.position)
+    }
+
+    /// The annotation that must precede new records, if the AOF ends in the middle of a batch.
+    pub(crate) fn closing_note(&self) -> Option<Vec<u8>> {
+        let stream = self.stream.as_ref()?;
+        let is_open = stream.position.offset < stream.batch.end || stream.is_in_diff();
+        (is_open && stream.fit != Fit::Lost).then(|| {
+            let mut note = Vec::new();
+            Note::Cut.write(&mut note);
+            note
+        })
+    }
+
+    /// Gives `replication` the rebuilt backlog, if the loaded data are at its end: at `offset` of the stream `id`.
+    pub(crate) fn restore_backlog(
+        self,
+        replication: &mut Replication,
+        id: ReplicationId,
+        offset: u64,
+    ) {
+        let is_there = |position: StreamPosition| (position.id, position.offset) == (id, offset);
+        if self.position().is_some_and(is_there)
+            && let Some(mut stream) = self.stream
+        {
+            stream.cut_batch();
+            replication.backlog = stream.backlog;
+        }
+    }
+
+    /// Tells `replication` which changes the loaded data have at least, because their exact position is unknown.
+    pub(crate) fn restore_ancestors(self, replication: &mut Replication) {
+        if let Some(position) = self.stream.map(|stream| stream.position) {
+            replication.ancestors = position.ancestors;
+            replication.ancestors.add(position.id, position.offset);
+        }
+    }
+}
+
+impl Rebuilt {
+    const fn is_in_diff(&self) -> bool {
+        self.unread.stream_bytes > 0 || self.unread.record_bytes > 0
+    }
+
+    fn begin_diff(&mut self, diff: Diff) {
+        if self.is_in_diff() {
+            self.fit = Fit::Lost;
+            return;
+        }
+        self.unread = diff;
+        self.diff_has_stream = diff.stream_bytes > 0;
+        self.db = diff.db.unwrap_or(self.db);
+    }
+
+    /// Takes bytes that only the stream has.
+    fn add_bytes(&mut self, bytes: &[u8]) {
+        let Some(unread) = self.unread.stream_bytes.checked_sub(bytes.len() as u64) else {
+            self.fit = Fit::Lost;
+            return;
+        };
+        self.unread.stream_bytes = unread;
+        self.backlog.append(bytes);
+        self.advance();
+    }
+
+    fn add_record(&mut self, args: &Args<'_>, len: u64) {
+        let is = |name: &[u8]| args.get(0).eq_ignore_ascii_case(name);
+        self.is_in_transaction = is(b"multi") || (self.is_in_transaction && !is(b"exec"));
+
+        if !self.is_in_diff() {
+            self.append_record(args, len);
+        } else if self.unread.stream_bytes == 0 && len <= self.unread.record_bytes {
+            self.unread.record_bytes -= len;
+            // A transaction runs only when it is complete.
+            if self.diff_has_stream && !self.is_in_transaction && !is(b"select") {
+                self.fit = Fit::Partial;
+            }
+        } else {
+            self.fit = Fit::Lost;
+        }
+        self.advance();
+    }
+
+    /// Takes a record that the stream has too.
+    fn append_record(&mut self, args: &Args<'_>, len: u64) {
+        self.scratch.clear();
+        write::request(&mut self.scratch, args);
+        if (self.scratch.len() as u64) < len && args.len() > 2 {
+            // The reader has removed the script around an optional command.
+            self.scratch.clear();
+            write::optional(&mut self.scratch, &args.iter_from(0).collect::<Vec<_>>());
+        }
+        if self.scratch.len() as u64 != len {
+            self.fit = Fit::Lost;
+            return;
+        }
+        self.backlog.append(&self.scratch);
+
+        if args.get(0).eq_ignore_ascii_case(b"select") {
+            let db = args.try_get(1).and_then(parse_u64);
+            let db = db.and_then(|db| u32::try_from(db).ok());
+            self.db = db.map_or(self.db, DbIndex);
+        }
+    }
+
+    /// Moves the position to the end of the backlog, if a change ends there.
+    fn advance(&mut self) {
+        let end = self.backlog.end();
+        self.backlog.forget(self.batch.kept_from);
+
+        if end > self.batch.end {
+            // Another server has appended these records, or this one while it had no position.
+            self.fit = Fit::Lost;
+        } else if self.fit != Fit::Lost && !self.is_in_diff() && !self.is_in_transaction {
+            self.fit = Fit::Exact;
+            self.position.offset = end;
+            self.position.db = self.db;
+        }
+    }
+
+    /// Ends the batch after its last complete change.
+    fn cut_batch(&mut self) {
+        self.backlog.truncate(self.position.offset);
+        self.batch.end = self.position.offset;
+        self.db = self.position.db;
+        self.unread = Diff::default();
+        if self.fit == Fit::Partial {
+            self.fit = Fit::Lost;
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! The annotations that describe the replication stream in an AOF; see `docs/formats/aof.md`.
+
+use crate::persistence::STORED_OFFSET_LIMIT;
+use crate::replication::{Ancestors, ReplicationId};
+use dovetail_aof::write;
+use dovetail_base::DbIndex;
+use dovetail_seam::replication::Boundary;
+use std::fmt;
+
+/// The beginning of an annotation with bytes of the stream, after its `#`.
+const BYTES_PREFIX: &[u8] = b"+";
+/// The most bytes of the stream in one annotation. Escaping can double them, and a line must be shorter than 1024 bytes.
+const BYTES_PER_LINE: usize = 500;
+/// The bytes that an annotation cannot contain, each with the letter that stands for it after a backslash.
+const ESCAPES: [(u8, u8); 4] = [(b'\r', b'r'), (b'\n', b'n'), (0, b'0'), (b'\\', b'\\')];
+
+/// An annotation, other than one with bytes of the stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Note {
+    /// For the next batches: how much of each earlier replication ID the dataset has.
+    Ancestors(Ancestors),
+    /// For the next batches: up to which offset the stream is the same as that of each earlier replication ID.
+    Forks(Ancestors),
+    Batch(Batch),
+    Diff(Diff),
+    /// A crash has cut the last batch short. Later records do not belong to it.
+    Cut,
+}
+
+/// Says that the next records are a part of the stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Batch {
+    pub(super) id: ReplicationId,
+    pub(super) begin: Boundary,
+    /// The offset at which the batch ends.
+    pub(super) end: u64,
+    /// The offset at which the backlog began when the batch was written.
+    pub(super) kept_from: u64,
+}
+
+/// Says that the stream has other bytes in place of the next records. These bytes come first, as annotations.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Diff {
+    pub(super) stream_bytes: u64,
+    pub(super) record_bytes: u64,
+    /// The database that the stream has selected after its bytes. `None` if they select none.
+    pub(super) db: Option<DbIndex>,
+}
+
+impl Note {
+    /// Parses an annotation without its `#`. `None` if it is not one of these.
+    pub(super) fn parse(text: &[u8]) -> Option<Self> {
+        let (name, fields) = str::from_utf8(text).ok()?.split_once(':')?;
+        let offset = |word: &str| word.parse().ok().filter(|at| *at < STORED_OFFSET_LIMIT);
+        let db = |word: &str| word.parse().ok().map(DbIndex);
+
+        let mut words = fields.split(' ');
+        Some(match name {
+            "ANCESTORS" => Self::Ancestors(Ancestors::read(fields.as_bytes())),
+            "FORKS" => Self::Forks(Ancestors::read(fields.as_bytes())),
+            "BATCH" if fields == "cut" => Self::Cut,
+            "BATCH" => Self::Batch(Batch {
+                id: ReplicationId::parse(words.next()?.as_bytes())?,
+                begin: Boundary {
+                    offset: offset(words.next()?)?,
+                    db: db(words.next()?)?,
+                },
+                end: offset(words.next()?)?,
+                kept_from: offset(words.next()?)?,
+            }),
+            "DIFF" => Self::Diff(Diff {
+                stream_bytes: offset(words.next()?)?,
+                record_bytes: offset(words.next()?)?,
+                db: words.next().and_then(db),
+            }),
+            _ => return None,
+        })
+    }
+
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
+        write::annotation(out, &self.to_string());
+    }
+}
+
+impl fmt::Display for Note {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Ancestors(ids) => write!(out, "ANCESTORS:{ids}"),
+            Self::Forks(ids) => write!(out, "FORKS:{ids}"),
+            Self::Batch(Batch {
+                id,
+                begin,
+                end,
+                kept_from,
+            }) => {
+                let (begin, db) = (begin.offset, begin.db.0);
+                write!(out, "BATCH:{id} {begin} {db} {end} {kept_from}")
+            }
+            Self::Diff(diff) => {
+                write!(out, "DIFF:{} {}", diff.stream_bytes, diff.record_bytes)?;
+                diff.db.map_or(Ok(()), |db| write!(out, " {}", db.0))
+            }
+            Self::Cut => out.write_str("BATCH:cut"),
+        }
+    }
+}
+
+/// Writes `records`, and how the same part of the `stream` differs from them. `db` is as in [`Diff`].
+pub(super) fn write_part(out: &mut Vec<u8>, stream: &[u8], records: &[u8], db: Option<DbIndex>) {
+    if stream != records {
+        let diff = Diff {
+            stream_bytes: stream.len() as u64,
+            record_bytes: records.len() as u64,
+            db,
+        };
+        Note::Diff(diff).write(out);
+        write_bytes(out, stream);
+    }
+    out.extend_from_slice(records);
+}
+
+/// Writes bytes of the stream as annotations.
+pub(super) fn write_bytes(out: &mut Vec<u8>, stream: &[u8]) {
+    for line in stream.chunks(BYTES_PER_LINE) {
+        out.push(b'#');
+        out.extend_from_slice(BYTES_PREFIX);
+        for byte in line {
+            match ESCAPES.iter().find(|(plain, _)| plain == byte) {
+                Some((_, letter)) => out.extend_from_slice(&[b'\\', *letter]),
+                None => out.push(*byte),
+            }
+        }
+        out.extend_from_slice(b"\r\n");
+    }
+}
+
+/// The bytes of the stream in an annotation without its `#`. `None` if it is another annotation, or is damaged.
+pub(super) fn parse_bytes(text: &[u8]) -> Option<Vec<u8>> {
+    let mut escaped = text.strip_prefix(BYTES_PREFIX)?.iter();
+    let mut bytes = Vec::with_capacity(text.len());
+    while let Some(byte) = escaped.next() {
+        if *byte == b'\\' {
+            let next = escaped.next()?;
+            let (plain, _) = ESCAPES.iter().find(|(_, letter)| letter == next)?;
+            bytes.push(*plain);
+        } else {
+            bytes.push(*byte);
+        }
+    }
+    Some(bytes)
+}

@@ -1,0 +1,130 @@
+//! Tests of the annotations on their own. `tests/simulation/replication_log.rs` crashes whole servers.
+
+use super::StreamLoader;
+use super::note::{Batch, Note, parse_bytes, write_bytes, write_part};
+use crate::replication::{Replication, ReplicationId};
+use dovetail_aof::{AofItem, Reader, write};
+use dovetail_base::DbIndex;
+use dovetail_config::Config;
+use dovetail_seam::replication::Boundary;
+
+const ID: ReplicationId = ReplicationId::NONE;
+const BEGIN: u64 = 70;
+
+/// Encodes commands that are separated by commas.
+fn encode(commands: &str) -> Vec<u8> {
+    let mut out = Vec::new();
+    for command in commands.split(", ").filter(|command| !command.is_empty()) {
+        write::command(&mut out, command.split(' ').collect::<Vec<_>>());
+    }
+    out
+}
+
+fn header(stream_bytes: usize) -> Vec<u8> {
+    let batch = Batch {
+        id: ID,
+        begin: Boundary {
+            offset: BEGIN,
+            db: DbIndex(0),
+        },
+        end: BEGIN + stream_bytes as u64,
+        kept_from: 0,
+    };
+    let mut out = Vec::new();
+    Note::Batch(batch).write(&mut out);
+    out
+}
+
+fn load(aof: &[u8]) -> StreamLoader {
+    let mut loader = StreamLoader::default();
+    let mut reader = Reader::new(0);
+    reader.push(aof);
+    while let Some(item) = reader.next_item().unwrap() {
+        match item {
+            AofItem::Command { args, start, end } => loader.add_record(&args, end - start),
+            AofItem::Annotation(text) => loader.add_annotation(text),
+            _ => {}
+        }
+    }
+    loader
+}
+
+#[test]
+fn annotations_hold_any_bytes_in_short_lines() {
+    let bytes: Vec<u8> = (0..=255).chain([b'\n'; 1200]).collect();
+    let mut out = Vec::new();
+    write_bytes(&mut out, &bytes);
+
+    let mut found = Vec::new();
+    for line in out.split_inclusive(|byte| *byte == b'\n') {
+        assert!(line.len() < 1024 && !line.contains(&0));
+        found.extend(parse_bytes(&line[1..line.len() - 2]).unwrap());
+    }
+    assert_eq!(found, bytes);
+}
+
+#[test]
+fn an_aof_that_is_cut_at_any_byte_has_the_stream_up_to_its_last_complete_change() {
+    let mut optional = Vec::new();
+    write::optional(&mut optional, &[b"HPERSIST", b"h", b"FIELDS", b"1", b"f"]);
+    let same = |commands| (encode(commands), encode(commands));
+    let parts = [
+        (encode("PING, PUBLISH c m"), Vec::new()),
+        same("SELECT 3"),
+        same("MULTI, INCR a, INCR b, EXEC"),
+        (optional.clone(), optional),
+        (Vec::new(), encode("DEL evicted")),
+        (encode("XCLAIM s"), encode("SELECT 3, XCLAIM t")),
+        (encode("SPOP s"), encode("MULTI, SREM s a, DEL s, EXEC")),
+    ];
+
+    let stream: Vec<u8> = parts.iter().flat_map(|part| part.0.clone()).collect();
+    let mut aof = header(stream.len());
+    // The lengths of the AOF and of the stream after each change.
+    let mut ends = vec![(aof.len(), 0)];
+    for (stream, records) in &parts {
+        write_part(&mut aof, stream, records, None);
+        ends.push((aof.len(), ends[ends.len() - 1].1 + stream.len()));
+    }
+
+    for len in ends[0].0..=aof.len() {
+        let (_, complete) = *ends.iter().rfind(|(end, _)| *end <= len).unwrap();
+        let loader = load(&aof[..len]);
+        let position = loader.position().unwrap();
+        assert_eq!(position.offset, BEGIN + complete as u64, "cut at {len}");
+        assert_eq!(position.db.0, if len < ends[2].0 { 0 } else { 3 });
+
+        let mut replication = Replication::new(ID, &[], &Config::default());
+        loader.restore_backlog(&mut replication, ID, position.offset);
+        let mut rebuilt = Vec::new();
+        let offsets = BEGIN..replication.backlog.end();
+        replication.backlog.copy(offsets, &mut rebuilt);
+        assert_eq!(rebuilt, stream[..complete], "cut at {len}");
+    }
+}
+
+#[test]
+fn records_outside_of_a_batch_leave_the_position_unknown() {
+    let change = encode("INCR a");
+    let complete = [header(change.len()), change.clone()].concat();
+    assert!(load(&complete).closing_note().is_none());
+    assert!(
+        load(&[complete, change.clone()].concat())
+            .position()
+            .is_none()
+    );
+
+    let torn = [header(2 * change.len()), change.clone()].concat();
+    let closed = [torn.clone(), load(&torn).closing_note().unwrap()].concat();
+    assert_eq!(load(&closed).position(), load(&torn).position());
+    assert!(load(&[closed, change].concat()).position().is_none());
+}
+
+#[test]
+fn a_part_of_a_change_leaves_the_position_unknown() {
+    let stream = encode("DEL a b");
+    let mut aof = header(stream.len());
+    write_part(&mut aof, &stream, &encode("DEL a, DEL b"), None);
+    assert!(load(&aof).position().is_some());
+    assert!(load(&aof[..aof.len() - 1]).position().is_none());
+}

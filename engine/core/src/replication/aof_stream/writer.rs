@@ -1,0 +1,327 @@
+//! Annotates each batch of records for the AOF with its place in the replication stream.
+//!
+//! Shape: a batch begins where the last one has ended. So it starts with the heartbeats and other commands that have gone
+//! only to replicas since then.
+
+use super::note::{Batch, Note, write_part};
+use crate::ctx::ServerCtx;
+use crate::replication::{Replication, ReplicationId};
+use crate::server_state::ServerState;
+use dovetail_aof::write;
+use dovetail_base::{DbIndex, Micros};
+use dovetail_command::Propagation;
+use dovetail_seam::replication::Boundary;
+use std::collections::VecDeque;
+
+/// The shortest time between two batches without records. Each can cost an fsync.
+const IDLE_PAUSE: Micros = Micros::from_millis(100);
+/// The room for the annotations of an ordinary batch.
+const NOTE_BYTES: usize = 256;
+
+/// How much of the stream the AOF describes.
+#[derive(Debug)]
+pub(in crate::replication) struct StreamWriter {
+    /// Where the last batch has ended.
+    described: Boundary,
+    /// The later boundaries between two changes in the backlog, oldest first.
+    steps: VecDeque<Step>,
+    /// The replication ID of the last batch, and the offset of the propagated changes after the first batch with it.
+    named: Option<(ReplicationId, u64)>,
+    /// The earliest time for the next batch without records.
+    next_idle: Micros,
+}
+
+/// A boundary in the stream, and the offset that the propagated changes had reached there.
+#[derive(Clone, Copy, Debug)]
+struct Step {
+    stream: Boundary,
+    records_end: u64,
+}
+
+impl Default for StreamWriter {
+    fn default() -> Self {
+        Self {
+            described: Boundary {
+                offset: 0,
+                db: DbIndex(0),
+            },
+            steps: VecDeque::new(),
+            named: None,
+            next_idle: Micros(0),
+        }
+    }
+}
+
+impl StreamWriter {
+    /// Notes that this replica has executed the stream up to `boundary`. Call it before and after each change.
+    pub(in crate::replication) fn on_executed(
+        &mut self,
+        boundary: Boundary,
+        propagation: &Propagation,
+    ) {
+        // Consecutive commands without records share a step. The list of an idle replica would grow otherwise.
+        let records_end = propagation.end_offset();
+        let before_last = self.steps.iter().nth_back(1);
+        if before_last.map_or(propagation.start_offset(), |step| step.records_end) == records_end {
+            self.steps.pop_back();
+        }
+
+        self.steps.push_back(Step {
+            stream: boundary,
+            records_end,
+        });
+    }
+
+    /// Notes that the stream has lost the commands from offset `end` on, which have changed no data.
+    pub(in crate::replication) fn rewind(&mut self, end: u64) {
+        self.described.offset = self.described.offset.min(end);
+        self.steps.retain(|step| step.stream.offset <= end);
+    }
+
+    fn has_named(&self, id: ReplicationId) -> bool {
+        self.named.is_some_and(|(named, _)| named == id)
+    }
+}
+
+impl Replication {
+    /// Whether this server describes the stream in its AOF, if it has one.
+    fn describes_stream(&self) -> bool {
+        self.has_confirming_link() && self.position().is_some()
+    }
+
+    /// Lets the next batch begin at the end of the stream, because the AOF or the stream is a new one.
+    pub(crate) fn describe_from_here(&mut self) {
+        self.aof_stream.described = self.stream_end();
+        self.aof_stream.steps.clear();
+    }
+
+    fn stream_end(&self) -> Boundary {
+        Boundary {
+            offset: self.backlog.end(),
+            db: self.db,
+        }
+    }
+
+    /// The complete units of `propagation` for the AOF, with annotations. `None` if they get none. On a primary, call it
+    /// before they are in the backlog.
+    #[inline]
+    pub(crate) fn describe_batch(&mut self, propagation: &Propagation) -> Option<Vec<u8>> {
+        if self.added_links.is_empty() {
+            return None;
+        }
+        self.describe_batch_for_link(propagation)
+    }
+
+    #[inline(never)]
+    fn describe_batch_for_link(&mut self, propagation: &Propagation) -> Option<Vec<u8>> {
+        if !self.is_replica() {
+            // The backlog of a primary has no undescribed changes, only heartbeats.
+            let heartbeats = Step {
+                stream: self.stream_end(),
+                records_end: propagation.start_offset(),
+            };
+            self.aof_stream.steps.clear();
+            self.aof_stream.steps.push_back(heartbeats);
+        }
+
+        let writer = &mut self.aof_stream;
+        if !self.backlog.covers(writer.described.offset)
+            && let Some(first) = writer.steps.front()
+        {
+            // The backlog has dropped the heartbeats before the next change already.
+            writer.described = first.stream;
+        }
+
+        if self.can_describe(propagation) {
+            return Some(self.write_batch(propagation));
+        }
+
+        // A later batch must not have these changes again.
+        let writer = &mut self.aof_stream;
+        if let Some(last) = writer.steps.drain(..).next_back() {
+            writer.described = last.stream;
+        }
+        None
+    }
+
+    /// Whether it is known which part of the stream the complete units of `propagation` stand for.
+    fn can_describe(&self, propagation: &Propagation) -> bool {
+        let writer = &self.aof_stream;
+        let begin = writer.described.offset;
+        let is_in_backlog =
+            |step: &Step| (begin..=self.backlog.end()).contains(&step.stream.offset);
+        // On a replica, a script that calls `redis.set_repl` moves the records away from the offsets in `steps`.
+        let has_moved_records = self.is_replica() && propagation.aof_edits().next().is_some();
+
+        self.describes_stream()
+            && self.backlog.covers(begin)
+            && writer.steps.iter().all(is_in_backlog)
+            && !has_moved_records
+    }
+
+    fn write_batch(&mut self, propagation: &Propagation) -> Vec<u8> {
+        let batch = propagation.complete_batch(self.db);
+        let writer = &self.aof_stream;
+        let begin = writer.described;
+
+        // The heartbeats after the last record wait for the next batch. The next primary of a linearizable shard may not
+        // have them, and this server would then need a full resync after a restart.
+        let mut steps = writer.steps.iter();
+        let last_step = steps.position(|step| step.records_end >= batch.end_offset);
+        let step_count = last_step.map_or(writer.steps.len(), |index| index + 1);
+        let mut steps = writer.steps.range(..step_count);
+        let executed = steps.next_back().map_or(begin, |step| step.stream);
+        let end = if self.is_replica() {
+            executed
+        } else {
+            Boundary {
+                offset: executed.offset + batch.bytes.len() as u64,
+                db: batch.db,
+            }
+        };
+
+        let mut out = Vec::with_capacity(batch.bytes.len() + NOTE_BYTES);
+        let id = self.history.id;
+        // The earlier IDs are long, and change only together with the ID.
+        if !writer.has_named(id) {
+            for note in self.earlier_id_notes() {
+                note.write(&mut out);
+            }
+            self.aof_stream.named = Some((id, batch.end_offset));
+        }
+        let header = Batch {
+            id,
+            begin,
+            end: end.offset,
+            kept_from: self.backlog.begin(),
+        };
+        Note::Batch(header).write(&mut out);
+
+        let rest = self.write_steps(step_count, propagation, &mut out);
+        if self.is_replica() {
+            // These are writes or evictions of the replica itself.
+            write_part(&mut out, &[], rest, None);
+        } else {
+            write_own_changes(propagation, &mut out);
+        }
+        self.aof_stream.described = end;
+        out
+    }
+
+    /// Writes the first `count` steps, each with its records. Returns the records after them.
+    fn write_steps<'p>(
+        &mut self,
+        count: usize,
+        propagation: &'p Propagation,
+        out: &mut Vec<u8>,
+    ) -> &'p [u8] {
+        let records = propagation.complete_units();
+        let index = |offset: u64| {
+            let index = usize::try_from(offset.saturating_sub(propagation.start_offset()));
+            index.map_or(records.len(), |index| index.min(records.len()))
+        };
+
+        let (mut offset, mut written) = (self.aof_stream.described.offset, 0);
+        let mut stream = Vec::new();
+        for step in self.aof_stream.steps.drain(..count) {
+            stream.clear();
+            self.backlog.copy(offset..step.stream.offset, &mut stream);
+            let until = index(step.records_end).max(written);
+            write_executed(out, &stream, &records[written..until], step.stream.db);
+            (offset, written) = (step.stream.offset, until);
+        }
+        &records[written..]
+    }
+
+    pub(super) fn earlier_id_notes(&self) -> [Note; 2] {
+        [
+            Note::Ancestors(self.ancestors),
+            Note::Forks(self.backlog.earlier_ids()),
+        ]
+    }
+}
+
+/// Writes the `records` that have come from executing `stream`, which leaves `db` selected.
+fn write_executed(out: &mut Vec<u8>, stream: &[u8], records: &[u8], db: DbIndex) {
+    // A replica writes SELECT only together with the next change. That change need not be written twice for it.
+    if let Some(prefix) = records.strip_suffix(stream)
+        && !prefix.is_empty()
+    {
+        let mut select = Vec::new();
+        write::select(&mut select, db.0);
+        if prefix == select {
+            write_part(out, &[], prefix, None);
+            out.extend_from_slice(stream);
+            return;
+        }
+    }
+    write_part(out, stream, records, Some(db));
+}
+
+/// Writes the complete units of a primary.
+fn write_own_changes(propagation: &Propagation, out: &mut Vec<u8>) {
+    let stream = propagation.complete_units();
+    let mut written = 0;
+    for (range, records) in propagation.aof_edits() {
+        out.extend_from_slice(&stream[written..range.start]);
+        written = range.end;
+        write_part(out, &stream[range], records, None);
+    }
+    out.extend_from_slice(&stream[written..]);
+}
+
+/// Whether a restart of this primary would find its replication ID. Until then, the log must not get changes with that
+/// ID: the restarted server would take them for those of another primary. In a linearizable shard, a majority has the ID.
+pub(in crate::replication) fn aof_has_id(server: &ServerState) -> bool {
+    let replication = &server.replication;
+    let is_needed = server.persistence.keeps_aof()
+        && replication.describes_stream()
+        && !replication.is_linearizable();
+    let is_stored =
+        |(id, end)| id == replication.history.id && end <= server.persistence.progress().released;
+
+    !is_needed || replication.aof_stream.named.is_some_and(is_stored)
+}
+
+/// Keeps the position in the AOF current while no client writes.
+pub(crate) fn keep_aof_current(server: &mut ServerState) {
+    let replication = &mut server.replication;
+    // In these states, the server can still return to its previous replication ID, and continue the stream of another.
+    let is_undecided = replication.may_lack_data() || replication.is_nominee();
+    if is_undecided || !server.persistence.keeps_aof() || !replication.describes_stream() {
+        return;
+    }
+
+    // During a failover or a shutdown, the stream must not grow.
+    let is_ending = replication.final_offset.is_some();
+    let is_named = replication.aof_stream.has_named(replication.history.id);
+    if !is_named && !is_ending && !replication.is_replica() {
+        // Unlike a batch without records, the one with this PING is synced like a write.
+        server.propagation.record_between_units(&[b"PING"]);
+    } else if is_ending || server.now.monotonic >= replication.aof_stream.next_idle {
+        replication.aof_stream.next_idle = server.now.monotonic.plus(IDLE_PAUSE);
+        describe_heartbeats(&mut server.ctx());
+    }
+}
+
+/// Writes a batch with the commands that only replicas have got since the last one. The log has them too, so a restarted
+/// primary would otherwise have to read them back. In a linearizable shard, the log never gets beyond the last marker.
+pub(crate) fn describe_heartbeats(ctx: &mut ServerCtx<'_>) {
+    let (persistence, replication) = (&mut *ctx.server.persistence, &mut *ctx.server.replication);
+    let has_aof = persistence.keeps_aof() && !persistence.is_loading();
+    if !has_aof || !replication.describes_stream() || replication.is_linearizable() {
+        return;
+    }
+
+    let writer = &replication.aof_stream;
+    let is_current = writer.described.offset == replication.backlog.end()
+        && writer.has_named(replication.history.id);
+    // The batch of the next records will have the heartbeats.
+    let has_records = ctx.propagation.end_offset() > ctx.propagation.start_offset();
+    if !is_current
+        && !has_records
+        && let Some(batch) = replication.describe_batch(ctx.propagation)
+    {
+        persistence.append(ctx.now, &batch, ctx.propagation.end_offset());
+    }
+}
