@@ -123,7 +123,11 @@ impl<'c> Shard<'c> {
         let nodes = self.nodes();
         let is_member = |shard: &mut Self, node| {
             let id = shard.field(node, "quorum_id");
-            let lists = |other: &NodeId| shard.field(*other, "quorum_members").contains(&id);
+            let lists = |other: &NodeId| {
+                // While the members change, the field has the old and the new ones, with `>` between them.
+                let members = shard.field(*other, "quorum_members");
+                members.contains(&id) && !members.contains('>')
+            };
             !id.is_empty() && nodes.iter().all(lists) && shard.field(node, "quorum_durable") == "1"
         };
         if nodes.len() > 1 {
