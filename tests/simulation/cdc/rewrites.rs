@@ -164,6 +164,28 @@ fn changes_without_a_description_hold_up_no_rewrite() {
 }
 
 #[test]
+fn a_sorted_set_that_grows_ahead_of_the_scan_holds_up_no_rewrite() {
+    const GROW: &str = "for n = 1, 300 do local card = redis.call('ZCARD', 'k') \
+        redis.call('ZADD', 'k', -card, string.rep('v', 100) .. '-' .. card) end";
+
+    let mut server = slow_server(&[]);
+    fill(&mut server, &["ZADD k {} {v}"]);
+    write_until(&mut server, &["PING"], |server| {
+        heads(&records_of(server, "k")) > 0
+    });
+
+    // The members come faster than the scan reads them, and overflow the journal.
+    fill(&mut server, &["SADD other {v}"]);
+    let is_published = (0..WRITES_MAX / 10).any(|_| {
+        server.call(&["EVAL", GROW, "0"]);
+        server.wait(1);
+        heads(&records_of(&server, "other")) > 0
+    });
+    assert!(is_published);
+    server.verify().unwrap();
+}
+
+#[test]
 fn a_collection_can_be_replaced_or_removed_during_its_rewrite() {
     for lines in [&[][..], &COLD] {
         for line in ["DEL k", "SET k v", "PEXPIRE k 1", "FLUSHALL", "SWAPDB 0 1"] {

@@ -69,8 +69,8 @@ enum Stage {
     Text(Header, TextReader),
     Elements {
         reader: CollectionReader,
-        /// How much the scan reads before it lets further changes pass, as [`Element::memory`]. It gets as much as the last changes
-        /// took, so it outruns a collection that grows.
+        /// How much the scan reads before it lets further changes pass, as [`Element::memory`]. It gets twice as much as the last
+        /// changes took, so it outruns a collection that grows.
         credit: usize,
     },
     /// The value is published. Parts of its former versions can remain.
@@ -549,10 +549,12 @@ impl Rewrite {
                 completes_value: is_done,
                 ..Changes::take(journal, Subject { cause, ..subject }, entry)
             };
-            *credit = taken.elements.memory();
+            *credit = 2 * taken.elements.memory();
             changes = Some(taken);
         }
-        if is_done {
+
+        // A pass that cannot complete the value must not hold up the other rewrites forever.
+        if is_done || (reader.is_chasing() && !is_described(journal, subject)) {
             self.stage = Stage::Tombstones;
         }
         changes

@@ -165,6 +165,10 @@ impl CollectionReader {
         self.scan.is_done()
     }
 
+    pub(super) const fn is_chasing(&self) -> bool {
+        self.scan.is_chasing()
+    }
+
     /// Whether the next step waits for the cold store, which wakes the event loop.
     pub(super) fn is_awaited(&self) -> bool {
         let mut handles = self.requested.iter().map(Page::handle);

@@ -49,6 +49,8 @@ pub struct Scan {
     kind: Kind,
     /// `None` at the end.
     cursor: Option<Cursor>,
+    /// For a sorted set, the number of members that it had at first, less those that were read.
+    members_left: Option<usize>,
 }
 
 /// The result of one step of a [`Scan`].
@@ -82,6 +84,7 @@ impl Scan {
         Some(Self {
             kind,
             cursor: Some(cursor),
+            members_left: ZsetRef::of(entry).map(|zset| zset.len()),
         })
     }
 
@@ -95,6 +98,13 @@ impl Scan {
     #[must_use]
     pub const fn is_done(&self) -> bool {
         self.cursor.is_none()
+    }
+
+    /// Whether the scan has read as many members as the sorted set had at first. If the set keeps growing at its low end, the scan
+    /// then ends only if it is faster than the clients.
+    #[must_use]
+    pub const fn is_chasing(&self) -> bool {
+        matches!(self.members_left, Some(0))
     }
 
     /// Reads on until the elements have a [size](Element::size) of at least `bytes`, a page is not available, or the collection ends.
@@ -148,6 +158,10 @@ impl Scan {
                 None
             }
         };
+
+        if let Some(left) = &mut self.members_left {
+            *left = left.saturating_sub(out.slice.elements.len());
+        }
         out.slice
     }
 }
