@@ -7,6 +7,7 @@ use dovetail_tests::Value;
 use dovetail_tests::setup::by_depth;
 use dovetail_tests::sim::cluster::{Cluster, CrashKind, NodeId, ServerProgram};
 use dovetail_tests::sim::{SimDisk, SimLog};
+use std::path::{Path, PathBuf};
 
 /// The longest time for a step without faults.
 const STEP: Micros = Micros::from_secs(30);
@@ -114,6 +115,36 @@ impl<'c> Shard<'c> {
         value.unwrap_or_default().to_owned()
     }
 
+    /// Adds a replica of the first server, with these lines in its configuration.
+    fn add_replica(&mut self, lines: &[&str]) -> NodeId {
+        let primary = self.servers[0].0;
+        let replicaof = format!("replicaof {} 6379", self.cluster.address(primary).ip());
+        let lines = [&SOON[..], &DURABLE, &[&replicaof], lines].concat();
+        let program = ServerProgram::new(self.cluster.rng().bits(), &lines).with_log(&self.log);
+        let disk = program.disk();
+        let replica = self.cluster.add("replica", Box::new(program));
+        self.servers.push((replica, disk));
+
+        self.await_replica(replica);
+        replica
+    }
+
+    /// Waits until `replica` has a new write and a complete AOF.
+    fn await_replica(&mut self, replica: NodeId) {
+        let (_, word) = self.write();
+        self.until("the replica", |shard| {
+            let last = shard.cluster.ask(replica, &["LINDEX", "list", "-1"]);
+            last.is_some_and(|last| last.text() == word)
+        });
+        self.await_rewrite(replica);
+    }
+
+    #[track_caller]
+    fn run(&mut self, node: NodeId, request: &[&str]) {
+        let reply = self.cluster.ask(node, request).expect("it answers");
+        assert!(!reply.is_error(), "{}: {}", request[0], reply.text());
+    }
+
     fn nodes(&self) -> Vec<NodeId> {
         self.servers.iter().map(|(node, _)| *node).collect()
     }
@@ -181,6 +212,10 @@ impl<'c> Shard<'c> {
 
     fn rewrite(&mut self, node: NodeId) {
         self.cluster.ask(node, &["BGREWRITEAOF"]);
+        self.await_rewrite(node);
+    }
+
+    fn await_rewrite(&mut self, node: NodeId) {
         self.until("the rewrite", |shard| {
             let fields = ["aof_rewrite_scheduled", "aof_rewrite_in_progress"];
             fields.iter().all(|name| shard.field(node, name) == "0")
@@ -250,6 +285,23 @@ impl<'c> Shard<'c> {
         assert_eq!(in_log, in_dataset);
         Ok(())
     }
+}
+
+/// The files of the AOF on `disk`, oldest first, each with its content.
+fn aof_files(disk: &SimDisk) -> Vec<(PathBuf, Vec<u8>)> {
+    let folder = Path::new(SimDisk::HOME).join("appendonlydir");
+    let manifest = disk.peek(&folder.join("appendonly.aof.manifest"));
+    let manifest = String::from_utf8(manifest.expect("there is an AOF")).expect("it is text");
+
+    let names = manifest.lines().filter_map(|line| line.split(' ').nth(1));
+    let paths = names.map(|name| folder.join(name));
+    let files = paths.filter_map(|path| disk.peek(&path).map(|bytes| (path, bytes)));
+    files.collect()
+}
+
+fn find(bytes: &[u8], text: &str) -> Option<usize> {
+    let mut windows = bytes.windows(text.len());
+    windows.position(|window| window == text.as_bytes())
 }
 
 fn crash_repeatedly(cluster: &mut Cluster, servers: usize) -> Result<(), String> {
@@ -323,6 +375,155 @@ fn a_primary_with_an_aof_does_not_give_up_on_an_unreachable_log() {
 
         assert_eq!(ask(&["REPLICAOF", "NO", "ONE"])?, Value::ok());
         assert_eq!(ask(&["LINDEX", "list", "-1"])?.text(), word);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_primary_has_no_position_after_redis_has_appended_to_a_torn_batch() {
+    let of_redis = "*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n*3\r\n$3\r\nSET\r\n$2\r\nk3\r\n$1\r\nv\r\n";
+    for appended in ["", of_redis] {
+        run_more(2, 1, &|cluster| {
+            let mut shard = Shard::start(cluster, 1);
+            let (primary, disk) = shard.servers[0].clone();
+            let id = shard.field(primary, "master_replid");
+            shard.run(primary, &["SET", "k2", &"v".repeat(200)]);
+            shard.log.go_down();
+            shard.cluster.kill(primary, CrashKind::Process);
+
+            let (path, bytes) = aof_files(&disk).pop().ok_or("no file")?;
+            let cut = find(&bytes, "*3\r\n$3\r\nSET\r\n$2\r\nk2").ok_or("no record")?;
+            disk.put_file(&path, &[&bytes[..cut], appended.as_bytes()].concat());
+            shard.cluster.start(primary);
+            shard.cluster.run_for(Micros::from_secs(1));
+
+            let continues = shard.field(primary, "master_replid2") == id;
+            assert_eq!(continues, appended.is_empty());
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_primary_keeps_its_previous_id_until_the_log_has_answered() {
+    run_more(3, 1, &|cluster| {
+        let mut shard = Shard::start(cluster, 1);
+        let (primary, _) = shard.write();
+        let id = shard.field(primary, "master_replid");
+        shard.log.go_down();
+        shard.crash(&[primary]);
+
+        for rewrites in [false, true] {
+            shard.cluster.run_for(Micros::from_secs(1));
+            if rewrites {
+                shard.rewrite(primary);
+            }
+            shard.cluster.ask(primary, &["SHUTDOWN"]);
+            shard.until("the shutdown", |shard| !shard.cluster.is_alive(primary));
+
+            // The first start finds the position file, and the second only the annotations.
+            for _ in 0..2 {
+                shard.cluster.start(primary);
+                shard.cluster.run_for(Micros::from_secs(1));
+                assert_eq!(shard.field(primary, "master_replid2"), id);
+                shard.cluster.kill(primary, CrashKind::Process);
+            }
+            shard.cluster.start(primary);
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn published_messages_do_not_fill_the_buffer_of_a_failing_aof() {
+    run_more(1, 1, &|cluster| {
+        let mut shard = Shard::start(cluster, 1);
+        let (primary, disk) = shard.servers[0].clone();
+        shard.run(primary, &["CONFIG", "SET", "appendfsync", "everysec"]);
+        disk.set_capacity(Some(disk.used()));
+        shard
+            .cluster
+            .ask(primary, &["SET", "fails", &"v".repeat(10_000)]);
+        shard.until("the failure", |shard| {
+            shard.field(primary, "aof_last_write_status") == "err"
+        });
+
+        let buffered = shard.field(primary, "aof_buffer_length");
+        for _ in 0..5 {
+            shard.run(primary, &["PUBLISH", "channel", "message"]);
+            shard.cluster.run_for(Micros::from_millis(200));
+        }
+        assert_eq!(shard.field(primary, "aof_buffer_length"), buffered);
+
+        // The AOF gets the messages once it has room.
+        disk.set_capacity(None);
+        shard.write();
+        shard.run(primary, &["CONFIG", "SET", "appendfsync", "always"]);
+        shard.write();
+        shard.crash(&[primary]);
+        shard.verify()
+    });
+}
+
+#[test]
+fn a_replica_with_writes_of_its_own_needs_a_full_resync_after_a_crash() {
+    let read: &[&str] = &["GET", "local"];
+    let write: &[&str] = &["SET", "local", "1"];
+
+    for (request, rewrites) in [(read, true), (write, false), (write, true)] {
+        run_more(1, 1, &|cluster| {
+            let mut shard = Shard::start(cluster, 1);
+            let primary = shard.servers[0].0;
+            let replica = shard.add_replica(&["replica-read-only no"]);
+            shard.run(replica, request);
+            shard.await_replica(replica);
+            if rewrites {
+                shard.rewrite(replica);
+            }
+
+            shard.crash(&[replica]);
+            shard.await_replica(replica);
+            let exists = shard.cluster.ask(replica, &["EXISTS", "local"]);
+            assert_eq!(exists.and_then(|reply| reply.integer()), Some(0));
+
+            // After a full resync, the position is exact again.
+            shard.crash(&[replica]);
+            shard.await_replica(replica);
+            let partial = if request == read { 2 } else { 1 };
+            let stats = shard.cluster.ask(primary, &["INFO", "stats"]);
+            let stats = stats.ok_or("no reply")?.text();
+            assert!(
+                stats.contains(&format!("sync_partial_ok:{partial}\r")),
+                "{stats}"
+            );
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn the_documented_steps_erase_a_deleted_value_from_the_aof_of_a_replica() {
+    run_more(1, 1, &|cluster| {
+        let mut shard = Shard::start(cluster, 1);
+        let primary = shard.servers[0].0;
+        let replica = shard.add_replica(&["rdbcompression no"]);
+        let has_secret = |shard: &mut Shard<'_>| {
+            shard.await_replica(replica);
+            shard.rewrite(replica);
+            let files = aof_files(&shard.servers[1].1);
+            files
+                .iter()
+                .any(|(_, bytes)| find(bytes, "hunter2").is_some())
+        };
+        shard.run(primary, &["SET", "secret", "hunter2"]);
+        shard.run(primary, &["DEL", "secret"]);
+        assert!(has_secret(&mut shard));
+
+        shard.run(replica, &["CONFIG", "SET", "repl-backlog-size", "16kb"]);
+        for _ in 0..16 {
+            shard.run(primary, &["SET", "filler", &"v".repeat(8 << 10)]);
+        }
+        assert!(!has_secret(&mut shard));
         Ok(())
     });
 }

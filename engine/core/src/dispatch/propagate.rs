@@ -162,7 +162,7 @@ pub(crate) fn flush_units(
     );
 
     if persistence.keeps_aof() {
-        let records = match replication.describe_batch(propagation) {
+        let records = match replication.describe_batch(propagation, persistence.progress()) {
             Some(described) => described.into(),
             None => propagation.for_aof(batch.bytes),
         };

@@ -181,7 +181,7 @@ fn begin_backend(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
 
     flush_propagation(ctx);
     if !ctx.server.persistence.keeps_aof() {
-        ctx.server.replication.describe_from_here();
+        ctx.server.replication.describe_new_aof(ctx.config);
     }
     // A running AOF rewrite belongs to the old AOF: it would become that AOF's base file.
     let (persistence, mut context) = save_context(ctx);

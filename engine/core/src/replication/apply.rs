@@ -143,6 +143,7 @@ fn run_stream(server: &mut ServerState, follower: Option<&mut Follower>) {
         "these changes belong to the snapshot that is being loaded"
     );
 
+    server.replication.detect_own_changes(&server.propagation);
     // Each change must find the same keys as on the primary, which sends the deletions itself.
     server.keyspace.suspend_expiry(true);
     let changes = server.keyspace.change_count();
@@ -153,6 +154,10 @@ fn run_stream(server: &mut ServerState, follower: Option<&mut Follower>) {
         follower,
     );
     server.keyspace.suspend_expiry(false);
+    server
+        .replication
+        .aof_stream
+        .on_execution_ended(&server.propagation);
 
     // The offset stops before a change that has failed or must run again.
     let executed = if let Err(error) = &done {

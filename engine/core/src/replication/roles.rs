@@ -51,6 +51,7 @@ pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
     );
     let id = ReplicationId::draw(ctx.rng);
     ctx.server.replication.change_id(id);
+    ctx.server.replication.forget_own_changes();
     ctx.server.replication.is_streaming = true;
     // A replica that resumes at this offset may have a different database selected, so the next record needs a
     // SELECT.

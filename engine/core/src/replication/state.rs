@@ -564,6 +564,7 @@ impl Replication {
             .unwrap_or_default();
         self.backlog = Backlog::new(offset);
         self.last_change = is_known.then_some(offset);
+        self.forget_own_changes();
         self.is_streaming = true;
     }
 

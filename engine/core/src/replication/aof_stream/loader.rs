@@ -1,6 +1,8 @@
 //! Rebuilds the replication position and the backlog while a dataset is loaded.
 //!
 //! Shape: the position advances with each complete change, so an AOF that ends in a torn write still has an exact one.
+//! Records must not pass for the stream if another program has written them. A complete batch has a checksum for that.
+//! A torn one relies on [`Note::OwnSelect`].
 
 use super::note::{Batch, Diff, Note, parse_bytes};
 use super::saved::{BYTES_FIELD, NOTE_FIELD};
@@ -8,6 +10,7 @@ use crate::replication::backlog::Backlog;
 use crate::replication::{Ancestors, Replication, ReplicationId, StreamPosition};
 use dovetail_aof::write;
 use dovetail_base::DbIndex;
+use dovetail_base::crc64::Crc64;
 use dovetail_base::number::parse_u64;
 use dovetail_resp::Args;
 
@@ -49,6 +52,12 @@ struct Rebuilt {
     /// Whether the stream has any bytes in that difference.
     diff_has_stream: bool,
     is_in_transaction: bool,
+    /// Whether the last record is a SELECT that may be the first record of another server.
+    has_unconfirmed_select: bool,
+    /// The length of the records of `batch` that have not been read yet.
+    unread_record_bytes: u64,
+    /// The checksum of the records that have been read.
+    checksum: Crc64,
     scratch: Vec<u8>,
 }
 
@@ -90,6 +99,7 @@ impl StreamLoader {
             (Some(Note::Batch(batch)), _) => self.begin_batch(batch),
             (Some(Note::Diff(diff)), Some(stream)) => stream.begin_diff(diff),
             (Some(Note::Cut), Some(stream)) => stream.cut_batch(),
+            (Some(Note::OwnSelect), Some(stream)) => stream.confirm_select(),
             _ => {}
         }
     }
@@ -138,6 +148,9 @@ impl StreamLoader {
             unread: Diff::default(),
             diff_has_stream: false,
             is_in_transaction: false,
+            has_unconfirmed_select: false,
+            unread_record_bytes: batch.records.bytes,
+            checksum: Crc64::new(),
             scratch,
         }));
     }
@@ -151,7 +164,9 @@ impl StreamLoader {
     /// The annotation that must precede new records, if the AOF ends in the middle of a batch.
     pub(crate) fn closing_note(&self) -> Option<Vec<u8>> {
         let stream = self.stream.as_ref()?;
-        let is_open = stream.position.offset < stream.batch.end || stream.is_in_diff();
+        let is_open = stream.position.offset < stream.batch.end
+            || stream.unread_record_bytes > 0
+            || stream.has_unconfirmed_select;
         (is_open && stream.fit != Fit::Lost).then(|| {
             let mut note = Vec::new();
             Note::Cut.write(&mut note);
@@ -212,10 +227,16 @@ impl Rebuilt {
 
     fn add_record(&mut self, args: &Args<'_>, len: u64) {
         let is = |name: &[u8]| args.get(0).eq_ignore_ascii_case(name);
+        self.encode(args, len);
+        if !self.accept_record(len) {
+            self.fit = Fit::Lost;
+            return;
+        }
         self.is_in_transaction = is(b"multi") || (self.is_in_transaction && !is(b"exec"));
+        self.has_unconfirmed_select = is(b"select");
 
         if !self.is_in_diff() {
-            self.append_record(args, len);
+            self.append_record(args);
         } else if self.unread.stream_bytes == 0 && len <= self.unread.record_bytes {
             self.unread.record_bytes -= len;
             // A transaction runs only when it is complete.
@@ -228,8 +249,13 @@ impl Rebuilt {
         self.advance();
     }
 
-    /// Takes a record that the stream has too.
-    fn append_record(&mut self, args: &Args<'_>, len: u64) {
+    fn confirm_select(&mut self) {
+        self.has_unconfirmed_select = false;
+        self.advance();
+    }
+
+    /// Puts a record into `scratch` as it is in the file, where it has `len` bytes.
+    fn encode(&mut self, args: &Args<'_>, len: u64) {
         self.scratch.clear();
         write::request(&mut self.scratch, args);
         if (self.scratch.len() as u64) < len && args.len() > 2 {
@@ -237,10 +263,27 @@ impl Rebuilt {
             self.scratch.clear();
             write::optional(&mut self.scratch, &args.iter_from(0).collect::<Vec<_>>());
         }
-        if self.scratch.len() as u64 != len {
-            self.fit = Fit::Lost;
-            return;
+    }
+
+    /// Counts the record in `scratch` as the next one of the batch. Returns false if the batch was written without it.
+    fn accept_record(&mut self, len: u64) -> bool {
+        let fits = self.scratch.len() as u64 == len && len <= self.unread_record_bytes;
+        if !fits || self.has_unconfirmed_select {
+            return false;
         }
+
+        self.unread_record_bytes -= len;
+        self.checksum.update(&self.scratch);
+        if self.unread_record_bytes == 0 && self.checksum.value() != self.batch.records.checksum {
+            // Any record of the batch can be the wrong one.
+            self.position.offset = self.batch.begin.offset;
+            return false;
+        }
+        true
+    }
+
+    /// Takes the record in `scratch`, which the stream has too.
+    fn append_record(&mut self, args: &Args<'_>) {
         self.backlog.append(&self.scratch);
 
         if args.get(0).eq_ignore_ascii_case(b"select") {
@@ -255,10 +298,11 @@ impl Rebuilt {
         let end = self.backlog.end();
         self.backlog.forget(self.batch.kept_from);
 
+        let is_in_change =
+            self.is_in_diff() || self.is_in_transaction || self.has_unconfirmed_select;
         if end > self.batch.end {
-            // Another server has appended these records, or this one while it had no position.
             self.fit = Fit::Lost;
-        } else if self.fit != Fit::Lost && !self.is_in_diff() && !self.is_in_transaction {
+        } else if self.fit != Fit::Lost && !is_in_change {
             self.fit = Fit::Exact;
             self.position.offset = end;
             self.position.db = self.db;
@@ -271,6 +315,8 @@ impl Rebuilt {
         self.batch.end = self.position.offset;
         self.db = self.position.db;
         self.unread = Diff::default();
+        self.unread_record_bytes = 0;
+        self.has_unconfirmed_select = false;
         if self.fit == Fit::Partial {
             self.fit = Fit::Lost;
         }

@@ -4,7 +4,10 @@ use crate::persistence::STORED_OFFSET_LIMIT;
 use crate::replication::{Ancestors, ReplicationId};
 use dovetail_aof::write;
 use dovetail_base::DbIndex;
+use dovetail_base::crc64::checksum;
+use dovetail_base::number::parse_u64;
 use dovetail_seam::replication::Boundary;
+use memchr::{memchr, memmem};
 use std::fmt;
 
 /// The beginning of an annotation with bytes of the stream, after its `#`.
@@ -13,6 +16,8 @@ const BYTES_PREFIX: &[u8] = b"+";
 const BYTES_PER_LINE: usize = 500;
 /// The bytes that an annotation cannot contain, each with the letter that stands for it after a backslash.
 const ESCAPES: [(u8, u8); 4] = [(b'\r', b'r'), (b'\n', b'n'), (0, b'0'), (b'\\', b'\\')];
+/// The beginning of a SELECT record, up to its database number.
+const SELECT_HEAD: &[u8] = b"*2\r\n$6\r\nSELECT\r\n";
 
 /// An annotation, other than one with bytes of the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +30,9 @@ pub(super) enum Note {
     Diff(Diff),
     /// A crash has cut the last batch short. Later records do not belong to it.
     Cut,
+    /// The SELECT before this belongs to the batch. Another server that appends to a torn batch begins with a SELECT
+    /// too, but without this annotation.
+    OwnSelect,
 }
 
 /// Says that the next records are a part of the stream.
@@ -36,6 +44,23 @@ pub(super) struct Batch {
     pub(super) end: u64,
     /// The offset at which the backlog began when the batch was written.
     pub(super) kept_from: u64,
+    pub(super) records: Records,
+}
+
+/// Identifies the records of a batch, without the annotations between them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Records {
+    pub(super) bytes: u64,
+    pub(super) checksum: u64,
+}
+
+impl Records {
+    pub(super) fn of(records: &[u8]) -> Self {
+        Self {
+            bytes: records.len() as u64,
+            checksum: checksum(records),
+        }
+    }
 }
 
 /// Says that the stream has other bytes in place of the next records. These bytes come first, as annotations.
@@ -59,6 +84,7 @@ impl Note {
             "ANCESTORS" => Self::Ancestors(Ancestors::read(fields.as_bytes())),
             "FORKS" => Self::Forks(Ancestors::read(fields.as_bytes())),
             "BATCH" if fields == "cut" => Self::Cut,
+            "BATCH" if fields == "select" => Self::OwnSelect,
             "BATCH" => Self::Batch(Batch {
                 id: ReplicationId::parse(words.next()?.as_bytes())?,
                 begin: Boundary {
@@ -67,6 +93,10 @@ impl Note {
                 },
                 end: offset(words.next()?)?,
                 kept_from: offset(words.next()?)?,
+                records: Records {
+                    bytes: offset(words.next()?)?,
+                    checksum: u64::from_str_radix(words.next()?, 16).ok()?,
+                },
             }),
             "DIFF" => Self::Diff(Diff {
                 stream_bytes: offset(words.next()?)?,
@@ -92,17 +122,63 @@ impl fmt::Display for Note {
                 begin,
                 end,
                 kept_from,
+                records: Records { bytes, checksum },
             }) => {
                 let (begin, db) = (begin.offset, begin.db.0);
-                write!(out, "BATCH:{id} {begin} {db} {end} {kept_from}")
+                write!(
+                    out,
+                    "BATCH:{id} {begin} {db} {end} {kept_from} {bytes} {checksum:x}"
+                )
             }
             Self::Diff(diff) => {
                 write!(out, "DIFF:{} {}", diff.stream_bytes, diff.record_bytes)?;
                 diff.db.map_or(Ok(()), |db| write!(out, " {}", db.0))
             }
             Self::Cut => out.write_str("BATCH:cut"),
+            Self::OwnSelect => out.write_str("BATCH:select"),
         }
     }
+}
+
+/// Adds [`Note::OwnSelect`] after each SELECT of `batch`, which consists of complete records and annotations.
+pub(super) fn mark_selects(batch: Vec<u8>) -> Vec<u8> {
+    // Most batches have none, and need not be parsed.
+    if memmem::find(&batch, SELECT_HEAD).is_none() {
+        return batch;
+    }
+
+    let mut out = Vec::with_capacity(batch.len());
+    let mut rest = batch.as_slice();
+    while !rest.is_empty() {
+        let (item, later) = rest.split_at(item_len(rest));
+        out.extend_from_slice(item);
+        if item.starts_with(SELECT_HEAD) {
+            Note::OwnSelect.write(&mut out);
+        }
+        rest = later;
+    }
+    out
+}
+
+/// The length of the record or annotation with which `bytes` begin. This server must have encoded it.
+fn item_len(bytes: &[u8]) -> usize {
+    let line_end = |at: usize| memchr(b'\n', &bytes[at..]).map_or(bytes.len(), |len| at + len + 1);
+    // A line such as `*3` or `$5` has its number between the first byte and CRLF.
+    let number = |line: &[u8]| {
+        let number = parse_u64(&line[1..line.len() - 2]);
+        number
+            .and_then(|number| usize::try_from(number).ok())
+            .unwrap_or(0)
+    };
+
+    let mut len = line_end(0);
+    if bytes.starts_with(b"*") {
+        for _ in 0..number(&bytes[..len]) {
+            let arg_start = line_end(len);
+            len = arg_start + number(&bytes[len..arg_start]) + 2;
+        }
+    }
+    len
 }
 
 /// Writes `records`, and how the same part of the `stream` differs from them. `db` is as in [`Diff`].

@@ -3,7 +3,7 @@
 //! Shape: the backlog is a single batch without records. A base file of commands ends with its annotations. An RDB file
 //! has them as auxiliary fields, which other servers skip.
 
-use super::note::{Batch, Diff, Note, write_bytes};
+use super::note::{Batch, Diff, Note, Records, write_bytes};
 use crate::replication::{Replica, Replication, Stage};
 use bytes::Bytes;
 use dovetail_dataset::rdb::{Sink, Writer};
@@ -64,11 +64,12 @@ impl SavedBacklog {
 impl Replication {
     /// The part of the backlog that the replication log can still need, for a snapshot that begins now. Empty without a log.
     pub(crate) fn save_backlog(&self) -> SavedBacklog {
-        let Some(position) = self.position().filter(|_| self.has_confirming_link()) else {
+        let Some(position) = self.aof_position().filter(|_| self.has_confirming_link()) else {
             return SavedBacklog::default();
         };
 
-        // Only a primary that is connected to the log knows how far it has come.
+        // Only a primary that is connected to the log knows how far it has come. Other servers keep the whole
+        // backlog, which can have values that were deleted since.
         let is_log = |row: &&Replica| row.conn.is_link() && row.is_follower();
         let logs = self.replicas.iter().filter(is_log);
         let logged = logs.map(|row| row.acked_offset).min().unwrap_or(0);
@@ -82,6 +83,7 @@ impl Replication {
             },
             end: position.offset,
             kept_from: begin,
+            records: Records::default(),
         };
         let diff = Diff {
             stream_bytes: position.offset - begin,

@@ -1,7 +1,7 @@
 //! Tests of the annotations on their own. `tests/simulation/replication_log.rs` crashes whole servers.
 
 use super::StreamLoader;
-use super::note::{Batch, Note, parse_bytes, write_bytes, write_part};
+use super::note::{Batch, Note, Records, mark_selects, parse_bytes, write_bytes, write_part};
 use crate::replication::{Replication, ReplicationId};
 use dovetail_aof::{AofItem, Reader, write};
 use dovetail_base::DbIndex;
@@ -20,7 +20,7 @@ fn encode(commands: &str) -> Vec<u8> {
     out
 }
 
-fn header(stream_bytes: usize) -> Vec<u8> {
+fn header(stream_bytes: usize, records: &[u8]) -> Vec<u8> {
     let batch = Batch {
         id: ID,
         begin: Boundary {
@@ -29,6 +29,7 @@ fn header(stream_bytes: usize) -> Vec<u8> {
         },
         end: BEGIN + stream_bytes as u64,
         kept_from: 0,
+        records: Records::of(records),
     };
     let mut out = Vec::new();
     Note::Batch(batch).write(&mut out);
@@ -79,11 +80,14 @@ fn an_aof_that_is_cut_at_any_byte_has_the_stream_up_to_its_last_complete_change(
     ];
 
     let stream: Vec<u8> = parts.iter().flat_map(|part| part.0.clone()).collect();
-    let mut aof = header(stream.len());
+    let records: Vec<u8> = parts.iter().flat_map(|part| part.1.clone()).collect();
+    let mut aof = header(stream.len(), &records);
     // The lengths of the AOF and of the stream after each change.
     let mut ends = vec![(aof.len(), 0)];
     for (stream, records) in &parts {
-        write_part(&mut aof, stream, records, None);
+        let mut part = Vec::new();
+        write_part(&mut part, stream, records, None);
+        aof.extend(mark_selects(part));
         ends.push((aof.len(), ends[ends.len() - 1].1 + stream.len()));
     }
 
@@ -106,7 +110,7 @@ fn an_aof_that_is_cut_at_any_byte_has_the_stream_up_to_its_last_complete_change(
 #[test]
 fn records_outside_of_a_batch_leave_the_position_unknown() {
     let change = encode("INCR a");
-    let complete = [header(change.len()), change.clone()].concat();
+    let complete = [header(change.len(), &change), change.clone()].concat();
     assert!(load(&complete).closing_note().is_none());
     assert!(
         load(&[complete, change.clone()].concat())
@@ -114,17 +118,53 @@ fn records_outside_of_a_batch_leave_the_position_unknown() {
             .is_none()
     );
 
-    let torn = [header(2 * change.len()), change.clone()].concat();
+    let torn = [header(2 * change.len(), &change.repeat(2)), change.clone()].concat();
     let closed = [torn.clone(), load(&torn).closing_note().unwrap()].concat();
     assert_eq!(load(&closed).position(), load(&torn).position());
     assert!(load(&[closed, change].concat()).position().is_none());
 }
 
 #[test]
+fn records_of_another_server_leave_the_position_unknown_wherever_a_batch_is_torn() {
+    let long = format!("SET k {}", "v".repeat(200));
+    let changes = ["SELECT 0", "INCR a", "SELECT 0", "INCR b", &long].map(encode);
+    let records = changes.concat();
+
+    for count in 0..changes.len() {
+        let (complete, last) = (changes[..count].concat(), &changes[count]);
+        let torn = [header(records.len(), &records), mark_selects(complete)].concat();
+        // Redis truncates the file after a record, and so can remove the annotation that follows it.
+        for torn in [torn.clone(), [torn, last.clone()].concat()] {
+            assert!(load(&torn).position().is_some());
+            for foreign in ["SELECT 0, INCR c", "MULTI, SELECT 0, INCR c, INCR d, EXEC"] {
+                let aof = [torn.clone(), encode(foreign)].concat();
+                assert_eq!(load(&aof).position(), None, "{count}: {foreign}");
+            }
+        }
+    }
+}
+
+#[test]
+fn other_records_of_the_same_length_leave_the_position_unknown() {
+    let records = encode("INCR a, INCR b");
+    let aof = |found| [header(records.len(), &records), encode(found)].concat();
+    assert!(load(&aof("INCR a, INCR b")).position().is_some());
+    assert!(load(&aof("INCR c, INCR b")).position().is_none());
+}
+
+#[test]
+fn a_select_inside_a_value_is_not_marked() {
+    let mut batch = Vec::new();
+    write::command(&mut batch, [&b"SET"[..], b"k", &encode("SELECT 1")]);
+    assert_eq!(mark_selects(batch.clone()), batch);
+}
+
+#[test]
 fn a_part_of_a_change_leaves_the_position_unknown() {
     let stream = encode("DEL a b");
-    let mut aof = header(stream.len());
-    write_part(&mut aof, &stream, &encode("DEL a, DEL b"), None);
+    let records = encode("DEL a, DEL b");
+    let mut aof = header(stream.len(), &records);
+    write_part(&mut aof, &stream, &records, None);
     assert!(load(&aof).position().is_some());
     assert!(load(&aof[..aof.len() - 1]).position().is_none());
 }

@@ -3,13 +3,15 @@
 //! Shape: a batch begins where the last one has ended. So it starts with the heartbeats and other commands that have gone
 //! only to replicas since then.
 
-use super::note::{Batch, Note, write_part};
+use super::note::{Batch, Note, Records, mark_selects, write_part};
 use crate::ctx::ServerCtx;
-use crate::replication::{Replication, ReplicationId};
+use crate::replication::{Replication, ReplicationId, StreamPosition};
 use crate::server_state::ServerState;
 use dovetail_aof::write;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_command::Propagation;
+use dovetail_config::Config;
+use dovetail_seam::persistence::Progress;
 use dovetail_seam::replication::Boundary;
 use std::collections::VecDeque;
 
@@ -17,6 +19,9 @@ use std::collections::VecDeque;
 const IDLE_PAUSE: Micros = Micros::from_millis(100);
 /// The room for the annotations of an ordinary batch.
 const NOTE_BYTES: usize = 256;
+/// A failing AOF gets no heartbeats or published messages once its buffer has this many bytes. Unlike writes, they are
+/// not refused, and would fill the memory.
+const FAILING_BUFFER_BYTES_MAX: usize = 1 << 20;
 
 /// How much of the stream the AOF describes.
 #[derive(Debug)]
@@ -29,6 +34,11 @@ pub(in crate::replication) struct StreamWriter {
     named: Option<(ReplicationId, u64)>,
     /// The earliest time for the next batch without records.
     next_idle: Micros,
+    /// The offset of the propagated changes when this replica last stopped executing the stream.
+    executed_records_end: u64,
+    /// Whether this replica has changed data on its own, by a write or an eviction. Its data then match no position
+    /// in the stream, until a full resync or a promotion.
+    has_own_changes: bool,
 }
 
 /// A boundary in the stream, and the offset that the propagated changes had reached there.
@@ -48,6 +58,8 @@ impl Default for StreamWriter {
             steps: VecDeque::new(),
             named: None,
             next_idle: Micros(0),
+            executed_records_end: 0,
+            has_own_changes: false,
         }
     }
 }
@@ -72,6 +84,11 @@ impl StreamWriter {
         });
     }
 
+    /// Notes that this replica stops executing the stream for now. Until it continues, any records are its own.
+    pub(in crate::replication) fn on_execution_ended(&mut self, propagation: &Propagation) {
+        self.executed_records_end = propagation.end_offset();
+    }
+
     /// Notes that the stream has lost the commands from offset `end` on, which have changed no data.
     pub(in crate::replication) fn rewind(&mut self, end: u64) {
         self.described.offset = self.described.offset.min(end);
@@ -86,11 +103,63 @@ impl StreamWriter {
 impl Replication {
     /// Whether this server describes the stream in its AOF, if it has one.
     fn describes_stream(&self) -> bool {
-        self.has_confirming_link() && self.position().is_some()
+        self.has_confirming_link() && self.position().is_some() && !self.aof_stream.has_own_changes
+    }
+
+    /// Whether this restarted primary can still return to its previous replication ID, to read changes from the log.
+    /// Its files must keep that ID meanwhile, because the log does not know the new one.
+    fn is_undecided(&self) -> bool {
+        self.may_lack_data() && self.has_confirming_link()
+    }
+
+    /// The position to store with the data.
+    pub(crate) fn stored_position(&self) -> Option<StreamPosition> {
+        let mut position = self.position()?;
+        if let Some((id, end)) = self.history.previous
+            && end == position.offset
+            && self.is_undecided()
+        {
+            position.id = id;
+        }
+        Some(position)
+    }
+
+    /// Like [`Self::stored_position`], but `None` if this replica has changed data on its own.
+    pub(crate) fn aof_position(&self) -> Option<StreamPosition> {
+        self.stored_position()
+            .filter(|_| !self.aof_stream.has_own_changes)
+    }
+
+    /// Looks for records that this replica has made since it last executed the stream.
+    pub(in crate::replication) fn detect_own_changes(&mut self, propagation: &Propagation) {
+        let known_end = propagation
+            .start_offset()
+            .max(self.aof_stream.executed_records_end);
+        if propagation.end_offset() > known_end && self.has_confirming_link() {
+            self.aof_stream.has_own_changes = true;
+        }
+    }
+
+    /// Notes that the data match the stream again: a full resync has replaced them, or they begin a stream of their own.
+    pub(in crate::replication) fn forget_own_changes(&mut self) {
+        if std::mem::take(&mut self.aof_stream.has_own_changes) {
+            self.describe_from_here();
+        }
+    }
+
+    /// Prepares for an AOF that is being turned on.
+    pub(crate) fn describe_new_aof(&mut self, config: &Config) {
+        // Without an AOF, a replica has no records that would show its own changes.
+        let settings = &config.replication;
+        let may_differ = !settings.replica_read_only || !settings.replica_ignore_maxmemory;
+        if may_differ && self.is_replica() && self.has_confirming_link() {
+            self.aof_stream.has_own_changes = true;
+        }
+        self.describe_from_here();
     }
 
     /// Lets the next batch begin at the end of the stream, because the AOF or the stream is a new one.
-    pub(crate) fn describe_from_here(&mut self) {
+    pub(in crate::replication) fn describe_from_here(&mut self) {
         self.aof_stream.described = self.stream_end();
         self.aof_stream.steps.clear();
     }
@@ -105,16 +174,26 @@ impl Replication {
     /// The complete units of `propagation` for the AOF, with annotations. `None` if they get none. On a primary, call it
     /// before they are in the backlog.
     #[inline]
-    pub(crate) fn describe_batch(&mut self, propagation: &Propagation) -> Option<Vec<u8>> {
+    pub(crate) fn describe_batch(
+        &mut self,
+        propagation: &Propagation,
+        aof: &Progress,
+    ) -> Option<Vec<u8>> {
         if self.added_links.is_empty() {
             return None;
         }
-        self.describe_batch_for_link(propagation)
+        self.describe_batch_for_link(propagation, aof)
     }
 
     #[inline(never)]
-    fn describe_batch_for_link(&mut self, propagation: &Propagation) -> Option<Vec<u8>> {
-        if !self.is_replica() {
+    fn describe_batch_for_link(
+        &mut self,
+        propagation: &Propagation,
+        aof: &Progress,
+    ) -> Option<Vec<u8>> {
+        if self.is_replica() {
+            self.detect_own_changes(propagation);
+        } else {
             // The backlog of a primary has no undescribed changes, only heartbeats.
             let heartbeats = Step {
                 stream: self.stream_end(),
@@ -124,11 +203,13 @@ impl Replication {
             self.aof_stream.steps.push_back(heartbeats);
         }
 
+        // Skip the heartbeats before the next change if the backlog has dropped them, or the AOF has no room for them.
         let writer = &mut self.aof_stream;
-        if !self.backlog.covers(writer.described.offset)
+        let is_full = aof.failure.is_some() && aof.buffered >= FAILING_BUFFER_BYTES_MAX;
+        if (is_full || !self.backlog.covers(writer.described.offset))
             && let Some(first) = writer.steps.front()
+            && first.records_end <= propagation.start_offset()
         {
-            // The backlog has dropped the heartbeats before the next change already.
             writer.described = first.stream;
         }
 
@@ -194,18 +275,19 @@ impl Replication {
             begin,
             end: end.offset,
             kept_from: self.backlog.begin(),
+            records: Records::of(&propagation.for_aof(batch.bytes)),
         };
         Note::Batch(header).write(&mut out);
 
         let rest = self.write_steps(step_count, propagation, &mut out);
         if self.is_replica() {
-            // These are writes or evictions of the replica itself.
+            // These come from a change that is not finished, or has failed.
             write_part(&mut out, &[], rest, None);
         } else {
             write_own_changes(propagation, &mut out);
         }
         self.aof_stream.described = end;
-        out
+        mark_selects(out)
     }
 
     /// Writes the first `count` steps, each with its records. Returns the records after them.
@@ -287,18 +369,21 @@ pub(in crate::replication) fn aof_has_id(server: &ServerState) -> bool {
 pub(crate) fn keep_aof_current(server: &mut ServerState) {
     let replication = &mut server.replication;
     // In these states, the server can still return to its previous replication ID, and continue the stream of another.
-    let is_undecided = replication.may_lack_data() || replication.is_nominee();
-    if is_undecided || !server.persistence.keeps_aof() || !replication.describes_stream() {
+    let may_return = replication.is_undecided() || replication.is_nominee();
+    if may_return || !server.persistence.keeps_aof() || !replication.describes_stream() {
         return;
     }
 
     // During a failover or a shutdown, the stream must not grow.
     let is_ending = replication.final_offset.is_some();
     let is_named = replication.aof_stream.has_named(replication.history.id);
+    let is_due = is_ending || server.now.monotonic >= replication.aof_stream.next_idle;
+    // While the AOF fails, the heartbeats wait in the backlog, which has a limit.
+    let is_failing = server.persistence.progress().failure.is_some();
     if !is_named && !is_ending && !replication.is_replica() {
         // Unlike a batch without records, the one with this PING is synced like a write.
         server.propagation.record_between_units(&[b"PING"]);
-    } else if is_ending || server.now.monotonic >= replication.aof_stream.next_idle {
+    } else if is_due && !is_failing {
         replication.aof_stream.next_idle = server.now.monotonic.plus(IDLE_PAUSE);
         describe_heartbeats(&mut server.ctx());
     }
@@ -309,7 +394,8 @@ pub(crate) fn keep_aof_current(server: &mut ServerState) {
 pub(crate) fn describe_heartbeats(ctx: &mut ServerCtx<'_>) {
     let (persistence, replication) = (&mut *ctx.server.persistence, &mut *ctx.server.replication);
     let has_aof = persistence.keeps_aof() && !persistence.is_loading();
-    if !has_aof || !replication.describes_stream() || replication.is_linearizable() {
+    let is_wanted = replication.describes_stream() && !replication.is_linearizable();
+    if !has_aof || !is_wanted || replication.is_undecided() {
         return;
     }
 
@@ -320,7 +406,7 @@ pub(crate) fn describe_heartbeats(ctx: &mut ServerCtx<'_>) {
     let has_records = ctx.propagation.end_offset() > ctx.propagation.start_offset();
     if !is_current
         && !has_records
-        && let Some(batch) = replication.describe_batch(ctx.propagation)
+        && let Some(batch) = replication.describe_batch(ctx.propagation, persistence.progress())
     {
         persistence.append(ctx.now, &batch, ctx.propagation.end_offset());
     }
