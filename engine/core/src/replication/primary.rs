@@ -137,7 +137,7 @@ impl Sender {
     fn append_replica_only_commands(&mut self, server: &mut ServerState, is_round: bool) {
         // The stream of a nominee must not grow: it may have to continue that of a replica. After a restart, the same
         // holds for the stream in the replication log.
-        let is_frozen = server.replication.is_nominee() || server.replication.awaits_log();
+        let is_frozen = server.replication.is_nominee() || server.replication.is_undecided();
         if !server.replication.streams() || is_frozen {
             server.replication.replica_only.clear();
             return;

@@ -108,7 +108,7 @@ impl Replication {
 
     /// Whether this restarted primary can still return to its previous replication ID, to read changes from the log.
     /// Its files must keep that ID meanwhile, because the log does not know the new one.
-    fn is_undecided(&self) -> bool {
+    pub(in crate::replication) fn is_undecided(&self) -> bool {
         self.may_lack_data() && self.has_confirming_link()
     }
 
