@@ -54,6 +54,8 @@ pub(crate) struct Node {
     pub(crate) shard: Option<NodeId>,
     /// The last config epoch in which the node has named its shard itself, or has taken slots from this node's shard.
     pub(crate) shard_confirmed_in: u64,
+    /// Whether the node's last message said that its claim is provisional. Such a claim takes no slots from another shard.
+    pub(crate) is_provisional: bool,
     /// The other shard that the node names now, if it is the primary of this replica in a linearizable shard. `shard` stays
     /// the former one, which is that of this replica.
     pub(crate) moved_to: Option<NodeId>,
@@ -97,6 +99,7 @@ impl Node {
             offset: 0,
             shard: None,
             shard_confirmed_in: 0,
+            is_provisional: false,
             moved_to: None,
             announced: Announced::default(),
             secret: None,

@@ -20,6 +20,7 @@ mod slot_grants;
 mod slot_group;
 pub(crate) mod slot_handovers;
 pub(crate) mod slot_moves;
+mod slot_removals;
 pub(crate) mod slot_servers;
 pub(crate) mod slot_takeovers;
 mod writer;

@@ -17,10 +17,12 @@ const FAILOVER_MAX: Micros = Micros::from_millis(900);
 const KEYS: [&str; 3] = ["b", "c", "a"];
 
 /// The nodes of a shard. The first one begins as the primary.
-type Shard = [NodeId; 3];
+pub(super) type Shard = [NodeId; 3];
 
 /// Runs `test` on a cluster of `N` shards that serve.
-fn with_shards<const N: usize>(test: fn(&mut Cluster, [Shard; N]) -> Result<(), String>) {
+pub(super) fn with_shards<const N: usize>(
+    test: fn(&mut Cluster, [Shard; N]) -> Result<(), String>,
+) {
     run_more(1, 20, &|cluster| {
         let nodes = SlotServers::new(cluster, N, 2 * N, &[SAFE, QUORUM].concat()).nodes;
         cluster.check_data_after(1_000);
@@ -35,14 +37,14 @@ fn with_shards<const N: usize>(test: fn(&mut Cluster, [Shard; N]) -> Result<(), 
 }
 
 /// Waits until each node has a vote that it would keep in a restart.
-fn await_votes(cluster: &mut Cluster, nodes: &[NodeId]) -> Result<(), String> {
+pub(super) fn await_votes(cluster: &mut Cluster, nodes: &[NodeId]) -> Result<(), String> {
     let has_vote = "has_vote:1\r\nquorum_complete:1\r\nquorum_durable:1";
     let await_vote = |node: &NodeId| await_reply(cluster, &[*node], "INFO replication", has_vote);
     nodes.iter().try_for_each(await_vote)
 }
 
 /// Waits until one of `nodes` has the first value of `key` and acknowledges a write. Returns that node.
-fn await_service(
+pub(super) fn await_service(
     cluster: &mut Cluster,
     nodes: &[NodeId],
     key: &str,
@@ -59,7 +61,11 @@ fn await_service(
 }
 
 /// Waits until `node` redirects clients to `primary` for the first key.
-fn await_redirection(cluster: &mut Cluster, node: NodeId, primary: NodeId) -> Result<(), String> {
+pub(super) fn await_redirection(
+    cluster: &mut Cluster,
+    node: NodeId,
+    primary: NodeId,
+) -> Result<(), String> {
     let address = cluster.address(primary).to_string();
     await_reply(cluster, &[node], "GET b", &address)
 }
@@ -74,7 +80,7 @@ fn remove_slot_of_a(cluster: &mut Cluster, nodes: &[NodeId]) -> Result<(), Strin
 }
 
 /// Keeps `nodes` from being elected, although they still vote.
-fn decline_election(cluster: &mut Cluster, nodes: &[NodeId]) -> Result<(), String> {
+pub(super) fn decline_election(cluster: &mut Cluster, nodes: &[NodeId]) -> Result<(), String> {
     let request = "CONFIG SET cluster-replica-no-failover yes";
     let decline = |node: &NodeId| await_reply(cluster, &[*node], request, "OK");
     nodes.iter().try_for_each(decline)
@@ -377,6 +383,12 @@ fn a_primary_that_is_reset_keeps_nothing_of_its_shard() {
 
         let shard = ask(cluster, primary, "MYSHARDID");
         ensure(shard != former, "the shard ID stays")?;
+        await_reply(
+            cluster,
+            &[primary],
+            "CLUSTER INFO",
+            "cluster_slots_assigned:0",
+        )?;
         let info = reply(cluster, primary, "INFO replication");
         ensure(!info.contains("quorum_members:"), &info)
     });

@@ -158,6 +158,7 @@ impl ClusterBus {
             return;
         }
         let is_pause_new = status.has_paused_writes && !self.state.replication.has_paused_writes;
+        let is_claim_final = self.state.replication.is_provisional && !status.is_provisional;
         self.state.is_changed |= status.may_lack_data != self.state.replication.may_lack_data
             || status.is_linearizable != self.state.replication.is_linearizable
             || status.leadership != self.state.replication.leadership;
@@ -167,6 +168,9 @@ impl ClusterBus {
         self.state.is_changed |= self.state.failover.is_manual();
         if is_pause_new {
             failover::ping_manual_candidate(&mut self.state);
+        }
+        if is_claim_final {
+            self.state.announce();
         }
     }
 
@@ -325,6 +329,7 @@ impl ClusterBus {
         self.ownership.doubts.note_shard(&mut self.state);
         self.ownership.follow_chain(&mut self.state);
         self.ownership.follow_newest(&mut self.state);
+        self.ownership.drop_disowned_of_mates(&mut self.state);
         failover::advance_election(&mut self.state);
     }
 }

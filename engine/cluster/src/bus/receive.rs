@@ -202,6 +202,7 @@ impl ClusterBus {
 
         if !is_late {
             node.offset = header.offset;
+            node.is_provisional = header.message_flags.intersects(MessageFlags::PROVISIONAL);
             self.ownership.on_role(&mut self.state, sender, header);
             self.ownership.on_claims(&mut self.state, sender, header);
         }

@@ -87,6 +87,56 @@ impl ClusterBus {
         self.ownership.vacant_slots(&self.state, slots)
     }
 
+    /// Notes the slots that this shard has given up, according to its slot record. This node takes them from no other member.
+    pub fn set_disowned_slots(&mut self, slots: SlotSet) {
+        self.ownership.disowned = slots;
+    }
+
+    /// The slots that this node owns and is not migrating key by key, even if the view does not show them yet.
+    #[must_use]
+    pub fn stable_slots(&self) -> SlotSet {
+        let open = self.ownership.list_open();
+        let open: SlotSet = open.iter().map(|open| open.slot).collect();
+        self.state.table.me().slots.without(&open)
+    }
+
+    /// The subset of `slots` whose owners are in other shards.
+    #[must_use]
+    pub fn slots_of_other_shards(&self, slots: &SlotSet) -> SlotSet {
+        let mut found = SlotSet::default();
+        for owner in self.owners_in_other_shards() {
+            found.extend(owner.slots.common(slots).iter());
+        }
+        found
+    }
+
+    /// The subset of `slots` that another shard serves: their owner has answered a PING sent at `since` or later, and its claim
+    /// is not provisional. Sends a PING to the owners that have not answered yet.
+    pub fn check_other_shards(&mut self, slots: &SlotSet, since: Micros) -> SlotSet {
+        let mut served = SlotSet::default();
+        let mut unasked = Vec::new();
+        for owner in self.owners_in_other_shards() {
+            let claimed = owner.slots.common(slots);
+            let has_answered = owner.answered_ping >= Some(since);
+            if has_answered && !owner.is_provisional {
+                served.extend(claimed.iter());
+            } else if !has_answered && !claimed.is_empty() && owner.ping_sent_at.is_none() {
+                unasked.push(owner.id);
+            }
+        }
+
+        for id in unasked {
+            self.ask(id);
+        }
+        served.without(self.ownership.unclaimed_slots())
+    }
+
+    fn owners_in_other_shards(&self) -> impl Iterator<Item = &Node> {
+        let shard = self.state.table.my_shard();
+        let nodes = self.state.table.others().map(|(_, node)| node);
+        nodes.filter(move |node| node.has_slots() && node.shard != shard)
+    }
+
     /// Whether the node `id` is a member of the cluster, as far as this node knows.
     #[must_use]
     pub fn knows(&self, id: NodeId) -> bool {

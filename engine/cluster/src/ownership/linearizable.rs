@@ -1,9 +1,9 @@
 //! Keeps a linearizable shard together: all its nodes follow one primary, which claims all its slots (decision 0040).
 //!
 //! Invariants: 1. a primary becomes a replica only of a node with a newer config epoch, so no nodes follow each other in a
-//! circle; 2. it does so only when it has no slots left, because no slot record would restore those that have never moved;
-//! 3. only an operator changes the shard ID of a node; 4. an elected node takes only slots that it or another member knows to
-//! be the shard's (see `doubts`).
+//! circle; 2. it does so only when it has no slots left, or when that node is elected and so will find the rest in the slot
+//! record; 3. only an operator changes the shard ID of a node; 4. an elected node takes only slots that it or another member
+//! knows to be the shard's (see `doubts`), and none that the shard has given up.
 
 use super::Ownership;
 use crate::bus::Leadership;
@@ -35,7 +35,28 @@ impl Ownership {
                 slots.extend(node.slots.without(self.doubts.slots()).iter());
             }
         }
-        slots
+        slots.without(&self.disowned)
+    }
+
+    /// Forgets that former primaries of this shard own slots that the shard has given up. No successor takes these slots, so
+    /// the old claims would otherwise hide that of the new owner.
+    pub(crate) fn drop_disowned_of_mates(&mut self, state: &mut NodeState) {
+        if self.disowned.is_empty() {
+            return;
+        }
+        let shard = state.table.my_shard();
+        let primary = state.table.shard_primary(ME);
+
+        let mut slots = SlotSet::default();
+        for (key, node) in state.table.others() {
+            if node.has_slots() && node.shard == shard && Some(key) != primary {
+                slots.extend(node.slots.common(&self.disowned).iter());
+            }
+        }
+        let slots = slots.without(self.doubts.slots());
+        if !slots.is_empty() {
+            self.give_slots(state, &slots, None);
+        }
     }
 
     /// Follows the elected primary of this shard, or without one the primary with the newest config epoch. Two primaries
@@ -79,9 +100,10 @@ impl Ownership {
         };
 
         let is_primary = me.is_primary();
-        // A primary with slots steps down only after the rival has taken them. A replica follows the rival as soon
-        // as the rival has any, or the present primary has none.
-        if !primary_has_slots || (!is_primary && rival.has_slots()) {
+        let is_elected = state.replication.leadership == Leadership::Elected(rival.id);
+        // Without an election, a primary with slots steps down only after the rival has taken them. A replica follows the
+        // rival as soon as the rival has any, or the present primary has none.
+        if is_elected || !primary_has_slots || (!is_primary && rival.has_slots()) {
             self.follow(state, rival.id);
         } else if is_primary && !rival.is_down() {
             // The rival takes the remaining slots when it hears of them.
@@ -145,7 +167,7 @@ impl Ownership {
         }
 
         // The member can be the one that is outdated.
-        let slots = self.vacant_slots(state, missed);
+        let slots = self.vacant_slots(state, &missed.without(&self.disowned));
         if !slots.is_empty() {
             state.take_new_epoch();
             self.promote(state, slots);
@@ -187,7 +209,7 @@ impl Ownership {
         };
 
         let claimed = node.slots.common(&SlotSet::from_bits(header.slots));
-        let slots = claimed.without(self.doubts.slots());
+        let slots = claimed.without(self.doubts.slots()).without(&self.disowned);
         if !slots.is_empty() {
             self.give_slots(state, &slots, Some(ME));
             let line = format!("leaves {} slots to this node, its successor", slots.len());

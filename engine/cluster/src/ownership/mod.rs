@@ -35,6 +35,8 @@ pub(crate) struct Ownership {
     /// The targets of migrations that may take over, with their slots.
     pub(crate) granted_slots: Vec<(NodeId, SlotSet)>,
     pub(crate) doubts: Doubts,
+    /// The slots that this linearizable shard has given up, according to this node's copy of the slot record.
+    pub(crate) disowned: SlotSet,
     /// The highest config epoch in which a node of this linearizable shard has named another primary than this node.
     rival_epoch: Option<u64>,
 }
@@ -189,9 +191,11 @@ impl Ownership {
 
     /// Notes the slots that `owner` no longer claims. They stay assigned to it until another node claims them,
     /// because the new owner's claim may reach this node late.
-    fn note_unclaimed(&mut self, state: &NodeState, owner: NodeKey, claimed: &SlotBits) {
+    fn note_unclaimed(&mut self, state: &mut NodeState, owner: NodeKey, claimed: &SlotBits) {
         if let Some(node) = state.table.get(owner) {
             let unclaimed = node.slots.without(&SlotSet::from_bits(claimed));
+            // A linearizable shard may be waiting to take these slots back.
+            state.is_changed |= !unclaimed.without(&self.unclaimed).is_empty();
             self.unclaimed.extend(unclaimed.iter());
         }
     }
@@ -308,14 +312,19 @@ impl Ownership {
         }
     }
 
-    /// Whether a claim with `epoch` wins `slot`. It does unless another node owns the slot with an
-    /// epoch at least as high, and still claims it.
+    /// Whether a claim with `epoch` wins `slot`. It does unless another node still claims the slot, and either has an epoch at
+    /// least as high, or is in another shard while the claim is provisional.
     fn is_claim_valid(&self, state: &NodeState, slot: u16, claimant: NodeKey, epoch: u64) -> bool {
-        let Some(owner) = state.table.owner(slot) else {
+        let owner = state.table.owner(slot).filter(|owner| *owner != claimant);
+        let Some(owner) = owner.and_then(|owner| state.table.get(owner)) else {
             return true;
         };
-        let owner_epoch = state.table.get(owner).map_or(0, |owner| owner.config_epoch);
-        owner == claimant || owner_epoch < epoch || self.unclaimed.has(slot)
+
+        let must_wait = state.table.is(claimant, |node| {
+            let shards = node.shard.zip(owner.shard);
+            node.is_provisional && shards.is_some_and(|(one, other)| one != other)
+        });
+        (owner.config_epoch < epoch && !must_wait) || self.unclaimed.has(slot)
     }
 
     /// Handles the loss of slots from this node's shard to the primary `to`. If the shard has no slots left, this

@@ -32,6 +32,8 @@ pub struct ReplicationStatus {
     pub may_lack_data: bool,
     /// Whether a majority of the shard must confirm its primary. Then the bus never moves this node to another shard.
     pub is_linearizable: bool,
+    /// Whether this node's claim is provisional: it is in a linearizable shard, and may not have the current slot record.
+    pub is_provisional: bool,
     /// Whether the cluster's primaries or the shard's own members choose this shard's primary.
     pub leadership: Leadership,
     /// Whether the server has paused writes, as

@@ -43,7 +43,8 @@ impl NodeState {
             flags: (me.flags.common(announced) | always)
                 .with(NodeFlags::PRIMARY_FAILED, has_failed),
             is_cluster_ok: self.is_ok,
-            message_flags: MessageFlags::WRITES_PAUSED.only_if(has_paused),
+            message_flags: MessageFlags::WRITES_PAUSED.only_if(has_paused)
+                | MessageFlags::PROVISIONAL.only_if(self.replication.is_provisional),
         }
     }
 

@@ -32,7 +32,7 @@ use crate::server_state::ServerState;
 use crate::shutdown::shut_down_now;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::Micros;
-use dovetail_cluster::{ClusterView, NodeId, PublishedText, ReplicationStatus};
+use dovetail_cluster::{ClusterView, Leadership, NodeId, PublishedText, ReplicationStatus};
 use dovetail_config::{Apply, Changes, SetError, ShutdownOptions};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Machine as _;
@@ -84,7 +84,7 @@ impl Node {
 
     /// Lets the cluster bus do its work at the end of an iteration.
     pub(crate) fn run_bus(&mut self, server: &mut ServerState) {
-        let status = replication_status(server);
+        let status = replication_status(server, &self.handovers);
         if let Some(bus) = &mut server.cluster {
             bus.set_replication(status);
             let saved = bus.saved_version();
@@ -256,8 +256,8 @@ fn follows_former_sibling(before: &ClusterView, view: &ClusterView) -> bool {
     nodes.any(|node| Some(node.id) == view.me().primary && node.primary == before.me().primary)
 }
 
-/// Whether this node has data of a linearizable shard, and its shard in `view` still has some of
-/// the slots that it had `before`.
+/// Whether this node has data of a linearizable shard, and its primary in `view` is elected by that shard, or has some of
+/// the slots that the shard had `before`.
 fn stays_in_linearizable_shard(
     server: &ServerState,
     before: Option<&ClusterView>,
@@ -267,7 +267,9 @@ fn stays_in_linearizable_shard(
         let common = before.slots_of_shard().common(view.slots_of_shard());
         !common.is_empty()
     };
-    server.replication.marker().is_some() && before.is_some_and(keeps_slots)
+    let is_elected =
+        view.me().primary.map(Leadership::Elected) == Some(server.replication.leadership());
+    server.replication.marker().is_some() && (is_elected || before.is_some_and(keeps_slots))
 }
 
 /// The nodes that had no slot `before`, and now have one that this node has sent them key by key. Ordered by id.
@@ -328,7 +330,7 @@ fn end_without_bus(server: &mut ServerState, why: String) {
 }
 
 /// The replication state of this node, which the bus reports to the other nodes.
-fn replication_status(server: &mut ServerState) -> ReplicationStatus {
+fn replication_status(server: &mut ServerState, handovers: &Handovers) -> ReplicationStatus {
     let is_loading = server.is_loading_any();
     let replication = &mut server.replication;
     // Once writes are paused for a takeover and nothing more can enter the stream, its end is the
@@ -353,6 +355,7 @@ fn replication_status(server: &mut ServerState) -> ReplicationStatus {
         has_keys: !is_loading && server.keyspace.iter().any(|db| !db.is_empty()),
         may_lack_data: replication.may_lack_data(),
         is_linearizable: replication.is_linearizable(),
+        is_provisional: handovers.is_provisional(replication),
         leadership: replication.leadership(),
         // With an open grant, a migration's target may take slots to which the promoted replica
         // would accept writes. So the takeover waits.

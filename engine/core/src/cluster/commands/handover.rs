@@ -6,6 +6,7 @@ use crate::cluster::slot_migration::handover::OTHER_MODE;
 use crate::cluster::slot_migration::inquiry::{DECLINED, TAKEN};
 use crate::cluster::slot_migration::record::SlotRecord;
 use crate::cluster::slot_migration::state::{Dialect, Job, Operation, Stage};
+use crate::cluster::slot_migration::table::SlotEvent;
 use crate::ctx::ServerCtx;
 use dovetail_cluster::{NodeId, SlotChange, SlotSet};
 use dovetail_command::ctx::BlockedOn;
@@ -105,10 +106,9 @@ pub(super) fn check_import(
 
     check_primary(ctx)?;
     // Refuse slots that the record says this shard owns, or has offered without an answer yet.
-    let migrations = &ctx.server.migrations;
-    let record = &migrations.known.record;
-    let is_offered = |slot| migrations.is_closed(slot) && !record.foreign().has(slot);
-    let may_be_owned = |slot| record.owned().has(slot) || is_offered(slot);
+    let record = &ctx.server.migrations.known.record;
+    let offered = record.offered();
+    let may_be_owned = |slot| record.owned().has(slot) || offered.has(slot);
     if slots.iter().any(may_be_owned) {
         Err(UNSETTLED)
     } else {
@@ -119,6 +119,10 @@ pub(super) fn check_import(
 /// Records that the keys which arrive in `slots` are only copies.
 pub(super) fn expect_copies(ctx: &mut ServerCtx<'_>, slots: &SlotSet) {
     if ctx.server.replication.is_linearizable() {
+        // The outdated keys of a released slot must not mix with those that arrive.
+        let migrations = &mut ctx.server.migrations;
+        let outdated = slots.common(migrations.known.record.released());
+        migrations.slots.apply(SlotEvent::Lost, outdated.iter());
         amend(ctx, |record| record.expect(slots));
     }
 }
@@ -240,9 +244,36 @@ pub(super) fn record_added(ctx: &mut ServerCtx<'_>, slots: &SlotSet) {
     }
 }
 
-/// CLUSTER DELSLOTS and FLUSHSLOTS overrule the record, too. Otherwise this node would claim the slots again.
-pub(super) fn disown(ctx: &mut ServerCtx<'_>, slots: &SlotSet) {
-    if keeps_record(ctx) && ctx.server.migrations.known.record.claims_any(slots) {
-        amend(ctx, |record| record.disown(slots));
+/// Returns the subset of `slots` that CLUSTER DELSLOTS or FLUSHSLOTS would take from this shard, for [`release`]. A primary
+/// that cannot change the record refuses, because the shard would claim the slots again.
+pub(super) fn prepare_release(
+    ctx: &mut ServerCtx<'_>,
+    slots: &SlotSet,
+) -> Result<SlotSet, CmdError> {
+    let bus = bus(ctx)?;
+    let mut held: SlotSet = slots.iter().filter(|slot| bus.owns(*slot)).collect();
+
+    if keeps_record(ctx) {
+        held.extend(
+            ctx.server
+                .migrations
+                .known
+                .record
+                .claimed()
+                .common(slots)
+                .iter(),
+        );
+        return Ok(held);
+    }
+    if !held.is_empty() && !ctx.server.replication.is_without_shard() {
+        check_primary(ctx)?;
+    }
+    Ok(SlotSet::default())
+}
+
+/// Records that this shard no longer has `slots`, so that no later primary serves their old keys.
+pub(super) fn release(ctx: &mut ServerCtx<'_>, slots: &SlotSet) {
+    if !slots.is_empty() {
+        amend(ctx, |record| record.release(slots));
     }
 }

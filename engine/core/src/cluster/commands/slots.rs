@@ -26,9 +26,10 @@ pub(super) fn remove(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     ctx.server
         .migrations
         .refuse_if_granted(|slot| slots.has(slot))?;
+    let released = handover::prepare_release(ctx, &slots)?;
     let result = bus(ctx)?.remove_slots(&slots);
     if result.is_ok() {
-        handover::disown(ctx, &slots);
+        handover::release(ctx, &released);
     }
     finish(ctx, result)
 }
@@ -111,13 +112,14 @@ pub(super) fn flush_keys(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 
 pub(super) fn flush(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     ctx.server.migrations.refuse_if_granted(|_| true)?;
+    let released = handover::prepare_release(ctx, &(0..SLOTS).collect())?;
     let has_keys = has_keys(ctx);
     let bus = bus(ctx)?;
     if has_keys {
         return refuse("ERR DB must be empty to perform CLUSTER FLUSHSLOTS.");
     }
     bus.remove_own_slots();
-    handover::disown(ctx, &(0..SLOTS).collect());
+    handover::release(ctx, &released);
     ctx.reply.ok();
     Ok(())
 }

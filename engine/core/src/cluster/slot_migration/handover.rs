@@ -6,7 +6,7 @@
 
 use super::export::Exports;
 use super::inquiry::Inquiries;
-use super::jobs::{fail_migration, hide_arriving_keys};
+use super::jobs::{TICK, fail_migration, hide_arriving_keys};
 use super::record::SlotRecord;
 use super::table::SlotEvent;
 use crate::cluster::SlotMigrations;
@@ -93,6 +93,15 @@ enum Role {
     Keeper,
 }
 
+/// Slots that the record lists as added, and that the bus gives to other shards. The bus can be outdated, so this node asks the
+/// owners before it releases the slots.
+#[derive(Debug)]
+struct Dispute {
+    slots: SlotSet,
+    since: Micros,
+    next_check: Micros,
+}
+
 /// The work that the slot record asks of this node.
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct Handovers {
@@ -100,6 +109,7 @@ pub(in crate::cluster) struct Handovers {
     /// The bus lacks slots of the record. They are claimed once the confirmation of this offset shows that the record is current: the claim of a
     /// replaced primary would depose its successor.
     claim: Option<u64>,
+    dispute: Option<Dispute>,
     pub(super) inquiries: Inquiries,
 }
 
@@ -117,6 +127,7 @@ impl Handovers {
         };
         if text != server.migrations.known.text {
             server.migrations.known = KnownRecord::read(text);
+            share_disowned(server);
             hide_arriving_keys(server);
         }
 
@@ -142,6 +153,7 @@ impl Handovers {
         }
 
         self.claim = None;
+        self.dispute = None;
         self.inquiries.end_all(server);
         server.migrations.slots.forget_foreign();
 
@@ -150,15 +162,71 @@ impl Handovers {
             let foreign = server.migrations.known.record.foreign().iter();
             let left: Vec<u16> = foreign.filter(|slot| server.has_keys_in(*slot)).collect();
             server.migrations.slots.apply(SlotEvent::Lost, left);
+            drop_disowned(server);
             self.compare_with_bus(server);
         }
         hide_arriving_keys(server);
     }
 
-    /// Prepares a claim if the bus gives slots of this shard to another node.
+    /// Whether this node's claim on the bus can include slots that its shard has given up.
+    pub(in crate::cluster) fn is_provisional(&self, replication: &Replication) -> bool {
+        replication.is_linearizable()
+            && !replication.is_without_shard()
+            && self.role != Role::Keeper
+    }
+
+    /// Looks for differences between the record and the bus, and begins to resolve them.
     pub(in crate::cluster) fn compare_with_bus(&mut self, server: &mut ServerState) {
-        if keeps_record(server) && self.claim.is_none() && !unclaimed(server).is_empty() {
+        let Some(bus) = server.cluster.as_deref().filter(|_| keeps_record(server)) else {
+            return;
+        };
+        let known = &server.migrations.known;
+
+        let disputed = bus.slots_of_other_shards(known.record.added());
+        if disputed.is_empty() {
+            self.dispute = None;
+        } else if self
+            .dispute
+            .as_ref()
+            .is_none_or(|open| open.slots != disputed)
+        {
+            self.dispute = Some(Dispute {
+                slots: disputed,
+                since: server.now.monotonic,
+                next_check: AT_ONCE,
+            });
+        }
+
+        // The record does not list the slots that this node had before its shard formed.
+        let unlisted = bus
+            .stable_slots()
+            .without(&known.closed)
+            .without(&known.record.claimed());
+        if !unlisted.is_empty() {
+            change_record(server, |record| record.add(&unlisted));
+        }
+
+        share_disowned(server);
+        if self.claim.is_none() && !unclaimed(server).is_empty() {
             self.claim = Some(server.replication.confirm(&server.propagation));
+        }
+    }
+
+    /// Releases the disputed slots that another shard serves, if a check is due. Their keys here are outdated from then on.
+    pub(super) fn settle_dispute(&mut self, server: &mut ServerState) {
+        let now = server.now.monotonic;
+        let Some(dispute) = self.dispute.as_mut().filter(|open| open.next_check <= now) else {
+            return;
+        };
+        let Some(bus) = server.cluster.as_deref_mut() else {
+            return;
+        };
+        dispute.next_check = now.plus(TICK);
+
+        let served = bus.check_other_shards(&dispute.slots, dispute.since);
+        let lost = served.common(server.migrations.known.record.added());
+        if !lost.is_empty() {
+            change_record(server, |record| record.release(&lost));
         }
     }
 
@@ -169,7 +237,8 @@ impl Handovers {
         } else if self.is_claim_due(server) {
             AT_ONCE
         } else {
-            self.inquiries.due(server, |name| exports.is_fresh(name))
+            let check = self.dispute.as_ref().map_or(NEVER, |open| open.next_check);
+            check.min(self.inquiries.due(server, |name| exports.is_fresh(name)))
         }
     }
 
@@ -191,6 +260,27 @@ impl Handovers {
             // The bus refuses if it has just made this node a replica. Then the new primary claims the slots.
             let _ignored = bus.adopt_slots(&slots);
         }
+    }
+}
+
+/// Tells the bus which slots this node must not take from the other members.
+fn share_disowned(server: &mut ServerState) {
+    if let Some(bus) = server.cluster.as_deref_mut() {
+        bus.set_disowned_slots(server.migrations.known.record.disowned());
+    }
+}
+
+/// Stops claiming the slots that the shard has given up. This node may have taken them before it had the current record.
+fn drop_disowned(server: &mut ServerState) {
+    let Some(bus) = server.cluster.as_deref_mut() else {
+        return;
+    };
+    let slots = bus
+        .stable_slots()
+        .common(&server.migrations.known.record.disowned());
+    if !slots.is_empty() {
+        // The bus refuses only slots without an owner.
+        let _ignored = bus.remove_slots(&slots);
     }
 }
 

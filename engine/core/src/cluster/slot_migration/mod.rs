@@ -129,6 +129,7 @@ impl Node {
         }
         self.handovers.follow_record(server);
         if server.replication.is_linearizable() {
+            self.handovers.settle_dispute(server);
             self.handovers.claim_slots(server);
         }
 

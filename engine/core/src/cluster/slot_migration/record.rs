@@ -1,8 +1,8 @@
 //! The slot record: what a linearizable shard has given away and taken. It is part of the replicated state.
 //!
 //! The bus takes config epochs without consensus, so it can be wrong about a slot that has moved. The record cannot. A
-//! slot that has never moved belongs to the node that the bus names.
-//! Invariant: a slot is in at most one of `owned`, `foreign` and the offers.
+//! slot that the record does not list belongs to the node that the bus names.
+//! Invariants: a slot is in at most one of `owned`, `foreign` and the offers; no closed slot is in `owned` or `added`.
 
 use dovetail_cluster::{NodeId, SLOTS, SlotSet};
 use std::collections::BTreeMap;
@@ -32,9 +32,12 @@ pub(crate) struct SlotRecord {
     offers: Vec<Offer>,
     /// For each source, the last migration whose slots this shard has taken. A source asks only about its last offer.
     receipts: BTreeMap<NodeId, NodeId>,
-    /// The slots that an operator has given to this shard. A new primary may not have heard of them on the bus. Unlike `owned`
-    /// slots, they yield to the claim of another shard, because an operator can give one slot to two shards.
+    /// The other slots of this shard, which it has not got in a migration. A new primary may not have heard of them on the bus.
+    /// Unlike `owned` slots, they yield to the claim of another shard, because an operator can give one slot to two shards.
     added: SlotSet,
+    /// The slots that an operator has removed from this shard, or given to another one. Their keys stay, because no other
+    /// shard has a copy.
+    released: SlotSet,
 }
 
 impl SlotRecord {
@@ -54,16 +57,38 @@ impl SlotRecord {
         &self.offers
     }
 
+    pub(in crate::cluster) const fn released(&self) -> &SlotSet {
+        &self.released
+    }
+
+    /// The slots that a primary of this shard claims because of this record.
+    pub(in crate::cluster) fn claimed(&self) -> SlotSet {
+        self.owned.iter().chain(self.added.iter()).collect()
+    }
+
+    /// The slots of the open offers.
+    pub(in crate::cluster) fn offered(&self) -> SlotSet {
+        self.offers
+            .iter()
+            .flat_map(|offer| offer.slots.iter())
+            .collect()
+    }
+
+    /// The slots that this shard must not claim.
+    pub(super) fn disowned(&self) -> SlotSet {
+        self.foreign.iter().chain(self.released.iter()).collect()
+    }
+
     /// The slots that this shard must not serve, whatever the bus says.
     pub(super) fn closed(&self) -> SlotSet {
-        let mut closed = self.foreign.clone();
-        closed.extend(self.offers.iter().flat_map(|offer| offer.slots.iter()));
+        let mut closed = self.disowned();
+        closed.extend(self.offered().iter());
         closed
     }
 
     /// The source stops serving slots.
     pub(super) fn offer(&mut self, offer: Offer) {
-        self.disown(&offer.slots);
+        self.stop_claiming(&offer.slots);
         self.offers.push(offer);
     }
 
@@ -73,7 +98,8 @@ impl SlotRecord {
             if is_taken {
                 self.foreign.extend(offer.slots.iter());
             } else {
-                self.owned.extend(offer.slots.iter());
+                self.owned
+                    .extend(offer.slots.without(&self.released).iter());
             }
         }
     }
@@ -81,6 +107,7 @@ impl SlotRecord {
     /// The target is about to receive copies of keys.
     pub(in crate::cluster) fn expect(&mut self, slots: &SlotSet) {
         self.added = self.added.without(slots);
+        self.released = self.released.without(slots);
         self.foreign.extend(slots.iter());
     }
 
@@ -96,18 +123,18 @@ impl SlotRecord {
         self.receipts.get(&source) == Some(&name)
     }
 
-    /// An operator gives slots without an owner to this shard.
+    /// This shard has got `slots`, which are not closed, without a migration.
     pub(in crate::cluster) fn add(&mut self, slots: &SlotSet) {
         self.added.extend(slots.iter());
     }
 
-    /// Whether a primary of this shard would claim any of `slots` because of this record.
-    pub(in crate::cluster) fn claims_any(&self, slots: &SlotSet) -> bool {
-        !self.owned.common(slots).is_empty() || !self.added.common(slots).is_empty()
+    /// An operator takes `slots` from this shard.
+    pub(in crate::cluster) fn release(&mut self, slots: &SlotSet) {
+        self.stop_claiming(slots);
+        self.released.extend(slots.iter());
     }
 
-    /// This shard no longer claims `slots`.
-    pub(in crate::cluster) fn disown(&mut self, slots: &SlotSet) {
+    fn stop_claiming(&mut self, slots: &SlotSet) {
         self.owned = self.owned.without(slots);
         self.added = self.added.without(slots);
     }
@@ -115,14 +142,15 @@ impl SlotRecord {
     /// An operator gives slots to this shard, because their owner is gone for good.
     pub(in crate::cluster) fn reopen(&mut self, slots: &SlotSet) {
         self.foreign = self.foreign.without(slots);
+        self.released = self.released.without(slots);
         self.offers.retain_mut(|offer| {
             offer.slots = offer.slots.without(slots);
             !offer.slots.is_empty()
         });
     }
 
-    /// The record as `id;owned;foreign;offers;receipts`, followed by `+added` if there are such slots. A slash separates
-    /// entries, and a colon their fields.
+    /// The record as `id;owned;foreign;offers;receipts`, followed by `+added` and `!released` if there are such slots.
+    /// A slash separates entries, and a colon their fields.
     pub(super) fn write(&self) -> String {
         let id = self.id.map(|id| id.to_string()).unwrap_or_default();
         let offer = |offer: &Offer| {
@@ -133,13 +161,15 @@ impl SlotRecord {
         let receipt = |(source, name)| format!("{source}:{name}");
         let receipts: Vec<String> = self.receipts.iter().map(receipt).collect();
         let [owned, foreign] = [&self.owned, &self.foreign].map(write_slots);
-        let text = [id, owned, foreign, offers.join("/"), receipts.join("/")].join(";");
+        let mut text = [id, owned, foreign, offers.join("/"), receipts.join("/")].join(";");
 
-        if self.added.is_empty() {
-            text
-        } else {
-            format!("{text}+{}", write_slots(&self.added))
+        for (prefix, slots) in [('+', &self.added), ('!', &self.released)] {
+            if !slots.is_empty() {
+                text.push(prefix);
+                text.push_str(&write_slots(slots));
+            }
         }
+        text
     }
 
     /// Reads what [`Self::write`] has written. An empty text is the record of a shard without migrations.
@@ -147,6 +177,7 @@ impl SlotRecord {
         if text.is_empty() {
             return Some(Self::default());
         }
+        let (text, released) = text.split_once('!').unwrap_or((text, ""));
         let (text, added) = text.split_once('+').unwrap_or((text, ""));
         let [id, owned, foreign, offers, receipts] = fields(text, ';')?;
 
@@ -171,6 +202,7 @@ impl SlotRecord {
             offers: offers.collect::<Option<_>>()?,
             receipts: receipts.collect::<Option<_>>()?,
             added: parse_slots(added)?,
+            released: parse_slots(released)?,
         })
     }
 }
@@ -226,6 +258,7 @@ mod tests {
         record.offer(offer(4, &[9, 20, 21]));
         record.offer(offer(5, &[30]));
         record.add(&[40, 41, 50].into_iter().collect());
+        record.release(&[41, 60].into_iter().collect());
         assert_eq!(SlotRecord::parse(&record.write()), Some(record));
         assert_eq!(SlotRecord::parse(";0-16384;;;"), None);
     }
