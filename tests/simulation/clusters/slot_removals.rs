@@ -142,7 +142,6 @@ fn flushed_slots_stay_unassigned_after_a_failover() {
 fn a_slot_that_another_shard_has_won_stays_closed_when_that_shard_is_forgotten() {
     with_shards(|cluster, [shard @ [primary, voter, absent], target, _]| {
         prepare(cluster, primary)?;
-        cluster.kill(absent, CrashKind::Power);
 
         // Only the other shard gets the commands. The partition keeps the old claim from reaching it in between.
         cluster.partition(&shard, &target, Traffic::Held);
@@ -150,6 +149,7 @@ fn a_slot_that_another_shard_has_won_stays_closed_when_that_shard_is_forgotten()
             reply(cluster, target[0], request);
         }
         cluster.repair_all();
+        cluster.kill(absent, CrashKind::Power);
         await_redirection(cluster, primary, target[0])?;
         cluster.run_for(SECOND);
 
@@ -192,6 +192,9 @@ fn a_removed_slot_comes_back_in_a_migration_without_its_old_keys() {
             "CLUSTER SETSLOT 3300 IMPORTING {}",
             ask(cluster, target[0], "MYID")
         );
+        let migrate = "CLUSTER MIGRATION IMPORT 3300 3300";
+        await_reply(cluster, &[primary], migrate, "CLUSTER FLUSHSLOT")?;
+        await_reply(cluster, &[primary], "CLUSTER FLUSHSLOT 3300", "OK")?;
         await_reply(cluster, &[primary], &import, "OK")?;
         await_reply(cluster, &[primary], "GET b", "new")?;
         let found = reply(cluster, primary, "GET {b}old");

@@ -167,8 +167,14 @@ impl Ownership {
         let is_up_to_date =
             node.config_epoch >= header.config_epoch && node.slots.bits() == header.slots;
         if claimant == sender && node.config_epoch <= header.config_epoch {
-            // The sender claims these slots, so they no longer count as unclaimed.
-            self.unclaimed.remove_all(header.slots);
+            // The sender claims these slots, so they no longer count as unclaimed. A linearizable node keeps the mark on the
+            // slots of other owners, so that the claim can win them with a lower epoch.
+            if !state.replication.is_linearizable {
+                self.unclaimed.remove_all(header.slots);
+            } else if !self.unclaimed.is_empty() {
+                let kept = node.slots.common(&SlotSet::from_bits(header.slots));
+                self.unclaimed.remove_all(kept.bits());
+            }
         }
 
         // A replica's report about its primary counts only if it has a newer epoch.
@@ -191,11 +197,9 @@ impl Ownership {
 
     /// Notes the slots that `owner` no longer claims. They stay assigned to it until another node claims them,
     /// because the new owner's claim may reach this node late.
-    fn note_unclaimed(&mut self, state: &mut NodeState, owner: NodeKey, claimed: &SlotBits) {
+    fn note_unclaimed(&mut self, state: &NodeState, owner: NodeKey, claimed: &SlotBits) {
         if let Some(node) = state.table.get(owner) {
             let unclaimed = node.slots.without(&SlotSet::from_bits(claimed));
-            // A linearizable shard may be waiting to take these slots back.
-            state.is_changed |= !unclaimed.without(&self.unclaimed).is_empty();
             self.unclaimed.extend(unclaimed.iter());
         }
     }

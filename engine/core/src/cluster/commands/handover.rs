@@ -6,7 +6,6 @@ use crate::cluster::slot_migration::handover::OTHER_MODE;
 use crate::cluster::slot_migration::inquiry::{DECLINED, TAKEN};
 use crate::cluster::slot_migration::record::SlotRecord;
 use crate::cluster::slot_migration::state::{Dialect, Job, Operation, Stage};
-use crate::cluster::slot_migration::table::SlotEvent;
 use crate::ctx::ServerCtx;
 use dovetail_cluster::{NodeId, SlotChange, SlotSet};
 use dovetail_command::ctx::BlockedOn;
@@ -119,10 +118,6 @@ pub(super) fn check_import(
 /// Records that the keys which arrive in `slots` are only copies.
 pub(super) fn expect_copies(ctx: &mut ServerCtx<'_>, slots: &SlotSet) {
     if ctx.server.replication.is_linearizable() {
-        // The outdated keys of a released slot must not mix with those that arrive.
-        let migrations = &mut ctx.server.migrations;
-        let outdated = slots.common(migrations.known.record.released());
-        migrations.slots.apply(SlotEvent::Lost, outdated.iter());
         amend(ctx, |record| record.expect(slots));
     }
 }

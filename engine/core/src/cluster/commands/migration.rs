@@ -170,6 +170,13 @@ pub(in crate::cluster) fn check_export(
 /// Checks that this node has no keys in `slots` that may exist nowhere else.
 fn check_room(ctx: &ServerCtx<'_>, view: &ClusterView, slots: &SlotSet) -> Outcome {
     let has_keys = |slot| ctx.keyspace.iter().any(|db| db.count_in_slot(slot) > 0);
+    let released = slots.common(ctx.server.migrations.known.record.released());
+    if let Some(slot) = released.iter().find(|slot| has_keys(*slot)) {
+        return Err(CmdError::text(format!(
+            "ERR The target still has old keys in slot {slot}, which was removed from it. Delete them with CLUSTER FLUSHSLOT"
+        )));
+    }
+
     let is_foreign = |slot| ctx.server.migrations.slots.is_foreign(slot);
     let is_half_moved =
         |slot| view.importing.contains_key(&slot) || (has_keys(slot) && !is_foreign(slot));

@@ -228,6 +228,8 @@ impl Handovers {
         if !lost.is_empty() {
             change_record(server, |record| record.release(&lost));
         }
+        // An owner may have stopped claiming its slots, which no new view shows.
+        self.compare_with_bus(server);
     }
 
     /// When there is work without a new event.
