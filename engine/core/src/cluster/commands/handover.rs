@@ -111,8 +111,20 @@ pub(super) fn check_import(
     if slots.iter().any(may_be_owned) {
         Err(UNSETTLED)
     } else {
-        Ok(())
+        check_old_keys(ctx, slots)
     }
+}
+
+/// Refuses to import a released slot that still has keys here. They may exist nowhere else, and must not mix with new ones.
+pub(super) fn check_old_keys(ctx: &ServerCtx<'_>, slots: &SlotSet) -> Outcome {
+    let released = slots.common(ctx.server.migrations.known.record.released());
+    let has_keys = |slot: &u16| ctx.keyspace.iter().any(|db| db.count_in_slot(*slot) > 0);
+    if let Some(slot) = released.iter().find(has_keys) {
+        return Err(CmdError::text(format!(
+            "ERR The target still has old keys in slot {slot}, which was removed from it. Delete them with CLUSTER FLUSHSLOT"
+        )));
+    }
+    Ok(())
 }
 
 /// Records that the keys which arrive in `slots` are only copies.
@@ -196,6 +208,7 @@ fn import_slot(ctx: &mut ServerCtx<'_>, slot: u16, source: NodeId) -> Outcome {
     if ctx.server.migrations.overlapping(&slots).is_some() {
         return Err(UNSETTLED);
     }
+    check_old_keys(ctx, &slots)?;
     if !ctx.may_block() {
         return refuse("ERR A transaction cannot wait for a slot. Use CLUSTER MIGRATION IMPORT");
     }

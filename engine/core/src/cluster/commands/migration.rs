@@ -170,13 +170,6 @@ pub(in crate::cluster) fn check_export(
 /// Checks that this node has no keys in `slots` that may exist nowhere else.
 fn check_room(ctx: &ServerCtx<'_>, view: &ClusterView, slots: &SlotSet) -> Outcome {
     let has_keys = |slot| ctx.keyspace.iter().any(|db| db.count_in_slot(slot) > 0);
-    let released = slots.common(ctx.server.migrations.known.record.released());
-    if let Some(slot) = released.iter().find(|slot| has_keys(*slot)) {
-        return Err(CmdError::text(format!(
-            "ERR The target still has old keys in slot {slot}, which was removed from it. Delete them with CLUSTER FLUSHSLOT"
-        )));
-    }
-
     let is_foreign = |slot| ctx.server.migrations.slots.is_foreign(slot);
     let is_half_moved =
         |slot| view.importing.contains_key(&slot) || (has_keys(slot) && !is_foreign(slot));
@@ -486,6 +479,8 @@ fn import(ctx: &mut ServerCtx<'_>, view: &ClusterView, args: &Args<'_>) -> Outco
     if ctx.server.migrations.overlapping(&slots).is_some() {
         return Err(OVERLAP);
     }
+
+    handover::check_old_keys(ctx, &slots)?;
 
     let id = NodeId::random(ctx.rng);
     let nodes = [source, me.id];
