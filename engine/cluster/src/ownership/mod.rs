@@ -35,6 +35,8 @@ pub(crate) struct Ownership {
     /// The targets of migrations that may take over, with their slots.
     pub(crate) granted_slots: Vec<(NodeId, SlotSet)>,
     pub(crate) doubts: Doubts,
+    /// The slots that this linearizable shard has given up, according to this node's copy of the slot record.
+    pub(crate) disowned: SlotSet,
     /// The highest config epoch in which a node of this linearizable shard has named another primary than this node.
     rival_epoch: Option<u64>,
 }
@@ -165,8 +167,14 @@ impl Ownership {
         let is_up_to_date =
             node.config_epoch >= header.config_epoch && node.slots.bits() == header.slots;
         if claimant == sender && node.config_epoch <= header.config_epoch {
-            // The sender claims these slots, so they no longer count as unclaimed.
-            self.unclaimed.remove_all(header.slots);
+            // The sender claims these slots, so they no longer count as unclaimed. A linearizable node keeps the mark on the
+            // slots of other owners, so that the claim can win them with a lower epoch.
+            if !state.replication.is_linearizable {
+                self.unclaimed.remove_all(header.slots);
+            } else if !self.unclaimed.is_empty() {
+                let kept = node.slots.common(&SlotSet::from_bits(header.slots));
+                self.unclaimed.remove_all(kept.bits());
+            }
         }
 
         // A replica's report about its primary counts only if it has a newer epoch.
@@ -308,14 +316,19 @@ impl Ownership {
         }
     }
 
-    /// Whether a claim with `epoch` wins `slot`. It does unless another node owns the slot with an
-    /// epoch at least as high, and still claims it.
+    /// Whether a claim with `epoch` wins `slot`. It does unless another node still claims the slot, and either has an epoch at
+    /// least as high, or is in another shard while the claim is provisional.
     fn is_claim_valid(&self, state: &NodeState, slot: u16, claimant: NodeKey, epoch: u64) -> bool {
-        let Some(owner) = state.table.owner(slot) else {
+        let owner = state.table.owner(slot).filter(|owner| *owner != claimant);
+        let Some(owner) = owner.and_then(|owner| state.table.get(owner)) else {
             return true;
         };
-        let owner_epoch = state.table.get(owner).map_or(0, |owner| owner.config_epoch);
-        owner == claimant || owner_epoch < epoch || self.unclaimed.has(slot)
+
+        let must_wait = state.table.is(claimant, |node| {
+            let shards = node.shard.zip(owner.shard);
+            node.is_provisional && shards.is_some_and(|(one, other)| one != other)
+        });
+        (owner.config_epoch < epoch && !must_wait) || self.unclaimed.has(slot)
     }
 
     /// Handles the loss of slots from this node's shard to the primary `to`. If the shard has no slots left, this

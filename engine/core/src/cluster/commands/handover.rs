@@ -105,15 +105,26 @@ pub(super) fn check_import(
 
     check_primary(ctx)?;
     // Refuse slots that the record says this shard owns, or has offered without an answer yet.
-    let migrations = &ctx.server.migrations;
-    let record = &migrations.known.record;
-    let is_offered = |slot| migrations.is_closed(slot) && !record.foreign().has(slot);
-    let may_be_owned = |slot| record.owned().has(slot) || is_offered(slot);
+    let record = &ctx.server.migrations.known.record;
+    let offered = record.offered();
+    let may_be_owned = |slot| record.owned().has(slot) || offered.has(slot);
     if slots.iter().any(may_be_owned) {
         Err(UNSETTLED)
     } else {
-        Ok(())
+        check_old_keys(ctx, slots)
     }
+}
+
+/// Refuses to import a released slot that still has keys here. They may exist nowhere else, and must not mix with new ones.
+pub(super) fn check_old_keys(ctx: &ServerCtx<'_>, slots: &SlotSet) -> Outcome {
+    let released = slots.common(ctx.server.migrations.known.record.released());
+    let has_keys = |slot: &u16| ctx.keyspace.iter().any(|db| db.count_in_slot(*slot) > 0);
+    if let Some(slot) = released.iter().find(has_keys) {
+        return Err(CmdError::text(format!(
+            "ERR The target still has old keys in slot {slot}, which was removed from it. Delete them with CLUSTER FLUSHSLOT"
+        )));
+    }
+    Ok(())
 }
 
 /// Records that the keys which arrive in `slots` are only copies.
@@ -197,6 +208,7 @@ fn import_slot(ctx: &mut ServerCtx<'_>, slot: u16, source: NodeId) -> Outcome {
     if ctx.server.migrations.overlapping(&slots).is_some() {
         return Err(UNSETTLED);
     }
+    check_old_keys(ctx, &slots)?;
     if !ctx.may_block() {
         return refuse("ERR A transaction cannot wait for a slot. Use CLUSTER MIGRATION IMPORT");
     }
@@ -240,9 +252,36 @@ pub(super) fn record_added(ctx: &mut ServerCtx<'_>, slots: &SlotSet) {
     }
 }
 
-/// CLUSTER DELSLOTS and FLUSHSLOTS overrule the record, too. Otherwise this node would claim the slots again.
-pub(super) fn disown(ctx: &mut ServerCtx<'_>, slots: &SlotSet) {
-    if keeps_record(ctx) && ctx.server.migrations.known.record.claims_any(slots) {
-        amend(ctx, |record| record.disown(slots));
+/// Returns the subset of `slots` that CLUSTER DELSLOTS or FLUSHSLOTS would take from this shard, for [`release`]. A primary
+/// that cannot change the record refuses, because the shard would claim the slots again.
+pub(super) fn prepare_release(
+    ctx: &mut ServerCtx<'_>,
+    slots: &SlotSet,
+) -> Result<SlotSet, CmdError> {
+    let bus = bus(ctx)?;
+    let mut held: SlotSet = slots.iter().filter(|slot| bus.owns(*slot)).collect();
+
+    if keeps_record(ctx) {
+        held.extend(
+            ctx.server
+                .migrations
+                .known
+                .record
+                .claimed()
+                .common(slots)
+                .iter(),
+        );
+        return Ok(held);
+    }
+    if !held.is_empty() && !ctx.server.replication.is_without_shard() {
+        check_primary(ctx)?;
+    }
+    Ok(SlotSet::default())
+}
+
+/// Records that this shard no longer has `slots`, so that no later primary serves their old keys.
+pub(super) fn release(ctx: &mut ServerCtx<'_>, slots: &SlotSet) {
+    if !slots.is_empty() {
+        amend(ctx, |record| record.release(slots));
     }
 }

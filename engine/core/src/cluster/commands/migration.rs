@@ -480,6 +480,8 @@ fn import(ctx: &mut ServerCtx<'_>, view: &ClusterView, args: &Args<'_>) -> Outco
         return Err(OVERLAP);
     }
 
+    handover::check_old_keys(ctx, &slots)?;
+
     let id = NodeId::random(ctx.rng);
     let nodes = [source, me.id];
     let unix_ms = ctx.now.unix_ms();
