@@ -4,8 +4,8 @@ use std::fs::OpenOptions;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{await_field, field};
-use dovetail_tests::process::Launch;
-use dovetail_tests::{Client, Setup, one_poller, until};
+use dovetail_tests::process::{Launch, free_port};
+use dovetail_tests::{Client, Setup, Value, one_poller, until};
 
 use crate::monitoring::{Visitor, start};
 
@@ -112,15 +112,59 @@ fn info_counts_hits_misses_and_waits_until_a_reset(setup: &Setup) -> Result<()> 
     Ok(())
 }
 
+/// The bytes of `key` in memory, its bytes on disk, and its pages on disk.
+fn tiers(client: &mut Client, key: &str) -> Result<[i64; 3]> {
+    let map = client.call(&["MEMORY", "TIERS", key])?;
+    let items = map.items().context("a map")?;
+    let numbers: Vec<_> = items.iter().filter_map(Value::integer).collect();
+    numbers.try_into().ok().with_context(|| map.to_string())
+}
+
+fn one_directive_keeps_a_list_larger_than_memory_across_a_crash(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().without("tiered-spill-all");
+    let launch = launch.without("tiered-store").without("save");
+    let launch = launch.option("tiering", "yes").option("maxmemory", "6mb");
+    let mut server = launch.start()?;
+    let client = &mut server.client()?;
+    let value = "v".repeat(VALUE_BYTES);
+    for _ in 0..VALUES {
+        ensure!(!client.call(&["RPUSH", "list", &value])?.is_error());
+    }
+
+    let [memory, disk, pages] = tiers(client, "list")?;
+    ensure!(pages > 0 && disk >= pages * i64::try_from(VALUE_BYTES)?);
+    ensure!(memory + disk >= (VALUES * VALUE_BYTES).try_into()?);
+    ensure!(number(client, "tiered_total_fetches")? == 0);
+
+    // This waits until the AOF has all writes, even if the disk is busy.
+    client.say("WAITAOF 1 0 0")?;
+    server.send_kill()?;
+    server.wait_exit()?;
+    let mut server = launch.spawn_in(server.into_dir(), free_port()?)?;
+    server.wait_ready()?;
+    let client = &mut server.client()?;
+    let length = until("the end of loading", || {
+        Ok(client.say("LLEN list")?.integer())
+    })?;
+    ensure!(length == i64::try_from(VALUES)?);
+    ensure!(client.say("LINDEX list 1")?.text() == value);
+    Ok(())
+}
+
 fn memory_commands_describe_cold_values_without_fetching_them(setup: &Setup) -> Result<()> {
     let server = tiered(setup).start()?;
     let client = &mut server.client()?;
     overfill(client)?;
     let cold = client.say("MEMORY USAGE key:0")?.integer();
     ensure!(cold.is_some_and(|bytes| bytes < 100), "{cold:?}");
+    let [memory, disk, pages] = tiers(client, "key:0")?;
+    ensure!(Some(memory) == cold && disk >= VALUE_BYTES.try_into()? && pages == 0);
+    ensure!(client.say("MEMORY TIERS missing")? == Value::Null);
     ensure!(number(client, "tiered_total_fetches")? == 0);
+
     client.expect("CONFIG SET maxmemory 1gb", "+OK\r\n")?;
     client.say("GET key:0")?;
+    ensure!(tiers(client, "key:0")?[1] == 0);
     let hot = client.say("MEMORY USAGE key:0")?.integer();
     ensure!(hot > Some(VALUE_BYTES.try_into()?), "{hot:?}");
     let stats = client.say("MEMORY STATS")?.items().context("a map")?;
@@ -274,6 +318,7 @@ one_poller!(
     a_server_without_a_store_shows_tiering_only_when_asked,
     info_counts_hits_misses_and_waits_until_a_reset,
     memory_commands_describe_cold_values_without_fetching_them,
+    one_directive_keeps_a_list_larger_than_memory_across_a_crash,
     a_late_reply_names_its_wait_for_the_disk,
     the_documents_have_what_the_dashboard_and_the_page_need,
     settings_that_defeat_tiering_are_conditions,

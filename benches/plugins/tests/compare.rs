@@ -194,7 +194,10 @@ fn each_kind_of_data_is_loaded_changed_and_recovered() {
         "on-disk server=dovetail maxmemory=4M size=1M length=700 requests=100 quiet=0.01 --dir .";
     let record = compare(&folder("on-disk"), params, &[]).unwrap();
     assert_measured(&record, &["dovetail-epoll hybrid"]);
-    assert_eq!(values_of(&record, "first answer after kill -9, s").len(), 6);
+    assert_eq!(
+        values_of(&record, "first answer after kill -9, s").len(),
+        11
+    );
 }
 
 #[test]

@@ -61,7 +61,7 @@ impl Facility {
                 "quorum-members",
             ],
             Self::Persistence => &["save", "appendonly"],
-            Self::ColdStore => &["tiered-store"],
+            Self::ColdStore => &["tiering", "tiered-store"],
             Self::ClusterBus => &["cluster-enabled"],
             Self::ReplicationLink => &["replication-log", "replication-link"],
             Self::ChangeSink => &["cdc-url"],

@@ -29,6 +29,7 @@ mod number;
 mod rewrite;
 mod setting;
 pub mod text;
+mod tiering;
 
 use get_set::settable_names;
 use std::collections::BTreeMap;

@@ -234,6 +234,12 @@ impl Config {
         if !already_set.contains(&"bind") {
             self.network.bind = self.default_bind();
         }
+        if self.tiered.enabled {
+            self.apply_tiering_defaults(|name| already_set.contains(&name));
+        }
+        if self.needs_no_save_points() && !already_set.contains(&"save") {
+            self.persistence.save.0.clear();
+        }
         if !already_set.contains(&"snapshot-method") {
             self.persistence.snapshot_method = self.default_snapshot_method();
         }
@@ -283,7 +289,7 @@ impl Config {
             let why = "replicaof is not allowed with quorum-members, because the members elect their primary";
             return Some(("replicaof", why));
         }
-        self.member_conflict()
+        self.tiering_conflict().or_else(|| self.member_conflict())
     }
 }
 

@@ -148,6 +148,12 @@ impl Config {
         let mut default = self.defaults();
         default.persistence.snapshot_method = self.default_snapshot_method();
         default.network.bind = self.default_bind();
+        if self.tiered.enabled {
+            default.apply_tiering_defaults(|_| false);
+        }
+        if self.needs_no_save_points() {
+            default.persistence.save.0.clear();
+        }
         if self.has_electing_shard() {
             default.set_shard_defaults(|_| false);
         }

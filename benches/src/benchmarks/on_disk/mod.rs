@@ -43,7 +43,7 @@ pub(super) static BENCHMARK: Benchmark = Benchmark {
         Parameter::integer(
             "size",
             "",
-            "bytes of data; by default 1 to 8 times maxmemory, depending on their kind",
+            "bytes of data; by default 1 to 10 times maxmemory, depending on their kind",
         )
         .within(1e3, 1e11),
         Parameter::integer("length", "100k", "elements of a hash or a sorted set").within(2.0, 1e7),

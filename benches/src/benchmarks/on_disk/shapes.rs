@@ -7,7 +7,7 @@ use rand::{RngCore as _, SeedableRng as _};
 
 use crate::load::key_name;
 
-/// The number of elements that one request loads into a hash or a sorted set.
+/// The number of elements that one request loads into a hash, a sorted set or a timeline.
 const LOADED_TOGETHER: u32 = 500;
 /// Multiplying by this prime scatters the order of keys and of scores.
 const SCATTER: u64 = 15_485_863;
@@ -17,8 +17,13 @@ pub(super) enum Type {
     String,
     Hash,
     SortedSet,
+    /// One long list that grows at its tail.
     List,
+    /// Lists that grow at their heads.
+    Timeline,
     Stream,
+    /// A sparse bitmap. An element is a stretch of bytes, of which the first bit is set.
+    Bitmap,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +35,15 @@ pub(super) struct Shape {
     value_bytes: u32,
     /// The default size of the data, as a multiple of `maxmemory`.
     pub(super) times: f64,
+    /// The number of elements in each key, if the parameter `length` does not apply.
+    length: Option<u32>,
+}
+
+impl Shape {
+    const fn with_length(mut self, length: u32) -> Self {
+        self.length = Some(length);
+        self
+    }
 }
 
 const fn shape(kind: Type, name_bytes: u32, value_bytes: u32, times: f64) -> Shape {
@@ -38,6 +52,7 @@ const fn shape(kind: Type, name_bytes: u32, value_bytes: u32, times: f64) -> Sha
         name_bytes,
         value_bytes,
         times,
+        length: None,
     }
 }
 
@@ -48,6 +63,20 @@ pub(super) const SHAPES: &[(&str, Shape)] = &[
     ("sorted-sets", shape(Type::SortedSet, 8, 36, 1.0)),
     ("list", shape(Type::List, 0, 1000, 3.0)),
     ("stream", shape(Type::Stream, 0, 1000, 3.0)),
+    ("cold-hashes", shape(Type::Hash, 8, 200, 10.0)),
+    ("cold-sorted-sets", shape(Type::SortedSet, 8, 400, 10.0)),
+    (
+        "medium-hashes",
+        shape(Type::Hash, 8, 100, 10.0).with_length(800),
+    ),
+    (
+        "medium-lists",
+        shape(Type::Timeline, 0, 200, 10.0).with_length(400),
+    ),
+    (
+        "bitmaps",
+        shape(Type::Bitmap, 0, 4096, 10.0).with_length(1500),
+    ),
 ];
 
 /// Data of one shape. Their elements are numbered across all keys.
@@ -66,7 +95,9 @@ impl Data {
         let wanted = crate::parameters::rounded_down(wanted).max(2);
         let length = match shape.kind {
             Type::String => 1,
-            Type::Hash | Type::SortedSet => length.min(wanted),
+            Type::Hash | Type::SortedSet | Type::Timeline | Type::Bitmap => {
+                shape.length.unwrap_or(length).min(wanted)
+            }
             Type::List | Type::Stream => wanted,
         };
         Self {
@@ -83,7 +114,7 @@ impl Data {
     /// The number of requests that load all elements.
     pub(super) fn loads(self) -> u32 {
         match self.shape.kind {
-            Type::Hash | Type::SortedSet => {
+            Type::Hash | Type::SortedSet | Type::Timeline => {
                 self.elements / self.length * self.length.div_ceil(LOADED_TOGETHER)
             }
             _ => self.elements,
@@ -95,7 +126,8 @@ impl Data {
         let (first, count) = match self.shape.kind {
             Type::String => (scattered(number, self.elements), 1),
             Type::List | Type::Stream => (number, 1),
-            Type::Hash | Type::SortedSet => {
+            Type::Bitmap => return self.set_bit(number, 0, out),
+            Type::Hash | Type::SortedSet | Type::Timeline => {
                 let each = self.length.div_ceil(LOADED_TOGETHER);
                 let at = number % each * LOADED_TOGETHER;
                 let count = LOADED_TOGETHER.min(self.length - at);
@@ -110,10 +142,24 @@ impl Data {
     pub(super) fn change(self, element: u32, step: u32, out: &mut Vec<u8>) {
         let new = self.elements + step;
         let place = match self.shape.kind {
+            Type::Bitmap => {
+                let bit = 1 + scattered(step, 8 * self.shape.value_bytes - 1);
+                return self.set_bit(element, bit, out);
+            }
             Type::Stream => new,
             _ => element,
         };
         self.write(self.key(element), [(place, new)].into_iter(), out);
+    }
+
+    /// Appends a write that sets this `bit` among those of `element`.
+    fn set_bit(self, element: u32, bit: u32, out: &mut Vec<u8>) {
+        let offset = (self.first_bit(element) + bit).to_string();
+        write_request(&["SETBIT", &self.key(element), &offset, "1"], out);
+    }
+
+    const fn first_bit(self, element: u32) -> u32 {
+        element % self.length * 8 * self.shape.value_bytes
     }
 
     /// Appends one write. Each of `elements` is the number of a field, score or id, and the number of a value.
@@ -123,7 +169,9 @@ impl Data {
             Type::Hash => "HSET",
             Type::SortedSet => "ZADD",
             Type::List => "RPUSH",
+            Type::Timeline => "LPUSH",
             Type::Stream => "XADD",
+            Type::Bitmap => unreachable!("bitmaps are written bit by bit"),
         };
         let mut args: Vec<Vec<u8>> = vec![command.into(), key.into()];
         for (place, value) in elements {
@@ -144,6 +192,14 @@ impl Data {
             Type::String => write_request(&["GET", &key], out),
             Type::Hash => write_request(&["HGET", &key, &place], out),
             Type::List => write_request(&["LINDEX", &key, &element.to_string()], out),
+            Type::Timeline => {
+                let index = format!("-{}", element % self.length + 1);
+                write_request(&["LINDEX", &key, &index], out);
+            }
+            Type::Bitmap => {
+                write_request(&["GETBIT", &key, &self.first_bit(element).to_string()], out);
+                return Value::Integer(1);
+            }
             Type::SortedSet => {
                 write_request(&[b"ZSCORE", key.as_bytes(), &value], out);
                 return Value::bulk(&place);
@@ -164,7 +220,7 @@ impl Data {
     /// The field, score or id of an element.
     fn place(self, element: u32) -> Option<String> {
         match self.shape.kind {
-            Type::String | Type::List => None,
+            Type::String | Type::List | Type::Timeline | Type::Bitmap => None,
             Type::Hash => Some(format!("f{:07}", element % self.length)),
             Type::SortedSet => Some(scattered(element, self.length).to_string()),
             Type::Stream => Some(format!("{}-0", element + 1)),

@@ -9,10 +9,17 @@ use crate::setting::{Kind, Text};
 group! {
     /// Cold values on disk (tiering).
     Tiered at tiered {
+        /// Whether the server keeps more data than fits in memory, by moving cold values to disk. `yes` changes
+        /// four defaults: `tiered-store log`, `maxmemory auto`, `persistence-backend checkpoint` (unless you
+        /// set `appendonly no`), and with checkpoints `save ""`. Keys always stay in memory. See
+        /// docs/operations/tiering.md.
+        enabled: bool = false,
+        "tiering", Kind::Bool, StartOnly, Live;
+
         /// Where the server moves cold values when it reaches `maxmemory`, instead of evicting their keys.
         /// `log` is the built-in store, `redb` uses that library if the build includes it, and `none` keeps
-        /// all values in memory. Keys always stay in memory. Tiering requires `maxmemory`. See
-        /// docs/operations/tiering.md.
+        /// all values in memory. A store requires `maxmemory`. Unlike `tiering yes`, this directive leaves
+        /// the persistence settings as they are.
         store: BackendName = BackendName::NONE.into(),
         "tiered-store", Kind::Backend(Selector::ColdStore), StartOnly, Live;
 

@@ -33,6 +33,32 @@ fn order_and_comments_stay_and_new_lines_are_appended() {
 }
 
 #[test]
+fn the_defaults_of_tiering_are_not_written_and_give_way_to_other_lines() {
+    let values = |text: &str| {
+        let config = load(text).unwrap();
+        ["tiered-store", "persistence-backend", "save"].map(|name| value_of(&config, name))
+    };
+    assert_eq!(values("tiering yes"), ["log", "checkpoint", ""]);
+    assert_eq!(
+        values("save 5 1\ntiering yes"),
+        ["log", "checkpoint", "5 1"]
+    );
+    let standard = value_of(&Config::default(), "save");
+    assert_eq!(
+        values("tiering yes\nappendonly no"),
+        ["log", "auto", &standard]
+    );
+    assert!(load("tiering yes").unwrap().memory.maxmemory.is_auto);
+    assert!(load("tiering yes\ntiered-store none").is_err());
+
+    assert_eq!(rewritten("tiering yes\n", &[]), "tiering yes\n");
+    // `rewritten` checks that each new file gives the same configuration.
+    rewritten("tiering yes\n", &[("persistence-backend", "auto")]);
+    rewritten("tiering yes\n", &[("maxmemory", "0"), ("save", "5 1")]);
+    rewritten("tiering yes\nappendonly no\n", &[("appendonly", "yes")]);
+}
+
+#[test]
 fn repeated_lines_become_one_at_the_first_place() {
     assert_eq!(
         rewritten(

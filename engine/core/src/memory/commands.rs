@@ -10,6 +10,7 @@ use dovetail_command::options::is;
 use dovetail_command::rows::{ALL_SHARDS, PER_SHARD};
 use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, Flags, Group, KeyFlags, Keys, Options, Outcome};
+use dovetail_dataset::keyspace::cold::{PageFetch, ReadMode, TieredKeyspace};
 use dovetail_dataset::keyspace::{Db, Entry};
 use dovetail_dataset::value::{Value, object_in_memory, string};
 use dovetail_memory::heap_bytes;
@@ -34,6 +35,14 @@ pub(crate) const SPECS: &[ServerSpec] = &[container("memory", Group::Server, "4.
             .tips(ALL_SHARDS)
             .doc("", "Returns unused memory to the system."),
         sub("stats", "O(1)", stats).doc("", "Returns detailed figures about memory use."),
+        row("tiers", 3, "8.1.0", Flags::READONLY, tiers)
+            .cost("O(N) where N is the number of pages of the value")
+            .traits(Traits::IGNORES_VALUES)
+            .keys(&[Keys::at(2, KeyFlags::RO)])
+            .doc(
+                "key",
+                "Returns how many bytes of a key are in memory, and how many are only on disk. It reads nothing from disk.",
+            ),
         row("usage", -3, "4.0.0", Flags::READONLY, usage)
             .cost("O(N) where N is the number of samples")
             .traits(Traits::IGNORES_VALUES)
@@ -424,11 +433,48 @@ fn usage(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         }
     }
 
-    let key = ctx.key(args.get(2));
-    let Some(entry) = ctx.keyspace.peek_db(ctx.db).peek(&key) else {
+    match memory_of_key(ctx, args.get(2)) {
+        Some(bytes) => ctx.reply.count(bytes),
+        None => ctx.reply.null(),
+    }
+    Ok(())
+}
+
+/// `MEMORY TIERS key`: replies with a map, or null when the key does not exist. `disk-bytes` is the size before compression.
+fn tiers(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let Some(memory_bytes) = memory_of_key(ctx, args.get(2)) else {
         ctx.reply.null();
         return Ok(());
     };
+
+    let key = ctx.key(args.get(2));
+    let (mut disk_bytes, mut disk_pages) = (0, 0);
+    if let Some(tier) = ctx.keyspace.tier().cloned() {
+        if let Some(handle) = ctx.keyspace.peek_db(ctx.db).cold_handle(&key) {
+            disk_bytes = tier.value_bytes(handle);
+        } else if let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace)
+            && let Some(value) = tiering.paged_value(ctx.db, &key)
+        {
+            let mut cold = PageFetch::new(&tier, ReadMode::Measure);
+            value.page_in(&mut cold);
+            (disk_bytes, disk_pages) = (cold.missing_bytes, cold.missing);
+        }
+    }
+
+    ctx.reply.map(3);
+    ctx.reply.bulk(b"memory-bytes");
+    ctx.reply.count(memory_bytes);
+    ctx.reply.bulk(b"disk-bytes");
+    ctx.reply.unsigned(disk_bytes);
+    ctx.reply.bulk(b"disk-pages");
+    ctx.reply.count(disk_pages);
+    Ok(())
+}
+
+/// The bytes of memory of the key `name`, including the spare capacity of a string. `None` if it does not exist.
+fn memory_of_key(ctx: &mut ServerCtx<'_>, name: &[u8]) -> Option<usize> {
+    let key = ctx.key(name);
+    let entry = ctx.keyspace.peek_db(ctx.db).peek(&key)?;
 
     let bytes = bytes_of(ctx.keyspace.peek_db(ctx.db), entry);
     let spare = match object_in_memory(entry) {
@@ -436,7 +482,7 @@ fn usage(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
             let len = text.len();
             // Editing a long string leaves spare capacity. Such a string also has a separate header
             // of `HEAD_BYTES`.
-            match string_capacity(ctx, args.get(2)) {
+            match string_capacity(ctx, name) {
                 Some(capacity) if capacity != len => {
                     heap_bytes(capacity) - heap_bytes(len) + heap_bytes(HEAD_BYTES)
                 }
@@ -445,8 +491,7 @@ fn usage(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         }
         _ => 0,
     };
-    ctx.reply.count(bytes + spare);
-    Ok(())
+    Some(bytes + spare)
 }
 
 /// MEMORY USAGE charges a key at most this many bytes of the hash table, and of the index by expire time. Otherwise
