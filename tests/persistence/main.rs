@@ -3,6 +3,7 @@
 
 #![forbid(unsafe_code)]
 
+mod backups;
 mod checkpoints;
 mod commands;
 mod compatibility;

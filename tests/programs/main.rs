@@ -4,5 +4,6 @@
 
 #![forbid(unsafe_code)]
 
+mod backups;
 mod libraries;
 mod tools;

@@ -208,6 +208,14 @@ impl Disk for SystemDisk {
         run_at(from, || file::rename(from, to))
     }
 
+    fn link(&mut self, from: &Path, to: &Path) -> DiskResult<()> {
+        run_at(from, || file::link(from, to))
+    }
+
+    fn is_linked(&mut self, path: &Path) -> bool {
+        file::is_linked(path)
+    }
+
     fn remove(&mut self, path: &Path) -> DiskResult<()> {
         run_at(path, || file::unlink(path))
     }

@@ -127,11 +127,17 @@ impl Files {
     /// Copies and syncs a file, and returns its length. The new name is durable only after the caller
     /// syncs the directory.
     pub(super) fn copy(&self, from: &Path, to: &Path) -> DiskResult<u64> {
+        self.copy_start(from, to, u64::MAX)
+    }
+
+    /// Like [`Self::copy`], but copies at most `limit` bytes.
+    pub(super) fn copy_start(&self, from: &Path, to: &Path, limit: u64) -> DiskResult<u64> {
         let copied = self.with(from, Open::Read, |source| {
             self.with(to, Open::Create, |copy| {
                 let mut piece = vec![0; PIECE_BYTES];
                 let mut at = 0;
                 loop {
+                    piece.truncate(usize::try_from(limit - at).unwrap_or(usize::MAX));
                     let got = self.disk().read(source, at, &mut piece)?;
                     if got == 0 {
                         break;

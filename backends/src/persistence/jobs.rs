@@ -20,6 +20,11 @@ impl<T: Send + 'static> Jobs<T> {
         }
     }
 
+    /// Another handle to the disk, for a job.
+    pub(super) fn new_handle(&self) -> Box<dyn Disk + Send> {
+        self.disk.new_handle()
+    }
+
     /// Whether a job has started, and its result has not been taken yet.
     pub(super) const fn is_running(&self) -> bool {
         self.is_running

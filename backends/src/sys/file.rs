@@ -99,6 +99,16 @@ pub(crate) fn expect_regular(file: &File) -> Result<(), SystemError> {
     }
 }
 
+/// Creates a hard link.
+pub(crate) fn link(from: &Path, to: &Path) -> Result<(), SystemError> {
+    converted("link", fs::hard_link(from, to))
+}
+
+/// Whether the file at `path` has more than one name.
+pub(crate) fn is_linked(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|metadata| metadata.nlink() > 1)
+}
+
 pub(crate) fn truncate(file: &File, len: u64) -> Result<(), SystemError> {
     converted("ftruncate", file.set_len(len))
 }

@@ -17,8 +17,8 @@ use crate::evict::{check_memory_limit, evict_in_background, has_eviction_work};
 use crate::memory::{free_memory, has_memory_to_free};
 use crate::modules::{next_module_work, work_for_modules};
 use crate::persistence::{
-    begin_due_save, check_save, flush_aof, next_aof_flush, run_scheduled_aof_switch,
-    write_snapshot_slice,
+    begin_due_save, check_save, continue_backup, flush_aof, next_aof_flush,
+    run_scheduled_aof_switch, write_snapshot_slice,
 };
 use crate::replication::{execute_received, keep_aof_current, next_election_step, write_marker};
 use crate::scripting::{next_relay, relay_to_children, run_script_slice};
@@ -155,8 +155,16 @@ const HOOKS: &[Hook] = &[
     },
     Hook {
         when: BETWEEN_SCRIPTS,
-        run: |engine| run_scheduled_aof_switch(&mut engine.server),
-        due: |engine| at_once_if(engine.server.persistence.is_switch_scheduled()),
+        run: |engine| {
+            run_scheduled_aof_switch(&mut engine.server);
+            if let Some(conn) = continue_backup(&mut engine.server) {
+                engine.requests.resume_client(&mut engine.server, conn);
+            }
+        },
+        due: |engine| {
+            let persistence = &engine.server.persistence;
+            at_once_if(persistence.is_switch_scheduled() || persistence.is_backup_due())
+        },
     },
     Hook {
         when: BETWEEN_SCRIPTS | IN_CLUSTER,

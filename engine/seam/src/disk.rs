@@ -197,6 +197,17 @@ pub trait Disk: fmt::Debug {
     /// # Errors
     /// Those of the system.
     fn rename(&mut self, from: &Path, to: &Path) -> DiskResult<()>;
+    /// Gives the file `from` the additional name `to` (a hard link).
+    ///
+    /// # Errors
+    /// Those of the system, also when `to` exists or is on another file system. The default always fails.
+    fn link(&mut self, from: &Path, _to: &Path) -> DiskResult<()> {
+        NullDisk::unsupported(from)
+    }
+    /// Whether the file at `path` has other names, so that a write would also change the file that those refer to.
+    fn is_linked(&mut self, _path: &Path) -> bool {
+        false
+    }
     /// Removes a file.
     ///
     /// # Errors

@@ -23,6 +23,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod backup;
 pub mod busy_poll;
 pub mod cdc;
 pub mod cold;

@@ -171,6 +171,8 @@ log_events! {
     SAVE_STARTED Notice "save-started" "A snapshot or AOF rewrite started.";
     SAVE_ENDED Notice "save-ended" "A snapshot or AOF rewrite completed.";
     SAVE_FAILED Warning "save-failed" "A snapshot or AOF rewrite failed.";
+    BACKUP_ENDED Notice "backup-ended" "`HOTBACKUP` completed a backup.";
+    BACKUP_FAILED Warning "backup-failed" "`HOTBACKUP` failed. The running server's data is not affected.";
     SAVE_KILLED Notice "save-killed" "A snapshot or AOF rewrite was cancelled because it is no longer needed.";
     SNAPSHOT_FORMAT Notice "snapshot-format" "The snapshot uses a different format from the one set in `rdb-format`.";
     REWRITE_SCHEDULED Notice "rewrite-scheduled" "An AOF rewrite was postponed because another operation is in progress.";

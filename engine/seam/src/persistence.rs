@@ -27,6 +27,7 @@
 //!
 //! Offsets are positions in the engine's stream of records, in bytes.
 
+use super::backup::{BackupRequest, BackupSizes};
 use super::disk::{Disk, DiskError};
 use super::save_file::{BackgroundSave, Packer};
 use crate::error::{ErrorKind, SeamError};
@@ -441,6 +442,21 @@ pub trait Persistence: fmt::Debug {
     /// Tells this instance that a save begun by another [`Persistence`] is still running. This instance will get the
     /// call that finishes or aborts it.
     fn note_running_save(&mut self) {}
+    /// Begins a hot backup with all changes that were appended so far. The AOF may continue in a new file. One backup runs at a
+    /// time, and none begins while a base file is being written.
+    ///
+    /// # Errors
+    /// When this backend makes no hot backups, or its files lack some changes.
+    fn begin_backup(&mut self, _now: Now, _request: BackupRequest) -> Result<(), SeamError> {
+        Err(no_backups(self.name()))
+    }
+    /// The result of the backup, once it is durable or has failed. It is returned once. The backend wakes the event loop for it.
+    ///
+    /// # Errors
+    /// Why there is no complete backup.
+    fn poll_backup(&mut self) -> Poll<Result<BackupSizes, SeamError>> {
+        Poll::Ready(Err(no_backups(self.name())))
+    }
     /// Writes and syncs everything, and waits for it. Called before the process ends or another kind of
     /// persistence takes over.
     ///
@@ -452,6 +468,12 @@ pub trait Persistence: fmt::Debug {
     fn aof_end(&self) -> Option<AofEnd> {
         None
     }
+}
+
+fn no_backups(backend: &str) -> SeamError {
+    SeamError::unsupported(format!(
+        "persistence-backend {backend} makes no hot backups. Use BGSAVE"
+    ))
 }
 
 /// An entry in the table of the kinds of persistence.

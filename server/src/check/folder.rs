@@ -1,6 +1,7 @@
 //! Finds and reads the manifests of AOFs.
 
 use super::report::Unreadable;
+use dovetail_config::Persistence;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::Read as _;
@@ -15,7 +16,10 @@ const BYTES_MAX: u64 = 1 << 20;
 /// The path of the only manifest in a directory.
 pub(crate) fn manifest_in(folder: &Path) -> Result<PathBuf, Unreadable> {
     let mut names = manifests_in(folder)?;
+    // The directory of a server or of a backup has its AOF in a subdirectory.
+    let aof_folder = folder.join(Persistence::default().appenddirname.to_string());
     match names.len() {
+        0 if aof_folder.is_dir() => manifest_in(&aof_folder),
         0 => Err(Unreadable::because("there is no manifest in this folder")),
         1 => Ok(folder.join(names.remove(0))),
         _ => {

@@ -246,6 +246,7 @@ pub(crate) fn ask(answers: &mut dyn BufRead, talk: &mut dyn Write) -> io::Result
 fn cut(plan: &Plan<'_>) -> Result<Cut> {
     let path = &plan.file.path;
     let failed = |doing| move |error| io_error(doing, path, &error);
+    super::salvage::unshare(path).map_err(failed("copy"))?;
     let file = OpenOptions::new().write(true).open(path);
     let file = file.map_err(failed("open"))?;
     let len = file.metadata().map_err(failed("look at"))?.len();

@@ -116,8 +116,30 @@ fn sync_folder_of(path: &Path) -> io::Result<()> {
     File::open(folder_of(path))?.sync_all()
 }
 
+/// Replaces a file that has other hard links by a copy, so that a repair changes neither a backup nor the data of its server.
+pub(crate) fn unshare(path: &Path) -> io::Result<()> {
+    let model = fs::metadata(path)?;
+    if model.nlink() == 1 {
+        return Ok(());
+    }
+
+    let temporary = path.with_added_extension("repairing");
+    let replace = || {
+        let mut copy = File::create(&temporary)?;
+        imitate(&copy, &model)?;
+        io::copy(&mut File::open(path)?, &mut copy)?;
+        copy.sync_all()?;
+        fs::rename(&temporary, path)?;
+        sync_folder_of(path)
+    };
+    replace().inspect_err(|_| drop(fs::remove_file(&temporary)))
+}
+
 fn lengthen(damaged: &DamagedFile, model: &Metadata) -> io::Result<()> {
     let is_new = damaged.fault == Some(FileFault::Missing);
+    if !is_new {
+        unshare(&damaged.path)?;
+    }
     let mut options = OpenOptions::new();
     let file = options.write(true).create_new(is_new).open(&damaged.path)?;
     if is_new {

@@ -16,6 +16,7 @@
 //! Each kind of run exists twice: once the store is thrown away after a crash, and once it has the only copy ([`Storage`]).
 //! The checks of the engine add that the store has no value that no key needs.
 
+mod backups;
 mod batches;
 mod behaviour;
 mod checkpoints;

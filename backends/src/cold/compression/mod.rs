@@ -18,6 +18,7 @@ use backoff::Backoff;
 use codec::Codecs;
 use dovetail_base::Micros;
 use dovetail_config::Compression;
+use dovetail_seam::backup::BackupFile;
 use dovetail_seam::cold::{
     CheckpointEnd, Checkpoints, ColdError, ColdResult, ColdSizes, ColdStore, Handle, ReadVisitor,
     Refusal, Scanned, Scanner, StartFrom, VALUE_BYTES_MAX,
@@ -379,6 +380,10 @@ impl Checkpoints for Compressed {
 
     fn release(&mut self) {
         self.inner_checkpoints().release();
+    }
+
+    fn held_files(&mut self) -> ColdResult<Vec<BackupFile>> {
+        self.inner_checkpoints().held_files()
     }
 
     fn handles(&mut self, visit: &mut dyn FnMut(Handle)) {

@@ -58,6 +58,9 @@ impl Checkpoint {
             let needed = appender.sealed().filter(|(id, ..)| files[*id].values > 0);
             carried.extend(needed.map(|(id, _, buffer)| (id, buffer.clone())));
         }
+        for (id, _) in &carried {
+            files[*id].has_carried = true;
+        }
         Self {
             index: Some(IndexWriter::new(noted, carried, places.len())),
             unsynced,

@@ -64,6 +64,8 @@ pub(super) struct DataFile {
     pub(super) creation: Creation,
     /// Whether no more records are appended.
     pub(super) is_closed: bool,
+    /// Whether an index has carried buffers of this file. A start from that index writes them to the file.
+    pub(super) has_carried: bool,
     /// How often compaction could not read all records of this file.
     pub(super) failed_compactions: u32,
     /// The earliest time for the next attempt of compaction.
@@ -91,6 +93,11 @@ impl DataFile {
 
     pub(super) fn is_held(&self) -> bool {
         self.holds.by_running || self.holds.by_ended
+    }
+
+    /// Whether no store writes to the file again, neither this one nor one that starts from a checkpoint.
+    pub(super) fn is_immutable(&self) -> bool {
+        self.is_closed && self.written() == self.end() && !self.has_carried
     }
 
     /// The offset up to which the file is on the disk.

@@ -4,6 +4,7 @@ use super::buffer::Buffer;
 use dovetail_seam::cold::ColdResult;
 use dovetail_seam::poller::SystemError;
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The offsets and lengths of all writes are multiples of this number of bytes.
@@ -119,6 +120,11 @@ pub trait BlockIo: fmt::Debug {
     /// Makes an independent reader of the same files, with which a forked child can read ahead. It gets only reads,
     /// and wakes no event loop. Without one, the child uses [`Self::read_now`].
     fn reader_for_child(&self) -> Option<Box<dyn BlockIo>> {
+        None
+    }
+
+    /// The absolute path of a file, for a hot backup. `None` if the files are not in the file system.
+    fn path(&self, _file: FileId) -> Option<PathBuf> {
         None
     }
 

@@ -103,7 +103,9 @@ impl Opener<'_> {
         }
 
         let mut manifest = self.folder.manifest().clone();
-        let increment = match manifest.incrs.last_mut().zip(parts.last()) {
+        // A file that is linked to a backup must not change, so the AOF then continues in a new one.
+        let is_own = |part: &&StoredFile| !self.files.disk().is_linked(&part.path);
+        let increment = match manifest.incrs.last_mut().zip(parts.last().filter(is_own)) {
             Some((last, part)) => {
                 if part.len != end.len {
                     return Err(PersistError::Changed(part.path.clone()));

@@ -21,6 +21,8 @@ use super::files::Files;
 use super::folder::Folder;
 use super::rdb;
 use dovetail_base::Now;
+use dovetail_seam::backup::{BackupRequest, BackupSizes};
+use dovetail_seam::error::SeamError;
 use dovetail_seam::persistence::{
     AofEnd, AofStart, Format, PersistError, PersistResult, Persistence, Progress, Save, SaveKind,
     Settings, StoredFile, StoredFiles,
@@ -181,6 +183,16 @@ impl Persistence for Log {
         if let Some(open) = &mut self.open {
             open.on_snapshot_begun();
         }
+    }
+
+    fn begin_backup(&mut self, now: Now, request: BackupRequest) -> Result<(), SeamError> {
+        let open = self.open.as_mut().ok_or(PersistError::NoPersistence)?;
+        open.begin_backup(now, request)
+    }
+
+    fn poll_backup(&mut self) -> Poll<Result<BackupSizes, SeamError>> {
+        let open = self.open.as_mut().ok_or(PersistError::NoPersistence)?;
+        open.poll_backup()
     }
 
     fn close(&mut self, now: Now) -> PersistResult<()> {

@@ -4,6 +4,8 @@
 //! writes changes itself; if the disk is busy, a disk thread does, except under `appendfsync always`. A disk thread also
 //! creates, installs and removes the files. No changes are written while the AOF switches to a new file (a rotation).
 
+mod backup;
+
 use super::super::files::Files;
 use super::super::folder::{Folder, InstalledBase, KeptIncrement};
 use super::super::jobs::Jobs;
@@ -11,6 +13,7 @@ use super::begin::Opened;
 use super::rewrite::{FolderChange, NextIncrement, Rotation};
 use super::syncs::Syncs;
 use super::writer::Writer;
+use backup::Backup;
 use dovetail_base::{Micros, Now};
 use dovetail_seam::disk::{DiskError, Sync};
 use dovetail_seam::persistence::{
@@ -85,6 +88,9 @@ pub(super) struct OpenAof {
     /// The jobs that change the directory. Each returns the new state of the directory.
     folder_jobs: Jobs<(Folder, FolderChange)>,
     rewrite: Rewrite,
+    backup: Backup,
+    /// The offset at which the last appended change ends.
+    appended: u64,
     /// The changes held back for each pending switch to a new incremental file. Several only after aborted rewrites.
     rotations: VecDeque<HeldChanges>,
     is_rotating: bool,
@@ -123,6 +129,8 @@ impl OpenAof {
             folder: opened.folder,
             folder_jobs: Jobs::new(opened.files.new_handle()),
             rewrite: Rewrite::None,
+            backup: Backup::None,
+            appended: offset,
             rotations: VecDeque::new(),
             is_rotating: false,
             last_rotation: Err(PersistError::NoPersistence),
@@ -142,6 +150,7 @@ impl OpenAof {
     }
 
     pub(super) fn append(&mut self, now: Now, records: &[u8], end: u64) {
+        self.appended = end;
         match self.rotations.back_mut() {
             Some(held) => {
                 held.records.extend_from_slice(records);
@@ -344,6 +353,9 @@ impl OpenAof {
         if !self.rotations.is_empty() {
             return self.start_rotation();
         }
+        if matches!(self.backup, Backup::Waiting { .. }) {
+            return self.start_linking();
+        }
         if let Rewrite::Written(base) = &self.rewrite {
             self.start_installation(base.clone());
             return true;
@@ -419,6 +431,7 @@ impl OpenAof {
             FolderChange::Installed(base) => {
                 self.rewrite = Rewrite::Ended(base.and_then(|base| self.on_base_installed(base)));
             }
+            FolderChange::BackedUp(result) => self.backup = Backup::Ended(result),
             FolderChange::RemovedHistory => {}
         }
     }

@@ -8,7 +8,9 @@
 use super::super::files::Files;
 use super::super::folder::{Committed, Folder, InstalledBase};
 use super::writer::Increment;
+use dovetail_seam::backup::BackupSizes;
 use dovetail_seam::disk::{DiskResult, FileId, Open, Sync};
+use dovetail_seam::error::SeamError;
 use dovetail_seam::persistence::PersistResult;
 
 /// The result of a job on the directory.
@@ -22,6 +24,7 @@ pub(super) enum FolderChange {
     },
     Installed(PersistResult<InstalledBase>),
     RemovedHistory,
+    BackedUp(Result<BackupSizes, SeamError>),
 }
 
 /// The job that closes the current incremental AOF file and creates the next one.

@@ -130,6 +130,11 @@ group! {
         appenddirname: Text = Text::from("appendonlydir"),
         "appenddirname", bare_name(check_appenddirname), StartOnly, Live;
 
+        /// Directory in which HOTBACKUP creates its backups; a relative path is resolved against `dir`. It must be on the same
+        /// file system as `dir` and `tiered-dir`, because the backups consist of hard links.
+        hotbackup_dir: Text = Text::from("backups"),
+        "hotbackup-dir", Kind::PlainText, StartOnly, Live;
+
         /// When to fsync the append-only file: once per second (everysec), before any reply confirms or
         /// shows a change (always), or never, leaving it to the operating system (no).
         appendfsync: AppendFsync = AppendFsync::EverySec,

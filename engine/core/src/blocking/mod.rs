@@ -38,18 +38,18 @@ pub(crate) fn check(server: &ServerState) {
     }
 
     let has_suspended_script = server.suspended_script.is_some();
-    let reloading = server
-        .persistence
-        .reloading_client()
-        .and_then(|conn| server.clients.get(conn));
+    let persistence = &server.persistence;
+    let waiting_for_disk = [persistence.reloading_client(), persistence.backup_client()]
+        .into_iter()
+        .filter_map(|conn| server.clients.get(conn?));
     // A client is blocked by a blocking command, by a script that a child process debugs, by its
-    // own suspended script, or by a reload of the dataset.
+    // own suspended script, by a reload of the dataset, or by a backup.
     assert_eq!(
         server.clients.count_flagged(SessionFlags::BLOCKED),
         server.blocked.len()
             + server.debug_children.len()
             + usize::from(has_suspended_script)
-            + usize::from(reloading.is_some()),
+            + waiting_for_disk.count(),
         "a client is blocked, but nothing will unblock it"
     );
 

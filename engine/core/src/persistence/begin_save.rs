@@ -127,6 +127,9 @@ impl PersistenceState {
             "the result would count for the other kind of save"
         );
 
+        if purpose == SaveKind::Base {
+            self.replay_cost.on_rewrite_begun(context.keyspace);
+        }
         let options = self.choose_options(&mut save, context);
 
         let begun = self.begin_background(Some(&save), context, &options);
@@ -138,7 +141,7 @@ impl PersistenceState {
 
     /// Returns the options with which `save` is written. Changes its format to RDB if the one that
     /// the backend has asked for is not possible.
-    fn choose_options(
+    pub(super) fn choose_options(
         &mut self,
         save: &mut Save,
         context: &mut SaveContext<'_>,

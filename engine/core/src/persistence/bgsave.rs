@@ -79,6 +79,7 @@ pub(super) fn start_rewrite(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
 
 /// Begins a save if one is due, or the write-back that precedes it.
 pub(crate) fn begin_due_save(ctx: &mut ServerCtx<'_>) {
+    ctx.server.persistence.replay_cost.update(ctx.keyspace);
     let Some(due) = due_save(ctx) else { return };
     if let Some(why) = &due.why {
         ctx.host.log(log_event::SAVE_DUE, why);
@@ -93,7 +94,9 @@ pub(crate) fn begin_due_save(ctx: &mut ServerCtx<'_>) {
 fn due_save(ctx: &ServerCtx<'_>) -> Option<DueSave> {
     let persistence = &*ctx.server.persistence;
     let due = persistence.due(ctx.now, ctx.keyspace.change_count(), ctx.config);
-    due.or_else(|| persistence.checkpoint_due(ctx.now, ctx.keyspace, ctx.config))
+    let due = due.or_else(|| persistence.checkpoint_due(ctx.now, ctx.keyspace, ctx.config));
+    // A rewrite holds back writes until its first job has run, and that would queue behind the job of a backup.
+    due.filter(|due| due.purpose != SaveKind::Base || persistence.backup.is_none())
 }
 
 /// Runs a slice of the write-back, if there is one, and begins the checkpoint after the last. Returns whether the next iteration is

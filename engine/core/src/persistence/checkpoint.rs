@@ -6,6 +6,7 @@
 //! Not here: the contents of the file (`dovetail_dataset::keyspace::cold`).
 
 use super::load::source::FileSource;
+use super::save::SaveContext;
 use super::schedule::DueSave;
 use super::state::{PersistenceState, settings};
 use super::{backend, resume};
@@ -16,13 +17,19 @@ use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::keyspace::cold::IndexReader;
 use dovetail_dataset::rdb::{ReadOptions, Reader, VerifyChecksum};
 use dovetail_dataset::value::restore::Limits;
-use dovetail_seam::cold::{ColdError, ColdResult, ColdStore, Refusal, StartFrom};
-use dovetail_seam::error::ErrorKind;
+use dovetail_seam::cold::{CheckpointEnd, ColdError, ColdResult, ColdStore, Refusal, StartFrom};
+use dovetail_seam::error::{ErrorKind, SeamError};
 use dovetail_seam::persistence::{FileRole, SaveKind, StoredFile};
 use std::path::Path;
+use std::task::Poll;
 
 /// A checkpoint is due when the space that only the last one needs is this fraction of the live bytes in the store.
 const RECLAIMABLE_SHARE: u64 = 8;
+/// A checkpoint is due when a replay would cost this many times as much I/O as the checkpoint. Checkpoints for this reason
+/// therefore add little to the server's own I/O.
+const REPLAY_COST_FACTOR: u64 = 8;
+/// A shutdown writes no checkpoint if a replay would cost fewer bytes of I/O than this.
+const SHUTDOWN_REPLAY_BYTES_MIN: u64 = 1 << 20;
 
 /// Whether the stored AOF begins with a checkpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -68,6 +75,12 @@ impl StoreStart<'_> {
     }
 }
 
+/// Whether the server may write a checkpoint just to make the next start faster. It may not if the operator has turned automatic
+/// rewrites off, or keeps timestamps: a checkpoint discards the history that point-in-time recovery needs.
+const fn may_shorten_replay(config: &Config) -> bool {
+    config.persistence.auto_aof_rewrite_percentage > 0 && !config.persistence.aof_timestamp_enabled
+}
+
 fn no_checkpoints(config: &Config) -> String {
     let store = &config.tiered.store;
     format!("tiered-store {store} has no checkpoints; log has")
@@ -91,6 +104,7 @@ impl PersistenceState {
     ) -> ColdResult<Option<u64>> {
         self.check_store(config, store)
             .map_err(ColdError::unsupported)?;
+        self.check_store_of_backup(config)?;
         self.resuming = resume::Resuming::new(&self.disk, executable, &limits.modules);
 
         let stored = self.stored_at_start(config);
@@ -193,11 +207,20 @@ impl PersistenceState {
         // With timestamps, an operator may want to go back to before the deletions that have left this space.
         let is_worthwhile = is_worthwhile && !config.persistence.aof_timestamp_enabled;
         let is_needed = reclaimable_bytes > 0 && matches!(tier.refusal(), Some(Refusal::Failed(_)));
+        let replay_bytes_max = cost
+            .max(config.persistence.auto_aof_rewrite_min_size)
+            .saturating_mul(REPLAY_COST_FACTOR);
+        let is_replay_slow =
+            may_shorten_replay(config) && self.replay_cost.bytes() > replay_bytes_max;
 
         let why = match (self.store.writes_checkpoints(), self.checkpoint) {
             (true, StoredCheckpoint::Committed) if is_worthwhile || is_needed => format!(
                 "Starting a checkpoint, which frees {} MB in tiered-dir",
                 reclaimable_bytes >> 20
+            ),
+            (true, StoredCheckpoint::Committed) if is_replay_slow => format!(
+                "Starting a checkpoint, because replaying the AOF would take about {} MB of I/O in tiered-dir",
+                self.replay_cost.bytes() >> 20
             ),
             (true, StoredCheckpoint::Committed) => return None,
             (true, _) if sizes.values > 0 => {
@@ -213,6 +236,61 @@ impl PersistenceState {
             purpose: SaveKind::Base,
             why: Some(why),
         })
+    }
+
+    /// Whether a checkpoint at shutdown would save the next start more I/O than it costs.
+    pub(super) fn wants_final_checkpoint(&mut self, keyspace: &Keyspace, config: &Config) -> bool {
+        self.replay_cost.update(keyspace);
+        let cost = self.progress.base_size.max(SHUTDOWN_REPLAY_BYTES_MIN);
+        let is_settled = !self.progress.needs_base && self.transition.is_none();
+
+        self.writes_back(keyspace)
+            && is_settled
+            && !self.is_debug_child
+            && may_shorten_replay(config)
+            && self.replay_cost.bytes() > cost
+    }
+
+    /// Writes and installs a checkpoint while everything else waits. No save may be running, and the caller must have passed all
+    /// changes to the AOF.
+    ///
+    /// # Errors
+    /// Why there is no new checkpoint. The AOF still has all changes.
+    pub(super) fn write_final_checkpoint(
+        &mut self,
+        context: &mut SaveContext<'_>,
+    ) -> Result<(), SeamError> {
+        let mut save = self.store.begin_save(context.now, SaveKind::Base)?;
+        self.replay_cost.on_rewrite_begun(context.keyspace);
+        let options = self.choose_options(&mut save, context);
+
+        let written = resume::write_checkpoint(&self.disk, &save, &[], &options, context);
+        let mut checkpoint = match written {
+            Ok(checkpoint) => checkpoint,
+            Err(error) => {
+                self.store.abort_save(context.now, save);
+                return Err(error);
+            }
+        };
+
+        // While the manifest is being replaced, a restart may or may not find this checkpoint.
+        checkpoint.set_end(CheckpointEnd::Possible);
+        self.checkpoint = StoredCheckpoint::Possible;
+        let mut installed = self.store.finish_save(context.now, save);
+        if installed.is_pending() {
+            // Closing waits for the installation. The shutdown closes the AOF once more, and reports any error then.
+            let _reported_later = self.store.close(context.now);
+            installed = self.store.poll_save();
+        }
+        let Poll::Ready(installed) = installed else {
+            return Err(SeamError::invalid("the backend has not installed it"));
+        };
+        installed?;
+
+        checkpoint.set_end(CheckpointEnd::Committed);
+        self.checkpoint = StoredCheckpoint::Committed;
+        self.replay_cost.on_base_installed();
+        Ok(())
     }
 
     /// Whether a write-back precedes the next AOF rewrite: if that is a checkpoint, the AOF works, and the store is in use. A dataset

@@ -1,5 +1,6 @@
-//! Saving: SAVE, BGSAVE, BGREWRITEAOF, LASTSAVE.
+//! Saving: SAVE, BGSAVE, BGREWRITEAOF, HOTBACKUP, LASTSAVE.
 
+use super::backup::hotbackup;
 use super::bgsave::{cancel_running_save, save_context, start_rewrite, start_save};
 use super::state::RunningSave;
 use crate::admin::row;
@@ -24,6 +25,17 @@ pub(crate) const SPECS: &[ServerSpec] = &[
             "[SCHEDULE | CANCEL]",
             "Saves the dataset in the background.",
         ),
+    row(
+        "hotbackup",
+        2,
+        "8.8.0",
+        SAVES.union(Flags::NO_MULTI),
+        hotbackup,
+    )
+    .doc(
+        "name",
+        "Makes a backup of hard links in `hotbackup-dir`, and returns its path.",
+    ),
     row("lastsave", 1, "1.0.0", FAST_ANY_STATE, lastsave)
         .categories(Categories::ADMIN.union(Categories::DANGEROUS))
         .tips(VARIES)
@@ -43,7 +55,7 @@ fn bgrewriteaof(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
         return refuse("ERR Background append only file rewriting already in progress");
     }
     // A save must not begin in the middle of a transaction.
-    if running.is_some() || !ctx.may_block() {
+    if running.is_some() || ctx.server.persistence.backup.is_some() || !ctx.may_block() {
         ctx.server.persistence.rewrite_scheduled = true;
         ctx.reply
             .simple("Background append only file rewriting scheduled");

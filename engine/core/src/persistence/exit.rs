@@ -40,6 +40,9 @@ pub(crate) fn prepare_shutdown(
         }
 
         let has_snapshot = save_before_shutdown(ctx, options)?;
+        if !options.nosave {
+            checkpoint_before_shutdown(ctx);
+        }
         let has_aof = close_aof(ctx, options)?;
         let is_stored = has_aof || (has_snapshot && !ctx.server.persistence.keeps_aof());
         // The AOF lacks the changes of a suspended script.
@@ -127,6 +130,30 @@ fn save_before_shutdown(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> Re
         context.host.log(log_event::SAVE_FAILED, line);
         Err(())
     }
+}
+
+/// Writes a checkpoint if that makes the next start faster. A failure does not stop the shutdown, because the AOF has all changes.
+fn checkpoint_before_shutdown(ctx: &mut ServerCtx<'_>) {
+    // A checkpoint would have changes that the AOF lacks on purpose, such as those of a suspended script.
+    let differs_from_aof = ctx.server.scripts.busy.is_some() || ctx.propagation.has_diverged();
+    let persistence = &mut *ctx.server.persistence;
+    if differs_from_aof || !persistence.wants_final_checkpoint(ctx.keyspace, ctx.config) {
+        return;
+    }
+
+    let line = "Writing a checkpoint before exiting, so that the next start has nothing to replay.";
+    ctx.host.log(log_event::SAVE_STARTED, line);
+    flush_propagation(ctx);
+    let (persistence, mut context) = save_context(ctx);
+    match persistence.write_final_checkpoint(&mut context) {
+        Ok(()) => context.log(log_event::SAVE_ENDED, "Checkpoint saved on disk"),
+        Err(why) => context.log_failure(
+            "The next start replays the AOF, because the checkpoint has failed",
+            why.message(),
+        ),
+    }
+    // The shutdown can still be refused. The AOF then goes on in a new file.
+    ctx.propagation.force_select();
 }
 
 /// Closes the AOF, if there is one. Returns whether it has all changes.

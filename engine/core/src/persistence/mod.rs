@@ -4,6 +4,7 @@ mod aof;
 mod aof_position;
 mod api;
 mod backend;
+mod backup;
 mod begin_save;
 mod bgsave;
 mod caches;
@@ -13,6 +14,7 @@ mod exit;
 mod forkless;
 pub(crate) mod info;
 mod load;
+mod replay_cost;
 mod resume;
 mod save;
 mod schedule;
@@ -24,6 +26,7 @@ pub(crate) use aof::{
     apply_config, flush_aof, next_aof_flush, restart_aof, run_scheduled_aof_switch,
 };
 pub(crate) use aof_position::STORED_OFFSET_LIMIT;
+pub(crate) use backup::continue_backup;
 pub(crate) use bgsave::{
     begin_due_save, cancel_running_save, check_save, report_fork, save_context,
     save_empty_snapshot, start_save, write_back_slice, write_snapshot_slice,

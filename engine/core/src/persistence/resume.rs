@@ -11,7 +11,7 @@ use super::checkpoint::StoreStart;
 use super::load::source::FileSource;
 use super::save::SaveContext;
 use super::state::{PersistenceState, folder, snapshot_file};
-use super::write_dataset::{FileSink, write_head, write_hot_key};
+use super::write_dataset::{FileSink, SnapshotOptions, write_head, write_hot_key};
 use dovetail_base::DbIndex;
 use dovetail_base::crc64::checksum;
 use dovetail_config::Config;
@@ -219,19 +219,14 @@ impl PersistenceState {
         let mut head = numbers.map(u64::to_le_bytes).concat();
         head.extend(checksum(&head).to_le_bytes());
 
-        let checkpoint = CheckpointWriter::begin(context.keyspace);
-        let mut checkpoint = checkpoint.ok_or("this store keeps no values across a restart")?;
-        checkpoint
-            .wait_until_durable()
-            .map_err(|error| error.to_string())?;
+        let mut options = context.checkpoint_options();
+        // The file lives for a short time, and the shutdown waits for it.
+        options.encoding.compression = Compression::Off;
+        options.backlog = context.replication.save_backlog();
 
         let save = resume_save(context.config);
-        let disk = &mut *self.disk.borrow_mut();
-        let mut file =
-            SaveFile::create(disk, &save).map_err(|error| SeamError::from(error).to_string())?;
-        let written = write_contents(FileSink(disk, &mut file), &head, &mut checkpoint, context);
-        file.complete(disk, &save, written)
-            .map_err(|error| error.to_string())?;
+        let written = write_checkpoint(&self.disk, &save, &head, &options, context);
+        let mut checkpoint = written.map_err(|error| error.to_string())?;
         checkpoint.set_end(CheckpointEnd::Possible);
         Ok(())
     }
@@ -250,28 +245,49 @@ fn resume_save(config: &Config) -> Save {
     }
 }
 
-/// Writes the head and the checkpoint of a resume file.
-fn write_contents(
-    mut sink: FileSink<'_>,
+/// Makes the store durable, and writes `head` and a checkpoint to the file of `save` while everything else waits. That is a
+/// resume file or a base file. The caller tells the result what has become of the file.
+pub(super) fn write_checkpoint(
+    disk: &SharedDisk,
+    save: &Save,
     head: &[u8],
+    options: &SnapshotOptions,
+    context: &mut SaveContext<'_>,
+) -> Result<CheckpointWriter, SeamError> {
+    let Some(mut checkpoint) = CheckpointWriter::begin(context.keyspace) else {
+        let why = "this store keeps no values across a restart";
+        return Err(SeamError::unsupported(why));
+    };
+    checkpoint.wait_until_durable()?;
+
+    let disk = &mut *disk.borrow_mut();
+    let mut file = SaveFile::create(disk, save)?;
+    let mut sink = FileSink(disk, &mut file);
+    let written = sink
+        .chunk(head)
+        .and_then(|()| write_contents(sink, save.purpose, options, &mut checkpoint, context));
+    file.complete(disk, save, written)?;
+    Ok(checkpoint)
+}
+
+fn write_contents(
+    sink: FileSink<'_>,
+    purpose: SaveKind,
+    options: &SnapshotOptions,
     checkpoint: &mut CheckpointWriter,
     context: &mut SaveContext<'_>,
 ) -> Result<(), SeamError> {
-    sink.chunk(head)?;
-    let mut options = context.checkpoint_options();
-    // The file lives for a short time, and the shutdown waits for it.
-    options.encoding.compression = Compression::Off;
     let mut writer = Writer::new(sink, options.encoding);
     writer.read_pages_from(checkpoint.tier());
 
-    write_head(&mut writer, SaveKind::Snapshot, context.functions, &options)?;
+    write_head(&mut writer, purpose, context.functions, options)?;
     CheckpointWriter::write_head(&mut writer, context.keyspace)?;
     while checkpoint.write_index(&mut writer)? {}
     options.module_caches.write_all(&mut writer)?;
-    context.replication.save_backlog().write_all(&mut writer)?;
+    options.backlog.write_all(&mut writer)?;
 
     for index in (0..).map(DbIndex).take(context.keyspace.count()) {
-        write_database(&mut writer, checkpoint, context.keyspace, index)?;
+        write_database(&mut writer, checkpoint, context.keyspace, index, purpose)?;
     }
 
     checkpoint.flush(&mut writer)?;
@@ -279,13 +295,14 @@ fn write_contents(
     writer.finish().map(drop)
 }
 
-/// Writes the keys of one database to the resume file: hot keys with their values, and cold keys
+/// Writes the keys of one database: hot keys with their values, and cold keys
 /// without them.
 fn write_database(
     writer: &mut Writer<FileSink<'_>>,
     checkpoint: &mut CheckpointWriter,
     keyspace: &mut Keyspace,
     index: DbIndex,
+    purpose: SaveKind,
 ) -> Result<(), SeamError> {
     let db = keyspace.peek_db(index);
     if db.is_empty() {
@@ -295,8 +312,9 @@ fn write_database(
 
     let usage = keyspace.usage_reader();
     let mut write = |entry: Entry<'_>| {
-        // A hot value stays hot, although the store may have its copy.
-        if entry.copy().is_none() && checkpoint.write_key(writer, index, entry)? {
+        // A resume file keeps a hot value hot, although the store may have its copy. A base file stays small instead.
+        let may_stay_in_store = purpose == SaveKind::Base || entry.copy().is_none();
+        if may_stay_in_store && checkpoint.write_key(writer, index, entry)? {
             return Ok(());
         }
         write_hot_key(writer, entry, usage.of(index, entry))

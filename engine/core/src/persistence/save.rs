@@ -248,6 +248,7 @@ impl PersistenceState {
 
         // A new base file either is a checkpoint, or replaces the previous checkpoint.
         if end == ChildEnd::Done && running.purpose() == SaveKind::Base {
+            self.replay_cost.on_base_installed();
             if running.end_checkpoint_as(CheckpointEnd::Committed) {
                 self.checkpoint = StoredCheckpoint::Committed;
             } else if self.checkpoint != StoredCheckpoint::None {

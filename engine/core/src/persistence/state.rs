@@ -6,7 +6,9 @@
 //! Not here: loading (`load`), file formats (`dovetail_dataset::rdb`, `dovetail_aof`), file names and the order
 //! of file operations (the backend).
 
+use super::backup::PendingBackup;
 use super::checkpoint::StoredCheckpoint;
+use super::replay_cost::ReplayCost;
 use super::resume::Resuming;
 use super::{Reload, aof_position, backend, resume};
 use dovetail_base::ConnId;
@@ -236,6 +238,8 @@ pub(crate) struct PersistenceState {
     /// The state of keeping cold values across a restart.
     pub(super) resuming: Resuming,
     pub(super) checkpoint: StoredCheckpoint,
+    pub(super) replay_cost: ReplayCost,
+    pub(super) backup: Option<PendingBackup>,
     /// The files to load, if the store for cold values has needed them before loading begins.
     pub(super) found_at_start: Option<Result<StoredFiles, String>>,
 }
@@ -296,6 +300,8 @@ impl PersistenceState {
             slowest_sync: Micros(0),
             resuming: Resuming::default(),
             checkpoint: StoredCheckpoint::None,
+            replay_cost: ReplayCost::default(),
+            backup: None,
             found_at_start: None,
         })
     }

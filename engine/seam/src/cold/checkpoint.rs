@@ -13,6 +13,7 @@
 //! 4. *Damage stays local.* A damaged value fails its own reads. It fails no start and no checkpoint.
 
 use super::{ColdError, ColdResult, Handle};
+use crate::backup::BackupFile;
 use std::fmt;
 use std::io::Read;
 use std::task::Poll;
@@ -109,6 +110,17 @@ pub trait Checkpoints {
 
     /// Stops holding all checkpoints that have ended, because no start will use them.
     fn release(&mut self);
+
+    /// The files that a start from one of the ended checkpoints needs, for a hot backup. It must not wait for the disk. The
+    /// files stay in place for as long as the store holds these checkpoints.
+    ///
+    /// # Errors
+    /// When the store cannot describe its checkpoints as files, which is the default.
+    fn held_files(&mut self) -> ColdResult<Vec<BackupFile>> {
+        Err(ColdError::unsupported(
+            "this tiered-store makes no hot backups. Use BGSAVE",
+        ))
+    }
 
     /// Calls `visit` with the handle of each value. After a start from an index, the engine removes those that no key has.
     fn handles(&mut self, visit: &mut dyn FnMut(Handle));

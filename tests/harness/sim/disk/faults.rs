@@ -21,6 +21,8 @@ pub enum Call {
     StartSync,
     /// Renaming.
     Rename,
+    /// Creating a hard link.
+    Link,
     /// Removing a file, in the background or not.
     Remove,
     /// Syncing a folder.
@@ -43,6 +45,7 @@ impl Call {
             Self::Truncate => "ftruncate",
             Self::Sync | Self::StartSync => "fdatasync",
             Self::Rename => "rename",
+            Self::Link => "link",
             Self::Remove => "unlink",
             Self::SyncFolder => "fsync",
             Self::MakeFolder => "mkdir",

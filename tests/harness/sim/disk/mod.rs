@@ -582,6 +582,20 @@ impl DiskState {
         self.ended(Call::Rename, from, outcome, ())
     }
 
+    fn link(&mut self, from: &Path, to: &Path) -> DiskResult<()> {
+        let outcome = self.begin(Call::Link, from)?;
+        let node = match (self.names.get(from), self.names.get(to)) {
+            (Some(Node::Folder), _) => return self.at(from, "link", libc::EPERM),
+            (Some(_), Some(_)) => return self.at(from, "link", libc::EEXIST),
+            (Some(node), None) if self.names.has_folder_of(to) => node,
+            _ => return self.at(from, "link", libc::ENOENT),
+        };
+        if self.happens(outcome) {
+            self.names.make(to, node);
+        }
+        self.ended(Call::Link, from, outcome, ())
+    }
+
     fn remove(&mut self, path: &Path) -> DiskResult<()> {
         let outcome = self.begin(Call::Remove, path)?;
         match self.names.get(path) {
@@ -719,6 +733,18 @@ impl Disk for SimDisk {
 
     fn rename(&mut self, from: &Path, to: &Path) -> DiskResult<()> {
         self.state().rename(from, to)
+    }
+
+    fn link(&mut self, from: &Path, to: &Path) -> DiskResult<()> {
+        self.state().link(from, to)
+    }
+
+    fn is_linked(&mut self, path: &Path) -> bool {
+        let state = self.state();
+        let Some(Node::File(file)) = state.names.get(path) else {
+            return false;
+        };
+        state.names.files().filter(|other| *other == file).count() > 1
     }
 
     fn remove(&mut self, path: &Path) -> DiskResult<()> {

@@ -166,6 +166,7 @@ impl Index {
         input.take(len as u64).read_to_end(&mut bytes)?;
         ensure(len > 0 && bytes.len() == len, "the length of a buffer")?;
         let file = self.file(id)?;
+        file.has_carried = true;
         let offset = file.len;
         file.len = file_len((offset + len) as u64)?;
         let mut buffer = pool.empty(len);

@@ -6,9 +6,11 @@ use super::super::io::{FileId, Operation};
 use super::super::marker::Marker;
 use super::LogStore;
 use dovetail_base::Micros;
+use dovetail_seam::backup::{BackupFile, Contents};
 use dovetail_seam::cold::{CheckpointEnd, Checkpoints, ColdError, ColdResult, Handle, StartFrom};
 use dovetail_seam::poller::SystemError;
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::task::Poll;
 
 impl LogStore {
@@ -74,6 +76,22 @@ impl LogStore {
             self.has_news |= checkpoint.outcome.is_some();
         }
         due
+    }
+
+    /// Describes a file for a hot backup. `contents` gets its path.
+    fn backup_file(
+        &self,
+        id: FileId,
+        contents: impl FnOnce(PathBuf) -> Contents,
+    ) -> ColdResult<BackupFile> {
+        let Some(path) = self.device.io.path(id) else {
+            let why = "the cold values are not in files that can be linked. Use BGSAVE";
+            return Err(ColdError::unsupported(why));
+        };
+        Ok(BackupFile {
+            name: path.file_name().unwrap_or_default().display().to_string(),
+            contents: contents(path),
+        })
     }
 
     /// After a failed sync, the system may have dropped what it could not write, and the next sync would succeed. So the files
@@ -154,6 +172,25 @@ impl Checkpoints for LogStore {
         files.change_holds(|file| file.holds.by_ended = false);
         self.marker.want(false);
         self.start_requests();
+    }
+
+    fn held_files(&mut self) -> ColdResult<Vec<BackupFile>> {
+        let marker = self.backup_file(FileId::MARKER, |_| Contents::Bytes(Vec::new()))?;
+        let mut held = vec![marker];
+
+        // A checkpoint needs only synced bytes of a file. Its index carries any others.
+        for (id, file) in self.contents.files.iter() {
+            if !file.holds.by_ended || file.synced == 0 {
+                continue;
+            }
+            let len = file.synced as u64;
+            held.push(if file.is_immutable() {
+                self.backup_file(id, Contents::Immutable)?
+            } else {
+                self.backup_file(id, |path| Contents::Prefix { path, len })?
+            });
+        }
+        Ok(held)
     }
 
     fn handles(&mut self, visit: &mut dyn FnMut(Handle)) {

@@ -28,6 +28,7 @@ use dovetail_seam::poller::Wake;
 use folder::{Folder, NOT_OPEN};
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, AsRawFd};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
@@ -250,6 +251,10 @@ impl BlockIo for SystemIo {
     fn reader_for_child(&self) -> Option<Box<dyn BlockIo>> {
         self.ring.as_ref().filter(|_| !self.lacks_descriptors)?;
         Some(Box::new(ChildReader::new(self.files.clone()).ok()?))
+    }
+
+    fn path(&self, file: FileId) -> Option<PathBuf> {
+        Some(self.threads.as_ref()?.folder.path_of(file))
     }
 
     fn name(&self, file: FileId) -> String {

@@ -1,0 +1,144 @@
+//! Hot backups of an open AOF.
+//!
+//! Shape: a backup links the files that are complete, and copies the current incremental file. If that file is long, the AOF
+//! first continues in a new one. The work is a job on the directory. Those run one at a time, so no file is removed meanwhile.
+//! Invariant: no base file is installed between the beginning of a backup and the end of its job. The files of the cold store
+//! in the request therefore belong to the base file that the job finds.
+
+use super::super::super::backup::{AofFiles, build};
+use super::super::super::files::Files;
+use super::super::rewrite::FolderChange;
+use super::{HeldChanges, Listing, OpenAof, Rewrite, to_result};
+use dovetail_aof::{Manifest, names};
+use dovetail_base::Now;
+use dovetail_seam::backup::{BackupFile, BackupPart, BackupRequest, BackupSizes, Contents};
+use dovetail_seam::error::SeamError;
+use std::task::Poll;
+
+/// An incremental file up to this length is copied. That is quicker than switching files, and keeps the manifest short.
+const COPIED_BYTES_MAX: u64 = 256 << 10;
+
+/// The stage of a backup.
+#[derive(Debug, Default)]
+pub(super) enum Backup {
+    #[default]
+    None,
+    /// The backup waits until the changes before the offset `end` are written.
+    Waiting {
+        request: BackupRequest,
+        end: u64,
+    },
+    Linking,
+    /// The backup has ended with this result, which the engine has not collected yet.
+    Ended(Result<BackupSizes, SeamError>),
+}
+
+impl OpenAof {
+    /// Begins a backup of all changes so far.
+    pub(in super::super) fn begin_backup(
+        &mut self,
+        now: Now,
+        request: BackupRequest,
+    ) -> Result<(), SeamError> {
+        self.expect_complete()?;
+        let may_rotate = match self.rewrite {
+            // Point-in-time recovery can only truncate the last file, so the history must stay in that one.
+            Rewrite::None => !self.settings.timestamps,
+            // A rewrite keeps only the last incremental file.
+            Rewrite::Writing => false,
+            Rewrite::Written(_) | Rewrite::Installing | Rewrite::Ended(_) => {
+                return Err(SeamError::invalid("a new base file is being installed"));
+            }
+        };
+
+        if may_rotate && self.writer.increment().len > COPIED_BYTES_MAX {
+            self.rotations.push_back(HeldChanges::default());
+        }
+        let end = self.appended;
+        self.backup = Backup::Waiting { request, end };
+        self.work(now);
+        Ok(())
+    }
+
+    pub(in super::super) fn poll_backup(&mut self) -> Poll<Result<BackupSizes, SeamError>> {
+        self.work(self.now);
+        match std::mem::take(&mut self.backup) {
+            Backup::Ended(result) => Poll::Ready(result),
+            Backup::None => Poll::Ready(Err(SeamError::invalid(
+                "the AOF was replaced during the backup. Remove its directory and try again",
+            ))),
+            stage => {
+                self.backup = stage;
+                Poll::Pending
+            }
+        }
+    }
+
+    /// Starts the job of the waiting backup if its changes are written, or fails the backup. No rotation may be pending. Returns
+    /// whether the backup has stopped waiting.
+    pub(super) fn start_linking(&mut self) -> bool {
+        let Backup::Waiting { request, end } = &self.backup else {
+            return false;
+        };
+        if let Err(error) = self.expect_complete() {
+            self.backup = Backup::Ended(Err(error));
+            return true;
+        }
+        if self.writer.written() < *end {
+            return false;
+        }
+
+        let request = request.clone();
+        let aof = self.files_so_far();
+        // The job has its own handle, so that its syncs never hold up a write to the AOF.
+        let files = Files::new(self.folder_jobs.new_handle());
+        self.backup = Backup::Linking;
+        self.change_folder(move |_| FolderChange::BackedUp(build(&files, &request, &aof)));
+        true
+    }
+
+    /// Fails unless the files in the manifest have all changes, or are about to get them.
+    fn expect_complete(&self) -> Result<(), SeamError> {
+        to_result(self.syncs.failure().or(self.writer.failure()))?;
+        if self.listing == Listing::Listed {
+            return Ok(());
+        }
+        Err(SeamError::invalid(
+            "the AOF has no base file yet. Try again when its rewrite has finished",
+        ))
+    }
+
+    /// The AOF as far as it is written.
+    fn files_so_far(&self) -> AofFiles {
+        let listed = self.folder.manifest();
+        let manifest = Manifest {
+            base: listed.base.clone(),
+            incrs: listed.incrs.clone(),
+            ..Manifest::default()
+        };
+
+        let link = |name: &str| BackupFile {
+            name: name.to_owned(),
+            contents: Contents::Immutable(self.folder.at(name)),
+        };
+        let mut files: Vec<_> = manifest.loaded().map(|entry| link(&entry.name)).collect();
+        // Both the running server and a restored one append to the last file.
+        if let Some(current) = files.last_mut() {
+            current.contents = Contents::Prefix {
+                path: self.folder.at(&current.name),
+                len: self.writer.increment().len,
+            };
+        }
+
+        AofFiles {
+            data: BackupPart {
+                name: self.settings.aof_folder.clone(),
+                files,
+            },
+            manifest: BackupFile {
+                name: names::manifest(&self.settings.log),
+                contents: Contents::Bytes(manifest.to_bytes()),
+            },
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! HOTBACKUP: makes a directory of hard links from which a server can start.
+//!
+//! Shape: the command blocks its client. At the end of an iteration in which no base file is being installed, the cold store lists the files
+//! of its checkpoint, and the persistence backend links them together with the AOF in the background.
+//! A running AOF rewrite goes on, but none starts while a backup is pending: writes would wait for the backup's job.
+//! Not here: which files may be linked (`dovetail_seam::backup`).
+
+use super::checkpoint::StoredCheckpoint;
+use super::state::{PersistenceState, folder};
+use crate::ctx::ServerCtx;
+use crate::dispatch::flush_propagation;
+use crate::server_state::ServerState;
+use crate::stats::reply_with_error;
+use dovetail_base::ConnId;
+use dovetail_command::{CmdError, Outcome, refuse};
+use dovetail_config::Config;
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_resp::Args;
+use dovetail_seam::backup::{BackupFile, BackupPart, BackupRequest, BackupSizes, Contents};
+use dovetail_seam::error::SeamError;
+use dovetail_seam::log_event;
+use std::path::PathBuf;
+use std::task::Poll;
+
+const NAME_BYTES_MAX: usize = 128;
+/// The subdirectory of a backup that has the cold values. It is the default of `tiered-dir`.
+const COLD_FOLDER: &str = "tiered";
+/// An empty file that marks [`COLD_FOLDER`] as a part of a backup.
+const COLD_MARKER: &str = "from-backup";
+
+/// A HOTBACKUP that has no reply yet.
+#[derive(Debug)]
+pub(super) struct PendingBackup {
+    conn: ConnId,
+    parent: PathBuf,
+    name: String,
+    has_begun: bool,
+}
+
+/// `HOTBACKUP name`: replies with the path of the backup once it is durable.
+pub(super) fn hotbackup(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let Some(name) = args.iter_from(1).next().and_then(parse_name) else {
+        return refuse(
+            "ERR The name of a backup must have 1 to 128 letters, digits, '-', '_' or '.', and must not start with '.'",
+        );
+    };
+    if !ctx.server.persistence.keeps_aof() {
+        return refuse("ERR HOTBACKUP needs an AOF. Set appendonly yes, or use BGSAVE");
+    }
+    if !ctx.may_block() {
+        return refuse("ERR HOTBACKUP cannot run inside a transaction or script");
+    }
+    if ctx.server.persistence.backup.is_some() {
+        return refuse("ERR Another backup is in progress");
+    }
+
+    ctx.server.clients.block(ctx.conn);
+    ctx.server.effects.recheck_client();
+    ctx.server.persistence.backup = Some(PendingBackup {
+        conn: ctx.conn,
+        parent: folder(ctx.config).join(ctx.config.persistence.hotbackup_dir.to_string()),
+        name: name.to_owned(),
+        has_begun: false,
+    });
+    Ok(())
+}
+
+/// Accepts only a single, visible path component, so that a client cannot write outside `hotbackup-dir`.
+fn parse_name(name: &[u8]) -> Option<&str> {
+    let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.".contains(byte);
+    let is_valid = (1..=NAME_BYTES_MAX).contains(&name.len())
+        && !name.starts_with(b".")
+        && name.iter().all(is_allowed);
+    str::from_utf8(name).ok().filter(|_| is_valid)
+}
+
+/// Begins the pending backup, or answers its client if it has ended. Returns that client, whose next requests may run.
+#[inline]
+pub(crate) fn continue_backup(server: &mut ServerState) -> Option<ConnId> {
+    server.persistence.backup.as_ref()?;
+    let Poll::Ready(result) = advance(server) else {
+        return None;
+    };
+    let backup = server.persistence.backup.take()?;
+    report(server, &backup, result);
+    Some(backup.conn)
+}
+
+#[cold]
+fn advance(server: &mut ServerState) -> Poll<Result<BackupSizes, SeamError>> {
+    if server.persistence.is_backup_due() {
+        begin(&mut server.ctx())?;
+    }
+    match &server.persistence.backup {
+        Some(backup) if backup.has_begun => server.persistence.store.poll_backup(),
+        _ => Poll::Pending,
+    }
+}
+
+fn begin(ctx: &mut ServerCtx<'_>) -> Result<(), SeamError> {
+    if ctx.server.persistence.is_loading() {
+        return Err(SeamError::invalid("the dataset is being loaded"));
+    }
+    flush_propagation(ctx);
+
+    let persistence = &mut *ctx.server.persistence;
+    let cold = persistence.cold_files(ctx.keyspace)?;
+    let Some(backup) = &mut persistence.backup else {
+        return Ok(());
+    };
+    backup.has_begun = true;
+    let request = BackupRequest {
+        parent: backup.parent.clone(),
+        name: backup.name.clone(),
+        cold,
+    };
+    persistence.store.begin_backup(ctx.now, request)?;
+
+    // The AOF may continue in a new file, and each file begins with a SELECT.
+    ctx.propagation.force_select();
+    Ok(())
+}
+
+/// Logs the result of a backup, and gives it to the client.
+#[cold]
+fn report(
+    server: &mut ServerState,
+    backup: &PendingBackup,
+    result: Result<BackupSizes, SeamError>,
+) {
+    let path = backup.parent.join(&backup.name).display().to_string();
+    let (event, line) = match &result {
+        Ok(sizes) => (
+            log_event::BACKUP_ENDED,
+            format!(
+                "Backup {path} is complete: {} files, {} bytes linked, {} bytes copied",
+                sizes.files, sizes.linked_bytes, sizes.copied_bytes
+            ),
+        ),
+        Err(why) => (log_event::BACKUP_FAILED, format!("Backup failed: {why}")),
+    };
+    server.host.log(event, &line);
+
+    if server.clients.conn_to_write_to(backup.conn).is_some() {
+        server.as_client(backup.conn, |dispatcher| match result {
+            Ok(_) => dispatcher.ctx.reply.bulk(path.as_bytes()),
+            Err(_) => reply_with_error(&mut dispatcher.ctx, &CmdError::text(format!("ERR {line}"))),
+        });
+    }
+    server.clients.unblock(backup.conn, server.now.monotonic);
+}
+
+impl PersistenceState {
+    /// The client that waits for HOTBACKUP.
+    pub(crate) fn backup_client(&self) -> Option<ConnId> {
+        self.backup.as_ref().map(|backup| backup.conn)
+    }
+
+    /// Whether a backup waits to begin, and can begin now.
+    #[inline]
+    pub(crate) fn is_backup_due(&self) -> bool {
+        let Some(backup) = &self.backup else {
+            return false;
+        };
+        // During an installation, it is not known which checkpoint the AOF begins with.
+        let running = self.running_save();
+        let is_installing = running.is_some_and(|save| save.written_at.is_some());
+        !backup.has_begun && !is_installing
+    }
+
+    /// The cold store's share of a backup. `None` without tiering.
+    fn cold_files(&self, keyspace: &Keyspace) -> Result<Option<BackupPart>, SeamError> {
+        let Some(tier) = keyspace.tier() else {
+            return Ok(None);
+        };
+
+        let mut files = vec![BackupFile {
+            name: COLD_MARKER.to_owned(),
+            contents: Contents::Bytes(Vec::new()),
+        }];
+        // Any other base file contains the cold values itself.
+        let needs_store = matches!(
+            self.checkpoint,
+            StoredCheckpoint::Committed | StoredCheckpoint::Possible
+        );
+        if needs_store && let Some(checkpoints) = tier.store().checkpoints() {
+            files.extend(checkpoints.held_files()?);
+        }
+
+        let name = COLD_FOLDER.to_owned();
+        Ok(Some(BackupPart { name, files }))
+    }
+
+    /// Refuses to start from a backup with a store other than the backup's own. That would usually be the store of the
+    /// original server, and the start would delete all of its newer values.
+    pub(super) fn check_store_of_backup(&self, config: &Config) -> Result<(), SeamError> {
+        let own = folder(config).join(COLD_FOLDER);
+        if folder(config).join(config.tiered.dir.to_string()) == own {
+            return Ok(());
+        }
+
+        let names = self.disk.borrow_mut().file_names(&own).unwrap_or_default();
+        if !names.iter().any(|name| name == COLD_MARKER) {
+            return Ok(());
+        }
+        Err(SeamError::invalid(format!(
+            "dir is a backup whose cold values are in {}, but tiered-dir is {}. Start with `tiered-dir {COLD_FOLDER}`, or \
+             move that directory to tiered-dir",
+            own.display(),
+            config.tiered.dir
+        )))
+    }
+}
