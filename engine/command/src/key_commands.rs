@@ -60,6 +60,8 @@ pub trait CommandOutput {
     fn optional(&mut self, argv: &[&[u8]]) {
         log::optional(self.buffer(), argv);
     }
+    /// Called before each command that adds elements to `key`, with the arguments of its first element.
+    fn before_elements(&mut self, _key: &[u8], _first: &[Arg<'_>]) {}
     /// See [`CommandSink::read_page`].
     fn read_page(&mut self, _page: &Page) -> Option<Vec<u8>> {
         unreachable!("this output gets no value with cold pages")
@@ -214,6 +216,10 @@ impl<O: CommandOutput> CommandSink for CommandBatch<'_, O> {
     }
 
     fn element(&mut self, args: &[Arg<'_>]) {
+        if self.room == 0 {
+            self.out.before_elements(self.key, args);
+        }
+
         let out = self.out.buffer();
         let command = &mut self.command;
         if self.room == 0 {

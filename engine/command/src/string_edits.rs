@@ -2,10 +2,12 @@
 
 use super::{CmdError, Ctx, Outcome};
 use bytes::Bytes;
+use dovetail_dataset::keyspace::cold::TieredKeyspace;
 use dovetail_dataset::keyspace::{Entry, ExpireTime, Key, Stored};
 use dovetail_dataset::value::string::{
     INLINE_BYTES_MAX, StringRef, TAG_STRING_EDITED, body_of_parts, body_of_shared, len_of,
 };
+use dovetail_resp::Args;
 use std::ops::Range;
 
 /// When a replayed change makes a string longer than this, the server first tests whether it can allocate the
@@ -28,6 +30,32 @@ pub fn text_of(entry: Entry<'_>) -> Result<StringRef<'_>, CmdError> {
 #[inline]
 pub fn text_len(entry: Entry<'_>) -> Result<usize, CmdError> {
     CmdError::unless_wrong_type(len_of(entry))
+}
+
+/// Call this first in a command that works on a part of the string at argument 1. If the whole string had to be fetched for
+/// it, the string is split into pages, so that later commands fetch only their parts.
+#[inline]
+pub fn note_partial_access(ctx: &mut Ctx<'_>, args: &Args<'_>) {
+    if ctx.keyspace.tier().is_some() {
+        split_if_fetched(ctx, args);
+    }
+}
+
+#[inline(never)]
+fn split_if_fetched(ctx: &mut Ctx<'_>, args: &Args<'_>) {
+    let key = ctx.key(args.get(1));
+    // A migration pins a string while it sends it in parts, so its form must stay. A replayed change pins its own key.
+    let is_pinned = ctx
+        .keyspace
+        .tier()
+        .is_some_and(|tier| tier.is_pinned(key.hash));
+    if is_pinned && !ctx.replays_records() {
+        return;
+    }
+
+    if let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace) {
+        tiering.split_fetched_string(ctx.db, &key);
+    }
 }
 
 /// How long a string may become.

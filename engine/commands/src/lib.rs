@@ -78,4 +78,5 @@ pub static FAMILIES: &[&[Spec]] = &[
     keys::transfer::SPECS,
     keys::dump::SPECS,
     keys::object::SPECS,
+    keys::presize::SPECS,
 ];

@@ -270,3 +270,21 @@ fn a_stalled_broker_needs_bounded_memory_and_is_caught_up() {
     server.topic.set_stalled(false);
     server.verify().unwrap();
 }
+
+#[test]
+fn a_string_with_cold_pages_is_published_whole() {
+    let mut server = started(&super::random::COLD);
+    server.say(&format!("SET b {}", "a".repeat(5_000)));
+    for line in [
+        "SETRANGE b 100 x",
+        "SETRANGE b 9000 y",
+        "APPEND b z",
+        "COPY b c",
+    ] {
+        server.say(line);
+        server
+            .verify()
+            .unwrap_or_else(|why| panic!("{line}: {why}"));
+    }
+    assert!(!server.say("INFO tiered").text().contains("tiered_pages:0"));
+}

@@ -34,15 +34,15 @@ impl SlotServers {
         replicas: usize,
         lines: &[&str],
     ) -> Self {
-        Self::with_cold_disk(cluster, (primaries, replicas), lines, None)
+        Self::with_cold_disks(cluster, (primaries, replicas), lines, &[])
     }
 
-    /// The same; the last primary has its cold values on `cold`.
-    pub(super) fn with_cold_disk(
+    /// The same; each node that has a disk in `cold` keeps its cold values there.
+    pub(super) fn with_cold_disks(
         cluster: &mut Cluster,
         (primaries, replicas): (usize, usize),
         lines: &[&str],
-        mut cold: Option<SimBlocks>,
+        cold: &[Option<SimBlocks>],
     ) -> Self {
         let is_linearizable =
             lines.contains(&"replication-mode quorum") || lines.contains(&"replication-mode all");
@@ -61,7 +61,7 @@ impl SlotServers {
         for number in 0..primaries + replicas {
             let server = ServerProgram::new(cluster.rng().bits(), &lines);
             disks.push(server.disk());
-            let server = server.with_cold_disk(cold.take_if(|_| number + 1 == primaries));
+            let server = server.with_cold_disk(cold.get(number).cloned().flatten());
             let server = server.in_cluster(settings.clone(), &history);
             nodes.push(cluster.add(&format!("n{number}"), Box::new(server)));
         }

@@ -40,6 +40,7 @@ mod search;
 mod searcher;
 mod series;
 mod slices;
+mod strings;
 mod workload;
 
 use crate::seeds;

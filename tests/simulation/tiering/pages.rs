@@ -177,6 +177,32 @@ const EXPIRING_COMMANDS: &[&str] = &[
     "DEBUG DIGEST-VALUE @h @e @s @t",
 ];
 
+/// Commands for a run with long strings. `@b` is the key of one, `@byte` an offset in or after it, and `@bit` that of a bit.
+const STRING_COMMANDS: &[&str] = &[
+    "SETBIT @b @bit 0|1|1",
+    "GETBIT @b @bit",
+    "SETRANGE @b @byte @m|@long",
+    "GETRANGE @b @byte|@i @byte|@i",
+    "APPEND @b @m|@long",
+    "STRLEN|GET|BITCOUNT|PFCOUNT|INCR|DIGEST|LLEN|HGETALL @b",
+    "BITFIELD @b SET i64 @edge @i GET u13 @edge OVERFLOW FAIL|SAT INCRBY u5 @bit @i",
+    "BITFIELD @b SET i64 @edge 0 SET u8 @bit 0",
+    "BITFIELD_RO @b GET i64 @edge GET u8 @bit",
+    "BITPOS @b 0|1 @byte",
+    "BITOP OR|XOR|DIFF b:2 @b @b",
+    "MGET @b b:2",
+    "SETRANGE b:2 @byte @m",
+    "SET b:2 @m GET",
+    "COPY @b b:2|@b REPLACE",
+    "SORT digits BY nosort GET b:*",
+    "OBJECT ENCODING @b",
+    "DEBUG DIGEST-VALUE @b b:2",
+    "EVAL return(redis.call('SETBIT',ARGV[1],ARGV[2],1)) 0 @b @bit",
+    "EVAL redis.call('RESTORE',KEYS[2],0,redis.call('DUMP',KEYS[1]),'REPLACE') 2 @b b:2",
+];
+/// The length with which a string begins.
+const STRING_BYTES: u64 = 6_000;
+
 /// The clock jumps so far. The commands between two jumps take much less time.
 const JUMP: Micros = Micros::from_secs(600);
 
@@ -237,6 +263,10 @@ impl Pair {
             }
             "long" => self.word("@m").repeat(30),
             "i" => (rng.below(2 * ELEMENTS).cast_signed() - ELEMENTS.cast_signed()).to_string(),
+            "byte" => rng.below(STRING_BYTES * 3 / 2).to_string(),
+            "bit" => rng.below(STRING_BYTES * 12).to_string(),
+            // A field that begins here often spans two pages.
+            "edge" => ((1 + rng.below(STRING_BYTES / 100)) * 1024 - rng.below(70)).to_string(),
             "score" => rng.below(2 * ELEMENTS).to_string(),
             "degrees" => format!("{}.{:02}", rng.below(10), rng.below(100)),
             "n" => pick(rng, &["1", "2", "5", "20"]).to_owned(),
@@ -403,6 +433,30 @@ impl Pair {
         compare("at the end", (&found, &expected), |_| true)
     }
 
+    fn run_with_strings(&mut self) -> Result<(), String> {
+        let fill = ["b:0", "b:1"].map(|key| format!("SETRANGE {key} {STRING_BYTES} end"));
+        self.ask(&fill)?;
+        self.ask(&["RPUSH digits 0 1 2".to_owned()])?;
+
+        let mut most_pages = 0;
+        for step in 0..by_depth(300, COMMANDS_PER_RUN) {
+            if step % 25 == 0 {
+                let spills = if step % 75 == 50 { "no" } else { "yes" };
+                let (node, conn) = &mut self.nodes[0];
+                node.ask(*conn, &format!("CONFIG SET tiered-spill-all {spills}"));
+                most_pages = node.metric(*conn, "tiered_pages").max(most_pages);
+            }
+            self.step(STRING_COMMANDS)?;
+            if step % 140 == 139 {
+                self.reload();
+            }
+        }
+
+        assert!(most_pages > 0, "nothing was paged");
+        let [found, expected] = self.nodes.each_mut().map(|(node, _)| contents(node));
+        compare("at the end", (&found, &expected), |_| true)
+    }
+
     fn run(&mut self) -> Result<(), String> {
         let mut most_pages = 0;
         for step in 0..by_depth(300, COMMANDS_PER_RUN) {
@@ -441,6 +495,13 @@ fn each_command_replies_as_without_tiering_whichever_pages_are_cold() {
 fn fields_and_members_expire_as_without_tiering_wherever_they_are() {
     seeds::hold(RUNS / 2, LONG, &|seed| {
         seeds::catch(|| Pair::new(seed).run_with_expiry())
+    });
+}
+
+#[test]
+fn strings_reply_as_without_tiering_whichever_pages_are_cold() {
+    seeds::hold(RUNS / 2, LONG, &|seed| {
+        seeds::catch(|| Pair::new(seed).run_with_strings())
     });
 }
 

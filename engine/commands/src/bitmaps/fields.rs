@@ -6,19 +6,21 @@ use dovetail_command::options::{choice, is, parse_as};
 use dovetail_command::rows::{CHANGE, FAST_READ, GROW, READ};
 use dovetail_command::spec::Traits;
 use dovetail_command::string_edits::{
-    LengthLimit, check_padding_budget, create_padded, text_len, text_of,
+    LengthLimit, check_padding_budget, create_padded, note_partial_access, text_len, text_of,
 };
 use dovetail_command::{CmdError, Ctx, KeyFlags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_dataset::value::Value;
-use dovetail_dataset::value::string::edit;
+use dovetail_dataset::value::string::{PagedString, as_paged, as_paged_mut, edit};
 use dovetail_memory::EntryMut;
 use dovetail_resp::{Args, Reply};
+use dovetail_seam::value_type::PageReader;
 
 const COST: &str = "O(1) for each operation";
 
 pub(crate) const SPECS: &[Spec] = &[
     row("bitfield", -2, "3.2.0", GROW, bitfield)
+        .pages(pages_of_fields)
         .traits(Traits::MAY_ONLY_READ)
         .cost(COST)
         .keys(&[Keys::first(CHANGE.union(KeyFlags::VARIABLE_FLAGS))
@@ -31,6 +33,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Reads and changes integers of any width inside the string at a key.",
         ),
     row("bitfield_ro", -2, "6.0.0", FAST_READ, bitfield_ro)
+        .pages(pages_of_fields)
         .cost(COST)
         .keys(&[Keys::first(READ)])
         .doc(
@@ -45,6 +48,7 @@ pub(crate) const SPECS: &[Spec] = &[
 fn bitfield(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let operations = Operations::of(ctx, args);
     let extent = operations.extent()?;
+    note_partial_access(ctx, args);
     match extent.written_bytes {
         0 => read_fields(ctx, args, operations, extent.count),
         _ => write_fields(ctx, args, operations, extent),
@@ -57,6 +61,7 @@ fn bitfield_ro(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if extent.written_bytes > 0 {
         return refuse("ERR BITFIELD_RO only supports the GET subcommand");
     }
+    note_partial_access(ctx, args);
     read_fields(ctx, args, operations, extent.count)
 }
 
@@ -74,7 +79,11 @@ fn read_fields(
     // Ignoring the result is safe: `extent` has already parsed the same operations without an error.
     let missing = |reply: &mut Reply<'_>| drop(show(reply, b""));
     read(ctx, args, missing, |entry, reply| {
-        show(reply, text_of(entry)?.as_bytes())
+        let Some(text) = as_paged(entry) else {
+            return show(reply, text_of(entry)?.as_bytes());
+        };
+        reply.array(count);
+        operations.visit(|operation| reply.integer(text.load(operation.field)))
     })
 }
 
@@ -134,27 +143,89 @@ fn run(
     extent: Extent,
     reply: &mut Reply<'_>,
 ) -> Result<Writes, CmdError> {
-    let mut writes = Writes::default();
     reply.array(extent.count);
+    if let Some(text) = as_paged_mut(entry) {
+        text.grow(extent.written_bytes);
+        return run_on(text, operations, reply);
+    }
     edit(entry, extent.written_bytes, |bytes| {
-        operations.visit(|operation| {
-            let old = operation.field.load(bytes);
-            let Some(new) = operation.result(old) else {
-                reply.null();
-                return;
-            };
+        run_on(bytes, operations, reply)
+    })
+}
 
-            if operation.action != Action::Get {
-                operation.field.store(bytes, new);
-                writes.has_stored = true;
-                writes.has_changed |= new != old;
-            }
-            // SET replies with the old value, and INCRBY with the new one.
-            let is_set = matches!(operation.action, Action::Set(_));
-            reply.integer(if is_set { old } else { new });
-        })
+/// Runs the operations on a string that is long enough for them.
+fn run_on(
+    text: &mut (impl Fields + ?Sized),
+    operations: Operations<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Writes, CmdError> {
+    let mut writes = Writes::default();
+    operations.visit(|operation| {
+        let old = text.load(operation.field);
+        let Some(new) = operation.result(old) else {
+            reply.null();
+            return;
+        };
+
+        if operation.action != Action::Get {
+            text.store(operation.field, new);
+            writes.has_stored = true;
+            writes.has_changed |= new != old;
+        }
+        // SET replies with the old value, and INCRBY with the new one.
+        let is_set = matches!(operation.action, Action::Set(_));
+        reply.integer(if is_set { old } else { new });
     })?;
     Ok(writes)
+}
+
+/// A string in which fields are read and written.
+trait Fields {
+    fn load(&self, field: Field) -> i64;
+    fn store(&mut self, field: Field, value: i64);
+}
+
+impl Fields for [u8] {
+    fn load(&self, field: Field) -> i64 {
+        field.load(self)
+    }
+
+    fn store(&mut self, field: Field, value: i64) {
+        field.store(self, value);
+    }
+}
+
+/// A field can span two pages, so these functions work on a copy of its bytes.
+impl Fields for PagedString {
+    fn load(&self, field: Field) -> i64 {
+        let (start, inner) = field.split_offset();
+        let bytes = &mut [0; FIELD_BYTES_MAX][..inner.end()];
+        self.read_into(start, bytes);
+        inner.load(bytes)
+    }
+
+    fn store(&mut self, field: Field, value: i64) {
+        let (start, inner) = field.split_offset();
+        let bytes = &mut [0; FIELD_BYTES_MAX][..inner.end()];
+        self.read_into(start, bytes);
+        inner.store(bytes, value);
+        self.write(start, bytes);
+    }
+}
+
+/// The plan of BITFIELD and BITFIELD_RO.
+fn pages_of_fields(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    let Value::PagedString(text) = value else {
+        return;
+    };
+    let operations = Operations {
+        options: Options::from(args, 2),
+        limit: LengthLimit::Memory,
+    };
+    // The handler reports an invalid operation before it reads any field.
+    let _invalid = operations.visit(|Operation { field, .. }| {
+        text.page_in_range(field.offset / 8..field.end(), from);
+    });
 }
 
 /// The GET, SET and INCRBY operations of a BITFIELD request. They are parsed twice: to validate them, then to run
@@ -332,6 +403,12 @@ impl Field {
     /// How long a string must be to contain the field.
     fn end(&self) -> usize {
         (self.offset + self.bits as usize).div_ceil(8)
+    }
+
+    /// The index of the first byte of the field, and the same field in a string that begins at that byte.
+    const fn split_offset(self) -> (usize, Self) {
+        let offset = self.offset % 8;
+        (self.offset / 8, Self { offset, ..self })
     }
 
     const fn bounds(&self) -> (i64, i64) {

@@ -13,12 +13,14 @@ use dovetail_command::collections::{notify_write, read_number};
 use dovetail_command::rows::{CHANGE, FAST_READ, GROW, READ};
 use dovetail_command::spec::Handler;
 use dovetail_command::string_edits::{
-    LengthLimit, check_padding_budget, create_padded, text_len, text_of,
+    LengthLimit, check_padding_budget, create_padded, note_partial_access, text_len, text_of,
 };
 use dovetail_command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{EventClasses, Stored};
-use dovetail_dataset::value::string::edit;
+use dovetail_dataset::value::Value;
+use dovetail_dataset::value::string::{PagedString, as_paged, as_paged_mut, edit};
 use dovetail_resp::Args;
+use dovetail_seam::value_type::PageReader;
 
 /// The row of a command of this family. Its cost is O(1) unless [`Spec::cost()`] sets another.
 const fn row(
@@ -34,15 +36,26 @@ const fn row(
 
 pub(crate) const SPECS: &[Spec] = &[
     row("setbit", 4, "2.2.0", GROW, setbit)
+        .pages(page_of_bit)
         .keys(&[Keys::first(CHANGE)])
         .doc(
             "key offset value",
             "Sets or clears one bit of the string at a key, and returns the old bit.",
         ),
     row("getbit", 3, "2.2.0", FAST_READ, getbit)
+        .pages(page_of_bit)
         .keys(&[Keys::first(READ)])
         .doc("key offset", "Returns one bit of the string at a key."),
 ];
+
+/// The plan of SETBIT and GETBIT.
+fn page_of_bit(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    if let Value::PagedString(text) = value
+        && let Ok(offset) = bit_offset(LengthLimit::Memory, args.get(2))
+    {
+        text.page_in_range(offset / 8..offset / 8 + 1, from);
+    }
+}
 
 /// `SETBIT key offset value`.
 /// Replies: the old bit. Effects: the string grows up to this bit; notifies `setbit` if it has changed.
@@ -57,6 +70,7 @@ fn setbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     let byte_index = offset / 8;
     let needed_len = byte_index + 1;
+    note_partial_access(ctx, args);
     let key = ctx.key(args.get(1));
     // Refuse before any change if padding the string would take too much memory.
     check_padding_budget(ctx, &key, needed_len)?;
@@ -77,10 +91,17 @@ fn setbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if grows {
         check_growth(limit, needed_len)?;
     }
-    // `edit` first pads the string with zeros to `needed_len` bytes.
-    let old_bit = edit(&mut entry, needed_len, |bytes| {
-        replace_bit(&mut bytes[byte_index], offset, new_bit)
-    });
+    // Both `write` and `edit` pad the string with zeros to `needed_len` bytes.
+    let old_bit = if let Some(text) = as_paged_mut(&mut entry) {
+        let mut byte = byte_at(text, byte_index);
+        let old_bit = replace_bit(&mut byte, offset, new_bit);
+        text.write(byte_index, &[byte]);
+        old_bit
+    } else {
+        edit(&mut entry, needed_len, |bytes| {
+            replace_bit(&mut bytes[byte_index], offset, new_bit)
+        })
+    };
 
     if grows || old_bit != new_bit {
         db.changed(key.bytes);
@@ -88,6 +109,13 @@ fn setbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     ctx.reply.integer(i64::from(old_bit));
     Ok(())
+}
+
+/// The byte at `index`; 0 after the end of the string.
+fn byte_at(text: &PagedString, index: usize) -> u8 {
+    let mut byte = [0];
+    text.read_into(index, &mut byte);
+    byte[0]
 }
 
 /// Sets the bit at `offset` of a string to `new_bit`, and returns its old value. `byte` is the byte
@@ -104,9 +132,16 @@ fn replace_bit(byte: &mut u8, offset: usize, new_bit: bool) -> bool {
 /// Replies: the bit; 0 after the end of the string.
 fn getbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let offset = bit_offset(LengthLimit::of(ctx), args.get(2))?;
+    note_partial_access(ctx, args);
     read_number(ctx, args, |entry| {
-        let text = text_of(entry)?;
-        let byte = text.as_bytes().get(offset / 8).copied().unwrap_or(0);
+        let byte = match as_paged(entry) {
+            Some(text) => byte_at(text, offset / 8),
+            None => text_of(entry)?
+                .as_bytes()
+                .get(offset / 8)
+                .copied()
+                .unwrap_or(0),
+        };
         Ok(usize::from(byte >> (7 - offset % 8) & 1))
     })
 }

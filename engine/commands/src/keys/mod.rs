@@ -4,6 +4,7 @@ pub(crate) mod basic;
 pub(crate) mod dump;
 pub(crate) mod expiry;
 pub(crate) mod object;
+pub(crate) mod presize;
 pub(crate) mod scan;
 pub(crate) mod sort;
 pub(crate) mod transfer;

@@ -2,21 +2,27 @@
 
 use super::{put_arg, row};
 use dovetail_command::collections::{notify_write, read, read_number};
-use dovetail_command::options::integer;
+use dovetail_command::options::{integer, parse_as};
 use dovetail_command::rows::{FAST_GROW, FAST_READ, GROW, INSERT, READ, UPDATE};
-use dovetail_command::spec::{Handler, Traits};
+use dovetail_command::spec::{Handler, NO_PAGES, Traits};
 use dovetail_command::string_edits::{
-    LengthLimit, check_padding_budget, clip, create_padded, is_reversed, text_len, text_of,
+    LengthLimit, check_padding_budget, clip, create_padded, is_reversed, note_partial_access,
+    text_len, text_of,
 };
 use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Stored};
 use dovetail_dataset::value::Value;
-use dovetail_dataset::value::string::{StringRef, append as append_to, edit, len_of};
+use dovetail_dataset::value::string::{
+    StringRef, append as append_to, as_paged, as_paged_mut, edit, len_of,
+};
 use dovetail_memory::EntryMut;
 use dovetail_resp::{Args, Reply};
+use dovetail_seam::value_type::PageReader;
+use std::ops::Range;
 
 const fn part_reader(name: &'static str, since: &'static str, run: Handler) -> Spec {
     row(name, 4, since, Flags::READONLY, run)
+        .pages(pages_of_getrange)
         .traits(Traits::BOUNDS_OWN_REPLY)
         .cost("O(N) where N is the length of the part")
         .keys(const { &[Keys::first(READ)] })
@@ -28,6 +34,7 @@ const fn part_reader(name: &'static str, since: &'static str, run: Handler) -> S
 
 pub(crate) const SPECS: &[Spec] = &[
     row("append", 3, "2.0.0", FAST_GROW, append)
+        .pages(last_page)
         .cost("O(1), amortised: a string that grows makes room to grow further")
         .keys(&[Keys::first(INSERT)])
         .doc(
@@ -35,6 +42,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Appends to the string at a key; a missing key counts as empty.",
         ),
     row("setrange", 4, "2.2.0", GROW, setrange)
+        .pages(pages_of_setrange)
         .cost("O(1), or O(M) for a value of M bytes")
         .keys(&[Keys::first(UPDATE)])
         .doc(
@@ -44,6 +52,7 @@ pub(crate) const SPECS: &[Spec] = &[
     part_reader("getrange", "2.4.0", getrange),
     part_reader("substr", "1.0.0", getrange).deprecated("2.0.0", "`GETRANGE`"),
     row("strlen", 2, "2.2.0", FAST_READ, strlen)
+        .pages(NO_PAGES)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc(
             "key",
@@ -51,11 +60,44 @@ pub(crate) const SPECS: &[Spec] = &[
         ),
 ];
 
+/// The plan of APPEND: the page in which the string ends, unless that is full.
+fn last_page(_: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    if let Value::PagedString(text) = value {
+        text.page_in_range(text.len()..text.len() + 1, from);
+    }
+}
+
+fn pages_of_setrange(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    if let Value::PagedString(text) = value
+        && let Some(offset) = parse_as::<usize>(args.get(2))
+    {
+        text.page_in_range(offset..offset.saturating_add(args.get(3).len()), from);
+    }
+}
+
+fn pages_of_getrange(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    if let Value::PagedString(text) = value
+        && let (Ok(start), Ok(end)) = (integer(args.get(2)), integer(args.get(3)))
+    {
+        text.page_in_range(part_between(start, end, text.len()), from);
+    }
+}
+
+/// The bytes that GETRANGE returns of a string with `len` bytes.
+fn part_between(start: i64, end: i64, len: usize) -> Range<usize> {
+    if is_reversed(start, end) {
+        0..0
+    } else {
+        clip(start, end, len)
+    }
+}
+
 /// `APPEND key value`. Replies: the new length.
 fn append(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let more = args.get(2);
     let limit = LengthLimit::of(ctx);
+    note_partial_access(ctx, args);
 
     let db = ctx.keyspace.db(ctx.db);
     let (len, stored) = match db.edit(&key) {
@@ -86,6 +128,7 @@ fn setrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let value = args.get(3);
     let key = ctx.key(args.get(1));
     let limit = LengthLimit::of(ctx);
+    note_partial_access(ctx, args);
 
     // Refuse before any change if padding the string would take too much memory. A length beyond
     // the limit is reported below, after the check of the type.
@@ -105,9 +148,12 @@ fn setrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             }
 
             let end = limit.check_sum(offset, value.len())?;
-            edit(&mut entry, end, |bytes| {
-                bytes[offset..end].copy_from_slice(value)
-            });
+            match as_paged_mut(&mut entry) {
+                Some(text) => text.write(offset, value),
+                None => edit(&mut entry, end, |bytes| {
+                    bytes[offset..end].copy_from_slice(value)
+                }),
+            }
             let len = end.max(old_len);
             debug_assert!(has_len(&entry, len), "SETRANGE has not made {len} bytes");
             db.changed(key.bytes);
@@ -132,13 +178,15 @@ fn getrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let start = integer(args.get(2))?;
     let end = integer(args.get(3))?;
     let missing = |reply: &mut Reply<'_>| reply.bulk(b"");
+    note_partial_access(ctx, args);
     read(ctx, args, missing, |entry, reply| {
+        if let Some(text) = as_paged(entry) {
+            reply.bulk_shared(&text.read(part_between(start, end, text.len())));
+            return Ok(());
+        }
+
         let text = text_of(entry)?;
-        let part = if is_reversed(start, end) {
-            0..0
-        } else {
-            clip(start, end, text.as_bytes().len())
-        };
+        let part = part_between(start, end, text.as_bytes().len());
         match text {
             StringRef::Shared(bytes) => reply.bulk_shared(&bytes.slice(part)),
             _ => reply.bulk(&text.as_bytes()[part]),
@@ -148,6 +196,7 @@ fn getrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn strlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    note_partial_access(ctx, args);
     read_number(ctx, args, text_len)
 }
 

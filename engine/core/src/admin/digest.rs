@@ -114,7 +114,8 @@ pub(super) fn of_value(
     prefix: &[&[u8]],
     entry: Entry<'_>,
 ) -> Result<Digest, CmdError> {
-    let is_paged = paged_value(entry).is_some_and(|value| !matches!(value, Value::Module(_)));
+    let needs_whole = |value: &Value| matches!(value, Value::Module(_) | Value::PagedString(_));
+    let is_paged = paged_value(entry).is_some_and(|value| !needs_whole(value));
     if is_paged && let Some(tier) = keyspace.tier() {
         let mut pages = ColdPageReader::new(tier);
         let digest = digest(prefix, entry, Some(&mut pages));

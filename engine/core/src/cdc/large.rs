@@ -467,7 +467,7 @@ impl Rewrite {
                 let stage = Stage::Elements { reader, credit: 0 };
                 Ok((!add_whole(out, subject, entry)).then_some(stage))
             }
-            // The value of a module still has cold pages if its key has expired.
+            // A string can have cold pages, and so can the value of a module if its key has expired.
             None => with_value(keyspace, entry, |entry| {
                 let is_whole = add_whole(out, subject, entry);
                 (!is_whole).then(|| Stage::Text(header, TextReader::new(entry)))

@@ -22,11 +22,11 @@ const CHUNK_BYTES: usize = 128 << 10;
 /// Adds one record with the whole value of `entry`, which must be hot. Returns false if the value is too large for that.
 pub(super) fn add_whole(out: &mut Records, subject: Subject<'_>, entry: Entry<'_>) -> bool {
     let header = Header::of(entry);
-    if let Some(text) = StringRef::of(entry) {
-        return out.add_text(subject, header, text.as_bytes());
-    }
     if paged_value(entry).is_some() {
         return false;
+    }
+    if let Some(text) = StringRef::of(entry) {
+        return out.add_text(subject, header, text.as_bytes());
     }
 
     let Some(mut scan) = Scan::of(entry) else {

@@ -23,7 +23,10 @@ use dovetail_seam::value_type::PageReader as _;
 /// Whether no command of `group` looks at the elements of the paged `value`.
 const fn is_wrong_type(group: Group, value: &Value) -> bool {
     match group {
-        Group::String | Group::Bitmap | Group::Hyperloglog | Group::Array => true,
+        Group::String | Group::Bitmap | Group::Hyperloglog => {
+            !matches!(value, Value::PagedString(_))
+        }
+        Group::Array => true,
         Group::List => !matches!(value, Value::List(_)),
         Group::Hash => !matches!(value, Value::Hash(_)),
         Group::Set => !matches!(value, Value::Set(_)),

@@ -45,6 +45,7 @@ pub use hasher::ElementHasher;
 use list::List;
 pub use rebuild::commands_of;
 use stream::Stream;
+use string::PagedString;
 use table::Table;
 use zset::Zset;
 
@@ -157,6 +158,8 @@ impl Kind {
 pub enum Value {
     /// A long string. Replies that are being sent share its bytes.
     String(Bytes),
+    /// A long string that moves to the cold store in pages.
+    PagedString(Box<PagedString>),
     /// A long list.
     List(Box<List>),
     /// A large hash.
@@ -179,6 +182,7 @@ macro_rules! ask {
     ($value:expr, $member:ident => $call:expr) => {
         match $value {
             Value::String($member) => $call,
+            Value::PagedString($member) => $call,
             Value::List($member) => $call,
             Value::Hash($member) | Value::Set($member) => $call,
             Value::Zset($member) => $call,
@@ -210,7 +214,7 @@ impl Value {
     #[must_use]
     pub const fn kind(&self) -> Kind {
         match self {
-            Self::String(_) => Kind::String,
+            Self::String(_) | Self::PagedString(_) => Kind::String,
             Self::List(_) => Kind::List,
             Self::Hash(_) => Kind::Hash,
             Self::Set(_) => Kind::Set,
@@ -298,7 +302,7 @@ impl Value {
     #[inline]
     pub fn element_hash(&self, element: &[u8]) -> Option<u64> {
         match self {
-            Self::String(_) | Self::List(_) | Self::Stream(_) => None,
+            Self::String(_) | Self::PagedString(_) | Self::List(_) | Self::Stream(_) => None,
             Self::Module(value) => {
                 value.prefetch(element);
                 None
@@ -314,7 +318,11 @@ impl Value {
     #[inline]
     pub fn prefetch_element(&self, hash: u64, step: usize) {
         match self {
-            Self::String(_) | Self::List(_) | Self::Stream(_) | Self::Module(_) => {}
+            Self::String(_)
+            | Self::PagedString(_)
+            | Self::List(_)
+            | Self::Stream(_)
+            | Self::Module(_) => {}
             Self::Hash(table) | Self::Set(table) => table.prefetch(hash, step),
             Self::Array(array) => array.prefetch(hash, step),
             Self::Zset(zset) => zset.ranked.prefetch(hash, step),
@@ -326,6 +334,7 @@ impl Value {
     pub fn duplicate(&self) -> Self {
         match self {
             Self::String(bytes) => Self::String(bytes.clone()),
+            Self::PagedString(text) => Self::PagedString(text.clone()),
             Self::List(list) => Self::List(list.clone()),
             Self::Hash(table) => Self::Hash(table.clone()),
             Self::Set(table) => Self::Set(table.clone()),

@@ -6,12 +6,13 @@ use super::hash::HashRef;
 use super::list::ListRef;
 use super::pieces::{Content, Piece};
 use super::set::SetRef;
-use super::string::StringRef;
+use super::string::{PagedString, StringRef};
 use super::table::{Table, elements_of_page};
 use super::write_position::PartStart;
 use super::zset::{Direction, ZsetRef};
 use super::{Item, Kind, TAG_MODULE, Value, kind_of, module, object_in_memory, stream, with_text};
 use dovetail_base::double::DoubleText;
+use dovetail_base::number::Digits;
 use dovetail_memory::{Body, EntryRef};
 use dovetail_seam::value_type::{Page, Position, Rebuilt};
 use std::ops::Range;
@@ -209,7 +210,7 @@ pub fn commands_of(entry: EntryRef<'_, Value>, out: &mut dyn CommandSink) {
 
 /// Writes the commands that recreate one part of the value of `entry`: about `PART_ELEMENTS` elements of a large
 /// collection, or all of any other value. Returns where the next part begins; `None` at the end. The value must not
-/// change between the parts.
+/// change between the parts. From `PartStart::Page(0)` on, the elements of a hash or set come in the order of their positions.
 pub fn commands_from(
     entry: EntryRef<'_, Value>,
     start: PartStart,
@@ -233,7 +234,10 @@ pub fn commands_from(
                 .commands_from(start.in_array(), out)
                 .map(PartStart::Index);
         }
-        Body::Object(value) if value.has_cold_pages() => {
+        Body::Object(Value::PagedString(text)) => {
+            return add_string_part(text, from, out).map(PartStart::Element);
+        }
+        Body::Object(value) if value.has_cold_pages() || matches!(start, PartStart::Page(_)) => {
             let from = match start {
                 PartStart::Page(position) => position,
                 _ => 0,
@@ -312,6 +316,23 @@ fn add_piece(
         _ => out.element(&[Arg::Item(element.name)]),
     });
     next
+}
+
+/// Writes a SETRANGE for the part of a paged string that begins at byte `from`. Returns where the next part begins; `None` at
+/// the end. The parts go from front to end, so the receiver can split the string into pages before it is long.
+fn add_string_part(text: &PagedString, from: usize, out: &mut dyn CommandSink) -> Option<usize> {
+    let part = text.read_part(from, &mut |page| out.read_page(page))?;
+    let end = from + part.len();
+    let is_last = end == text.len();
+
+    // SETRANGE pads the string with zeros, so only the last part is needed in any case.
+    if is_last || part.iter().any(|byte| *byte != 0) {
+        let offset = Digits::of_u64(from as u64);
+        let [name, offset, part] =
+            [b"SETRANGE", offset.as_bytes(), &part].map(|arg| Arg::Item(Item::Bytes(arg)));
+        out.command(&[name, Arg::Key, offset, part]);
+    }
+    (!is_last).then_some(end)
 }
 
 /// Adds the members of a sorted set that have these ranks.

@@ -3,6 +3,12 @@
 //! Which of the three forms a string has depends only on its bytes. The tag of the record says whether a command has
 //! edited the string in place, because OBJECT ENCODING reports that. With `value-compression`, a string that was set as a
 //! whole can also be compressed; see `compressed`. The first edit decompresses it for good.
+//! With tiering, a long string can also be split into pages; see `paged`. [`StringRef::of`] joins them again, so only the
+//! commands that work on a part of a string need to know about that form.
+
+mod paged;
+
+pub use paged::PagedString;
 
 use super::{INT_TEXT_MAX, Kind, TAG_MODULE, Value, compressed, kind_of};
 use bytes::{Bytes, BytesMut};
@@ -51,6 +57,9 @@ pub enum StringRef<'a> {
 impl<'a> StringRef<'a> {
     /// The string in `entry`; `None` when it holds another type. A compressed string is decompressed, so use [`len_of`] if
     /// only its length matters.
+    ///
+    /// # Panics
+    /// If the string has cold pages.
     #[must_use]
     #[inline(always)]
     pub fn of(entry: EntryRef<'a, Value>) -> Option<Self> {
@@ -58,6 +67,7 @@ impl<'a> StringRef<'a> {
             Body::Int(number) => Some(Self::Number(Digits::of(number))),
             Body::Bytes(bytes) if entry.tag() <= TAG_STRING_EDITED => Some(Self::Inline(bytes)),
             Body::Object(Value::String(bytes)) => Some(Self::Shared(bytes)),
+            Body::Object(Value::PagedString(text)) => Some(Self::Shared(text.whole())),
             Body::Bytes(_) => compressed::read(entry).map(Self::Decompressed),
             Body::Object(_) => None,
         }
@@ -96,9 +106,31 @@ impl AsRef<[u8]> for StringRef<'_> {
 #[must_use]
 #[inline]
 pub fn len_of(entry: EntryRef<'_, Value>) -> Option<usize> {
+    if let Some(text) = as_paged(entry) {
+        return Some(text.len());
+    }
     match compressed::head_of(entry) {
         Some(head) => Some(head.plain_len),
         None => StringRef::of(entry).map(|text| text.as_bytes().len()),
+    }
+}
+
+/// The string in `entry`, if it is split into pages.
+#[must_use]
+#[inline]
+pub fn as_paged(entry: EntryRef<'_, Value>) -> Option<&PagedString> {
+    match entry.body() {
+        Body::Object(Value::PagedString(text)) => Some(text),
+        _ => None,
+    }
+}
+
+/// Like [`as_paged`], for a change.
+#[inline]
+pub fn as_paged_mut<'e>(entry: &'e mut EntryMut<'_, Value>) -> Option<&'e mut PagedString> {
+    match entry.object_mut() {
+        Some(Value::PagedString(text)) => Some(text),
+        _ => None,
     }
 }
 
@@ -167,6 +199,9 @@ pub fn body_of_shared(bytes: Bytes) -> NewBody<'static, Value> {
 /// O(length of `more`), amortised, unless a reply is being sent from the string.
 pub fn append(entry: &mut EntryMut<'_, Value>, more: &[u8]) {
     debug_assert_eq!(kind_of(entry.as_ref()), Kind::String, "{CHECKED}");
+    if let Some(text) = as_paged_mut(entry) {
+        return text.write(text.len(), more);
+    }
     compressed::decompress_in_place(entry);
 
     let old = match entry.body() {
@@ -197,10 +232,10 @@ pub fn append(entry: &mut EntryMut<'_, Value>, more: &[u8]) {
 }
 
 /// Extends the string in `entry` with zero bytes to at least `len` bytes, calls `change` to modify it, and
-/// marks it as edited.
+/// marks it as edited. A paged string is joined for good; use [`as_paged_mut`] to change only a part of it.
 ///
 /// # Panics
-/// When `entry` holds no string.
+/// When `entry` holds no string, or one with cold pages.
 ///
 /// # Cost
 /// O(1), amortised, plus the cost of `change`, unless a reply is being sent from the string.
@@ -211,6 +246,11 @@ pub fn edit<R>(
 ) -> R {
     debug_assert_eq!(kind_of(entry.as_ref()), Kind::String, "{CHECKED}");
     compressed::decompress_in_place(entry);
+    if let Some(value) = entry.object_mut()
+        && let Value::PagedString(text) = value
+    {
+        *value = Value::String(text.whole().clone());
+    }
 
     if len > DOUBLING_BYTES_MAX
         && let Some(old) = StringRef::of(entry.as_ref())

@@ -6,6 +6,7 @@ mod expire_times;
 mod pages;
 
 pub(super) use pages::Place;
+pub use pages::{Presize, put_presized};
 pub(crate) use pages::{SortedRuns, elements_of_page};
 
 use super::sampling::{Random, SelectionSampler};

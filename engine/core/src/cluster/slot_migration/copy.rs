@@ -16,7 +16,9 @@ use dovetail_command::key_commands::{StringBatch, write_key_part};
 use dovetail_dataset::keyspace::cold::paged_value;
 use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_dataset::value::module::linked_keys;
+use dovetail_dataset::value::table::Presize;
 use dovetail_dataset::value::write_position::PartStart;
+use dovetail_dataset::value::{Value, object_in_memory};
 
 /// The smallest budget for the bytes of keys that are added to the queue at a time.
 const KEY_BUDGET_MIN: usize = 64 << 10;
@@ -32,12 +34,33 @@ const KEYS_PER_STEP: usize = 64;
 const KEYS_AHEAD: usize = 128;
 /// It looks for them in at most so many steps of the scan.
 const STEPS_AHEAD: usize = 1024;
+/// A hash or set with fewer elements has too few pages for their order to matter.
+const PRESIZED_ELEMENTS_MIN: usize = 256;
 
 impl Export {
+    /// Prepares to announce the value of `entry` with PRESIZE, if it is a hash or set that moves to disk in pages. The target
+    /// and its replicas can then fill these pages one after the other.
+    fn plan_presize(&mut self, keyspace: &Keyspace, entry: Entry<'_>) {
+        self.presize = None;
+        // Redis does not have the command.
+        if self.redis.is_none()
+            && let Some(tier) = keyspace.tier()
+            && let Some(value @ (Value::Hash(table) | Value::Set(table))) = object_in_memory(entry)
+            && table.len() >= PRESIZED_ELEMENTS_MIN
+            && tier.moves_in_pages(value)
+        {
+            self.presize = Some(Presize::of(table));
+        }
+    }
+
     /// Serializes a key into the queue, stopping when the queue has `limit` bytes. The rest of a large key follows
     /// later.
     fn add_key(&mut self, db: DbIndex, entry: Entry<'_>, mut from: PartStart, limit: usize) {
         self.select(db);
+        if from == PartStart::BEGINNING && self.presize.is_some() {
+            // The target expects the order of pages, even though none is cold here.
+            from = PagedKey::START;
+        }
         if !linked_keys(entry).is_empty() {
             self.transfer.note_linked(entry.key());
         }
@@ -73,7 +96,8 @@ impl Export {
             // The first pages must be read before anything can be queued.
             Some(PagedKey::START)
         } else {
-            paged.add_part(Output::new(&mut self.queue, self.redis.is_some()), from)?
+            let output = Output::new(&mut self.queue, self.redis.is_some(), &mut self.presize);
+            paged.add_part(output, from)?
         };
         if let Some(next) = next {
             self.transfer
@@ -166,6 +190,9 @@ fn copy_key_part(
         return Ok(());
     };
 
+    if from == PartStart::BEGINNING {
+        export.plan_presize(keyspace, entry);
+    }
     let is_paged = export.add_paged(keyspace, db, entry, from);
     if !is_paged.map_err(|error| line_of(&error))? {
         // A key that has changed while it was sent in parts is sent in one piece.
@@ -237,6 +264,7 @@ fn copy_keys_at(keyspace: &Keyspace, export: &mut Export, place: Place, limit: u
             let key = entry.key().to_vec();
             export.transfer.send_later((place.db, key));
         } else if !strings.add(entry) {
+            export.plan_presize(keyspace, entry);
             export.add_key(place.db, entry, PartStart::BEGINNING, limit);
         }
     });

@@ -29,6 +29,7 @@ use dovetail_cluster::migration::Failure;
 use dovetail_cluster::migration::export::{Action, Event, ExportMachine, Phase};
 use dovetail_cluster::{ClusterView, NodeId, SlotSet};
 use dovetail_command::key_commands::CommandOutput as _;
+use dovetail_dataset::value::table::Presize;
 use dovetail_resp::{Args, ValueReader};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
@@ -77,6 +78,8 @@ pub(super) struct Export {
     pub(super) value: HeldValue,
     /// The key that is partly sent, if it had cold pages.
     pub(super) paged: Option<PagedKey>,
+    /// The announcement that precedes the first element of the key that is being sent.
+    pub(super) presize: Option<Presize>,
 }
 
 impl Export {
@@ -216,7 +219,7 @@ impl Export {
     }
 
     pub(super) const fn output(&mut self) -> Output<'_> {
-        Output::new(&mut self.queue, self.redis.is_some())
+        Output::new(&mut self.queue, self.redis.is_some(), &mut self.presize)
     }
 
     /// Queues a SELECT, unless the target is in the database `db` already.
@@ -414,6 +417,7 @@ impl Exports {
             pace: Pace::default(),
             value: HeldValue::default(),
             paged: None,
+            presize: None,
         });
     }
 

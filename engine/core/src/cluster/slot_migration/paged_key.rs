@@ -2,10 +2,13 @@
 
 use crate::tiering::ColdPageReader;
 use dovetail_aof::write;
+use dovetail_base::number::Digits;
 use dovetail_command::CmdError;
 use dovetail_command::key_commands::{CommandOutput, write_key_part};
 use dovetail_dataset::keyspace::cold::FrozenValue;
 use dovetail_dataset::keyspace::{Entry, Keyspace};
+use dovetail_dataset::value::rebuild::Arg;
+use dovetail_dataset::value::table::Presize;
 use dovetail_dataset::value::write_position::PartStart;
 use dovetail_seam::value_type::Page;
 
@@ -22,14 +25,21 @@ pub(super) struct Output<'o> {
     /// The target counts the commands that fail, and then does not get the slots. So none is wrapped to hide its failure.
     counts_failures: bool,
     pages: Option<&'o mut ColdPageReader>,
+    /// Taken by the first element that is written.
+    presize: &'o mut Option<Presize>,
 }
 
 impl<'o> Output<'o> {
-    pub(super) const fn new(queue: &'o mut Vec<u8>, counts_failures: bool) -> Self {
+    pub(super) const fn new(
+        queue: &'o mut Vec<u8>,
+        counts_failures: bool,
+        presize: &'o mut Option<Presize>,
+    ) -> Self {
         Self {
             queue,
             counts_failures,
             pages: None,
+            presize,
         }
     }
 }
@@ -37,6 +47,21 @@ impl<'o> Output<'o> {
 impl CommandOutput for Output<'_> {
     fn buffer(&mut self) -> &mut Vec<u8> {
         self.queue
+    }
+
+    fn before_elements(&mut self, key: &[u8], first: &[Arg<'_>]) {
+        let Some(presize) = self.presize.take() else {
+            return;
+        };
+        let mut element = Vec::new();
+        for arg in first {
+            arg.with_text(key, |text| element.push(text.to_vec()));
+        }
+
+        let count = Digits::of_u64(presize.elements as u64);
+        let mut argv = vec![b"PRESIZE", key, &presize.hasher, count.as_bytes()];
+        argv.extend(element.iter().map(Vec::as_slice));
+        write::optional(self.queue, &argv);
     }
 
     fn read_page(&mut self, page: &Page) -> Option<Vec<u8>> {
@@ -86,6 +111,7 @@ impl PagedKey {
             queue: &mut *output.queue,
             counts_failures: output.counts_failures,
             pages,
+            presize: &mut *output.presize,
         };
         let next = write_key_part(&mut output, entry, from);
         self.pages.outcome(entry.key()).map(|()| next)

@@ -17,8 +17,8 @@ use words::{Language, Record, records_of, shown};
 /// One request in a line; the file explains the details.
 const WRITES: &str = include_str!("../../../../../tests/harness/writes.txt");
 
-/// Commands that need a cluster or another server. They propagate the removal of keys.
-const LEFT_OUT: [&str; 3] = ["cluster|flushslot", "migrate", "trimslots"];
+/// Commands that need a cluster or another server. PRESIZE is optional, and the others propagate the removal of keys.
+const LEFT_OUT: [&str; 4] = ["cluster|flushslot", "migrate", "presize", "trimslots"];
 
 /// The lines of the file, without its comments: what every database has, and the requests.
 fn lines() -> (Vec<&'static str>, Vec<&'static str>) {

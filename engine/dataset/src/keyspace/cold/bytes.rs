@@ -36,7 +36,7 @@ pub(super) fn encode<R>(entry: Entry<'_>, put: impl FnOnce(&[&[u8]], usize) -> R
         None => (entry.tag(), entry.body()),
     };
 
-    let (number, mut payload);
+    let (number, joined, mut payload);
     let (form, value): (u8, &[u8]) = match body {
         Body::Int(value) => {
             number = value.to_le_bytes();
@@ -45,6 +45,11 @@ pub(super) fn encode<R>(entry: Entry<'_>, put: impl FnOnce(&[&[u8]], usize) -> R
         // A packed module value begins with the number of its type, which another server may give to another type.
         Body::Bytes(bytes) if tag != TAG_MODULE => (IN_RECORD, bytes),
         Body::Object(Value::String(text)) => (LONG_STRING, text),
+        Body::Object(Value::PagedString(text)) if text.len() > VALUE_BYTES_MAX => return None,
+        Body::Object(Value::PagedString(text)) => {
+            joined = text.read(0..text.len());
+            (LONG_STRING, &joined)
+        }
         // A stream is its DUMP payload, the output of `pack`, and the length of the payload.
         Body::Object(Value::Stream(stream)) => {
             payload = dump_exactly(entry);

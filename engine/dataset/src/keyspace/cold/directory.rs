@@ -18,6 +18,7 @@ use crate::rdb::dump::{dump_exactly, restore_within};
 use crate::value::directory::Rehashing;
 use crate::value::expiring::{is_expiring_tag, tag_for};
 use crate::value::list::List;
+use crate::value::string::{PagedString, TAG_STRING_EDITED};
 use crate::value::table::Table;
 use crate::value::zset::Zset;
 use crate::value::{
@@ -97,6 +98,7 @@ pub(super) fn pack_paged_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
     let tag = match value {
         Value::Hash(_) => TAG_HASH,
         Value::Set(_) => TAG_SET,
+        Value::PagedString(_) => TAG_STRING_EDITED,
         _ => entry.tag(),
     };
     let ttl_flag = if expire_time.is_some() { HAS_TTL } else { 0 };
@@ -261,6 +263,9 @@ impl Tier {
         };
 
         let value = match tag {
+            TAG_STRING_EDITED => {
+                PagedString::load_directory(from).map(|text| Value::PagedString(Box::new(text)))
+            }
             TAG_LIST => List::load_directory(from).map(|list| Value::List(Box::new(list))),
             TAG_HASH => Table::load_directory(Kind::Hash, from, rehashing).map(Value::Hash),
             TAG_SET => Table::load_directory(Kind::Set, from, rehashing).map(Value::Set),

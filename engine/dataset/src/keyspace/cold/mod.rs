@@ -27,6 +27,7 @@ mod retained;
 mod slices;
 mod snapshot;
 mod spill;
+mod strings;
 mod write_back;
 
 pub use batch::ReadBatch;
@@ -272,7 +273,8 @@ impl Tier {
         self.pins.borrow_mut().push(hash);
     }
 
-    fn is_pinned(&self, hash: u64) -> bool {
+    /// Whether the values of keys with this hash must stay in memory.
+    pub fn is_pinned(&self, hash: u64) -> bool {
         self.pins.borrow().contains(&hash) || self.paging.borrow().is_gathering(hash)
     }
 
@@ -386,8 +388,8 @@ impl Tier {
     ) -> ColdResult<R> {
         let table = match paged_value(entry) {
             Some(Value::Hash(table)) => table,
+            Some(Value::PagedString(_)) | None => return self.with_value(entry, with),
             Some(_) => return Ok(with(entry)),
-            None => return self.with_value(entry, with),
         };
 
         let mut fetch = PageFetch::new(self, ReadMode::Blocking);

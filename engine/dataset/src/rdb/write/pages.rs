@@ -4,6 +4,7 @@ use super::parts::PART_BYTES;
 use super::{Encoder, Sink, Writer};
 use crate::keyspace::cold::Tier;
 use crate::value::list::{List, StoredNode};
+use crate::value::string::PagedString;
 use crate::value::table::{Table, elements_of_page};
 use crate::value::zset::{Zset, members_of_page};
 use dovetail_base::lzf;
@@ -114,6 +115,18 @@ impl Encoder<'_> {
             from += leaf.len;
         }
         (from < zset.len()).then_some(from)
+    }
+
+    /// Writes the part of a paged string that begins at byte `from`. Returns where the next part begins.
+    pub(super) fn paged_string_part(&mut self, text: &PagedString, from: usize) -> Option<usize> {
+        // Compression would need the whole string in memory.
+        if from == 0 {
+            self.length(text.len() as u64);
+        }
+        let part = text.read_part(from, &mut |page| self.read_page(page))?;
+        self.raw(&part);
+        let end = from + part.len();
+        (end < text.len()).then_some(end)
     }
 
     /// Calls `write` with a node whose bytes are in memory.

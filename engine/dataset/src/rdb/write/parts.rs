@@ -158,6 +158,7 @@ impl Encoder<'_> {
         let mut next = from;
         let end = match value {
             Value::String(bytes) => return self.string_part(bytes, from),
+            Value::PagedString(text) => return self.paged_string_part(text, from),
             Value::Stream(_) | Value::Array(_) | Value::Module(_) => {
                 unreachable!("they write their parts")
             }

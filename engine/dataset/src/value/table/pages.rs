@@ -7,8 +7,10 @@
 //! any other range. 3. Positions outside of all ranges are in memory.
 
 mod directory;
+mod presize;
 mod reading;
 
+pub use presize::{Presize, put_presized};
 pub(in crate::value) use reading::Place;
 
 use super::Table;
@@ -45,6 +47,8 @@ pub(super) struct Pages {
     hand: u64,
     /// Active expiry leaves the table alone until this unix time in milliseconds, because a page could not be read.
     next_expiry: u64,
+    /// The table keeps buckets for this many elements, until one is removed; see `presize`.
+    expected: usize,
 }
 
 impl Pages {
@@ -150,6 +154,7 @@ impl Table {
         let was_there = self.fields.take(hash, field);
         if was_there {
             pages.forget(hash);
+            pages.expected = 0;
             // A bucket has several elements, but at most one goes for each call.
             self.fit_buckets();
         } else {
@@ -165,7 +170,7 @@ impl Table {
     }
 
     fn fit_buckets(&mut self) -> bool {
-        self.fit_buckets_to(self.len())
+        self.fit_buckets_to(self.len() + self.missing_elements())
     }
 
     fn fit_buckets_to(&mut self, len: usize) -> bool {
@@ -391,6 +396,10 @@ impl Table {
 
 impl Pageable for Table {
     fn is_worth_paging(&self, min_bytes: usize) -> bool {
+        // A table that moves as a whole comes back with the hasher of this server.
+        if self.missing_elements() > 0 {
+            return true;
+        }
         self.fields.memory() >= min_bytes && self.len() >= min_bytes / ELEMENT_BYTES_MAX
     }
 
