@@ -25,7 +25,7 @@ one_poller! {
     a_restarted_replica_continues_with_a_partial_resync,
     #[ignore = "needs Redis 7.0"]
     replicas_continue_with_a_primary_that_restarted_from_its_snapshot,
-    a_replica_whose_log_was_changed_meanwhile_copies_everything,
+    a_replica_resumes_from_a_torn_aof_but_not_after_foreign_writes,
     a_replica_that_has_missed_several_restarts_follows_its_primary,
     a_replica_follows_a_durable_primary_that_has_deleted_its_keys,
     a_replica_that_stops_before_its_resync_still_follows_its_primary,
@@ -167,14 +167,14 @@ fn a_restarted_replica_continues_with_a_partial_resync(setup: &Setup) -> Result<
     findings.verdict()
 }
 
-fn a_replica_whose_log_was_changed_meanwhile_copies_everything(setup: &Setup) -> Result<()> {
+fn a_replica_resumes_from_a_torn_aof_but_not_after_foreign_writes(setup: &Setup) -> Result<()> {
     let primary = quick_replication(setup.launch()).start()?;
     let address = format!("127.0.0.1 {}", primary.port());
     let launch = setup.launch().option("appendonly", "yes");
     let launch = launch.option("replicaof", &address);
     fill(&mut primary.client()?)?;
     let mut replica = launch.start()?;
-    for (is_longer, copies) in [(true, "2"), (false, "3")] {
+    for (is_longer, resumed) in [(true, "0"), (false, "1")] {
         await_same_offset(&[&primary, &replica])?;
         await_no_child(&mut replica.client()?)?;
         primary.client()?.say("INCR counter")?;
@@ -193,7 +193,7 @@ fn a_replica_whose_log_was_changed_meanwhile_copies_everything(setup: &Setup) ->
         fs::write(path, log)?;
         replica = start_in_dir(&launch, dir)?;
         ensure_same_data(&[&primary, &replica])?;
-        ensure_counts(&primary, copies, "0")?;
+        ensure_counts(&primary, "2", resumed)?;
     }
     Ok(())
 }

@@ -520,6 +520,7 @@ fn the_documented_steps_erase_a_deleted_value_from_the_aof_of_a_replica() {
         assert!(has_secret(&mut shard));
 
         shard.run(replica, &["CONFIG", "SET", "repl-backlog-size", "16kb"]);
+        shard.run(replica, &["CONFIG", "SET", "repl-backlog-disk-size", "0"]);
         for _ in 0..16 {
             shard.run(primary, &["SET", "filler", &"v".repeat(8 << 10)]);
         }

@@ -6,12 +6,14 @@
 //! An empty manifest means that a new AOF was about to start: other files in the directory are leftovers.
 //! Files without any manifest are different: they are an AOF whose manifest was lost, so loading fails.
 
+use super::backlog::KeptFiles;
 use super::files::Files;
 use dovetail_aof::names::{self, BaseFormat, FileKind as Kind};
 use dovetail_aof::{Manifest, ManifestEntry};
 use dovetail_seam::disk::DiskResult;
 use dovetail_seam::persistence::{
-    FileRole, Format, PersistError, PersistResult, Save, SaveKind, Settings, StoredFile,
+    BacklogFile, FileRole, Format, PersistError, PersistResult, Save, SaveKind, Settings,
+    StoredFile,
 };
 use std::path::{Path, PathBuf};
 
@@ -61,6 +63,8 @@ pub(super) struct Folder {
     prefix: String,
     manifest: Manifest,
     has_manifest: bool,
+    /// The replaced files that are kept for replicas.
+    backlog: KeptFiles,
 }
 
 impl Folder {
@@ -73,6 +77,7 @@ impl Folder {
             prefix: settings.log.clone(),
             manifest: Manifest::default(),
             has_manifest: false,
+            backlog: KeptFiles::default(),
         }
     }
 
@@ -106,6 +111,7 @@ impl Folder {
     /// Reads the manifest. AOF files without a manifest are an error.
     pub(super) fn load(&mut self) -> PersistResult<()> {
         let found = self.files.names(&self.path)?;
+        self.backlog = KeptFiles::find(&self.path, &self.prefix, &found);
         let name = names::manifest(&self.prefix);
         if found.contains(&name) {
             self.manifest = self.read(&self.at(&name))?;
@@ -308,6 +314,7 @@ impl Folder {
         // If the new manifest is not durable, a power loss may bring back one that lists the old files.
         if manifest.synced.is_ok() {
             self.remove_replaced_files(keeps_history);
+            self.trim_backlog();
         }
         Ok(InstalledBase {
             len,
@@ -391,16 +398,62 @@ impl Folder {
             return;
         }
         for file in self.manifest.history.clone() {
-            if self.manifest.loaded().all(|kept| kept.name != file.name) {
-                self.files.start_removal(&self.at(&file.name));
+            if self.manifest.loaded().any(|kept| kept.name == file.name) {
+                continue;
+            }
+            let path = self.at(&file.name);
+            let is_kept = self.is_increment(&file)
+                && self
+                    .backlog
+                    .keep(&self.files, &self.prefix, &path, file.seq);
+            if !is_kept {
+                self.files.start_removal(&path);
             }
         }
+
         let manifest = Manifest {
             history: Vec::new(),
             ..self.manifest.clone()
         };
         // If this fails, the manifest still names the removed files, which is harmless.
         drop(self.commit(manifest));
+    }
+
+    fn is_increment(&self, file: &ManifestEntry) -> bool {
+        matches!(
+            names::file_kind(&self.prefix, &file.name),
+            Some(Kind::Incr(_))
+        )
+    }
+
+    /// Sets how many bytes of replaced incremental files are kept for replicas from now on. At first, none are.
+    pub(super) const fn limit_backlog(&mut self, bytes: u64) {
+        self.backlog.limit_to(bytes);
+    }
+
+    /// Whether any replaced files are kept for replicas.
+    pub(super) fn has_backlog(&self) -> bool {
+        !self.backlog.files().is_empty()
+    }
+
+    /// Removes the kept files that exceed the limit.
+    pub(super) fn trim_backlog(&mut self) {
+        self.backlog.trim(&self.files);
+    }
+
+    /// All incremental files, replaced or not, oldest first.
+    pub(super) fn backlog_files(&self) -> Vec<BacklogFile> {
+        let history = self.manifest.history.iter();
+        let history = history.filter(|file| self.is_increment(file));
+        let listed = history.chain(&self.manifest.incrs).map(|file| BacklogFile {
+            seq: file.seq,
+            path: self.at(&file.name),
+        });
+
+        let mut files = self.backlog.files().to_vec();
+        files.extend(listed);
+        files.sort_by_key(|file| file.seq);
+        files
     }
 
     /// Removes the leftovers of a killed process: unfinished files, and replaced ones unless

@@ -12,6 +12,7 @@
 
 mod aof;
 mod background_save;
+mod backlog;
 mod files;
 mod folder;
 mod jobs;

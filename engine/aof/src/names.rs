@@ -71,6 +71,19 @@ pub fn incr(prefix: &str, seq: u64) -> String {
     format!("{prefix}.{seq}.incr.aof")
 }
 
+/// The name of the incremental file `seq` after a rewrite has replaced it, while it is kept for replicas.
+#[must_use]
+pub fn backlog(prefix: &str, seq: u64) -> String {
+    format!("{prefix}.{seq}.backlog")
+}
+
+/// The sequence number in a name from [`backlog`]; `None` for other files.
+#[must_use]
+pub fn backlog_seq(prefix: &str, name: &str) -> Option<u64> {
+    let rest = name.strip_prefix(prefix)?.strip_prefix('.')?;
+    parse_u64(rest.strip_suffix(".backlog")?.as_bytes())
+}
+
 /// The temporary name of the incremental file after `appendonly` is turned on, until the first base file is written.
 #[must_use]
 pub fn incr_temporary(prefix: &str) -> String {

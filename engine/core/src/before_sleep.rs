@@ -262,6 +262,8 @@ impl Engine {
         // Replication links have no sockets in the poller, so their events are handled here.
         if !self.server.replication.links().is_empty() {
             self.serve_links();
+        }
+        if self.server.replication.has_stream() {
             keep_aof_current(&mut self.server);
         }
 

@@ -130,6 +130,15 @@ pub struct StoredFile {
     pub len: u64,
 }
 
+/// A file with the records of past changes, from which a replica can resume.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BacklogFile {
+    /// Later files have higher numbers. A file keeps its number when it is renamed.
+    pub seq: u64,
+    /// The present path of the file.
+    pub path: PathBuf,
+}
+
 /// All stored files of the dataset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredFiles {
@@ -441,6 +450,14 @@ pub trait Persistence: fmt::Debug {
     /// Tells this instance that a save begun by another [`Persistence`] is still running. This instance will get the
     /// call that finishes or aborts it.
     fn note_running_save(&mut self) {}
+    /// Asks the backend to keep the newest incremental files that rewrites replace, up to `bytes` in all, and to remove
+    /// older ones. Until the first call, it keeps those that it finds and adds none. Cheap if `bytes` has not changed.
+    fn keep_backlog(&mut self, _bytes: u64) {}
+    /// The kept files and the incremental files of the AOF, oldest first. They have the appended records unchanged, and
+    /// only the last one grows. `Pending` while a job renames files; its end wakes the event loop.
+    fn backlog_files(&self) -> Poll<Vec<BacklogFile>> {
+        Poll::Ready(Vec::new())
+    }
     /// Writes and syncs everything, and waits for it. Called before the process ends or another kind of
     /// persistence takes over.
     ///

@@ -172,6 +172,8 @@ impl Opener<'_> {
         self.folder.make()?;
         self.folder.ensure_manifest()?;
         self.folder.remove_leftovers(self.settings.keeps_history);
+        // The sequence numbers begin again, so files that an earlier AOF has kept for replicas must go.
+        self.folder.trim_backlog();
 
         let format = snapshot.map_or(self.settings.base_format, |_| Format::Rdb);
         let base = self.folder.next_base(format)?;

@@ -22,8 +22,8 @@ use super::folder::Folder;
 use super::rdb;
 use dovetail_base::Now;
 use dovetail_seam::persistence::{
-    AofEnd, AofStart, Format, PersistError, PersistResult, Persistence, Progress, Save, SaveKind,
-    Settings, StoredFile, StoredFiles,
+    AofEnd, AofStart, BacklogFile, Format, PersistError, PersistResult, Persistence, Progress,
+    Save, SaveKind, Settings, StoredFile, StoredFiles,
 };
 use dovetail_seam::save_file::{BackgroundSave, Packer};
 use open_aof::OpenAof;
@@ -181,6 +181,17 @@ impl Persistence for Log {
         if let Some(open) = &mut self.open {
             open.on_snapshot_begun();
         }
+    }
+
+    fn keep_backlog(&mut self, bytes: u64) {
+        if let Some(open) = &mut self.open {
+            open.keep_backlog(bytes);
+        }
+    }
+
+    fn backlog_files(&self) -> Poll<Vec<BacklogFile>> {
+        let open = self.open.as_ref();
+        open.map_or(Poll::Ready(Vec::new()), OpenAof::backlog_files)
     }
 
     fn close(&mut self, now: Now) -> PersistResult<()> {

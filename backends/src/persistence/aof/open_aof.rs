@@ -14,8 +14,8 @@ use super::writer::Writer;
 use dovetail_base::{Micros, Now};
 use dovetail_seam::disk::{DiskError, Sync};
 use dovetail_seam::persistence::{
-    AofEnd, AofFailure, Format, Fsync, PersistError, PersistResult, Progress, Save, Settings,
-    StoredFile,
+    AofEnd, AofFailure, BacklogFile, Format, Fsync, PersistError, PersistResult, Progress, Save,
+    Settings, StoredFile,
 };
 use std::collections::VecDeque;
 use std::task::Poll;
@@ -91,6 +91,9 @@ pub(super) struct OpenAof {
     /// The offset at which the current incremental file begins, or the error of the last switch to a new file.
     last_rotation: PersistResult<u64>,
     is_history_removal_due: bool,
+    /// How many bytes of replaced files to keep for replicas. `None` until the engine has said so.
+    backlog_bytes: Option<u64>,
+    is_backlog_trim_due: bool,
 }
 
 impl Drop for OpenAof {
@@ -127,6 +130,8 @@ impl OpenAof {
             is_rotating: false,
             last_rotation: Err(PersistError::NoPersistence),
             is_history_removal_due: false,
+            backlog_bytes: None,
+            is_backlog_trim_due: false,
             syncs: Syncs::new(offset),
             writer: Writer::new(opened.files.clone(), opened.increment, offset),
             files: opened.files,
@@ -139,6 +144,25 @@ impl OpenAof {
         if !self.folder_jobs.is_running() {
             self.start_folder_job();
         }
+    }
+
+    /// Sets how many bytes of replaced files are kept for replicas.
+    pub(super) fn keep_backlog(&mut self, bytes: u64) {
+        if self.backlog_bytes.replace(bytes) == Some(bytes) {
+            return;
+        }
+        // A running job may be about to keep a file.
+        self.is_backlog_trim_due = self.folder.has_backlog() || self.folder_jobs.is_running();
+        if self.is_backlog_trim_due {
+            self.work(self.now);
+        }
+    }
+
+    pub(super) fn backlog_files(&self) -> Poll<Vec<BacklogFile>> {
+        if self.folder_jobs.is_running() {
+            return Poll::Pending;
+        }
+        Poll::Ready(self.folder.backlog_files())
     }
 
     pub(super) fn append(&mut self, now: Now, records: &[u8], end: u64) {
@@ -349,6 +373,14 @@ impl OpenAof {
             return true;
         }
 
+        if std::mem::take(&mut self.is_backlog_trim_due) && self.folder.has_backlog() {
+            self.change_folder(|folder| {
+                folder.trim_backlog();
+                FolderChange::RemovedHistory
+            });
+            return true;
+        }
+
         // Keep the replaced files after a failed fsync: a power loss may bring back a manifest that lists them.
         let is_due = std::mem::take(&mut self.is_history_removal_due)
             && !self.folder.manifest().history.is_empty()
@@ -356,6 +388,7 @@ impl OpenAof {
         if is_due {
             self.change_folder(|folder| {
                 folder.remove_replaced_files(false);
+                folder.trim_backlog();
                 FolderChange::RemovedHistory
             });
         }
@@ -364,6 +397,9 @@ impl OpenAof {
 
     fn change_folder(&mut self, job: impl FnOnce(&mut Folder) -> FolderChange + Send + 'static) {
         let mut folder = self.folder.clone();
+        // The files of an earlier AOF do not lead up to a new one, so no replica could resume from them.
+        let is_continued = self.listing != Listing::NewAof;
+        folder.limit_backlog(self.backlog_bytes.filter(|_| is_continued).unwrap_or(0));
         self.folder_jobs.start(move || {
             let change = job(&mut folder);
             (folder, change)

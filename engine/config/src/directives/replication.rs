@@ -92,6 +92,12 @@ group! {
         repl_backlog_size: OrAuto<u64> = OrAuto(None),
         "repl-backlog-size", Kind::OrAuto(&memory(1)), Mutable(ReplicaBuffers), Live;
 
+        /// The most disk space for AOF files that a rewrite has replaced, and that are kept so that a replica can resume
+        /// from them. It applies to a server with an AOF that has or is a replica. 0 turns the backlog on disk off:
+        /// replicas then resume only from memory, and need a full resync after a crash.
+        repl_backlog_disk_size: u64 = 1 << 30,
+        "repl-backlog-disk-size", memory(0), Mutable(ReplicaBuffers), Live;
+
         /// The primary frees the replication backlog after this many seconds without any replicas. 0 keeps it
         /// forever.
         repl_backlog_ttl_secs: u64 = 3600,

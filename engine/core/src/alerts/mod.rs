@@ -480,7 +480,9 @@ fn replica_behind(view: &CheckInput<'_, '_>) -> Option<String> {
         let address = replica_address(replica, ctx.server.clients).unwrap_or_default();
         let port = replica.port();
         let secs = replica.lag_secs(now);
-        if !replica.is_follower() {
+        if replica.stage().reads_from_disk() {
+            problems.push(format!("{address}:{port} is catching up from disk"));
+        } else if !replica.is_follower() {
             problems.push(format!("{address}:{port} is receiving a full copy"));
         } else if secs > SILENCE_SECS {
             problems.push(format!("{address}:{port} has been silent for {secs} s"));

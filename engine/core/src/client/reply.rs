@@ -258,7 +258,7 @@ pub(super) fn is_close_delayed(server: &ServerState, id: ConnId) -> bool {
 fn is_sending_snapshot_to(replication: &Replication, id: ConnId) -> bool {
     let mut rows = replication.replicas().iter();
     let row = rows.find(|row| row.conn() == id);
-    row.is_some_and(|row| !row.is_follower())
+    row.is_some_and(|row| !row.is_follower() && !row.stage().reads_from_disk())
 }
 
 /// Gives the replies of all connections to the poller, except for those that must wait. `send`

@@ -131,11 +131,17 @@ pub(crate) fn restart_aof(ctx: &mut ServerCtx<'_>) {
     let end = ctx.propagation.end_offset();
     let (persistence, mut context) = save_context(ctx);
     persistence.kill_rewrite(&mut context);
-    if let Err(error) = persistence.restart_aof(context.now, end, context.config) {
+    let restarted = persistence.restart_aof(context.now, end, context.config);
+    if let Err(error) = &restarted {
         let line = format!("Can't begin a new AOF after a full resync: {error}");
         context.host.log(log_event::AOF_SWITCH_FAILED, &line);
     }
     persistence.rewrite_scheduled = true;
+
+    if restarted.is_err() {
+        // The old AOF has the replaced dataset, so it must not get a position in the new stream.
+        ctx.server.replication.stop_describing();
+    }
 }
 
 /// Describes the switch to the backend that `config` selects, for a message. Without a name, it is
@@ -181,7 +187,7 @@ fn begin_backend(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
 
     flush_propagation(ctx);
     if !ctx.server.persistence.keeps_aof() {
-        ctx.server.replication.describe_new_aof(ctx.config);
+        ctx.server.replication.describe_new_aof();
     }
     // A running AOF rewrite belongs to the old AOF: it would become that AOF's base file.
     let (persistence, mut context) = save_context(ctx);

@@ -3,8 +3,24 @@
 use super::state::{LoadProgress, PersistenceState, SaveHistory};
 use dovetail_base::ConnId;
 use dovetail_dataset::rdb::VerifyChecksum;
+use dovetail_seam::persistence::BacklogFile;
+use std::task::Poll;
 
 impl PersistenceState {
+    /// Keeps up to `bytes` of replaced AOF files for replicas. While the AOF or a save fails, all of them are removed,
+    /// because they may be what fills the disk.
+    pub(crate) fn keep_backlog(&mut self, bytes: u64) {
+        let is_failing = self.progress.failure.is_some()
+            || self.rewrites.failure().is_some()
+            || self.snapshots.failure().is_some();
+        self.store.keep_backlog(if is_failing { 0 } else { bytes });
+    }
+
+    /// The files from which a replica can resume, oldest first. `Pending` while they are being renamed.
+    pub(crate) fn backlog_files(&self) -> Poll<Vec<BacklogFile>> {
+        self.store.backlog_files()
+    }
+
     /// Whether the dataset is being loaded, so that there is none to serve.
     #[inline]
     pub(crate) const fn is_loading(&self) -> bool {

@@ -1,6 +1,7 @@
 //! The interface of replication for other features, which never write its fields.
 
 use super::backlog::Backlog;
+use super::data_loss::Ancestors;
 use super::history::{History, ReplicationId};
 use super::primary_state::Primary;
 use super::quorum::{check_changes, check_member_changes};
@@ -71,9 +72,10 @@ impl Replication {
         self.resyncs = ResyncCounts::default();
     }
 
-    /// Starts a new replication ID and forgets the previous one, so that replicas need a full resync.
+    /// Starts a new replication ID and forgets the earlier ones, so that replicas need a full resync.
     pub(crate) fn reset_history(&mut self, id: ReplicationId) {
         self.history = History::new(id);
+        self.backlog.set_earlier_ids(Ancestors::default());
     }
 
     /// Sets the memory that this server may use, in bytes. A backlog of the size `auto` takes a share of it.

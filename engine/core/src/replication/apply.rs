@@ -257,7 +257,7 @@ fn apply_commands(
     }
 
     let server = &dispatcher.ctx.server;
-    let is_described = server.replication.has_confirming_link() && server.persistence.keeps_aof();
+    let is_described = server.replication.wants_description() && server.persistence.keeps_aof();
     loop {
         if is_described {
             note_executed(&mut dispatcher.ctx, stream.reader.cut_at());

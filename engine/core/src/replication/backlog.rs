@@ -30,7 +30,7 @@ pub(crate) struct Backlog {
     open: Vec<u8>,
     /// Offset of the first byte in the backlog.
     begin: u64,
-    /// The earlier replication IDs of these bytes. A replication log can be several failovers behind.
+    /// The earlier replication IDs of these bytes. A replica or a replication log can be several failovers behind.
     earlier_ids: Ancestors,
 }
 

@@ -291,9 +291,10 @@ fn take_offer(ctx: &mut ServerCtx<'_>, position: &[u8]) -> Outcome {
     let (id, offset) = id.zip(offset).ok_or(CmdError::Syntax)?;
 
     // This server's AOF may be an old backup. A replication log can tell, because it compares exact positions. Without
-    // a log, a server knows its position only after a clean shutdown, and then no replica can be ahead of it.
+    // a log, only a clean shutdown proves it: no replica can be ahead then, not even by an unacknowledged write.
     let replication = &ctx.server.replication;
     let is_exact = replication.history.previous.is_some()
+        && !replication.has_crashed
         && replication.ancestors.can_judge(id)
         && !replication.has_confirming_link()
         && !replication.is_linearizable();

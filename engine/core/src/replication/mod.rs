@@ -16,6 +16,7 @@ mod check;
 pub(crate) mod commands;
 mod data_loss;
 mod disconnect;
+mod disk_backlog;
 mod dropped_tail;
 mod durable_offset;
 mod failover;
@@ -76,6 +77,7 @@ use crate::AT_ONCE;
 use crate::outbound::ConnectionEvent;
 use crate::persistence::{FinishedSave, Loaded, Loader, record_expired};
 use crate::server_state::ServerState;
+use disk_backlog::{DiskBacklog, limit_kept_files};
 use dovetail_base::Micros;
 use dovetail_seam::machine::ConnectTicket;
 use failover::{continue_failover, next_failover_step, note_final_offset};
@@ -92,6 +94,7 @@ use stall::{continue_after_stall, next_stall_wakeup};
 pub(crate) struct Replicator {
     follower: Follower,
     snapshots: Snapshots,
+    disk_backlog: DiskBacklog,
     sender: Sender,
     /// If the next iteration begins later than this, the process was frozen; see `stall`.
     stall_deadline: Micros,
@@ -207,6 +210,7 @@ impl Replicator {
     #[inline]
     pub(crate) fn send_to_replicas(&mut self, server: &mut ServerState) {
         self.snapshots.continue_sending_snapshots(server);
+        self.disk_backlog.serve_replicas(server);
         self.sender.send_changes(server);
         if !server.replication.backlog.is_empty() {
             server.replication.trim(&server.config);
@@ -214,6 +218,7 @@ impl Replicator {
         if server.now.monotonic >= self.next_second {
             self.next_second = server.now.monotonic.plus(Micros::from_secs(1));
             check_replicas(server);
+            limit_kept_files(server);
             warn_of_missing_modules(server);
         }
     }
@@ -238,6 +243,7 @@ impl Replicator {
         // Do not wait for an event: the poller reports none if it could send everything at once.
         if self.sender.has_more_to_send
             || self.snapshots.has_more_to_send
+            || self.disk_backlog.has_more_to_read
             || self.snapshots.field_ttls.has_work(server)
             || self.follower.can_continue_stream(server)
         {

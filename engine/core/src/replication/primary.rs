@@ -235,7 +235,7 @@ pub(super) fn check_replicas(server: &mut ServerState) {
         let replica = conn.session().peer_text();
 
         match row.stage {
-            Stage::WaitingForSnapshot(_) | Stage::WaitingForFile(_) => {
+            Stage::Searching | Stage::WaitingForSnapshot(_) | Stage::WaitingForFile(_) => {
                 // A newline keeps the waiting replica from timing out.
                 server.append_output(row.conn, b"\n");
             }
@@ -246,7 +246,7 @@ pub(super) fn check_replicas(server: &mut ServerState) {
                 let line = format!("Disconnecting timedout replica (full sync): {replica}");
                 drop_replica(&mut *server.host, &mut server.clients, row.conn, &line);
             }
-            Stage::Loading | Stage::Online if is_silent => {
+            Stage::Loading | Stage::CatchingUp | Stage::Online if is_silent => {
                 let line = format!("Disconnecting timedout replica (streaming sync): {replica}");
                 drop_replica(&mut *server.host, &mut server.clients, row.conn, &line);
             }

@@ -23,6 +23,10 @@ pub(crate) enum Stage {
     PsyncRequested(Option<(ReplicationId, u64)>),
     /// The replica has sent SYNC, the old command, which has no reply but the snapshot.
     SyncRequested,
+    /// The replica waits for the reply to PSYNC while the backlog on disk is searched for its offset.
+    Searching,
+    /// The replica receives changes from the backlog on disk, until it reaches the backlog in memory.
+    CatchingUp,
     /// The replica needs a full resync. The snapshot has not begun.
     WaitingForSnapshot(SyncCommand),
     /// The replica waits while the background save with this number writes the snapshot to a file.
@@ -83,10 +87,11 @@ impl Stage {
             Self::Handshaking => None,
             Self::PsyncRequested(_)
             | Self::SyncRequested
+            | Self::Searching
             | Self::WaitingForSnapshot(_)
             | Self::WaitingForFile(_)
             | Self::ReceivingSnapshot(_) => Some("wait_bgsave"),
-            Self::ReceivingFile(_) => Some("send_bulk"),
+            Self::ReceivingFile(_) | Self::CatchingUp => Some("send_bulk"),
             Self::Loading | Self::Online => Some("online"),
         }
     }
@@ -100,10 +105,17 @@ impl Stage {
         }
     }
 
+    /// Whether the backlog on disk serves the replica.
+    #[must_use]
+    pub(crate) const fn reads_from_disk(self) -> bool {
+        matches!(self, Self::Searching | Self::CatchingUp)
+    }
+
     /// Whether the replica has been assigned an offset in the replication stream: true once its snapshot has begun.
     #[must_use]
     pub(super) const fn has_offset(self) -> bool {
         self.save_number().is_some()
+            || self.reads_from_disk()
             || matches!(self, Self::ReceivingFile(_) | Self::Loading | Self::Online)
     }
 }
@@ -215,7 +227,8 @@ impl Replica {
     /// none at all.
     #[must_use]
     pub(super) fn needed_offset(&self) -> Option<u64> {
-        (self.stage.has_offset() && !self.wants_snapshot_only).then_some(self.sent_offset)
+        let reads_from_memory = self.stage.has_offset() && !self.stage.reads_from_disk();
+        (reads_from_memory && !self.wants_snapshot_only).then_some(self.sent_offset)
     }
 
     /// The offset that counts for the acknowledgement policy. In a linearizable shard, that is the one of the vote.

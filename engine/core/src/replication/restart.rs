@@ -376,6 +376,9 @@ pub(super) fn begin_role(
             server.replication.change_id(id);
         }
     }
+    if replicaof.is_none() {
+        server.replication.forget_own_changes();
+    }
     if has_intact_aof && place.is_none() {
         server.replication.ancestors.add_unknown();
     }

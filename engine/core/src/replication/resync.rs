@@ -1,7 +1,8 @@
 //! PSYNC on the primary: partial and full resync for replicas (`syncCommand` in Redis).
 //!
 //! Shape: a PSYNC is answered at the end of the iteration. If the backlog has all changes that the replica lacks,
-//! they are sent. Otherwise the replica waits for a snapshot: a child writes it into a file, or sends it
+//! they are sent, from memory or from disk (`disk_backlog`).
+//! Otherwise the replica waits for a snapshot: a child writes it into a file, or sends it
 //! directly (diskless). One snapshot serves all replicas that wait when it begins. The backlog keeps the
 //! changes since then for them.
 
@@ -86,6 +87,13 @@ impl Snapshots {
                 continue;
             };
             match partial_resync_offset(server, id, place) {
+                Ok(offset) if !server.replication.backlog.covers(offset) => {
+                    if let Some(row) = server.replication.replicas.get_mut(id) {
+                        row.stage = Stage::Searching;
+                        row.sent_offset = offset;
+                    }
+                    has_continued = true;
+                }
                 Ok(offset) => {
                     accept_partial_resync(server, id, offset, supports_psync2);
                     has_continued = true;
@@ -527,7 +535,12 @@ fn retry_after_overrun(
 }
 
 /// Lets the replica `id` wait for a snapshot, and logs the `reason`. It has asked with `command`.
-fn queue_full_resync(server: &mut ServerState, id: ConnId, command: SyncCommand, reason: String) {
+pub(super) fn queue_full_resync(
+    server: &mut ServerState,
+    id: ConnId,
+    command: SyncCommand,
+    reason: String,
+) {
     let replica = replica_name(server, id);
     let line = format!("Full resync requested by replica {replica}: {reason}");
     let fields = [
@@ -557,8 +570,8 @@ fn partial_resync_offset(
     };
 
     let replication = &server.replication;
-    // A link is worth the longer memory: after a full resync, the readers of its log have a gap.
-    let is_earlier = conn.is_link() && replication.backlog.descends_from(id, offset);
+    // Each restart of a primary changes its ID, so a replica can be several IDs behind.
+    let is_earlier = replication.backlog.descends_from(id, offset);
     if !replication.history.continues(id, offset) && !is_earlier {
         let own_id = replication.history.id;
         return Err(format!(
@@ -566,10 +579,14 @@ fn partial_resync_offset(
         ));
     }
 
-    if replication.backlog.covers(offset) {
+    let begin = replication.backlog.begin();
+    let has_files =
+        server.persistence.keeps_aof() && server.config.replication.repl_backlog_disk_size > 0;
+    // A replication log needs the published messages, and must stop at the changes that a majority has confirmed.
+    let may_be_on_disk = has_files && offset < begin && !conn.is_link();
+    if replication.backlog.covers(offset) || may_be_on_disk {
         return Ok(offset);
     }
-    let begin = replication.backlog.begin();
     let end = replication.backlog.end();
     Err(format!(
         "it needs the changes after offset {offset}, but the backlog has only {begin} to {end} (see \
@@ -578,11 +595,17 @@ fn partial_resync_offset(
 }
 
 /// Accepts a partial resync: the changes from `offset` on follow.
-fn accept_partial_resync(server: &mut ServerState, id: ConnId, offset: u64, supports_psync2: bool) {
-    debug_assert!(
-        server.replication.backlog.covers(offset),
-        "the replica would miss changes and not know it"
-    );
+pub(super) fn accept_partial_resync(
+    server: &mut ServerState,
+    id: ConnId,
+    offset: u64,
+    supports_psync2: bool,
+) {
+    let (stage, source) = if server.replication.backlog.covers(offset) {
+        (Stage::Online, "backlog")
+    } else {
+        (Stage::CatchingUp, "backlog on disk")
+    };
     let missing_bytes = server.replication.backlog.end() - offset;
     let line = if supports_psync2 {
         format!("+CONTINUE {}\r\n", server.replication.history.id)
@@ -593,7 +616,7 @@ fn accept_partial_resync(server: &mut ServerState, id: ConnId, offset: u64, supp
     server.replication.resyncs.partial += 1;
     server.replication.wants_acks |= server.replication.waits_for_acks();
     if let Some(row) = server.replication.replicas.get_mut(id) {
-        row.stage = Stage::Online;
+        row.stage = stage;
         row.sent_offset = offset;
         row.acked_offset = offset;
         row.last_heard = server.now.monotonic;
@@ -602,7 +625,7 @@ fn accept_partial_resync(server: &mut ServerState, id: ConnId, offset: u64, supp
     let replica = replica_name(server, id);
     let line = format!(
         "Partial resynchronization request from {replica} accepted. Sending {missing_bytes} bytes of \
-             backlog starting from offset {}.",
+             {source} starting from offset {}.",
         offset + 1
     );
     let fields = [

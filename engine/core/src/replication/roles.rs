@@ -6,7 +6,7 @@ use super::aof_stream::describe_heartbeats;
 use super::data_loss::DataLossPolicy;
 use super::disconnect::close_primary_conn;
 use super::failover::{FailoverPhase, Promotion};
-use super::history::{History, ReplicationId};
+use super::history::ReplicationId;
 use super::primary_state::Primary;
 use super::quorum::write_last_marker;
 use super::replicas::Replica;
@@ -149,7 +149,8 @@ fn follow(
 /// Switches to a new replication ID, which forces a full resync. Needed when this server has changes that are not in
 /// the stream.
 pub(crate) fn forget_history(ctx: &mut ServerCtx<'_>) {
-    ctx.server.replication.history = History::new(ReplicationId::draw(ctx.rng));
+    let id = ReplicationId::draw(ctx.rng);
+    ctx.server.replication.reset_history(id);
     ctx.server.replication.last_change = None;
     ctx.server.replication.forget_marker();
 }

@@ -131,6 +131,8 @@ pub(crate) struct Replication {
     /// Whether this primary is known to have lost no acknowledged write in its restart, and so needs no data from
     /// its replicas.
     pub(super) is_complete: bool,
+    /// Whether the position of the loaded data comes from the annotations of an AOF that was not closed.
+    pub(super) has_crashed: bool,
     /// Whether this primary must first compare its dataset with the log shared between the servers, because that log
     /// may hold changes that it lacks.
     pub(super) must_compare: bool,
@@ -217,6 +219,7 @@ impl Replication {
             stalled: None,
             restart_check: None,
             is_complete: false,
+            has_crashed: false,
             must_compare: false,
             aof_stream: StreamWriter::default(),
             blank_id: None,
@@ -244,6 +247,8 @@ impl Replication {
 
     /// Applies the configuration.
     pub(crate) fn apply(&mut self, config: &Config) {
+        self.configure_description(config);
+
         let settings = &config.replication;
         let name = settings.replication_mode.as_str();
         if self.ack_policy.name() != name || self.copies != settings.replication_copies {
@@ -500,16 +505,36 @@ impl Replication {
     /// replica, and for a replica whose replication ID is only a random one: a restart would take that for the history of the data.
     #[must_use]
     pub(crate) fn position(&self) -> Option<StreamPosition> {
-        let has_one = match &self.primary {
-            Some(primary) => self.last_change.is_some() || primary.is_online(),
-            None => self.is_streaming,
-        };
-        has_one.then(|| StreamPosition {
+        self.has_position().then(|| StreamPosition {
             id: self.history.id,
             offset: self.backlog.end(),
             db: self.db,
             ancestors: self.ancestors,
         })
+    }
+
+    /// Whether [`Self::position`] is known.
+    pub(super) fn has_position(&self) -> bool {
+        match &self.primary {
+            Some(primary) => self.last_change.is_some() || primary.is_online(),
+            None => self.is_streaming,
+        }
+    }
+
+    /// The offset up to which the stream with the replication ID `id` is the same as this one. `None` if it is unrelated.
+    pub(super) fn shared_end(&self, id: ReplicationId) -> Option<u64> {
+        let end = self.backlog.end();
+        if id == self.history.id {
+            return Some(end);
+        }
+
+        let previous = self
+            .history
+            .previous
+            .filter(|(previous, _)| *previous == id);
+        let earlier = self.backlog.earlier_ids().end_of(id);
+        let shared = previous.map(|(_, shared)| shared).max(earlier)?;
+        Some(shared.min(end))
     }
 
     /// The offset and database at the end of what the link `conn` may get, if it has been sent all of that. Otherwise
@@ -533,6 +558,11 @@ impl Replication {
     /// Maps `end`, the offset of the next propagated change, to the current end of the replication stream.
     pub(super) fn align(&mut self, end: u64) {
         self.log_to_stream_offset = self.backlog.end().wrapping_sub(end);
+    }
+
+    /// Notes that the loaded AOF was not closed by a shutdown.
+    pub(crate) const fn note_crash(&mut self) {
+        self.has_crashed = true;
     }
 
     /// Continues the stream at the position that was stored with the dataset.

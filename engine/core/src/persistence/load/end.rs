@@ -108,9 +108,18 @@ fn position_in_aof(server: &mut ServerState, loading: &Loading) -> Option<Stream
     let described = loading.stream.position();
     let described = described.filter(|position| position.db.0 < databases);
 
+    let replication = &mut server.replication;
+    if at_shutdown.is_none() && described.is_some() {
+        replication.note_crash();
+    }
+    // A writable replica resumes after a clean shutdown, but only annotations show that it has no changes of its own.
+    if described.is_none() && !loading.parts.is_empty() {
+        replication.suspect_own_changes();
+    }
+
     if loading.failed > 0 {
         None
-    } else if server.replication.is_linearizable() {
+    } else if replication.is_linearizable() {
         // The replication log ends at a marker, like the AOF. Only heartbeats have followed it.
         described.or(at_shutdown)
     } else {

@@ -4,6 +4,7 @@
 //! Records must not pass for the stream if another program has written them. A complete batch has a checksum for that.
 //! A torn one relies on [`Note::OwnSelect`].
 
+use super::messages::filler;
 use super::note::{Batch, Diff, Note, parse_bytes};
 use super::saved::{BYTES_FIELD, NOTE_FIELD};
 use crate::replication::backlog::Backlog;
@@ -70,6 +71,14 @@ impl StreamLoader {
         }
     }
 
+    /// A loader that always rebuilds the backlog.
+    pub(super) fn with_backlog() -> Self {
+        Self {
+            keeps_backlog: true,
+            ..Self::default()
+        }
+    }
+
     /// Whether [`Self::add_field`] reads the auxiliary field `name` of a snapshot.
     pub(crate) fn reads_field(name: &[u8]) -> bool {
         name == NOTE_FIELD || name == BYTES_FIELD
@@ -98,6 +107,10 @@ impl StreamLoader {
             (Some(Note::Forks(ids)), _) => self.forks = ids,
             (Some(Note::Batch(batch)), _) => self.begin_batch(batch),
             (Some(Note::Diff(diff)), Some(stream)) => stream.begin_diff(diff),
+            (Some(Note::Message(len)), Some(stream)) => match filler(len) {
+                Some(filler) => stream.add_bytes(&filler),
+                None => stream.fit = Fit::Lost,
+            },
             (Some(Note::Cut), Some(stream)) => stream.cut_batch(),
             (Some(Note::OwnSelect), Some(stream)) => stream.confirm_select(),
             _ => {}
@@ -118,7 +131,7 @@ impl StreamLoader {
         (stream.fit != Fit::Lost).then_some(stream)
     }
 
-    fn begin_batch(&mut self, mut batch: Batch) {
+    pub(super) fn begin_batch(&mut self, mut batch: Batch) {
         if !self.keeps_backlog {
             batch.kept_from = u64::MAX;
         }
@@ -161,13 +174,16 @@ impl StreamLoader {
         (stream.fit == Fit::Exact).then_some(stream.position)
     }
 
+    /// The rebuilt stream, if the last batch has ended and has passed all checks.
+    pub(super) fn completed_backlog(&self) -> Option<&Backlog> {
+        let stream = self.stream.as_ref()?;
+        (stream.fit == Fit::Exact && !stream.is_in_batch()).then_some(&stream.backlog)
+    }
+
     /// The annotation that must precede new records, if the AOF ends in the middle of a batch.
     pub(crate) fn closing_note(&self) -> Option<Vec<u8>> {
         let stream = self.stream.as_ref()?;
-        let is_open = stream.position.offset < stream.batch.end
-            || stream.unread_record_bytes > 0
-            || stream.has_unconfirmed_select;
-        (is_open && stream.fit != Fit::Lost).then(|| {
+        (stream.is_in_batch() && stream.fit != Fit::Lost).then(|| {
             let mut note = Vec::new();
             Note::Cut.write(&mut note);
             note
@@ -200,6 +216,12 @@ impl StreamLoader {
 }
 
 impl Rebuilt {
+    const fn is_in_batch(&self) -> bool {
+        self.position.offset < self.batch.end
+            || self.unread_record_bytes > 0
+            || self.has_unconfirmed_select
+    }
+
     const fn is_in_diff(&self) -> bool {
         self.unread.stream_bytes > 0 || self.unread.record_bytes > 0
     }

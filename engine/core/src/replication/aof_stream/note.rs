@@ -1,14 +1,15 @@
 //! The annotations that describe the replication stream in an AOF; see `docs/formats/aof.md`.
 
+use super::messages::Messages;
 use crate::persistence::STORED_OFFSET_LIMIT;
 use crate::replication::{Ancestors, ReplicationId};
-use dovetail_aof::write;
 use dovetail_base::DbIndex;
 use dovetail_base::crc64::checksum;
 use dovetail_base::number::parse_u64;
 use dovetail_seam::replication::Boundary;
 use memchr::{memchr, memmem};
 use std::fmt;
+use std::io::Write as _;
 
 /// The beginning of an annotation with bytes of the stream, after its `#`.
 const BYTES_PREFIX: &[u8] = b"+";
@@ -28,6 +29,8 @@ pub(super) enum Note {
     Forks(Ancestors),
     Batch(Batch),
     Diff(Diff),
+    /// The next bytes of a [`Diff`] are a published message of this length, which is not stored.
+    Message(usize),
     /// A crash has cut the last batch short. Later records do not belong to it.
     Cut,
     /// The SELECT before this belongs to the batch. Another server that appends to a torn batch begins with a SELECT
@@ -103,12 +106,14 @@ impl Note {
                 record_bytes: offset(words.next()?)?,
                 db: words.next().and_then(db),
             }),
+            "MESSAGE" => Self::Message(fields.parse().ok()?),
             _ => return None,
         })
     }
 
     pub(super) fn write(&self, out: &mut Vec<u8>) {
-        write::annotation(out, &self.to_string());
+        // Writing to a vector cannot fail.
+        let _written = write!(out, "#{self}\r\n");
     }
 }
 
@@ -134,6 +139,7 @@ impl fmt::Display for Note {
                 write!(out, "DIFF:{} {}", diff.stream_bytes, diff.record_bytes)?;
                 diff.db.map_or(Ok(()), |db| write!(out, " {}", db.0))
             }
+            Self::Message(len) => write!(out, "MESSAGE:{len}"),
             Self::Cut => out.write_str("BATCH:cut"),
             Self::OwnSelect => out.write_str("BATCH:select"),
         }
@@ -160,8 +166,8 @@ pub(super) fn mark_selects(batch: Vec<u8>) -> Vec<u8> {
     out
 }
 
-/// The length of the record or annotation with which `bytes` begin. This server must have encoded it.
-fn item_len(bytes: &[u8]) -> usize {
+/// The length of the record or annotation with which `bytes` begin. This server must have encoded or parsed it.
+pub(super) fn item_len(bytes: &[u8]) -> usize {
     let line_end = |at: usize| memchr(b'\n', &bytes[at..]).map_or(bytes.len(), |len| at + len + 1);
     // A line such as `*3` or `$5` has its number between the first byte and CRLF.
     let number = |line: &[u8]| {
@@ -182,7 +188,13 @@ fn item_len(bytes: &[u8]) -> usize {
 }
 
 /// Writes `records`, and how the same part of the `stream` differs from them. `db` is as in [`Diff`].
-pub(super) fn write_part(out: &mut Vec<u8>, stream: &[u8], records: &[u8], db: Option<DbIndex>) {
+pub(super) fn write_part(
+    out: &mut Vec<u8>,
+    stream: &[u8],
+    records: &[u8],
+    db: Option<DbIndex>,
+    messages: Messages,
+) {
     if stream != records {
         let diff = Diff {
             stream_bytes: stream.len() as u64,
@@ -190,7 +202,7 @@ pub(super) fn write_part(out: &mut Vec<u8>, stream: &[u8], records: &[u8], db: O
             db,
         };
         Note::Diff(diff).write(out);
-        write_bytes(out, stream);
+        messages.write_stream(out, stream);
     }
     out.extend_from_slice(records);
 }

@@ -62,9 +62,10 @@ impl SavedBacklog {
 }
 
 impl Replication {
-    /// The part of the backlog that the replication log can still need, for a snapshot that begins now. Empty without a log.
+    /// The part of the backlog that the replication log can still need, for a snapshot that begins now. Without a log, it
+    /// has only the position and the earlier IDs: replicas resume from the files that the snapshot replaces.
     pub(crate) fn save_backlog(&self) -> SavedBacklog {
-        let Some(position) = self.aof_position().filter(|_| self.has_confirming_link()) else {
+        let Some(position) = self.stored_position().filter(|_| self.describes_stream()) else {
             return SavedBacklog::default();
         };
 
@@ -73,7 +74,11 @@ impl Replication {
         let is_log = |row: &&Replica| row.conn.is_link() && row.is_follower();
         let logs = self.replicas.iter().filter(is_log);
         let logged = logs.map(|row| row.acked_offset).min().unwrap_or(0);
-        let begin = logged.clamp(self.backlog.begin(), position.offset);
+        let begin = if self.has_confirming_link() {
+            logged.clamp(self.backlog.begin(), position.offset)
+        } else {
+            position.offset
+        };
         let batch = Batch {
             id: position.id,
             // A snapshot is never cut off, so this need not lie between two changes.
@@ -97,12 +102,12 @@ impl Replication {
         SavedBacklog(Rc::new(RefCell::new(notes.chain(blocks).collect())))
     }
 
-    /// Like [`Self::save_backlog`], if the snapshot is for a replica. That replica can be the next primary.
+    /// Like [`Self::save_backlog`], if the snapshot is for a replica that can be the next to write the log.
     pub(crate) fn save_backlog_for_replicas(&self) -> SavedBacklog {
         let waits = |row: &Replica| {
             matches!(row.stage, Stage::WaitingForSnapshot(_)) && !row.wants_snapshot_only
         };
-        if self.replicas.servers().any(waits) {
+        if self.has_confirming_link() && self.replicas.servers().any(waits) {
             self.save_backlog()
         } else {
             SavedBacklog::default()

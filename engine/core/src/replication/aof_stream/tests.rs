@@ -1,7 +1,8 @@
 //! Tests of the annotations on their own. `tests/simulation/replication_log.rs` crashes whole servers.
 
-use super::StreamLoader;
+use super::messages::{Messages, filler};
 use super::note::{Batch, Note, Records, mark_selects, parse_bytes, write_bytes, write_part};
+use super::{StreamDecoder, StreamLoader};
 use crate::replication::{Replication, ReplicationId};
 use dovetail_aof::{AofItem, Reader, write};
 use dovetail_base::DbIndex;
@@ -86,7 +87,7 @@ fn an_aof_that_is_cut_at_any_byte_has_the_stream_up_to_its_last_complete_change(
     let mut ends = vec![(aof.len(), 0)];
     for (stream, records) in &parts {
         let mut part = Vec::new();
-        write_part(&mut part, stream, records, None);
+        write_part(&mut part, stream, records, None, Messages::Whole);
         aof.extend(mark_selects(part));
         ends.push((aof.len(), ends[ends.len() - 1].1 + stream.len()));
     }
@@ -164,7 +165,47 @@ fn a_part_of_a_change_leaves_the_position_unknown() {
     let stream = encode("DEL a b");
     let records = encode("DEL a, DEL b");
     let mut aof = header(stream.len(), &records);
-    write_part(&mut aof, &stream, &records, None);
+    write_part(&mut aof, &stream, &records, None, Messages::Whole);
     assert!(load(&aof).position().is_some());
     assert!(load(&aof[..aof.len() - 1]).position().is_none());
+}
+
+#[test]
+fn a_filler_is_one_command_of_the_exact_length() {
+    for len in (31..1100).chain(10_000..10_050) {
+        let filler = filler(len).unwrap();
+        let mut reader = Reader::for_stream(0);
+        reader.push(&filler);
+        let item = reader.next_item().unwrap();
+        assert!(matches!(item, Some(AofItem::Command { end, .. }) if end == len as u64));
+        assert_eq!(filler.len(), len);
+    }
+    assert_eq!(filler(usize::MAX), None);
+}
+
+#[test]
+fn the_decoder_passes_on_a_batch_only_if_it_is_intact_and_of_this_history() {
+    let records = encode("SET a 1, SET b 2");
+    let aof = [header(records.len(), &records), records.clone()].concat();
+    let decode = |aof: &[u8], id: ReplicationId, offset: u64| {
+        let mut replication = Replication::new(id, &[], &Config::default());
+        replication.backlog = crate::replication::backlog::Backlog::new(1000);
+        let (mut reader, mut out) = (Reader::new(0), Vec::new());
+        reader.push(aof);
+        let decoded = StreamDecoder::default().decode(&mut reader, &replication, offset, &mut out);
+        decoded.ok().map(|()| out)
+    };
+
+    let second = encode("SET b 2");
+    assert_eq!(decode(&aof, ID, BEGIN), Some(records));
+    assert_eq!(decode(&aof, ID, BEGIN + second.len() as u64), Some(second));
+    assert_eq!(decode(&aof, ID, BEGIN - 1), None);
+
+    let other = ReplicationId::parse(&[b'1'; 40]).unwrap();
+    assert_eq!(decode(&aof, other, BEGIN), Some(Vec::new()));
+    assert_eq!(decode(&aof[..aof.len() - 1], ID, BEGIN), Some(Vec::new()));
+    let mut damaged = aof.clone();
+    damaged[aof.len() - 3] = b'3';
+    assert_eq!(decode(&damaged, ID, BEGIN), Some(Vec::new()));
+    assert_eq!(decode(&[damaged, aof].concat(), ID, BEGIN), None);
 }

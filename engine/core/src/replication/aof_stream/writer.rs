@@ -3,8 +3,10 @@
 //! Shape: a batch begins where the last one has ended. So it starts with the heartbeats and other commands that have gone
 //! only to replicas since then.
 
+use super::messages::Messages;
 use super::note::{Batch, Note, Records, mark_selects, write_part};
 use crate::ctx::ServerCtx;
+use crate::replication::disk_backlog::limit_kept_files;
 use crate::replication::{Replication, ReplicationId, StreamPosition};
 use crate::server_state::ServerState;
 use dovetail_aof::write;
@@ -39,6 +41,12 @@ pub(in crate::replication) struct StreamWriter {
     /// Whether this replica has changed data on its own, by a write or an eviction. Its data then match no position
     /// in the stream, until a full resync or a promotion.
     has_own_changes: bool,
+    /// Whether the configuration lets a replica change data on its own.
+    allows_own_changes: bool,
+    /// Whether it has done so at any time since the data last matched the stream.
+    has_allowed_own_changes: bool,
+    /// Whether `repl-backlog-disk-size` is above 0.
+    has_disk_backlog: bool,
 }
 
 /// A boundary in the stream, and the offset that the propagated changes had reached there.
@@ -60,6 +68,9 @@ impl Default for StreamWriter {
             next_idle: Micros(0),
             executed_records_end: 0,
             has_own_changes: false,
+            allows_own_changes: false,
+            has_allowed_own_changes: false,
+            has_disk_backlog: false,
         }
     }
 }
@@ -101,9 +112,43 @@ impl StreamWriter {
 }
 
 impl Replication {
+    /// Whether this server has or is a replica, or has had one within `repl-backlog-ttl`.
+    #[inline]
+    pub(crate) const fn has_stream(&self) -> bool {
+        self.is_streaming || self.is_replica()
+    }
+
+    /// Whether anything can use a description of the stream: the backlog on disk, or a replication log.
+    pub(in crate::replication) fn wants_description(&self) -> bool {
+        self.aof_stream.has_disk_backlog || self.has_confirming_link()
+    }
+
     /// Whether this server describes the stream in its AOF, if it has one.
-    fn describes_stream(&self) -> bool {
-        self.has_confirming_link() && self.position().is_some() && !self.aof_stream.has_own_changes
+    pub(super) fn describes_stream(&self) -> bool {
+        self.wants_description() && self.has_position() && !self.aof_stream.has_own_changes
+    }
+
+    /// Applies the directives that decide whether the AOF describes the stream.
+    pub(in crate::replication) fn configure_description(&mut self, config: &Config) {
+        let settings = &config.replication;
+        let was_wanted = self.wants_description();
+        let writer = &mut self.aof_stream;
+        writer.has_disk_backlog = settings.repl_backlog_disk_size > 0;
+        writer.allows_own_changes =
+            !settings.replica_read_only || !settings.replica_ignore_maxmemory;
+        writer.has_allowed_own_changes |= writer.allows_own_changes;
+
+        if !was_wanted && self.wants_description() {
+            self.describe_new_aof();
+        }
+    }
+
+    fn messages(&self) -> Messages {
+        if self.has_confirming_link() {
+            Messages::Whole
+        } else {
+            Messages::LengthOnly
+        }
     }
 
     /// Whether this restarted primary can still return to its previous replication ID, to read changes from the log.
@@ -124,10 +169,11 @@ impl Replication {
         Some(position)
     }
 
-    /// Like [`Self::stored_position`], but `None` if this replica has changed data on its own.
+    /// The position to store at a shutdown. A replica with changes of its own resumes from it and keeps them, unless it
+    /// could pass them on to a replication log.
     pub(crate) fn aof_position(&self) -> Option<StreamPosition> {
         self.stored_position()
-            .filter(|_| !self.aof_stream.has_own_changes)
+            .filter(|_| !self.aof_stream.has_own_changes || !self.has_confirming_link())
     }
 
     /// Looks for records that this replica has made since it last executed the stream.
@@ -135,27 +181,36 @@ impl Replication {
         let known_end = propagation
             .start_offset()
             .max(self.aof_stream.executed_records_end);
-        if propagation.end_offset() > known_end && self.has_confirming_link() {
+        if propagation.end_offset() > known_end {
             self.aof_stream.has_own_changes = true;
         }
     }
 
     /// Notes that the data match the stream again: a full resync has replaced them, or they begin a stream of their own.
     pub(in crate::replication) fn forget_own_changes(&mut self) {
+        self.aof_stream.has_allowed_own_changes = self.aof_stream.allows_own_changes;
         if std::mem::take(&mut self.aof_stream.has_own_changes) {
             self.describe_from_here();
         }
     }
 
     /// Prepares for an AOF that is being turned on.
-    pub(crate) fn describe_new_aof(&mut self, config: &Config) {
+    pub(crate) fn describe_new_aof(&mut self) {
         // Without an AOF, a replica has no records that would show its own changes.
-        let settings = &config.replication;
-        let may_differ = !settings.replica_read_only || !settings.replica_ignore_maxmemory;
-        if may_differ && self.is_replica() && self.has_confirming_link() {
-            self.aof_stream.has_own_changes = true;
+        if self.is_replica() {
+            self.suspect_own_changes();
         }
         self.describe_from_here();
+    }
+
+    /// Assumes that the data have changes of this replica's own, if its configuration has allowed any.
+    pub(crate) const fn suspect_own_changes(&mut self) {
+        self.aof_stream.has_own_changes |= self.aof_stream.has_allowed_own_changes;
+    }
+
+    /// Notes that the data in the AOF match no position in the stream, until a full resync or a promotion.
+    pub(crate) const fn stop_describing(&mut self) {
+        self.aof_stream.has_own_changes = true;
     }
 
     /// Lets the next batch begin at the end of the stream, because the AOF or the stream is a new one.
@@ -179,18 +234,24 @@ impl Replication {
         propagation: &Propagation,
         aof: &Progress,
     ) -> Option<Vec<u8>> {
-        if self.added_links.is_empty() {
+        if !self.has_stream() {
             return None;
         }
-        self.describe_batch_for_link(propagation, aof)
+        self.describe_streamed_batch(propagation, aof)
     }
 
     #[inline(never)]
-    fn describe_batch_for_link(
+    fn describe_streamed_batch(
         &mut self,
         propagation: &Propagation,
         aof: &Progress,
     ) -> Option<Vec<u8>> {
+        // After `redis.set_repl`, the AOF and the replicas have different data. Only a full resync makes them equal
+        // again. A replication log cannot have one without a gap, so it accepts the difference.
+        if propagation.has_diverged() && !self.has_confirming_link() {
+            self.stop_describing();
+        }
+
         if self.is_replica() {
             self.detect_own_changes(propagation);
         } else {
@@ -282,9 +343,9 @@ impl Replication {
         let rest = self.write_steps(step_count, propagation, &mut out);
         if self.is_replica() {
             // These come from a change that is not finished, or has failed.
-            write_part(&mut out, &[], rest, None);
+            write_part(&mut out, &[], rest, None, self.messages());
         } else {
-            write_own_changes(propagation, &mut out);
+            write_own_changes(propagation, &mut out, self.messages());
         }
         self.aof_stream.described = end;
         mark_selects(out)
@@ -305,11 +366,18 @@ impl Replication {
 
         let (mut offset, mut written) = (self.aof_stream.described.offset, 0);
         let mut stream = Vec::new();
+        let messages = self.messages();
         for step in self.aof_stream.steps.drain(..count) {
             stream.clear();
             self.backlog.copy(offset..step.stream.offset, &mut stream);
             let until = index(step.records_end).max(written);
-            write_executed(out, &stream, &records[written..until], step.stream.db);
+            write_executed(
+                out,
+                &stream,
+                &records[written..until],
+                step.stream.db,
+                messages,
+            );
             (offset, written) = (step.stream.offset, until);
         }
         &records[written..]
@@ -324,7 +392,13 @@ impl Replication {
 }
 
 /// Writes the `records` that have come from executing `stream`, which leaves `db` selected.
-fn write_executed(out: &mut Vec<u8>, stream: &[u8], records: &[u8], db: DbIndex) {
+fn write_executed(
+    out: &mut Vec<u8>,
+    stream: &[u8],
+    records: &[u8],
+    db: DbIndex,
+    messages: Messages,
+) {
     // A replica writes SELECT only together with the next change. That change need not be written twice for it.
     if let Some(prefix) = records.strip_suffix(stream)
         && !prefix.is_empty()
@@ -332,22 +406,22 @@ fn write_executed(out: &mut Vec<u8>, stream: &[u8], records: &[u8], db: DbIndex)
         let mut select = Vec::new();
         write::select(&mut select, db.0);
         if prefix == select {
-            write_part(out, &[], prefix, None);
+            write_part(out, &[], prefix, None, messages);
             out.extend_from_slice(stream);
             return;
         }
     }
-    write_part(out, stream, records, Some(db));
+    write_part(out, stream, records, Some(db), messages);
 }
 
 /// Writes the complete units of a primary.
-fn write_own_changes(propagation: &Propagation, out: &mut Vec<u8>) {
+fn write_own_changes(propagation: &Propagation, out: &mut Vec<u8>, messages: Messages) {
     let stream = propagation.complete_units();
     let mut written = 0;
     for (range, records) in propagation.aof_edits() {
         out.extend_from_slice(&stream[written..range.start]);
         written = range.end;
-        write_part(out, &stream[range], records, None);
+        write_part(out, &stream[range], records, None, messages);
     }
     out.extend_from_slice(&stream[written..]);
 }
@@ -367,6 +441,8 @@ pub(in crate::replication) fn aof_has_id(server: &ServerState) -> bool {
 
 /// Keeps the position in the AOF current while no client writes.
 pub(crate) fn keep_aof_current(server: &mut ServerState) {
+    limit_kept_files(server);
+
     let replication = &mut server.replication;
     // In these states, the server can still return to its previous replication ID, and continue the stream of another.
     let may_return = replication.is_undecided() || replication.is_nominee();
@@ -380,17 +456,18 @@ pub(crate) fn keep_aof_current(server: &mut ServerState) {
     let is_due = is_ending || server.now.monotonic >= replication.aof_stream.next_idle;
     // While the AOF fails, the heartbeats wait in the backlog, which has a limit.
     let is_failing = server.persistence.progress().failure.is_some();
-    if !is_named && !is_ending && !replication.is_replica() {
+    let writes_log = replication.has_confirming_link() && !replication.is_replica();
+    if !is_named && !is_ending && writes_log {
         // Unlike a batch without records, the one with this PING is synced like a write.
         server.propagation.record_between_units(&[b"PING"]);
-    } else if is_due && !is_failing {
+    } else if (is_due || !is_named) && !is_failing {
         replication.aof_stream.next_idle = server.now.monotonic.plus(IDLE_PAUSE);
         describe_heartbeats(&mut server.ctx());
     }
 }
 
-/// Writes a batch with the commands that only replicas have got since the last one. The log has them too, so a restarted
-/// primary would otherwise have to read them back. In a linearizable shard, the log never gets beyond the last marker.
+/// Writes a batch with the commands that only replicas have got since the last one. A restarted primary would
+/// otherwise be behind its replicas and its log. In a linearizable shard, the log never gets beyond the last marker.
 pub(crate) fn describe_heartbeats(ctx: &mut ServerCtx<'_>) {
     let (persistence, replication) = (&mut *ctx.server.persistence, &mut *ctx.server.replication);
     let has_aof = persistence.keeps_aof() && !persistence.is_loading();

@@ -1,0 +1,352 @@
+//! After a crash or a long outage of either side, a replica resumes from the backlog on disk.
+
+use anyhow::{Result, ensure};
+use dovetail_tests::durable::{aof_folder, await_field, field, last_increment, stop};
+use dovetail_tests::oracle::launch_redis7;
+use dovetail_tests::process::TempDir;
+use dovetail_tests::replicas::{await_same_offset, ensure_same_data, ensure_same_digests};
+use dovetail_tests::setup::Setup;
+use dovetail_tests::{Launch, Server, one_poller, until};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+one_poller! {
+    a_crashed_replica_resumes_across_rewrites_and_restarts_of_its_primary,
+    a_member_of_a_quorum_resumes_from_disk,
+    a_tiered_replica_resumes_from_its_checkpoint,
+    a_promoted_replica_serves_the_stream_of_its_former_primary,
+    a_primary_that_has_lost_its_last_write_gets_it_back,
+    published_messages_stay_off_the_disk,
+    a_damaged_file_leads_to_a_full_resync,
+    kept_files_stay_within_their_limit,
+    a_replica_with_writes_of_its_own_does_not_resume_after_a_crash,
+    a_server_without_replicas_keeps_and_describes_nothing,
+    #[ignore = "needs Redis 7.0"]
+    redis_resumes_from_disk_and_loads_the_same_folder,
+}
+
+const OK: &str = "+OK\r\n";
+
+/// A server with an AOF, whose backlog in memory is shorter than one call of [`write`].
+fn with_aof(setup: &Setup) -> Launch {
+    setup
+        .launch()
+        .option("appendonly", "yes")
+        .option("repl-backlog-size", "16kb")
+        .option("repl-diskless-sync-delay", "0")
+        .option("repl-ping-replica-period", "3600")
+}
+
+fn replica_of(launch: &Launch, primary: &Server) -> Launch {
+    let address = format!("127.0.0.1 {}", primary.port());
+    launch.clone().option("replicaof", &address)
+}
+
+/// Starts a replica, and waits until a restart would load its data.
+fn start_replica(launch: &Launch, primary: &Server) -> Result<Server> {
+    let replica = replica_of(launch, primary).start()?;
+    await_same_offset(&[primary, &replica])?;
+    await_no_rewrite(&replica)?;
+    Ok(replica)
+}
+
+fn await_no_rewrite(server: &Server) -> Result<()> {
+    let mut client = server.client()?;
+    await_field(&mut client, "aof_rewrite_scheduled", "0")?;
+    await_field(&mut client, "aof_rewrite_in_progress", "0")
+}
+
+fn rewrite(server: &Server) -> Result<()> {
+    server.client()?.say("BGREWRITEAOF")?;
+    await_no_rewrite(server)
+}
+
+fn restart(launch: &Launch, dir: TempDir, port: u16) -> Result<Server> {
+    let mut server = launch.spawn_in(dir, port)?;
+    server.wait_ready()?;
+    Ok(server)
+}
+
+/// Kills `server`. Returns a function that starts it again as a replica.
+fn crash(server: Server) -> impl FnOnce(&Launch, &Server) -> Result<Server> {
+    let port = server.port();
+    let dir = server.into_dir();
+    move |launch, primary| restart(&replica_of(launch, primary), dir, port)
+}
+
+/// Writes about 200 kB to two databases. A replica has other data if it skips or repeats any of the commands.
+fn write(primary: &Server) -> Result<()> {
+    let mut client = primary.client()?;
+    // A value can look like the start of a batch.
+    let padding = "\r\n#BATCH:cut\r\n".repeat(700);
+    for round in 0..20 {
+        client.expect(&format!("SELECT {}", round % 2), OK)?;
+        client.call(&["SET", &format!("key:{round}"), &padding])?;
+        for command in ["MULTI", "INCR count", "RPUSH list item", "EXEC"] {
+            client.say(command)?;
+        }
+    }
+    Ok(())
+}
+
+fn ensure_full_resyncs(primary: &Server, expected: &str) -> Result<()> {
+    let count = field(&mut primary.client()?, "sync_full")?;
+    ensure!(
+        count == expected,
+        "{count} full resyncs:\n{}",
+        primary.log()
+    );
+    Ok(())
+}
+
+/// Checks that `replica` catches up from disk, and that `primary` has served only `earlier` full resyncs.
+fn ensure_resumed(primary: &Server, replica: &Server, earlier: &str) -> Result<()> {
+    ensure_same_data(&[primary, replica])?;
+    ensure_served_from_disk(primary, earlier)
+}
+
+fn ensure_served_from_disk(primary: &Server, earlier: &str) -> Result<()> {
+    let log = primary.log();
+    ensure!(log.contains("bytes of backlog on disk"), "{log}");
+    ensure_full_resyncs(primary, earlier)
+}
+
+fn kept_files(dir: &Path) -> Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(aof_folder(dir))? {
+        files.push(entry?.path());
+    }
+    files.retain(|path| path.extension().is_some_and(|suffix| suffix == "backlog"));
+    files.sort();
+    Ok(files)
+}
+
+fn contains(bytes: &[u8], text: &str) -> bool {
+    bytes
+        .windows(text.len())
+        .any(|part| part == text.as_bytes())
+}
+
+fn a_crashed_replica_resumes_across_rewrites_and_restarts_of_its_primary(
+    setup: &Setup,
+) -> Result<()> {
+    // With this setting, a restarted primary does not wait for its replicas.
+    let launch = with_aof(setup).option("appendfsync", "always");
+    let mut primary = launch.start()?;
+    let port = primary.port();
+    let replica = start_replica(&launch, &primary)?;
+    write(&primary)?;
+    await_same_offset(&[&primary, &replica])?;
+    let bring_back = crash(replica);
+
+    write(&primary)?;
+    rewrite(&primary)?;
+    primary = restart(&launch, primary.into_dir(), port)?;
+    write(&primary)?;
+    primary = restart(&launch, stop(primary)?, port)?;
+    write(&primary)?;
+    rewrite(&primary)?;
+    write(&primary)?;
+
+    let replica = bring_back(&launch, &primary)?;
+    write(&primary)?;
+    ensure_resumed(&primary, &replica, "0")
+}
+
+fn a_member_of_a_quorum_resumes_from_disk(setup: &Setup) -> Result<()> {
+    let launch = with_aof(setup)
+        .option("replication-mode", "quorum")
+        .option("replication-copies", "3");
+    let primary = launch.start()?;
+    // A new shard begins only when all its members are there.
+    let first = replica_of(&launch, &primary).start()?;
+    let second = start_replica(&launch, &primary)?;
+    until("a majority", || {
+        Ok((primary.client()?.say("SET a 1")?.text() == "OK").then_some(()))
+    })?;
+    await_same_offset(&[&primary, &second])?;
+    let bring_back = crash(second);
+
+    write(&primary)?;
+    rewrite(&primary)?;
+    write(&primary)?;
+    let earlier = field(&mut primary.client()?, "sync_full")?;
+    let second = bring_back(&launch, &primary)?;
+    ensure_same_digests(&[&primary, &second])?;
+    ensure_served_from_disk(&primary, &earlier)?;
+
+    // Its votes count again.
+    drop(first);
+    write(&primary)
+}
+
+fn a_tiered_replica_resumes_from_its_checkpoint(setup: &Setup) -> Result<()> {
+    let launch = with_aof(setup)
+        .option("tiered-store", "log")
+        .option("maxmemory", "32mb")
+        .option("persistence-backend", "checkpoint");
+    let primary = launch.start()?;
+    let replica = start_replica(&launch, &primary)?;
+    write(&primary)?;
+    await_same_offset(&[&primary, &replica])?;
+    rewrite(&replica)?;
+    let bring_back = crash(replica);
+
+    write(&primary)?;
+    rewrite(&primary)?;
+    ensure_resumed(&primary, &bring_back(&launch, &primary)?, "1")
+}
+
+fn a_promoted_replica_serves_the_stream_of_its_former_primary(setup: &Setup) -> Result<()> {
+    let launch = with_aof(setup);
+    let primary = launch.start()?;
+    let successor = start_replica(&launch, &primary)?;
+    let bring_back = crash(start_replica(&launch, &primary)?);
+
+    primary.client()?.say("PUBLISH channel message")?;
+    write(&primary)?;
+    await_same_offset(&[&primary, &successor])?;
+    drop(primary);
+    successor.client()?.expect("REPLICAOF NO ONE", OK)?;
+    write(&successor)?;
+    ensure_resumed(&successor, &bring_back(&launch, &successor)?, "0")
+}
+
+fn a_primary_that_has_lost_its_last_write_gets_it_back(setup: &Setup) -> Result<()> {
+    let launch = with_aof(setup).option("appendfsync", "always");
+    let primary = launch.start()?;
+    let replica = start_replica(&launch, &primary)?;
+    write(&primary)?;
+    primary.client()?.expect("SET last write", OK)?;
+    await_same_offset(&[&primary, &replica])?;
+
+    // A power failure under `appendfsync everysec` leaves such a file.
+    let port = primary.port();
+    let dir = primary.into_dir();
+    let path = last_increment(dir.path())?;
+    let bytes = fs::read(&path)?;
+    fs::write(&path, &bytes[..bytes.len() - 3])?;
+
+    let primary = restart(&with_aof(setup), dir, port)?;
+    ensure_same_data(&[&primary, &replica])?;
+    replica.client()?.expect("GET last", "$5\r\nwrite\r\n")?;
+    ensure_full_resyncs(&replica, "0")?;
+    ensure_full_resyncs(&primary, "0")
+}
+
+fn published_messages_stay_off_the_disk(setup: &Setup) -> Result<()> {
+    let launch = with_aof(setup);
+    let primary = launch.start()?;
+    let bring_back = crash(start_replica(&launch, &primary)?);
+
+    let mut client = primary.client()?;
+    for len in 0..120 {
+        client.say(&format!("PUBLISH channel secret{}", "x".repeat(len)))?;
+    }
+    write(&primary)?;
+    ensure_resumed(&primary, &bring_back(&launch, &primary)?, "1")?;
+
+    let aof = fs::read(last_increment(primary.dir())?)?;
+    ensure!(contains(&aof, "#MESSAGE:") && !contains(&aof, "secret"));
+    Ok(())
+}
+
+fn a_damaged_file_leads_to_a_full_resync(setup: &Setup) -> Result<()> {
+    let launch = with_aof(setup);
+    let primary = launch.start()?;
+    let bring_back = crash(start_replica(&launch, &primary)?);
+    write(&primary)?;
+    primary.client()?.expect("SET balance 1000-coins", OK)?;
+    write(&primary)?;
+    rewrite(&primary)?;
+
+    let path = &kept_files(primary.dir())?[0];
+    let mut bytes = fs::read(path)?;
+    let at = bytes.windows(6).position(|part| part == b"-coins");
+    bytes[at.expect("the file has the value") - 1] ^= 1;
+    fs::write(path, bytes)?;
+
+    ensure_same_data(&[&primary, &bring_back(&launch, &primary)?])?;
+    ensure_full_resyncs(&primary, "2")
+}
+
+fn kept_files_stay_within_their_limit(setup: &Setup) -> Result<()> {
+    let launch = with_aof(setup).option("repl-backlog-disk-size", "500kb");
+    let primary = launch.start()?;
+    let bring_back = crash(start_replica(&launch, &primary)?);
+    for _ in 0..3 {
+        write(&primary)?;
+        rewrite(&primary)?;
+    }
+    let await_files = |count: usize| {
+        until("the removal of old files", || {
+            Ok((kept_files(primary.dir())?.len() == count).then_some(()))
+        })
+    };
+    await_files(2)?;
+
+    ensure_same_data(&[&primary, &bring_back(&launch, &primary)?])?;
+    ensure_full_resyncs(&primary, "2")?;
+
+    primary
+        .client()?
+        .expect("CONFIG SET repl-backlog-disk-size 0", OK)?;
+    await_files(0)
+}
+
+fn a_replica_with_writes_of_its_own_does_not_resume_after_a_crash(setup: &Setup) -> Result<()> {
+    let launch = with_aof(setup);
+    let primary = launch.start()?;
+    write(&primary)?;
+    let replica = start_replica(&launch.clone().option("appendonly", "no"), &primary)?;
+
+    let mut client = replica.client()?;
+    client.expect("CONFIG SET replica-read-only no", OK)?;
+    client.expect("SET own write", OK)?;
+    client.expect("CONFIG SET replica-read-only yes", OK)?;
+    client.expect("CONFIG SET appendonly yes", OK)?;
+    await_no_rewrite(&replica)?;
+    write(&primary)?;
+    await_same_offset(&[&primary, &replica])?;
+
+    ensure_same_data(&[&primary, &crash(replica)(&launch, &primary)?])?;
+    ensure_full_resyncs(&primary, "2")
+}
+
+fn a_server_without_replicas_keeps_and_describes_nothing(setup: &Setup) -> Result<()> {
+    let server = with_aof(setup).option("appendfsync", "always").start()?;
+    server.client()?.expect("SET a 1", OK)?;
+    ensure!(!contains(
+        &fs::read(last_increment(server.dir())?)?,
+        "#BATCH"
+    ));
+
+    rewrite(&server)?;
+    ensure!(kept_files(server.dir())?.is_empty());
+    Ok(())
+}
+
+fn redis_resumes_from_disk_and_loads_the_same_folder(setup: &Setup) -> Result<()> {
+    let primary = with_aof(setup).start()?;
+    write(&primary)?;
+    let redis = launch_redis7()?.option("save", "3600 1");
+    let replica = start_replica(&redis, &primary)?;
+    let port = replica.port();
+    replica.client()?.expect("SAVE", OK)?;
+    let dir = replica.into_dir();
+
+    for len in 0..120 {
+        primary
+            .client()?
+            .say(&format!("PUBLISH channel x{}", "x".repeat(len)))?;
+    }
+    write(&primary)?;
+    rewrite(&primary)?;
+    write(&primary)?;
+    let replica = restart(&replica_of(&redis, &primary), dir, port)?;
+    ensure_resumed(&primary, &replica, "1")?;
+
+    let port = primary.port();
+    let loaded = restart(&redis.option("appendonly", "yes"), stop(primary)?, port)?;
+    loaded.client()?.expect("GET count", "$2\r\n30\r\n")
+}
