@@ -24,8 +24,8 @@ use dovetail_base::Now;
 use dovetail_seam::backup::{BackupRequest, BackupSizes};
 use dovetail_seam::error::SeamError;
 use dovetail_seam::persistence::{
-    AofEnd, AofStart, Format, PersistError, PersistResult, Persistence, Progress, Save, SaveKind,
-    Settings, StoredFile, StoredFiles,
+    AofEnd, AofStart, BacklogFile, Format, PersistError, PersistResult, Persistence, Progress,
+    Save, SaveKind, Settings, StoredFile, StoredFiles,
 };
 use dovetail_seam::save_file::{BackgroundSave, Packer};
 use open_aof::OpenAof;
@@ -193,6 +193,17 @@ impl Persistence for Log {
     fn poll_backup(&mut self) -> Poll<Result<BackupSizes, SeamError>> {
         let open = self.open.as_mut().ok_or(PersistError::NoPersistence)?;
         open.poll_backup()
+    }
+
+    fn keep_backlog(&mut self, bytes: u64) {
+        if let Some(open) = &mut self.open {
+            open.keep_backlog(bytes);
+        }
+    }
+
+    fn backlog_files(&self) -> Poll<Vec<BacklogFile>> {
+        let open = self.open.as_ref();
+        open.map_or(Poll::Ready(Vec::new()), OpenAof::backlog_files)
     }
 
     fn close(&mut self, now: Now) -> PersistResult<()> {
