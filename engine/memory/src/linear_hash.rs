@@ -128,7 +128,13 @@ impl<B: Default> LinearHash<B> {
 
     /// Counts a removed element.
     pub(crate) fn removed(&mut self, fill: impl Fn(&B) -> usize) {
-        self.elements -= 1;
+        self.removed_several(1, fill);
+    }
+
+    /// Counts `count` elements that were removed from one bucket.
+    #[inline]
+    pub(crate) fn removed_several(&mut self, count: usize, fill: impl Fn(&B) -> usize) {
+        self.elements -= count;
         if self.bound * self.buckets.len() > 8 * self.elements {
             self.sweep(fill);
         }

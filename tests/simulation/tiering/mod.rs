@@ -40,6 +40,7 @@ mod search;
 mod searcher;
 mod series;
 mod slices;
+mod small_writes;
 mod workload;
 
 use crate::seeds;

@@ -447,7 +447,11 @@ fn fields_and_members_expire_as_without_tiering_wherever_they_are() {
 /// The bytes of a dropped page were cached, and the next page with its handle got them.
 #[test]
 fn a_read_that_outlives_its_page_is_not_taken_for_another_page() {
-    Pair::new(21).run().expect("the replies are equal");
+    let mut pair = Pair::new(21);
+    pair.run().expect("the replies are equal");
+    let (node, conn) = &mut pair.nodes[0];
+    let deltas = node.metric(*conn, "tiered_total_deltas");
+    assert!(deltas > 0, "these runs must cover pages with deltas");
 }
 
 /// The key `big` gets 3 MB, which is several times `maxmemory`.

@@ -32,12 +32,16 @@ fn popped(args: &Args<'_>, at: usize) -> usize {
 
 /// LPUSH and LPUSHX.
 pub(super) fn head(_: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
-    page_in_end(value, End::Head, 1, from);
+    if let Value::List(list) = value {
+        list.page_in_for_push(End::Head, from);
+    }
 }
 
 /// RPUSH and RPUSHX.
 pub(super) fn tail(_: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
-    page_in_end(value, End::Tail, 1, from);
+    if let Value::List(list) = value {
+        list.page_in_for_push(End::Tail, from);
+    }
 }
 
 /// LPOP.

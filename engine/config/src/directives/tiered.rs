@@ -37,10 +37,10 @@ group! {
         min_value_size: u32 = 64,
         "tiered-min-value-size", int(0, 2048), StartOnly, Live;
 
-        /// Page size for large collections. A list, stream, hash, set or sorted set of at least 32 pages
-        /// moves to and from disk page by page, and a command reads only the pages that it needs. Lists and
-        /// streams use their nodes as pages. With 0, every value moves as a whole, except for time series
-        /// with labels or rules.
+        /// Page size for large collections. A list, stream, hash, set or sorted set of at least 4 pages and
+        /// 16 KB, or of at least 32 pages, moves to and from disk page by page, and a command reads only the
+        /// pages that it needs. Lists and streams use their nodes as pages. With 0, every value moves as a
+        /// whole, except for time series with labels or rules.
         page_size: u32 = 4096,
         "tiered-page-size", int(0, 1 << 20), Mutable, Live;
 

@@ -142,7 +142,7 @@ impl CollectionReader {
         let mut failure = None;
         let slice = self.scan.read(entry, positions, STEP_BYTES, &mut |page| {
             let tier = self.tier.as_ref()?;
-            if !std::mem::take(&mut is_overdue) && !tier.is_cached(page.handle()) {
+            if !std::mem::take(&mut is_overdue) && !tier.is_page_cached(page) {
                 return None;
             }
             let read = tier.read_page(page);
@@ -171,7 +171,7 @@ impl CollectionReader {
 
     /// Whether the next step waits for the cold store, which wakes the event loop.
     pub(super) fn is_awaited(&self) -> bool {
-        let mut handles = self.requested.iter().map(Page::handle);
+        let mut handles = self.requested.iter().flat_map(Page::handles);
         self.tier
             .as_ref()
             .is_some_and(|tier| handles.any(|handle| tier.is_reading(handle)))

@@ -125,6 +125,7 @@ fn traffic(tier: &Tier, out: &mut InfoFields) {
         .help("Values that were brought back into memory.");
     out.export(metric, stats.fetched);
     out.put("tiered_total_deletes", stats.removed);
+    out.put("tiered_total_deltas", stats.deltas);
 
     let metric = counter("tiered_total_stashed_bytes")
         .own("tiered_spilled_bytes")

@@ -190,6 +190,46 @@ impl PackedTable {
         Inserted::New
     }
 
+    /// Adds fields that do not exist yet, each with its hash and value, and adds no bucket. For an owner that has kept them
+    /// elsewhere. In the order of a scan, that takes one allocation for each bucket instead of one for each field.
+    pub fn put_back<'e>(&mut self, elements: impl Iterator<Item = (u64, &'e [u8], &'e [u8])>) {
+        let mut elements = elements.peekable();
+        let mut packed = Vec::new();
+        while let Some(&(hash, ..)) = elements.peek() {
+            let address = self.table.address(hash);
+            let mut fill = self.table.at(address).elements(self.shape).count();
+
+            // Pack the next elements that belong in this bucket.
+            let mut size = 0;
+            while let Some((hash, field, value)) =
+                elements.next_if(|(hash, ..)| self.table.address(*hash) == address)
+            {
+                debug_assert!(!self.contains(hash, field), "the field is new");
+                let field = PackedString::new(field, &mut self.longs);
+                let value = match self.shape {
+                    Shape::Members => None,
+                    Shape::Pairs => Some(PackedString::new(value, &mut self.longs)),
+                };
+                size += 1 + field.size() + value.map_or(0, PackedString::size);
+                packed.push((tag(hash), field, value));
+                fill += 1;
+                self.table.added(fill);
+            }
+
+            let block = self.table.at_mut(address);
+            let old = block.bytes().len();
+            let mut hole = block.splice(old, old, size);
+            for (tag, field, value) in packed.drain(..) {
+                hole[0] = tag;
+                hole = field.write(&mut hole[1..]);
+                if let Some(value) = value {
+                    hole = value.write(hole);
+                }
+            }
+            self.block_bytes += heap_bytes(old + size) - heap_bytes(old);
+        }
+    }
+
     /// Replaces the value of `element`.
     fn replace(&mut self, address: usize, element: Element, value: &[u8]) {
         let block = self.table.at_mut(address);
@@ -254,6 +294,33 @@ impl PackedTable {
         self.block_bytes += heap_bytes(block.bytes().len());
         self.table.removed(bucket_len(self.shape));
         true
+    }
+
+    /// Like [`Self::take`], for all fields in the bucket of `hash`. Returns their number.
+    pub fn take_bucket(&mut self, hash: u64) -> usize {
+        let block = std::mem::take(self.table.at_mut(self.table.address(hash)));
+        let mut count = 0;
+        for element in block.elements(self.shape) {
+            free_longs(&block, element, &mut self.longs);
+            count += 1;
+        }
+        self.block_bytes -= heap_bytes(block.bytes().len());
+        self.table.removed_several(count, bucket_len(self.shape));
+        count
+    }
+
+    /// The fields in the bucket of `hash`, with their values.
+    pub fn bucket(&self, hash: u64) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let block = self.table.at(self.table.address(hash));
+        let elements = block.elements(self.shape);
+        elements.map(move |element| self.field_and_value(block, element))
+    }
+
+    /// The first and the last hash that belong in the bucket of `hash`, with their bits reversed as in the order of a scan.
+    pub fn bucket_span(&self, hash: u64) -> (u64, u64) {
+        let (_, next) = self.table.scan(hash);
+        let first = (self.table.address(hash) as u64).reverse_bits();
+        (first, next.reverse_bits().wrapping_sub(1))
     }
 
     fn grow(&mut self, rehash: Rehash<'_>) {

@@ -13,11 +13,13 @@
 //!
 //! Not here: the commands of a type. They are rows of a `Module` in `dovetail_command::module`.
 
+mod delta;
 mod directory;
 mod id;
 mod items;
 mod pages;
 
+pub use delta::Draft;
 pub use directory::{DirectoryReader, DirectoryWriter};
 pub use id::{ModuleId, TypeName};
 pub use items::{Damaged, ItemReader, ItemWriter, ModuleItem, collect_items};

@@ -11,12 +11,14 @@
 //! 5. A checkpoint keeps pages across restarts and upgrades. So their format is as durable as that of the saved items, and
 //!    must not depend on the process or the CPU.
 
-use super::DirectoryWriter;
+use super::{DirectoryWriter, Draft};
 use crate::cold::Handle;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
 /// Some bytes in the cold store. They never change, and are removed when the last clone is dropped.
+///
+/// The store has either the bytes themselves, or a delta that turns another page into them; see [`Draft`].
 #[derive(Clone, Debug)]
 pub struct Page(Arc<Stored>);
 
@@ -25,7 +27,7 @@ pub struct Page(Arc<Stored>);
 pub struct PageInfo {
     /// The name of the bytes in the store.
     pub handle: Handle,
-    /// The number of these bytes.
+    /// The number of these bytes. For a delta, that is less than [`Page::bytes`].
     pub bytes: u32,
     /// See [`PageWriter::write`].
     pub kept_bytes: u32,
@@ -34,8 +36,12 @@ pub struct PageInfo {
 #[derive(Debug)]
 struct Stored {
     info: PageInfo,
+    /// The length of the page.
+    len: u32,
+    /// Set if the store has a delta, which refers to this page.
+    base: Option<Page>,
     /// A channel, because lazy freeing drops values on another thread.
-    released: Sender<PageInfo>,
+    released: Arc<Sender<PageInfo>>,
 }
 
 impl Drop for Stored {
@@ -51,11 +57,40 @@ impl Page {
 
     /// For the engine: a page that sends its `info` to `released` when it is dropped.
     #[must_use]
-    pub fn new(info: PageInfo, released: Sender<PageInfo>) -> Self {
-        Self(Arc::new(Stored { info, released }))
+    pub fn new(info: PageInfo, released: Arc<Sender<PageInfo>>) -> Self {
+        Self(Arc::new(Stored {
+            info,
+            len: info.bytes,
+            base: None,
+            released,
+        }))
     }
 
-    /// The name of the bytes in the store.
+    /// For the engine: a page of `len` bytes, which the delta with `info` makes from this page.
+    #[must_use]
+    pub fn with_delta(&self, info: PageInfo, len: u32) -> Self {
+        debug_assert!(self.base().is_none(), "a base is never a delta");
+        Self(Arc::new(Stored {
+            info,
+            len,
+            base: Some(self.clone()),
+            released: Arc::clone(&self.0.released),
+        }))
+    }
+
+    /// For the engine: the page that this one is made from, if the store has only a delta.
+    #[must_use]
+    pub fn base(&self) -> Option<&Self> {
+        self.0.base.as_ref()
+    }
+
+    /// For the engine: all that it must read for this page, which is the base first if there is one.
+    pub fn handles(&self) -> impl Iterator<Item = Handle> + use<> {
+        let base = self.base().map(Self::handle);
+        base.into_iter().chain([self.handle()])
+    }
+
+    /// The name of the bytes in the store, or of the delta. No other page has the same one.
     #[must_use]
     pub fn handle(&self) -> Handle {
         self.0.info.handle
@@ -73,10 +108,10 @@ impl Page {
         Arc::strong_count(&self.0) > 1
     }
 
-    /// The number of bytes that were written.
+    /// The length of the page in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.0.info.bytes as usize
+        self.0.len as usize
     }
 }
 
@@ -95,8 +130,13 @@ pub trait PageWriter {
     /// Stores `bytes`, which are not empty. `None` if the store refuses them: the elements must stay in memory then.
     ///
     /// `kept_bytes` is about the memory that the value keeps for the page while it is cold. When the directories of all values
-    /// take half of `maxmemory`, further values are spilled as a whole.
+    /// have used up their share of `maxmemory`, further values are spilled as a whole.
     fn write(&mut self, bytes: &[u8], kept_bytes: usize) -> Option<Page>;
+
+    /// Like [`Self::write`], for a page whose changes `draft` has tracked. It stores only a delta if that is cheaper.
+    fn write_changed(&mut self, _draft: &Draft, bytes: &[u8], kept_bytes: usize) -> Option<Page> {
+        self.write(bytes, kept_bytes)
+    }
 }
 
 /// Gives a value the bytes of its cold pages.
@@ -104,6 +144,11 @@ pub trait PageReader {
     /// The bytes that were written. `None` if they are not here yet, or cannot be read. The value then goes on to ask for the
     /// other pages that it needs, so that their reads overlap. The engine calls it again, or gives the client an error.
     fn read(&mut self, page: &Page) -> Option<Vec<u8>>;
+
+    /// Like [`Self::read`], for a value that can track the changes of the page. A reader need not offer a draft.
+    fn read_with_draft(&mut self, page: &Page) -> Option<(Vec<u8>, Option<Draft>)> {
+        Some((self.read(page)?, None))
+    }
 
     /// Whether it is no use to ask for further pages now.
     fn is_full(&self) -> bool;

@@ -102,14 +102,46 @@ impl Claims {
         if self.is_lost(info.handle) {
             return Ok(None);
         }
-        if !self.unclaimed.take(info.handle.0) {
-            let page = self.shared.get(&info.handle).ok_or(ColdKeyError::NoValue)?;
-            return Ok(Some(page.clone()));
+        self.claim(info.handle, is_shared, || {
+            tier.paging.borrow_mut().add(info)
+        })
+        .map(Some)
+    }
+
+    /// Like [`Self::page`], for the page of `len` bytes that the delta with `info` makes from `base`.
+    pub(super) fn delta(
+        &mut self,
+        tier: &Tier,
+        info: PageInfo,
+        is_shared: bool,
+        base: &Page,
+        len: u32,
+    ) -> Result<Option<Page>, ColdKeyError> {
+        if base.base().is_some() {
+            return Err(ColdKeyError::Damaged);
         }
-        let page = tier.paging.borrow_mut().add(info);
+        if self.is_lost(info.handle) {
+            return Ok(None);
+        }
+        let add = || tier.paging.borrow_mut().add_delta(info, base, len);
+        self.claim(info.handle, is_shared, add).map(Some)
+    }
+
+    /// The page with `handle` that an earlier key shares, or else the new one that `add` makes.
+    fn claim(
+        &mut self,
+        handle: Handle,
+        is_shared: bool,
+        add: impl FnOnce() -> Page,
+    ) -> Result<Page, ColdKeyError> {
+        if !self.unclaimed.take(handle.0) {
+            let page = self.shared.get(&handle).ok_or(ColdKeyError::NoValue)?;
+            return Ok(page.clone());
+        }
+        let page = add();
         if is_shared {
-            self.shared.insert(info.handle, page.clone());
+            self.shared.insert(handle, page.clone());
         }
-        Ok(Some(page))
+        Ok(page)
     }
 }

@@ -33,10 +33,14 @@ use dovetail_seam::value_type::{
 
 /// The version of the directories and of the pages of the built-in types.
 const VERSION: u8 = 1;
+/// The version of a directory that has deltas.
+const VERSION_WITH_DELTAS: u8 = 2;
 /// The kinds of items in the list of pages: a page of one value, a page that other values may have too, and elements without a page.
 const STORED: u8 = 0;
 const SHARED: u8 = 1;
 const INLINE: u8 = 2;
+/// A page that is stored as a base and a delta, each of which is `STORED` or `SHARED`.
+const DELTA: u8 = 3;
 
 /// Writes the list of pages straight to the output, and collects the type's own bytes.
 struct Packer<'o> {
@@ -44,16 +48,27 @@ struct Packer<'o> {
     own: Vec<u8>,
     /// Whether the store will take all elements that have no page.
     can_be_loaded: bool,
+    has_deltas: bool,
 }
 
 impl DirectoryWriter for Packer<'_> {
     fn page(&mut self, page: &Page) {
-        let info = page.info();
-        self.out
-            .push(if page.is_shared() { SHARED } else { STORED });
-        push(self.out, info.kept_bytes.into());
-        push(self.out, info.bytes.into());
-        self.out.extend_from_slice(&info.handle.0.to_le_bytes());
+        let stored = StoredItem {
+            info: page.info(),
+            is_shared: page.is_shared(),
+        };
+        if let Some(base) = page.base() {
+            self.has_deltas = true;
+            self.out.push(DELTA);
+            push(self.out, page.bytes() as u64);
+            let base = StoredItem {
+                info: base.info(),
+                // A key that shares the delta names its base too.
+                is_shared: stored.is_shared || base.is_shared(),
+            };
+            base.pack(self.out);
+        }
+        stored.pack(self.out);
     }
 
     fn elements(&mut self, bytes: &[u8], kept_bytes: usize) {
@@ -111,18 +126,25 @@ pub(super) fn pack_paged_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
         out,
         own,
         can_be_loaded: true,
+        has_deltas: false,
     };
     let is_saved = value
         .pageable()
         .is_some_and(|pageable| pageable.save_directory(&mut packer));
     let Packer {
-        own, can_be_loaded, ..
+        own,
+        can_be_loaded,
+        has_deltas,
+        ..
     } = packer;
     if !(is_saved && can_be_loaded) {
         out.truncate(start);
         return false;
     }
 
+    if has_deltas {
+        out[start] = VERSION_WITH_DELTAS;
+    }
     let list_bytes = (out.len() - list_start) as u64;
     out[list_start - size_of::<u64>()..list_start].copy_from_slice(&list_bytes.to_le_bytes());
     out.extend_from_slice(&own);
@@ -140,8 +162,53 @@ struct PagedKey<'b> {
 
 /// An item in the list of pages.
 enum Listed<'b> {
-    Stored { info: PageInfo, is_shared: bool },
-    Inline { bytes: &'b [u8], kept_bytes: u32 },
+    Stored(StoredItem),
+    Delta {
+        base: StoredItem,
+        delta: StoredItem,
+        len: u32,
+    },
+    Inline {
+        bytes: &'b [u8],
+        kept_bytes: u32,
+    },
+}
+
+/// A page or a delta in the store.
+#[derive(Clone, Copy)]
+struct StoredItem {
+    info: PageInfo,
+    is_shared: bool,
+}
+
+impl StoredItem {
+    fn pack(self, out: &mut Vec<u8>) {
+        out.push(if self.is_shared { SHARED } else { STORED });
+        push(out, self.info.kept_bytes.into());
+        push(out, self.info.bytes.into());
+        out.extend_from_slice(&self.info.handle.0.to_le_bytes());
+    }
+
+    fn unpack(list: &mut &[u8]) -> Option<Self> {
+        let [kind @ (STORED | SHARED)] = take(list)? else {
+            return None;
+        };
+        let kept_bytes = try_take(list)?;
+        let bytes = take_page_len(list)?;
+        let handle = Handle(u32::from_le_bytes(take(list)?));
+        Some(Self {
+            info: PageInfo {
+                handle,
+                bytes,
+                kept_bytes,
+            },
+            is_shared: kind == SHARED,
+        })
+    }
+}
+
+fn take_page_len(list: &mut &[u8]) -> Option<u32> {
+    try_take::<u32>(list).filter(|len| (1..=VALUE_BYTES_MAX).contains(&(*len as usize)))
 }
 
 fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
@@ -153,7 +220,7 @@ impl<'b> PagedKey<'b> {
     /// version.
     fn unpack(mut bytes: &'b [u8]) -> Option<Self> {
         let bytes = &mut bytes;
-        let [VERSION, first] = take(bytes)? else {
+        let [VERSION | VERSION_WITH_DELTAS, first] = take(bytes)? else {
             return None;
         };
         let expire_time = match first & HAS_TTL {
@@ -181,44 +248,56 @@ impl<'b> PagedKey<'b> {
 impl<'b> Listed<'b> {
     /// Takes the first item from `list`. `None` if it is incomplete or impossible.
     fn unpack(list: &mut &'b [u8]) -> Option<Self> {
-        let [kind] = take(list)?;
-        // `kept_bytes`: the memory that the value keeps for the page while it is cold. `bytes`: the
-        // length of the page.
-        let kept_bytes = try_take(list)?;
-        let bytes =
-            try_take::<u32>(list).filter(|len| (1..=VALUE_BYTES_MAX).contains(&(*len as usize)))?;
-
-        match kind {
-            STORED | SHARED => {
-                let handle = Handle(u32::from_le_bytes(take(list)?));
-                Some(Self::Stored {
-                    info: PageInfo {
-                        handle,
-                        bytes,
-                        kept_bytes,
-                    },
-                    is_shared: kind == SHARED,
-                })
+        match *list.first()? {
+            DELTA => {
+                list.split_off_first();
+                let len = take_page_len(list)?;
+                let base = StoredItem::unpack(list)?;
+                let delta = StoredItem::unpack(list)?;
+                Some(Self::Delta { base, delta, len })
             }
-            INLINE => Some(Self::Inline {
-                bytes: list.split_off(..bytes as usize)?,
-                kept_bytes,
-            }),
-            _ => None,
+            INLINE => {
+                list.split_off_first();
+                let kept_bytes = try_take(list)?;
+                let len = take_page_len(list)?;
+                let bytes = list.split_off(..len as usize)?;
+                Some(Self::Inline { bytes, kept_bytes })
+            }
+            _ => StoredItem::unpack(list).map(Self::Stored),
+        }
+    }
+
+    /// Claims the page, or stores it if it is inline. `None` if it is lost, which it also is without its base or its delta.
+    fn load(self, tier: &Tier, claims: &mut Claims) -> Result<Option<Page>, ColdKeyError> {
+        match self {
+            Self::Stored(page) => claims.page(tier, page.info, page.is_shared),
+            Self::Delta { base, delta, len } => {
+                match claims.page(tier, base.info, base.is_shared)? {
+                    Some(base) => claims.delta(tier, delta.info, delta.is_shared, &base, len),
+                    None => Ok(None),
+                }
+            }
+            Self::Inline { bytes, kept_bytes } => tier.put_inline(bytes, kept_bytes).map(Some),
         }
     }
 }
 
-/// The key and the handles of the pages in a field `cold-paged-key`. `packed` is what follows the number of the database. `None` if
+/// The key and the handles of the pages and deltas in a field `cold-paged-key`. `packed` is what follows the number of the database. `None` if
 /// the bytes are damaged.
 #[must_use]
 pub fn pages_of_paged_key(packed: &[u8]) -> Option<(&[u8], Vec<Handle>)> {
     let key = PagedKey::unpack(packed)?;
-    let handles = key.pages.iter().filter_map(|page| match page {
-        Listed::Stored { info, .. } => Some(info.handle),
-        Listed::Inline { .. } => None,
-    });
-    Some((key.name, handles.collect()))
+    let mut handles = Vec::new();
+    for page in &key.pages {
+        match page {
+            Listed::Stored(page) => handles.push(page.info.handle),
+            Listed::Delta { base, delta, .. } => {
+                handles.extend([base.info.handle, delta.info.handle]);
+            }
+            Listed::Inline { .. } => {}
+        }
+    }
+    Some((key.name, handles))
 }
 
 impl From<Damaged> for ColdKeyError {
@@ -325,10 +404,7 @@ impl TieredKeyspace<'_> {
             return Ok(counts);
         }
 
-        let pages = saved.pages.into_iter().map(|page| match page {
-            Listed::Stored { info, is_shared } => claims.page(tier, info, is_shared),
-            Listed::Inline { bytes, kept_bytes } => tier.put_inline(bytes, kept_bytes).map(Some),
-        });
+        let pages = saved.pages.into_iter().map(|page| page.load(tier, claims));
         let pages: Vec<_> = pages.collect::<Result<_, _>>()?;
         let lost_pages = pages.iter().filter(|page| page.is_none()).count();
         let value = tier.load_directory(saved.tag, &mut DirectoryReader::new(pages, saved.own))?;

@@ -92,7 +92,7 @@ impl FrozenValue {
         let is_lost =
             |handle: Handle| !self.tier.is_cached(handle) && !self.tier.is_reading(handle);
         if written < self.started
-            && is_lost(self.pages[written].handle())
+            && self.pages[written].handles().any(is_lost)
             && self.repeated.replace(written) != Some(written)
         {
             self.started = written;
@@ -117,8 +117,7 @@ impl FrozenValue {
     #[must_use]
     pub fn awaited(&self, written: usize) -> Option<Handle> {
         let next = self.pages.get(written..)?.iter().take(PAGES_PER_PART);
-        next.map(Page::handle)
-            .rfind(|handle| self.tier.is_reading(*handle))
+        next.rev().find_map(|page| self.tier.running_read(page))
     }
 
     /// The tier that has the pages.

@@ -75,6 +75,8 @@ pub struct TierStats {
     pub written: u64,
     /// The bytes of these values.
     pub written_bytes: u64,
+    /// How many of them were deltas of pages.
+    pub deltas: u64,
     /// Values that were spilled without a write, because the store still had their copy.
     pub unchanged: u64,
     /// Values that were made hot.

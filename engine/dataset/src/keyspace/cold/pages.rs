@@ -2,7 +2,8 @@
 //!
 //! Shape: the record of a paged value stays hot, and its value owns the pages. A read in the background only puts the bytes of a
 //! page into a small cache. The value takes them from there when its command runs again, or else reads them at once. So no answer
-//! depends on a read in the background, and a read needs to know nothing about keys.
+//! depends on a read in the background, and a read needs to know nothing about keys. A page with a delta takes two
+//! reads. Its bytes are put together here, so no value and no snapshot ever sees a delta.
 //! Invariant: each page that no value has any longer is removed from the store exactly once.
 
 use super::loading::HandleSet;
@@ -15,11 +16,15 @@ use dovetail_config::Tiered;
 use dovetail_memory::{Locator, Store, heap_bytes};
 use dovetail_seam::cold::{ColdError, ColdResult, Handle, Refusal, VALUE_BYTES_MAX};
 use dovetail_seam::error::ErrorKind;
-use dovetail_seam::value_type::{Page, PageInfo, PageReader, PageWriter};
+use dovetail_seam::value_type::{Draft, Page, PageInfo, PageReader, PageWriter};
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 
-/// A value moves in pages if it has at least this many.
+/// A value is large, and moves in pages, if it has at least this many.
 const PAGES_MIN: usize = 32;
+/// A smaller collection moves in pages if it has at least this many pages and bytes. Below that, too much of it would stay in memory.
+const MEDIUM_PAGES_MIN: usize = 4;
+const MEDIUM_BYTES_MIN: usize = 16 << 10;
 /// The size of pages with `tiered-spill-all`, at which the small values of tests have several.
 const TEST_PAGE_BYTES: usize = 32;
 /// One attempt of a request takes in, and starts to read, at most this many pages. That takes about
@@ -32,18 +37,49 @@ const CACHE_TIME: Micros = Micros::from_millis(500);
 /// A value that is being gathered loses its protection if its request does not run for this long.
 const GATHER_TIME: Micros = Micros::from_millis(200);
 
+/// What directories may use memory for. They never leave it, so each use ends when they fill a share of `maxmemory`.
+#[derive(Clone, Copy, Debug)]
+enum DirectoryUse {
+    MediumValue,
+    /// Moving a large value as a whole costs most, so medium ones must leave room for it.
+    LargeValue,
+    Delta,
+}
+
+impl DirectoryUse {
+    const fn eighths_of_maxmemory(self) -> u64 {
+        match self {
+            Self::MediumValue => 4,
+            Self::LargeValue => 5,
+            Self::Delta => 6,
+        }
+    }
+}
+
+/// About the memory that a paged collection keeps whatever its size is. `None` if only large values of its type have pages.
+const fn fixed_bytes(value: &Value) -> Option<usize> {
+    match value {
+        Value::List(_) => Some(256),
+        Value::Hash(_) | Value::Set(_) => Some(640),
+        Value::Zset(_) => Some(1 << 10),
+        // Its last node stays too.
+        Value::Stream(_) => Some(4 << 10),
+        _ => None,
+    }
+}
+
 /// The tier's state for all pages.
 #[derive(Debug)]
 pub(super) struct Paging {
     /// `tiered-page-size`; 0 if values move only as a whole.
     page_bytes: usize,
-    /// The pages that values have, and their bytes.
+    /// The pages that values have, and their bytes. A delta and its base count separately.
     pub(super) handles: HandleSet,
     count: usize,
     bytes: u64,
     /// About the memory of all directories.
     kept_bytes: u64,
-    released: (Sender<PageInfo>, Receiver<PageInfo>),
+    released: (Arc<Sender<PageInfo>>, Receiver<PageInfo>),
     /// The pages that have been read: those of the present period, and those of the one before.
     cache: [Map<Handle, Vec<u8>>; 2],
     cache_bytes: usize,
@@ -62,17 +98,18 @@ struct Gathering {
 
 impl Paging {
     pub(super) fn new() -> Self {
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "lazy freeing drops pages on another thread"
+        )]
+        let (sender, receiver) = mpsc::channel();
         Self {
             page_bytes: 0,
             handles: HandleSet::default(),
             count: 0,
             bytes: 0,
             kept_bytes: 0,
-            #[expect(
-                clippy::disallowed_methods,
-                reason = "lazy freeing drops pages on another thread"
-            )]
-            released: mpsc::channel(),
+            released: (Arc::new(sender), receiver),
             cache: [map(0), map(0)],
             cache_bytes: 0,
             next_period: Micros(0),
@@ -143,13 +180,23 @@ impl Paging {
 
     /// Makes a value of the store a page.
     pub(super) fn add(&mut self, info: PageInfo) -> Page {
+        self.register(info);
+        Page::new(info, Arc::clone(&self.released.0))
+    }
+
+    /// Makes a value of the store the delta that turns `base` into a page of `len` bytes.
+    pub(super) fn add_delta(&mut self, info: PageInfo, base: &Page, len: u32) -> Page {
+        self.register(info);
+        base.with_delta(info, len)
+    }
+
+    fn register(&mut self, info: PageInfo) {
         // The read of a former page with this handle may have ended after that page was dropped.
         self.take_cached(info.handle);
         self.handles.insert(info.handle.0);
         self.count += 1;
         self.bytes += u64::from(info.bytes);
         self.kept_bytes += u64::from(info.kept_bytes);
-        Page::new(info, self.released.0.clone())
     }
 
     /// Appends the handles of up to `limit` pages that values have dropped to `dropped`. Returns
@@ -196,6 +243,8 @@ pub(crate) struct PageSpill<'t> {
     waits: bool,
     /// Whether only dirty elements are freed.
     is_write_back: bool,
+    /// Each page's part of the value's [`fixed_bytes`].
+    fixed_share: usize,
     refusal: Option<Refusal>,
 }
 
@@ -207,6 +256,7 @@ impl<'t> PageSpill<'t> {
             pages_left: pages,
             waits: false,
             is_write_back: false,
+            fixed_share: 0,
             refusal: None,
         }
     }
@@ -223,6 +273,36 @@ impl<'t> PageSpill<'t> {
         self.is_write_back = true;
         self
     }
+
+    /// Puts `bytes` into the store. `None` if they are too long or the store refuses them.
+    fn put(&mut self, bytes: &[u8], kept_bytes: usize) -> Option<PageInfo> {
+        let len = page_len(bytes)?;
+        if self.waits {
+            self.tier.wait_until_ready();
+        }
+        let put = self
+            .tier
+            .make_room()
+            .and_then(|()| self.tier.put(&[bytes], bytes.len()));
+
+        match put {
+            Ok(handle) => Some(PageInfo {
+                handle,
+                bytes: len,
+                kept_bytes: u32::try_from(kept_bytes).unwrap_or(u32::MAX),
+            }),
+            Err(refusal) => {
+                self.refusal = Some(refusal);
+                None
+            }
+        }
+    }
+}
+
+/// The length of `bytes`, unless they are too long for a page.
+fn page_len(bytes: &[u8]) -> Option<u32> {
+    let len = u32::try_from(bytes.len()).ok()?;
+    (bytes.len() <= VALUE_BYTES_MAX).then_some(len)
 }
 
 impl PageWriter for PageSpill<'_> {
@@ -251,39 +331,58 @@ impl PageWriter for PageSpill<'_> {
     /// Stores `bytes` as a new page; `None` if they are too long or the store refuses them.
     /// `kept_bytes` is about the memory that the value keeps for the page while it is cold.
     fn write(&mut self, bytes: &[u8], kept_bytes: usize) -> Option<Page> {
-        let len = u32::try_from(bytes.len()).ok()?;
-        if bytes.len() > VALUE_BYTES_MAX {
-            return None;
-        }
+        let info = self.put(bytes, kept_bytes + self.fixed_share)?;
+        Some(self.tier.paging.borrow_mut().add(info))
+    }
 
-        if self.waits {
-            self.tier.wait_until_ready();
-        }
-        let put = self
-            .tier
-            .make_room()
-            .and_then(|()| self.tier.put(&[bytes], bytes.len()));
-        let handle = match put {
-            Ok(handle) => handle,
-            Err(refusal) => {
-                self.refusal = Some(refusal);
-                return None;
-            }
+    fn write_changed(&mut self, draft: &Draft, bytes: &[u8], kept_bytes: usize) -> Option<Page> {
+        let len = page_len(bytes)?;
+        let has_room = self.tier.has_room_for(DirectoryUse::Delta);
+        let Some(delta) = draft.delta(bytes).filter(|_| has_room) else {
+            return self.write(bytes, kept_bytes);
         };
 
-        Some(self.tier.paging.borrow_mut().add(PageInfo {
-            handle,
-            bytes: len,
-            kept_bytes: u32::try_from(kept_bytes).unwrap_or(u32::MAX),
-        }))
+        // The base goes on counting the memory for the elements that it had.
+        let base = draft.base();
+        let grown = (kept_bytes + self.fixed_share).saturating_sub(base.info().kept_bytes as usize);
+        let info = self.put(&delta, Page::MEMORY_BYTES + grown)?;
+        self.tier.stats.borrow_mut().deltas += 1;
+        Some(self.tier.paging.borrow_mut().add_delta(info, base, len))
     }
+}
+
+/// The part of its [`fixed_bytes`] that each new page of `value` counts, so that many medium values cannot fill the memory
+/// unnoticed. In a large value, they do not matter.
+fn fixed_share(value: &mut Value, page_bytes: usize) -> usize {
+    let Some(fixed_bytes) = fixed_bytes(value) else {
+        return 0;
+    };
+    let hot_pages = value.estimated_memory() / page_bytes;
+    if hot_pages >= PAGES_MIN {
+        return 0;
+    }
+
+    let mut all = PageCount {
+        pages: hot_pages,
+        limit: PAGES_MIN,
+    };
+    value.page_in(&mut all);
+    if all.is_full() {
+        return 0;
+    }
+    fixed_bytes / all.pages.max(1)
 }
 
 /// Frees the pages of the value at `locator` that `out` wants.
 pub(super) fn page_out(db: &mut Db, locator: Locator, mut out: PageSpill<'_>) -> Spilled {
     let tier = out.tier;
     let wants_all = out.pages_left == usize::MAX;
-    let value = db.store_mut().object_to_page(locator, None);
+    let mut value = db.store_mut().object_to_page(locator, None);
+    if tier.maxmemory.get() > 0
+        && let Some(value) = &mut value
+    {
+        out.fixed_share = fixed_share(value, out.page_bytes());
+    }
     let mut value = value.and_then(Value::pageable_mut);
 
     let mut has_freed = false;
@@ -353,45 +452,50 @@ impl<'t> PageFetch<'t> {
 }
 
 impl PageReader for PageFetch<'_> {
+    fn read(&mut self, page: &Page) -> Option<Vec<u8>> {
+        self.read_with_draft(page).map(|(bytes, _)| bytes)
+    }
+
     /// Returns the bytes of `page` if the mode can get them now. Otherwise counts the page as
     /// missing, and starts to read it if the mode allows.
-    fn read(&mut self, page: &Page) -> Option<Vec<u8>> {
-        let (tier, handle) = (self.tier, page.handle());
-        let bytes = match self.mode {
-            ReadMode::Measure | ReadMode::Ahead => None,
-            ReadMode::Background => tier.paging.borrow_mut().take_cached(handle),
-            ReadMode::Blocking => match tier.read_page(page) {
-                Ok(bytes) => Some(bytes),
+    fn read_with_draft(&mut self, page: &Page) -> Option<(Vec<u8>, Option<Draft>)> {
+        let tier = self.tier;
+        let opened = match self.mode {
+            // A damaged page counts as missing, until a blocking read reports it.
+            ReadMode::Background if tier.is_page_cached(page) => tier.open_page(page).ok(),
+            ReadMode::Measure | ReadMode::Ahead | ReadMode::Background => None,
+            ReadMode::Blocking => match tier.open_page(page) {
+                Ok(opened) => Some(opened),
                 Err(error) => {
                     self.failure = Some(error);
                     None
                 }
             },
         };
-        if bytes.is_some() {
+        if let Some((bytes, draft)) = opened {
             self.taken += 1;
             tier.stats.borrow_mut().fetched += 1;
-            return bytes;
+            return Some((bytes, Some(draft)));
         }
 
         // A value may ask for the same page several times in a row. Count it only once.
-        if self.last_missing.replace(handle) == Some(handle) {
+        if self.last_missing.replace(page.handle()) == Some(page.handle()) {
             return None;
         }
         self.missing += 1;
         self.missing_bytes += page.bytes() as u64;
 
-        let may_start = match self.mode {
-            ReadMode::Background => true,
-            // A read ahead, for a command that runs later, needs spare capacity in the store.
-            ReadMode::Ahead => {
-                tier.has_room_to_read(handle) && !tier.paging.borrow().is_cached(handle)
+        for handle in page.handles() {
+            let may_start = match self.mode {
+                ReadMode::Background => true,
+                // A read ahead, for a command that runs later, needs spare capacity in the store.
+                ReadMode::Ahead => tier.has_room_to_read(handle),
+                ReadMode::Measure | ReadMode::Blocking => false,
+            };
+            if may_start && !tier.is_cached(handle) {
+                self.has_started |= tier.start_page_read(handle);
+                self.reads.push(handle);
             }
-            ReadMode::Measure | ReadMode::Blocking => false,
-        };
-        if may_start {
-            self.has_started |= tier.start_page_read(handle);
-            self.reads.push(handle);
         }
         None
     }
@@ -406,7 +510,7 @@ impl PageReader for PageFetch<'_> {
 }
 
 impl Tier {
-    /// The number of pages in the store, and their bytes.
+    /// The number of pages and deltas in the store, and their bytes.
     pub fn pages(&self) -> (usize, u64) {
         let paging = self.paging.borrow();
         (paging.count, paging.bytes)
@@ -423,17 +527,26 @@ impl Tier {
         let Some(pageable) = value.pageable() else {
             return false;
         };
-        if value.has_labels_or_links() {
+        if pageable.has_cold_pages() || value.has_labels_or_links() {
             return true;
         }
+        let page_bytes = self.paging.borrow().page_bytes;
+        if page_bytes == 0 {
+            return false;
+        }
 
-        let paging = self.paging.borrow();
-        let is_large =
-            paging.page_bytes > 0 && pageable.is_worth_paging(PAGES_MIN * paging.page_bytes);
-        // Directories never leave memory, so they must not fill it.
+        if pageable.is_worth_paging(PAGES_MIN * page_bytes) {
+            return self.has_room_for(DirectoryUse::LargeValue)
+                || value.memory() >= VALUE_BYTES_MAX;
+        }
+        fixed_bytes(value).is_some()
+            && self.has_room_for(DirectoryUse::MediumValue)
+            && pageable.is_worth_paging(MEDIUM_BYTES_MIN.max(MEDIUM_PAGES_MIN * page_bytes))
+    }
+
+    fn has_room_for(&self, purpose: DirectoryUse) -> bool {
         let limit = self.maxmemory.get();
-        let has_room = limit == 0 || paging.kept_bytes < limit / 2;
-        pageable.has_cold_pages() || (is_large && (has_room || value.memory() >= VALUE_BYTES_MAX))
+        limit == 0 || self.paging.borrow().kept_bytes < limit / 8 * purpose.eighths_of_maxmemory()
     }
 
     /// A value that is being loaded is paged out whenever it has grown by this many bytes. `None`
@@ -449,22 +562,50 @@ impl Tier {
     /// # Errors
     /// When it cannot be read.
     pub fn read_page(&self, page: &Page) -> ColdResult<Vec<u8>> {
-        let cached = self.paging.borrow_mut().take_cached(page.handle());
+        self.open_page(page).map(|(bytes, _)| bytes)
+    }
+
+    /// Like [`Self::read_page`], and also returns a draft for the changes of the page.
+    fn open_page(&self, page: &Page) -> ColdResult<(Vec<u8>, Draft)> {
+        let Some(base) = page.base() else {
+            return Ok((self.read_stored(page.handle())?, Draft::of(page)));
+        };
+        let base_bytes = self.read_stored(base.handle())?;
+        let delta = self.read_stored(page.handle())?;
+        Draft::apply(page, &base_bytes, &delta)
+            .ok_or_else(|| ColdError::damaged("the delta of a page does not fit its base"))
+    }
+
+    /// A page or a delta as the store has it.
+    fn read_stored(&self, handle: Handle) -> ColdResult<Vec<u8>> {
+        let cached = self.paging.borrow_mut().take_cached(handle);
         match cached {
             Some(bytes) => Ok(bytes),
-            None => self.read_bytes_now(page.handle(), |bytes| Ok(bytes.to_vec())),
+            None => self.read_bytes_now(handle, |bytes| Ok(bytes.to_vec())),
         }
     }
 
-    /// Whether [`Self::read_page`] can return this page without waiting for the disk.
-    pub fn is_cached(&self, handle: Handle) -> bool {
+    /// Whether the page or delta with `handle` is in the cache.
+    pub(super) fn is_cached(&self, handle: Handle) -> bool {
         self.paging.borrow().is_cached(handle)
+    }
+
+    /// Whether [`Self::read_page`] can return `page` without waiting for the disk.
+    pub fn is_page_cached(&self, page: &Page) -> bool {
+        page.handles().all(|handle| self.is_cached(handle))
+    }
+
+    /// The last running read that `page` needs.
+    pub fn running_read(&self, page: &Page) -> Option<Handle> {
+        page.handles()
+            .filter(|handle| self.is_reading(*handle))
+            .last()
     }
 
     /// Starts to read `page` unless it is in the cache.
     pub fn prefetch_page(&self, page: &Page) {
-        if !self.paging.borrow().is_cached(page.handle()) {
-            self.start_page_read(page.handle());
+        for handle in page.handles().filter(|handle| !self.is_cached(*handle)) {
+            self.start_page_read(handle);
         }
     }
 

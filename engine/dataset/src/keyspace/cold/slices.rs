@@ -75,10 +75,10 @@ impl Slices {
 
     /// The bytes of the next page; `None` if the slice ends before it.
     pub(super) fn read(&mut self, page: &Page) -> ColdResult<Option<Vec<u8>>> {
-        let (tier, handle) = (&self.tier, page.handle());
+        let tier = &self.tier;
         // If the read has failed, or another client has taken its bytes, only a blocking read makes sure that the work goes on.
-        let is_overdue = std::mem::take(&mut self.has_asked) && !tier.is_reading(handle);
-        let is_ready = self.left.is_none() || is_overdue || tier.is_cached(handle);
+        let is_overdue = std::mem::take(&mut self.has_asked) && tier.running_read(page).is_none();
+        let is_ready = self.left.is_none() || is_overdue || tier.is_page_cached(page);
         if !is_ready || !self.spend(page.bytes().max(PAGE_BYTES_MIN)) {
             return Ok(None);
         }
@@ -91,8 +91,10 @@ impl Slices {
         let (mut pause, mut bytes) = (Pause::Turn, 0);
         for page in next {
             self.tier.prefetch_page(page);
-            if bytes < SLICE_BYTES && self.tier.is_reading(page.handle()) {
-                pause = Pause::Read(page.handle());
+            if bytes < SLICE_BYTES
+                && let Some(handle) = self.tier.running_read(page)
+            {
+                pause = Pause::Read(handle);
             }
             bytes += page.bytes().max(PAGE_BYTES_MIN);
             if bytes >= 2 * SLICE_BYTES {

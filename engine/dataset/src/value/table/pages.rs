@@ -2,11 +2,13 @@
 //!
 //! Shape: the *position* of an element is its hash with the bits reversed, which is the order of a scan. The table has the elements
 //! that are in memory, and keeps as many buckets as all elements would need. So the elements of a page are in a few buckets.
-//! Format of a page: each field and its value, with their lengths as varints.
+//! Format of a page: each field and its value, with their lengths as varints. They are sorted by position, except in pages of
+//! earlier versions.
 //! Invariants: 1. the ranges do not overlap. 2. The table has no element of a cold range, and exactly the elements of the page of
 //! any other range. 3. Positions outside of all ranges are in memory.
 
 mod directory;
+mod drafts;
 mod reading;
 
 pub(in crate::value) use reading::Place;
@@ -16,6 +18,7 @@ use crate::value::restore::{InvalidValue, ensure_unique};
 use dovetail_base::varint::{push_text, take_text};
 use dovetail_memory::Inserted;
 use dovetail_seam::value_type::{DirectoryWriter, Page, PageReader, PageWriter, Pageable};
+use drafts::Drafts;
 use std::collections::BTreeMap;
 
 /// A table that has fewer elements for its bytes is a document rather than a collection: it is mostly read as a whole.
@@ -40,6 +43,7 @@ struct HashRange {
 pub(super) struct Pages {
     /// By their first positions.
     ranges: BTreeMap<u64, HashRange>,
+    drafts: Drafts,
     pub(super) cold_elements: usize,
     /// The search for elements to free goes on here.
     hand: u64,
@@ -49,7 +53,7 @@ pub(super) struct Pages {
 
 impl Pages {
     pub(super) fn memory(&self) -> usize {
-        size_of::<Self>() + self.ranges.len() * DIRECTORY_BYTES
+        size_of::<Self>() + self.ranges.len() * DIRECTORY_BYTES + self.drafts.memory()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -58,6 +62,7 @@ impl Pages {
 
     /// Drops up to `budget` pages, for lazy freeing.
     pub(super) fn drain(&mut self, budget: &mut u32) {
+        self.drafts.drain(budget);
         while *budget > 0 && self.ranges.pop_last().is_some() {
             *budget -= 1;
         }
@@ -137,6 +142,7 @@ impl Table {
             return false;
         }
         self.pages.get_or_insert_default().forget(hash);
+        self.report_change(hash, field, Some(value));
         let is_new = self.take_in(field, value);
         self.fit_buckets();
         is_new
@@ -146,16 +152,15 @@ impl Table {
     #[cold]
     pub(super) fn remove_paged(&mut self, field: &[u8]) -> bool {
         let hash = self.hash(field);
-        let pages = self.pages.get_or_insert_default();
-        let was_there = self.fields.take(hash, field);
-        if was_there {
-            pages.forget(hash);
-            // A bucket has several elements, but at most one goes for each call.
-            self.fit_buckets();
-        } else {
-            pages.expect_hot(hash);
+        if !self.contains_hashed(hash, field) {
+            return false;
         }
-        was_there
+        self.pages.get_or_insert_default().forget(hash);
+        self.report_change(hash, field, None);
+        self.fields.take(hash, field);
+        // A bucket has several elements, but at most one goes for each call.
+        self.fit_buckets();
+        true
     }
 
     fn take_in(&mut self, field: &[u8], value: &[u8]) -> bool {
@@ -236,15 +241,16 @@ impl Table {
         };
 
         let start = pages.containing(first).map_or(first, |(start, _)| start);
-        for (_, range) in pages.ranges.range_mut(start..=last) {
+        for (&start, range) in pages.ranges.range_mut(start..=last) {
             if from.is_full() {
                 break;
             }
             if range.is_cold
-                && let Some(page) = from.read(&range.page)
+                && let Some((page, draft)) = from.read_with_draft(&range.page)
             {
-                for (field, value) in elements_of_page(&page) {
-                    self.take_in(field, value);
+                let is_sorted = self.put_back(&page);
+                if is_sorted && let Some(draft) = draft {
+                    pages.drafts.insert(start, range.last, draft);
                 }
                 range.is_cold = false;
                 pages.cold_elements -= range.elements as usize;
@@ -253,16 +259,40 @@ impl Table {
         self.pages = Some(pages);
     }
 
+    /// Adds the elements of a cold page. Returns whether each has a higher position than the one before.
+    fn put_back(&mut self, page: &[u8]) -> bool {
+        let (mut previous, mut is_sorted) = (None, true);
+        let elements = elements_of_page(page).map(|(field, value)| {
+            let hash = self.hasher.hash_one(field);
+            let position = Some(hash.reverse_bits());
+            is_sorted &= previous < position;
+            previous = position;
+            (hash, field, value)
+        });
+        self.fields.put_back(elements);
+        is_sorted
+    }
+
     /// Encodes the elements from position `first` on as a page, and returns it with its last position, which is at most `limit`.
     fn encode(&self, first: u64, limit: u64, page_bytes: usize) -> (Vec<u8>, u64) {
         let mut page = Vec::with_capacity(2 * page_bytes.min(64 << 10));
         let mut cut = None;
         let mut position = first;
+        let mut bucket = Vec::new();
         loop {
-            let last = self.visit_bucket(position, limit, &mut |field, value| {
+            let last = limit.min(self.fields.bucket_span(position.reverse_bits()).1);
+            for (field, value) in self.fields.bucket(position.reverse_bits()) {
+                let at = self.hash(field).reverse_bits();
+                if (position..=last).contains(&at) {
+                    bucket.push((at, field, value));
+                }
+            }
+            bucket.sort_unstable_by_key(|(at, ..)| *at);
+            for (_, field, value) in bucket.drain(..) {
                 push_text(&mut page, field);
                 push_text(&mut page, value);
-            });
+            }
+
             if page.len() >= page_bytes {
                 let (len, at) = *cut.get_or_insert((page.len(), last));
                 // A page that has grown a little is not split: the rest would be tiny.
@@ -278,11 +308,25 @@ impl Table {
         }
     }
 
-    fn free_elements_of(&mut self, page: &[u8]) -> usize {
-        let fields = elements_of_page(page).map(|(field, _)| field);
-        fields
-            .filter(|field| self.fields.take(self.hasher.hash_one(field), field))
-            .count()
+    /// Frees the elements from position `first` to `last`, and returns their number.
+    fn free_positions(&mut self, first: u64, last: u64) -> usize {
+        let (mut position, mut freed) = (first, 0);
+        loop {
+            let (start, end) = self.fields.bucket_span(position.reverse_bits());
+            if first <= start && end <= last {
+                freed += self.fields.take_bucket(position.reverse_bits());
+            } else {
+                // The table has shrunk, so this bucket also has elements of another page.
+                let (part, _) = self.encode(position, last.min(end), usize::MAX);
+                for (field, _) in elements_of_page(&part) {
+                    freed += usize::from(self.fields.take(self.hash(field), field));
+                }
+            }
+            if end >= last {
+                return freed;
+            }
+            position = end + 1;
+        }
     }
 
     /// Frees the elements of the range or the gap that begins at `first`. Returns the last position that it has handled; `None` if
@@ -303,17 +347,37 @@ impl Table {
                 if !out.wants_page() {
                     return None;
                 }
-                let (page, _) = self.encode(start, range.last, usize::MAX);
-                pages.cold_elements += self.free_elements_of(&page);
+                pages.cold_elements += self.free_positions(start, range.last);
+                pages.drafts.remove(start);
                 range.is_cold = true;
             }
             return Some(range.last);
         }
 
-        // `first` is in a gap between ranges: its elements have no page yet.
-        let next = pages.ranges.range(first..).next();
-        let limit = next.map_or(limit, |(start, _)| limit.min(start - 1));
+        // `first` is in a gap between ranges: its elements have no page. A changed page keeps its bounds, for the sake of its delta.
+        if let Some((start, drafted)) = pages.drafts.containing(first) {
+            let last = drafted.last;
+            return self.page_out_gap(pages, start, last, out);
+        }
+        let next_range = pages.ranges.range(first..).next().map(|(start, _)| *start);
+        let starts = next_range.into_iter().chain(pages.drafts.next_from(first));
+        let limit = starts.fold(limit, |limit, start| limit.min(start - 1));
+        self.page_out_gap(pages, first, limit, out)
+    }
+
+    /// Writes one page with the elements from position `first` to at most `limit`, which are in no range, and frees them. Returns
+    /// the same as [`Self::page_out_at`].
+    fn page_out_gap(
+        &mut self,
+        pages: &mut Pages,
+        first: u64,
+        limit: u64,
+        out: &mut dyn PageWriter,
+    ) -> Option<u64> {
+        let has_page = false;
         if !out.wants_kind(has_page) {
+            // The store is full, and the base of the draft takes space in it.
+            pages.drafts.remove(first);
             return Some(limit);
         }
 
@@ -324,9 +388,21 @@ impl Table {
         if !out.wants_page() {
             return None;
         }
+
         let kept_bytes = kept_bytes(elements_of_page(&bytes).count());
-        if let Some(page) = out.write(&bytes, kept_bytes) {
-            let elements = self.free_elements_of(&bytes);
+        let written = match pages.drafts.containing(first) {
+            // A page that has grown too much is split, and then has no use for its draft.
+            Some((_, drafted)) if drafted.last == last => {
+                out.write_changed(&drafted.draft, &bytes, kept_bytes)
+            }
+            _ => out.write(&bytes, kept_bytes),
+        };
+        if written.is_some() || !out.wants_kind(has_page) {
+            pages.drafts.remove(first);
+        }
+
+        if let Some(page) = written {
+            let elements = self.free_positions(first, last);
             pages.cold_elements += elements;
             let elements = u32::try_from(elements).expect("a page has at most 128 MB");
             let range = HashRange {
@@ -386,6 +462,7 @@ impl Table {
             cold += elements - hot;
         }
         assert_eq!(cold, pages.cold_elements, "the number of cold elements");
+        self.check_drafts();
     }
 }
 

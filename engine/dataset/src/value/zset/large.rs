@@ -126,8 +126,14 @@ impl Zset {
     #[inline]
     pub fn insert(&mut self, member: &[u8], score: f64) -> Option<f64> {
         if self.pages.is_some() {
-            self.before_change(member, Some(score));
+            return self.insert_paged(member, score);
         }
+        self.insert_into_tree(member, score)
+    }
+
+    /// Like [`Self::insert`], without a look at the directory.
+    #[inline]
+    pub(super) fn insert_into_tree(&mut self, member: &[u8], score: f64) -> Option<f64> {
         let hasher = &self.hasher;
         let hash = self.hash(member);
         let rehash = |member: &[u8]| hasher.hash_one(member);
@@ -138,7 +144,7 @@ impl Zset {
     #[inline]
     pub fn remove(&mut self, member: &[u8]) -> Option<f64> {
         if self.pages.is_some() {
-            self.before_change(member, None);
+            self.before_member_removal(member);
         }
         let hasher = &self.hasher;
         let hash = self.hash(member);
@@ -150,7 +156,7 @@ impl Zset {
         debug_assert!(ranks.end <= self.len(), "there are no ranks {ranks:?}");
         let left = self.len() - ranks.len();
         if self.pages.is_some() {
-            self.before_removal(ranks.clone());
+            self.before_range_removal(ranks.clone());
         }
         let hasher = &self.hasher;
         let rehash = |member: &[u8]| hasher.hash_one(member);

@@ -4,13 +4,15 @@
 //! Invariant: each cold leaf has a page, and each page has exactly the members of its leaf.
 
 mod directory;
+mod drafts;
 
 use super::{Direction, Zset};
 use crate::value::pieces::{Content, Layout, Piece};
 use dovetail_base::varint::{push_text, take_text};
 use dovetail_memory::LeafRef;
-use dovetail_seam::value_type::{DirectoryWriter, Page, PageReader, PageWriter, Pageable};
+use dovetail_seam::value_type::{DirectoryWriter, Draft, Page, PageReader, PageWriter, Pageable};
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// The memory that stays for each cold member, in the index, and for each cold leaf, in the tree and the directory.
@@ -29,6 +31,8 @@ pub(super) struct Pages {
     /// The pages of cold leaves, and of leaves that have not changed since they were cold, by the id of the leaf.
     by_leaf: Vec<Option<Page>>,
     count: usize,
+    /// How leaves in memory differ from the pages that they have come from, by the id of the leaf.
+    drafts: BTreeMap<u32, Box<Draft>>,
     /// The search for leaves to free goes on at this rank.
     hand: usize,
 }
@@ -38,10 +42,14 @@ impl Pages {
         size_of::<Self>()
             + self.by_leaf.capacity() * size_of::<Option<Page>>()
             + self.count * Page::MEMORY_BYTES
+            + self.drafts.len() * Draft::MEMORY_BYTES
     }
 
     /// Drops up to `budget` pages, for lazy freeing.
     pub(super) fn drain(&mut self, budget: &mut u32) {
+        while *budget > 0 && self.drafts.pop_last().is_some() {
+            *budget -= 1;
+        }
         while *budget > 0
             && let Some(page) = self.by_leaf.pop()
         {
@@ -90,32 +98,6 @@ pub(crate) fn members_of_page(mut page: &[u8]) -> Vec<(&[u8], f64)> {
 }
 
 impl Zset {
-    /// The directory, for a change. Without a cold leaf it is dropped, because a change may then join any leaves.
-    fn pages_to_change(&mut self) -> Option<Box<Pages>> {
-        let pages = self.pages.take()?;
-        self.has_cold_pages().then_some(pages)
-    }
-
-    /// Drops the pages that change if `member` gets this score, or is removed.
-    #[cold]
-    pub(super) fn before_change(&mut self, member: &[u8], score: Option<f64>) {
-        if let Some(mut pages) = self.pages_to_change() {
-            let new = score.map(|score| self.ranked.leaf_for(score, member));
-            let leaves = self.ranked.leaves_of(self.hash(member)).chain(new);
-            leaves.for_each(|leaf| pages.forget(leaf));
-            self.pages = Some(pages);
-        }
-    }
-
-    /// Drops the pages of the members with these ranks.
-    #[cold]
-    pub(super) fn before_removal(&mut self, ranks: Range<usize>) {
-        if let Some(mut pages) = self.pages_to_change() {
-            self.leaves_down(ranks).for_each(|leaf| pages.forget(leaf));
-            self.pages = Some(pages);
-        }
-    }
-
     /// The leaves of the members with these ranks, from the highest down.
     fn leaves_down(&self, ranks: Range<usize>) -> impl Iterator<Item = LeafRef> {
         let last = ranks
@@ -227,10 +209,14 @@ impl Zset {
         if !self.ranked.leaf_now(leaf).is_cold {
             return true;
         }
-        let page = (!from.is_full()).then(|| from.read(self.page_of(leaf)));
-        let Some(page) = page.flatten() else {
+        let page = (!from.is_full()).then(|| from.read_with_draft(self.page_of(leaf)));
+        let Some((page, draft)) = page.flatten() else {
             return false;
         };
+        if let (Some(pages), Some(draft)) = (&mut self.pages, draft) {
+            pages.drafts.insert(leaf.id, Box::new(draft));
+        }
+
         let hasher = &self.hasher;
         let rehash = |member: &[u8]| hasher.hash_one(member);
         self.ranked.make_hot(leaf, &members_of_page(&page), &rehash);
@@ -332,7 +318,14 @@ impl Zset {
         out: &mut dyn PageWriter,
     ) -> bool {
         let has_page = pages.get(leaf).is_some();
-        if leaf.is_cold || !out.wants_kind(has_page) {
+        if leaf.is_cold {
+            return true;
+        }
+        if !out.wants_kind(has_page) {
+            // The store is full, and the base of the draft takes space in it.
+            if !has_page {
+                pages.drop_draft(leaf);
+            }
             return true;
         }
         if !out.wants_page() {
@@ -340,27 +333,45 @@ impl Zset {
         }
 
         if !has_page {
-            let Some(page) = out.write(&self.encode(leaf), kept_bytes(leaf)) else {
+            let bytes = self.encode(leaf);
+            let written = match pages.drafts.get(&leaf.id) {
+                Some(draft) => out.write_changed(draft, &bytes, kept_bytes(leaf)),
+                None => out.write(&bytes, kept_bytes(leaf)),
+            };
+            let Some(page) = written else {
+                if !out.wants_kind(has_page) {
+                    pages.drop_draft(leaf);
+                }
                 return true;
             };
             pages.insert(leaf, page);
         }
+        pages.drop_draft(leaf);
         self.ranked.make_cold(leaf);
         true
     }
 
     /// Asserts the invariant, as far as that needs no read.
     pub(super) fn check_pages(&self) {
-        let mut count = 0;
+        let Some(pages) = &self.pages else {
+            return assert!(!self.has_cold_pages(), "a cold leaf has a page");
+        };
+        let (mut count, mut drafts) = (0, 0);
         for leaf in self.leaves_down(0..self.len()) {
-            let page = self.pages.as_ref().and_then(|pages| pages.get(leaf));
+            if let Some(draft) = pages.drafts.get(&leaf.id) {
+                let bytes = self.encode(leaf).len();
+                assert_eq!(draft.page_bytes(), bytes, "a change is missing");
+                drafts += 1;
+            }
+
+            let page = pages.get(leaf);
             count += usize::from(page.is_some());
             match page {
                 Some(page) if !leaf.is_cold => assert_eq!(page.bytes(), self.encode(leaf).len()),
                 _ => assert_eq!(page.is_some(), leaf.is_cold, "a cold leaf has a page"),
             }
         }
-        assert_eq!(count, self.pages.as_ref().map_or(0, |pages| pages.count));
+        assert_eq!((count, drafts), (pages.count, pages.drafts.len()));
     }
 }
 

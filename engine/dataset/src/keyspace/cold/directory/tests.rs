@@ -16,7 +16,7 @@ use dovetail_memory::{HeapPages, Store};
 use dovetail_seam::cold::{
     ColdError, ColdResult, ColdSizes, ColdStore, ReadVisitor, Refusal, Scanned, Scanner, StartFrom,
 };
-use dovetail_seam::value_type::PageReader;
+use dovetail_seam::value_type::{Draft, PageReader};
 use dovetail_test_depth::by_depth;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -409,6 +409,90 @@ fn a_lost_page_costs_only_its_elements() {
     }
 }
 
+/// A process with a hash of one page, which has a delta that removes element 2 and adds element 9.
+fn with_delta() -> Process {
+    let mut process = Process::with_value(TAG_HASH, 8);
+    process.page_out(1);
+    process.page_in();
+    process.remove(TAG_HASH, 2);
+    process.add(TAG_HASH, 9);
+    process.page_out(1);
+    assert_eq!(process.tier.stats().deltas, 1);
+    process
+}
+
+#[test]
+fn keys_that_share_a_delta_share_its_base() {
+    let mut old = with_delta();
+    let copy = old.value().duplicate();
+    let packed = old.packed();
+    drop(copy);
+    assert_eq!(packed[0], VERSION_WITH_DELTAS);
+
+    let mut new = old.restarted();
+    assert_eq!(new.load(&packed), Ok(1));
+    let renamed = [&packed[..3], b"j", &packed[4..]].concat();
+    assert_eq!(new.load(&renamed), Ok(1));
+    new.end_load();
+    assert_eq!(new.tier.pages().0, 2);
+    let expected = [1, 3, 4, 5, 6, 7, 8, 9].map(element);
+    assert_eq!(elements_in(&new.contents()), expected);
+}
+
+#[test]
+fn a_page_is_lost_with_its_base_or_its_delta() {
+    let old = with_delta();
+    let packed = old.packed();
+    let (_, handles) = pages_of_paged_key(&packed).expect("it is sound");
+    assert_eq!(handles.len(), 2);
+    for handle in handles {
+        let mut new = old.restarted();
+        assert_eq!(new.claims.declare_lost(&handle.0.to_le_bytes()), Ok(()));
+        assert_eq!(new.load(&packed), Ok(0));
+        new.end_load();
+        assert_eq!(new.tier.pages().0, 0);
+    }
+}
+
+#[test]
+fn a_delta_has_a_fixed_format_and_must_fit_its_base() {
+    let process = Process::new(1, Values::new());
+    let mut out = PageSpill::waiting(&process.tier);
+    let text = "0123456789".repeat(6);
+    let base = out.write(text.as_bytes(), 0).expect("there is room");
+    let mut draft = Draft::of(&base);
+    assert!(draft.splice(2..5, 1) && draft.splice(58..58, 2));
+    let changed = format!("01x{}yz", &text[5..]).into_bytes();
+    let page = out
+        .write_changed(&draft, &changed, 0)
+        .expect("there is room");
+
+    let delta = process.values.borrow()[&page.handle()].clone();
+    assert_eq!(delta, b"\x3c\0\0\0\x02\x01x\x03\x37\x02yz\0\0");
+    assert_eq!(process.tier.read_page(&page).ok(), Some(changed));
+    assert!(Draft::apply(&page, &text.as_bytes()[1..], &delta).is_none());
+    for len in 0..delta.len() {
+        assert!(Draft::apply(&page, text.as_bytes(), &delta[..len]).is_none());
+    }
+}
+
+#[test]
+fn a_page_of_an_earlier_version_is_rewritten_in_full() {
+    let mut process = Process::with_value(TAG_HASH, 8);
+    process.page_out(1);
+    // Such a page is not sorted.
+    for page in process.values.borrow_mut().values_mut() {
+        let element_bytes = page.len() / 8;
+        page.rotate_left(element_bytes);
+    }
+    process.page_in();
+    process.remove(TAG_HASH, 2);
+    process.page_out(1);
+    assert_eq!(process.tier.stats().deltas, 0);
+    let expected = [1, 3, 4, 5, 6, 7, 8].map(element);
+    assert_eq!(elements_in(&process.contents()), expected);
+}
+
 #[test]
 fn only_shared_pages_get_a_second_owner() {
     let mut old = Process::with_value(TAG_LIST, 20);
@@ -449,9 +533,12 @@ fn a_program_with_other_hashes_reads_the_pages() {
 
 #[test]
 fn damaged_bytes_cause_no_panic() {
-    for tag in TAGS {
+    let paged = TAGS.map(|tag| {
         let mut old = Process::with_value(tag, if tag == TAG_ZSET { 70 } else { 20 });
         old.page_out(1);
+        (tag, old)
+    });
+    for (tag, old) in paged.into_iter().chain([(TAG_HASH, with_delta())]) {
         let packed = old.packed();
         for at in (0..packed.len()).step_by(by_depth(7, 1)) {
             assert!(old.restarted().load(&packed[..at]).is_err(), "{tag} {at}");

@@ -14,6 +14,8 @@ use std::ops::Range;
 
 /// A list with more nodes is worth paging whatever their size is.
 const NODES_MANY: usize = 64;
+/// A push leaves a cold node of this many bytes alone. It adds to a shorter one, because each node keeps about 100 bytes in memory.
+const SEALED_NODE_BYTES: usize = 2 << 10;
 
 impl Node {
     /// The elements with these indexes.
@@ -115,6 +117,14 @@ impl List {
         if range.start < end {
             let (first, last) = (self.locate(range.start).0, self.locate(end - 1).0);
             self.page_in_nodes(first..last + 1, from);
+        }
+    }
+
+    /// Pages in what a push at `end` should have. Usually that is nothing, because the push can begin a new node.
+    pub fn page_in_for_push(&mut self, end: End, from: &mut dyn PageReader) {
+        let at = self.node_from(end, 0);
+        if self.nodes[at].file_bytes() < SEALED_NODE_BYTES {
+            self.page_in_nodes(at..at + 1, from);
         }
     }
 
