@@ -89,9 +89,16 @@ impl Builder<'_> {
         )))
     }
 
-    /// Creates a directory, and makes its name durable.
+    /// Creates a directory and its missing ancestors, and makes their names durable.
     fn make_folder(&self, path: &Path) -> Result<(), DiskError> {
-        self.files.disk().make_folder(path)?;
+        let made = self.files.disk().make_folder(path);
+        match (made, path.parent()) {
+            (Err(error), Some(parent)) if error.cause.errno == libc::ENOENT => {
+                self.make_folder(parent)?;
+                self.files.disk().make_folder(path)?;
+            }
+            (made, _) => made?,
+        }
         self.files.sync_folder(path.parent().unwrap_or(path))
     }
 

@@ -16,11 +16,8 @@ const BYTES_MAX: u64 = 1 << 20;
 /// The path of the only manifest in a directory.
 pub(crate) fn manifest_in(folder: &Path) -> Result<PathBuf, Unreadable> {
     let mut names = manifests_in(folder)?;
-    // The directory of a server or of a backup has its AOF in a subdirectory.
-    let aof_folder = folder.join(Persistence::default().appenddirname.to_string());
     match names.len() {
-        0 if aof_folder.is_dir() => manifest_in(&aof_folder),
-        0 => Err(Unreadable::because("there is no manifest in this folder")),
+        0 => manifest_in(&aof_folder_in(folder)?),
         1 => Ok(folder.join(names.remove(0))),
         _ => {
             let why = "there are several manifests in this folder; check one of them";
@@ -28,6 +25,23 @@ pub(crate) fn manifest_in(folder: &Path) -> Result<PathBuf, Unreadable> {
                 format!("{why}: {}", names.join(", ")).into(),
             ))
         }
+    }
+}
+
+/// The directory of a server or of a backup has its AOF in a subdirectory, which `appenddirname` can name.
+fn aof_folder_in(folder: &Path) -> Result<PathBuf, Unreadable> {
+    let standard = folder.join(Persistence::default().appenddirname.to_string());
+    if standard.is_dir() {
+        return Ok(standard);
+    }
+
+    let entries = fs::read_dir(folder).map_err(|error| Unreadable::Io("list", error))?;
+    let mut candidates = entries
+        .filter_map(|entry| Some(entry.ok()?.path()))
+        .filter(|path| manifests_in(path).is_ok_and(|names| !names.is_empty()));
+    match (candidates.next(), candidates.next()) {
+        (Some(only), None) => Ok(only),
+        _ => Err(Unreadable::because("there is no manifest in this folder")),
     }
 }
 

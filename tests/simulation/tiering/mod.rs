@@ -41,6 +41,7 @@ mod search;
 mod searcher;
 mod series;
 mod slices;
+mod small_writes;
 mod strings;
 mod workload;
 

@@ -50,6 +50,10 @@ pub(super) fn hotbackup(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if !ctx.may_block() {
         return refuse("ERR HOTBACKUP cannot run inside a transaction or script");
     }
+    let replication = &ctx.server.replication;
+    if replication.is_replica() && replication.stored_position().is_none() {
+        return refuse("NOMASTERLINK This replica has not received the data of its primary yet");
+    }
     if ctx.server.persistence.backup.is_some() {
         return refuse("ERR Another backup is in progress");
     }
