@@ -18,6 +18,7 @@ one_poller! {
     a_primary_that_has_lost_its_last_write_gets_it_back,
     published_messages_stay_off_the_disk,
     a_damaged_file_leads_to_a_full_resync,
+    an_edited_aof_leads_to_a_full_resync,
     kept_files_stay_within_their_limit,
     a_replica_with_writes_of_its_own_does_not_resume_after_a_crash,
     a_server_without_replicas_keeps_and_describes_nothing,
@@ -292,6 +293,29 @@ fn kept_files_stay_within_their_limit(setup: &Setup) -> Result<()> {
         .client()?
         .expect("CONFIG SET repl-backlog-disk-size 0", OK)?;
     await_files(0)
+}
+
+fn an_edited_aof_leads_to_a_full_resync(setup: &Setup) -> Result<()> {
+    const RECORD: &str = "*2\r\n$4\r\nINCR\r\n$6\r\nvisits\r\n";
+
+    let launch = with_aof(setup);
+    let primary = launch.start()?;
+    let replica = start_replica(&launch, &primary)?;
+    for command in ["INCR visits", "SET later write"] {
+        primary.client()?.say(command)?;
+        await_same_offset(&[&primary, &replica])?;
+    }
+
+    let port = replica.port();
+    let dir = stop(replica)?;
+    let path = last_increment(dir.path())?;
+    let text = fs::read_to_string(&path)?;
+    ensure!(text.contains(RECORD), "{text}");
+    fs::write(path, text.replace(RECORD, ""))?;
+
+    let replica = restart(&replica_of(&launch, &primary), dir, port)?;
+    ensure_same_data(&[&primary, &replica])?;
+    ensure_full_resyncs(&primary, "2")
 }
 
 fn a_replica_with_writes_of_its_own_does_not_resume_after_a_crash(setup: &Setup) -> Result<()> {

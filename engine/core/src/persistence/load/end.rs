@@ -89,8 +89,8 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
         has_aof: !is_snapshot_only && !loading.parts.is_empty(),
         may_lack_writes: is_blank || loading.has_dropped_tail,
         expired: loading.expired_names,
-        // After a failed command, the data may not be those that the marker describes.
-        marker: if loading.failed == 0 {
+        // After a failed command or a repair, the data may not be those that the marker describes.
+        marker: if loading.failed == 0 && !loading.has_losses {
             loading.marker
         } else {
             None
@@ -99,7 +99,7 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
 }
 
 /// The replication position at which the loaded AOF ends. It comes from the annotations in the AOF, or from the file that
-/// a clean shutdown has left. After a failed command, the data are not those of that position.
+/// a clean shutdown has left. After a failed command or a repair, the data are not those of that position.
 fn position_in_aof(server: &mut ServerState, loading: &Loading) -> Option<StreamPosition> {
     let at_shutdown = server
         .persistence
@@ -117,7 +117,7 @@ fn position_in_aof(server: &mut ServerState, loading: &Loading) -> Option<Stream
         replication.suspect_own_changes();
     }
 
-    if loading.failed > 0 {
+    if loading.failed > 0 || loading.has_losses {
         None
     } else if replication.is_linearizable() {
         // The replication log ends at a marker, like the AOF. Only heartbeats have followed it.

@@ -80,6 +80,8 @@ struct Loading {
     /// How many commands of the AOF have run, and how many of them have failed.
     commands: u64,
     failed: u64,
+    /// Whether a repair has discarded values of the checkpoint.
+    has_losses: bool,
     /// Set if `aof-load-corrupt-tail-max-size` has dropped the end of the AOF.
     has_dropped_tail: bool,
     /// Set if the base file says that it is empty because its keys were deleted.

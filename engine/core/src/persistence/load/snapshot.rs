@@ -219,6 +219,7 @@ fn load_cold_keys(
         let loaded = checkpoint.load(&mut server.keyspace, field, value, expired);
         let loaded = loaded.map_err(|error| error.to_string())?;
         for loss in checkpoint.take_losses() {
+            loading.has_losses = true;
             server
                 .host
                 .log(log_event::LOAD_PART_SKIPPED, &loss.to_string());

@@ -25,6 +25,8 @@ pub(crate) struct StreamLoader {
     forks: Ancestors,
     /// `None` before the first batch.
     stream: Option<Box<Rebuilt>>,
+    /// Whether somebody has removed or changed a record of an earlier batch. No later batch describes the data then.
+    is_altered: bool,
 }
 
 /// How the loaded data relate to the last known position.
@@ -59,6 +61,7 @@ struct Rebuilt {
     unread_record_bytes: u64,
     /// The checksum of the records that have been read.
     checksum: Crc64,
+    has_bad_checksum: bool,
     scratch: Vec<u8>,
 }
 
@@ -132,6 +135,9 @@ impl StreamLoader {
     }
 
     pub(super) fn begin_batch(&mut self, mut batch: Batch) {
+        if let Some(last) = &self.stream {
+            self.is_altered |= last.unread_record_bytes > 0 || last.has_bad_checksum;
+        }
         if !self.keeps_backlog {
             batch.kept_from = u64::MAX;
         }
@@ -164,6 +170,7 @@ impl StreamLoader {
             has_unconfirmed_select: false,
             unread_record_bytes: batch.records.bytes,
             checksum: Crc64::new(),
+            has_bad_checksum: false,
             scratch,
         }));
     }
@@ -171,7 +178,7 @@ impl StreamLoader {
     /// The position of the loaded data, if it is known exactly.
     pub(crate) fn position(&self) -> Option<StreamPosition> {
         let stream = self.stream.as_ref()?;
-        (stream.fit == Fit::Exact).then_some(stream.position)
+        (stream.fit == Fit::Exact && !self.is_altered).then_some(stream.position)
     }
 
     /// The rebuilt stream, if the last batch has ended and has passed all checks.
@@ -299,6 +306,7 @@ impl Rebuilt {
         if self.unread_record_bytes == 0 && self.checksum.value() != self.batch.records.checksum {
             // Any record of the batch can be the wrong one.
             self.position.offset = self.batch.begin.offset;
+            self.has_bad_checksum = true;
             return false;
         }
         true
