@@ -36,6 +36,11 @@ one_poller! {
 const RESUMED: &str = "Resuming from dump.rdb.resume";
 const NOT_RESUMED: &str = "The resume file is not used";
 
+/// A server with little memory whose values move as a whole. With pages it would not fork, and paged values count as hot.
+fn without_pages(setup: &Setup) -> Launch {
+    with_little_memory(setup.launch()).option("tiered-page-size", "0")
+}
+
 /// Starts a server with little memory, and gives it more data than that.
 fn start_filled(launch: &Launch) -> Result<Server> {
     let server = launch.start()?;
@@ -65,7 +70,7 @@ fn ensure_no_leak(server: &Server) -> Result<()> {
 }
 
 fn a_restart_after_a_final_snapshot_reads_and_writes_no_cold_value(setup: &Setup) -> Result<()> {
-    let launch = with_little_memory(setup.launch());
+    let launch = without_pages(setup);
     let server = launch.start()?;
     let mut client = server.client()?;
     let document = format!("JSON.SET document $ [{}1]", "1234,".repeat(100));
@@ -103,7 +108,7 @@ fn a_restart_after_a_final_snapshot_reads_and_writes_no_cold_value(setup: &Setup
 }
 
 fn compressed_values_survive_snapshots_and_a_change_of_the_codec(setup: &Setup) -> Result<()> {
-    let plain = with_little_memory(setup.launch()).option("tiered-compression", "none");
+    let plain = without_pages(setup).option("tiered-compression", "none");
     let lz4 = plain.clone().option("tiered-compression", "lz4");
     let ratio = |server: &Server| -> Result<f64> {
         Ok(field(&mut server.client()?, "tiered_compression_ratio")?.parse()?)
@@ -281,7 +286,7 @@ fn keys_that_expire_between_shutdown_and_start_give_up_their_values(setup: &Setu
 }
 
 fn redis_loads_the_snapshots_of_a_child_and_of_slices(setup: &Setup) -> Result<()> {
-    let server = start_filled(&with_little_memory(setup.launch()))?;
+    let server = start_filled(&without_pages(setup))?;
     let mut client = server.client()?;
     let expected = contents(&mut client)?;
     let default = client.say("CONFIG GET snapshot-method")?;
@@ -304,7 +309,7 @@ fn redis_loads_the_snapshots_of_a_child_and_of_slices(setup: &Setup) -> Result<(
 }
 
 fn loading_keeps_the_first_values_hot_and_ends_if_the_store_is_full(setup: &Setup) -> Result<()> {
-    let launch = with_little_memory(setup.launch()).option("maxmemory-policy", "allkeys-lru");
+    let launch = without_pages(setup).option("maxmemory-policy", "allkeys-lru");
     let server = start_filled(&launch)?;
     let mut client = server.client()?;
     client.expect("CONFIG SET tiered-spill-all yes", "+OK\r\n")?;
@@ -368,7 +373,7 @@ fn spilling_copies_no_value_into_a_slow_snapshot(setup: &Setup) -> Result<()> {
 }
 
 fn a_value_that_cannot_be_read_fails_the_save_and_keeps_the_old_file(setup: &Setup) -> Result<()> {
-    let server = start_filled(&with_little_memory(setup.launch()))?;
+    let server = start_filled(&without_pages(setup))?;
     let mut client = server.client()?;
     client.expect("SAVE", "+OK\r\n")?;
     let saved = fs::read(server.dir().join("dump.rdb"))?;
@@ -401,7 +406,7 @@ fn a_value_that_cannot_be_read_fails_the_save_and_keeps_the_old_file(setup: &Set
 }
 
 fn the_store_frees_values_again_after_a_child_was_killed(setup: &Setup) -> Result<()> {
-    let launch = with_little_memory(setup.launch()).option("snapshot-method", "fork");
+    let launch = without_pages(setup).option("snapshot-method", "fork");
     let server = start_filled(&launch.option("rdb-key-save-delay", "100000"))?;
     let mut client = server.client()?;
     client.expect("BGSAVE", "+Background saving started\r\n")?;

@@ -99,6 +99,8 @@ fn a_replica_that_cannot_read_a_value_gets_a_new_snapshot(setup: &Setup) -> Resu
 fn a_primary_that_cannot_read_a_value_completes_no_snapshot(setup: &Setup) -> Result<()> {
     for by in ["slices", "fork"] {
         let launch = with_little_memory(setup.launch()).option("snapshot-method", by);
+        // A server with pages does not fork.
+        let launch = launch.option("tiered-page-size", "0");
         let mut primary = start_primary(launch.option("repl-diskless-sync", "yes"))?;
         damage_cold_values(&primary)?;
         let mut replica = quick_replication(setup.launch()).start()?;
