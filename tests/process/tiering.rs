@@ -159,7 +159,7 @@ fn memory_commands_describe_cold_values_without_fetching_them(setup: &Setup) -> 
     ensure!(cold.is_some_and(|bytes| bytes < 100), "{cold:?}");
     let [memory, disk, pages] = tiers(client, "key:0")?;
     ensure!(Some(memory) == cold && disk >= VALUE_BYTES.try_into()? && pages == 0);
-    ensure!(client.say("MEMORY TIERS missing")? == Value::Null);
+    ensure!(client.say("MEMORY TIERS missing")? == Value::NullBulk);
     ensure!(number(client, "tiered_total_fetches")? == 0);
 
     client.expect("CONFIG SET maxmemory 1gb", "+OK\r\n")?;

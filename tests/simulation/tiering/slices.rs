@@ -186,7 +186,8 @@ fn a_pattern_of_sort_reads_only_the_page_of_its_field() {
     let reads = rig.metric("tiered_blocking_reads");
     let expected = Value::bulks(&[with_element("#", 77)]);
     assert_eq!(rig.ask("SORT names BY nosort GET *->77"), expected);
-    assert!(rig.metric("tiered_blocking_reads") <= reads + 1);
+    // A page with a delta takes two reads.
+    assert!(rig.metric("tiered_blocking_reads") <= reads + 2);
 }
 
 /// Lets the server of `rig` send the key `big` to `target` with MIGRATE.
