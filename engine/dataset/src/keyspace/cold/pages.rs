@@ -551,10 +551,8 @@ impl Tier {
 
     /// `tiered-page-size`. `None` if no further value should be split, because paging is off or directories fill their share.
     pub(super) fn size_of_new_pages(&self) -> Option<usize> {
-        let paging = self.paging.borrow();
-        let limit = self.maxmemory.get();
-        let has_room = limit == 0 || paging.kept_bytes < limit / 2;
-        (paging.page_bytes > 0 && has_room).then_some(paging.page_bytes)
+        let page_bytes = self.paging.borrow().page_bytes;
+        (page_bytes > 0 && self.has_room_for(DirectoryUse::LargeValue)).then_some(page_bytes)
     }
 
     /// A value that is being loaded is paged out whenever it has grown by this many bytes. `None`
