@@ -51,9 +51,9 @@ fn each_replay_starts_from_the_rdb_file() {
     let port = free_port().unwrap();
     let mut command = Command::new(PROGRAM);
     command.args(["serve", "--port", &port.to_string()]);
-    let server = Server::spawn(command, TempDir::new().unwrap(), port).unwrap();
-    let connect = || Ok(server.client().ok());
-    let mut client = dovetail_testkit::until("the server listens", connect).unwrap();
+    let mut server = Server::spawn(command, TempDir::new().unwrap(), port).unwrap();
+    server.wait_ready().unwrap();
+    let mut client = server.client().unwrap();
     for command in ["SELECT 3", "SET old 1", "SAVE"] {
         client.expect(command, "+OK\r\n").unwrap();
     }

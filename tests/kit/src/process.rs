@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::env;
 use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Write};
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -14,6 +14,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
+use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 
 use crate::client::{Address, Client};
 use crate::deadline::{TIMEOUT, until};
@@ -80,8 +81,7 @@ pub fn free_port() -> Result<u16> {
 
     let mut recent = RECENT.lock().unwrap_or_else(PoisonError::into_inner);
     for _ in 0..REMEMBERED {
-        let listener = TcpListener::bind(("127.0.0.1", 0)).context("looking for a free port")?;
-        let port = listener.local_addr()?.port();
+        let port = unused_port().context("looking for a free port")?;
         if recent.contains(&port) {
             continue;
         }
@@ -91,6 +91,19 @@ pub fn free_port() -> Result<u16> {
         return Ok(port);
     }
     bail!("the system offers only ports that other tests have got")
+}
+
+/// Asks the system for a port, with a socket that never listens.
+///
+/// If another thread starts a process at this moment, the child keeps a copy of the socket until it calls `exec`. A
+/// listening copy would accept the first connection meant for the server, and then reset it.
+fn unused_port() -> Result<u16> {
+    let flags = SocketFlags::CLOEXEC;
+    let socket = net::socket_with(AddressFamily::INET, SocketType::STREAM, flags, None)?;
+    // This lets the server bind the port while such a copy exists.
+    net::sockopt::set_socket_reuseaddr(&socket, true)?;
+    net::bind(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0))?;
+    Ok(SocketAddrV4::try_from(net::getsockname(&socket)?)?.port())
 }
 
 /// The variable with the number of threads that serve the clients.
