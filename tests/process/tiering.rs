@@ -3,8 +3,8 @@
 use std::fs::OpenOptions;
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::durable::{await_field, field};
-use dovetail_tests::process::{Launch, free_port};
+use dovetail_tests::durable::{await_field, field, start_in_dir};
+use dovetail_tests::process::Launch;
 use dovetail_tests::{Client, Setup, Value, one_poller, until};
 
 use crate::monitoring::{Visitor, start};
@@ -124,7 +124,7 @@ fn one_directive_keeps_a_list_larger_than_memory_across_a_crash(setup: &Setup) -
     let launch = setup.launch().without("tiered-spill-all");
     let launch = launch.without("tiered-store").without("save");
     let launch = launch.option("tiering", "yes").option("maxmemory", "6mb");
-    let mut server = launch.start()?;
+    let server = launch.start()?;
     let client = &mut server.client()?;
     let value = "v".repeat(VALUE_BYTES);
     for _ in 0..VALUES {
@@ -138,10 +138,8 @@ fn one_directive_keeps_a_list_larger_than_memory_across_a_crash(setup: &Setup) -
 
     // This waits until the AOF has all writes, even if the disk is busy.
     client.say("WAITAOF 1 0 0")?;
-    server.send_kill()?;
-    server.wait_exit()?;
-    let mut server = launch.spawn_in(server.into_dir(), free_port()?)?;
-    server.wait_ready()?;
+    // `into_dir` kills the server.
+    let server = start_in_dir(&launch, server.into_dir())?;
     let client = &mut server.client()?;
     let length = until("the end of loading", || {
         Ok(client.say("LLEN list")?.integer())

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::ballast::with_little_memory;
-use dovetail_tests::durable::{await_field, contents, ensure_same, start_in_dir, stop};
+use dovetail_tests::durable::{await_no_child, contents, ensure_same, start_in_dir, stop};
 use dovetail_tests::oracle::redis7_program;
 use dovetail_tests::process::{TempDir, free_port};
 use dovetail_tests::programs::{Background, run, run_any, write_script};
@@ -165,8 +165,7 @@ fn write(server: &Server, keys: std::ops::Range<u64>, text: &str) -> Result<()> 
     until("a checkpoint begins", || {
         Ok((!client.say("BGREWRITEAOF")?.is_error()).then_some(()))
     })?;
-    await_field(&mut client, "aof_rewrite_scheduled", "0")?;
-    await_field(&mut client, "aof_rewrite_in_progress", "0")
+    await_no_child(&mut client)
 }
 
 fn a_dataset_is_uploaded_incrementally_destroyed_and_restored(setup: &Setup) -> Result<()> {

@@ -1,7 +1,7 @@
 //! After a crash or a long outage of either side, a replica resumes from the backlog on disk.
 
 use anyhow::{Result, ensure};
-use dovetail_tests::durable::{aof_folder, await_field, field, last_increment, stop};
+use dovetail_tests::durable::{aof_folder, await_no_child, field, last_increment, stop};
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::TempDir;
 use dovetail_tests::replicas::{await_same_offset, ensure_same_data, ensure_same_digests};
@@ -47,19 +47,14 @@ fn replica_of(launch: &Launch, primary: &Server) -> Launch {
 fn start_replica(launch: &Launch, primary: &Server) -> Result<Server> {
     let replica = replica_of(launch, primary).start()?;
     await_same_offset(&[primary, &replica])?;
-    await_no_rewrite(&replica)?;
+    await_no_child(&mut replica.client()?)?;
     Ok(replica)
 }
 
-fn await_no_rewrite(server: &Server) -> Result<()> {
-    let mut client = server.client()?;
-    await_field(&mut client, "aof_rewrite_scheduled", "0")?;
-    await_field(&mut client, "aof_rewrite_in_progress", "0")
-}
-
 fn rewrite(server: &Server) -> Result<()> {
-    server.client()?.say("BGREWRITEAOF")?;
-    await_no_rewrite(server)
+    let mut client = server.client()?;
+    client.say("BGREWRITEAOF")?;
+    await_no_child(&mut client)
 }
 
 fn restart(launch: &Launch, dir: TempDir, port: u16) -> Result<Server> {
@@ -329,7 +324,7 @@ fn a_replica_with_writes_of_its_own_does_not_resume_after_a_crash(setup: &Setup)
     client.expect("SET own write", OK)?;
     client.expect("CONFIG SET replica-read-only yes", OK)?;
     client.expect("CONFIG SET appendonly yes", OK)?;
-    await_no_rewrite(&replica)?;
+    await_no_child(&mut client)?;
     write(&primary)?;
     await_same_offset(&[&primary, &replica])?;
 

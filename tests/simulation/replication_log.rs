@@ -95,7 +95,7 @@ impl<'c> Shard<'c> {
         let deadline = self.cluster.now().plus(STEP);
         while !holds(self) {
             assert!(self.log.snapshots() <= 1, "the log has a gap");
-            assert!(self.cluster.now() < deadline, "waited in vain for {what}");
+            assert!(self.cluster.now() < deadline, "{what} took too long");
             self.cluster.run_for(LOOK);
         }
     }

@@ -95,8 +95,8 @@ impl Address {
     }
 }
 
-/// Whether the URL has nothing after its port. The rest of a password with `/` or `#` would end up there, and its start would
-/// count as the port.
+/// Whether the URL is not a WebSocket URL, and has nothing after its port. If a password contains an unescaped `/` or `#`, the
+/// parser reads its first part as the port, and the rest as a path or fragment.
 fn is_plain(server: &ServerAddr) -> bool {
     let url = server.clone().into_inner();
     !server.is_websocket() && matches!(url.path(), "" | "/") && url.fragment().is_none()

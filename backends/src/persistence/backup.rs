@@ -133,7 +133,7 @@ impl Builder<'_> {
             return error.into();
         }
         let why = format!(
-            "{} and {} are on different file systems, and hard links cannot cross those. Put dir, tiered-dir and \
+            "{} and {} are on different file systems, which a hard link cannot span. Put dir, tiered-dir and \
              hotbackup-dir on one mount, or use BGSAVE",
             error.path.display(),
             self.root.display()

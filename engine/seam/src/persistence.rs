@@ -452,7 +452,7 @@ pub trait Persistence: fmt::Debug {
     /// call that finishes or aborts it.
     fn note_running_save(&mut self) {}
     /// Begins a hot backup with all changes that were appended so far. The AOF may continue in a new file. One backup runs at a
-    /// time, and none begins while a base file is being written.
+    /// time. It can begin during a rewrite, but not while the new base file is being installed.
     ///
     /// # Errors
     /// When this backend makes no hot backups, or its files lack some changes.
@@ -467,7 +467,8 @@ pub trait Persistence: fmt::Debug {
         Poll::Ready(Err(no_backups(self.name())))
     }
     /// Asks the backend to keep the newest incremental files that rewrites replace, up to `bytes` in all, and to remove
-    /// older ones. Until the first call, it keeps those that it finds and adds none. Cheap if `bytes` has not changed.
+    /// older ones. Before the first call, it adds none, and keeps those that it finds until a rewrite ends. Cheap if
+    /// `bytes` has not changed.
     fn keep_backlog(&mut self, _bytes: u64) {}
     /// The kept files and the incremental files of the AOF, oldest first. They have the appended records unchanged, and
     /// only the last one grows. `Pending` while a job renames files; its end wakes the event loop.

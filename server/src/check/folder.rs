@@ -28,7 +28,8 @@ pub(crate) fn manifest_in(folder: &Path) -> Result<PathBuf, Unreadable> {
     }
 }
 
-/// The directory of a server or of a backup has its AOF in a subdirectory, which `appenddirname` can name.
+/// Finds the AOF in the directory of a server or a backup: the default `appenddirname`, or else the only subdirectory
+/// with a manifest.
 fn aof_folder_in(folder: &Path) -> Result<PathBuf, Unreadable> {
     let standard = folder.join(Persistence::default().appenddirname.to_string());
     if standard.is_dir() {

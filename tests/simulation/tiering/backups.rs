@@ -251,7 +251,7 @@ fn a_start_after_a_shutdown_replays_nothing_unless_the_history_is_wanted() {
             ["CONFIG SET aof-timestamp-enabled no", "SHUTDOWN NOSAVE"],
             true,
         ),
-        (["CONFIG RESETSTAT", "SHUTDOWN"], true),
+        (["CONFIG SET aof-timestamp-enabled yes", "SHUTDOWN"], true),
     ] {
         let mut rig = with_cold_writes(AUTOMATIC, 2);
         rig.send(&commands);

@@ -6,7 +6,7 @@ use dovetail_tests::Value;
 use dovetail_tests::setup::{by_depth, cases_by_depth};
 use dovetail_tests::sim::BlockFaults;
 
-const CHECKPOINTS: &str = "persistence-backend checkpoint\nappendfsync always";
+pub(super) const CHECKPOINTS: &str = "persistence-backend checkpoint\nappendfsync always";
 const KEYS: usize = 200;
 
 /// The number of fields of the hash that moves in pages.
@@ -34,7 +34,7 @@ fn checkpointed() -> Rig {
 }
 
 /// Rewrites the AOF, and checks that this succeeds.
-fn rewrite(rig: &mut Rig) {
+pub(super) fn rewrite(rig: &mut Rig) {
     rig.until("aof_rewrite_in_progress", 0);
     assert!(!rig.ask("BGREWRITEAOF").is_error());
     rig.until("aof_rewrite_in_progress", 0);

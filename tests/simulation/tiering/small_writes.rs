@@ -1,6 +1,7 @@
 //! Small writes stay small: medium collections move in pages, changed pages are stored as deltas, and pushes leave cold nodes alone.
 
 use super::behaviour::Rig;
+use super::checkpoints::{CHECKPOINTS, rewrite};
 use super::contents::{in_fixed_order, shortened};
 use super::node::{Disks, Node};
 use super::slices::untiered;
@@ -12,7 +13,6 @@ use dovetail_seam::machine::Machine as _;
 use dovetail_tests::Value;
 use dovetail_tests::setup::by_depth;
 
-const CHECKPOINTS: &str = "persistence-backend checkpoint\nappendfsync always";
 /// With so many elements of 100 bytes, a collection is medium-sized.
 const ELEMENTS: u64 = 500;
 /// The first letter of a key, and the command and the arguments that add element `#`, which has the number `*`.
@@ -61,12 +61,6 @@ fn push_out(rig: &mut Rig) {
         rig.fill(0..100);
     }
     (0..100).for_each(|number| drop(rig.ask(&format!("DEL k{number}"))));
-}
-
-fn checkpoint(rig: &mut Rig) {
-    rig.until("aof_rewrite_in_progress", 0);
-    assert!(!rig.ask("BGREWRITEAOF").is_error());
-    rig.until("aof_rewrite_in_progress", 0);
 }
 
 #[test]
@@ -163,10 +157,10 @@ fn a_damaged_delta_or_base_gives_an_error_for_only_its_page() {
     for damaged in ["<the-new-value>".to_owned(), element(7)] {
         let mut rig = with_collections(CHECKPOINTS, 'h', 1, 4 * ELEMENTS);
         push_out(&mut rig);
-        checkpoint(&mut rig);
+        rewrite(&mut rig);
         let deltas = rig.metric("tiered_total_deltas");
         rig.ask("HSET h0 7 <the-new-value>");
-        checkpoint(&mut rig);
+        rewrite(&mut rig);
         assert_eq!(rig.metric("tiered_total_deltas"), deltas + 1);
 
         rig.cold.damage(damaged.as_bytes());

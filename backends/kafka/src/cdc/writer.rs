@@ -230,7 +230,7 @@ impl TopicWriter {
 
 impl Writer for TopicWriter {
     fn write(&mut self, batches: &[Batch]) -> Result<(), SeamError> {
-        // librdkafka walks the records of a partition several times, which is much faster if it has allocated them in a row.
+        // librdkafka walks the records of a partition several times, which is much faster if they were allocated consecutively.
         let mut by_partition = vec![Vec::new(); self.partitions.unsigned_abs() as usize];
         for record in batches.iter().flat_map(Batch::iter) {
             let partition = partition_of(record.key, self.partitions);

@@ -64,7 +64,7 @@ pub(super) struct DataFile {
     pub(super) creation: Creation,
     /// Whether no more records are appended.
     pub(super) is_closed: bool,
-    /// Whether an index has carried buffers of this file. A start from that index writes them to the file.
+    /// Whether the index of a checkpoint has included buffers of this file. A start from that index writes them to the file.
     pub(super) has_carried: bool,
     /// How often compaction could not read all records of this file.
     pub(super) failed_compactions: u32,

@@ -193,7 +193,7 @@ pub fn keep_freed_memory_of_c_libraries() {
         (libc::M_TOP_PAD, 4 << 20),
         (libc::M_MMAP_THRESHOLD, 4 << 20),
     ] {
-        // SAFETY: the call takes the allocator's lock, and only changes when it asks the kernel for memory.
+        // SAFETY: the call takes the allocator's lock, and only sets how it gets and returns memory.
         unsafe { libc::mallopt(parameter, bytes) };
     }
 }

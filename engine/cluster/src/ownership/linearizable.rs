@@ -134,7 +134,7 @@ impl Ownership {
     }
 
     /// Tells the `elected` primary about slots of the shard that it has not taken, because it was down when they came to their
-    /// owner. The message is an UPDATE that names its receiver, which has no other use on the bus.
+    /// owner. The message is an UPDATE that names its receiver as the owner. No other UPDATE does that.
     fn report_missed_slots(&self, state: &mut NodeState, elected: NodeKey) {
         let Some(node) = state.table.get(elected) else {
             return;

@@ -222,7 +222,7 @@ fn lrem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let list = list_of(entry.as_ref())?;
     let len = list.len();
-    // One index more than change data capture can use tells it that there are too many.
+    // Change data capture can use at most `GAPS_MAX` indexes. One more shows it that there are too many.
     let find = || list.indexes_of(args.get(3), end, matches_max.min(GAPS_MAX + 1));
     let indexes = wants_indexes.then(|| paged_matches.unwrap_or_else(find));
     let removed = list::remove_equal(&mut entry, args.get(3), end, matches_max, limits);

@@ -69,8 +69,8 @@ enum Stage {
     Text(Header, TextReader),
     Elements {
         reader: CollectionReader,
-        /// How much the scan reads before it lets further changes pass, as [`Element::memory`]. It gets twice as much as the last
-        /// changes took, so it outruns a collection that grows.
+        /// How many bytes ([`Element::memory`]) the scan must read before the next changes are published. This starts at twice
+        /// the size of the last changes, so the scan outruns a collection that grows.
         credit: usize,
     },
     /// The value is published. Parts of its former versions can remain.
@@ -420,7 +420,7 @@ impl Rewrite {
             fetched.map_err(|error| unreadable(name, &error))?;
         }
 
-        // A held value keeps every page that clients touch in memory, and all its pages may not fit.
+        // Do not hold a paged value: every page that clients touch would stay in memory, and they might not all fit.
         if let Some(tier) = keyspace.tier()
             && let Some(value) = stored(keyspace, db, &key).and_then(object_in_memory)
             && tier.moves_in_pages(value)

@@ -171,9 +171,9 @@ impl CollectionReader {
 
     /// Whether the next step waits for the cold store, which wakes the event loop.
     pub(super) fn is_awaited(&self) -> bool {
-        let mut handles = self.requested.iter().flat_map(Page::handles);
+        let mut pages = self.requested.iter();
         self.tier
             .as_ref()
-            .is_some_and(|tier| handles.any(|handle| tier.is_reading(handle)))
+            .is_some_and(|tier| pages.any(|page| tier.running_read(page).is_some()))
     }
 }

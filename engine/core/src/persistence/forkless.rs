@@ -482,7 +482,7 @@ impl Slices {
     }
 
     /// Encodes parts of the index of a checkpoint, of the caches of modules and of the backlog. Returns whether more may follow. They come
-    /// first: the store removes no value until its index is written, and caches fit the keys the better the less has changed.
+    /// first: the store removes no value until its index is written, and a cache is more useful if few keys have changed.
     fn write_index_and_caches(&self, goes_on: &mut dyn FnMut() -> bool) -> bool {
         let write = |writer: &mut _| {
             self.module_caches.write_next(writer) == Ok(true)

@@ -245,8 +245,8 @@ fn resume_save(config: &Config) -> Save {
     }
 }
 
-/// Makes the store durable, and writes `head` and a checkpoint to the file of `save` while everything else waits. That is a
-/// resume file or a base file. The caller tells the result what has become of the file.
+/// Makes the store durable, and writes `head` and a checkpoint to the file of `save` while everything else waits. The file is a
+/// resume file or a base file. The caller must report its fate with [`CheckpointWriter::set_end`].
 pub(super) fn write_checkpoint(
     disk: &SharedDisk,
     save: &Save,
@@ -295,8 +295,7 @@ fn write_contents(
     writer.finish().map(drop)
 }
 
-/// Writes the keys of one database: hot keys with their values, and cold keys
-/// without them.
+/// Writes the keys of one database: hot keys with their values, and cold keys without them.
 fn write_database(
     writer: &mut Writer<FileSink<'_>>,
     checkpoint: &mut CheckpointWriter,

@@ -291,7 +291,7 @@ fn take_offer(ctx: &mut ServerCtx<'_>, position: &[u8]) -> Outcome {
     let (id, offset) = id.zip(offset).ok_or(CmdError::Syntax)?;
 
     // This server's AOF may be an old backup. A replication log can tell, because it compares exact positions. Without
-    // a log, only a clean shutdown proves it: no replica can be ahead then, not even by an unacknowledged write.
+    // a log, the position is exact only after a clean shutdown: no replica can be ahead then, not even by an unacknowledged write.
     let replication = &ctx.server.replication;
     let is_exact = replication.history.previous.is_some()
         && !replication.has_crashed

@@ -685,7 +685,7 @@ impl Replication {
     /// Trims the backlog to its configured size, but keeps everything that a connected replica or the log still needs.
     pub(crate) fn trim(&mut self, config: &Config) {
         // After a restart, the log has yet to say what it needs. No client writes until then.
-        if self.may_lack_data() && self.has_confirming_link() {
+        if self.is_undecided() {
             return;
         }
 

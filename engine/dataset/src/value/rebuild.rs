@@ -319,7 +319,7 @@ fn add_piece(
 }
 
 /// Writes a SETRANGE for the part of a paged string that begins at byte `from`. Returns where the next part begins; `None` at
-/// the end. The parts go from front to end, so the receiver can split the string into pages before it is long.
+/// the end. The parts are in ascending order, so the receiver can split the string into pages before it is long.
 fn add_string_part(text: &PagedString, from: usize, out: &mut dyn CommandSink) -> Option<usize> {
     let part = text.read_part(from, &mut |page| out.read_page(page))?;
     let end = from + part.len();

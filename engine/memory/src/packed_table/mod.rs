@@ -190,8 +190,8 @@ impl PackedTable {
         Inserted::New
     }
 
-    /// Adds fields that do not exist yet, each with its hash and value, and adds no bucket. For an owner that has kept them
-    /// elsewhere. In the order of a scan, that takes one allocation for each bucket instead of one for each field.
+    /// Adds fields that do not exist yet, each with its hash and value, and adds no bucket. It restores fields that the
+    /// owner has kept elsewhere. If they are in scan order, this takes one allocation for each bucket instead of one for each field.
     pub fn put_back<'e>(&mut self, elements: impl Iterator<Item = (u64, &'e [u8], &'e [u8])>) {
         let mut elements = elements.peekable();
         let mut packed = Vec::new();

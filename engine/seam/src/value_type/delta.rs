@@ -174,7 +174,7 @@ impl Draft {
         }
 
         // Each delta repeats the earlier changes, so they keep growing. The fewest bytes are written in the long run if the page
-        // is rewritten as soon as its deltas together have cost as much.
+        // is rewritten as soon as its deltas together have cost as much as the page.
         let is_small = delta.len() <= bytes.len() / DELTA_SHARE;
         let is_cheaper = self.written.saturating_add(delta.len()) <= bytes.len();
         (is_small && is_cheaper).then_some(delta)

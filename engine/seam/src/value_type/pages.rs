@@ -84,7 +84,7 @@ impl Page {
         self.0.base.as_ref()
     }
 
-    /// For the engine: all that it must read for this page, which is the base first if there is one.
+    /// For the engine: the handles to read for this page. The base comes first, if there is one.
     pub fn handles(&self) -> impl Iterator<Item = Handle> + use<> {
         let base = self.base().map(Self::handle);
         base.into_iter().chain([self.handle()])

@@ -78,7 +78,7 @@ impl LogStore {
         due
     }
 
-    /// Describes a file for a hot backup. `contents` gets its path.
+    /// Describes a file for a hot backup. `contents` is called with the file's path.
     fn backup_file(
         &self,
         id: FileId,

@@ -228,7 +228,7 @@ impl Handovers {
         if !lost.is_empty() {
             change_record(server, |record| record.release(&lost));
         }
-        // An owner may have stopped claiming its slots, which no new view shows.
+        // Compare again, because no new view is published when an owner only stops claiming its slots.
         self.compare_with_bus(server);
     }
 

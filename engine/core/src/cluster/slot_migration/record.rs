@@ -32,7 +32,7 @@ pub(crate) struct SlotRecord {
     offers: Vec<Offer>,
     /// For each source, the last migration whose slots this shard has taken. A source asks only about its last offer.
     receipts: BTreeMap<NodeId, NodeId>,
-    /// The other slots of this shard, which it has not got in a migration. A new primary may not have heard of them on the bus.
+    /// The other slots of this shard, which it did not receive in a migration. A new primary may not have heard of them on the bus.
     /// Unlike `owned` slots, they yield to the claim of another shard, because an operator can give one slot to two shards.
     added: SlotSet,
     /// The slots that an operator has removed from this shard, or given to another one. Their keys stay, because no other
@@ -123,7 +123,7 @@ impl SlotRecord {
         self.receipts.get(&source) == Some(&name)
     }
 
-    /// This shard has got `slots`, which are not closed, without a migration.
+    /// This shard receives `slots` without a migration. They must not be closed.
     pub(in crate::cluster) fn add(&mut self, slots: &SlotSet) {
         self.added.extend(slots.iter());
     }

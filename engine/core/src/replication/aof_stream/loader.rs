@@ -45,12 +45,12 @@ struct Rebuilt {
     /// The end of the last complete change.
     position: StreamPosition,
     fit: Fit,
-    /// It can end with a part of the next change.
+    /// The bytes of the stream. They can end with a part of the next change.
     backlog: Backlog,
     /// The database that is selected at the end of `backlog`.
     db: DbIndex,
     batch: Batch,
-    /// The bytes of the last difference that have not been read yet.
+    /// The bytes of the last [`Diff`] that have not been read yet.
     unread: Diff,
     /// Whether the stream has any bytes in that difference.
     diff_has_stream: bool,

@@ -1,7 +1,7 @@
 //! Keeps published messages off the disk: the AOF stores only their length, and a replica gets a filler in their place.
 //!
-//! Shape: each message is replaced by exactly one command of the same length, which changes nothing. Every offset between two
-//! commands therefore stays one, and a replica can resume there from any server.
+//! Shape: each message is replaced by exactly one command of the same length, which changes nothing. The boundaries between
+//! commands therefore keep their offsets, and a replica can resume at any of them, from any server.
 
 use super::note::{Note, item_len, write_bytes};
 use dovetail_aof::write;

@@ -69,7 +69,7 @@ impl Replication {
             return SavedBacklog::default();
         };
 
-        // Only a primary that is connected to the log knows how far it has come. Other servers keep the whole
+        // Only a primary that is connected to the log knows how much the log has. Other servers keep the whole
         // backlog, which can have values that were deleted since.
         let is_log = |row: &&Replica| row.conn.is_link() && row.is_follower();
         let logs = self.replicas.iter().filter(is_log);

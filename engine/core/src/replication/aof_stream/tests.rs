@@ -38,7 +38,7 @@ fn header(stream_bytes: usize, records: &[u8]) -> Vec<u8> {
 }
 
 fn load(aof: &[u8]) -> StreamLoader {
-    let mut loader = StreamLoader::default();
+    let mut loader = StreamLoader::with_backlog();
     let mut reader = Reader::new(0);
     reader.push(aof);
     while let Some(item) = reader.next_item().unwrap() {

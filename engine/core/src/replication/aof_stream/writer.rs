@@ -38,12 +38,12 @@ pub(in crate::replication) struct StreamWriter {
     next_idle: Micros,
     /// The offset of the propagated changes when this replica last stopped executing the stream.
     executed_records_end: u64,
-    /// Whether this replica has changed data on its own, by a write or an eviction. Its data then match no position
-    /// in the stream, until a full resync or a promotion.
+    /// Whether the AOF matches no position in the stream, until a full resync or a promotion. Usually this replica has
+    /// accepted a write or evicted a key. [`Replication::stop_describing`] sets it for other causes.
     has_own_changes: bool,
     /// Whether the configuration lets a replica change data on its own.
     allows_own_changes: bool,
-    /// Whether it has done so at any time since the data last matched the stream.
+    /// Whether the configuration has allowed that at any time since the data last matched the stream.
     has_allowed_own_changes: bool,
     /// Whether `repl-backlog-disk-size` is above 0.
     has_disk_backlog: bool,
@@ -247,7 +247,7 @@ impl Replication {
         aof: &Progress,
     ) -> Option<Vec<u8>> {
         // After `redis.set_repl`, the AOF and the replicas have different data. Only a full resync makes them equal
-        // again. A replication log cannot have one without a gap, so it accepts the difference.
+        // again. That would leave a gap in a replication log, so a server with a log accepts the difference.
         if propagation.has_diverged() && !self.has_confirming_link() {
             self.stop_describing();
         }

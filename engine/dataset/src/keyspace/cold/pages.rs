@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 
 /// A value is large, and moves in pages, if it has at least this many.
-const PAGES_MIN: usize = 32;
+pub(super) const PAGES_MIN: usize = 32;
 /// A smaller collection moves in pages if it has at least this many pages and bytes. Below that, too much of it would stay in memory.
 const MEDIUM_PAGES_MIN: usize = 4;
 const MEDIUM_BYTES_MIN: usize = 16 << 10;
@@ -37,7 +37,7 @@ const CACHE_TIME: Micros = Micros::from_millis(500);
 /// A value that is being gathered loses its protection if its request does not run for this long.
 const GATHER_TIME: Micros = Micros::from_millis(200);
 
-/// What directories may use memory for. They never leave it, so each use ends when they fill a share of `maxmemory`.
+/// A reason for directories to grow. They never leave memory, so each is allowed only up to a share of `maxmemory`.
 #[derive(Clone, Copy, Debug)]
 enum DirectoryUse {
     MediumValue,
@@ -56,7 +56,7 @@ impl DirectoryUse {
     }
 }
 
-/// About the memory that a paged collection keeps whatever its size is. `None` if only large values of its type have pages.
+/// The approximate overhead of a paged collection, regardless of its size. `None` if only large values of its type have pages.
 const fn fixed_bytes(value: &Value) -> Option<usize> {
     match value {
         Value::List(_) => Some(256),
@@ -342,7 +342,7 @@ impl PageWriter for PageSpill<'_> {
             return self.write(bytes, kept_bytes);
         };
 
-        // The base goes on counting the memory for the elements that it had.
+        // The base still accounts for the memory of its elements, so the delta adds only the growth.
         let base = draft.base();
         let grown = (kept_bytes + self.fixed_share).saturating_sub(base.info().kept_bytes as usize);
         let info = self.put(&delta, Page::MEMORY_BYTES + grown)?;

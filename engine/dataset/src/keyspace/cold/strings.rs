@@ -3,14 +3,12 @@
 //! A string that is only set and read as a whole thus stays one value in the store, and one read fetches it.
 
 use super::TieredKeyspace;
+use super::pages::PAGES_MIN;
 use crate::keyspace::Key;
 use crate::value::string::{PagedString, TAG_STRING_EDITED};
 use crate::value::{Value, object_in_memory};
 use dovetail_base::DbIndex;
 use dovetail_seam::cold::Refusal;
-
-/// A string with fewer pages moves as a whole.
-const PAGES_MIN: usize = 32;
 
 impl TieredKeyspace<'_> {
     /// Splits the string at `key` into pages if it is long and has a copy in the store. That does not count as a change.
@@ -29,7 +27,7 @@ impl TieredKeyspace<'_> {
             return;
         };
 
-        // The string loses its copy. If the store took no pages, it could not leave memory again.
+        // Splitting drops the copy in the store. If the store then refused the pages, the string would be stuck in memory.
         let can_write = matches!(tier.refusal(), None | Some(Refusal::Busy));
         if text.len() / PAGES_MIN < page_bytes || !can_write {
             return;

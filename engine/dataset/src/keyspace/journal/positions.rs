@@ -63,7 +63,7 @@ impl ListPositions {
         let first = self.position_of(0);
         self.gaps.retain(|gap| start < *gap && *gap < end);
 
-        // The offsets take the place of the gaps before the first element.
+        // Add the gaps before the first element to all offsets, so that no position changes.
         for gap in &mut self.gaps {
             *gap += first - start;
         }

@@ -208,6 +208,6 @@ mod tests {
                 model.push_back(id);
             }
         }
-        assert!(queue.first.0 < 20_000, "the numbers have wrapped around");
+        assert!(queue.first.0 < 20_000, "the numbers must wrap around");
     }
 }

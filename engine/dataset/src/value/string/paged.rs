@@ -140,7 +140,7 @@ impl PagedString {
         bytes.into()
     }
 
-    /// The whole string. Later calls return the same copy, by which a long computation sees that its input has not changed.
+    /// The whole string. Later calls return the same copy, so a long computation can tell that its input has not changed.
     ///
     /// # Panics
     /// If a page is cold.

@@ -360,7 +360,7 @@ impl Table {
             return Some(range.last);
         }
 
-        // `first` is in a gap between ranges: its elements have no page. A changed page keeps its bounds, for the sake of its delta.
+        // `first` is in a gap between ranges: its elements have no page. A changed page keeps its bounds, so that it can be a delta.
         if let Some((start, drafted)) = pages.drafts.containing(first) {
             let last = drafted.last;
             return self.page_out_gap(pages, start, last, out);
@@ -474,7 +474,7 @@ impl Table {
 
 impl Pageable for Table {
     fn is_worth_paging(&self, min_bytes: usize) -> bool {
-        // A table that moves as a whole comes back with the hasher of this server.
+        // A presized table must keep the sender's hasher, which it would lose if it moved as a whole.
         if self.missing_elements() > 0 {
             return true;
         }

@@ -131,7 +131,7 @@ impl Zset {
         self.insert_into_tree(member, score)
     }
 
-    /// Like [`Self::insert`], without a look at the directory.
+    /// Like [`Self::insert`], but ignores the directory.
     #[inline]
     pub(super) fn insert_into_tree(&mut self, member: &[u8], score: f64) -> Option<f64> {
         let hasher = &self.hasher;

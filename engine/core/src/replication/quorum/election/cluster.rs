@@ -143,7 +143,7 @@ fn foreigners(election: &Election) -> impl Iterator<Item = NodeId> {
 
 /// The nodes that currently answer as members of this shard.
 fn members(election: &Election, now: Micros) -> Vec<NodeId> {
-    // A primary whose keys are in no linearizable shard yet may have become linearizable with another shard's ID.
+    // A node that has keys but no members may be an outsider: a primary that had this shard's ID when it became linearizable.
     let has_separate_data = |status: &Status| status.has_keys && status.members.is_none();
     if has_separate_data(&election.own.status) {
         return Vec::new();
