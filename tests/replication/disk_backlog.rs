@@ -19,6 +19,7 @@ one_poller! {
     published_messages_stay_off_the_disk,
     a_damaged_file_leads_to_a_full_resync,
     an_edited_aof_leads_to_a_full_resync,
+    a_failed_manual_snapshot_leaves_the_backlog_alone,
     kept_files_stay_within_their_limit,
     a_replica_with_writes_of_its_own_does_not_resume_after_a_crash,
     a_server_without_replicas_keeps_and_describes_nothing,
@@ -179,7 +180,7 @@ fn a_member_of_a_quorum_resumes_from_disk(setup: &Setup) -> Result<()> {
 fn a_tiered_replica_resumes_from_its_checkpoint(setup: &Setup) -> Result<()> {
     let launch = with_aof(setup)
         .option("tiered-store", "log")
-        .option("maxmemory", "32mb")
+        .option("tiered-spill-all", "yes")
         .option("persistence-backend", "checkpoint");
     let primary = launch.start()?;
     let replica = start_replica(&launch, &primary)?;
@@ -288,6 +289,25 @@ fn kept_files_stay_within_their_limit(setup: &Setup) -> Result<()> {
         .client()?
         .expect("CONFIG SET repl-backlog-disk-size 0", OK)?;
     await_files(0)
+}
+
+fn a_failed_manual_snapshot_leaves_the_backlog_alone(setup: &Setup) -> Result<()> {
+    let launch = with_aof(setup);
+    let primary = launch.start()?;
+    let bring_back = crash(start_replica(&launch, &primary)?);
+
+    // A snapshot cannot replace a directory.
+    fs::create_dir(primary.dir().join("blocked.rdb"))?;
+    let mut client = primary.client()?;
+    client.expect("CONFIG SET dbfilename blocked.rdb", OK)?;
+    client.say("BGSAVE")?;
+    until("the failure of the snapshot", || {
+        Ok((field(&mut client, "rdb_last_bgsave_status")? == "err").then_some(()))
+    })?;
+
+    write(&primary)?;
+    rewrite(&primary)?;
+    ensure_resumed(&primary, &bring_back(&launch, &primary)?, "1")
 }
 
 fn an_edited_aof_leads_to_a_full_resync(setup: &Setup) -> Result<()> {

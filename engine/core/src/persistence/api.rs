@@ -2,6 +2,7 @@
 
 use super::state::{LoadProgress, PersistenceState, SaveHistory};
 use dovetail_base::ConnId;
+use dovetail_config::Config;
 use dovetail_dataset::rdb::VerifyChecksum;
 use dovetail_seam::persistence::BacklogFile;
 use std::task::Poll;
@@ -9,10 +10,13 @@ use std::task::Poll;
 impl PersistenceState {
     /// Keeps up to `bytes` of replaced AOF files for replicas. While the AOF or a save fails, all of them are removed,
     /// because they may be what fills the disk.
-    pub(crate) fn keep_backlog(&mut self, bytes: u64) {
+    pub(crate) fn keep_backlog(&mut self, bytes: u64, config: &Config) {
+        // Without save points, nothing repeats a failed BGSAVE, so its failure would count forever.
+        let retries_snapshot =
+            self.snapshots.failure().is_some() && !self.save_points(config).is_empty();
         let is_failing = self.progress.failure.is_some()
             || self.rewrites.failure().is_some()
-            || self.snapshots.failure().is_some();
+            || retries_snapshot;
         self.store.keep_backlog(if is_failing { 0 } else { bytes });
     }
 

@@ -5,11 +5,11 @@
 
 use super::note::{Note, item_len, write_bytes};
 use dovetail_aof::write;
-use memchr::memmem;
+use memchr::memchr_iter;
 
 /// The longest message that is replaced. The loader allocates this much for a single annotation.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
-/// The beginnings of the commands that publish a message.
+/// The beginnings of the commands that publish a message, in any letter case: Redis passes on the client's spelling.
 const MESSAGE_HEADS: [&[u8]; 2] = [b"*3\r\n$7\r\nPUBLISH\r\n", b"*3\r\n$8\r\nSPUBLISH\r\n"];
 /// Commands that every replica ignores, without their last argument, and each with its encoded length. PING alone cannot
 /// have every length, because the argument's length gains a digit at each power of ten.
@@ -28,7 +28,7 @@ pub(super) enum Messages {
 impl Messages {
     /// Writes `stream`, which consists of complete commands, as annotations.
     pub(super) fn write_stream(self, out: &mut Vec<u8>, stream: &[u8]) {
-        if self == Self::Whole || memmem::find(stream, b"PUBLISH\r\n").is_none() {
+        if self == Self::Whole || !may_have_message(stream) {
             write_bytes(out, stream);
             return;
         }
@@ -36,10 +36,7 @@ impl Messages {
         let (mut written, mut at) = (0, 0);
         while at < stream.len() {
             let len = item_len(&stream[at..]);
-            let is_message = MESSAGE_HEADS
-                .iter()
-                .any(|head| stream[at..].starts_with(head));
-            if is_message && filler_shape(len).is_some() {
+            if starts_with_message(&stream[at..]) && filler_shape(len).is_some() {
                 write_bytes(out, &stream[written..at]);
                 Note::Message(len).write(out);
                 written = at + len;
@@ -48,6 +45,18 @@ impl Messages {
         }
         write_bytes(out, &stream[written..]);
     }
+}
+
+fn starts_with_message(bytes: &[u8]) -> bool {
+    MESSAGE_HEADS.iter().any(|head| {
+        let start = bytes.get(..head.len());
+        start.is_some_and(|start| start.eq_ignore_ascii_case(head))
+    })
+}
+
+/// A quick test that saves parsing most streams. A value can also look like a message.
+fn may_have_message(stream: &[u8]) -> bool {
+    memchr_iter(b'*', stream).any(|at| starts_with_message(&stream[at..]))
 }
 
 /// A command of exactly `len` bytes that changes nothing. `None` if a message of this length is never replaced.

@@ -171,6 +171,20 @@ fn a_part_of_a_change_leaves_the_position_unknown() {
 }
 
 #[test]
+fn a_message_is_not_stored_however_its_command_is_spelled() {
+    for name in ["PUBLISH", "publish", "sPublish"] {
+        let stream = encode(&format!("SET k kept, {name} channel secret"));
+        let mut stored = Vec::new();
+        Messages::LengthOnly.write_stream(&mut stored, &stream);
+        let stored = String::from_utf8(stored).unwrap();
+        assert!(
+            stored.contains("kept") && !stored.contains("secret"),
+            "{stored}"
+        );
+    }
+}
+
+#[test]
 fn a_filler_is_one_command_of_the_exact_length() {
     for len in (31..1100).chain(10_000..10_050) {
         let filler = filler(len).unwrap();

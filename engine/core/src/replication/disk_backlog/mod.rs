@@ -139,5 +139,5 @@ pub(super) fn limit_kept_files(server: &mut ServerState) {
     } else {
         0
     };
-    server.persistence.keep_backlog(bytes);
+    server.persistence.keep_backlog(bytes, &server.config);
 }
