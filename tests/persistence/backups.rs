@@ -24,6 +24,7 @@ one_poller! {
     backups_under_traffic_and_checkpoints_are_consistent,
     a_damaged_value_is_named_and_the_others_are_restored,
     a_backup_is_not_started_with_the_store_of_its_server,
+    a_failed_backup_leaves_nothing_behind,
     a_client_needs_permission_and_stays_in_the_directory,
     a_clone_of_a_backup_can_be_rolled_back_in_time,
 }
@@ -214,6 +215,16 @@ fn a_backup_is_not_started_with_the_store_of_its_server(setup: &Setup) -> Result
     ensure!(refusal.log.contains("dir is a backup"), "{}", refusal.log);
     let restored = start_in_dir(&launch.without("tiered-dir"), refusal.dir)?;
     ensure_same(&expected, &contents(&mut restored.client()?)?)
+}
+
+fn a_failed_backup_leaves_nothing_behind(setup: &Setup) -> Result<()> {
+    let server = setup.launch().option("appendonly", "yes").start()?;
+    for file in fs::read_dir(server.dir().join("appendonlydir"))? {
+        fs::remove_file(file?.path())?;
+    }
+    ensure!(server.client()?.say("HOTBACKUP first")?.is_error());
+    ensure!(fs::read_dir(server.dir().join("backups"))?.count() == 0);
+    Ok(())
 }
 
 fn a_client_needs_permission_and_stays_in_the_directory(setup: &Setup) -> Result<()> {

@@ -14,6 +14,7 @@ mod disk_errors;
 mod idempotent_ids;
 mod kill_under_load;
 mod payloads;
+mod seeding;
 mod soak;
 mod startup;
 mod tiered_kill;

@@ -135,6 +135,7 @@ pub(crate) async fn ask(control: &Control, wanted: Wanted) -> Result<Source> {
             Some(Step::RetryLater(why) | Step::Failed(why) | Step::PromotionRejected(why)) => {
                 bail!("this server sends no changes now: {why}")
             }
+            Some(Step::Seed(_)) => bail!("this server sends files, which nobody has asked for"),
             Some(Step::SyncSent) => bail!("this server refuses PSYNC"),
         };
         return Ok(Source {

@@ -254,6 +254,10 @@ impl Disk for SystemDisk {
         }
     }
 
+    fn remove_folder(&mut self, path: &Path) -> DiskResult<()> {
+        run_at(path, || file::remove_folder(path))
+    }
+
     fn file_names(&mut self, path: &Path) -> DiskResult<Vec<String>> {
         match names_in(path) {
             Ok(names) => Ok(names),

@@ -18,7 +18,7 @@ pub(super) struct AofFiles {
     pub(super) manifest: BackupFile,
 }
 
-/// Makes the backup. After a failure it removes the files that it has created, so that the name can be used again.
+/// Makes the backup. After a failure it removes its files and directories, so that the name can be used again.
 pub(super) fn build(
     files: &Files,
     request: &BackupRequest,
@@ -28,6 +28,7 @@ pub(super) fn build(
         files,
         root: request.parent.join(&request.name),
         created: Vec::new(),
+        folders: Vec::new(),
         sizes: BackupSizes::default(),
     };
     let built = builder.fill(request, aof);
@@ -36,6 +37,10 @@ pub(super) fn build(
         // The manifest goes first, so that the rest never passes for a complete backup.
         for path in builder.created.iter().rev() {
             files.discard(path);
+        }
+        for folder in builder.folders.iter().rev() {
+            // This fails if somebody else has put something there, and then the directory must stay.
+            let _ignored = files.disk().remove_folder(folder);
         }
     }
     built.map(|()| builder.sizes)
@@ -46,6 +51,8 @@ struct Builder<'f> {
     files: &'f Files,
     root: PathBuf,
     created: Vec<PathBuf>,
+    /// The root and its subdirectories, as far as they may exist.
+    folders: Vec<PathBuf>,
     sizes: BackupSizes,
 }
 
@@ -59,9 +66,11 @@ impl Builder<'_> {
         }
 
         self.make_folder(&request.parent)?;
+        self.folders.push(self.root.clone());
         self.make_folder(&self.root)?;
         for part in parts() {
             let folder = self.root.join(&part.name);
+            self.folders.push(folder.clone());
             self.make_folder(&folder)?;
             for file in &part.files {
                 self.add(folder.join(&file.name), &file.contents)?;

@@ -178,6 +178,11 @@ pub(crate) fn make_folder(path: &Path) -> Result<(), SystemError> {
     converted("mkdir", DirBuilder::new().mode(FOLDER_MODE).create(path))
 }
 
+/// Removes an empty directory.
+pub(crate) fn remove_folder(path: &Path) -> Result<(), SystemError> {
+    converted("rmdir", fs::remove_dir(path))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

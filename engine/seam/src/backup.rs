@@ -1,7 +1,7 @@
 //! Hot backups: a directory of hard links from which a server can start.
 //!
 //! The cold store and the persistence backend each describe their part of the dataset as a list of [`BackupFile`]s. The list
-//! does not depend on hard links: it says which bytes belong under which name, so it could also be sent to another machine.
+//! does not depend on hard links: it says which bytes belong under which name, so the store's list also seeds a new replica.
 //!
 //! Invariant: a file is [`Contents::Immutable`] only if no server writes to it again, neither the running one nor one that
 //! starts from the backup. Servers only ever remove their own names for such a file.

@@ -24,7 +24,7 @@
 
 mod checkpoint;
 
-pub use checkpoint::{CheckpointEnd, Checkpoints, StartFrom};
+pub use checkpoint::{CheckpointEnd, Checkpoints, FileLayout, ImportedFile, StartFrom};
 
 use super::error::SeamError;
 use super::poller::Wake;

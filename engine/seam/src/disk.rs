@@ -231,6 +231,13 @@ pub trait Disk: fmt::Debug {
     /// # Errors
     /// Those of the system, also when a file has this name.
     fn make_folder(&mut self, path: &Path) -> DiskResult<()>;
+    /// Removes a directory if it is empty.
+    ///
+    /// # Errors
+    /// Those of the system, also when it is not empty. The default always fails.
+    fn remove_folder(&mut self, path: &Path) -> DiskResult<()> {
+        NullDisk::unsupported(path)
+    }
     /// The names of the files in a directory, in any order. Empty if there is no such directory.
     ///
     /// # Errors

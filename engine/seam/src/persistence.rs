@@ -466,6 +466,10 @@ pub trait Persistence: fmt::Debug {
     fn poll_backup(&mut self) -> Poll<Result<BackupSizes, SeamError>> {
         Poll::Ready(Err(no_backups(self.name())))
     }
+    /// The path of the base file of the open AOF, as of the last finished save. `None` if the backend has no such file.
+    fn base_file(&self) -> Option<PathBuf> {
+        None
+    }
     /// Asks the backend to keep the newest incremental files that rewrites replace, up to `bytes` in all, and to remove
     /// older ones. Until the first call, it keeps those that it finds and adds none. Cheap if `bytes` has not changed.
     fn keep_backlog(&mut self, _bytes: u64) {}

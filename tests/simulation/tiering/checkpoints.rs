@@ -175,6 +175,41 @@ fn damage_costs_one_value_or_page_and_fails_no_start_and_no_checkpoint() {
 }
 
 #[test]
+fn the_directory_of_a_large_sorted_set_is_written_in_steps() {
+    let lines = format!("{CHECKPOINTS}\nmaxmemory 4mb");
+    let mut rig = Rig::new(&lines);
+    for first in (0..10_000).step_by(1_000) {
+        let members = (first..first + 1_000).map(|number| format!("{number} m{number}"));
+        rig.ask(&format!(
+            "ZADD board {}",
+            members.collect::<Vec<_>>().join(" ")
+        ));
+    }
+
+    // A change between two steps must reach the AOF, and not the checkpoint.
+    for meanwhile in ["PING", "ZINCRBY board 5000 m7", "ZSCORE board m9000"] {
+        rig.ask("CONFIG SET tiered-spill-all yes");
+        rig.pass(Micros::from_secs(1));
+        rig.ask("CONFIG SET tiered-spill-all no rdb-key-save-delay 1000000");
+        assert!(rig.metric("tiered_pages") > 100);
+        rig.until("aof_rewrite_in_progress", 0);
+
+        // Each step takes a second, and this is the only key.
+        assert!(!rig.ask("BGREWRITEAOF").is_error());
+        rig.pass(Micros::from_millis(1_500));
+        assert_eq!(rig.metric("current_save_keys_processed"), 0);
+        assert_eq!(rig.metric("aof_rewrite_in_progress"), 1);
+        assert!(!rig.ask(meanwhile).is_error());
+        rig.until("aof_rewrite_in_progress", 0);
+
+        let digest = rig.ask("DEBUG DIGEST");
+        rig = rig.after_power_failure(&lines);
+        assert_eq!(rig.ask("DEBUG DIGEST"), digest, "{meanwhile}");
+        assert_eq!(rig.ask("ZRANK board m9999"), Value::Integer(9_999));
+    }
+}
+
+#[test]
 fn the_space_of_removed_values_is_freed_without_a_command() {
     let mut rig = checkpointed();
     let used = rig.cold.used();

@@ -33,7 +33,8 @@ fn after_a_snapshot_has_met_a_damaged_value_only_deletions_are_accepted() {
             rig.ask("BGSAVE");
             assert!(!is_saved(&mut rig), "{way}");
             let lines = rig.node.process.take_lines();
-            let has_remedy = |line: &str| line.contains("saving error") && line.contains("DUMP");
+            let parts = ["saving error", "the key 'k3' in database 0", "DUMP"];
+            let has_remedy = |line: &str| parts.iter().all(|part| line.contains(part));
             assert!(lines.iter().any(|it| has_remedy(&it.1)), "{lines:?}");
             assert!(is_refused(&mut rig, "SET k3 new"), "{way}");
             let error = rig.ask("DUMP k3").text();
@@ -45,6 +46,18 @@ fn after_a_snapshot_has_met_a_damaged_value_only_deletions_are_accepted() {
             assert!(is_saved(&mut rig), "{way}, {deletion}");
             assert_eq!(rig.set(3), Value::ok());
         }
+    }
+}
+
+#[test]
+fn a_failed_snapshot_names_the_key_unless_user_data_is_hidden() {
+    for (hides, names_key) in [("no", true), ("yes", false)] {
+        let mut rig = damaged("slices");
+        rig.ask(&format!("CONFIG SET hide-user-data-from-log {hides}"));
+        assert!(rig.ask("SAVE").is_error());
+        let lines = rig.node.process.take_lines();
+        let has_key = lines.iter().any(|line| line.1.contains("'k3'"));
+        assert_eq!(has_key, names_key, "{lines:?}");
     }
 }
 

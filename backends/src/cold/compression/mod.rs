@@ -20,8 +20,8 @@ use dovetail_base::Micros;
 use dovetail_config::Compression;
 use dovetail_seam::backup::BackupFile;
 use dovetail_seam::cold::{
-    CheckpointEnd, Checkpoints, ColdError, ColdResult, ColdSizes, ColdStore, Handle, ReadVisitor,
-    Refusal, Scanned, Scanner, StartFrom, VALUE_BYTES_MAX,
+    CheckpointEnd, Checkpoints, ColdError, ColdResult, ColdSizes, ColdStore, FileLayout, Handle,
+    ImportedFile, ReadVisitor, Refusal, Scanned, Scanner, StartFrom, VALUE_BYTES_MAX,
 };
 use lengths::{Lengths, LengthsWriter};
 use std::collections::VecDeque;
@@ -146,6 +146,20 @@ impl Compressed {
         checkpoints.expect("this store has checkpoints only if the inner one has")
     }
 
+    /// Takes the lengths from the `table` of the checkpoint whose values the inner store has just got.
+    fn adopt_table(&mut self, table: &Lengths) {
+        // The table also has values that were put after the checkpoint had begun.
+        let mut lengths = Lengths::default();
+        self.handles(&mut |handle| {
+            if let Some(len) = table.get(handle) {
+                lengths.insert(handle, len);
+            }
+        });
+        self.coder.lengths = lengths;
+        let handles = self.coder.lengths.handles();
+        self.saved_bytes = handles.map(|handle| self.saving(handle)).sum();
+    }
+
     /// About the bytes that compression saves for one value.
     fn saving(&self, handle: Handle) -> u64 {
         self.coder.lengths.get(handle).map_or(0, |len| {
@@ -179,17 +193,7 @@ impl ColdStore for Compressed {
         // The table comes first, because the inner store removes files as soon as it has accepted its part.
         let table = read_table(index)?;
         self.inner.start(nonce, StartFrom::Index(index))?;
-
-        // The table also has values that were put after the checkpoint had begun.
-        let mut lengths = Lengths::default();
-        self.handles(&mut |handle| {
-            if let Some(len) = table.get(handle) {
-                lengths.insert(handle, len);
-            }
-        });
-        self.coder.lengths = lengths;
-        let handles = self.coder.lengths.handles();
-        self.saved_bytes = handles.map(|handle| self.saving(handle)).sum();
+        self.adopt_table(&table);
         Ok(())
     }
 
@@ -384,6 +388,28 @@ impl Checkpoints for Compressed {
 
     fn held_files(&mut self) -> ColdResult<Vec<BackupFile>> {
         self.inner_checkpoints().held_files()
+    }
+
+    fn file_layout(&mut self) -> Option<FileLayout> {
+        let mut layout = self.inner_checkpoints().file_layout()?;
+        // An import reads no value, so a missing codec would show only when a client needs one.
+        layout.format += if cfg!(feature = "zstd") {
+            "+lz4+zstd"
+        } else {
+            "+lz4"
+        };
+        Some(layout)
+    }
+
+    fn can_import(&mut self) -> bool {
+        self.inner_checkpoints().can_import()
+    }
+
+    fn import(&mut self, files: &[ImportedFile], index: &mut dyn Read) -> ColdResult<()> {
+        let table = read_table(index)?;
+        self.inner_checkpoints().import(files, index)?;
+        self.adopt_table(&table);
+        Ok(())
     }
 
     fn handles(&mut self, visit: &mut dyn FnMut(Handle)) {

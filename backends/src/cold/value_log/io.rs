@@ -1,7 +1,7 @@
 //! The trait through which the log reaches its files, so that a simulation can replace the disk.
 
 use super::buffer::Buffer;
-use dovetail_seam::cold::ColdResult;
+use dovetail_seam::cold::{ColdError, ColdResult, ImportedFile};
 use dovetail_seam::poller::SystemError;
 use std::fmt;
 use std::path::PathBuf;
@@ -126,6 +126,15 @@ pub trait BlockIo: fmt::Debug {
     /// The absolute path of a file, for a hot backup. `None` if the files are not in the file system.
     fn path(&self, _file: FileId) -> Option<PathBuf> {
         None
+    }
+
+    /// Moves a file of another log into the directory, and waits for the disk. Returns its id, or `None` if it was removed
+    /// because it is no data file. The next [`Self::open`] finds it.
+    ///
+    /// # Errors
+    /// When the disk fails, or the files are not in the file system.
+    fn adopt(&mut self, _file: &ImportedFile) -> ColdResult<Option<FileId>> {
+        Err(ColdError::unsupported("the cold values are not in files"))
     }
 
     /// The name of a file in messages for operators.

@@ -29,6 +29,7 @@ use dovetail_seam::persistence::{
 };
 use dovetail_seam::save_file::{BackgroundSave, Packer};
 use open_aof::OpenAof;
+use std::path::PathBuf;
 use std::task::Poll;
 
 /// The name of the persistence mode whose base files have this format.
@@ -193,6 +194,10 @@ impl Persistence for Log {
     fn poll_backup(&mut self) -> Poll<Result<BackupSizes, SeamError>> {
         let open = self.open.as_mut().ok_or(PersistError::NoPersistence)?;
         open.poll_backup()
+    }
+
+    fn base_file(&self) -> Option<PathBuf> {
+        self.open.as_ref()?.base_file()
     }
 
     fn keep_backlog(&mut self, bytes: u64) {

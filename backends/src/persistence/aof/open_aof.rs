@@ -21,6 +21,7 @@ use dovetail_seam::persistence::{
     Settings, StoredFile,
 };
 use std::collections::VecDeque;
+use std::path::PathBuf;
 use std::task::Poll;
 
 /// If more bytes than this wait for the disk, the event loop waits too: clients that do not read replies could
@@ -164,6 +165,11 @@ impl OpenAof {
         if self.is_backlog_trim_due {
             self.work(self.now);
         }
+    }
+
+    pub(super) fn base_file(&self) -> Option<PathBuf> {
+        let base = self.folder.manifest().base.as_ref()?;
+        Some(self.folder.at(&base.name))
     }
 
     pub(super) fn backlog_files(&self) -> Poll<Vec<BacklogFile>> {

@@ -58,6 +58,11 @@ group! {
         repl_diskless_sync_max_replicas: u32 = 0,
         "repl-diskless-sync-max-replicas", COUNT, Mutable, Live;
 
+        /// Whether a new replica is seeded with the checkpoint and the cold store's files of its primary, instead of an
+        /// RDB snapshot. Both servers need this setting, `tiered-store log` and `persistence-backend checkpoint`.
+        repl_seed_from_checkpoint: bool = true,
+        "repl-seed-from-checkpoint", Kind::Bool, Mutable, Live;
+
         /// How a replica that already holds data loads a snapshot from its primary. `swapdb` loads it
         /// straight into memory and keeps serving the old data until loading finishes. All other values write
         /// it to disk first. An empty replica always loads the snapshot directly.

@@ -128,6 +128,7 @@ impl PersistenceState {
         );
 
         if purpose == SaveKind::Base {
+            self.unpin_checkpoint();
             self.replay_cost.on_rewrite_begun(context.keyspace);
         }
         let options = self.choose_options(&mut save, context);

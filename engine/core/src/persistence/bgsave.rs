@@ -7,7 +7,7 @@ use crate::ctx::ServerCtx;
 use crate::dispatch::flush_propagation;
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::Job;
-use dovetail_dataset::keyspace::cold::TieredKeyspace;
+use dovetail_dataset::keyspace::cold::{TieredKeyspace, WriteBack};
 use dovetail_seam::cold::Scanned;
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::persistence::SaveKind;
@@ -95,8 +95,7 @@ fn due_save(ctx: &ServerCtx<'_>) -> Option<DueSave> {
     let persistence = &*ctx.server.persistence;
     let due = persistence.due(ctx.now, ctx.keyspace.change_count(), ctx.config);
     let due = due.or_else(|| persistence.checkpoint_due(ctx.now, ctx.keyspace, ctx.config));
-    // A rewrite holds back writes until its first job has run, and that would queue behind the job of a backup.
-    due.filter(|due| due.purpose != SaveKind::Base || persistence.backup.is_none())
+    due.filter(|due| due.purpose != SaveKind::Base || !persistence.postpones_rewrites(ctx.keyspace))
 }
 
 /// Runs a slice of the write-back, if there is one, and begins the checkpoint after the last. Returns whether the next iteration is
@@ -110,24 +109,43 @@ pub(crate) fn write_back_slice(server: &mut ServerState) -> bool {
         return false;
     };
 
-    // A write-back writes values to the cold store ahead of a checkpoint, which only refers to
-    // them.
-    let mut slice = TimeSlice::begin(server, Job::Snapshot).limited(WRITE_BACK_NANOS, STEPS_MAX);
-    let mut tiering = TieredKeyspace::of(&mut server.keyspace).expect("a write-back has a store");
-    let first = tiering.write_back(&mut pass);
-    let mut last = first;
-    while last == Scanned::More && slice.goes_on() {
-        last = tiering.write_back(&mut pass);
-    }
-    slice.finish(server);
-
-    if last != Scanned::End {
+    let progress = run_write_back(server, &mut pass);
+    if progress != WriteBackProgress::Done {
         server.persistence.write_back = Some(pass);
     } else if due_save(&server.ctx()).is_some_and(|due| due.purpose == SaveKind::Base) {
         server.persistence.written_back = pass.written_bytes();
         drop(start_save(&mut server.ctx(), SaveKind::Base));
     }
-    first != Scanned::Waiting
+    progress != WriteBackProgress::Waiting
+}
+
+/// The state of a write-back after a slice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WriteBackProgress {
+    /// The next slice is due at once.
+    CanContinue,
+    /// The slice could do nothing. The event loop is woken when that changes.
+    Waiting,
+    /// The checkpoint can begin.
+    Done,
+}
+
+/// Writes some values to the cold store ahead of a checkpoint, which then only refers to them.
+pub(super) fn run_write_back(server: &mut ServerState, pass: &mut WriteBack) -> WriteBackProgress {
+    let mut slice = TimeSlice::begin(server, Job::Snapshot).limited(WRITE_BACK_NANOS, STEPS_MAX);
+    let mut tiering = TieredKeyspace::of(&mut server.keyspace).expect("a write-back has a store");
+    let first = tiering.write_back(pass);
+    let mut last = first;
+    while last == Scanned::More && slice.goes_on() {
+        last = tiering.write_back(pass);
+    }
+    slice.finish(server);
+
+    match (first, last) {
+        (_, Scanned::End) => WriteBackProgress::Done,
+        (Scanned::Waiting, _) => WriteBackProgress::Waiting,
+        _ => WriteBackProgress::CanContinue,
+    }
 }
 
 /// Checks whether the background save has finished, and returns it if so: replicas may wait for its snapshot.

@@ -58,16 +58,10 @@ pub(super) struct StoreStart<'s> {
 impl StoreStart<'_> {
     /// Starts the store from the index in the checkpoint that `source` reads.
     pub(super) fn with_index_in(&mut self, source: FileSource) -> ColdResult<()> {
-        let options = ReadOptions {
-            limits: self.limits.clone(),
-            verify: VerifyChecksum::No,
-            versions: self.config.persistence.rdb_version_check,
-            batch: 1,
-        };
         if self.store.checkpoints().is_none() {
             return Err(ColdError::unsupported(no_checkpoints(self.config)));
         }
-        let mut index = IndexReader::new(Reader::new(source, options));
+        let mut index = index_reader(source, self.limits.clone(), self.config);
         let started = self.store.start(self.nonce, StartFrom::Index(&mut index));
         started.map_err(|error| index.failure().map_or(error, ColdError::damaged))?;
         self.hash_seed = index.seed();
@@ -75,9 +69,24 @@ impl StoreStart<'_> {
     }
 }
 
-/// Whether the server may write a checkpoint just to make the next start faster. It may not if the operator has turned automatic
+/// A reader of the store's index in the checkpoint that `source` reads.
+pub(super) fn index_reader(
+    source: FileSource,
+    limits: Limits,
+    config: &Config,
+) -> IndexReader<FileSource> {
+    let options = ReadOptions {
+        limits,
+        verify: VerifyChecksum::No,
+        versions: config.persistence.rdb_version_check,
+        batch: 1,
+    };
+    IndexReader::new(Reader::new(source, options))
+}
+
+/// Whether the server may write a checkpoint just to speed up a start or a full resync. It may not if the operator has turned automatic
 /// rewrites off, or keeps timestamps: a checkpoint discards the history that point-in-time recovery needs.
-const fn may_shorten_replay(config: &Config) -> bool {
+pub(super) const fn may_shorten_replay(config: &Config) -> bool {
     config.persistence.auto_aof_rewrite_percentage > 0 && !config.persistence.aof_timestamp_enabled
 }
 
@@ -238,6 +247,21 @@ impl PersistenceState {
         })
     }
 
+    /// Whether AOF rewrites must wait for the end of a hot backup or of a seed.
+    pub(super) fn postpones_rewrites(&self, keyspace: &Keyspace) -> bool {
+        // A rewrite holds back writes until its first job has run, and that would queue behind the job of a backup.
+        if self.backup.is_some() {
+            return true;
+        }
+        if !self.is_checkpoint_pinned() {
+            return false;
+        }
+
+        // A seed gives way if writes may depend on the rewrite.
+        let refusal = keyspace.tier().and_then(|tier| tier.refusal());
+        !self.progress.needs_base && !matches!(refusal, Some(Refusal::Failed(_)))
+    }
+
     /// Whether a checkpoint at shutdown would save the next start more I/O than it costs.
     pub(super) fn wants_final_checkpoint(&mut self, keyspace: &Keyspace, config: &Config) -> bool {
         self.replay_cost.update(keyspace);
@@ -261,6 +285,7 @@ impl PersistenceState {
         context: &mut SaveContext<'_>,
     ) -> Result<(), SeamError> {
         let mut save = self.store.begin_save(context.now, SaveKind::Base)?;
+        self.unpin_checkpoint();
         self.replay_cost.on_rewrite_begun(context.keyspace);
         let options = self.choose_options(&mut save, context);
 

@@ -55,7 +55,8 @@ fn bgrewriteaof(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
         return refuse("ERR Background append only file rewriting already in progress");
     }
     // A save must not begin in the middle of a transaction.
-    if running.is_some() || ctx.server.persistence.backup.is_some() || !ctx.may_block() {
+    let must_wait = ctx.server.persistence.postpones_rewrites(ctx.keyspace);
+    if running.is_some() || must_wait || !ctx.may_block() {
         ctx.server.persistence.rewrite_scheduled = true;
         ctx.reply
             .simple("Background append only file rewriting scheduled");

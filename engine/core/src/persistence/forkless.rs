@@ -15,7 +15,9 @@ use super::write_dataset::{SnapshotOptions, unreadable_value, write_head};
 use crate::replication::SavedBacklog;
 use bytes::Bytes;
 use dovetail_base::{DbIndex, Micros};
-use dovetail_dataset::keyspace::cold::{CheckpointWriter, ColdSnapshot, FrozenValue, Tier};
+use dovetail_dataset::keyspace::cold::{
+    CheckpointWriter, ColdSnapshot, DamageSearch, FrozenValue, KeyNames, PagedKeyWriter, Tier,
+};
 use dovetail_dataset::keyspace::{DatasetCapture, Entry, Keyspace, UsageReader};
 use dovetail_dataset::rdb::{BlockPosition, ModuleBlock, Usage, Writer};
 use dovetail_dataset::value::write_position::PartStart;
@@ -65,6 +67,8 @@ struct Encoded {
     usage: UsageReader,
     /// The writer of a long value that is partly encoded, and where its next part begins.
     long: Option<(Writer<Pieces>, PartStart)>,
+    /// The same for the directory of a paged value in a checkpoint.
+    directory: Option<(Writer<Pieces>, PagedKeyWriter)>,
     /// The first one is being encoded if `streaming` is set.
     frozen: VecDeque<Frozen>,
     streaming: Option<Streaming>,
@@ -75,6 +79,9 @@ struct Encoded {
     tier: Option<Rc<Tier>>,
     /// Why a cold value cannot be read, so that the snapshot fails.
     failure: Option<ColdError>,
+    /// Looks for the key of that value, before `failure` is set.
+    search: Option<DamageSearch>,
+    key_names: KeyNames,
     keys: u64,
     /// How many records, or parts of long ones, have been encoded so far.
     steps: u64,
@@ -120,7 +127,10 @@ impl Encoded {
         let taken = cold.take(db, entry, &mut |entry| {
             self.key(db, entry, self.usage.of_cold(db))
         });
-        self.failure = self.failure.take().or(taken.err());
+        let failure = taken
+            .err()
+            .map(|error| self.key_names.add_to(error, db, entry.key()));
+        self.failure = self.failure.take().or(failure);
     }
 
     /// Returns whether `entry` is encoded without its value, because a checkpoint leaves that in the store.
@@ -198,16 +208,24 @@ impl Encoded {
     }
 
     /// Encodes the next cold values. Call it after all records have been captured.
-    fn scan_cold(&mut self) -> Scanned {
+    fn scan_cold(&mut self, keyspace: &Keyspace) -> Scanned {
         let Some(cold) = self.cold.clone() else {
             return Scanned::End;
         };
+        if let Some(search) = &mut self.search {
+            let Poll::Ready(error) = search.step(&cold, keyspace) else {
+                return Scanned::More;
+            };
+            self.failure = Some(error);
+            return Scanned::Waiting;
+        }
+
         let scanned = cold.scan(Scanner::Slices, &mut |db, entry| {
             self.key(db, entry, self.usage.of_cold(db))
         });
         scanned.unwrap_or_else(|error| {
-            self.failure = Some(error);
-            Scanned::Waiting
+            self.search = Some(DamageSearch::new(error, self.key_names));
+            Scanned::More
         })
     }
 
@@ -219,8 +237,44 @@ impl Encoded {
         }
     }
 
+    /// Whether `entry` is encoded as a directory that takes several steps.
+    fn has_long_directory(&self, entry: Entry<'_>) -> bool {
+        self.checkpoint.is_some() && PagedKeyWriter::is_long(entry)
+    }
+
+    /// Encodes the next part of a long directory. Returns whether it was the last one.
+    fn directory_part(&mut self, db: DbIndex, entry: Entry<'_>) -> bool {
+        self.steps += 1;
+        let Some((mut long, mut key)) = self.directory.take() else {
+            self.directory = self.writer.as_ref().and_then(|writer| {
+                let mut long = writer.beside();
+                let Ok(key) = PagedKeyWriter::begin(&mut long, db, entry);
+                Some((long, key?))
+            });
+            // A value whose directory cannot be saved is written with its elements.
+            if self.directory.is_none() {
+                self.take(db, entry);
+            }
+            return self.directory.is_none();
+        };
+
+        let Ok(()) = key.write_part(&mut long, entry);
+        if !key.is_finished() {
+            self.directory = Some((long, key));
+            return false;
+        }
+        if let Some(writer) = self.writer_in(db) {
+            writer.append(long);
+            self.keys += 1;
+        }
+        true
+    }
+
     /// Encodes the next part of a long value. Returns whether it was the last one.
     fn part(&mut self, db: DbIndex, entry: Entry<'_>) -> bool {
+        if self.directory.is_some() || (self.long.is_none() && self.has_long_directory(entry)) {
+            return self.directory_part(db, entry);
+        }
         if self.long.is_none() && self.take_for_checkpoint(db, entry) {
             return true;
         }
@@ -268,6 +322,7 @@ impl Encoded {
     /// The bytes of memory in all buffers.
     fn memory(&mut self) -> usize {
         let long = self.long.iter_mut().map(|long| &mut long.0);
+        let long = long.chain(self.directory.iter_mut().map(|directory| &mut directory.0));
         let others = self
             .streaming
             .iter_mut()
@@ -286,8 +341,9 @@ impl Encoded {
 
     /// How many bytes of the unfinished long value are encoded so far.
     fn long_bytes(&mut self) -> usize {
-        let long = self.long.as_mut();
-        long.map_or(0, |(writer, _)| writer.sink().len())
+        let long = self.long.as_mut().map(|long| &mut long.0);
+        let directory = self.directory.as_mut().map(|directory| &mut directory.0);
+        long.or(directory).map_or(0, |writer| writer.sink().len())
     }
 }
 
@@ -303,6 +359,10 @@ impl DatasetCapture for Encoder {
 
     fn take_part(&self, db: DbIndex, entry: Entry<'_>) -> bool {
         self.0.borrow_mut().part(db, entry)
+    }
+
+    fn takes_pages_in_parts(&self, entry: Entry<'_>) -> bool {
+        self.0.borrow().has_long_directory(entry)
     }
 }
 
@@ -367,12 +427,15 @@ impl Slices {
             sizes: sizes.collect(),
             usage: keyspace.usage_reader(),
             long: None,
+            directory: None,
             frozen: VecDeque::new(),
             streaming: None,
             cold: options.cold.clone(),
             checkpoint,
             tier: keyspace.tier().cloned(),
             failure: None,
+            search: None,
+            key_names: options.key_names,
             keys: 0,
             steps: 0,
         })));
@@ -476,7 +539,7 @@ impl Slices {
 
         let mut scanned = Scanned::More;
         while scanned == Scanned::More && (self.encoder.0.borrow().cold.is_none() || goes_on()) {
-            scanned = self.encoder.0.borrow_mut().scan_cold();
+            scanned = self.encoder.0.borrow_mut().scan_cold(keyspace);
         }
         scanned
     }

@@ -18,6 +18,7 @@ mod replay_cost;
 mod resume;
 mod save;
 mod schedule;
+mod seed;
 mod state;
 mod text_file;
 mod write_dataset;
@@ -28,7 +29,7 @@ pub(crate) use aof::{
 pub(crate) use aof_position::STORED_OFFSET_LIMIT;
 pub(crate) use backup::continue_backup;
 pub(crate) use bgsave::{
-    begin_due_save, cancel_running_save, check_save, report_fork, save_context,
+    WriteBackProgress, begin_due_save, cancel_running_save, check_save, report_fork, save_context,
     save_empty_snapshot, start_save, write_back_slice, write_snapshot_slice,
 };
 pub(crate) use exit::{keep_cold_values, prepare_shutdown};
@@ -39,5 +40,6 @@ pub(crate) use load::snapshot::check_snapshot;
 pub(crate) use load::{Loaded, Loader, receiving_options};
 pub use resume::checkpoint_in_resume_file;
 pub(crate) use save::FinishedSave;
+pub(crate) use seed::{ReceivedSeed, Seed, obstacle_to_seeding, seed_format, write_back_for_seed};
 pub(crate) use state::{PersistenceRestriction, PersistenceState, RunningSave, folder};
 pub(crate) use text_file::{append_text, read_text, replace_text};

@@ -11,7 +11,7 @@ use dovetail_base::{Micros, Now};
 use dovetail_command::module::ModuleStates;
 use dovetail_config::Config;
 use dovetail_dataset::keyspace::Keyspace;
-use dovetail_dataset::keyspace::cold::ColdSnapshot;
+use dovetail_dataset::keyspace::cold::{ColdSnapshot, KeyNames};
 use dovetail_dataset::rdb::{Compression, Format, WriteChecksum, WriteOptions};
 use dovetail_lua::Functions;
 use dovetail_seam::cold::CheckpointEnd;
@@ -129,6 +129,11 @@ impl SaveContext<'_> {
             marker: self.replication.marker().map(ToString::to_string),
             is_emptied: false,
             cold: None,
+            key_names: if self.config.logging.hide_user_data_from_log {
+                KeyNames::Hidden
+            } else {
+                KeyNames::Shown
+            },
             is_checkpoint: false,
             format: self.keyspace.snapshot_format(settings.rdb_format.into()),
             parts: SnapshotParts::ALL,

@@ -238,6 +238,8 @@ pub(crate) struct PersistenceState {
     /// The state of keeping cold values across a restart.
     pub(super) resuming: Resuming,
     pub(super) checkpoint: StoredCheckpoint,
+    /// Set while replicas are seeded with that checkpoint, unless a rewrite has had to begin.
+    pub(super) is_pinned: bool,
     pub(super) replay_cost: ReplayCost,
     pub(super) backup: Option<PendingBackup>,
     /// The files to load, if the store for cold values has needed them before loading begins.
@@ -300,6 +302,7 @@ impl PersistenceState {
             slowest_sync: Micros(0),
             resuming: Resuming::default(),
             checkpoint: StoredCheckpoint::None,
+            is_pinned: false,
             replay_cost: ReplayCost::default(),
             backup: None,
             found_at_start: None,

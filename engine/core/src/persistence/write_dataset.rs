@@ -10,7 +10,7 @@ use dovetail_base::DbIndex;
 use dovetail_command::key_commands::{CommandOutput, write_key};
 use dovetail_command::module::ModuleStates;
 use dovetail_config::REDIS_VERSION;
-use dovetail_dataset::keyspace::cold::{ColdSnapshot, paged_value};
+use dovetail_dataset::keyspace::cold::{ColdSnapshot, DamageSearch, KeyNames, paged_value};
 use dovetail_dataset::keyspace::{AfterVisit, Entry, Keyspace};
 use dovetail_dataset::rdb::{
     BlockPosition, Format as RdbFormat, ModuleBlock, Sink, Usage, WriteOptions, Writer,
@@ -67,6 +67,8 @@ pub(super) struct SnapshotOptions {
     pub(super) module_commands: Vec<u8>,
     /// The cold values of the snapshot; `None` if tiering is off.
     pub(super) cold: Option<Rc<ColdSnapshot>>,
+    /// Whether the error for an unreadable cold value names its key.
+    pub(super) key_names: KeyNames,
     /// The file is a checkpoint: the cold values stay in their store.
     pub(super) is_checkpoint: bool,
 }
@@ -116,8 +118,8 @@ impl Sink for PipeSink<'_, '_> {
     }
 }
 
-/// Writes the dataset to the file that `save` describes. Returns its length. In a forked child, this frees the
-/// records, so the keyspace is empty afterwards.
+/// Writes the dataset to the file that `save` describes. Returns its length. In a forked child, this may free the
+/// records, so the keyspace must not be used afterwards.
 ///
 /// # Errors
 /// Those of the disk, or an unreadable cold value. The temporary file is removed then, and an older
@@ -201,6 +203,7 @@ struct Dataset<'k, 't> {
     options: &'k SnapshotOptions,
     /// Whether records are freed as they are saved: only in a forked child, which has its own copy of the memory.
     after_visit: AfterVisit,
+    scanner: Scanner,
     counter: KeyCounter<'k, 't>,
 }
 
@@ -218,14 +221,22 @@ impl<'k, 't> Dataset<'k, 't> {
         options: &'k SnapshotOptions,
         reporter: &'k RefCell<&'t mut dyn ProgressReporter>,
     ) -> Self {
+        let is_child = reporter.borrow().owns_memory();
+        // Only the records can tell which key a damaged value belongs to.
+        let needs_records = (options.cold.as_ref()).is_some_and(|cold| cold.has_cold_values());
         Self {
             keyspace,
             functions,
             options,
-            after_visit: if reporter.borrow().owns_memory() {
+            after_visit: if is_child && !needs_records {
                 AfterVisit::Free
             } else {
                 AfterVisit::Keep
+            },
+            scanner: if is_child {
+                Scanner::Child
+            } else {
+                Scanner::Blocking
             },
             counter: KeyCounter {
                 reporter,
@@ -256,6 +267,7 @@ impl<'k, 't> Dataset<'k, 't> {
         visit: &mut dyn FnMut(Entry<'_>) -> Result<(), SeamError>,
     ) -> Result<(), SeamError> {
         let cold = self.options.cold.as_deref();
+        let key_names = self.options.key_names;
         let mut count_and_visit = |entry: Entry<'_>| {
             self.counter.key();
             visit(entry)
@@ -264,7 +276,9 @@ impl<'k, 't> Dataset<'k, 't> {
             Some(cold) if entry.is_cold() => {
                 let mut result = Ok(());
                 cold.take(index, entry, &mut |entry| result = count_and_visit(entry))
-                    .map_err(unreadable_value)?;
+                    .map_err(|error| {
+                        unreadable_value(key_names.add_to(error, index, entry.key()))
+                    })?;
                 result
             }
             _ => count_and_visit(entry),
@@ -285,30 +299,29 @@ impl<'k, 't> Dataset<'k, 't> {
         let Some(cold) = self.options.cold.as_deref() else {
             return Ok(());
         };
-        // Only a forked child frees the records that it has visited.
-        let scanner = match self.after_visit {
-            AfterVisit::Free => Scanner::Child,
-            AfterVisit::Keep => Scanner::Blocking,
-        };
 
         let mut selected = None;
         let mut result = Ok(());
         loop {
-            let scanned = cold.scan(scanner, &mut |db, entry| {
+            let scanned = cold.scan(self.scanner, &mut |db, entry| {
                 if result.is_ok() {
                     self.counter.key();
                     let is_other_db = selected.replace(db) != Some(db);
                     result = visit(is_other_db.then_some(db), entry);
                 }
             });
-            if scanned.map_err(unreadable_value)? == Scanned::End || result.is_err() {
+            let scanned = scanned.map_err(|error| {
+                let search = DamageSearch::new(error, self.options.key_names);
+                unreadable_value(search.finish(cold, self.keyspace))
+            });
+            if scanned? == Scanned::End || result.is_err() {
                 return result;
             }
         }
     }
 }
 
-/// The error of a save that cannot read a cold value. The store does not know its key.
+/// The error of a save that cannot read a cold value.
 pub(super) fn unreadable_value(error: ColdError) -> SeamError {
     let message = format!(
         "a cold value cannot be read: {error}. Check the disk. To save the other keys, DEL each key for which DUMP replies \

@@ -7,6 +7,7 @@
 use super::data_loss::ServerReport;
 use super::history::ReplicationId;
 use super::replicas::MODULE_CAPA;
+use super::seeding::{SEED_CAPA, SEED_HEADER};
 use super::snapshot_framing::SnapshotEnd;
 use dovetail_aof::write::command;
 use dovetail_base::number::parse_u64;
@@ -42,6 +43,8 @@ pub struct ReplicaInfo {
     pub wants_snapshot_only: bool,
     /// The names of the replica's modules, so that the primary can warn its operator of a missing one.
     pub modules: Vec<&'static str>,
+    /// The format of the seed that the replica would like instead of an RDB snapshot.
+    pub seed_format: Option<String>,
 }
 
 /// Requests in the order in which their replies arrive.
@@ -82,6 +85,8 @@ pub enum Step {
     SyncSent,
     /// The next byte is the first one of the snapshot.
     Snapshot(SnapshotEnd),
+    /// The next byte is the first one of a seed. Only a replica with a [`ReplicaInfo::seed_format`] gets one.
+    Seed(SnapshotEnd),
     /// The primary is not ready. Keep the dataset and the offset, and try again later.
     RetryLater(String),
     /// The server refused to promote itself.
@@ -110,6 +115,8 @@ pub struct Handshake {
     pub(super) quorum_reply: Option<Vec<u8>>,
     /// Whether this replica has sent a report, and no PSYNC yet.
     is_voting: bool,
+    /// Whether this replica has asked for a seed.
+    pub(super) asks_for_seed: bool,
     /// The replication ID and offset of the snapshot, once the primary has announced it with `+FULLRESYNC`.
     pub(super) announced: Option<(ReplicationId, u64)>,
 }
@@ -142,7 +149,9 @@ impl Handshake {
         let modules = replica.modules.iter();
         let modules: Vec<String> = modules.map(|name| format!("{MODULE_CAPA}{name}")).collect();
         let capabilities = ["eof", "psync2", "element-deadlines"].into_iter();
-        let capabilities = capabilities.chain(modules.iter().map(String::as_str));
+        let seed = (replica.seed_format.as_ref()).map(|format| format!("{SEED_CAPA}{format}"));
+        self.asks_for_seed = seed.is_some();
+        let capabilities = capabilities.chain(modules.iter().chain(&seed).map(String::as_str));
         let argv = capabilities.flat_map(|name| [b"capa".as_slice(), name.as_bytes()]);
         self.send_replconf(&argv.collect::<Vec<_>>(), out);
         self.send_replconf(&[b"version", replica.version.as_bytes()], out);
@@ -303,6 +312,12 @@ impl Handshake {
             Some(Request::Promotion) if is_error => return Step::PromotionRejected(line_text()),
             Some(Request::Psync | Request::Promotion) => {
                 return self.on_psync_reply(line, &line_text(), out);
+            }
+            None if self.asks_for_seed
+                && let Some(mark) = line.strip_prefix(SEED_HEADER.as_bytes()) =>
+            {
+                let ends = mark.try_into().ok().map(SnapshotEnd::Marker);
+                return ends.map_or_else(bad, Step::Seed);
             }
             Some(Request::Snapshot) | None => {
                 return SnapshotEnd::parse(line).map_or_else(bad, Step::Snapshot);

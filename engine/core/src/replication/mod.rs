@@ -40,6 +40,7 @@ mod restart_check;
 mod restriction;
 mod resync;
 pub(crate) mod roles;
+mod seeding;
 mod snapshot_framing;
 mod stall;
 mod state;

@@ -240,7 +240,7 @@ pub(super) fn check_replicas(server: &mut ServerState) {
                 server.append_output(row.conn, b"\n");
             }
             // Some replicas send nothing while they receive a snapshot: they are alive if they read it.
-            Stage::ReceivingSnapshot(_) | Stage::ReceivingFile(_)
+            Stage::ReceivingSnapshot(_) | Stage::ReceivingFile(_) | Stage::ReceivingSeed
                 if is_silent && !server.has_output_room(row.conn, WINDOW_BYTES) =>
             {
                 let line = format!("Disconnecting timedout replica (full sync): {replica}");

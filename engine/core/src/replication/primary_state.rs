@@ -5,6 +5,7 @@ use super::failover::Promotion;
 use super::handshake::Handshake;
 use super::history::ReplicationId;
 use super::received_stream::Stream;
+use super::seeding::Unpacker;
 use super::snapshot_framing::SnapshotReceiver;
 use dovetail_aof::Reader;
 use dovetail_base::{Endpoint, Micros};
@@ -19,8 +20,10 @@ use std::path::PathBuf;
 pub(crate) struct Receiving {
     /// Finds the end of the snapshot and checks it.
     pub(super) receiver: SnapshotReceiver,
-    /// The temporary file. `None` if the snapshot is loaded while it arrives.
+    /// The temporary file. `None` if the snapshot is loaded while it arrives, or is a seed.
     pub(super) file: Option<ReceivedFile>,
+    /// Writes the files, if the primary sends a seed.
+    pub(super) seed: Option<Unpacker>,
     /// The replication ID and offset of the snapshot. `None` after a plain SYNC, which does not
     /// report them.
     place: Option<(ReplicationId, u64)>,
@@ -203,6 +206,8 @@ pub(crate) struct Primary {
     pub(super) next_ack: Micros,
     /// Set from the end of a full resync until the primary sends something.
     pub(super) awaits_first_change: bool,
+    /// Set from the start of a full resync for which this replica has asked for a seed, until it is online.
+    pub(super) has_asked_for_seed: bool,
     failures: SyncFailures,
     /// Changes that arrived while the snapshot was being loaded. They are executed after it.
     unapplied: Vec<u8>,
@@ -243,6 +248,7 @@ impl Primary {
             predecessor_contact: None,
             next_ack: now,
             awaits_first_change: false,
+            has_asked_for_seed: false,
             failures: SyncFailures::default(),
             unapplied: Vec::new(),
             promotion: Promotion::NotNeeded,
@@ -407,9 +413,18 @@ impl Primary {
             let receiving = Receiving {
                 receiver,
                 file,
+                seed: None,
                 place,
             };
             self.conn = PrimaryConn::Receiving(ticket, Box::new(receiving));
+        }
+    }
+
+    /// Like [`Self::begin_receiving`], for a seed.
+    pub(super) fn begin_receiving_seed(&mut self, receiver: SnapshotReceiver, seed: Unpacker) {
+        self.begin_receiving(receiver, None);
+        if let PrimaryConn::Receiving(_, receiving) = &mut self.conn {
+            receiving.seed = Some(seed);
         }
     }
 
@@ -439,6 +454,7 @@ impl Primary {
         );
         self.conn = PrimaryConn::Online(ticket, self.take_early_changes(offset));
         self.was_online = true;
+        self.has_asked_for_seed = false;
         self.stop_reason = None;
         self.data_loss_policy = DataLossPolicy::Nothing;
         self.online_since = now;

@@ -10,6 +10,7 @@ use super::durable_offset::LoggedOffsets;
 use super::history::ReplicationId;
 use super::primary_state::{Primary, PrimaryConn, ReceivedFile, Receiving};
 use super::replica::{Follower, begin_streaming};
+use super::seeding::{load_seed, unpack_seed};
 use super::snapshot_framing::{ReceiveState, SnapshotEnd, SnapshotReceiver};
 use super::sync_refusal::refusal;
 use crate::cluster::{SlotStates, follow_snapshot};
@@ -89,14 +90,26 @@ impl Follower {
         Ok(())
     }
 
+    /// Like [`Self::on_snapshot_bytes`], for a seed.
+    pub(super) fn on_seed_bytes(
+        &mut self,
+        server: &mut ServerState,
+        bytes: &mut &[u8],
+    ) -> Result<(), PrimaryLost> {
+        if let Some(primary) = server.replication.primary.as_deref_mut()
+            && let Some(seed) = unpack_seed(primary, bytes)?
+        {
+            end_transfer(server);
+            self.received_seed = Some(seed);
+        }
+        Ok(())
+    }
+
     /// Ends the transfer of a complete snapshot, which replaces the old dataset at the end of the iteration.
     fn end_snapshot_transfer(&mut self, server: &mut ServerState, loader: &mut Loader) {
-        let primary = server.replication.primary.as_deref_mut();
-        let Some((ticket, receiving)) = primary.and_then(Primary::end_receiving) else {
+        let Some(receiving) = end_transfer(server) else {
             return;
         };
-        set_reading(server, ticket, Reading::Off);
-        disconnect_replicas(&server.replication, &mut server.clients);
         let Some(ReceivedFile { id, path, .. }) = receiving.file else {
             loader.add_bytes(&[]);
             return;
@@ -125,6 +138,9 @@ impl Follower {
     /// suspended: it would find the old dataset gone.
     #[inline]
     pub(super) fn load_received_file(&mut self, server: &mut ServerState, loader: &mut Loader) {
+        if self.received_seed.is_some() {
+            self.load_received_seed(server, loader);
+        }
         let Some((path, len)) = self.received_file.take() else {
             return;
         };
@@ -145,6 +161,20 @@ impl Follower {
         loader.begin_loading_from_primary(server, &path, len);
         // The old dataset is deleted: even if the connection fails now, its offset is no longer valid.
         self.adopt_position(server, place);
+    }
+
+    /// Begins to load the seed that was received, unless the connection was lost meanwhile.
+    #[cold]
+    fn load_received_seed(&mut self, server: &mut ServerState, loader: &mut Loader) {
+        let seed = self.received_seed.take();
+        let conn = server.replication.primary_conn();
+        let (Some(seed), Some(&PrimaryConn::Loading(_, place))) = (seed, conn) else {
+            return;
+        };
+        match load_seed(server, loader, &seed) {
+            Ok(()) => self.adopt_position(server, place),
+            Err(lost) => on_primary_lost(server, &lost),
+        }
     }
 
     /// Adopts the primary's replication id and offset for the new dataset. If the primary did not send them, uses a
@@ -192,6 +222,15 @@ impl Follower {
         update_recording(&mut server.ctx());
         restart_aof(&mut server.ctx());
     }
+}
+
+/// Stops reading from the primary until its snapshot is loaded, and returns what was received.
+fn end_transfer(server: &mut ServerState) -> Option<Box<Receiving>> {
+    let primary = server.replication.primary.as_deref_mut();
+    let (ticket, receiving) = primary.and_then(Primary::end_receiving)?;
+    set_reading(server, ticket, Reading::Off);
+    disconnect_replicas(&server.replication, &mut server.clients);
+    Some(receiving)
 }
 
 /// Begins to receive a snapshot: the next byte from the primary is its first.

@@ -8,6 +8,7 @@ use super::links::Links;
 use super::primary_state::PrimaryConn;
 use super::quorum::{acknowledged_offset, continue_vote};
 use super::receive_snapshot::receive_snapshot;
+use super::seeding::{note_full_resync, receive_seed, wanted_format};
 use super::sync_refusal::end_handshake;
 use crate::NEVER;
 use crate::client::no_socket;
@@ -16,7 +17,7 @@ use crate::outbound::{
     ConnectionEvent, Purpose, cause_text, connect_to_node, open_connection, send_bytes,
     server_login, set_reading,
 };
-use crate::persistence::Loader;
+use crate::persistence::{Loader, ReceivedSeed};
 use crate::replication::Replication;
 use crate::server_state::ServerState;
 use crate::stats::Counter;
@@ -53,6 +54,8 @@ pub(super) struct Follower {
     pub(super) logged: LoggedOffsets,
     /// The path and length of the primary's snapshot, once it is received completely and until loading opens it.
     pub(super) received_file: Option<(PathBuf, u64)>,
+    /// The same for a seed.
+    pub(super) received_seed: Option<ReceivedSeed>,
     /// Fetches the cold values for the primary's changes.
     pub(super) ahead: ReadAhead,
     /// Set while the primary's changes wait because memory is full, and the store is full or has failed.
@@ -243,6 +246,9 @@ impl Follower {
                         apply_handshake_step(server, loader, ticket, step)?;
                     }
                 }
+                PrimaryConn::Receiving(_, receiving) if receiving.seed.is_some() => {
+                    self.on_seed_bytes(server, &mut bytes)?;
+                }
                 PrimaryConn::Receiving(..) => self.on_snapshot_bytes(server, loader, &mut bytes)?,
                 PrimaryConn::Online(_, stream) => {
                     stream.take(std::mem::take(&mut bytes));
@@ -397,6 +403,7 @@ fn on_open(server: &mut ServerState, ticket: ConnectTicket) {
         version: READABLE_VERSION,
         is_in_cluster: server.cluster.is_some(),
         wants_snapshot_only: false,
+        seed_format: wanted_format(server),
         modules: server
             .commands
             .modules()
@@ -455,8 +462,10 @@ fn apply_handshake_step(
             }
             let line = format!("Full resync from master: {id}:{offset}");
             server.host.log(log_event::PRIMARY_SYNC_STARTED, &line);
+            note_full_resync(server);
         }
         Step::Snapshot(ends) => receive_snapshot(server, loader, ends)?,
+        Step::Seed(ends) => receive_seed(server, ends)?,
         Step::RetryLater(why) => {
             let line =
                 format!("Master is currently unable to PSYNC but should be in the future: {why}");

@@ -3,6 +3,7 @@
 use super::backlog::Backlog;
 use super::history::ReplicationId;
 use super::quorum::Ballot;
+use super::seeding::SEED_CAPA;
 use bytes::Bytes;
 use dovetail_base::{ConnId, Micros};
 use dovetail_seam::disk::FileId;
@@ -12,6 +13,8 @@ use dovetail_seam::value_type::TypeName;
 pub(super) const MODULE_CAPA: &str = "module:";
 /// The maximum number of modules that are kept for a replica, and the maximum length of their names.
 const MODULES_MAX: usize = 256;
+/// A longer format of seeds is ignored.
+const SEED_FORMAT_BYTES_MAX: usize = 256;
 
 /// The state of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +38,8 @@ pub(crate) enum Stage {
     ReceivingSnapshot(u64),
     /// The snapshot is being sent from a file.
     ReceivingFile(FileTransfer),
+    /// A checkpoint and the files of the cold store are being sent instead of a snapshot.
+    ReceivingSeed,
     /// The replica has received the snapshot. Changes are sent once it has loaded it and sent an acknowledgement.
     Loading,
     /// The replica receives changes.
@@ -91,7 +96,7 @@ impl Stage {
             | Self::WaitingForSnapshot(_)
             | Self::WaitingForFile(_)
             | Self::ReceivingSnapshot(_) => Some("wait_bgsave"),
-            Self::ReceivingFile(_) | Self::CatchingUp => Some("send_bulk"),
+            Self::ReceivingFile(_) | Self::ReceivingSeed | Self::CatchingUp => Some("send_bulk"),
             Self::Loading | Self::Online => Some("online"),
         }
     }
@@ -116,7 +121,10 @@ impl Stage {
     pub(super) const fn has_offset(self) -> bool {
         self.save_number().is_some()
             || self.reads_from_disk()
-            || matches!(self, Self::ReceivingFile(_) | Self::Loading | Self::Online)
+            || matches!(
+                self,
+                Self::ReceivingFile(_) | Self::ReceivingSeed | Self::Loading | Self::Online
+            )
     }
 }
 
@@ -150,6 +158,8 @@ pub(crate) struct Replica {
     pub(super) supports_psync2: bool,
     /// The replica can read the expire times of hash fields and set members in a snapshot (`capa element-deadlines`).
     pub(super) reads_element_expire_times: bool,
+    /// The format of the seed that the replica has asked for (`capa seed:FORMAT`), unless it cannot get one.
+    pub(super) seed_format: Option<Box<[u8]>>,
     /// The modules that the replica has announced. Only Dovetail announces any.
     pub(super) modules: Vec<Box<[u8]>>,
     /// The module types for which the primary has checked whether the replica can hold them.
@@ -189,6 +199,7 @@ impl Replica {
             supports_eof: false,
             supports_psync2: false,
             reads_element_expire_times: false,
+            seed_format: None,
             modules: Vec::new(),
             checked_types: Vec::new(),
             is_warned_of_arrays: false,
@@ -209,6 +220,11 @@ impl Replica {
         self.supports_eof |= name.eq_ignore_ascii_case(b"eof");
         self.supports_psync2 |= name.eq_ignore_ascii_case(b"psync2");
         self.reads_element_expire_times |= name.eq_ignore_ascii_case(b"element-deadlines");
+        if let Some(format) = name.strip_prefix(SEED_CAPA.as_bytes())
+            && format.len() <= SEED_FORMAT_BYTES_MAX
+        {
+            self.seed_format = Some(format.into());
+        }
         if let Some(module) = name.strip_prefix(MODULE_CAPA.as_bytes())
             && self.modules.len().max(module.len()) < MODULES_MAX
         {

@@ -4,7 +4,7 @@
 //! they are sent, from memory or from disk (`disk_backlog`).
 //! Otherwise the replica waits for a snapshot: a child writes it into a file, or sends it
 //! directly (diskless). One snapshot serves all replicas that wait when it begins. The backlog keeps the
-//! changes since then for them.
+//! changes since then for them. A new replica with tiering can get a checkpoint instead (`seeding`).
 
 use super::field_ttls::FieldTtls;
 use super::history::ReplicationId;
@@ -12,6 +12,7 @@ use super::primary::drop_replica;
 use super::primary_state::Primary;
 use super::replicas::{FileTransfer, FullResync, Replica, SnapshotParts, Stage, SyncCommand};
 use super::roles;
+use super::seeding::Seeder;
 use crate::client::Clients;
 use crate::dispatch::flush_propagation;
 use crate::persistence::{
@@ -28,7 +29,7 @@ use dovetail_seam::log_event::{self, LogValue};
 use dovetail_seam::persistence::{Save, SaveKind};
 
 /// A replica gets more of the snapshot only while its connection has fewer unsent bytes than this.
-const WINDOW_BYTES: usize = 2 << 20;
+pub(super) const WINDOW_BYTES: usize = 2 << 20;
 /// Bytes of a snapshot's file that are read at a time.
 const PIECE_BYTES: u64 = 256 << 10;
 /// A diskless snapshot is given up when it has held back writes for this long.
@@ -48,6 +49,7 @@ pub(super) struct Snapshots {
     holds_writes_since: Option<Micros>,
     /// Set after such a snapshot was given up. The next one goes into a file, so it ends whatever the replicas do.
     prefers_file: bool,
+    seeder: Seeder,
     /// Sends replicas the expire times of elements that their snapshot has left out.
     pub(super) field_ttls: FieldTtls,
     /// Some replica has got the maximum bytes of a snapshot for one iteration, and more are ready.
@@ -112,11 +114,13 @@ impl Snapshots {
 
     /// Begins a snapshot for the replicas that wait, unless it is better to wait for more replicas. Returns whether it has begun.
     fn begin_replica_snapshot(&mut self, server: &mut ServerState) -> bool {
+        Seeder::refuse_unsuited(server);
         let mut waiting: Vec<_> = server
             .replication
             .replicas
             .iter()
             .filter(|row| matches!(row.stage, Stage::WaitingForSnapshot(_)))
+            .filter(|row| row.seed_format.is_none() || !self.seeder.is_sending())
             .filter(|row| {
                 retry_after_overrun(&server.clients, &server.replication, row)
                     .is_none_or(|retry_at| retry_at <= server.now.monotonic)
@@ -124,17 +128,22 @@ impl Snapshots {
             .cloned()
             .collect();
         let oldest = waiting.iter().min_by_key(|row| row.sync_since);
-        let Some((waiting_since, parts)) = oldest.map(|row| (row.sync_since, row.parts)) else {
+        let Some(oldest) = oldest else {
             return false;
         };
+        let (waiting_since, parts) = (oldest.sync_since, oldest.parts);
+        let is_seed = oldest.seed_format.is_some();
         // Serve only replicas that want the same parts of the dataset. The other replicas wait for the next snapshot.
-        waiting.retain(|row| row.parts == parts);
+        waiting.retain(|row| row.parts == parts && row.seed_format.is_some() == is_seed);
 
         let is_early =
             parts == SnapshotParts::ALL && waits_for_more(server, &waiting, waiting_since);
         let is_busy = server.persistence.running_save().is_some() || server.is_loading_any();
         if is_early || is_busy || server.clients.are_writes_paused() {
             return false;
+        }
+        if is_seed {
+            return self.begin_seed(server, &waiting);
         }
 
         let configured = server.config.persistence.rdb_format.into();
@@ -176,6 +185,21 @@ impl Snapshots {
             }
         }
         done.is_ok()
+    }
+
+    /// Works towards the checkpoint with which the `waiting` replicas are seeded. Returns whether it has begun.
+    fn begin_seed(&mut self, server: &mut ServerState, waiting: &[Replica]) -> bool {
+        if !self.seeder.prepare(server) {
+            return false;
+        }
+        let started = start_save(&mut server.ctx(), SaveKind::Base);
+        for row in waiting {
+            match &started {
+                Ok(()) => self.announce_snapshot(server, row, false),
+                Err(why) => Seeder::refuse(server, row.conn, why),
+            }
+        }
+        started.is_ok()
     }
 
     /// Tells a replica about the snapshot that has just begun, and records the offset at which it
@@ -251,7 +275,7 @@ impl Snapshots {
 
     /// Sends more of the snapshots to the replicas that receive one.
     pub(super) fn continue_sending_snapshots(&mut self, server: &mut ServerState) {
-        self.has_more_to_send = false;
+        self.has_more_to_send = self.seeder.send_pieces(server);
         if server.replication.replicas.is_empty() {
             return;
         }
@@ -386,7 +410,7 @@ impl Snapshots {
             Some(save) if save.purpose == SaveKind::Snapshot => {
                 begin_sending_file(server, save, ended.failure());
             }
-            Some(_) => {}
+            Some(_) => self.seeder.begin_sending(server, ended.failure()),
         }
     }
 

@@ -411,6 +411,7 @@ fn attach_cold_store(
     let hash_seed = persistence
         .start_cold_store(&mut *store, config, &limits, program, nonce)
         .map_err(|why| StartError::ColdStore(why.to_string()))?;
+    persistence.remove_unfinished_seed(&mut *store);
     if let Some(seed) = hash_seed
         && config.memory.hash_seed.is_empty()
     {

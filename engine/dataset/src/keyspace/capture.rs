@@ -51,6 +51,10 @@ pub trait DatasetCapture {
     /// Captures the next part of the long value in `entry`. Returns true after the last part. Between two parts,
     /// `take` may be called with other records.
     fn take_part(&self, db: DbIndex, entry: Entry<'_>) -> bool;
+    /// Whether the value in `entry`, which has cold pages, goes to `take_part` instead of `take`.
+    fn takes_pages_in_parts(&self, _entry: Entry<'_>) -> bool {
+        false
+    }
 }
 
 /// Passes the records of one database to the [`DatasetCapture`] that takes a point-in-time copy of the dataset.
@@ -75,8 +79,12 @@ impl DbCapture {
 
 impl Capture<Value> for DbCapture {
     fn is_long(&self, entry: Entry<'_>) -> bool {
-        // The receiver copies a value that has cold pages, and writes it later.
-        object_in_memory(entry).is_some_and(|value| value.is_long() && !value.has_cold_pages())
+        match object_in_memory(entry) {
+            // Most receivers copy a value that has cold pages, and write it later.
+            Some(value) if value.has_cold_pages() => self.to.takes_pages_in_parts(entry),
+            Some(value) => value.is_long(),
+            None => false,
+        }
     }
 
     fn take(&self, entry: Entry<'_>) {

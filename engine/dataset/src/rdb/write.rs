@@ -362,12 +362,28 @@ impl<S: Sink> Writer<S> {
     /// # Errors
     /// See [`Self::begin`].
     pub(crate) fn plain_aux(&mut self, name: &[u8], value: &[u8]) -> WriteResult<S> {
+        self.begin_plain_aux(name, value.len())?;
+        self.aux_part(value)
+    }
+
+    /// Like [`Self::plain_aux`], for a value of `len` bytes that follow in calls of [`Self::aux_part`].
+    ///
+    /// # Errors
+    /// See [`Self::begin`].
+    pub(crate) fn begin_plain_aux(&mut self, name: &[u8], len: usize) -> WriteResult<S> {
         self.0.buffer.push(opcodes::AUX);
         self.write(|out| {
             out.text(name);
-            out.length(value.len() as u64);
-            out.raw(value);
+            out.length(len as u64);
         })
+    }
+
+    /// Writes the next bytes of the value that [`Self::begin_plain_aux`] has begun.
+    ///
+    /// # Errors
+    /// See [`Self::begin`].
+    pub(crate) fn aux_part(&mut self, part: &[u8]) -> WriteResult<S> {
+        self.write(|out| out.raw(part))
     }
 
     /// Writes the source of a function library.

@@ -108,10 +108,11 @@ impl RankTree {
         }
     }
 
-    /// Calls `visit` with the low 32 bits of the hash of each member, and the id of its leaf.
+    /// Calls `visit` with the low 32 bits of the hash of each member, and the id of its leaf, for these `buckets` of the index.
+    /// A bucket has about nine members. Returns whether there are later buckets.
     #[inline]
-    pub fn each_slot(&self, visit: impl FnMut(u32, u32)) {
-        self.index.each(visit);
+    pub fn each_slot(&self, buckets: std::ops::Range<usize>, visit: impl FnMut(u32, u32)) -> bool {
+        self.index.each(buckets, visit)
     }
 
     /// Frees the members of a leaf.

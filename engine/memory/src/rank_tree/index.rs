@@ -7,6 +7,7 @@ use crate::chunked_vec::heap_bytes;
 use crate::hash::low_u32;
 use crate::linear_hash::{GROW, LinearHash, Siblings};
 use crate::prefetch;
+use std::ops::Range;
 
 /// The largest number of buckets: more would need more bits of the hash than a slot has.
 const BUCKETS_MAX: usize = 1 << 31;
@@ -200,14 +201,15 @@ impl Index {
         next
     }
 
-    /// Calls `visit` with the 32 hash bits and the leaf of each slot.
+    /// Calls `visit` with the 32 hash bits and the leaf of each slot in `buckets`. Returns whether there are later buckets.
     #[inline]
-    pub(super) fn each(&self, mut visit: impl FnMut(u32, u32)) {
-        for slots in self.table.iter() {
-            for &slot in &slots.0 {
+    pub(super) fn each(&self, buckets: Range<usize>, mut visit: impl FnMut(u32, u32)) -> bool {
+        for address in buckets.start..buckets.end.min(self.table.buckets()) {
+            for &slot in &self.table.at(address).0 {
                 visit(low_u32(slot >> 32), leaf(slot));
             }
         }
+        buckets.end < self.table.buckets()
     }
 
     /// Removes the last bucket with its slots.

@@ -16,6 +16,7 @@ use super::{ColdError, ColdResult, Handle};
 use crate::backup::BackupFile;
 use std::fmt;
 use std::io::Read;
+use std::path::PathBuf;
 use std::task::Poll;
 
 /// The initial contents of a store.
@@ -64,6 +65,24 @@ pub enum CheckpointEnd {
     Possible,
     /// The next start uses it, and no other file has its values. The store holds only this checkpoint.
     Committed,
+}
+
+/// Describes the files of a store, so that a new replica can be seeded with those of its primary.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileLayout {
+    /// Names the format of the files and the index, without spaces. Only stores with the same format exchange files.
+    pub format: String,
+    /// The directory of the files. The engine receives files there, under names that begin with `incoming.`.
+    pub folder: PathBuf,
+}
+
+/// One of the [`Checkpoints::held_files`] of another store, as the engine has received it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ImportedFile {
+    /// The name that the other store has given it. It is not trusted.
+    pub name: String,
+    /// Where it is now, in [`FileLayout::folder`]. Its bytes are durable.
+    pub path: PathBuf,
 }
 
 /// The checkpoints of a [`ColdStore`](super::ColdStore). One is made at a time, and all other calls to the store work meanwhile.
@@ -120,6 +139,28 @@ pub trait Checkpoints {
         Err(ColdError::unsupported(
             "this tiered-store makes no hot backups. Use BGSAVE",
         ))
+    }
+
+    /// The layout of the files of a started store. `None` if it exchanges no files with other stores, which is the default.
+    fn file_layout(&mut self) -> Option<FileLayout> {
+        None
+    }
+
+    /// Whether [`Self::import`] is possible: the store has no values, and no checkpoint needs any of its files.
+    fn can_import(&mut self) -> bool {
+        false
+    }
+
+    /// Takes over the values of another store's checkpoint, under the same handles, without reading them. `files` are its
+    /// [`Self::held_files`], which the store moves or removes. `index` is not trusted. It may wait for the disk.
+    ///
+    /// The store holds no checkpoint afterwards. So a start removes the imported files, unless a later checkpoint names them.
+    ///
+    /// # Errors
+    /// When the store cannot import, the index is damaged or does not match the files, or the disk fails. The store has
+    /// the same values as before. Some of `files` may remain.
+    fn import(&mut self, _files: &[ImportedFile], _index: &mut dyn Read) -> ColdResult<()> {
+        Err(ColdError::unsupported("this tiered-store imports no files"))
     }
 
     /// Calls `visit` with the handle of each value. After a start from an index, the engine removes those that no key has.

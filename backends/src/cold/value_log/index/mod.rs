@@ -10,4 +10,4 @@ pub(super) use read::Index;
 pub(super) use write::{IndexWriter, NotedFile};
 
 /// The first bytes of an index. The last one is the version of the format, also that of the data files.
-const MAGIC: [u8; 8] = *b"DVTCOLD2";
+pub(super) const MAGIC: [u8; 8] = *b"DVTCOLD2";

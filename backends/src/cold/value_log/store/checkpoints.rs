@@ -1,15 +1,18 @@
 //! The start and the end of the store, and its checkpoints.
 
 use super::super::checkpoint::Checkpoint;
-use super::super::index::Index;
+use super::super::index::{Index, MAGIC};
 use super::super::io::{FileId, Operation};
 use super::super::marker::Marker;
 use super::LogStore;
 use dovetail_base::Micros;
 use dovetail_seam::backup::{BackupFile, Contents};
-use dovetail_seam::cold::{CheckpointEnd, Checkpoints, ColdError, ColdResult, Handle, StartFrom};
+use dovetail_seam::cold::{
+    CheckpointEnd, Checkpoints, ColdError, ColdResult, FileLayout, Handle, ImportedFile, StartFrom,
+};
 use dovetail_seam::poller::SystemError;
 use std::collections::BTreeMap;
+use std::io::Read;
 use std::path::PathBuf;
 use std::task::Poll;
 
@@ -17,6 +20,14 @@ impl LogStore {
     /// Starts the store: takes over the files that `from` needs, and removes all others. `nonce` is
     /// a random number of this process, from which new files derive their identities.
     pub(super) fn start_from(&mut self, nonce: u64, from: StartFrom<'_>) -> ColdResult<()> {
+        self.take_over_files(from)?;
+        self.contents.files.set_nonce(nonce);
+        self.is_started = true;
+        Ok(())
+    }
+
+    /// Gives a store without data files those that `from` needs, and removes all others. No request may be in flight.
+    fn take_over_files(&mut self, from: StartFrom<'_>) -> ColdResult<()> {
         let device = &mut self.device;
         let mut found = BTreeMap::from_iter(device.io.open()?);
         // The marker file says that a committed checkpoint needs the files in this directory.
@@ -55,10 +66,23 @@ impl LogStore {
                 self.marker = Marker::found();
             }
         }
-        self.contents.files.set_nonce(nonce);
-        self.is_started = true;
         self.adapt_file_bytes();
         Ok(())
+    }
+
+    /// Moves `files` into the directory, and takes them over as a start from `index` would. Adds the id of each to `adopted`.
+    fn adopt_files(
+        &mut self,
+        files: &[ImportedFile],
+        index: &mut dyn Read,
+        adopted: &mut Vec<FileId>,
+    ) -> ColdResult<()> {
+        for file in files {
+            adopted.extend(self.device.io.adopt(file)?);
+        }
+        // The files of an index count as durable, so no later checkpoint would sync their names.
+        self.device.run(FileId::MARKER, Operation::SyncFolder)?;
+        self.take_over_files(StartFrom::Index(index))
     }
 
     /// Starts the next request for the checkpoint or the marker. One runs at a time: of two syncs of the directory, only one
@@ -191,6 +215,38 @@ impl Checkpoints for LogStore {
             });
         }
         Ok(held)
+    }
+
+    fn file_layout(&mut self) -> Option<FileLayout> {
+        let marker = self.device.io.path(FileId::MARKER)?;
+        Some(FileLayout {
+            format: String::from_utf8_lossy(&MAGIC).into_owned(),
+            folder: marker.parent()?.to_path_buf(),
+        })
+    }
+
+    fn can_import(&mut self) -> bool {
+        // The imported files keep their ids, so all ids must be free.
+        self.is_started && self.contents.files.count() == 0 && self.reserve.bytes() == 0
+    }
+
+    fn import(&mut self, files: &[ImportedFile], index: &mut dyn Read) -> ColdResult<()> {
+        while self.wait_for_completion() {}
+        if !self.can_import() || self.checkpoint.is_some() || self.scan.is_some() {
+            return Err(ColdError::invalid("the store is in use"));
+        }
+
+        let mut adopted = Vec::new();
+        if let Err(error) = self.adopt_files(files, index, &mut adopted) {
+            for id in adopted {
+                self.device.start(id, Operation::Remove);
+            }
+            // The next start removes any file that is left.
+            let _ignored = self.device.finish_all();
+            return Err(error);
+        }
+        self.release();
+        Ok(())
     }
 
     fn handles(&mut self, visit: &mut dyn FnMut(Handle)) {

@@ -6,7 +6,7 @@ use super::super::io::{BLOCK_BYTES, FileId, IoResult, Operation, Request};
 
 use crate::sys::direct::{self, DirectFile, IoMode};
 use crate::sys::file::{self, Purpose};
-use dovetail_seam::cold::{ColdError, ColdResult};
+use dovetail_seam::cold::{ColdError, ColdResult, ImportedFile};
 use dovetail_seam::error::ErrorKind;
 use dovetail_seam::poller::SystemError;
 use std::fs::File;
@@ -125,6 +125,17 @@ impl Folder {
             }
         }
         Ok(())
+    }
+
+    /// Gives a data file of another log its name, and returns its id. Removes any other file.
+    pub(super) fn adopt(&self, imported: &ImportedFile) -> ColdResult<Option<FileId>> {
+        let id = file_named(&imported.name).filter(|&id| id < FileId::RESERVE);
+        let done = match id {
+            Some(id) => file::rename(&imported.path, &self.path_of(id)),
+            None => file::unlink(&imported.path),
+        };
+        done.map_err(|fault| error_at(&imported.path, fault))?;
+        Ok(id)
     }
 
     /// Checks that files can be written here, and returns the smallest unit in which they can be read. It removes the

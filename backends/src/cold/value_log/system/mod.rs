@@ -23,7 +23,7 @@ use crate::sys::eventfd::Waker;
 use crate::sys::file_ring::FileRing;
 use crate::sys::poll;
 use child_reader::ChildReader;
-use dovetail_seam::cold::{ColdError, ColdResult, ColdSettings};
+use dovetail_seam::cold::{ColdError, ColdResult, ColdSettings, ImportedFile};
 use dovetail_seam::poller::Wake;
 use folder::{Folder, NOT_OPEN};
 use std::collections::BTreeMap;
@@ -255,6 +255,11 @@ impl BlockIo for SystemIo {
 
     fn path(&self, file: FileId) -> Option<PathBuf> {
         Some(self.threads.as_ref()?.folder.path_of(file))
+    }
+
+    fn adopt(&mut self, file: &ImportedFile) -> ColdResult<Option<FileId>> {
+        let threads = self.threads.as_ref().expect("the folder is opened first");
+        threads.folder.adopt(file)
     }
 
     fn name(&self, file: FileId) -> String {

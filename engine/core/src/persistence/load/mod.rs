@@ -15,6 +15,7 @@ pub(super) mod source;
 mod spilling;
 
 use super::bgsave::save_context;
+use super::seed::ReceivedSeed;
 use super::state::{LoadProgress, snapshot_file};
 use crate::client::Conn;
 use crate::cluster::SlotStates;
@@ -35,6 +36,7 @@ use dovetail_dataset::rdb;
 use dovetail_dataset::value::module::StoredType;
 use dovetail_lua::Functions;
 use dovetail_quorum::Marker;
+use dovetail_seam::error::SeamError;
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{AofEnd, FileRole, StoredFile};
 use end::{drop_second_dataset, fail_loading, finish_loading, reset_after_loading};
@@ -238,21 +240,43 @@ impl Loader {
         path: &Path,
         len: u64,
     ) {
-        debug_assert!(
-            self.loading.is_none(),
-            "the dataset that is being loaded would be lost"
-        );
-
         cancel_obsolete_save(server);
-        flush_all(server);
-        server.set_recording(false);
-
-        let part = snapshot_file(path.to_path_buf(), len);
-        let mut loading = new_loading(server, vec![part], LoadReason::PrimaryFile);
+        let mut loading = self.replace_dataset(server, snapshot_file(path.to_path_buf(), len));
         // If the file cannot be opened, loading the first slice tries again and reports the error.
         drop(open_part(server, &mut loading));
         server.persistence.disk().borrow_mut().start_removal(path);
         self.loading = Some(loading);
+    }
+
+    /// Gives the files of the primary's `seed` to the store, deletes the dataset, and begins to load the keys.
+    ///
+    /// # Errors
+    /// When the store refuses the files. The dataset stays.
+    pub(crate) fn begin_loading_seed(
+        &mut self,
+        server: &mut ServerState,
+        seed: &ReceivedSeed,
+    ) -> Result<(), SeamError> {
+        cancel_obsolete_save(server);
+        let (file, source) = seed.import(server)?;
+
+        let mut loading = self.replace_dataset(server, file);
+        loading.checkpoint = CheckpointLoad::begin(&server.keyspace);
+        let part = SnapshotPart::of_checkpoint(source, server);
+        loading.reading = Some(OpenPart::Snapshot(part));
+        self.loading = Some(loading);
+        Ok(())
+    }
+
+    /// Deletes the dataset, and prepares to load the primary's `file` in its place.
+    fn replace_dataset(&self, server: &mut ServerState, file: StoredFile) -> Box<Loading> {
+        debug_assert!(
+            self.loading.is_none(),
+            "the dataset that is being loaded would be lost"
+        );
+        flush_all(server);
+        server.set_recording(false);
+        new_loading(server, vec![file], LoadReason::PrimaryFile)
     }
 
     /// Begins to load the primary's snapshot while it is received, beside the old dataset. Returns false if
@@ -367,6 +391,10 @@ impl Loader {
         match loading.reason {
             LoadReason::PrimaryStream => drop_second_dataset(server),
             LoadReason::PrimaryFile => {
+                // The store must not keep the values of a seed whose keys were not loaded.
+                if let Some(checkpoint) = loading.checkpoint.take() {
+                    checkpoint.end();
+                }
                 reset_after_loading(server, &loading);
                 flush_all(server);
             }

@@ -8,14 +8,16 @@
 //! before it, or any of its pages, is spilled.
 
 use super::claims::{Claims, Loss};
-use super::directory::pack_paged_key;
+use super::directory::{Packed, large_zset, pack_paged_key};
 use super::loading::{ColdKeyError, HandleSet, SavedNumbers, SavedType, pack_cold_key};
 use super::{ColdSnapshot, Tier, TieredKeyspace, paged_value};
 use crate::keyspace::compression::saved_dictionaries;
 use crate::keyspace::{Entry, Expired, Keyspace, LoadCounts};
 use crate::rdb::{Event, Reader, Sink, Source, Writer};
+use crate::value::zset::UnsavedIndex;
+use crate::value::{Value, object_in_memory};
 use dovetail_base::DbIndex;
-use dovetail_seam::cold::{CheckpointEnd, Checkpoints, ColdResult};
+use dovetail_seam::cold::{CheckpointEnd, Checkpoints, ColdError, ColdResult, ImportedFile};
 use std::rc::Rc;
 use std::task::Poll;
 use std::{fmt, io};
@@ -174,12 +176,13 @@ impl CheckpointWriter {
         entry: Entry<'_>,
     ) -> Result<bool, S::Error> {
         if paged_value(entry).is_some() {
-            let mut field = db.0.to_le_bytes().to_vec();
-            let is_packed = pack_paged_key(entry, &mut field);
-            if is_packed {
-                writer.aux(CheckpointField::PagedKey.name(), &field)?;
+            let Some(mut key) = PagedKeyWriter::begin(writer, db, entry)? else {
+                return Ok(false);
+            };
+            while !key.is_finished() {
+                key.write_part(writer, entry)?;
             }
-            return Ok(is_packed);
+            return Ok(true);
         }
 
         // The store also has a hot value that is unchanged since it was fetched: that is its copy.
@@ -244,6 +247,77 @@ impl Drop for CheckpointWriter {
     }
 }
 
+/// Writes a [`CheckpointField::PagedKey`]. That takes several steps for a large sorted set, because its directory has an
+/// entry for each member. The other types have one for each page.
+#[derive(Debug)]
+pub struct PagedKeyWriter {
+    index: Option<UnsavedIndex>,
+    part: Vec<u8>,
+}
+
+impl PagedKeyWriter {
+    /// Whether the field of `entry` takes several steps.
+    #[must_use]
+    pub fn is_long(entry: Entry<'_>) -> bool {
+        large_zset(entry).is_some()
+    }
+
+    /// Writes the first part of the field for `entry` of the database `db`. `None` if the caller must write it as any other
+    /// key. `writer` must get nothing else until [`Self::is_finished`].
+    ///
+    /// # Errors
+    /// Those of the sink.
+    pub fn begin<S: Sink>(
+        writer: &mut Writer<S>,
+        db: DbIndex,
+        entry: Entry<'_>,
+    ) -> Result<Option<Self>, S::Error> {
+        let name = CheckpointField::PagedKey.name();
+        let mut field = db.0.to_le_bytes().to_vec();
+        let index = match pack_paged_key(entry, &mut field) {
+            Packed::Nothing => return Ok(None),
+            Packed::Whole => {
+                writer.aux(name, &field)?;
+                None
+            }
+            Packed::AllBut(index) => {
+                writer.begin_plain_aux(name, field.len() + index.bytes())?;
+                writer.aux_part(&field)?;
+                Some(index)
+            }
+        };
+        let part = Vec::new();
+        Ok(Some(Self { index, part }))
+    }
+
+    /// Whether the whole field is written.
+    #[must_use]
+    pub fn is_finished(&self) -> bool {
+        self.index.as_ref().is_none_or(|index| index.bytes() == 0)
+    }
+
+    /// Writes the next part.
+    ///
+    /// # Errors
+    /// Those of the sink.
+    ///
+    /// # Panics
+    /// If the field is finished, or `entry` has changed since [`Self::begin`]. Its pages may have moved.
+    pub fn write_part<S: Sink>(
+        &mut self,
+        writer: &mut Writer<S>,
+        entry: Entry<'_>,
+    ) -> Result<(), S::Error> {
+        let (Some(index), Some(Value::Zset(zset))) = (&mut self.index, object_in_memory(entry))
+        else {
+            panic!("only the field of a sorted set has further parts");
+        };
+        self.part.clear();
+        index.save_part(zset, &mut self.part);
+        writer.aux_part(&self.part)
+    }
+}
+
 impl Tier {
     /// Whether the store can make checkpoints.
     pub fn has_checkpoints(&self) -> bool {
@@ -253,6 +327,20 @@ impl Tier {
     /// Lets the store reclaim the space of its checkpoints, because no start will use them.
     pub fn release_checkpoints(&self) {
         self.with_checkpoints(|store| store.release());
+    }
+
+    /// Whether the store can take over the files of another one.
+    pub fn can_import(&self) -> bool {
+        self.with_checkpoints(|store| store.can_import()) == Some(true)
+    }
+
+    /// Gives the store the values of another one; see [`Checkpoints::import`]. A [`CheckpointLoad`] must follow.
+    ///
+    /// # Errors
+    /// Those of the store.
+    pub fn import(&self, files: &[ImportedFile], index: &mut dyn io::Read) -> ColdResult<()> {
+        let imported = self.with_checkpoints(|store| store.import(files, index));
+        imported.unwrap_or_else(|| Err(ColdError::unsupported("the store has no checkpoints")))
     }
 
     fn with_checkpoints<R>(&self, with: impl FnOnce(&mut dyn Checkpoints) -> R) -> Option<R> {

@@ -20,7 +20,7 @@ use crate::value::expiring::{is_expiring_tag, tag_for};
 use crate::value::list::List;
 use crate::value::string::{PagedString, TAG_STRING_EDITED};
 use crate::value::table::Table;
-use crate::value::zset::Zset;
+use crate::value::zset::{UnsavedIndex, Zset};
 use crate::value::{
     Kind, TAG_HASH, TAG_LIST, TAG_MODULE, TAG_SET, TAG_STREAM, TAG_ZSET, Value, module,
 };
@@ -42,6 +42,8 @@ const SHARED: u8 = 1;
 const INLINE: u8 = 2;
 /// A page that is stored as a base and a delta, each of which is `STORED` or `SHARED`.
 const DELTA: u8 = 3;
+/// The index of a sorted set with more members than this is saved in parts.
+const MEMBERS_PER_STEP: usize = 8192;
 
 /// Writes the list of pages straight to the output, and collects the type's own bytes.
 struct Packer<'o> {
@@ -89,19 +91,37 @@ impl DirectoryWriter for Packer<'_> {
     }
 }
 
+/// What [`pack_paged_key`] has appended.
+#[derive(Debug)]
+pub(super) enum Packed {
+    /// Nothing: the value has no cold pages, its type has no directories, or an element is too long for a page.
+    Nothing,
+    /// The key and the whole directory.
+    Whole,
+    /// Everything but this end of the directory of a large sorted set.
+    AllBut(UnsavedIndex),
+}
+
+/// The sorted set in `entry`, if it has cold pages and too many members to save its index in one step.
+pub(super) fn large_zset(entry: Entry<'_>) -> Option<&Zset> {
+    match paged_value(entry)? {
+        Value::Zset(zset) if zset.len() > MEMBERS_PER_STEP => Some(zset),
+        _ => None,
+    }
+}
+
 /// Appends the key of `entry` and the directory of its value to `out`, for [`TieredKeyspace::load_paged_key`]. It reads no page.
-///
-/// Returns false, and appends nothing, if the value has no cold pages or cannot be saved in this way: its type has no directories,
-/// or an element is too long for a page.
-pub(super) fn pack_paged_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
+pub(super) fn pack_paged_key(entry: Entry<'_>, out: &mut Vec<u8>) -> Packed {
     let Some(value) = paged_value(entry) else {
-        return false;
+        return Packed::Nothing;
     };
 
     // `own` collects the type's own directory data, which follows the list of pages.
     let mut own = Vec::new();
     match value {
-        Value::Module(value) if !module::can_load_directory(entry, value.id()) => return false,
+        Value::Module(value) if !module::can_load_directory(entry, value.id()) => {
+            return Packed::Nothing;
+        }
         Value::Module(value) => own.extend(value.id().0.to_le_bytes()),
         Value::Stream(_) => push_text(&mut own, &dump_exactly(entry)),
         _ => {}
@@ -130,9 +150,9 @@ pub(super) fn pack_paged_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
         can_be_loaded: true,
         has_deltas: false,
     };
-    let is_saved = value
-        .pageable()
-        .is_some_and(|pageable| pageable.save_directory(&mut packer));
+    let index = large_zset(entry).and_then(|zset| zset.begin_directory(&mut packer));
+    let is_saved = index.is_some()
+        || (value.pageable()).is_some_and(|pageable| pageable.save_directory(&mut packer));
     let Packer {
         own,
         can_be_loaded,
@@ -141,7 +161,7 @@ pub(super) fn pack_paged_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
     } = packer;
     if !(is_saved && can_be_loaded) {
         out.truncate(start);
-        return false;
+        return Packed::Nothing;
     }
 
     if has_deltas {
@@ -150,7 +170,7 @@ pub(super) fn pack_paged_key(entry: Entry<'_>, out: &mut Vec<u8>) -> bool {
     let list_bytes = (out.len() - list_start) as u64;
     out[list_start - size_of::<u64>()..list_start].copy_from_slice(&list_bytes.to_le_bytes());
     out.extend_from_slice(&own);
-    true
+    index.map_or(Packed::Whole, Packed::AllBut)
 }
 
 /// A paged key and its directory, as [`pack_paged_key`] has written them.

@@ -16,6 +16,7 @@ mod batch;
 mod bytes;
 mod checkpoint;
 mod claims;
+mod damage;
 mod directory;
 mod expired_elements;
 mod fetch;
@@ -31,8 +32,11 @@ mod strings;
 mod write_back;
 
 pub use batch::ReadBatch;
-pub use checkpoint::{CheckpointField, CheckpointLoad, CheckpointWriter, IndexReader, LoadedKeys};
+pub use checkpoint::{
+    CheckpointField, CheckpointLoad, CheckpointWriter, IndexReader, LoadedKeys, PagedKeyWriter,
+};
 pub use claims::Loss;
+pub use damage::{DamageSearch, KeyNames};
 pub use directory::pages_of_paged_key;
 pub use fetch::Share;
 pub use frozen::FrozenValue;

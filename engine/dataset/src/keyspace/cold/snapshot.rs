@@ -120,6 +120,19 @@ impl ColdSnapshot {
         })
     }
 
+    /// Whether any value was cold when the snapshot began.
+    pub const fn has_cold_values(&self) -> bool {
+        self.had_cold_values
+    }
+
+    /// Whether the snapshot needs the value with `handle`, and [`Self::scan`] has not written it.
+    pub(super) fn is_missing(&self, handle: Handle) -> bool {
+        let index = handle.0 as usize;
+        let is_noted =
+            |noted: &RefCell<Noted>| noted.borrow().bits.get(index / 64) >> (index % 64) & 1 == 1;
+        self.noted.as_ref().is_some_and(is_noted)
+    }
+
     /// Whether a forked child can write this snapshot. It could only scan the store, and pages are needed in their order.
     pub fn allows_child(&self) -> bool {
         !self.tier.has_pages() && (!self.had_cold_values || self.tier.store().allows_child())
@@ -195,7 +208,7 @@ impl ColdSnapshot {
                     Ok(value) => self
                         .tier
                         .with_record(value, expire_time, 0, |entry| write(db, entry)),
-                    Err(error) => failure = Some(error),
+                    Err(error) => failure = Some((handle, db, error)),
                 }
             }
         });
@@ -209,10 +222,14 @@ impl ColdSnapshot {
             let text = format!("{} values are missing in the store", noted.count);
             return Err(ColdError::damaged(text));
         }
-        match failure {
-            Some(error) => Err(error),
-            None => Ok(scanned),
-        }
+        let Some((handle, db, error)) = failure else {
+            return Ok(scanned);
+        };
+
+        // The snapshot has failed. Leave only this value for the search for its key.
+        *noted = Noted::default();
+        noted.add(handle, db, None);
+        Err(error)
     }
 }
 

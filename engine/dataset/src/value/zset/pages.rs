@@ -6,6 +6,8 @@
 mod directory;
 mod drafts;
 
+pub(crate) use directory::UnsavedIndex;
+
 use super::{Direction, Zset};
 use crate::value::pieces::{Content, Layout, Piece};
 use dovetail_base::varint::{push_text, take_text};

@@ -282,7 +282,8 @@ impl Process {
 
     fn packed(&self) -> Vec<u8> {
         let mut packed = Vec::new();
-        assert!(pack_paged_key(self.entry(), &mut packed));
+        let outcome = pack_paged_key(self.entry(), &mut packed);
+        assert!(matches!(outcome, Packed::Whole));
         packed
     }
 

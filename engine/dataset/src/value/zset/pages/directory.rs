@@ -9,6 +9,43 @@ use dovetail_seam::value_type::{Damaged, DirectoryReader, DirectoryWriter};
 
 /// A slot of the index has 32 bits of a hash, and the number of a leaf.
 const SLOT_BYTES: usize = 8;
+/// One part of a saved index has the slots of this many buckets, about 36 KB.
+const BUCKETS_PER_PART: usize = 512;
+
+/// The part of a directory that is not saved yet: the end of the index by member.
+#[derive(Debug)]
+pub(crate) struct UnsavedIndex {
+    /// The position of each leaf in the list, by its id.
+    numbers: Vec<u32>,
+    next_bucket: usize,
+    bytes: usize,
+}
+
+impl UnsavedIndex {
+    /// The bytes that are still to come.
+    pub(crate) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Appends the next part to `out`. The members and scores of `zset` must not have changed since the first one.
+    pub(crate) fn save_part(&mut self, zset: &Zset, out: &mut Vec<u8>) {
+        let buckets = self.next_bucket..self.next_bucket + BUCKETS_PER_PART;
+        self.next_bucket = buckets.end;
+
+        // A slot of the index has the leaf's position in its upper half, and 32 bits of the
+        // member's hash in its lower half.
+        let start = out.len();
+        let has_more = zset.ranked.each_slot(buckets, |hash, leaf| {
+            let slot = u64::from(self.numbers[leaf as usize]) << 32 | u64::from(hash);
+            out.extend_from_slice(&slot.to_le_bytes());
+        });
+
+        // The length is in the file already, so a wrong one would make the checkpoint unreadable.
+        let left = self.bytes.checked_sub(out.len() - start);
+        let left = left.filter(|left| has_more || *left == 0);
+        self.bytes = left.expect("a sorted set does not change while it is saved");
+    }
+}
 
 const fn low_half(number: u64) -> u32 {
     (number & 0xffff_ffff) as u32
@@ -17,9 +54,21 @@ const fn low_half(number: u64) -> u32 {
 impl Zset {
     /// Writes the hasher, each leaf with its separator, and then the index by member.
     pub(super) fn save_leaves(&self, pages: &Pages, out: &mut dyn DirectoryWriter) {
+        let mut index = self.save_tree(pages, out);
+        while index.bytes() > 0 {
+            index.save_part(self, out.bytes());
+        }
+    }
+
+    /// Like `save_directory`, but leaves the index to the caller, because it has a slot for each member. `None` if the
+    /// sorted set has no pages.
+    pub(crate) fn begin_directory(&self, out: &mut dyn DirectoryWriter) -> Option<UnsavedIndex> {
+        Some(self.save_tree(self.pages.as_deref()?, out))
+    }
+
+    fn save_tree(&self, pages: &Pages, out: &mut dyn DirectoryWriter) -> UnsavedIndex {
         out.bytes().extend(self.hasher.to_bytes());
 
-        // The position of each leaf in the list, by its id.
         let (mut numbers, mut next) = (Vec::new(), 0_u32);
         self.ranked.each_leaf(&mut |leaf, (score, prefix)| {
             match pages.get(leaf) {
@@ -35,14 +84,11 @@ impl Zset {
             next += 1;
         });
 
-        // A slot of the index has the leaf's position in its upper half, and 32 bits of the
-        // member's hash in its lower half.
-        let out = out.bytes();
-        out.reserve(self.len() * SLOT_BYTES);
-        self.ranked.each_slot(|hash, leaf| {
-            let slot = u64::from(numbers[leaf as usize]) << 32 | u64::from(hash);
-            out.extend_from_slice(&slot.to_le_bytes());
-        });
+        UnsavedIndex {
+            numbers,
+            next_bucket: 0,
+            bytes: self.len() * SLOT_BYTES,
+        }
     }
 
     /// Loads what `save_directory` has written.

@@ -1,0 +1,335 @@
+//! Seeding a new replica with a checkpoint and the files of the cold store, and each way back to an RDB snapshot.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use dovetail_tests::ballast::{ballast_keys, counter};
+use dovetail_tests::certificates::Certificates;
+use dovetail_tests::dataset::fill;
+use dovetail_tests::durable::{await_field, field, start_in_dir};
+use dovetail_tests::process::{free_port, tail};
+use dovetail_tests::proxy::{Direction, Proxy, ProxyConditions, ProxyFault};
+use dovetail_tests::replicas::{
+    await_replication, await_same_offset, ensure_same_digests, quick_replication, replicate_from,
+};
+use dovetail_tests::{Launch, Server, Setup, one_poller, until};
+
+use crate::checkpoints::{checkpoint, kill, with_checkpoints};
+
+one_poller! {
+    two_replicas_share_a_seed_and_one_seeds_a_third,
+    a_seed_that_fails_is_followed_by_a_snapshot,
+    a_killed_replica_has_its_old_dataset_or_the_new_one,
+    a_checkpoint_waits_until_the_seed_is_sent,
+    a_damaged_value_does_not_keep_a_replica_from_the_others,
+    a_new_member_of_a_quorum_is_seeded_over_tls,
+}
+
+const OK: &str = "+OK\r\n";
+const SEEDED: &str = "Loading the keys of the seed";
+const FELL_BACK: &str = "uses an RDB snapshot instead of a seed";
+/// An offset in the middle of a seed.
+const MIDDLE: u64 = 1 << 20;
+
+/// Without compression, a seed is as large as the values.
+fn seeding(setup: &Setup) -> Launch {
+    quick_replication(with_checkpoints(setup)).option("tiered-compression", "none")
+}
+
+/// The number of keys that [`write_values`] sets. Their values are a little more than fits into memory.
+fn keys() -> u64 {
+    ballast_keys() / 3
+}
+
+/// Sets strings of 4,000 bytes that depend on `round`.
+fn write_values(server: &Server, round: u64) -> Result<()> {
+    let mut client = server.client()?;
+    for at in 0..keys() {
+        let value = format!("{round}{at:07}").repeat(500);
+        let reply = client.call(&["SET", &format!("value:{at}"), &value])?;
+        ensure!(!reply.is_error(), "{reply}");
+    }
+    Ok(())
+}
+
+fn start_filled(launch: &Launch) -> Result<Server> {
+    let server = launch.start()?;
+    write_values(&server, 0)?;
+    Ok(server)
+}
+
+fn start_replica(launch: &Launch, port: u16) -> Result<Server> {
+    let replica = launch.start()?;
+    replicate_from(&replica, port)?;
+    Ok(replica)
+}
+
+fn ensure_seeded(replica: &Server) -> Result<()> {
+    await_replication(replica)?;
+    let log = replica.log();
+    ensure!(
+        log.contains(SEEDED) && !log.contains(FELL_BACK),
+        "{}",
+        tail(&log)
+    );
+    Ok(())
+}
+
+/// The number of files in the store's directory whose names begin with `prefix`.
+fn files_in_store(dir: &Path, prefix: &str) -> Result<usize> {
+    let mut count = 0;
+    for file in fs::read_dir(dir.join("tiered"))? {
+        count += usize::from(file?.file_name().to_string_lossy().starts_with(prefix));
+    }
+    Ok(count)
+}
+
+fn two_replicas_share_a_seed_and_one_seeds_a_third(setup: &Setup) -> Result<()> {
+    let launch = quick_replication(with_checkpoints(setup));
+    let primary = launch.clone().option("value-compression", "lz4");
+    let primary = primary
+        .option("value-compression-max-size", "2kb")
+        .start()?;
+    let mut client = primary.client()?;
+    client.expect("FT.CREATE docs PREFIX 1 doc: SCHEMA color TAG", OK)?;
+    client.call(&[
+        "HSET",
+        "doc:1",
+        "color",
+        "red",
+        "text",
+        &"long ".repeat(100),
+    ])?;
+    client.call(&["SET", "compressed", &"again and ".repeat(90)])?;
+    let fields = (0..2000).map(|at| {
+        ["HSET", "paged", &at.to_string(), &"v".repeat(200)]
+            .map(String::from)
+            .to_vec()
+    });
+    client.pipeline(&fields.collect::<Vec<_>>())?;
+    fill(&mut client)?;
+    write_values(&primary, 0)?;
+    client.expect("CONFIG SET tiered-spill-all yes", OK)?;
+    until("the hash has pages", || {
+        Ok((counter(&primary, "tiered_pages")? > 0).then_some(()))
+    })?;
+    client.expect("CONFIG SET tiered-spill-all no", OK)?;
+
+    client.expect(
+        "CONFIG SET repl-diskless-sync-delay 600 repl-diskless-sync-max-replicas 2",
+        OK,
+    )?;
+    let first = start_replica(&launch, primary.port())?;
+    let second = start_replica(&launch.clone().option("hash-seed", "other"), primary.port())?;
+    // These changes fall before, into and after the transfer. None may be lost or repeated.
+    until("both replicas are online", || {
+        client.say("INCR count")?;
+        client.say("APPEND value:7 !")?;
+        let replicas = client.say("INFO replication")?.text();
+        Ok((replicas.matches("state=online").count() == 2).then_some(()))
+    })?;
+    ensure_seeded(&first)?;
+    ensure_seeded(&second)?;
+    ensure!(counter(&second, "tiered_total_stashes")? < keys() / 4);
+
+    let third = start_replica(&launch, second.port())?;
+    ensure_seeded(&third)?;
+    client.say("HSET paged 7 changed")?;
+    ensure_same_digests(&[&primary, &first, &second, &third])?;
+    let found = third
+        .client()?
+        .say("FT.SEARCH docs @color:{red} NOCONTENT")?;
+    ensure!(found.to_string().contains("doc:1"), "{found}");
+    ensure!(counter(&primary, "sync_full")? == 2);
+    Ok(())
+}
+
+fn a_seed_that_fails_is_followed_by_a_snapshot(setup: &Setup) -> Result<()> {
+    let launch = seeding(setup);
+    let mut primary = start_filled(&launch)?;
+
+    let proxy = Proxy::to(primary.port())?;
+    let flip = ProxyConditions::with(ProxyFault::FlipBit, MIDDLE);
+    proxy.set(Direction::FromServer, flip);
+    let mut replica = start_replica(&launch, proxy.port())?;
+    replica.wait_log("The seed from MASTER cannot be used")?;
+    replica.wait_log(FELL_BACK)?;
+    ensure_same_digests(&[&primary, &replica])?;
+    ensure!(files_in_store(replica.dir(), "incoming.")? == 0);
+    drop(replica);
+
+    // Whatever becomes of their snapshots, these two must give back the space of the seed.
+    primary
+        .client()?
+        .expect("COPY value:0 copy DB 1", ":1\r\n")?;
+    for (directive, value, reason) in [
+        ("tiered-max-disk", "1mb", "exceed tiered-max-disk"),
+        ("databases", "1", "directive databases"),
+    ] {
+        let mut replica = start_replica(&launch.clone().option(directive, value), primary.port())?;
+        replica.wait_log(reason)?;
+        replica.wait_log(FELL_BACK)?;
+        until("the replica is a primary", || {
+            Ok((!replica.client()?.say("REPLICAOF NO ONE")?.is_error()).then_some(()))
+        })?;
+        replica.client()?.expect("FLUSHALL", OK)?;
+        await_field(&mut replica.client()?, "tiered_entries_bytes", "0").context(directive)?;
+        ensure!(files_in_store(replica.dir(), "incoming.")? == 0);
+    }
+
+    primary
+        .client()?
+        .expect("CONFIG SET repl-seed-from-checkpoint no", OK)?;
+    let _replica = start_replica(&launch, primary.port())?;
+    primary.wait_log("gets an RDB snapshot instead of a seed: this server needs")
+}
+
+fn a_killed_replica_has_its_old_dataset_or_the_new_one(setup: &Setup) -> Result<()> {
+    let launch = seeding(setup);
+    let primary = start_filled(&launch)?;
+    let start_empty = |dir| -> Result<Server> {
+        let server = start_in_dir(&launch, dir)?;
+        server.client()?.expect("DBSIZE", ":0\r\n")?;
+        ensure!(files_in_store(server.dir(), "")? == 0, "files are left");
+        Ok(server)
+    };
+
+    // During the transfer.
+    let proxy = Proxy::to(primary.port())?;
+    let silence = ProxyConditions::with(ProxyFault::Silence, MIDDLE);
+    proxy.set(Direction::FromServer, silence);
+    let replica = start_replica(&launch, proxy.port())?;
+    until("a file arrives", || {
+        Ok((files_in_store(replica.dir(), "incoming.")? > 0).then_some(()))
+    })?;
+    let replica = start_empty(kill(replica)?)?;
+    drop(proxy);
+
+    // After loading, while the replica writes its own checkpoint.
+    replica
+        .client()?
+        .expect("CONFIG SET rdb-key-save-delay 100000000", OK)?;
+    replicate_from(&replica, primary.port())?;
+    ensure_seeded(&replica)?;
+    let replica = start_empty(kill(replica)?)?;
+
+    // After that checkpoint. The primary replaces all values and its own checkpoint meanwhile.
+    replicate_from(&replica, primary.port())?;
+    write_values(&primary, 1)?;
+    checkpoint(&primary)?;
+    ensure_seeded(&replica)?;
+    checkpoint(&replica)?;
+    let dir = kill(replica)?;
+    let full_resyncs = counter(&primary, "sync_full")?;
+    let address = format!("127.0.0.1 {}", primary.port());
+    let replica = start_in_dir(&launch.clone().option("replicaof", &address), dir)?;
+    ensure_same_digests(&[&primary, &replica])?;
+    ensure!(counter(&primary, "sync_full")? == full_resyncs);
+    Ok(())
+}
+
+fn a_checkpoint_waits_until_the_seed_is_sent(setup: &Setup) -> Result<()> {
+    let launch = seeding(setup);
+    let mut primary = launch.start()?;
+    let mut client = primary.client()?;
+    // More than the buffers of the connection can hold.
+    for at in 0..150 {
+        client.call(&[
+            "SET",
+            &format!("large:{at}"),
+            &format!("{at:010}").repeat(10_000),
+        ])?;
+    }
+
+    let replica = launch.start()?;
+    client.expect("CONFIG SET repl-diskless-sync-delay 600", OK)?;
+    replicate_from(&replica, primary.port())?;
+    primary.wait_log("Full resync requested")?;
+    replica.signal("STOP")?;
+    client.expect("CONFIG SET repl-diskless-sync-delay 0", OK)?;
+    primary.wait_log("Seeding replica")?;
+
+    // The next checkpoint removes all files of the seed.
+    let rewrites = counter(&primary, "aof_rewrites")?;
+    client.expect("FLUSHALL", OK)?;
+    client.say("BGREWRITEAOF")?;
+    await_field(&mut client, "tiered_entries_bytes", "0")?;
+    ensure!(field(&mut client, "aof_rewrite_scheduled")? == "1");
+    ensure!(counter(&primary, "aof_rewrites")? == rewrites);
+
+    replica.signal("CONT")?;
+    ensure_seeded(&replica)?;
+    ensure_same_digests(&[&primary, &replica])?;
+    await_field(&mut client, "tiered_checkpoint_bytes", "0")
+}
+
+fn a_damaged_value_does_not_keep_a_replica_from_the_others(setup: &Setup) -> Result<()> {
+    let launch = seeding(setup);
+    let primary = launch.start()?;
+    let victim = "the victim's value ".repeat(100);
+    primary.client()?.call(&["SET", "victim", &victim])?;
+    write_values(&primary, 0)?;
+    checkpoint(&primary)?;
+
+    // After a restart, the store has the only copy of the value.
+    let dir = kill(primary)?;
+    for file in fs::read_dir(dir.path().join("tiered"))? {
+        let path = file?.path();
+        let mut bytes = fs::read(&path)?;
+        if let Some(at) = bytes.windows(10).position(|text| text == b"the victim") {
+            bytes[at] ^= 1;
+            fs::write(path, bytes)?;
+        }
+    }
+    let mut primary = start_in_dir(&launch, dir)?;
+
+    let plain = start_replica(&setup.launch(), primary.port())?;
+    primary.wait_log("cannot be read: the key 'victim' in database 0")?;
+    drop(plain);
+
+    let replica = start_replica(&launch, primary.port())?;
+    ensure_seeded(&replica)?;
+    let error = replica.client()?.say("GET victim")?.text();
+    ensure!(
+        error.contains("IOERR the value of the key 'victim'"),
+        "{error}"
+    );
+    primary.client()?.expect("DEL victim", ":1\r\n")?;
+    ensure_same_digests(&[&primary, &replica])
+}
+
+fn a_new_member_of_a_quorum_is_seeded_over_tls(setup: &Setup) -> Result<()> {
+    let certificates = Certificates::new()?;
+    let member = |port| {
+        certificates
+            .serve(quick_replication(with_checkpoints(setup)), port)
+            .option("tls-replication", "yes")
+            .option("replication-mode", "quorum")
+            .option("replication-copies", "3")
+    };
+    let port = free_port()?;
+    let primary = member(port).start()?;
+    let address = format!("127.0.0.1 {port}");
+    let join = || member(free_port()?).option("replicaof", &address).start();
+    let await_majority = || {
+        until("a majority", || {
+            Ok((primary.client()?.say("SET a 1")?.text() == "OK").then_some(()))
+        })
+    };
+
+    // A new shard begins only when all its members are there.
+    let (first, lost) = (join()?, join()?);
+    await_majority()?;
+    await_same_offset(&[&primary, &lost])?;
+    drop(lost);
+    write_values(&primary, 0)?;
+
+    let second = join()?;
+    ensure_seeded(&second)?;
+    ensure_same_digests(&[&primary, &second])?;
+
+    // Its votes count.
+    drop(first);
+    await_majority()
+}
