@@ -5,6 +5,7 @@ use crate::rig::{Cluster, Member};
 use crate::writers::{Writers, ensure_complete};
 use anyhow::{Result, ensure};
 use dovetail_tests::deadline::until;
+use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::Launch;
 
 /// The slot of the key `b`, which belongs to the first node.
@@ -84,6 +85,46 @@ fn the_loss_of_a_machine_with_most_primaries_loses_no_write_and_stops_no_shard()
         ensure!(found == "before" || found == "after", "{key}: {found:?}");
     }
     Ok(())
+}
+
+#[test]
+fn redis_keeps_a_reassigned_slot_when_a_member_that_missed_the_change_is_elected() -> Result<()> {
+    let durable = quorum(3)?.option("appendonly", "yes");
+    let mut cluster = Cluster::create(&vec![durable.option("appendfsync", "always"); 9], 2)?;
+    let [voter, absent] = replicas_of(&cluster, 0)?;
+    until("the members have votes that outlive a restart", || {
+        let has_vote = "has_vote:1\r\nquorum_complete:1\r\nquorum_durable:1";
+        let [one, other] = [voter, absent].map(|member| has(&cluster.members[member], has_vote));
+        Ok((one? && other?).then_some(()))
+    })?;
+
+    let redis = launch_redis7()?.option("cluster-require-full-coverage", "no");
+    let redis = cluster.add(&redis, None)?;
+    cluster.members[voter].say("CONFIG SET cluster-replica-no-failover yes")?;
+    cluster.members[absent].kill()?;
+
+    let delete = format!("CLUSTER DELSLOTS {SLOT}");
+    cluster.members[0].say(&delete)?;
+
+    // Once Redis knows the primary's new epoch, no older claim can fill the slot again.
+    let bumped = cluster.members[0].say("CLUSTER BUMPEPOCH")?;
+    let epoch = bumped.rsplit(' ').next().unwrap_or_default();
+    until("Redis has heard from the primary", || {
+        let nodes = cluster.members[redis].say("CLUSTER NODES")?;
+        Ok(nodes
+            .contains(&format!(" {epoch} connected 0-"))
+            .then_some(()))
+    })?;
+    for request in [&delete, &delete.replace("DEL", "ADD"), "SET b new"] {
+        until(request, || Ok(cluster.members[redis].say(request).ok()))?;
+    }
+    cluster.await_owner(SLOT, redis)?;
+
+    cluster.members[0].kill()?;
+    cluster.members[absent].restart()?;
+    cluster.await_owner(0, absent)?;
+    cluster.await_owner(SLOT, redis)?;
+    ensure_value(&cluster, "new")
 }
 
 #[test]

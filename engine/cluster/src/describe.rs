@@ -42,6 +42,7 @@ pub(crate) fn make_record(state: &NodeState, ownership: &Ownership) -> ClusterRe
         granted_slots: ownership.granted_slots.clone(),
         linearizable_shard: ownership.doubts.shard(),
         doubtful_slots: ownership.doubts.slots().clone(),
+        orphaned_slots: ownership.orphaned.clone(),
         nodes: nodes.collect(),
     }
 }

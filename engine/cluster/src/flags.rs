@@ -57,6 +57,8 @@ bit_set! {
         FORCED_VOTE = 1, "forced";
         /// The sender understands heartbeat extensions.
         EXTENSIONS = 2, "extensions";
+        /// The sender reads the flag `PROVISIONAL`. Redis and Valkey do not, so they get no provisional claims.
+        READS_PROVISIONAL = 6, "reads-provisional";
         /// The sender is in a linearizable shard and is not its confirmed primary, so its claim can include slots that the shard
         /// has given up. Only Dovetail sets and reads this flag.
         PROVISIONAL = 7, "provisional";

@@ -32,6 +32,7 @@ pub(crate) enum LinkId {
 #[derive(Debug)]
 struct Outbound {
     node: NodeKey,
+    reads_provisional: bool,
     reader: FrameReader,
 }
 
@@ -39,6 +40,7 @@ struct Outbound {
 struct Inbound {
     /// The node that has opened the connection, once it has identified itself.
     node: Option<NodeKey>,
+    reads_provisional: bool,
     reader: FrameReader,
     output: ReplyBuf,
     unsent: usize,
@@ -89,6 +91,7 @@ impl Links {
         };
         let link = Outbound {
             node,
+            reads_provisional: false,
             reader: FrameReader::default(),
         };
         LinkId::Outbound(self.outbound.open(link, target, &mut self.actions))
@@ -108,6 +111,7 @@ impl Links {
 
         let link = Inbound {
             node: None,
+            reads_provisional: false,
             reader: FrameReader::default(),
             output: ReplyBuf::new(),
             unsent: 0,
@@ -182,6 +186,36 @@ impl Links {
         match link {
             LinkId::Outbound(ticket) => Some(self.outbound.get(ticket)?.node),
             LinkId::Inbound(conn) => self.inbound.get(&conn)?.node,
+        }
+    }
+
+    /// Whether the other end has shown, on this connection, that it recognizes a provisional claim.
+    pub(crate) fn reads_provisional(&self, link: LinkId) -> bool {
+        match link {
+            LinkId::Outbound(ticket) => {
+                let link = self.outbound.get(ticket);
+                link.is_some_and(|link| link.reads_provisional)
+            }
+            LinkId::Inbound(conn) => {
+                let link = self.inbound.get(&conn);
+                link.is_some_and(|link| link.reads_provisional)
+            }
+        }
+    }
+
+    /// Notes that the other end recognizes a provisional claim.
+    pub(crate) fn note_reads_provisional(&mut self, link: LinkId) {
+        match link {
+            LinkId::Outbound(ticket) => {
+                if let Some(link) = self.outbound.get_mut(ticket) {
+                    link.reads_provisional = true;
+                }
+            }
+            LinkId::Inbound(conn) => {
+                if let Some(link) = self.inbound.get_mut(&conn) {
+                    link.reads_provisional = true;
+                }
+            }
         }
     }
 

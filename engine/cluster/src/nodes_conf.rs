@@ -131,6 +131,8 @@ pub struct ClusterRecord {
     pub linearizable_shard: Option<NodeId>,
     /// Slots that may not belong to the shard of their owner. An elected node does not take these over.
     pub doubtful_slots: SlotSet,
+    /// Slots that the shard has lost to a node that was removed since; see [`crate::ClusterBus::orphaned_slots`].
+    pub orphaned_slots: SlotSet,
     /// All nodes. One has the flag `MYSELF`.
     pub nodes: Vec<NodeRecord>,
 }
@@ -386,6 +388,9 @@ impl ClusterRecord {
         if !self.doubtful_slots.is_empty() {
             text += &format!(" doubtfulSlots {}", ranges_text(&self.doubtful_slots));
         }
+        if !self.orphaned_slots.is_empty() {
+            text += &format!(" orphanedSlots {}", ranges_text(&self.orphaned_slots));
+        }
         for (target, slots) in &self.granted_slots {
             text += &format!(" grantedSlots {target}:{}", ranges_text(slots));
         }
@@ -475,6 +480,7 @@ impl ClusterRecord {
                 ["copiedSlots", ranges] => self.copied_slots = read_ranges(ranges)?,
                 ["linearizableShard", id] => self.linearizable_shard = Some(read_id(id)?),
                 ["doubtfulSlots", ranges] => self.doubtful_slots = read_ranges(ranges)?,
+                ["orphanedSlots", ranges] => self.orphaned_slots = read_ranges(ranges)?,
                 ["grantedSlots", grant] => self.granted_slots.push(read_grant(grant)?),
                 // Skip unknown variables: a newer server may have written them.
                 [_, _] => {}

@@ -167,6 +167,44 @@ fn a_slot_that_another_shard_has_won_stays_closed_when_that_shard_is_forgotten()
 }
 
 #[test]
+fn a_slot_stays_closed_when_its_new_owner_is_forgotten_before_the_shard_could_ask_it() {
+    with_shards(|cluster, [shard @ [primary, replicas @ ..], target, _]| {
+        prepare(cluster, primary)?;
+        cluster.partition(&shard, &target, Traffic::Held);
+        for request in [DELSLOTS, ADDSLOTS, "CLUSTER BUMPEPOCH", "SET b new"] {
+            reply(cluster, target[0], request);
+        }
+
+        // Without a majority, the members hear the claim but cannot record it.
+        cluster.partition(&[primary], &replicas, Traffic::Held);
+        cluster.partition(&replicas[..1], &replicas[1..], Traffic::Held);
+        await_reply(cluster, &[primary], "GET b", "CLUSTERDOWN")?;
+        cluster.partition(&shard, &target, Traffic::Flows);
+        for member in shard {
+            await_reply(cluster, &[member], "CLUSTER NODES", "0-3299 3301-")?;
+        }
+
+        let ids = target.map(|node| ask(cluster, node, "MYID"));
+        cluster.partition(&shard, &target, Traffic::Held);
+        for member in shard {
+            for id in &ids {
+                await_reply(cluster, &[member], &format!("CLUSTER FORGET {id}"), "OK")?;
+            }
+            cluster.kill(member, CrashKind::Power);
+            cluster.start(member);
+        }
+
+        cluster.partition(&[primary], &replicas, Traffic::Flows);
+        cluster.partition(&replicas[..1], &replicas[1..], Traffic::Flows);
+        let elected = await_service(cluster, &shard, OTHER_KEY, Micros::from_secs(10))?;
+        ensure_unassigned(cluster, elected)?;
+
+        await_reply(cluster, &[elected], ADDSLOTS, "OK")?;
+        await_reply(cluster, &[elected], "GET b", "first")
+    });
+}
+
+#[test]
 fn a_winner_takes_an_added_slot_once_the_former_owner_has_denied_it() {
     with_shards(|cluster, [source, shard @ [_, _, absent], _]| {
         cluster.kill(absent, CrashKind::Power);

@@ -73,6 +73,7 @@ impl ClusterBus {
         }
 
         let span = self.state.settings.forgotten_for;
+        self.ownership.note_removal(&self.state, id);
         self.members.ban(&mut self.state, id, span);
         if is_member {
             self.state.announce_removal(id, span);

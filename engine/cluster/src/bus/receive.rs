@@ -115,6 +115,12 @@ impl ClusterBus {
             return;
         }
 
+        if header
+            .message_flags
+            .intersects(MessageFlags::READS_PROVISIONAL)
+        {
+            self.state.links.note_reads_provisional(link);
+        }
         if let Body::Heartbeat(kind, ..) = body {
             self.greet(link, header, *kind);
             if !self.state.links.is_open(link) {
@@ -283,6 +289,7 @@ impl ClusterBus {
             self.on_shard_id(sender, header, shard);
         }
         if let Some((id, secs)) = removed {
+            self.ownership.note_removal(&self.state, id);
             self.members.on_removal(&mut self.state, id, secs);
         }
     }

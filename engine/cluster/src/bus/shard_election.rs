@@ -92,6 +92,19 @@ impl ClusterBus {
         self.ownership.disowned = slots;
     }
 
+    /// The slots of this shard that a node of another shard had taken when an operator removed that node. They are saved, and
+    /// are not [vacant](Self::vacant_slots).
+    #[must_use]
+    pub const fn orphaned_slots(&self) -> &SlotSet {
+        &self.ownership.orphaned
+    }
+
+    /// Limits [`Self::orphaned_slots`] to the slots that the slot record has `listed` as added or released. Call it for each new view
+    /// and each new record, because the bus begins with all slots of the removed node.
+    pub fn limit_orphaned_slots(&mut self, listed: &SlotSet) {
+        self.ownership.limit_orphaned(&mut self.state, listed);
+    }
+
     /// The slots that this node owns and is not migrating key by key, even if the view does not show them yet.
     #[must_use]
     pub fn stable_slots(&self) -> SlotSet {

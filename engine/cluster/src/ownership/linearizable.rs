@@ -174,11 +174,39 @@ impl Ownership {
         }
     }
 
+    /// Notes that the node `id` is about to be removed from the cluster, which leaves its slots without an owner.
+    pub(crate) fn note_removal(&mut self, state: &NodeState, id: NodeId) {
+        let Some(node) = state.table.member(id) else {
+            return;
+        };
+        let is_other_shard = node.shard != state.table.my_shard();
+        if state.replication.is_linearizable && is_other_shard {
+            self.orphaned
+                .extend(node.slots.without(&self.unclaimed).iter());
+        }
+    }
+
+    /// Keeps only the orphaned slots that the slot record has `listed`, and that none of its nodes has got since.
+    pub(crate) fn limit_orphaned(&mut self, state: &mut NodeState, listed: &SlotSet) {
+        let is_lost = |slot: &u16| {
+            let owner = state.table.owner(*slot);
+            owner.is_none_or(|owner| !state.table.are_one_shard(ME, owner))
+        };
+        let kept: SlotSet = self
+            .orphaned
+            .common(listed)
+            .iter()
+            .filter(is_lost)
+            .collect();
+        state.is_unsaved |= kept != self.orphaned;
+        self.orphaned = kept;
+    }
+
     /// The subset of `slots` that this primary can take if it learns that they are its shard's. Either no node claims them, or
     /// they are doubtful and their owner, which has this shard's ID, is not connected and so cannot settle the doubt.
     pub(crate) fn vacant_slots(&self, state: &NodeState, slots: &SlotSet) -> SlotSet {
         let is_vacant = |slot: &u16| match state.table.owner(*slot) {
-            None => true,
+            None => !self.orphaned.has(*slot),
             Some(ME) => false,
             Some(owner) => {
                 let is_abandoned = self.doubts.slots().has(*slot)

@@ -37,6 +37,9 @@ pub(crate) struct Ownership {
     pub(crate) doubts: Doubts,
     /// The slots that this linearizable shard has given up, according to this node's copy of the slot record.
     pub(crate) disowned: SlotSet,
+    /// Slots that this linearizable shard has lost to a node of another shard, which an operator has removed since. That node may
+    /// have served them, so the keys here may be outdated.
+    pub(crate) orphaned: SlotSet,
     /// The highest config epoch in which a node of this linearizable shard has named another primary than this node.
     rival_epoch: Option<u64>,
 }
@@ -48,6 +51,7 @@ impl Ownership {
             copied_slots: record.copied_slots.clone(),
             granted_slots: record.granted_slots.clone(),
             doubts: Doubts::from_record(record),
+            orphaned: record.orphaned_slots.clone(),
             ..Self::default()
         };
 
@@ -180,18 +184,66 @@ impl Ownership {
         // A replica's report about its primary counts only if it has a newer epoch.
         if !is_up_to_date && (claimant == sender || header.config_epoch > node.config_epoch) {
             self.apply_claim(state, claimant, header.config_epoch, header.slots);
-            if claimant == sender {
+            // The sender leaves out a provisional claim until it has heard from this node on the same connection.
+            let is_withheld = state.table.is(sender, |node| node.is_provisional)
+                && slots_in(header.slots).next().is_none();
+            // Another node can have passed on a newer claim. This node would take back a slot that the header seems to deny.
+            let is_outdated = state.replication.is_linearizable
+                && state.table.shard_epoch(claimant) > header.config_epoch;
+            if claimant == sender && !is_withheld && !is_outdated {
                 self.note_unclaimed(state, claimant, header.slots);
             }
         }
 
         // Correct the sender if some of its slots have a newer owner.
         if !is_up_to_date {
-            send_updates(state, sender, claimant, header);
+            self.send_updates(state, sender, claimant, header);
         }
         // Of two primaries with the same config epoch, one must take a new epoch.
         if claimant == sender {
             resolve_collision(state, sender, header.config_epoch);
+        }
+    }
+
+    /// Sends UPDATE messages to `sender` if it claims slots that belong to nodes with a newer config epoch.
+    fn send_updates(
+        &self,
+        state: &mut NodeState,
+        sender: NodeKey,
+        claimant: NodeKey,
+        header: &Header<'_>,
+    ) {
+        let Some(link) = state.table.get(sender).and_then(|node| node.link) else {
+            return;
+        };
+        let mut owners = BTreeSet::new();
+        for slot in slots_in(header.slots) {
+            let owner = state.table.owner(slot).filter(|owner| *owner != claimant);
+            let owner = owner.filter(|owner| state.table.shard_epoch(*owner) > header.config_epoch);
+            owners.extend(owner);
+        }
+
+        for owner in owners {
+            let Some(node) = state.table.get(owner) else {
+                continue;
+            };
+            let mut slots = node.slots.clone();
+
+            // Redis and Valkey must not get a provisional claim from a third node either, nor what it has left in the table.
+            if !state.links.reads_provisional(link) {
+                let is_own_shard = state.table.are_one_shard(ME, owner);
+                if node.is_provisional || (is_own_shard && state.replication.is_provisional) {
+                    continue;
+                }
+                slots = slots.without(&self.unclaimed);
+            }
+
+            let body = Body::Update {
+                config_epoch: node.config_epoch,
+                owner: node.id,
+                slots: slots.bits(),
+            };
+            state.send_to(sender, &body);
         }
     }
 
@@ -320,13 +372,18 @@ impl Ownership {
     /// least as high, or is in another shard while the claim is provisional.
     fn is_claim_valid(&self, state: &NodeState, slot: u16, claimant: NodeKey, epoch: u64) -> bool {
         let owner = state.table.owner(slot).filter(|owner| *owner != claimant);
-        let Some(owner) = owner.and_then(|owner| state.table.get(owner)) else {
+        let Some((key, owner)) = owner.and_then(|key| Some((key, state.table.get(key)?))) else {
             return true;
         };
 
         let must_wait = state.table.is(claimant, |node| {
-            let shards = node.shard.zip(owner.shard);
-            node.is_provisional && shards.is_some_and(|(one, other)| one != other)
+            let is_other_shard = match (node.shard, owner.shard) {
+                (None, _) => false,
+                (Some(one), Some(other)) => one != other,
+                // Redis 7.0 names no shard. If it is this node's primary, the claimant can be its successor.
+                (Some(_), None) => state.table.primary_of(ME) != Some(key),
+            };
+            node.is_provisional && is_other_shard
         });
         (owner.config_epoch < epoch && !must_wait) || self.unclaimed.has(slot)
     }
@@ -455,31 +512,6 @@ fn yield_epoch(state: &mut NodeState, replica: NodeKey, header: &Header<'_>) {
     let was_elected = me.config_epoch == state.last_vote_epoch;
     if is_replaced && !was_elected && me.config_epoch == header.config_epoch {
         state.table.me_mut().config_epoch = header.config_epoch.saturating_sub(1);
-    }
-}
-
-/// Sends UPDATE messages to `sender` if it claims slots that belong to nodes with a newer config epoch.
-fn send_updates(state: &mut NodeState, sender: NodeKey, claimant: NodeKey, header: &Header<'_>) {
-    let mut owners = BTreeSet::new();
-    for slot in slots_in(header.slots) {
-        let owner = state.table.owner(slot).filter(|owner| *owner != claimant);
-        let owner = owner.filter(|owner| state.table.shard_epoch(*owner) > header.config_epoch);
-        owners.extend(owner);
-    }
-
-    for owner in owners {
-        let Some(node) = state.table.get(owner) else {
-            continue;
-        };
-        let config_epoch = node.config_epoch;
-        let id = node.id;
-        let slots = node.slots.clone();
-        let body = Body::Update {
-            config_epoch,
-            owner: id,
-            slots: slots.bits(),
-        };
-        state.send_to(sender, &body);
     }
 }
 

@@ -9,6 +9,7 @@ use crate::node::{ME, Node, NodeKey};
 use crate::nodes_conf::NodeAddress;
 use dovetail_base::Micros;
 use dovetail_base::node_id::NodeId;
+use dovetail_base::slot_set::SlotSet;
 
 /// The minimum number of gossip entries in a heartbeat.
 const GOSSIP_MIN: usize = 3;
@@ -44,15 +45,25 @@ impl NodeState {
                 .with(NodeFlags::PRIMARY_FAILED, has_failed),
             is_cluster_ok: self.is_ok,
             message_flags: MessageFlags::WRITES_PAUSED.only_if(has_paused)
+                | MessageFlags::READS_PROVISIONAL
                 | MessageFlags::PROVISIONAL.only_if(self.replication.is_provisional),
         }
     }
 
     /// Sends a message on a connection, as soon as `nodes.conf` contains the state that the message announces.
     pub(crate) fn send_on(&mut self, link: LinkId, body: &Body<'_>, flags: MessageFlags) {
-        let mut bytes = Vec::new();
+        let no_slots = SlotSet::default();
         let mut header = self.header();
         header.message_flags = header.message_flags | flags;
+
+        // Redis and Valkey would take a provisional claim as final, and delete their keys in the slots that they lose to it.
+        // They keep the former owner until the claim is final. They ignore the slots in the header of a replica.
+        let claims_provisionally = self.replication.is_provisional && header.primary.is_none();
+        if claims_provisionally && !self.links.reads_provisional(link) {
+            header.slots = no_slots.bits();
+        }
+
+        let mut bytes = Vec::new();
         message::write(&mut bytes, &header, body);
         let kind = match body {
             Body::Vote | Body::VoteRequest => MessageKind::Vote,

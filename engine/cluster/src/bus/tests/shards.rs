@@ -401,3 +401,79 @@ fn an_elected_node_takes_reported_slots_unless_another_node_serves_them() {
     assert_eq!(report(&mut rig, 0), [], "the report is outdated");
     assert_eq!(report(&mut rig, 1), [(12_000, 12_000)]);
 }
+
+/// The first node's slots in the headers and UPDATE messages that have left in the last iteration.
+fn sent_claims(rig: &Rig) -> Vec<u16> {
+    let mut claims = Vec::new();
+    for (_, output) in &rig.output {
+        let mut reader = FrameReader::default();
+        let mut rest = &output[..];
+        while let Some(frame) = reader.next_frame(&mut rest, usize::MAX).expect("the bus") {
+            if let Ok(Message::Full(header, body)) = message::decode(frame) {
+                claims.push(SlotSet::from_bits(header.slots).len());
+                if let Body::Update { slots, .. } = body {
+                    claims.push(SlotSet::from_bits(slots).len());
+                }
+            }
+        }
+    }
+    claims
+}
+
+#[test]
+fn a_provisional_claim_goes_only_to_nodes_that_recognize_it() {
+    let new_owner = Peer {
+        slots: 5000..10_001,
+        ..STRANGER
+    };
+    let ping = Body::Heartbeat(Heartbeat::Ping, Gossip::default(), Extensions::new(0, &[]));
+
+    for (is_provisional, flags, is_claimed) in [
+        (true, MessageFlags::none(), false),
+        (true, MessageFlags::READS_PROVISIONAL, true),
+        (false, MessageFlags::none(), true),
+    ] {
+        let mut rig = Rig::in_shard(true);
+        rig.bus.state.replication.is_provisional = is_provisional;
+        rig.bus.state.take_new_epoch();
+        rig.connect();
+
+        rig.receive(&new_owner, &ping, flags);
+        let claims = sent_claims(&rig);
+        assert!(!claims.is_empty());
+        assert_eq!(claims.iter().any(|len| *len > 0), is_claimed, "{claims:?}");
+    }
+}
+
+#[test]
+fn a_provisional_claim_takes_no_slots_from_a_node_without_a_shard_id() {
+    let mut rig = Rig::in_shard(false);
+    rig.hear(&STRANGER);
+    let elected = Peer {
+        epoch: 9,
+        slots: 5001..10_002,
+        ..STRANGER
+    };
+    let pong = Body::Heartbeat(Heartbeat::Pong, Gossip::default(), Extensions::new(0, &[]));
+    rig.receive(&elected, &pong, MessageFlags::PROVISIONAL);
+    assert!(rig.bus.is_owned_by_shard_of(id(3), 10_001));
+}
+
+#[test]
+fn the_slots_that_a_removed_node_has_taken_from_the_shard_are_not_vacant() {
+    let mut rig = Rig::in_shard(true);
+    rig.hear(&Peer {
+        slots: 5000..10_001,
+        ..STRANGER
+    });
+    assert!(rig.bus.forget(id(2)).is_ok());
+    rig.bus.limit_orphaned_slots(&MY_SLOTS.collect());
+    rig.restart();
+
+    let both: SlotSet = [5000, 5001].into_iter().collect();
+    assert_eq!(rig.bus.vacant_slots(&both).ranges(), [(5001, 5001)]);
+
+    assert!(rig.bus.add_slots(&both).is_ok());
+    rig.bus.limit_orphaned_slots(&MY_SLOTS.collect());
+    assert!(rig.bus.orphaned_slots().is_empty());
+}

@@ -15,6 +15,7 @@ use crate::server_state::ServerState;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::Micros;
 use dovetail_cluster::{NodeId, SLOTS, SlotSet};
+use dovetail_seam::log_event;
 
 /// Why slots cannot move between two nodes of which only one is linearizable.
 pub(in crate::cluster) const OTHER_MODE: &str = "only one of the two nodes runs Dovetail with replication-mode \
@@ -127,7 +128,7 @@ impl Handovers {
         };
         if text != server.migrations.known.text {
             server.migrations.known = KnownRecord::read(text);
-            share_disowned(server);
+            share_record(server);
             hide_arriving_keys(server);
         }
 
@@ -177,6 +178,8 @@ impl Handovers {
 
     /// Looks for differences between the record and the bus, and begins to resolve them.
     pub(in crate::cluster) fn compare_with_bus(&mut self, server: &mut ServerState) {
+        share_record(server);
+        release_orphaned(server);
         let Some(bus) = server.cluster.as_deref().filter(|_| keeps_record(server)) else {
             return;
         };
@@ -206,7 +209,6 @@ impl Handovers {
             change_record(server, |record| record.add(&unlisted));
         }
 
-        share_disowned(server);
         if self.claim.is_none() && !unclaimed(server).is_empty() {
             self.claim = Some(server.replication.confirm(&server.propagation));
         }
@@ -265,11 +267,39 @@ impl Handovers {
     }
 }
 
-/// Tells the bus which slots this node must not take from the other members.
-fn share_disowned(server: &mut ServerState) {
+/// Tells the bus which slots this node must not take from the other members, and which it can lose to another shard.
+fn share_record(server: &mut ServerState) {
     if let Some(bus) = server.cluster.as_deref_mut() {
-        bus.set_disowned_slots(server.migrations.known.record.disowned());
+        let record = &server.migrations.known.record;
+        bus.set_disowned_slots(record.disowned());
+
+        // A released slot stays orphaned, because a crash or a failover can still undo the release.
+        if !bus.orphaned_slots().is_empty() {
+            let listed = record.added().iter().chain(record.released().iter());
+            bus.limit_orphaned_slots(&listed.collect());
+        }
     }
+}
+
+/// Releases the disputed slots whose other owner was removed before it could be asked. It may have served them.
+fn release_orphaned(server: &mut ServerState) {
+    let Some(bus) = server.cluster.as_deref().filter(|_| keeps_record(server)) else {
+        return;
+    };
+    let added = server.migrations.known.record.added();
+    let slots = bus.orphaned_slots().common(added);
+    if slots.is_empty() {
+        return;
+    }
+
+    let line = format!(
+        "A node that had taken {} slots from this shard was removed from the cluster. These slots stay unassigned, because \
+         their keys here may be outdated. CLUSTER ADDSLOTS serves them again",
+        slots.len()
+    );
+    server.host.log(log_event::FOREIGN_KEYS, &line);
+    change_record(server, |record| record.release(&slots));
+    share_record(server);
 }
 
 /// Stops claiming the slots that the shard has given up. This node may have taken them before it had the current record.
