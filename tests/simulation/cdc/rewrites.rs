@@ -146,21 +146,70 @@ fn a_complete_value_is_one_that_the_key_has_had() {
     assert_eq!(copy.0[&(0, b"k".to_vec())].elements.len(), ELEMENTS);
 }
 
+/// Each case adds one element with each write, so a complete value has a length that the test can check.
 #[test]
-fn changes_without_a_description_hold_up_no_rewrite() {
-    let mut server = slow_server(&[]);
-    fill(&mut server, &["RPUSH k {v}", "SADD other {v}"]);
-    write_until(&mut server, &["LINSERT k BEFORE {v} x"], |server| {
-        heads(&records_of(server, "k")) > 2
-    });
+fn a_collection_becomes_complete_while_changes_without_a_description_keep_coming() {
+    let cases = [
+        ("RPUSH k {v}", "LINSERT k BEFORE {v} new{}"),
+        ("SADD k {v}", "SUNIONSTORE k k extra"),
+        ("ZADD k {} {v}", "ZUNIONSTORE k 2 k extra"),
+    ];
 
-    let records = records_of(&server, "k");
-    let last_head = records.iter().rposition(|record| record.key.part == 0);
-    let copy = replay(&records[..last_head.unwrap()]);
-    assert!(copy.0[&(0, b"k".to_vec())].elements.len() >= ELEMENTS);
-    assert!(!records.iter().any(is_complete));
-    assert!(records_of(&server, "other").iter().any(is_complete));
-    server.verify().unwrap();
+    for lines in [&[][..], &COLD] {
+        for (template, write) in cases {
+            let mut server = slow_server(lines);
+            fill(&mut server, &[template, "SADD other {v}"]);
+
+            // The number of elements that the key had when its latest head was published.
+            let (mut head_count, mut len_at_head) = (0, 0);
+            let is_completed = (1..WRITES_MAX).any(|count| {
+                server.say(&format!("SADD extra {count}"));
+                server.say(&expand(write, count));
+                server.wait(1);
+                let records = records_of(&server, "k");
+                let is_completed = records.iter().any(is_complete);
+                if !is_completed && heads(&records) > head_count {
+                    (head_count, len_at_head) = (heads(&records), ELEMENTS + count);
+                }
+                is_completed
+            });
+            assert!(is_completed, "{write} {lines:?}");
+
+            // The head can reach the topic one write late.
+            let records = records_of(&server, "k");
+            let end = records.iter().position(is_complete).unwrap();
+            let copy = replay(&records[..=end]);
+            let len = copy.0[&(0, b"k".to_vec())].elements.len();
+            assert!(
+                (len_at_head - 1..=len_at_head).contains(&len),
+                "{write} {lines:?}: {len} instead of {len_at_head}"
+            );
+
+            // Only the second pass has made a copy, and the first has not held up other keys.
+            assert_eq!(head_count, 2, "{write} {lines:?}");
+            assert!(records_of(&server, "other").iter().any(is_complete));
+            server.verify().unwrap();
+        }
+    }
+}
+
+#[test]
+fn described_changes_follow_the_rewrite_of_a_copy() {
+    for lines in [&[][..], &COLD] {
+        let mut server = slow_server(lines);
+        fill(&mut server, &["RPUSH k {v}"]);
+        let heads_of_key = |server: &Server| heads(&records_of(server, "k"));
+        write_until(&mut server, &["PING"], |server| heads_of_key(server) == 1);
+        server.say(&expand("LINSERT k BEFORE {v} x", 700));
+        write_until(&mut server, &["PING"], |server| heads_of_key(server) == 2);
+
+        let writes = ["LPOP k 2", "LSET k {} x", "LREM k 1 {v}", "RPUSH k a"];
+        write_until(&mut server, &writes, |server| {
+            records_of(server, "k").iter().any(is_complete)
+        });
+        server.verify().unwrap();
+        assert_eq!(heads_of_key(&server), 2);
+    }
 }
 
 #[test]

@@ -10,6 +10,9 @@ use dovetail_dataset::value::{Kind, kind_of, module};
 use dovetail_seam::cdc::{Batch, Encoding, RecordKey};
 use dovetail_seam::value_type::TypeName;
 
+/// A rewrite can copy a collection of this size even if `cdc-buffer-size` is lower. Clients wait for the copy, so a much larger
+/// one could cause a failover.
+const COPY_BYTES: u64 = 64 << 20;
 /// Longer Redis keys are not published. A record has its key twice, and NATS limits its headers to 64 KiB.
 pub(super) const NAME_BYTES_MAX: usize = 8 << 10;
 /// An upper bound for the bytes of a record besides its Redis key and its value.
@@ -70,6 +73,8 @@ pub(super) struct Records {
     pub(super) omitted: u64,
     /// The value of `cdc-max-whole-size`.
     pub(super) max_whole: usize,
+    /// The bytes of memory that a rewrite can use for a copy of its collection.
+    pub(super) max_copy: usize,
     max_record: usize,
     /// The fields of the record key that is being written, which the envelope repeats.
     key_fields: Vec<u8>,
@@ -83,6 +88,7 @@ impl Records {
             batch: Batch::with_capacity(expected, SMALL_RECORD_BYTES),
             omitted: 0,
             max_whole: config.cdc.max_whole_size as usize,
+            max_copy: usize::try_from(config.cdc.buffer_size.max(COPY_BYTES)).unwrap_or(usize::MAX),
             max_record: config.cdc.max_record_size as usize,
             key_fields: Vec::new(),
             trailer: Trailer::new(config, now_ms),

@@ -10,7 +10,8 @@
 //! elements at the time when they were read, and the parts of a key are in the order of those times.
 //! Invariant: a part says that the value is complete only if the parts up to it add up to a value that the key has had. After a
 //! change without a description, the scan goes on without ever saying so, and another rewrite follows. Starting over at once would
-//! leave consumers with only the first elements for as long as such changes keep coming.
+//! leave consumers with only the first elements for as long as such changes keep coming. The next rewrite scans a copy, so that
+//! it completes the value whatever clients do. Their changes wait for its end.
 
 use super::envelope::{Cause, Header, Records, Subject, Update};
 use super::publisher::stored;
@@ -52,6 +53,8 @@ struct Large {
     due: Option<Micros>,
     /// The latest change that waits for the start or the end of a rewrite.
     waiting: Option<Cause>,
+    /// Whether the last scan has met a change without a description. The next one would probably meet one too.
+    needs_copy: bool,
 }
 
 #[derive(Debug)]
@@ -259,11 +262,12 @@ impl LargeValues {
     /// The bytes of memory that the backlog and the running rewrite hold.
     pub(super) fn memory(&self) -> usize {
         let backlog = self.backlog.iter().map(|changes| changes.elements.memory());
-        let text = match self.rewrite.as_ref().map(|rewrite| &rewrite.stage) {
+        let rewrite = match self.rewrite.as_ref().map(|rewrite| &rewrite.stage) {
             Some(Stage::Text(_, reader)) => reader.memory(),
+            Some(Stage::Elements { reader, .. }) => reader.memory(),
             _ => 0,
         };
-        backlog.sum::<usize>() + text
+        backlog.sum::<usize>() + rewrite
     }
 
     /// Works on the backlog, and on a rewrite. Returns false if there is nothing to do now.
@@ -449,6 +453,7 @@ impl Rewrite {
         large.last_part = 0;
         large.rewritten_bytes = 0;
         large.update_bytes = 0;
+        let needs_copy = std::mem::take(&mut large.needs_copy);
         journal.borrow_mut().unfollow(db, name);
 
         let subject = Subject {
@@ -463,9 +468,12 @@ impl Rewrite {
 
         // The next stage is `None` if one record was enough.
         let next_stage = fetched.and_then(|_| match CollectionReader::of(keyspace, entry) {
-            Some(reader) => {
-                let stage = Stage::Elements { reader, credit: 0 };
-                Ok((!add_whole(out, subject, entry)).then_some(stage))
+            Some(_) if add_whole(out, subject, entry) => Ok(None),
+            Some(mut reader) => {
+                if needs_copy {
+                    reader.copy_value(entry, out.max_copy);
+                }
+                Ok(Some(Stage::Elements { reader, credit: 0 }))
             }
             // A string can have cold pages, and so can the value of a module if its key has expired.
             None => with_value(keyspace, entry, |entry| {
@@ -505,7 +513,7 @@ impl Rewrite {
         let Subject { db, name, .. } = subject;
         let entry = stored(keyspace, db, &keyspace.key(name));
         let Some(entry) = entry.filter(|entry| reader.can_read(*entry)) else {
-            self.stage = Stage::Tombstones;
+            self.end_scan(keyspace);
             return None;
         };
 
@@ -520,14 +528,15 @@ impl Rewrite {
             out.add_unreadable(subject, header);
             journal.borrow_mut().unfollow(db, name);
             large.last_part = 0;
-            self.stage = Stage::Tombstones;
+            self.end_scan(keyspace);
             return None;
         };
 
-        let is_unchanged = journal
+        // A copy never changes. The edits since the head stay in the journal until the rewrite has ended.
+        let has_no_edits = journal
             .borrow_mut()
-            .edit(db, name, |edits| edits.is_unchanged())
-            == Some(true);
+            .edit(db, name, |edits| edits.is_unchanged());
+        let is_unchanged = reader.has_copy() || has_no_edits == Some(true);
         let is_done = reader.is_done();
         let update = Update {
             header,
@@ -554,9 +563,17 @@ impl Rewrite {
         }
 
         // A pass that cannot complete the value must not hold up the other rewrites forever.
-        if is_done || (reader.is_chasing() && !is_described(journal, subject)) {
-            self.stage = Stage::Tombstones;
+        large.needs_copy = !is_described(journal, subject);
+        if is_done || (reader.is_chasing() && large.needs_copy && !reader.has_copy()) {
+            self.end_scan(keyspace);
         }
         changes
+    }
+
+    fn end_scan(&mut self, keyspace: &Keyspace) {
+        if let Stage::Elements { reader, .. } = &mut self.stage {
+            reader.close(keyspace);
+        }
+        self.stage = Stage::Tombstones;
     }
 }

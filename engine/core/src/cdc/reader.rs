@@ -9,7 +9,7 @@ use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_dataset::rdb::Compression;
 use dovetail_dataset::rdb::dump::dump;
 use dovetail_dataset::value::string::StringRef;
-use dovetail_dataset::value::{Kind, kind_of, module, object_in_memory};
+use dovetail_dataset::value::{Kind, Value, kind_of, module, object_in_memory};
 use dovetail_seam::cold::ColdResult;
 use dovetail_seam::value_type::Page;
 use std::rc::Rc;
@@ -120,6 +120,25 @@ impl CollectionReader {
             tier: keyspace.tier().map(Rc::clone),
             requested: Vec::new(),
         })
+    }
+
+    /// Reads a copy of `entry` instead of the live value, unless that takes more than `bytes_max`. Call it before the first step.
+    pub(super) fn copy_value(&mut self, entry: Entry<'_>, bytes_max: usize) {
+        self.scan.copy_value(entry, bytes_max);
+    }
+
+    pub(super) fn has_copy(&self) -> bool {
+        self.scan.copy().is_some()
+    }
+
+    /// The bytes of memory that the copy takes.
+    pub(super) fn memory(&self) -> usize {
+        self.scan.copy().map_or(0, Value::estimated_memory)
+    }
+
+    /// Ends the reading, and frees the copy without holding up clients.
+    pub(super) fn close(&mut self, keyspace: &Keyspace) {
+        self.scan.discard_copy(keyspace);
     }
 
     /// Whether `entry` still has the type of the value that is being read.

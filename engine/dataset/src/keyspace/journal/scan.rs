@@ -5,7 +5,7 @@
 //! of it. Andreakis and Papapanagiotou use the same idea for tables in "DBLog: A Watermark Based Change-Data-Capture Framework" (2020).
 
 use super::{Element, ElementValue, ListPositions};
-use crate::keyspace::Entry;
+use crate::keyspace::{Entry, Keyspace};
 use crate::value::array::Array;
 use crate::value::expiring::{self, Expired, is_expiring_tag};
 use crate::value::hash::HashRef;
@@ -51,6 +51,8 @@ pub struct Scan {
     cursor: Option<Cursor>,
     /// For a sorted set, the number of members that it had at first, less those that were read.
     members_left: Option<usize>,
+    /// If it is set, the scan reads this copy instead of the live value.
+    copy: Option<Box<Value>>,
 }
 
 /// The result of one step of a [`Scan`].
@@ -85,7 +87,30 @@ impl Scan {
             kind,
             cursor: Some(cursor),
             members_left: ZsetRef::of(entry).map(|zset| zset.len()),
+            copy: None,
         })
+    }
+
+    /// Lets the scan read a copy of the value of `entry`, unless that would take more than `bytes_max` of memory. The copy shares
+    /// the cold pages. Call it before the first slice.
+    ///
+    /// # Cost
+    /// O(N) in the part of the value that is in memory.
+    pub fn copy_value(&mut self, entry: Entry<'_>, bytes_max: usize) {
+        let value = object_in_memory(entry).filter(|value| value.estimated_memory() <= bytes_max);
+        self.copy = value.map(|value| Box::new(value.duplicate()));
+    }
+
+    /// The copy that the scan reads, if it has one. The slices then add up to the value at the beginning, without any edits.
+    #[must_use]
+    pub fn copy(&self) -> Option<&Value> {
+        self.copy.as_deref()
+    }
+
+    /// Frees the copy, in the background if it is large. No slice can be read afterwards.
+    pub fn discard_copy(&mut self, keyspace: &Keyspace) {
+        self.cursor = None;
+        keyspace.common.discard(self.copy.take());
     }
 
     /// The type of the collection.
@@ -127,7 +152,13 @@ impl Scan {
             read_page,
         };
 
-        self.cursor = match (cursor, object_in_memory(entry)) {
+        let unchanged = ListPositions::default();
+        let (value, positions) = match self.copy.as_deref() {
+            Some(copy) => (Some(copy), &unchanged),
+            None => (object_in_memory(entry), positions),
+        };
+
+        self.cursor = match (cursor, value) {
             (Cursor::Table { position, seed }, Some(Value::Hash(table) | Value::Set(table))) => {
                 // A table can come back from the cold store with another hasher, and then has another order.
                 let position = if seed == table.seed() { position } else { 0 };
@@ -143,6 +174,9 @@ impl Scan {
                 });
                 next.map(Cursor::SortedSet)
             }
+            (Cursor::List(range), Some(Value::List(list))) => out
+                .read_list(ListRef::Large(list), range, positions)
+                .map(Cursor::List),
             (Cursor::List(range), _) => ListRef::of(entry)
                 .and_then(|list| out.read_list(list, range, positions))
                 .map(Cursor::List),
