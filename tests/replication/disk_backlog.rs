@@ -1,6 +1,6 @@
 //! After a crash or a long outage of either side, a replica resumes from the backlog on disk.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::durable::{aof_folder, await_field, field, last_increment, stop};
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::TempDir;
@@ -19,14 +19,19 @@ one_poller! {
     published_messages_stay_off_the_disk,
     a_damaged_file_leads_to_a_full_resync,
     an_edited_aof_leads_to_a_full_resync,
+    a_record_that_was_added_to_a_torn_batch_leads_to_a_full_resync,
     kept_files_stay_within_their_limit,
     a_replica_with_writes_of_its_own_does_not_resume_after_a_crash,
+    replicas_do_not_resume_from_a_promoted_replica_with_writes_of_its_own,
+    replicas_resume_from_a_promoted_replica_that_has_only_allowed_writes,
     a_server_without_replicas_keeps_and_describes_nothing,
     #[ignore = "needs Redis 7.0"]
     redis_resumes_from_disk_and_loads_the_same_folder,
 }
 
 const OK: &str = "+OK\r\n";
+/// A request, and also its record in the AOF.
+const INCR: &str = "*2\r\n$4\r\nINCR\r\n$6\r\nvisits\r\n";
 
 /// A server with an AOF, whose backlog in memory is shorter than one call of [`write`].
 fn with_aof(setup: &Setup) -> Launch {
@@ -296,26 +301,111 @@ fn kept_files_stay_within_their_limit(setup: &Setup) -> Result<()> {
 }
 
 fn an_edited_aof_leads_to_a_full_resync(setup: &Setup) -> Result<()> {
-    const RECORD: &str = "*2\r\n$4\r\nINCR\r\n$6\r\nvisits\r\n";
+    // The record is removed, repeated after its batch, or changed so that the file keeps its length.
+    for edited in [String::new(), INCR.repeat(2), INCR.replace("INCR", "DECR")] {
+        let launch = with_aof(setup);
+        let primary = launch.start()?;
+        let replica = start_replica(&launch, &primary)?;
+        for command in ["INCR visits", "SET later write"] {
+            primary.client()?.say(command)?;
+            await_same_offset(&[&primary, &replica])?;
+        }
 
-    let launch = with_aof(setup);
+        let port = replica.port();
+        let dir = stop(replica)?;
+        let path = last_increment(dir.path())?;
+        let text = fs::read_to_string(&path)?;
+        ensure!(text.contains(INCR), "{text}");
+        fs::write(path, text.replace(INCR, &edited))?;
+
+        let replica = restart(&replica_of(&launch, &primary), dir, port)?;
+        ensure_same_data(&[&primary, &replica])?;
+        ensure_full_resyncs(&primary, "2")?;
+    }
+    Ok(())
+}
+
+fn a_record_that_was_added_to_a_torn_batch_leads_to_a_full_resync(setup: &Setup) -> Result<()> {
+    let launch = with_aof(setup).option("appendfsync", "always");
     let primary = launch.start()?;
     let replica = start_replica(&launch, &primary)?;
-    for command in ["INCR visits", "SET later write"] {
-        primary.client()?.say(command)?;
-        await_same_offset(&[&primary, &replica])?;
-    }
+    let requests = format!("{INCR}{INCR}{INCR}");
+    let mut client = primary.client()?;
+    client.send_raw(requests.as_bytes())?;
+    client.read_many(3)?;
+    await_same_offset(&[&primary, &replica])?;
 
-    let port = replica.port();
-    let dir = stop(replica)?;
+    // The three records are one batch. An operator has put another one in place of the last two.
+    let port = primary.port();
+    let dir = primary.into_dir();
     let path = last_increment(dir.path())?;
     let text = fs::read_to_string(&path)?;
-    ensure!(text.contains(RECORD), "{text}");
-    fs::write(path, text.replace(RECORD, ""))?;
+    let (before, _) = text.split_once(&requests).context("no batch")?;
+    let mut text = format!("{before}{INCR}{}", INCR.replace("INCR", "DECR"));
+    // The server would take the end of a disk sector for the work of a crash.
+    if text.len().is_multiple_of(512) {
+        text.push_str("#\r\n");
+    }
+    fs::write(path, text)?;
 
-    let replica = restart(&replica_of(&launch, &primary), dir, port)?;
+    // Under `appendfsync everysec`, a primary that trusts its position would take the rest of the batch from its replica.
+    let primary = restart(&with_aof(setup), dir, port)?;
     ensure_same_data(&[&primary, &replica])?;
-    ensure_full_resyncs(&primary, "2")
+
+    // The next batches describe the data again.
+    write(&primary)?;
+    await_same_offset(&[&primary, &replica])?;
+    let primary = restart(&launch, stop(primary)?, port)?;
+    ensure_same_data(&[&primary, &replica])?;
+    ensure_full_resyncs(&primary, "0")
+}
+
+fn replicas_do_not_resume_from_a_promoted_replica_with_writes_of_its_own(
+    setup: &Setup,
+) -> Result<()> {
+    for (appendonly, restarts) in [("no", false), ("no", true), ("yes", false), ("yes", true)] {
+        let launch = with_aof(setup).option("appendonly", appendonly);
+        let launch = launch.option("save", "3600 1");
+        let primary = launch.start()?;
+        let mut promoted = start_replica(&launch, &primary)?;
+        primary.client()?.expect("SET shared write", OK)?;
+        await_same_offset(&[&primary, &promoted])?;
+
+        let mut client = promoted.client()?;
+        client.expect("CONFIG SET replica-read-only no", OK)?;
+        client.expect("SET own write", OK)?;
+        if restarts {
+            let port = promoted.port();
+            promoted = restart(&launch, stop(promoted)?, port)?;
+        } else {
+            client.expect("REPLICAOF NO ONE", OK)?;
+        }
+
+        let follow = format!("REPLICAOF 127.0.0.1 {}", promoted.port());
+        primary.client()?.expect(&follow, OK)?;
+        await_field(&mut primary.client()?, "master_link_status", "up")?;
+        ensure_same_data(&[&promoted, &primary])?;
+        ensure_full_resyncs(&promoted, "1")?;
+    }
+    Ok(())
+}
+
+fn replicas_resume_from_a_promoted_replica_that_has_only_allowed_writes(
+    setup: &Setup,
+) -> Result<()> {
+    let launch = with_aof(setup).option("replica-read-only", "no");
+    let primary = launch.start()?;
+    primary.client()?.expect("SET before resync", OK)?;
+    let promoted = start_replica(&launch, &primary)?;
+    primary.client()?.expect("SET after resync", OK)?;
+    await_same_offset(&[&primary, &promoted])?;
+
+    promoted.client()?.expect("REPLICAOF NO ONE", OK)?;
+    let follow = format!("REPLICAOF 127.0.0.1 {}", promoted.port());
+    primary.client()?.expect(&follow, OK)?;
+    await_field(&mut primary.client()?, "master_link_status", "up")?;
+    ensure_same_data(&[&promoted, &primary])?;
+    ensure_full_resyncs(&promoted, "0")
 }
 
 fn a_replica_with_writes_of_its_own_does_not_resume_after_a_crash(setup: &Setup) -> Result<()> {

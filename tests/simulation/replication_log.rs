@@ -502,6 +502,24 @@ fn a_replica_with_writes_of_its_own_needs_a_full_resync_after_a_crash() {
 }
 
 #[test]
+fn a_promoted_replica_with_writes_of_its_own_gives_the_log_a_snapshot() {
+    run_more(1, 1, &|cluster| {
+        let mut shard = Shard::start(cluster, 1);
+        let replica = shard.add_replica(&["replica-read-only no"]);
+        let primary = shard.write_to_log();
+        shard.await_replica(replica);
+        shard.run(replica, &["SET", "local", "1"]);
+
+        shard.cluster.kill(primary, CrashKind::Process);
+        shard.servers.remove(0);
+        shard.run(replica, &["REPLICAOF", "NO", "ONE"]);
+        shard.until("the next snapshot", |shard| shard.log.snapshots() == 2);
+        shard.write_to_log();
+        Ok(())
+    });
+}
+
+#[test]
 fn the_documented_steps_erase_a_deleted_value_from_the_aof_of_a_replica() {
     run_more(1, 1, &|cluster| {
         let mut shard = Shard::start(cluster, 1);

@@ -16,6 +16,8 @@ use std::path::PathBuf;
 pub(crate) const STORED_OFFSET_LIMIT: u64 = 1 << 62;
 /// An upper bound for the line of the position file, even with all earlier replication IDs and a 255-byte file name.
 const LINE_BYTES_MAX: usize = 1024;
+/// The word that stands for [`StreamPosition::has_own_changes`].
+const OWN_CHANGES: &str = "own-changes";
 
 /// Returns the path of the file that stores the AOF's replication position, and the text that ties that file to this
 /// AOF: total size and last file name. `None` if `log` is not an append-only file.
@@ -41,7 +43,12 @@ pub(super) fn write(
     let id = position.id;
     let offset = position.offset;
     let db = position.db.0;
-    let line = format!("{id} {offset} {db} {}{end}", position.ancestors);
+    let mut line = format!("{id} {offset} {db} {}", position.ancestors);
+    if position.has_own_changes {
+        line = format!("{line} {OWN_CHANGES}");
+    }
+    line.push_str(&end);
+
     let file = disk.open(&path, Open::Create)?;
     // After a short write, the next start ignores the incomplete line.
     let written = disk.write(file, line.as_bytes());
@@ -76,5 +83,6 @@ pub(super) fn take(
         offset,
         db: DbIndex(db),
         ancestors: Ancestors::read(fields.next()?.as_bytes()),
+        has_own_changes: fields.next() == Some(OWN_CHANGES),
     })
 }

@@ -172,7 +172,7 @@ fn close_aof(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> Result<bool, 
         return if options.force { Ok(false) } else { Err(()) };
     }
 
-    if let Some(position) = ctx.server.replication.aof_position()
+    if let Some(position) = ctx.server.replication.aof_position(ctx.keyspace)
         && !ctx.propagation.has_diverged()
         && let Err(error) = ctx
             .server

@@ -124,7 +124,7 @@ impl SaveContext<'_> {
             timestamps: settings.aof_timestamp_enabled,
             checksum_lines: settings.aof_checksum,
             key_delay_us: self.config.test_aids.rdb_key_save_delay_us,
-            position: self.replication.stored_position(),
+            position: self.replication.position_of(self.keyspace),
             backlog: SavedBacklog::default(),
             marker: self.replication.marker().map(ToString::to_string),
             is_emptied: false,

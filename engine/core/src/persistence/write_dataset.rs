@@ -361,6 +361,9 @@ fn aux_fields(purpose: SaveKind, options: &SnapshotOptions) -> Vec<(&'static str
         if !position.ancestors.is_empty() {
             fields.push(("repl-ancestors", position.ancestors.to_string()));
         }
+        if position.has_own_changes {
+            fields.push(("repl-own-changes", "1".to_owned()));
+        }
     }
     if let Some(marker) = &options.marker {
         fields.push(("quorum-marker", marker.clone()));

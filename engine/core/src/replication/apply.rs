@@ -143,7 +143,8 @@ fn run_stream(server: &mut ServerState, follower: Option<&mut Follower>) {
         "these changes belong to the snapshot that is being loaded"
     );
 
-    server.replication.detect_own_changes(&server.propagation);
+    server.replication.detect_own_records(&server.propagation);
+    server.replication.look_for_own_changes(&server.keyspace);
     // Each change must find the same keys as on the primary, which sends the deletions itself.
     server.keyspace.suspend_expiry(true);
     let changes = server.keyspace.change_count();
@@ -158,6 +159,7 @@ fn run_stream(server: &mut ServerState, follower: Option<&mut Follower>) {
         .replication
         .aof_stream
         .on_execution_ended(&server.propagation);
+    server.replication.note_replicated_changes(&server.keyspace);
 
     // The offset stops before a change that has failed or must run again.
     let executed = if let Err(error) = &done {

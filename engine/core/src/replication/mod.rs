@@ -28,6 +28,7 @@ mod link_stream;
 mod links;
 mod missing_modules;
 mod overruns;
+mod own_changes;
 mod primary;
 mod primary_state;
 mod quorum;

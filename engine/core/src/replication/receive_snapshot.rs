@@ -154,6 +154,7 @@ impl Follower {
         server
             .replication
             .adopt_snapshot(id, offset, place.is_some());
+        server.replication.note_replicated_changes(&server.keyspace);
         // Forget which stream offsets are in the AOF: they belong to the old replication id.
         self.logged = LoggedOffsets::default();
     }

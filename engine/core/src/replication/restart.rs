@@ -377,7 +377,7 @@ pub(super) fn begin_role(
         }
     }
     if replicaof.is_none() {
-        server.replication.forget_own_changes();
+        server.replication.adopt_own_changes();
     }
     if has_intact_aof && place.is_none() {
         server.replication.ancestors.add_unknown();

@@ -570,6 +570,10 @@ fn partial_resync_offset(
     };
 
     let replication = &server.replication;
+    if replication.has_diverged_from(id) {
+        return Err("this server changed data on its own before it was promoted".to_owned());
+    }
+
     // Each restart of a primary changes its ID, so a replica can be several IDs behind.
     let is_earlier = replication.backlog.descends_from(id, offset);
     if !replication.history.continues(id, offset) && !is_earlier {

@@ -23,7 +23,7 @@ use dovetail_seam::poller::Endpoint;
 use dovetail_seam::replication::LINK_HOST;
 
 /// Makes this server a primary. Its replication history continues at the current offset, so other replicas need only
-/// a partial resync.
+/// a partial resync, unless it has changed data on its own.
 pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
     ctx.server.replication.restart_check = None;
     ctx.config.replication.replicaof = ReplicaOf(None);
@@ -33,6 +33,7 @@ pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
     flush_propagation(ctx);
     // The AOF must have all of the old stream before it names a new replication ID.
     describe_heartbeats(ctx);
+    ctx.server.replication.look_for_own_changes(ctx.keyspace);
     let Some(primary) = ctx.server.replication.primary.take() else {
         ctx.server
             .replication
@@ -51,7 +52,7 @@ pub(crate) fn become_primary(ctx: &mut ServerCtx<'_>) {
     );
     let id = ReplicationId::draw(ctx.rng);
     ctx.server.replication.change_id(id);
-    ctx.server.replication.forget_own_changes();
+    ctx.server.replication.adopt_own_changes();
     ctx.server.replication.is_streaming = true;
     // A replica that resumes at this offset may have a different database selected, so the next record needs a
     // SELECT.
@@ -117,6 +118,9 @@ fn follow(
     if ctx.server.replication.is_nominee() {
         ctx.server.replication.return_to_previous_id();
     }
+
+    ctx.server.replication.look_for_own_changes(ctx.keyspace);
+    ctx.server.replication.note_replicated_changes(ctx.keyspace);
 
     let mut primary = Primary::new(host.clone(), port, ctx.now.monotonic);
     primary.data_loss_policy = data_loss_policy;

@@ -16,6 +16,7 @@ use super::data_loss::Ancestors;
 use super::failover::{FailoverPhase, PendingFailover, Promotion};
 use super::history::{History, ReplicationId};
 use super::overruns::Overruns;
+use super::own_changes::OwnChanges;
 use super::primary_state::{Primary, PrimaryConn};
 use super::quorum::{Election, Quorum};
 use super::received_stream::Stream;
@@ -44,6 +45,8 @@ pub(crate) struct StreamPosition {
     pub(crate) db: DbIndex,
     /// The earlier replication IDs of this stream. A replica that was disconnected for long knows only one of these.
     pub(crate) ancestors: Ancestors,
+    /// Whether the stored data also have changes that a replica has made on its own.
+    pub(crate) has_own_changes: bool,
 }
 
 /// A period in which the process did not run, as in a paused virtual machine. A failover may have happened
@@ -138,6 +141,7 @@ pub(crate) struct Replication {
     pub(super) must_compare: bool,
     /// How much of the stream the AOF describes.
     pub(super) aof_stream: StreamWriter,
+    pub(super) own_changes: OwnChanges,
     /// The replication ID with which this primary has started, if it had neither data nor a history then.
     pub(super) blank_id: Option<ReplicationId>,
     /// Whether the server's log says already that a replica has offered lost data too late.
@@ -222,6 +226,7 @@ impl Replication {
             has_crashed: false,
             must_compare: false,
             aof_stream: StreamWriter::default(),
+            own_changes: OwnChanges::default(),
             blank_id: None,
             has_reported_conflict: false,
             replica_only: Vec::new(),
@@ -510,6 +515,7 @@ impl Replication {
             offset: self.backlog.end(),
             db: self.db,
             ancestors: self.ancestors,
+            has_own_changes: false,
         })
     }
 
@@ -580,6 +586,9 @@ impl Replication {
         self.last_change = Some(position.offset);
         self.db = position.db;
         self.describe_from_here();
+        if position.has_own_changes {
+            self.inherit_own_changes();
+        }
         self.is_streaming = true;
     }
 
@@ -594,7 +603,7 @@ impl Replication {
             .unwrap_or_default();
         self.backlog = Backlog::new(offset);
         self.last_change = is_known.then_some(offset);
-        self.forget_own_changes();
+        self.discard_own_changes();
         self.is_streaming = true;
     }
 
@@ -622,6 +631,9 @@ impl Replication {
         if let Some((id, end)) = self.history.previous
             && end == self.backlog.end()
         {
+            if self.has_diverged_from(id) {
+                self.inherit_own_changes();
+            }
             self.history = History::new(id);
         }
     }

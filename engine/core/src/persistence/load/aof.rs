@@ -27,6 +27,9 @@ use dovetail_seam::persistence::{AofEnd, StoredFile};
 /// Only this many failed commands are logged; further ones are only counted.
 const FAILURES_LOGGED_MAX: u64 = 8;
 
+/// The unit in which disks and file systems lose the end of a file.
+const SECTOR_BYTES: u64 = 512;
+
 /// An AOF that is being loaded.
 pub(super) struct AofPart {
     source: FileSource,
@@ -123,6 +126,10 @@ fn end_aof(server: &mut ServerState, loading: &mut Loading, part: &mut AofPart) 
         Ok(tail) => tail,
         Err(error) => return drop_damaged_tail(server, loading, part, &error),
     };
+    // A crash ends a file inside a record or after a disk sector. Any other end can be that of a record which was added by hand.
+    if tail.cut().is_some() || part.offset().is_multiple_of(SECTOR_BYTES) {
+        loading.stream.note_torn_end();
+    }
     let Some(cut) = tail.cut() else {
         loading.end = aof_end(part.offset(), &part.reader);
         return Ok(());
@@ -207,6 +214,7 @@ fn drop_damaged_tail(
     );
     server.host.log(log_event::AOF_TRUNCATED, &line);
     loading.has_dropped_tail = true;
+    loading.stream.note_torn_end();
     loading.parts[loading.index].len = cut;
     loading.end = aof_end(cut, &part.reader);
     Ok(())

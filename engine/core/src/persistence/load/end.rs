@@ -33,6 +33,9 @@ pub(super) fn finish_loading(server: &mut ServerState, mut loading: Loading) -> 
         end_loading_beside(server);
     }
 
+    if loading.place.has_own_changes {
+        loading.stream.note_own_changes();
+    }
     Some(Loaded::Snapshot {
         db: DbIndex(loading.place.db.unwrap_or(0)),
         slot_states: loading.slot_states,
@@ -99,7 +102,7 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
 }
 
 /// The replication position at which the loaded AOF ends. It comes from the annotations in the AOF, or from the file that
-/// a clean shutdown has left. After a failed command or a repair, the data are not those of that position.
+/// a clean shutdown has left. After a failed command, a repair or an edit, the data are not those of that position.
 fn position_in_aof(server: &mut ServerState, loading: &Loading) -> Option<StreamPosition> {
     let at_shutdown = server
         .persistence
@@ -117,7 +120,7 @@ fn position_in_aof(server: &mut ServerState, loading: &Loading) -> Option<Stream
         replication.suspect_own_changes();
     }
 
-    if loading.failed > 0 || loading.has_losses {
+    if loading.failed > 0 || loading.has_losses || loading.stream.is_edited() {
         None
     } else if replication.is_linearizable() {
         // The replication log ends at a marker, like the AOF. Only heartbeats have followed it.

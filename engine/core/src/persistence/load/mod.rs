@@ -128,6 +128,7 @@ struct SnapshotPosition {
     offset: Option<u64>,
     db: Option<u32>,
     ancestors: Ancestors,
+    has_own_changes: bool,
 }
 
 impl SnapshotPosition {
@@ -138,6 +139,7 @@ impl SnapshotPosition {
             offset: self.offset?,
             db: DbIndex(self.db?),
             ancestors: self.ancestors,
+            has_own_changes: self.has_own_changes,
         })
     }
 }

@@ -2,10 +2,11 @@
 //!
 //! Shape: the position advances with each complete change, so an AOF that ends in a torn write still has an exact one.
 //! Records must not pass for the stream if another program has written them. A complete batch has a checksum for that.
-//! A torn one relies on [`Note::OwnSelect`].
+//! The records of a torn batch count if each has a [`Check`], or if the file ends as only a crash would leave it. Even then,
+//! another server can have appended to the batch before that crash, which [`Note::OwnSelect`] shows.
 
 use super::messages::filler;
-use super::note::{Batch, Diff, Note, parse_bytes};
+use super::note::{Batch, Check, Diff, Note, parse_bytes, parse_checks};
 use super::saved::{BYTES_FIELD, NOTE_FIELD};
 use crate::replication::backlog::Backlog;
 use crate::replication::{Ancestors, Replication, ReplicationId, StreamPosition};
@@ -14,6 +15,7 @@ use dovetail_base::DbIndex;
 use dovetail_base::crc64::Crc64;
 use dovetail_base::number::parse_u64;
 use dovetail_resp::Args;
+use std::collections::VecDeque;
 
 /// Follows the annotations and records of the files that are loaded.
 #[derive(Debug, Default)]
@@ -25,8 +27,10 @@ pub(crate) struct StreamLoader {
     forks: Ancestors,
     /// `None` before the first batch.
     stream: Option<Box<Rebuilt>>,
-    /// Whether somebody has removed or changed a record of an earlier batch. No later batch describes the data then.
+    /// Whether somebody has added, removed or changed a record before the last batch. No later batch describes the data then.
     is_altered: bool,
+    /// Whether the snapshot comes from a replica that has changed data on its own.
+    has_own_changes: bool,
 }
 
 /// How the loaded data relate to the last known position.
@@ -37,6 +41,19 @@ enum Fit {
     Partial,
     /// They also have changes that no batch describes.
     Lost,
+}
+
+/// What is known about the origin of the records since the last batch began.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Origin {
+    /// They are the records of the batch.
+    Verified,
+    /// The batch is incomplete, and nothing shows that the last record belongs to it.
+    Unverified,
+    /// They have another checksum than the batch.
+    Edited,
+    /// More records follow the complete batch.
+    Exceeded,
 }
 
 /// The stream as far as it has been read.
@@ -61,7 +78,9 @@ struct Rebuilt {
     unread_record_bytes: u64,
     /// The checksum of the records that have been read.
     checksum: Crc64,
-    has_bad_checksum: bool,
+    /// The checks for the next records.
+    checks: VecDeque<Check>,
+    origin: Origin,
     scratch: Vec<u8>,
 }
 
@@ -105,6 +124,13 @@ impl StreamLoader {
             return;
         }
 
+        if let Some(checks) = parse_checks(text) {
+            if let Some(stream) = self.followed() {
+                stream.checks.extend(checks);
+            }
+            return;
+        }
+
         match (Note::parse(text), self.followed()) {
             (Some(Note::Ancestors(ids)), _) => self.ancestors = ids,
             (Some(Note::Forks(ids)), _) => self.forks = ids,
@@ -115,6 +141,7 @@ impl StreamLoader {
                 None => stream.fit = Fit::Lost,
             },
             (Some(Note::Cut), Some(stream)) => stream.cut_batch(),
+            (Some(Note::Void), _) => self.void_batch(),
             (Some(Note::OwnSelect), Some(stream)) => stream.confirm_select(),
             _ => {}
         }
@@ -128,6 +155,25 @@ impl StreamLoader {
         }
     }
 
+    /// Notes that a crash has ended the file, so that nobody has added its last records by hand.
+    pub(crate) fn note_torn_end(&mut self) {
+        if let Some(stream) = self.followed() {
+            stream.origin = Origin::Verified;
+        }
+    }
+
+    /// Notes that the snapshot has changes that its replication stream does not have.
+    pub(crate) const fn note_own_changes(&mut self) {
+        self.has_own_changes = true;
+    }
+
+    fn void_batch(&mut self) {
+        if let Some(stream) = &mut self.stream {
+            stream.cut_batch();
+            stream.fit = Fit::Lost;
+        }
+    }
+
     #[inline]
     fn followed(&mut self) -> Option<&mut Rebuilt> {
         let stream = self.stream.as_deref_mut()?;
@@ -136,7 +182,7 @@ impl StreamLoader {
 
     pub(super) fn begin_batch(&mut self, mut batch: Batch) {
         if let Some(last) = &self.stream {
-            self.is_altered |= last.unread_record_bytes > 0 || last.has_bad_checksum;
+            self.is_altered |= last.is_altered_before(&batch);
         }
         if !self.keeps_backlog {
             batch.kept_from = u64::MAX;
@@ -159,6 +205,7 @@ impl StreamLoader {
                 offset: begin,
                 db: batch.begin.db,
                 ancestors: self.ancestors,
+                has_own_changes: false,
             },
             fit: Fit::Exact,
             backlog,
@@ -170,7 +217,8 @@ impl StreamLoader {
             has_unconfirmed_select: false,
             unread_record_bytes: batch.records.bytes,
             checksum: Crc64::new(),
-            has_bad_checksum: false,
+            checks: VecDeque::new(),
+            origin: Origin::Verified,
             scratch,
         }));
     }
@@ -178,7 +226,14 @@ impl StreamLoader {
     /// The position of the loaded data, if it is known exactly.
     pub(crate) fn position(&self) -> Option<StreamPosition> {
         let stream = self.stream.as_ref()?;
-        (stream.fit == Fit::Exact && !self.is_altered).then_some(stream.position)
+        let is_exact = stream.fit == Fit::Exact && stream.origin == Origin::Verified;
+        (is_exact && !self.is_altered).then_some(stream.position)
+    }
+
+    /// Whether the annotations prove that somebody has changed the records.
+    pub(crate) fn is_edited(&self) -> bool {
+        let last = self.stream.as_ref();
+        self.is_altered || last.is_some_and(|stream| stream.origin == Origin::Edited)
     }
 
     /// The rebuilt stream, if the last batch has ended and has passed all checks.
@@ -187,14 +242,18 @@ impl StreamLoader {
         (stream.fit == Fit::Exact && !stream.is_in_batch()).then_some(&stream.backlog)
     }
 
-    /// The annotation that must precede new records, if the AOF ends in the middle of a batch.
+    /// The annotation that must precede new records, if the AOF ends in the middle of a batch or with a wrong one.
     pub(crate) fn closing_note(&self) -> Option<Vec<u8>> {
         let stream = self.stream.as_ref()?;
-        (stream.is_in_batch() && stream.fit != Fit::Lost).then(|| {
-            let mut note = Vec::new();
-            Note::Cut.write(&mut note);
-            note
-        })
+        if !stream.is_in_batch() && stream.origin != Origin::Edited {
+            return None;
+        }
+
+        let is_described = stream.fit != Fit::Lost && stream.origin == Origin::Verified;
+        let note = if is_described { Note::Cut } else { Note::Void };
+        let mut out = Vec::new();
+        note.write(&mut out);
+        Some(out)
     }
 
     /// Gives `replication` the rebuilt backlog, if the loaded data are at its end: at `offset` of the stream `id`.
@@ -204,6 +263,10 @@ impl StreamLoader {
         id: ReplicationId,
         offset: u64,
     ) {
+        if self.has_own_changes {
+            replication.inherit_own_changes();
+        }
+
         let is_there = |position: StreamPosition| (position.id, position.offset) == (id, offset);
         if self.position().is_some_and(is_there)
             && let Some(mut stream) = self.stream
@@ -227,6 +290,16 @@ impl Rebuilt {
         self.position.offset < self.batch.end
             || self.unread_record_bytes > 0
             || self.has_unconfirmed_select
+    }
+
+    /// Whether the records between this batch and the `next` one are not those that the server has written.
+    fn is_altered_before(&self, next: &Batch) -> bool {
+        match self.origin {
+            Origin::Edited => true,
+            // The server writes records without a batch too, but then the next batch begins later or has another ID.
+            Origin::Exceeded => next.id == self.batch.id && next.begin.offset <= self.batch.end,
+            Origin::Verified | Origin::Unverified => self.unread_record_bytes > 0,
+        }
     }
 
     const fn is_in_diff(&self) -> bool {
@@ -257,6 +330,9 @@ impl Rebuilt {
     fn add_record(&mut self, args: &Args<'_>, len: u64) {
         let is = |name: &[u8]| args.get(0).eq_ignore_ascii_case(name);
         self.encode(args, len);
+        if self.unread_record_bytes == 0 && !is(b"ping") {
+            self.origin = Origin::Exceeded;
+        }
         if !self.accept_record(len) {
             self.fit = Fit::Lost;
             return;
@@ -303,13 +379,23 @@ impl Rebuilt {
 
         self.unread_record_bytes -= len;
         self.checksum.update(&self.scratch);
-        if self.unread_record_bytes == 0 && self.checksum.value() != self.batch.records.checksum {
+        let is_right = if self.unread_record_bytes == 0 {
+            Some(self.checksum.value() == self.batch.records.checksum)
+        } else {
+            let check = self.checks.pop_front();
+            check.map(|check| check == Check::of(&self.checksum))
+        };
+
+        self.origin = match is_right {
+            Some(true) => Origin::Verified,
+            Some(false) => Origin::Edited,
+            None => Origin::Unverified,
+        };
+        if self.origin == Origin::Edited {
             // Any record of the batch can be the wrong one.
             self.position.offset = self.batch.begin.offset;
-            self.has_bad_checksum = true;
-            return false;
         }
-        true
+        self.origin != Origin::Edited
     }
 
     /// Takes the record in `scratch`, which the stream has too.
@@ -346,6 +432,7 @@ impl Rebuilt {
         self.db = self.position.db;
         self.unread = Diff::default();
         self.unread_record_bytes = 0;
+        self.origin = Origin::Verified;
         self.has_unconfirmed_select = false;
         if self.fit == Fit::Partial {
             self.fit = Fit::Lost;

@@ -4,7 +4,7 @@ use super::messages::Messages;
 use crate::persistence::STORED_OFFSET_LIMIT;
 use crate::replication::{Ancestors, ReplicationId};
 use dovetail_base::DbIndex;
-use dovetail_base::crc64::checksum;
+use dovetail_base::crc64::{Crc64, checksum};
 use dovetail_base::number::parse_u64;
 use dovetail_seam::replication::Boundary;
 use memchr::{memchr, memmem};
@@ -15,6 +15,9 @@ use std::io::Write as _;
 const BYTES_PREFIX: &[u8] = b"+";
 /// The most bytes of the stream in one annotation. Escaping can double them, and a line must be shorter than 1024 bytes.
 const BYTES_PER_LINE: usize = 500;
+/// The beginning of an annotation with [`Check`]s, after its `#`.
+const CHECKS_PREFIX: &str = "CHECKS:";
+const CHECKS_PER_LINE: usize = 250;
 /// The bytes that an annotation cannot contain, each with the letter that stands for it after a backslash.
 const ESCAPES: [(u8, u8); 4] = [(b'\r', b'r'), (b'\n', b'n'), (0, b'0'), (b'\\', b'\\')];
 /// The beginning of a SELECT record, up to its database number.
@@ -33,6 +36,8 @@ pub(super) enum Note {
     Message(usize),
     /// A crash has cut the last batch short. Later records do not belong to it.
     Cut,
+    /// A restart has found that the last batch does not describe its records. Later batches describe the data as they were loaded.
+    Void,
     /// The SELECT before this belongs to the batch. Another server that appends to a torn batch begins with a SELECT
     /// too, but without this annotation.
     OwnSelect,
@@ -87,6 +92,7 @@ impl Note {
             "ANCESTORS" => Self::Ancestors(Ancestors::read(fields.as_bytes())),
             "FORKS" => Self::Forks(Ancestors::read(fields.as_bytes())),
             "BATCH" if fields == "cut" => Self::Cut,
+            "BATCH" if fields == "void" => Self::Void,
             "BATCH" if fields == "select" => Self::OwnSelect,
             "BATCH" => Self::Batch(Batch {
                 id: ReplicationId::parse(words.next()?.as_bytes())?,
@@ -141,9 +147,52 @@ impl fmt::Display for Note {
             }
             Self::Message(len) => write!(out, "MESSAGE:{len}"),
             Self::Cut => out.write_str("BATCH:cut"),
+            Self::Void => out.write_str("BATCH:void"),
             Self::OwnSelect => out.write_str("BATCH:select"),
         }
     }
+}
+
+/// The low bits of the checksum of a batch after one of its records. It verifies the records of a torn batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Check(u64);
+
+impl Check {
+    /// The number of hexadecimal digits.
+    const DIGITS: usize = 4;
+
+    pub(super) fn of(checksum: &Crc64) -> Self {
+        Self(checksum.value() % (1 << (4 * Self::DIGITS)))
+    }
+}
+
+/// Writes a [`Check`] for each of `records` but the last, which the checksum of the batch covers.
+pub(super) fn write_checks(out: &mut Vec<u8>, records: &[u8]) {
+    let mut checksum = Crc64::new();
+    let mut checks = Vec::new();
+    let (mut record, mut rest) = records.split_at(item_len(records));
+    while !rest.is_empty() {
+        checksum.update(record);
+        checks.push(Check::of(&checksum));
+        (record, rest) = rest.split_at(item_len(rest));
+    }
+
+    // Writing to a vector cannot fail.
+    for line in checks.chunks(CHECKS_PER_LINE) {
+        let _written = write!(out, "#{CHECKS_PREFIX}");
+        for Check(bits) in line {
+            let _written = write!(out, "{bits:0digits$x}", digits = Check::DIGITS);
+        }
+        out.extend_from_slice(b"\r\n");
+    }
+}
+
+/// The checks in an annotation without its `#`. `None` if it is another annotation, or is damaged.
+pub(super) fn parse_checks(text: &[u8]) -> Option<Vec<Check>> {
+    let digits = text.strip_prefix(CHECKS_PREFIX.as_bytes())?;
+    let parse = |digits| u64::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
+    let checks = digits.chunks(Check::DIGITS);
+    checks.map(|digits| parse(digits).map(Check)).collect()
 }
 
 /// Adds [`Note::OwnSelect`] after each SELECT of `batch`, which consists of complete records and annotations.

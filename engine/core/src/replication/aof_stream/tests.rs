@@ -1,7 +1,9 @@
 //! Tests of the annotations on their own. `tests/simulation/replication_log.rs` crashes whole servers.
 
 use super::messages::{Messages, filler};
-use super::note::{Batch, Note, Records, mark_selects, parse_bytes, write_bytes, write_part};
+use super::note::{
+    Batch, Note, Records, mark_selects, parse_bytes, write_bytes, write_checks, write_part,
+};
 use super::{StreamDecoder, StreamLoader};
 use crate::replication::{Replication, ReplicationId};
 use dovetail_aof::{AofItem, Reader, write};
@@ -21,7 +23,14 @@ fn encode(commands: &str) -> Vec<u8> {
     out
 }
 
+/// The annotations before the records of a batch, as a server with a replication log writes them.
 fn header(stream_bytes: usize, records: &[u8]) -> Vec<u8> {
+    let mut out = header_without_checks(stream_bytes, records);
+    write_checks(&mut out, records);
+    out
+}
+
+fn header_without_checks(stream_bytes: usize, records: &[u8]) -> Vec<u8> {
     let batch = Batch {
         id: ID,
         begin: Boundary {
@@ -150,7 +159,30 @@ fn other_records_of_the_same_length_leave_the_position_unknown() {
     let records = encode("INCR a, INCR b");
     let aof = |found| [header(records.len(), &records), encode(found)].concat();
     assert!(load(&aof("INCR a, INCR b")).position().is_some());
-    assert!(load(&aof("INCR c, INCR b")).position().is_none());
+    for found in ["INCR c, INCR b", "INCR a, INCR c", "INCR c"] {
+        assert!(load(&aof(found)).position().is_none(), "{found}");
+    }
+}
+
+#[test]
+fn a_torn_batch_without_checks_counts_only_if_a_crash_has_ended_the_file() {
+    let records = encode("INCR a, INCR b");
+    let header = header_without_checks(records.len(), &records);
+    let torn = [header.clone(), encode("INCR a")].concat();
+    let mut loader = load(&torn);
+    assert!(loader.position().is_none());
+
+    let voided = [torn, loader.closing_note().unwrap()].concat();
+    assert!(load(&voided).position().is_none());
+    assert!(load(&voided).closing_note().is_none());
+    assert!(
+        load(&[voided, header, records].concat())
+            .position()
+            .is_some()
+    );
+
+    loader.note_torn_end();
+    assert!(loader.position().is_some());
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! only to replicas since then.
 
 use super::messages::Messages;
-use super::note::{Batch, Note, Records, mark_selects, write_part};
+use super::note::{Batch, Note, Records, mark_selects, write_checks, write_part};
 use crate::ctx::ServerCtx;
 use crate::replication::disk_backlog::limit_kept_files;
 use crate::replication::{Replication, ReplicationId, StreamPosition};
@@ -13,14 +13,15 @@ use dovetail_aof::write;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_command::Propagation;
 use dovetail_config::Config;
+use dovetail_dataset::keyspace::Keyspace;
 use dovetail_seam::persistence::Progress;
 use dovetail_seam::replication::Boundary;
 use std::collections::VecDeque;
 
 /// The shortest time between two batches without records. Each can cost an fsync.
 const IDLE_PAUSE: Micros = Micros::from_millis(100);
-/// The room for the annotations of an ordinary batch.
-const NOTE_BYTES: usize = 256;
+/// The room for the annotations of an ordinary batch. In a linearizable shard, they include a few requests for acknowledgements.
+const NOTE_BYTES: usize = 1024;
 /// A failing AOF gets no heartbeats or published messages once its buffer has this many bytes. Unlike writes, they are
 /// not refused, and would fill the memory.
 const FAILING_BUFFER_BYTES_MAX: usize = 1 << 20;
@@ -38,9 +39,9 @@ pub(in crate::replication) struct StreamWriter {
     next_idle: Micros,
     /// The offset of the propagated changes when this replica last stopped executing the stream.
     executed_records_end: u64,
-    /// Whether this replica has changed data on its own, by a write or an eviction. Its data then match no position
-    /// in the stream, until a full resync or a promotion.
-    has_own_changes: bool,
+    /// Whether the AOF may match no position in the stream, for example because this replica has accepted a write or evicted
+    /// a key. That lasts until a full resync or a promotion.
+    is_stopped: bool,
     /// Whether the configuration lets a replica change data on its own.
     allows_own_changes: bool,
     /// Whether it has done so at any time since the data last matched the stream.
@@ -67,7 +68,7 @@ impl Default for StreamWriter {
             named: None,
             next_idle: Micros(0),
             executed_records_end: 0,
-            has_own_changes: false,
+            is_stopped: false,
             allows_own_changes: false,
             has_allowed_own_changes: false,
             has_disk_backlog: false,
@@ -106,6 +107,10 @@ impl StreamWriter {
         self.steps.retain(|step| step.stream.offset <= end);
     }
 
+    pub(in crate::replication) const fn has_allowed_own_changes(&self) -> bool {
+        self.has_allowed_own_changes
+    }
+
     fn has_named(&self, id: ReplicationId) -> bool {
         self.named.is_some_and(|(named, _)| named == id)
     }
@@ -125,7 +130,7 @@ impl Replication {
 
     /// Whether this server describes the stream in its AOF, if it has one.
     pub(super) fn describes_stream(&self) -> bool {
-        self.wants_description() && self.has_position() && !self.aof_stream.has_own_changes
+        self.wants_description() && self.has_position() && !self.aof_stream.is_stopped
     }
 
     /// Applies the directives that decide whether the AOF describes the stream.
@@ -163,6 +168,7 @@ impl Replication {
         if let Some((id, end)) = self.history.previous
             && end == position.offset
             && self.is_undecided()
+            && !self.has_diverged_from(id)
         {
             position.id = id;
         }
@@ -171,25 +177,25 @@ impl Replication {
 
     /// The position to store at a shutdown. A replica with changes of its own resumes from it and keeps them, unless it
     /// could pass them on to a replication log.
-    pub(crate) fn aof_position(&self) -> Option<StreamPosition> {
-        self.stored_position()
-            .filter(|_| !self.aof_stream.has_own_changes || !self.has_confirming_link())
+    pub(crate) fn aof_position(&self, keyspace: &Keyspace) -> Option<StreamPosition> {
+        self.position_of(keyspace)
+            .filter(|_| !self.aof_stream.is_stopped || !self.has_confirming_link())
     }
 
     /// Looks for records that this replica has made since it last executed the stream.
-    pub(in crate::replication) fn detect_own_changes(&mut self, propagation: &Propagation) {
+    pub(in crate::replication) fn detect_own_records(&mut self, propagation: &Propagation) {
         let known_end = propagation
             .start_offset()
             .max(self.aof_stream.executed_records_end);
         if propagation.end_offset() > known_end {
-            self.aof_stream.has_own_changes = true;
+            self.aof_stream.is_stopped = true;
         }
     }
 
     /// Notes that the data match the stream again: a full resync has replaced them, or they begin a stream of their own.
-    pub(in crate::replication) fn forget_own_changes(&mut self) {
+    pub(in crate::replication) fn resume_describing(&mut self) {
         self.aof_stream.has_allowed_own_changes = self.aof_stream.allows_own_changes;
-        if std::mem::take(&mut self.aof_stream.has_own_changes) {
+        if std::mem::take(&mut self.aof_stream.is_stopped) {
             self.describe_from_here();
         }
     }
@@ -205,12 +211,12 @@ impl Replication {
 
     /// Assumes that the data have changes of this replica's own, if its configuration has allowed any.
     pub(crate) const fn suspect_own_changes(&mut self) {
-        self.aof_stream.has_own_changes |= self.aof_stream.has_allowed_own_changes;
+        self.aof_stream.is_stopped |= self.aof_stream.has_allowed_own_changes;
     }
 
     /// Notes that the data in the AOF match no position in the stream, until a full resync or a promotion.
     pub(crate) const fn stop_describing(&mut self) {
-        self.aof_stream.has_own_changes = true;
+        self.aof_stream.is_stopped = true;
     }
 
     /// Lets the next batch begin at the end of the stream, because the AOF or the stream is a new one.
@@ -253,7 +259,7 @@ impl Replication {
         }
 
         if self.is_replica() {
-            self.detect_own_changes(propagation);
+            self.detect_own_records(propagation);
         } else {
             // The backlog of a primary has no undescribed changes, only heartbeats.
             let heartbeats = Step {
@@ -331,14 +337,19 @@ impl Replication {
             }
             self.aof_stream.named = Some((id, batch.end_offset));
         }
+        let records = propagation.for_aof(batch.bytes);
         let header = Batch {
             id,
             begin,
             end: end.offset,
             kept_from: self.backlog.begin(),
-            records: Records::of(&propagation.for_aof(batch.bytes)),
+            records: Records::of(&records),
         };
         Note::Batch(header).write(&mut out);
+        // Without a position, the log would have a gap. A replica only needs a full resync, which is not worth this cost.
+        if self.has_confirming_link() {
+            write_checks(&mut out, &records);
+        }
 
         let rest = self.write_steps(step_count, propagation, &mut out);
         if self.is_replica() {
@@ -400,8 +411,8 @@ fn write_executed(
     messages: Messages,
 ) {
     // A replica writes SELECT only together with the next change. That change need not be written twice for it.
-    if let Some(prefix) = records.strip_suffix(stream)
-        && !prefix.is_empty()
+    if records.len() > stream.len()
+        && let Some(prefix) = records.strip_suffix(stream)
     {
         let mut select = Vec::new();
         write::select(&mut select, db.0);
