@@ -160,7 +160,8 @@ fn a_value_that_is_too_long_for_the_store_does_not_keep_others_hot(setup: &Setup
     let launch = launch.option("tiered-compression", "none");
     let server = launch.option("tiered-policy", "lru").start()?;
     let mut client = server.client()?;
-    client.expect("SETRANGE long 9000000 x", ":9000001\r\n")?;
+    let stored = client.call(&["SET", "long", &"x".repeat(9_000_000)])?;
+    ensure!(!stored.is_error(), "{stored}");
     let limit = metric(&mut client, "used_memory")? + (1 << 20);
     client.expect(&format!("CONFIG SET maxmemory {limit}"), "+OK\r\n")?;
     for number in 0..300 {

@@ -13,7 +13,8 @@ use super::{Ctx, Wait, Waiting};
 use crate::Server;
 use bytes::Bytes;
 use dovetail_base::{ConnId, DbIndex};
-use dovetail_dataset::value::string::INLINE_BYTES_MAX;
+use dovetail_dataset::keyspace::cold::FrozenStrings;
+use dovetail_dataset::value::string::{INLINE_BYTES_MAX, as_paged};
 use dovetail_resp::{Args, OwnedArgs};
 use std::any::Any;
 use std::fmt::Debug;
@@ -27,7 +28,8 @@ const ATTEMPTS_MAX: u8 = 3;
 
 impl<S: Server + ?Sized> Ctx<'_, S> {
     /// Runs the computation `steps` on `strings`: the values of the keys at the indexes `keys`, followed by other
-    /// arguments. Returns the finished `steps`, which hold the result.
+    /// arguments. Returns the finished `steps`, which hold the result. A paged string is empty in `strings`: see
+    /// [`Steps::frozen_input`].
     ///
     /// # Errors
     /// [`Waiting`] if the computation takes long. The command runs again from its start when the
@@ -47,13 +49,19 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
             attempt = done.attempt + 1;
             let is_current = done.is_result_of(self.db, args, &strings);
             let result: Box<dyn Any> = done.steps;
-            if is_current && let Ok(result) = result.downcast() {
+            if is_current
+                && let Ok(result) = result.downcast::<T>()
+                && has_same_pages(&*result, &steps)
+            {
                 self.server.set_earlier_ns(done.nanos);
                 return Ok(*result);
             }
         }
 
-        let bytes = strings.iter().map(Bytes::len).sum::<usize>();
+        let bytes = match steps.frozen_input() {
+            Some(input) => input.total_len(),
+            None => strings.iter().map(Bytes::len).sum(),
+        };
         // A replayed change may wait only outside a transaction. A command whose inputs keep
         // changing stops waiting after `ATTEMPTS_MAX` attempts, and computes at once.
         let may_wait = if self.replays_records() {
@@ -67,6 +75,7 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
             return Ok(steps);
         }
 
+        steps.allow_waiting();
         let locked_keys = self.prepare_rerun(args, keys, &strings);
         let computation = Box::new(Computation {
             client: self.conn,
@@ -90,8 +99,9 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
         let db = self.keyspace.peek_db(self.db);
         for (index, string) in keys.zip(strings) {
             let key = self.keyspace.key(args.get(index));
-            db.uncount_lookup(db.peek(&key).is_some());
-            if string.len() > INLINE_BYTES_MAX {
+            let entry = db.peek(&key);
+            db.uncount_lookup(entry.is_some());
+            if string.len() > INLINE_BYTES_MAX || entry.and_then(as_paged).is_some() {
                 hashes.push(key.hash);
             }
         }
@@ -145,6 +155,25 @@ pub trait Steps: Any + Debug {
     fn share(&self) -> Option<Box<dyn Steps>> {
         None
     }
+
+    /// All input strings, if the steps read them in this form because some can have cold pages.
+    fn frozen_input(&self) -> Option<&FrozenStrings> {
+        None
+    }
+
+    /// Says that other clients are served between the steps. A step may then end early, instead of blocking for the disk.
+    fn allow_waiting(&mut self) {}
+
+    /// Whether the next step would only wait for the cold store, which wakes the event loop.
+    fn is_waiting(&self) -> bool {
+        false
+    }
+}
+
+/// Whether the paged strings that `done` has read are still those of `new`.
+fn has_same_pages<T: Steps>(done: &T, new: &T) -> bool {
+    let inputs = done.frozen_input().zip(new.frozen_input());
+    inputs.is_none_or(|(done, new)| done.has_versions_of(new))
 }
 
 /// A computation that takes long, and the request that needs its result.

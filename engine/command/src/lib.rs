@@ -23,6 +23,7 @@ mod not_yet;
 pub mod opaque;
 pub mod options;
 pub mod paged;
+pub mod paged_strings;
 pub mod propagation;
 pub mod rows;
 pub mod sample;

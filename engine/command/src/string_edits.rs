@@ -5,7 +5,8 @@ use bytes::Bytes;
 use dovetail_dataset::keyspace::cold::TieredKeyspace;
 use dovetail_dataset::keyspace::{Entry, ExpireTime, Key, Stored};
 use dovetail_dataset::value::string::{
-    INLINE_BYTES_MAX, StringRef, TAG_STRING_EDITED, body_of_parts, body_of_shared, len_of,
+    INLINE_BYTES_MAX, SPARSE_ZERO_BYTES, StringRef, TAG_STRING_EDITED, as_paged, body_of_paged,
+    body_of_parts, body_of_shared, len_of,
 };
 use dovetail_resp::Args;
 use std::ops::Range;
@@ -44,18 +45,17 @@ pub fn note_partial_access(ctx: &mut Ctx<'_>, args: &Args<'_>) {
 #[inline(never)]
 fn split_if_fetched(ctx: &mut Ctx<'_>, args: &Args<'_>) {
     let key = ctx.key(args.get(1));
-    // A migration pins a string while it sends it in parts, so its form must stay. A replayed change pins its own key.
-    let is_pinned = ctx
-        .keyspace
-        .tier()
-        .is_some_and(|tier| tier.is_pinned(key.hash));
-    if is_pinned && !ctx.replays_records() {
-        return;
-    }
-
-    if let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace) {
+    if !must_keep_form(ctx, &key)
+        && let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace)
+    {
         tiering.split_fetched_string(ctx.db, &key);
     }
+}
+
+/// A migration pins a string while it sends it in parts, so its form must stay. A replayed change pins its own key.
+fn must_keep_form(ctx: &Ctx<'_>, key: &Key<'_>) -> bool {
+    let tier = ctx.keyspace.tier();
+    tier.is_some_and(|tier| tier.is_pinned(key.hash)) && !ctx.replays_records()
 }
 
 /// How long a string may become.
@@ -98,18 +98,60 @@ impl LengthLimit {
     }
 }
 
-/// Checks that the command may pad the string at `key` to `len` bytes.
+/// Prepares to pad the string at `key` to `len` bytes, which the caller must do next. With tiering, the string is split into pages if
+/// it gets much padding, or if it is long and memory is short. The zeros then take no memory.
 ///
 /// # Errors
 /// See [`Ctx::check_growth_budget`].
 #[inline]
-pub fn check_padding_budget(ctx: &mut Ctx<'_>, key: &Key<'_>, len: usize) -> Outcome {
-    if len <= INLINE_BYTES_MAX || len as u64 <= ctx.limits().memory {
+pub fn prepare_padding(ctx: &mut Ctx<'_>, key: &Key<'_>, len: usize) -> Outcome {
+    if len <= INLINE_BYTES_MAX {
         return Ok(());
     }
+    let may_be_sparse = len > SPARSE_ZERO_BYTES && ctx.keyspace.tier().is_some();
+    if (may_be_sparse && pad_with_absent_pages(ctx, key, len)) || len as u64 <= ctx.limits().memory
+    {
+        return Ok(());
+    }
+
     let entry = ctx.keyspace.peek_db(ctx.db).peek(key);
     let old_len = entry.map(text_len).transpose()?.unwrap_or(0);
     ctx.check_growth_budget(len.saturating_sub(old_len) as u64)
+}
+
+/// Returns whether padding the string at `key` to `len` bytes takes no memory, and splits the string if it needs that.
+#[inline(never)]
+fn pad_with_absent_pages(ctx: &mut Ctx<'_>, key: &Key<'_>, len: usize) -> bool {
+    let Some(tier) = ctx.keyspace.tier().cloned() else {
+        return false;
+    };
+    let Some(entry) = ctx.keyspace.peek_db(ctx.db).peek(key) else {
+        // `create_padded` makes a sparse string.
+        return tier.page_bytes_for_padding(len).is_some();
+    };
+    if as_paged(entry).is_some() {
+        return true;
+    }
+
+    let zeros = len_of(entry).map_or(0, |old_len| len.saturating_sub(old_len));
+    let page_bytes = match tier.page_bytes_for_padding(zeros) {
+        Some(page_bytes) => Some(page_bytes),
+        // A whole string is copied again and again as it grows, and the allocator keeps the old copies for seconds.
+        None if zeros > 0 && ctx.excess_memory_after(len as u64) > 0 => tier.size_of_new_pages(),
+        None => None,
+    };
+    let Some(page_bytes) = page_bytes else {
+        return false;
+    };
+
+    // A short string must not get pages for a write that is refused afterwards.
+    if must_keep_form(ctx, key) || LengthLimit::of(ctx).check_sum(len, 0).is_err() {
+        return false;
+    }
+    if let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace) {
+        tiering.split_for_edit(ctx.db, key, page_bytes);
+    }
+    true
 }
 
 /// Stores `offset` zero bytes followed by `value` at a key that does not exist.
@@ -122,6 +164,9 @@ pub fn create_padded(ctx: &mut Ctx<'_>, key: &Key<'_>, offset: usize, value: &[u
     let body = if len <= INLINE_BYTES_MAX {
         parts = [&ZEROES[..offset], value];
         body_of_parts(&parts)
+    } else if let Some(mut text) = ctx.keyspace.tier().and_then(|tier| tier.sparse_string(len)) {
+        text.write(offset, value);
+        body_of_paged(text)
     } else {
         let mut bytes = vec![0; len];
         bytes[offset..].copy_from_slice(value);

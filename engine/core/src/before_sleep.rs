@@ -27,7 +27,7 @@ use crate::shutdown::{
     next_deferred_shutdown, next_shutdown_step,
 };
 use crate::stats::Counter;
-use crate::{AT_ONCE, Engine, NEVER, alerts, client, stats, tracking};
+use crate::{AT_ONCE, Engine, NEVER, alerts, client, scripting, stats, tracking};
 use dovetail_base::Micros;
 use dovetail_seam::machine::Outbox;
 
@@ -380,6 +380,7 @@ impl Engine {
         stats::on_cron(server);
         client::on_cron(server);
         tracking::on_cron(server);
+        scripting::on_cron(server);
         self.expiry.on_cron(server);
         self.defrag.on_cron(server);
         self.compression.on_cron(server);

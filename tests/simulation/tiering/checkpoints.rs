@@ -131,7 +131,7 @@ fn a_write_back_is_a_part_of_its_rewrite_and_leaves_large_values_alone() {
     rig.fill(0..KEYS);
     rig.until("aof_rewrite_in_progress", 0);
     rig.ask("CONFIG SET maxmemory 20mb");
-    rig.ask("SETRANGE long 2000000 x");
+    rig.ask(&format!("SET long {}", "x".repeat(2_000_000)));
     rig.fill(KEYS..2 * KEYS);
     let rewrites = rig.metric("aof_rewrites");
     let stashed = rig.metric("tiered_total_stashed_bytes");

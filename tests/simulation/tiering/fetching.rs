@@ -87,7 +87,7 @@ fn a_command_whose_values_do_not_fit_together_is_refused_before_it_reads_any() {
 
 #[test]
 fn a_single_value_is_fetched_however_long_it_is() {
-    let mut rig = Rig::new("");
+    let mut rig = Rig::new("tiered-page-size 0");
     rig.ask("SETRANGE long 4999999 x");
     rig.spill_all();
     assert_eq!(rig.ask("STRLEN long"), Value::Integer(5_000_000));

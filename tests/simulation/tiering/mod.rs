@@ -33,6 +33,7 @@ mod no_room;
 mod node;
 mod overruns;
 mod pages;
+mod queue_scripts;
 mod regressions;
 mod replica;
 mod retained;

@@ -6,7 +6,7 @@ use dovetail_command::options::{choice, is, parse_as};
 use dovetail_command::rows::{CHANGE, FAST_READ, GROW, READ};
 use dovetail_command::spec::Traits;
 use dovetail_command::string_edits::{
-    LengthLimit, check_padding_budget, create_padded, note_partial_access, text_len, text_of,
+    LengthLimit, create_padded, note_partial_access, prepare_padding, text_len, text_of,
 };
 use dovetail_command::{CmdError, Ctx, KeyFlags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::EventClasses;
@@ -96,7 +96,7 @@ fn write_fields(
 ) -> Outcome {
     let key = ctx.key(args.get(1));
     // Refuse before any change if padding the string would take too much memory.
-    check_padding_budget(ctx, &key, extent.written_bytes)?;
+    prepare_padding(ctx, &key, extent.written_bytes)?;
 
     let db = ctx.keyspace.db(ctx.db);
     let is_written = if let Some(mut entry) = db.edit(&key) {

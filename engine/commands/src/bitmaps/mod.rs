@@ -13,7 +13,7 @@ use dovetail_command::collections::{notify_write, read_number};
 use dovetail_command::rows::{CHANGE, FAST_READ, GROW, READ};
 use dovetail_command::spec::Handler;
 use dovetail_command::string_edits::{
-    LengthLimit, check_padding_budget, create_padded, note_partial_access, text_len, text_of,
+    LengthLimit, create_padded, note_partial_access, prepare_padding, text_len, text_of,
 };
 use dovetail_command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{EventClasses, Stored};
@@ -73,7 +73,7 @@ fn setbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     note_partial_access(ctx, args);
     let key = ctx.key(args.get(1));
     // Refuse before any change if padding the string would take too much memory.
-    check_padding_budget(ctx, &key, needed_len)?;
+    prepare_padding(ctx, &key, needed_len)?;
 
     let db = ctx.keyspace.db(ctx.db);
     let Some(mut entry) = db.edit(&key) else {

@@ -2,7 +2,9 @@
 //!
 //! Shape: the result is computed in blocks that fit into the CPU's first-level cache. Each block is computed from
 //! the same byte range of every source, so the sources are read once and never copied. For long sources,
-//! `Ctx::compute` spreads the work over several steps.
+//! `Ctx::compute` spreads the work over several steps. With tiering, `paged` combines strings that can be larger than memory.
+
+mod paged;
 
 use super::row;
 use bytes::Bytes;
@@ -15,7 +17,8 @@ use dovetail_command::string_edits::{text_len, text_of};
 use dovetail_command::{CmdError, Ctx, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Keyspace};
 use dovetail_dataset::value::string::{
-    INLINE_BYTES_MAX, StringRef, TAG_STRING_COMPRESSED, TAG_STRING_EDITED, body_of_shared, len_of,
+    INLINE_BYTES_MAX, PagedString, StringRef, TAG_STRING_COMPRESSED, TAG_STRING_EDITED,
+    body_of_paged, body_of_shared, len_of,
 };
 use dovetail_memory::NewBody;
 use dovetail_resp::Args;
@@ -34,6 +37,7 @@ const _: () = assert!(
 );
 
 pub(crate) const SPECS: &[Spec] = &[row("bitop", -4, "2.6.0", GROW, bitop)
+    .pages(paged::pages_of_source)
     .cost("O(N) where N is the length of all strings")
     .keys(&[Keys::at(2, OVERWRITE), Keys::range(3, -1, 1, READ)])
     .doc(
@@ -106,6 +110,7 @@ enum Combined {
     /// A short result of this length, stored at the beginning of the caller's buffer.
     Short(usize),
     Long(Vec<u8>),
+    Paged(Box<PagedString>),
 }
 
 /// `BITOP operator destkey key [key ...]`.
@@ -123,11 +128,11 @@ fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     notify_key_misses(ctx, args);
 
     let combined = combined?;
-    let result = match &combined {
-        Combined::Short(len) => &short[..*len],
-        Combined::Long(bytes) => bytes.as_slice(),
+    let len = match &combined {
+        Combined::Short(len) => *len,
+        Combined::Long(bytes) => bytes.len(),
+        Combined::Paged(text) => text.len(),
     };
-    let len = result.len();
 
     let target = ctx.key(args.get(2));
     if len == 0 {
@@ -140,13 +145,18 @@ fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     }
 
-    if operator.is_new() {
-        propagate_new_operator(ctx, operator, args, result);
+    if operator.is_new() && !propagate_as_recomputation(ctx, operator, args, len) {
+        match &combined {
+            Combined::Short(_) => ctx.propagate_as(&[b"SET", target.bytes, &short[..len]]),
+            Combined::Long(bytes) => ctx.propagate_as(&[b"SET", target.bytes, bytes]),
+            Combined::Paged(text) => paged::propagate_as_set(ctx, target.bytes, text)?,
+        }
     }
 
     let body = match combined {
         Combined::Short(_) => NewBody::Bytes(&short[..len]),
         Combined::Long(bytes) => body_of_shared(Bytes::from(bytes)),
+        Combined::Paged(text) => body_of_paged(*text),
     };
     let db = ctx.keyspace.db(ctx.db);
     let stored = db.put(&target, TAG_STRING_EDITED, body, ExpireTime::Clear);
@@ -155,15 +165,17 @@ fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Propagates a BITOP whose operator is new in Redis 8.2: with old operators if its `result` is
-/// long, or else as a SET of the result.
-fn propagate_new_operator(ctx: &mut Ctx<'_>, operator: Operator, args: &Args<'_>, result: &[u8]) {
+/// Propagates a BITOP whose operator is new in Redis 8.2 with old operators, if its result of `len` bytes is long. Returns false
+/// if the caller must propagate a SET of the result instead.
+fn propagate_as_recomputation(
+    ctx: &mut Ctx<'_>,
+    operator: Operator,
+    args: &Args<'_>,
+    len: usize,
+) -> bool {
     // If expired keys are not being deleted, the replicas would still use them as sources.
-    let may_recompute = result.len() > INLINE_BYTES_MAX && !ctx.keyspace.keeps_expired;
-    if may_recompute && propagate_with_old_operators(ctx, operator, args) {
-        return;
-    }
-    ctx.propagate_as(&[b"SET", args.get(2), result]);
+    let may_recompute = len > INLINE_BYTES_MAX && !ctx.keyspace.keeps_expired;
+    may_recompute && propagate_with_old_operators(ctx, operator, args)
 }
 
 /// Propagates a BITOP whose operator is new in Redis 8.2 as commands that older servers know. That avoids sending a
@@ -259,6 +271,12 @@ fn combine_all(
 ) -> Result<Combined, CmdError> {
     if ctx.keyspace.uses_compression() {
         check_decompression_budget(ctx, args)?;
+    }
+
+    if ctx.keyspace.tier().is_some()
+        && let Some(text) = paged::combine_if_large(ctx, args, operator)?
+    {
+        return Ok(Combined::Paged(Box::new(text)));
     }
 
     let sources = read_sources(ctx.keyspace, ctx.db, args)?;

@@ -5,17 +5,21 @@ use bytes::Bytes;
 use dovetail_command::collections::read;
 use dovetail_command::computation::{AT_ONCE_BYTES, STEP_BYTES, Steps};
 use dovetail_command::options::{choice, integer};
+use dovetail_command::paged_strings::{Scan, page_in_if_short, scan};
 use dovetail_command::rows::READ;
 use dovetail_command::string_edits::{clip, is_reversed, text_of};
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::Entry;
+use dovetail_dataset::value::Value;
 use dovetail_resp::{Args, Reply};
-use std::ops::Range;
+use dovetail_seam::value_type::PageReader;
+use std::ops::{ControlFlow, Range};
 
 const COST: &str = "O(N) where N is the length of the range";
 
 pub(crate) const SPECS: &[Spec] = &[
     row("bitcount", -2, "2.6.0", Flags::READONLY, bitcount)
+        .pages(|args, _, value, from| page_in_bounds(Bounds::of_bitcount(args), value, from))
         .cost(COST)
         .keys(&[Keys::first(READ)])
         .doc(
@@ -24,6 +28,7 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .history(&[("7.0.0", "`BYTE` and `BIT`.")]),
     row("bitpos", -3, "2.8.7", Flags::READONLY, bitpos)
+        .pages(|args, _, value, from| page_in_bounds(Bounds::of_bitpos(args), value, from))
         .cost(COST)
         .keys(&[Keys::first(READ)])
         .doc(
@@ -36,23 +41,28 @@ pub(crate) const SPECS: &[Spec] = &[
 /// `BITCOUNT key [start [end [BYTE | BIT]]]`.
 /// Replies: 0 for a missing key. As in Valkey, `end` is optional.
 fn bitcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    if args.len() > 5 {
-        return Err(CmdError::Syntax);
+    let bounds = Bounds::of_bitcount(args)?;
+    let counted_bits = |len| {
+        if is_reversed(bounds.start, bounds.end) {
+            return 0..0;
+        }
+        bounds.bits(len)
+    };
+
+    let begin_scan = |len| {
+        let bits = counted_bits(len);
+        (bytes_of(&bits), Count { bits, ones: 0 })
+    };
+    if let Some(done) = scan(ctx, args, begin_scan)? {
+        ctx.reply.count(done.ones);
+        return Ok(());
     }
-    let start = args.try_get(2).map_or(Ok(0), integer)?;
-    let end = args.try_get(3).map_or(Ok(-1), integer)?;
-    let unit = unit_bits(args, 4)?;
 
     // A long range is counted afterwards, in steps, when the value is no longer borrowed.
     let mut long = None;
     let found = |entry: Entry<'_>, reply: &mut Reply<'_>| {
         let text = text_of(entry)?;
-        let len = text.as_bytes().len();
-        if is_reversed(start, end) {
-            reply.integer(0);
-            return Ok(());
-        }
-        let bits = bit_range(start, end, unit, len);
+        let bits = counted_bits(text.as_bytes().len());
         if bits.len() <= AT_ONCE_BYTES * 8 {
             reply.count(bits::count(text.as_bytes(), bits));
         } else {
@@ -91,6 +101,17 @@ impl Steps for Count {
     }
 }
 
+impl Scan for Count {
+    fn skips_zeros(&self) -> bool {
+        true
+    }
+
+    fn visit(&mut self, offset: usize, bytes: &[u8]) -> ControlFlow<()> {
+        self.ones += bits::count(bytes, bits_within(&self.bits, offset, bytes));
+        ControlFlow::Continue(())
+    }
+}
+
 /// `BITPOS key bit [start [end [BYTE | BIT]]]`.
 /// Replies: the position of the bit, or -1. Without `end`, the string counts as padded with zeros, so a 0 is always
 /// found, unless `start` is after the end of the string. A missing key has a 0 at position 0, whatever the range is.
@@ -100,63 +121,88 @@ fn bitpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         1 => true,
         _ => return refuse("ERR The bit argument must be 1 or 0."),
     };
-    if args.len() > 6 {
-        return Err(CmdError::Syntax);
+    let bounds = Bounds::of_bitpos(args)?;
+    let begin_search = |len| {
+        let bits = bounds.bits(len);
+        let is_padded = !is_set && args.len() < 5 && !bits.is_empty();
+        Search {
+            is_set,
+            bits,
+            first_padding_bit: is_padded.then_some(len * 8),
+            found: None,
+        }
+    };
+
+    let begin_scan = |len| {
+        let search = begin_search(len);
+        (bytes_of(&search.bits), search)
+    };
+    if let Some(done) = scan(ctx, args, begin_scan)? {
+        done.reply(&mut ctx.reply);
+        return Ok(());
     }
-    let start = args.try_get(3).map_or(Ok(0), integer)?;
-    let unit = unit_bits(args, 5)?;
-    let end = args.try_get(4).map_or(Ok(-1), integer)?;
 
     let missing = if is_set { -1 } else { 0 };
     let mut long = None;
     let found = |entry: Entry<'_>, reply: &mut Reply<'_>| {
         let text = text_of(entry)?;
-        let len = text.as_bytes().len();
-        let mut bits = bit_range(start, end, unit, len);
-        let is_padded = !is_set && args.len() < 5 && !bits.is_empty();
-        let first_padding_bit = is_padded.then_some(len * 8);
+        let mut search = begin_search(text.as_bytes().len());
 
         // Search the first part at once: most searches find their bit there, even in a long string.
-        let first = take_part(&mut bits, AT_ONCE_BYTES);
-        let found = bits::find(text.as_bytes(), is_set, first);
-        if found.is_some() || bits.is_empty() {
-            reply_position(reply, found.or(first_padding_bit));
+        let first = take_part(&mut search.bits, AT_ONCE_BYTES);
+        search.found = bits::find(text.as_bytes(), is_set, first);
+        if search.found.is_some() || search.bits.is_empty() {
+            search.reply(reply);
         } else {
-            let search = Search {
-                is_set,
-                bits,
-                found,
-            };
-            long = Some((text.to_bytes(), search, first_padding_bit));
+            long = Some((text.to_bytes(), search));
         }
         Ok(())
     };
     read(ctx, args, |reply| reply.integer(missing), found)?;
 
-    if let Some((text, search, first_padding_bit)) = long {
+    if let Some((text, search)) = long {
         // Search the rest in steps; the key is argument 1. The request may wait here, and then runs
         // again for the result.
         let done = ctx.compute(args, 1..2, vec![text], search)?;
-        reply_position(&mut ctx.reply, done.found.or(first_padding_bit));
+        done.reply(&mut ctx.reply);
     }
     Ok(())
 }
 
-/// Replies with the position of a bit, or -1 if there is none.
-fn reply_position(reply: &mut Reply<'_>, position: Option<usize>) {
-    match position {
-        Some(at) => reply.count(at),
-        None => reply.integer(-1),
-    }
-}
-
-/// The state of a BITPOS on a long string, which is searched in several steps.
+/// The state of a BITPOS. A long string is searched in several steps.
 #[derive(Clone, Debug)]
 struct Search {
     is_set: bool,
-    /// The bits that were not searched yet.
+    /// The bits to search. Each step removes those that it has searched.
     bits: Range<usize>,
+    /// The result if the string has no such bit, and counts as padded with zeros.
+    first_padding_bit: Option<usize>,
     found: Option<usize>,
+}
+
+impl Search {
+    /// Replies with the position of the bit, or -1 if there is none.
+    fn reply(&self, reply: &mut Reply<'_>) {
+        match self.found.or(self.first_padding_bit) {
+            Some(at) => reply.count(at),
+            None => reply.integer(-1),
+        }
+    }
+}
+
+impl Scan for Search {
+    fn skips_zeros(&self) -> bool {
+        self.is_set
+    }
+
+    fn visit(&mut self, offset: usize, bytes: &[u8]) -> ControlFlow<()> {
+        let searched = bits_within(&self.bits, offset, bytes);
+        let Some(bit) = bits::find(bytes, self.is_set, searched) else {
+            return ControlFlow::Continue(());
+        };
+        self.found = Some(offset * 8 + bit);
+        ControlFlow::Break(())
+    }
 }
 
 impl Steps for Search {
@@ -184,8 +230,59 @@ fn unit_bits(args: &Args<'_>, at: usize) -> Result<usize, CmdError> {
     choice(arg, &[("byte", 8), ("bit", 1)]).ok_or(CmdError::Syntax)
 }
 
-/// Converts the inclusive `start` and `end`, in units of `unit` bits, to a range of bits in a string of `len` bytes.
-fn bit_range(start: i64, end: i64, unit: usize, len: usize) -> Range<usize> {
-    let units = clip(start, end, len * 8 / unit);
-    units.start * unit..units.end * unit
+/// The bytes that have the range `bits`.
+const fn bytes_of(bits: &Range<usize>) -> Range<usize> {
+    bits.start / 8..bits.end.div_ceil(8)
+}
+
+/// The part of the range `bits` of a string that is in its `bytes` at `offset`, counted from the first of these bytes.
+fn bits_within(bits: &Range<usize>, offset: usize, bytes: &[u8]) -> Range<usize> {
+    let within = |bit: usize| bit.saturating_sub(offset * 8).min(bytes.len() * 8);
+    within(bits.start)..within(bits.end)
+}
+
+/// The plan of both commands. One with invalid arguments needs no pages.
+fn page_in_bounds(bounds: Result<Bounds, CmdError>, value: &mut Value, from: &mut dyn PageReader) {
+    if let (Ok(bounds), Value::PagedString(text)) = (bounds, value) {
+        page_in_if_short(text, bytes_of(&bounds.bits(text.len())), from);
+    }
+}
+
+/// The inclusive `start` and `end` of a request, in units of `unit` bits.
+#[derive(Clone, Copy, Debug)]
+struct Bounds {
+    start: i64,
+    end: i64,
+    unit: usize,
+}
+
+impl Bounds {
+    fn of_bitcount(args: &Args<'_>) -> Result<Self, CmdError> {
+        if args.len() > 5 {
+            return Err(CmdError::Syntax);
+        }
+        Ok(Self {
+            start: args.try_get(2).map_or(Ok(0), integer)?,
+            end: args.try_get(3).map_or(Ok(-1), integer)?,
+            unit: unit_bits(args, 4)?,
+        })
+    }
+
+    /// Like Redis, it reports an invalid unit before an invalid `end`.
+    fn of_bitpos(args: &Args<'_>) -> Result<Self, CmdError> {
+        if args.len() > 6 {
+            return Err(CmdError::Syntax);
+        }
+        Ok(Self {
+            start: args.try_get(3).map_or(Ok(0), integer)?,
+            unit: unit_bits(args, 5)?,
+            end: args.try_get(4).map_or(Ok(-1), integer)?,
+        })
+    }
+
+    /// The range of bits in a string of `len` bytes.
+    fn bits(self, len: usize) -> Range<usize> {
+        let units = clip(self.start, self.end, len * 8 / self.unit);
+        units.start * self.unit..units.end * self.unit
+    }
 }

@@ -7,12 +7,16 @@ use super::{delete, row};
 use crate::common::count_read;
 use dovetail_command::collections::read;
 use dovetail_command::options::is;
+use dovetail_command::paged_strings::{Scan, page_in_if_short, scan};
 use dovetail_command::rows::{FAST_READ, FAST_WRITE, READ};
 use dovetail_command::string_edits::text_of;
 use dovetail_command::{CmdError, Ctx, KeyFlags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::Entry;
+use dovetail_dataset::value::Value;
 use dovetail_resp::{Args, Reply};
-use xxhash_rust::xxh3::xxh3_64;
+use dovetail_seam::value_type::PageReader;
+use std::ops::ControlFlow;
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
 /// The length of a digest in a request and in a reply.
 const DIGEST_DIGITS: usize = 16;
@@ -23,6 +27,7 @@ const COMPARED: KeyFlags = KeyFlags::RM.union(KeyFlags::ACCESS).union(KeyFlags::
 
 pub(crate) const SPECS: &[Spec] = &[
     row("digest", 2, "8.4.0", FAST_READ, digest)
+        .pages(pages_of_digest)
         .cost("O(N) where N is the length of the string")
         .keys(&[Keys::first(READ)])
         .doc(
@@ -42,7 +47,33 @@ pub(crate) const SPECS: &[Spec] = &[
         .doc("key value", "Removes a key if it holds this string."),
 ];
 
+fn pages_of_digest(_: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    if let Value::PagedString(text) = value {
+        page_in_if_short(text, 0..text.len(), from);
+    }
+}
+
+/// The digest of the part of a paged string that has been read.
+struct PartialDigest(Xxh3Default);
+
+impl Scan for PartialDigest {
+    fn skips_zeros(&self) -> bool {
+        false
+    }
+
+    fn visit(&mut self, _: usize, bytes: &[u8]) -> ControlFlow<()> {
+        self.0.update(bytes);
+        ControlFlow::Continue(())
+    }
+}
+
 fn digest(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let begin_scan = |len| (0..len, PartialDigest(Xxh3Default::new()));
+    if let Some(PartialDigest(hasher)) = scan(ctx, args, begin_scan)? {
+        ctx.reply.bulk(digits_of(hasher.digest()).as_bytes());
+        return Ok(());
+    }
+
     read(ctx, args, Reply::null, |entry, reply| {
         reply.bulk(digest_of(text_of(entry)?.as_bytes()).as_bytes());
         Ok(())
@@ -145,5 +176,9 @@ impl<'a> Comparison<'a> {
 
 /// The XXH3 hash of `text`, in hexadecimal digits.
 fn digest_of(text: &[u8]) -> String {
-    format!("{:0DIGEST_DIGITS$x}", xxh3_64(text))
+    digits_of(xxh3_64(text))
+}
+
+fn digits_of(hash: u64) -> String {
+    format!("{hash:0DIGEST_DIGITS$x}")
 }

@@ -4,17 +4,20 @@ use super::{propagate_set, row};
 use dovetail_base::long_double::LongDouble;
 use dovetail_command::collections::notify_write;
 use dovetail_command::options::integer;
+use dovetail_command::paged_strings::{PAGES_OF_SHORT_STRING, is_too_long_to_join};
 use dovetail_command::rows::{CHANGE, FAST_GROW};
 use dovetail_command::spec::Handler;
 use dovetail_command::string_edits::text_of;
 use dovetail_command::{CmdError, Ctx, Keys, Outcome, Spec};
-use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Stored};
-use dovetail_dataset::value::string::{TAG_STRING, text_body_of};
+use dovetail_dataset::keyspace::{Entry, EventClasses, ExpireTime, Stored};
+use dovetail_dataset::value::string::{StringRef, TAG_STRING, text_body_of};
 use dovetail_memory::{Body, NewBody};
 use dovetail_resp::Args;
 
 const fn counter(name: &'static str, arity: i16, since: &'static str, run: Handler) -> Spec {
-    row(name, arity, since, FAST_GROW, run).keys(const { &[Keys::first(CHANGE)] })
+    row(name, arity, since, FAST_GROW, run)
+        .pages(PAGES_OF_SHORT_STRING)
+        .keys(const { &[Keys::first(CHANGE)] })
 }
 
 pub(crate) const SPECS: &[Spec] = &[
@@ -43,6 +46,14 @@ pub(crate) const SPECS: &[Spec] = &[
     ),
 ];
 
+/// The string in `entry`, to be parsed as a number. A string that is far too long for one is not read, and counts as empty.
+pub(super) fn digits_in(entry: Entry<'_>) -> Result<StringRef<'_>, CmdError> {
+    if is_too_long_to_join(entry) {
+        return Ok(StringRef::Inline(b""));
+    }
+    text_of(entry)
+}
+
 fn decrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let by = integer(args.get(2))?.checked_neg();
     add(ctx, args, by.ok_or("ERR decrement would overflow")?)
@@ -58,7 +69,7 @@ fn incrbyfloat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     let stored = match db.edit(&key) {
         Some(mut entry) => {
-            let old = LongDouble::parse(text_of(entry.as_ref())?.as_bytes());
+            let old = LongDouble::parse(digits_in(entry.as_ref())?.as_bytes());
             let sum = old.ok_or(CmdError::NotFloat)?.plus(by()?);
             sum.ok_or(CmdError::NanOrInfinity)?.write(&mut text);
             entry.set(TAG_STRING, text_body_of(&text));
@@ -93,7 +104,7 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>, by: i64) -> Outcome {
         Some(mut entry) => {
             let old = match entry.body() {
                 Body::Int(old) => old,
-                _ => integer(text_of(entry.as_ref())?.as_bytes())?,
+                _ => integer(digits_in(entry.as_ref())?.as_bytes())?,
             };
             let sum = old.checked_add(by).ok_or(CmdError::Overflow)?;
             entry.set(TAG_STRING, NewBody::Int(sum));

@@ -6,8 +6,8 @@ use dovetail_command::options::{integer, parse_as};
 use dovetail_command::rows::{FAST_GROW, FAST_READ, GROW, INSERT, READ, UPDATE};
 use dovetail_command::spec::{Handler, NO_PAGES, Traits};
 use dovetail_command::string_edits::{
-    LengthLimit, check_padding_budget, clip, create_padded, is_reversed, note_partial_access,
-    text_len, text_of,
+    LengthLimit, clip, create_padded, is_reversed, note_partial_access, prepare_padding, text_len,
+    text_of,
 };
 use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Stored};
@@ -135,7 +135,7 @@ fn setrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !value.is_empty()
         && let Ok(end) = limit.check_sum(offset, value.len())
     {
-        check_padding_budget(ctx, &key, end)?;
+        prepare_padding(ctx, &key, end)?;
     }
 
     let db = ctx.keyspace.db(ctx.db);

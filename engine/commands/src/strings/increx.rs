@@ -1,5 +1,6 @@
 //! INCREX: a counter with bounds and an expire time, so that a rate limiter needs only one command.
 
+use super::counters::digits_in;
 use super::options::Timing;
 use super::{expire_at_once, propagate_set, row};
 use crate::common::overwrites::without_overwrite_events;
@@ -8,8 +9,8 @@ use dovetail_base::number::{Digits, parse_double, parse_i64};
 use dovetail_command::collections::notify_write;
 use dovetail_command::expire::{Unit, add_jitter, expire_time};
 use dovetail_command::options::{integer, is};
+use dovetail_command::paged_strings::PAGES_OF_SHORT_STRING;
 use dovetail_command::rows::{CHANGE, FAST_GROW};
-use dovetail_command::string_edits::text_of;
 use dovetail_command::{CmdError, Ctx, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{Entry, EventClasses, ExpireTime, Key};
 use dovetail_dataset::value::string::{TAG_STRING, text_body_of};
@@ -18,6 +19,7 @@ use dovetail_resp::{Args, Protocol, Reply};
 use std::cmp::Ordering;
 
 pub(crate) const SPECS: &[Spec] = &[row("increx", -2, "8.8.0", FAST_GROW, increx)
+    .pages(PAGES_OF_SHORT_STRING)
     .keys(&[Keys::first(CHANGE)])
     .doc(
         "key [BYINT increment | BYFLOAT increment] [LBOUND lower-bound] [UBOUND upper-bound] [SATURATE] \
@@ -283,10 +285,10 @@ impl Counter {
         };
         Ok(match (self, entry.body()) {
             (Self::Int { .. }, Body::Int(number)) => Number::Int(number),
-            (Self::Int { .. }, _) => Number::Int(integer(text_of(entry)?.as_bytes())?),
+            (Self::Int { .. }, _) => Number::Int(integer(digits_in(entry)?.as_bytes())?),
             (Self::Float { .. }, _) => {
                 let number =
-                    LongDouble::parse(text_of(entry)?.as_bytes()).ok_or(CmdError::NotFloat)?;
+                    LongDouble::parse(digits_in(entry)?.as_bytes()).ok_or(CmdError::NotFloat)?;
                 Number::Float(finite(number).ok_or("ERR value cannot be Infinity")?)
             }
         })

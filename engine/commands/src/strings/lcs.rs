@@ -7,6 +7,7 @@
 use super::row;
 use bytes::Bytes;
 use dovetail_command::collections::notify_key_miss;
+use dovetail_command::paged_strings::{PAGES_OF_SHORT_STRING, is_too_long_to_join};
 use dovetail_command::rows::READ;
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::Entry;
@@ -14,6 +15,7 @@ use dovetail_dataset::value::string::StringRef;
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[row("lcs", -3, "7.0.0", Flags::READONLY, lcs)
+    .pages(PAGES_OF_SHORT_STRING)
     .cost("O(N*M) where N and M are the lengths of the strings")
     .keys(&[Keys::range(1, 1, 1, READ)])
     .doc(
@@ -84,6 +86,12 @@ fn compute(
     args: &Args<'_>,
     entries: [Option<Entry<'_>>; 2],
 ) -> Result<(LcsRequest, Subsequence), CmdError> {
+    if entries.into_iter().flatten().any(is_too_long_to_join) {
+        return refuse(
+            "OOM LCS needs its strings in memory, and one of them has more than 8 MB in pages. Compare parts of them instead",
+        );
+    }
+
     let text = |entry: Option<Entry<'_>>| match entry {
         None => Some(Bytes::new()),
         Some(entry) => StringRef::of(entry).map(|text| text.to_bytes()),

@@ -7,6 +7,7 @@ use dovetail_command::options::db_indexes;
 use dovetail_dataset::keyspace::cold::paged_value;
 use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_dataset::value::rebuild::{AddCommand, Arg, CommandSink, ExpireTimeCommand, Order};
+use dovetail_dataset::value::string::{PagedString, as_paged};
 use dovetail_dataset::value::{Item, Kind, Value, commands_of, kind_of, module, with_text};
 use dovetail_seam::value_type::Page;
 use sha1_smol::Sha1;
@@ -28,6 +29,24 @@ struct ValueDigest<'p> {
     unordered: Digest,
     order: Order,
     pages: Option<&'p mut ColdPageReader>,
+}
+
+impl ValueDigest<'_> {
+    /// Has the same effect as the one element of a string without pages.
+    fn paged_string(&mut self, text: &PagedString) {
+        let mut sha = Sha1::new();
+        sha.update(&(text.len() as u64).to_le_bytes());
+
+        // The page reader keeps the reason if a part cannot be read.
+        let mut offset = 0;
+        while offset < text.len()
+            && let Some(part) = text.read_part(offset, &mut |page| self.read_page(page))
+        {
+            sha.update(&part);
+            offset += part.len();
+        }
+        self.sha.update(&sha.digest().bytes());
+    }
 }
 
 impl CommandSink for ValueDigest<'_> {
@@ -99,6 +118,7 @@ fn digest(prefix: &[&[u8]], entry: Entry<'_>, pages: Option<&mut ColdPageReader>
     match kind_of(entry) {
         // The commands of a module value may depend on its history; its own digest does not.
         Kind::Module => value.restore(entry),
+        Kind::String if let Some(text) = as_paged(entry) => value.paged_string(text),
         _ => commands_of(entry, &mut value),
     }
 
@@ -108,13 +128,13 @@ fn digest(prefix: &[&[u8]], entry: Entry<'_>, pages: Option<&mut ColdPageReader>
     sha.digest().bytes()
 }
 
-/// Like [`digest`], for a value that may be cold. A collection is read page by page, unless it is the value of a module.
+/// Like [`digest`], for a value that may be cold. A paged value is read page by page, unless it is the value of a module.
 pub(super) fn of_value(
     keyspace: &Keyspace,
     prefix: &[&[u8]],
     entry: Entry<'_>,
 ) -> Result<Digest, CmdError> {
-    let needs_whole = |value: &Value| matches!(value, Value::Module(_) | Value::PagedString(_));
+    let needs_whole = |value: &Value| matches!(value, Value::Module(_));
     let is_paged = paged_value(entry).is_some_and(|value| !needs_whole(value));
     if is_paged && let Some(tier) = keyspace.tier() {
         let mut pages = ColdPageReader::new(tier);

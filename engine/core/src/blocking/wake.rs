@@ -172,7 +172,7 @@ pub(crate) fn next_end_of_wait(server: &ServerState) -> Micros {
     let clients = &server.clients;
     if server.blocked.has_work(server.now)
         || server.blocked.flush_waits.needs_iteration()
-        || clients.has_computation_work()
+        || (clients.has_computation_work() && !clients.is_computation_waiting())
         || clients.postponed().is_woken()
     {
         return AT_ONCE;

@@ -408,7 +408,7 @@ impl Rewrite {
         if stored(keyspace, db, &key).is_none() {
             return Ok(true);
         }
-        if !self.held.hold(keyspace, db, name)? {
+        if !self.held.hold(keyspace, db, name)? || !self.held.page_in_string(keyspace, db, name)? {
             return Ok(false);
         }
 

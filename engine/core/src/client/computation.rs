@@ -63,6 +63,13 @@ impl Clients {
         self.computation()?.share_with(client).map(Box::new)
     }
 
+    /// Whether the running computation waits for the cold store, which wakes the event loop.
+    pub(crate) fn is_computation_waiting(&self) -> bool {
+        let running = self.computation();
+        running
+            .is_some_and(|computation| !computation.is_complete && computation.steps.is_waiting())
+    }
+
     /// Begins a computation. Returns false if another one is running or waiting: the client must then retry later.
     pub(crate) fn begin_computation(&mut self, computation: Box<Computation>) -> bool {
         let state = &mut self.computations;

@@ -470,7 +470,8 @@ fn write_commands(sink: FileSink<'_>, dataset: &mut Dataset<'_, '_>) -> Result<(
             log::select(&mut out.bytes, index.0);
         }
         match &options.cold {
-            Some(cold) if paged_value(entry).is_some() => {
+            // A sparse string counts as paged even if the store has none of it. It is written in parts then.
+            Some(cold) if cold.tier().has_pages() && paged_value(entry).is_some() => {
                 let written = cold
                     .tier()
                     .with_value(entry, |entry| write_key(&mut out, entry));

@@ -13,6 +13,7 @@
 use super::debugger::{
     Debugging, add_input, end_debugging, is_debugged, next_debugger_step, note_pause, show_stop,
 };
+use super::queue_prefetch::QueuePrefetch;
 use super::reply::{pass_on_result, sort_elements};
 use crate::client::SessionFlags;
 use crate::ctx::{Caller as _, ServerCtx, Subsystems};
@@ -77,6 +78,8 @@ pub(super) struct RunningScript {
     after_tick: Resume,
     /// The monotonic time when the script began.
     begun: u64,
+    /// The number of blocking reads of cold values before the script.
+    blocking_reads: u64,
 }
 
 impl RunningScript {
@@ -342,6 +345,7 @@ impl Dispatcher<'_> {
             ticks: 0,
             after_tick: Resume::Continue,
             begun,
+            blocking_reads: blocking_reads(&self.ctx),
         };
 
         let limit = time_limit(&self.ctx);
@@ -498,6 +502,8 @@ impl Dispatcher<'_> {
         let ran = if self.ctx.server.migrate.has_result() {
             self.complete_migration(command, args);
             Ok(Flow::Continue)
+        } else if self.fetching.queue_prefetch().is_some() {
+            self.run_and_read_ahead(limits, command, args)
         } else {
             self.run(Source::Script(limits), command, args)
         };
@@ -517,6 +523,24 @@ impl Dispatcher<'_> {
             sort_elements(ctx.reply.buf);
         }
         Ok(row.flags)
+    }
+
+    /// Runs a command of a script, and lets [`QueuePrefetch`] learn from it.
+    #[inline(never)]
+    fn run_and_read_ahead(
+        &mut self,
+        limits: ScriptLimits<'_>,
+        command: CommandId,
+        args: &Args<'_>,
+    ) -> Result<Flow, CmdError> {
+        let prefetch = self.fetching.queue_prefetch().as_ref();
+        let derived = prefetch.and_then(|prefetch| prefetch.derived_key(&self.ctx, command, args));
+        let flow = self.run(Source::Script(limits), command, args)?;
+
+        if let Some(prefetch) = self.fetching.queue_prefetch() {
+            prefetch.after_command(&mut self.ctx, command, args, derived);
+        }
+        Ok(flow)
     }
 
     /// Suspends a script that has stopped with `end`, and blocks its client.
@@ -566,6 +590,14 @@ impl Dispatcher<'_> {
         session.select(running.db);
         if !running.is_inside_unit {
             end_unit(&mut self.ctx);
+        }
+
+        match self.fetching.queue_prefetch() {
+            Some(prefetch) => prefetch.end_script(),
+            idle if blocking_reads(&self.ctx) > running.blocking_reads => {
+                *idle = Some(Box::new(QueuePrefetch::new(self.ctx.now.monotonic)));
+            }
+            None => {}
         }
 
         if running.debugging.is_some() {
@@ -718,6 +750,12 @@ impl Dispatcher<'_> {
 
         self.end_suspension(suspended, reply, now);
     }
+}
+
+/// The number of reads of cold values for which all clients have waited.
+fn blocking_reads(ctx: &ServerCtx<'_>) -> u64 {
+    let tier = ctx.keyspace.tier();
+    tier.map_or(0, |tier| tier.stats().blocking_reads)
 }
 
 /// The nanoseconds after which a script counts as slow.

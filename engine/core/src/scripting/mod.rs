@@ -4,8 +4,10 @@ pub(crate) mod commands;
 mod debugger;
 mod eval;
 pub(crate) mod function_commands;
+mod queue_prefetch;
 mod reply;
 mod suspension;
 
 pub(crate) use debugger::{end_debug_child, next_relay, relay_to_children};
 pub(crate) use eval::{ScriptEnd, SuspendedScript, is_script_ready, run_script_slice};
+pub(crate) use queue_prefetch::{QueuePrefetch, on_cron};

@@ -8,10 +8,12 @@
 //! Invariant: nothing is spilled between the last check of a command's keys and its handler.
 
 use super::pages;
+use super::strings::check_joined_strings;
 use crate::client::Awaited;
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::dispatch::{commands_of_exec, runs_queue};
 use crate::evict::{Eviction, note_time};
+use crate::scripting::QueuePrefetch;
 use crate::server_state::ServerState;
 use crate::stats::Job;
 use dovetail_base::{ConnId, DbIndex, Micros};
@@ -70,6 +72,8 @@ pub(crate) struct Fetching {
     failures: Vec<(Handle, ColdError)>,
     /// The earliest time for the next line in the server's log about a failed read.
     next_log: Micros,
+    /// Set while scripts need cold values.
+    queue_prefetch: Option<Box<QueuePrefetch>>,
 }
 
 impl Fetching {
@@ -262,6 +266,12 @@ impl Fetching {
         Some(conn)
     }
 
+    /// The state of reading ahead for scripts.
+    #[inline]
+    pub(crate) const fn queue_prefetch(&mut self) -> &mut Option<Box<QueuePrefetch>> {
+        &mut self.queue_prefetch
+    }
+
     /// The number of clients that wait for memory.
     pub(crate) fn writers(&self) -> usize {
         self.writers.len()
@@ -361,6 +371,8 @@ fn needed_values(
     command: CommandId,
     args: &Args<'_>,
 ) -> Result<Vec<(usize, Handle)>, CmdError> {
+    check_joined_strings(ctx, command, args)?;
+
     let mut needed = Vec::new();
     // The commands of a script fetch their own values.
     if !is_script(ctx, command) {

@@ -121,6 +121,26 @@ impl HeldValue {
         Ok(true)
     }
 
+    /// After [`Self::hold`], for a caller that needs a paged string in one piece: fetches its pages too. Returns false while
+    /// that is in progress.
+    ///
+    /// # Errors
+    /// When a page cannot be read, or the pages do not fit into memory.
+    pub(crate) fn page_in_string(
+        &mut self,
+        keyspace: &mut Keyspace,
+        db: DbIndex,
+        name: &[u8],
+    ) -> Result<bool, CmdError> {
+        let key = keyspace.key(name);
+        let value = keyspace.peek_db(db).peek(&key).and_then(paged_value);
+        let (Some(hold), Some(Value::PagedString(_))) = (&mut self.0, value) else {
+            return Ok(true);
+        };
+        hold.page_in(keyspace, db, &key)
+            .map_err(|error| unreadable(name, &error))
+    }
+
     /// Whether the value is being fetched. The store wakes the event loop when that has ended.
     pub(crate) fn is_awaited(&self) -> bool {
         let hold = self.0.as_ref();

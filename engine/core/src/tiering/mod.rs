@@ -8,6 +8,7 @@ mod pages;
 mod read_ahead;
 mod stats;
 mod store;
+mod strings;
 
 pub(crate) use fetch::{Fetching, Values, fetch_ahead, fetch_now};
 pub(crate) use held_value::{ColdPageReader, HeldValue, fetch_soon};

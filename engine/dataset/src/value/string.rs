@@ -4,11 +4,12 @@
 //! edited the string in place, because OBJECT ENCODING reports that. With `value-compression`, a string that was set as a
 //! whole can also be compressed; see `compressed`. The first edit decompresses it for good.
 //! With tiering, a long string can also be split into pages; see `paged`. [`StringRef::of`] joins them again, so only the
-//! commands that work on a part of a string need to know about that form.
+//! commands that work on a part of a string, or on one that is larger than memory, need to know about that form.
 
 mod paged;
 
-pub use paged::PagedString;
+pub use paged::{PagedString, SPARSE_ZERO_BYTES};
+pub(crate) use paged::{Span, SpanBytes, Version};
 
 use super::{INT_TEXT_MAX, Kind, TAG_MODULE, Value, compressed, kind_of};
 use bytes::{Bytes, BytesMut};
@@ -188,6 +189,12 @@ pub fn body_of_shared(bytes: Bytes) -> NewBody<'static, Value> {
         bytes.len()
     );
     Value::String(bytes).into_body()
+}
+
+/// The body of a record that stores a paged string.
+#[must_use]
+pub fn body_of_paged(text: PagedString) -> NewBody<'static, Value> {
+    Value::PagedString(Box::new(text)).into_body()
 }
 
 /// Appends `more` to the string in `entry` and marks it as edited.

@@ -9,7 +9,7 @@ use dovetail_base::lzf;
 use dovetail_command::cold::make_hot;
 use dovetail_command::{Outcome, refuse};
 use dovetail_dataset::value::list::{ListRef, StoredNode};
-use dovetail_dataset::value::string::StringRef;
+use dovetail_dataset::value::string::len_of;
 use dovetail_dataset::value::{Item, encoding_of, hash};
 use dovetail_memory::Body;
 use dovetail_memory::listpack::Listpack;
@@ -102,14 +102,13 @@ fn describe_elements(pack: Listpack<'_>, text: &mut String) {
 pub(super) fn sdslen(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     make_hot(ctx, args.get(2))?;
     let entry = stored_entry(ctx, args.get(2))?;
-    let text = match entry.body() {
+    let len = match entry.body() {
         Body::Int(_) => None,
-        Body::Bytes(_) | Body::Object(_) => StringRef::of(entry),
+        Body::Bytes(_) | Body::Object(_) => len_of(entry),
     };
-    let text = text.ok_or("ERR Not an sds encoded string.")?;
+    let len = len.ok_or("ERR Not an sds encoded string.")?;
 
     let key_len = entry.key().len();
-    let len = text.as_bytes().len();
     let record = entry.record_bytes();
     let capacity = string_capacity(ctx, args.get(2));
     debug_assert!(

@@ -343,6 +343,7 @@ impl Tier {
 
         let value = match tag {
             TAG_STRING_EDITED => {
+                self.has_split_strings.set(true);
                 PagedString::load_directory(from).map(|text| Value::PagedString(Box::new(text)))
             }
             TAG_LIST => List::load_directory(from).map(|list| Value::List(Box::new(list))),

@@ -44,6 +44,7 @@ pub use slices::{FrozenElements, Pause, Slices};
 pub use snapshot::ColdSnapshot;
 pub use spill::Spilled;
 pub(super) use spill::may_spill;
+pub use strings::{Built, FrozenString, FrozenStrings, Loaded, StringBuilder, UnreadableString};
 pub use write_back::WriteBack;
 
 use self::bytes::Decoded;
@@ -110,6 +111,7 @@ pub struct Tier {
     batch_cache: RefCell<Weak<RefCell<batch::BatchCache>>>,
     /// The memory that all [`Slices`] count.
     slices_memory: Cell<usize>,
+    has_split_strings: Cell<bool>,
     /// Set while a [`ColdSnapshot`] scans the store.
     is_scanning: Cell<bool>,
     /// Set while a [`CheckpointWriter`] exists.
@@ -171,6 +173,7 @@ impl Tier {
             paging: RefCell::new(Paging::new()),
             batch_cache: RefCell::default(),
             slices_memory: Cell::default(),
+            has_split_strings: Cell::default(),
             is_scanning: Cell::default(),
             is_checkpointing: Cell::default(),
             is_debug_child: Cell::default(),

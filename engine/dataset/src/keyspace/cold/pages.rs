@@ -39,7 +39,9 @@ const GATHER_TIME: Micros = Micros::from_millis(200);
 
 /// What directories may use memory for. They never leave it, so each use ends when they fill a share of `maxmemory`.
 #[derive(Clone, Copy, Debug)]
-enum DirectoryUse {
+pub(super) enum DirectoryUse {
+    /// A string that no command has used in part, so that it may never need its pages.
+    WholeString,
     MediumValue,
     /// Moving a large value as a whole costs most, so medium ones must leave room for it.
     LargeValue,
@@ -49,6 +51,7 @@ enum DirectoryUse {
 impl DirectoryUse {
     const fn eighths_of_maxmemory(self) -> u64 {
         match self {
+            Self::WholeString => 2,
             Self::MediumValue => 4,
             Self::LargeValue => 5,
             Self::Delta => 6,
@@ -73,6 +76,8 @@ const fn fixed_bytes(value: &Value) -> Option<usize> {
 pub(super) struct Paging {
     /// `tiered-page-size`; 0 if values move only as a whole.
     page_bytes: usize,
+    /// The same, also with `tiered-spill-all`.
+    configured_page_bytes: usize,
     /// The pages that values have, and their bytes. A delta and its base count separately.
     pub(super) handles: HandleSet,
     count: usize,
@@ -105,6 +110,7 @@ impl Paging {
         let (sender, receiver) = mpsc::channel();
         Self {
             page_bytes: 0,
+            configured_page_bytes: 0,
             handles: HandleSet::default(),
             count: 0,
             bytes: 0,
@@ -118,9 +124,10 @@ impl Paging {
     }
 
     pub(super) fn configure(&mut self, config: &Tiered) {
-        self.page_bytes = match config.page_size {
+        self.configured_page_bytes = usize::try_from(config.page_size).unwrap_or(usize::MAX);
+        self.page_bytes = match self.configured_page_bytes {
             1.. if config.spill_all => TEST_PAGE_BYTES,
-            size => usize::try_from(size).unwrap_or(usize::MAX),
+            size => size,
         };
     }
 
@@ -544,13 +551,18 @@ impl Tier {
             && pageable.is_worth_paging(MEDIUM_BYTES_MIN.max(MEDIUM_PAGES_MIN * page_bytes))
     }
 
-    fn has_room_for(&self, purpose: DirectoryUse) -> bool {
+    pub(super) fn has_room_for(&self, purpose: DirectoryUse) -> bool {
         let limit = self.maxmemory.get();
         limit == 0 || self.paging.borrow().kept_bytes < limit / 8 * purpose.eighths_of_maxmemory()
     }
 
+    /// `tiered-page-size`, which `tiered-spill-all` does not lower here. `None` if paging is off.
+    pub fn configured_page_bytes(&self) -> Option<usize> {
+        Some(self.paging.borrow().configured_page_bytes).filter(|bytes| *bytes > 0)
+    }
+
     /// `tiered-page-size`. `None` if no further value should be split, because paging is off or directories fill their share.
-    pub(super) fn size_of_new_pages(&self) -> Option<usize> {
+    pub fn size_of_new_pages(&self) -> Option<usize> {
         let page_bytes = self.paging.borrow().page_bytes;
         (page_bytes > 0 && self.has_room_for(DirectoryUse::LargeValue)).then_some(page_bytes)
     }
@@ -639,6 +651,11 @@ impl Tier {
 
     /// A copy of the paged `value` with all its elements. All clients wait for the disk.
     pub(super) fn whole_copy(&self, value: &Value) -> ColdResult<Value> {
+        if let Value::PagedString(text) = value {
+            self.ensure_fits(text.len() as u64)?;
+            return self.read_string(text).map(Value::String);
+        }
+
         let mut copy = value.exact_copy();
         self.page_in_now(&mut copy)?;
         Ok(copy)

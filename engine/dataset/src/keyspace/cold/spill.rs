@@ -78,6 +78,7 @@ pub(in crate::keyspace) fn may_spill(entry: Entry<'_>) -> bool {
         Body::Object(value) if value.has_labels_or_links() => {
             value.pageable().is_some_and(Pageable::has_hot_pages)
         }
+        Body::Object(Value::String(_)) => true,
         Body::Object(value) => value.pageable().is_some() || value.memory() < VALUE_BYTES_MAX,
         Body::Int(_) | Body::Bytes(_) => true,
     }
@@ -378,6 +379,14 @@ fn spill_pages_at(
         Some(handle) => {
             tier.stats.borrow_mut().unchanged += 1;
             handle
+        }
+        None if let Some(page_bytes) = tier.page_bytes_at_spill(entry) => {
+            // Without room for its pages, the string would stay in memory in a slower form.
+            if let Err(refusal) = tier.make_room() {
+                return Spilled::Refused(refusal);
+            }
+            tier.split_string(db, locator, page_bytes);
+            return page_out(db, locator, PageSpill::new(tier, pages));
         }
         None if object_in_memory(entry).is_some_and(|value| tier.moves_in_pages(value)) => {
             return page_out(db, locator, PageSpill::new(tier, pages));

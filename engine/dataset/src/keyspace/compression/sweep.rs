@@ -7,8 +7,8 @@
 
 use super::{Compression, State};
 use crate::keyspace::{Db, Entry, Keyspace};
-use crate::value::compressed;
 use crate::value::string::{StringRef, TAG_STRING, TAG_STRING_COMPRESSED, len_of};
+use crate::value::{Value, compressed};
 use dovetail_base::Micros;
 use dovetail_memory::{Body, NewBody};
 
@@ -90,7 +90,10 @@ fn needs_conversion(entry: Entry<'_>, state: &State, retired: &[u8]) -> bool {
     }
     state.current.is_some()
         && entry.tag() == TAG_STRING
-        && !matches!(entry.body(), Body::Int(_))
+        && !matches!(
+            entry.body(),
+            Body::Int(_) | Body::Object(Value::PagedString(_))
+        )
         && len_of(entry).is_some_and(|len| state.rules.allow(len))
 }
 
