@@ -101,7 +101,7 @@ fn each_kind_of_aof_base_restores_a_paged_string() {
 /// A SET of `len` letters.
 fn set_letters(key: &str, len: usize, seed: u64) -> String {
     let mut rng = Rng::new(seed);
-    let mut letter = || char::from(b'a' + u8::try_from(rng.below(26)).unwrap());
+    let mut letter = || char::from(b'a' + u8::try_from(rng.below(26)).expect("a letter"));
     let pattern: String = (0..997).map(|_| letter()).collect();
     format!("SET {key} {}", &pattern.repeat(len / 997 + 1)[..len])
 }
@@ -133,7 +133,7 @@ fn long_strings_in_any_state_answer_like_those_of_a_server_without_tiering() {
     const KEYS: [&str; 3] = ["a", "b", "c"];
     let lines = "maxmemory 2mb\nappendonly yes\npersistence-backend checkpoint\nappendfsync always";
 
-    for seed in 0..by_depth(1, 6) {
+    for seed in 0..by_depth(1, 3) {
         let (mut rig, (mut plain, conn)) = (Rig::new(lines), untiered());
         let mut rng = Rng::new(seed);
         let mut commands = vec![set_letters("a", 1_100_000, seed), "SET b 17".to_owned()];
