@@ -50,7 +50,12 @@ fn fill(key: &str, elements: u64) -> Vec<String> {
 fn with_collections(lines: &str, letter: char, keys: u64, elements: u64) -> Rig {
     let mut rig = Rig::new(lines);
     for command in (0..keys).flat_map(|key| fill(&format!("{letter}{key}"), elements)) {
-        assert!(!rig.ask(&command).is_error());
+        let reply = rig.ask(&command);
+        assert!(
+            !reply.is_error(),
+            "{reply}: {}",
+            rig.ask("INFO tiered").text()
+        );
     }
     rig
 }
@@ -130,9 +135,9 @@ fn a_push_reads_a_cold_end_only_if_it_is_short() {
 
 #[test]
 fn the_directories_of_medium_collections_leave_room_for_writes_and_for_a_large_one() {
-    const MAXMEMORY: i64 = 600 << 10;
-    const KEYS: u64 = 260;
-    let mut rig = with_collections("maxmemory 600kb", 'h', KEYS, 170);
+    const MAXMEMORY: i64 = 300 << 10;
+    const KEYS: u64 = 130;
+    let mut rig = with_collections("maxmemory 300kb", 'h', KEYS, 170);
     assert!(
         rig.metric("tiered_entries") > 0,
         "the last ones move as a whole"

@@ -53,7 +53,7 @@ use crate::value::restore::Limits;
 use dovetail_base::Micros;
 use dovetail_base::map::{Map, map};
 use dovetail_config::Config;
-use dovetail_memory::{Dropped, HeapPages, Lookup, Store};
+use dovetail_memory::{Dropped, HeapPages, Lookup, Store, heap_bytes};
 use dovetail_seam::cold::{ColdError, ColdResult, ColdSizes, ColdStore, Handle};
 use fetch::{Read, ReadQueue};
 use pages::Paging;
@@ -255,7 +255,11 @@ impl Tier {
         let batches = self
             .batch_cache()
             .map_or(0, |cache| cache.borrow().memory());
-        self.store.borrow().buffer_memory() + scratch + pages + batches
+
+        let buffer = self.buffer.take();
+        let blocking_reads = heap_bytes(buffer.capacity());
+        self.buffer.set(buffer);
+        self.store.borrow().buffer_memory() + scratch + pages + batches + blocking_reads
     }
 
     /// Whether a snapshot scans the store. Removed values free no space in it until then.
