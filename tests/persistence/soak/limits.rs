@@ -7,6 +7,8 @@ use std::{fmt, fs};
 use anyhow::{Context as _, Result, ensure};
 use dovetail_tests::Server;
 
+use super::Settings;
+
 const MB: u64 = 1 << 20;
 /// The memory of the buffers of the store, the AOF and the clients, and what the allocator keeps.
 const BUFFERS: u64 = 48 * MB;
@@ -43,19 +45,24 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// The limits for a server that is still empty, and will have `data` bytes.
-    pub(super) fn new(server: &Server, backend: &str, maxmemory: u64, data: u64) -> Result<Self> {
-        // With the other backends, the disk also has two base files with all values during a rewrite.
-        let copies = if backend == "checkpoint" { 3 } else { 6 };
+    /// The limits for a server that is still empty.
+    pub(super) fn new(server: &Server, settings: &Settings) -> Result<Self> {
+        // One copy is a backup or a snapshot for a replica. Without checkpoints, the disk also has two base files with all values during a rewrite.
+        let copies = if settings.backend == "checkpoint" {
+            4
+        } else {
+            7
+        };
+        let disk = copies * settings.data_bytes() + settings.backlog_bytes() + RESERVE;
         let gauge = |name, limit| Gauge {
             name,
             limit,
             peak: 0,
         };
-        let memory = peak_resident_bytes(server)? + maxmemory * 3 / 2 + BUFFERS;
+        let memory = peak_resident_bytes(server)? + settings.maxmemory * 3 / 2 + BUFFERS;
         Ok(Self {
             memory: gauge("resident MB", memory / MB),
-            disk: gauge("MB on disk", (copies * data + RESERVE) / MB),
+            disk: gauge("MB on disk", disk / MB),
             files: gauge("open files", OPEN_FILES),
         })
     }

@@ -57,6 +57,14 @@ impl Model for List {
         }
     }
 
+    fn large_commands(&self, _: &mut SmallRng) -> Vec<String> {
+        vec![format!("LRANGE list 0 {}", self.elements.len())]
+    }
+
+    fn paged_keys(&self) -> Vec<String> {
+        vec!["list".to_owned()]
+    }
+
     fn execute(&mut self, words: &[&str]) -> Value {
         let elements = &mut self.elements;
         let index = |word| number(word) as usize;
@@ -189,6 +197,14 @@ impl Model for Stream {
             88 => format!("XDEL stream {id}-0"),
             _ => format!("XRANGE stream {id}-0 + COUNT 5"),
         }
+    }
+
+    fn large_commands(&self, _: &mut SmallRng) -> Vec<String> {
+        vec![format!("XRANGE stream 0-0 + COUNT {}", self.entries.len())]
+    }
+
+    fn paged_keys(&self) -> Vec<String> {
+        vec!["stream".to_owned()]
     }
 
     fn execute(&mut self, words: &[&str]) -> Value {

@@ -90,6 +90,14 @@ impl Model for Leaderboard {
         }
     }
 
+    fn large_commands(&self, _: &mut SmallRng) -> Vec<String> {
+        vec![format!("ZRANGE board 0 {} WITHSCORES", self.members)]
+    }
+
+    fn paged_keys(&self) -> Vec<String> {
+        vec!["board".to_owned()]
+    }
+
     fn execute(&mut self, words: &[&str]) -> Value {
         match *words {
             ["ZADD", _, score, member] => {
@@ -232,6 +240,14 @@ impl Model for Hash {
         }
     }
 
+    fn large_commands(&self, _: &mut SmallRng) -> Vec<String> {
+        vec!["HGETALL hash".to_owned()]
+    }
+
+    fn paged_keys(&self) -> Vec<String> {
+        vec!["hash".to_owned()]
+    }
+
     fn execute(&mut self, words: &[&str]) -> Value {
         match *words {
             ["HSET", _, field, value] => count_reply(self.table.set(field, value).into()),
@@ -239,6 +255,10 @@ impl Model for Hash {
             ["HINCRBY", _, field, "1"] => self.table.increment(field),
             ["HLEN", _] => count_reply(self.table.values.len()),
             ["HGET", _, field] => self.table.get(field),
+            ["HGETALL", _] => {
+                let pair = |field: &String| [Value::bulk(field), self.table.get(field)];
+                Value::Array(self.table.values.keys().flat_map(pair).collect())
+            }
             _ => panic!("the model has no {words:?}"),
         }
     }
@@ -274,6 +294,11 @@ pub(super) struct Strings {
     table: Table,
 }
 
+/// The hash tags keep the keys out of the two slots that never migrate.
+fn key_name(key: u32) -> String {
+    format!("{{{}}}:{key}", key % 100)
+}
+
 impl Strings {
     pub(super) fn new(keys: u32) -> Self {
         let table = Table::default();
@@ -281,7 +306,7 @@ impl Strings {
     }
 
     fn set(&mut self, key: u32) -> String {
-        format!("SET key:{key} %{}", self.table.new_value())
+        format!("SET {} %{}", key_name(key), self.table.new_value())
     }
 }
 
@@ -295,10 +320,14 @@ impl Model for Strings {
         match rng.random_range(0..100) {
             0..30 => self.set(key),
             30..40 => self.set(key) + " GET",
-            40..44 => format!("DEL key:{key}"),
-            44..50 => format!("INCR count:{}", key / 20),
-            _ => format!("GET key:{key}"),
+            40..44 => format!("DEL {}", key_name(key)),
+            44..50 => format!("INCR {{count}}:{}", key / 20),
+            _ => format!("GET {}", key_name(key)),
         }
+    }
+
+    fn paged_keys(&self) -> Vec<String> {
+        Vec::new()
     }
 
     fn execute(&mut self, words: &[&str]) -> Value {

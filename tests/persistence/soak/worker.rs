@@ -2,7 +2,7 @@
 //!
 //! A command is a line of words. The word `#7` stands for the element with the number 7, and `%7` for a longer string.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -13,6 +13,8 @@ use dovetail_tests::{Client, Value};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
+use super::node::wait_until;
+
 /// The length of an element.
 pub(super) const ELEMENT_BYTES: u32 = 202;
 /// A string is as long as this many elements.
@@ -21,8 +23,10 @@ pub(super) const ELEMENTS_IN_STRING: u32 = 5;
 pub(super) const PIPELINE: u32 = 8;
 /// The number of commands in a pipeline that fills or checks. Its buffers count towards `maxmemory`.
 const BATCH: usize = 32;
-/// The number of its last acknowledged writes that a client checks after each start.
+/// The number of its last acknowledged writes that a client checks after each fault.
 const RECENT: usize = 300;
+/// The commands whose replies have no defined order.
+const UNORDERED: &str = "HGETALL HKEYS HVALS KEYS SDIFF SINTER SMEMBERS SPOP SUNION";
 
 /// What the server must have under some keys, and a load for them.
 pub(super) trait Model: Send {
@@ -31,6 +35,19 @@ pub(super) trait Model: Send {
 
     /// A command of the steady load. It must be valid also after the others of its pipeline.
     fn choose(&mut self, rng: &mut SmallRng) -> String;
+
+    /// One of each kind of command that touches a few pages. Chance alone could leave some out of a short run.
+    fn small_commands(&self, _: &mut SmallRng) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// One of each kind of command that touches a whole value.
+    fn large_commands(&self, _: &mut SmallRng) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Keys that the server must split into pages.
+    fn paged_keys(&self) -> Vec<String>;
 
     /// Executes a command, and returns the reply that the server must give.
     fn execute(&mut self, words: &[&str]) -> Value;
@@ -83,13 +100,60 @@ fn send(client: &mut Client, lines: &[String]) -> Result<()> {
     client.send_raw(&Vec::from_iter(lines.iter().map(encode)).concat())
 }
 
+/// The parts of a reply, sorted if the command defines no order. A reply that is not an array is one part.
+fn parts_of<'a>(command: &str, reply: &'a Value) -> Vec<&'a [Value]> {
+    let Value::Array(elements) = reply else {
+        return vec![std::slice::from_ref(reply)];
+    };
+
+    let width = if command == "HGETALL" { 2 } else { 1 };
+    let mut parts = Vec::from_iter(elements.chunks(width));
+    if UNORDERED.split(' ').any(|name| name == command) {
+        parts.sort_unstable();
+    }
+    parts
+}
+
+fn shown(part: Option<&&[Value]>) -> String {
+    let values = part.into_iter().copied().flatten();
+    let text = Vec::from_iter(values.map(Value::to_string)).join(" ");
+    text.chars().take(500).collect()
+}
+
 fn ensure_reply(model: &mut dyn Model, line: &str, reply: &Value) -> Result<()> {
-    let expected = model.execute(&words(line));
+    let words = words(line);
+    let expected = model.execute(&words);
+    if *reply == expected {
+        return Ok(());
+    }
+
+    let (found, wanted) = (parts_of(words[0], reply), parts_of(words[0], &expected));
+    let equal = found
+        .iter()
+        .zip(&wanted)
+        .take_while(|(a, b)| a == b)
+        .count();
     ensure!(
-        *reply == expected,
-        "`{line}` got {reply}, and the model has {expected}"
+        matches!((reply, &expected), (Value::Array(_), Value::Array(_))) && found == wanted,
+        "`{line}` got {} parts, and the model has {}. Part {equal} is `{}` instead of `{}`",
+        found.len(),
+        wanted.len(),
+        shown(found.get(equal)),
+        shown(wanted.get(equal))
     );
     Ok(())
+}
+
+/// Whether the server has refused a write, which must then have no effect. That can happen for a moment while the reply or
+/// the operands of another client's command fill the memory.
+fn is_out_of_memory(reply: &Value) -> bool {
+    reply.is_error() && reply.text().starts_with("OOM command not allowed")
+}
+
+/// Whether a cluster node has refused a command, because its slot has moved or is moving.
+fn is_redirection(reply: &Value) -> bool {
+    let is_one = |code: &&str| reply.text().starts_with(code);
+    reply.is_error() && ["MOVED", "TRYAGAIN"].iter().any(is_one)
 }
 
 /// Runs commands in the server and in the model, and compares the replies.
@@ -123,16 +187,32 @@ pub(super) fn scan(
     }
 }
 
+/// What a scenario tells its running clients.
+#[derive(Default)]
+pub(super) struct Signals {
+    pub(super) must_stop: AtomicBool,
+    may_disconnect: AtomicBool,
+}
+
+impl Signals {
+    /// From now on, a failed connection is not an error.
+    pub(super) fn expect_disconnect(&self) {
+        self.may_disconnect.store(true, Ordering::SeqCst);
+    }
+}
+
 /// One client with its model. No other client changes its keys.
 pub(super) struct Worker {
     model: Box<dyn Model>,
     rng: SmallRng,
     /// The commands that were sent and not answered. The model has not executed them.
     in_flight: VecDeque<String>,
-    /// The witnesses of the last acknowledged writes.
-    recent: VecDeque<Vec<String>>,
+    /// The last acknowledged writes.
+    recent: VecDeque<String>,
     /// The number of replies under load.
     pub(super) replies: u64,
+    /// The number of commands under load that got an OOM error.
+    pub(super) refusals: u64,
 }
 
 impl Worker {
@@ -143,7 +223,12 @@ impl Worker {
             in_flight: VecDeque::new(),
             recent: VecDeque::new(),
             replies: 0,
+            refusals: 0,
         }
+    }
+
+    pub(super) fn paged_keys(&self) -> Vec<String> {
+        self.model.paged_keys()
     }
 
     pub(super) fn fill(&mut self, client: &mut Client) -> Result<()> {
@@ -151,63 +236,115 @@ impl Worker {
         compare(&mut *self.model, client, &lines)
     }
 
+    pub(super) fn run_small_commands(&mut self, client: &mut Client) -> Result<()> {
+        let lines = self.model.small_commands(&mut self.rng);
+        self.run_one_by_one(client, &lines)
+    }
+
+    pub(super) fn run_large_commands(&mut self, client: &mut Client) -> Result<()> {
+        let lines = self.model.large_commands(&mut self.rng);
+        self.run_one_by_one(client, &lines)
+    }
+
+    /// Without a pipeline, the server can spill between two commands, and never has several large replies for one client.
+    fn run_one_by_one(&mut self, client: &mut Client, lines: &[String]) -> Result<()> {
+        for line in lines {
+            wait_until(&format!("memory for `{line}`"), || {
+                send(client, std::slice::from_ref(line))?;
+                let reply = client.read()?;
+                if is_out_of_memory(&reply) {
+                    return Ok(false);
+                }
+                ensure_reply(&mut *self.model, line, &reply).map(|()| true)
+            })?;
+        }
+        Ok(())
+    }
+
     pub(super) fn compare_all(&mut self, client: &mut Client) -> Result<()> {
         self.model.compare_all(client)
     }
 
-    /// Sends a command every `pause` on average, until the connection fails. That is an error unless `is_ending` is set.
+    /// Sends a command every `pause` on average, until it must stop, is redirected, or loses its connection.
     pub(super) fn run(
         &mut self,
         client: &mut Client,
         pause: Duration,
-        is_ending: &AtomicBool,
+        signals: &Signals,
     ) -> Result<()> {
         let mut due = Instant::now();
+        let mut is_redirected = false;
         let failure = 'load: loop {
-            let count = self.rng.random_range(1..=PIPELINE);
-            let lines = Vec::from_iter((0..count).map(|_| self.model.choose(&mut self.rng)));
-            self.in_flight.extend(lines.iter().cloned());
-            if let Err(error) = send(client, &lines) {
+            if is_redirected || signals.must_stop.load(Ordering::SeqCst) {
+                return Ok(());
+            }
+            if let Err(error) = self.send_pipeline(client) {
                 break error;
             }
-            for line in &lines {
-                match client.read() {
-                    Ok(reply) => self.acknowledge(line, &reply)?,
+            due += pause * u32::try_from(self.in_flight.len())?;
+
+            while !self.in_flight.is_empty() {
+                let reply = match client.read() {
+                    Ok(reply) => reply,
                     Err(error) => break 'load error,
+                };
+                let line = self.in_flight.pop_front().expect("it is not empty");
+                if is_redirection(&reply) {
+                    is_redirected = true;
+                } else if is_out_of_memory(&reply) {
+                    self.refusals += 1;
+                } else {
+                    self.acknowledge(line, &reply)?;
                 }
             }
-            due += pause * count;
             thread::sleep(due.saturating_duration_since(Instant::now()));
         };
+
         ensure!(
-            is_ending.load(Ordering::SeqCst),
+            signals.may_disconnect.load(Ordering::SeqCst),
             "{failure:#}; in flight: {:?}",
             self.in_flight
         );
         Ok(())
     }
 
-    fn acknowledge(&mut self, line: &str, reply: &Value) -> Result<()> {
-        ensure_reply(&mut *self.model, line, reply)?;
-        self.in_flight.pop_front();
+    /// Sends some commands of the steady load, and leaves them in flight.
+    pub(super) fn send_pipeline(&mut self, client: &mut Client) -> Result<()> {
+        let count = self.rng.random_range(1..=PIPELINE);
+        let lines = Vec::from_iter((0..count).map(|_| self.model.choose(&mut self.rng)));
+        self.in_flight.extend(lines.iter().cloned());
+        send(client, &lines)
+    }
+
+    fn acknowledge(&mut self, line: String, reply: &Value) -> Result<()> {
+        ensure_reply(&mut *self.model, &line, reply)?;
         self.replies += 1;
-        let witnesses = self.model.witnesses(&words(line));
-        if !witnesses.is_empty() {
-            self.recent.push_back(witnesses);
-            self.recent
-                .drain(..self.recent.len().saturating_sub(RECENT));
+
+        let is_write = !self.model.witnesses(&words(&line)).is_empty();
+        if is_write {
+            self.recent.push_back(line);
+        }
+        if self.recent.len() > RECENT {
+            self.recent.pop_front();
         }
         Ok(())
     }
 
-    /// After a start, the server must have executed the commands in flight up to some point, and none after it. Brings
+    /// The reads that show all that these commands change.
+    fn witnesses_of(&self, lines: &VecDeque<String>) -> Vec<String> {
+        let witnesses = |line: &String| self.model.witnesses(&words(line));
+        let reads = BTreeSet::from_iter(lines.iter().flat_map(witnesses));
+        reads.into_iter().collect()
+    }
+
+    /// After a fault, the server must have executed the commands in flight up to some point, and none after it. Brings
     /// the model to that point, and checks the last acknowledged writes.
     pub(super) fn recover(&mut self, client: &mut Client) -> Result<()> {
         let in_flight = std::mem::take(&mut self.in_flight);
-        let witnesses = |line: &String| self.model.witnesses(&words(line));
-        let reads = Vec::from_iter(in_flight.iter().flat_map(witnesses));
+        let reads = self.witnesses_of(&in_flight);
         send(client, &reads)?;
         let replies = client.read_many(reads.len())?;
+
         let mut rest = in_flight.iter();
         while let Err(error) = (reads.iter().zip(&replies))
             .try_for_each(|(read, reply)| ensure_reply(&mut *self.model, read, reply))
@@ -217,9 +354,21 @@ impl Worker {
             };
             self.model.execute(&words(line));
         }
-        let mut reads = Vec::from_iter(self.recent.drain(..).flatten());
-        reads.sort_unstable();
-        reads.dedup();
+        self.compare_recent(client)
+    }
+
+    /// Checks the last acknowledged writes.
+    pub(super) fn compare_recent(&mut self, client: &mut Client) -> Result<()> {
+        let reads = self.witnesses_of(&self.recent);
         compare(&mut *self.model, client, &reads)
+    }
+
+    /// Changes the server's data without telling the model.
+    pub(super) fn repeat_recent_writes(&mut self, client: &mut Client) -> Result<()> {
+        for batch in self.recent.make_contiguous().chunks(BATCH) {
+            send(client, batch)?;
+            client.read_many(batch.len())?;
+        }
+        Ok(())
     }
 }
