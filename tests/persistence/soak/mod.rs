@@ -7,8 +7,8 @@
 //! | variable | default | meaning |
 //! | --- | --- | --- |
 //! | `DOVETAIL_SOAK_SECONDS` | 0 | the least time from the end of the fill to the last comparison |
-//! | `DOVETAIL_SOAK_MB` | 4 | `maxmemory`; in a full run that has a duration, the dataset is about 10 times as large |
-//! | `DOVETAIL_SOAK_RATE` | no limit | the requests per second of all clients together |
+//! | `DOVETAIL_SOAK_MB` | 4, or 8 in a full run | `maxmemory`; if the run has a duration, the dataset is about 11 times as large |
+//! | `DOVETAIL_SOAK_RATE` | 2000 | the requests per second of all clients together |
 //! | `DOVETAIL_SERVER` | the one that cargo has built | the server, such as a release build |
 //!
 //! Each server gets `appendfsync always` or `everysec`: with both, an acknowledged write survives the end of the process.
@@ -34,6 +34,9 @@ use dovetail_tests::Launch;
 use dovetail_tests::durable::{seed, setup};
 use dovetail_tests::setup::{ShortError, by_depth};
 
+/// The size of a collection that has many pages, but is quick to read as a whole.
+const SMALL_BYTES: u64 = 340 << 10;
+
 /// The settings of one run.
 struct Settings {
     /// The name of the run in its reports.
@@ -41,7 +44,7 @@ struct Settings {
     seed: u64,
     duration: Duration,
     /// The requests per second of all clients together.
-    rate: Option<u32>,
+    rate: u32,
     maxmemory: u64,
     /// The size in bytes of each of the models in [`queues`] and [`tables`].
     collection_bytes: u64,
@@ -54,21 +57,19 @@ struct Settings {
 
 impl Settings {
     fn from_environment(name: &'static str, backend: &'static str) -> Result<Self> {
-        let megabytes = number_in("DOVETAIL_SOAK_MB")?.unwrap_or(4);
+        let megabytes = number_in("DOVETAIL_SOAK_MB")?.unwrap_or(by_depth(4, 8));
         let maxmemory = u64::from(megabytes) << 20;
         let seconds = number_in("DOVETAIL_SOAK_SECONDS")?.unwrap_or(0);
 
-        let collection_bytes = by_depth(maxmemory / 12, maxmemory * 5 / 4);
-        // These workloads go through whole values all the time, which takes too long for a run without a duration.
-        let mixed_bytes = match seconds {
-            0 => maxmemory / 12,
-            _ => collection_bytes,
+        let (collection_bytes, mixed_bytes) = match seconds {
+            0 => (by_depth(SMALL_BYTES, maxmemory / 3), SMALL_BYTES),
+            _ => (maxmemory * 5 / 4, maxmemory * 5 / 4),
         };
         Ok(Self {
             name,
             seed: seed()?,
             duration: Duration::from_secs(seconds.into()),
-            rate: number_in("DOVETAIL_SOAK_RATE")?,
+            rate: number_in("DOVETAIL_SOAK_RATE")?.unwrap_or(2000),
             maxmemory,
             collection_bytes,
             mixed_bytes,

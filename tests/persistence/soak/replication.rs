@@ -77,7 +77,7 @@ impl Scenario<'_> {
     fn run(&mut self) -> Result<()> {
         self.await_replica()?;
         let mut traffic = Traffic::fill(self.settings, &mut self.primary, &mut self.rng)?;
-        traffic.on_all(&mut self.primary, Worker::run_large_commands)?;
+        traffic.run_large_commands(&mut self.primary)?;
         self.await_replica()?;
 
         let mut schedule = Schedule::new(&FAULTS, self.settings.duration);
@@ -95,7 +95,7 @@ impl Scenario<'_> {
             );
 
             if number.is_multiple_of(COMPARED_EVERY) {
-                let toured = traffic.on_all(&mut self.primary, Worker::run_large_commands);
+                let toured = traffic.run_large_commands(&mut self.primary);
                 toured.with_context(about)?;
                 self.compare_all(&mut traffic, &schedule)
                     .with_context(about)?;

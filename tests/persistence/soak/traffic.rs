@@ -66,7 +66,7 @@ impl Traffic {
         ];
 
         let one_each = Duration::from_secs(models.len() as u64);
-        let pause = settings.rate.and_then(|rate| one_each.checked_div(rate));
+        let pause = one_each.checked_div(settings.rate);
         let mut traffic = Self {
             workers: models.map(|model| Worker::new(model, rng.random())).into(),
             pause: pause.unwrap_or_default(),
@@ -119,6 +119,15 @@ impl Traffic {
             let start = |(worker, mut client)| scope.spawn(move || work(worker, &mut client));
             join(self.workers.iter_mut().zip(clients).map(start).collect())
         })?;
+        node.check()
+    }
+
+    /// Runs the large commands of one worker after the other, because the limit on memory is for a single command.
+    pub(super) fn run_large_commands(&mut self, node: &mut Node) -> Result<()> {
+        let mut client = connect(&node.address())?;
+        for worker in &mut self.workers {
+            worker.run_large_commands(&mut client)?;
+        }
         node.check()
     }
 
