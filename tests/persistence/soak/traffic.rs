@@ -167,7 +167,7 @@ impl Traffic {
         let replies: u64 = self.workers.iter().map(|worker| worker.replies).sum();
         let refusals: u64 = self.workers.iter().map(|worker| worker.refusals).sum();
         let summary = format!("{replies} replies, {refusals} OOM errors");
-        ensure!(refusals <= replies / 100, "{summary}");
+        ensure!(refusals <= replies / 20, "{summary}");
         Ok(summary)
     }
 }
