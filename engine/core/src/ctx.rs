@@ -311,6 +311,7 @@ impl Server for Subsystems<'_> {
             self.replication,
             keyspace,
         ) + crate::cdc::uncounted_memory(self.stats.cdc(), keyspace)
+            + self.migrations.uncounted_memory(keyspace)
     }
 
     fn is_cluster_node(&self) -> bool {

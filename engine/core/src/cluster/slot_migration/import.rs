@@ -293,15 +293,22 @@ impl Imports {
         if self.all.is_empty() && server.clients.get(IMPORTER).is_some() {
             drop(server.clients.remove(IMPORTER));
         }
+        self.report_memory(server);
     }
 
     /// Buffers bytes received from a source; they are executed at the end of the iteration.
-    pub(super) fn add_input(&mut self, now: Now, conn: ConnId, bytes: &[u8]) {
+    pub(super) fn add_input(&mut self, server: &mut ServerState, conn: ConnId, bytes: &[u8]) {
         let has_conn =
             |import: &&mut Import| matches!(import.peer, Peer::Valkey(own) if own == conn);
         if let Some(import) = self.all.iter_mut().find(has_conn) {
-            import.add_input(now, bytes);
+            import.add_input(server.now, bytes);
         }
+        self.report_memory(server);
+    }
+
+    fn report_memory(&self, server: &mut ServerState) {
+        let buffers = self.all.iter().map(|import| import.reader.memory());
+        server.migrations.received_memory = buffers.sum();
     }
 
     /// Handles an event of a connection to a source that runs Redis.
@@ -321,6 +328,7 @@ impl Imports {
                 }
             }
         }
+        self.report_memory(server);
     }
 
     /// Executes the commands that the sources have sent.
@@ -330,6 +338,7 @@ impl Imports {
                 execute_stream(server, import);
             }
         }
+        self.report_memory(server);
     }
 
     /// When more commands can be executed without a new event.

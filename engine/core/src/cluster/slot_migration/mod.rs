@@ -95,7 +95,7 @@ impl Node {
             self.internal
                 .on_received(server, &mut self.exports, conn, bytes);
         } else {
-            self.imports.add_input(server.now, conn, bytes);
+            self.imports.add_input(server, conn, bytes);
         }
     }
 

@@ -30,6 +30,7 @@ use super::table::{SlotEvent, SlotTable};
 use crate::cluster::trim_stats::Trims;
 use dovetail_base::{ConnId, Micros};
 use dovetail_cluster::{NodeId, SlotSet};
+use dovetail_dataset::keyspace::Keyspace;
 use std::collections::VecDeque;
 
 pub(crate) use dovetail_cluster::migration::{Dialect, Operation, Stage};
@@ -174,9 +175,17 @@ pub(crate) struct SlotMigrations {
     pub(in crate::cluster) known: KnownRecord,
     /// The slots that a silent target may still take; see `grant`.
     pub(super) undecided: SlotSet,
+    /// The bytes of the buffers in which imports keep received commands.
+    pub(super) received_memory: usize,
 }
 
 impl SlotMigrations {
+    /// The bytes that do not count towards `maxmemory`. With tiering, most values are on disk already, so spilling could not
+    /// make room for the commands that an import has received.
+    pub(crate) fn uncounted_memory(&self, keyspace: &Keyspace) -> u64 {
+        keyspace.tier().map_or(0, |_| self.received_memory as u64)
+    }
+
     /// Whether the slot record forbids this shard to serve `slot`, whatever the bus says.
     #[must_use]
     #[inline]
