@@ -2,7 +2,8 @@
 //!
 //! | the handler | calls |
 //! | --- | --- |
-//! | replies with many elements | [`reply_elements`] |
+//! | replies with many elements, or with a long string | [`reply_elements`], [`reply_bytes`] |
+//! | has another reply that can be larger than memory | [`StreamedReply`] |
 //! | copies or freezes the whole value | [`page_out_first`] |
 //! | needs random elements | [`draw`] |
 //! | learns which pages it needs as it goes | [`await_pages`], [`await_pages_of`] |
@@ -12,20 +13,28 @@
 //! so call them before any change. A command that cannot wait, as in a transaction, reads its pages
 //! while all clients wait. On a server without tiering, a call costs one inlined check.
 
+mod parts;
+mod streamed;
+
+pub use streamed::{ReplyPart, Step, StreamedReply};
+
 use crate::cold::{await_read, may_await, unreadable};
 use crate::module::{keep, may_suspend, resume, suspend};
 use crate::{CmdError, Ctx, Outcome, Waiting};
 use dovetail_base::Micros;
 use dovetail_dataset::keyspace::cold::{
-    FrozenElements, PageFetch, Pause, ReadMode, Slices, TieredKeyspace, paged_value,
+    ElementSource, FrozenBytes, FrozenElements, PageFetch, Pause, ReadMode, TieredKeyspace,
+    paged_value,
 };
 use dovetail_dataset::keyspace::{Entry, Key};
 use dovetail_dataset::value::draw::Draw;
 use dovetail_dataset::value::pieces::Element;
+use dovetail_dataset::value::string::as_paged;
 use dovetail_dataset::value::{Kind, Value, kind_of, object_in_memory};
-use dovetail_resp::{Args, Reply, ReplyBuf};
+use dovetail_resp::{Args, Reply};
 use dovetail_seam::value_type::PageReader;
 use std::any::Any;
+use std::ops::Range;
 
 /// The error for a reply that cannot be built in memory.
 pub const REPLY_TOO_LARGE: CmdError = CmdError::fixed(
@@ -45,7 +54,7 @@ pub fn too_many_pages(bytes: u64) -> CmdError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "after `Yes`, the handler would write a second reply"]
 pub enum Replied {
-    /// The whole reply is written.
+    /// The whole reply is written, or will be streamed.
     Yes,
     /// The key has another type, or the reply needs no cold pages.
     No,
@@ -149,7 +158,23 @@ const PAGING_OUT_MAX: Micros = Micros::from_secs(1);
 
 /// The progress of [`page_out_first`].
 struct PagingOut {
+    /// The index of the key among the arguments.
+    key_index: usize,
     until: Micros,
+}
+
+/// The progress of a request that is past [`page_out_first`].
+struct PagedOut;
+
+/// Whether the running command can end a slice with [`pause`].
+pub fn may_pause(ctx: &mut Ctx<'_>) -> bool {
+    may_suspend(ctx) && !ctx.server.is_blocked(ctx.conn)
+}
+
+/// Whether `selected` of `len` elements are so many that freezing them is worth [`page_out_first`].
+#[must_use]
+pub const fn is_most_of(selected: usize, len: usize) -> bool {
+    selected >= len / 2
 }
 
 /// Prepares a copy of the value at argument 1: pages it out if it is large, mostly cold, and
@@ -162,194 +187,206 @@ struct PagingOut {
 pub fn page_out_first(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
-    is_wanted: fn(&Value) -> bool,
+    is_wanted: impl Fn(&Value) -> bool,
 ) -> Result<(), Waiting> {
     if ctx.keyspace.tier().is_none() {
         return Ok(());
     }
-    page_out_slice(ctx, args, is_wanted)
+    page_out_keys(ctx, args, 1..2, &|_, value| is_wanted(value))
 }
 
-/// The work of [`page_out_first`] on a server with tiering.
+/// Like [`page_out_first`], for the keys at the indexes `keys`. `is_wanted` also gets the index.
+///
+/// # Errors
+/// [`Waiting`] after each slice that was paged out.
 #[cold]
-fn page_out_slice(
+pub fn page_out_keys(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
-    is_wanted: fn(&Value) -> bool,
+    keys: Range<usize>,
+    is_wanted: &dyn Fn(usize, &Value) -> bool,
 ) -> Result<(), Waiting> {
-    let key = ctx.key(args.get(1));
-    let db = ctx.db;
     let now = ctx.now.monotonic;
     let resumed = resume::<PagingOut>(ctx);
 
     // Progress of another type means that the handler is past this step.
     let request = ctx.server.request_number(ctx.conn);
-    if ctx.server.continuations_mut().has(ctx.conn, request) || !may_reply_later(ctx) {
+    if ctx.server.continuations_mut().has(ctx.conn, request) || !may_pause(ctx) {
         return Ok(());
     }
 
+    let next_key = |ctx: &mut Ctx<'_>, first: usize| {
+        (first..keys.end).find(|index| {
+            let key = ctx.key(args.get(*index));
+            is_worth_paging_out(ctx, &key, &|value| is_wanted(*index, value))
+        })
+    };
+    let progress = match resumed {
+        Some(progress) => progress,
+        None => match next_key(ctx, keys.start) {
+            Some(key_index) => PagingOut {
+                key_index,
+                until: now.plus(PAGING_OUT_MAX),
+            },
+            None => return Ok(()),
+        },
+    };
+
+    if now < progress.until {
+        let key = ctx.key(args.get(progress.key_index));
+        let tiering = TieredKeyspace::of(ctx.keyspace);
+        if tiering.is_some_and(|mut tiering| tiering.spill_slice(ctx.db, &key)) {
+            return Err(suspend(ctx, progress));
+        }
+        if let Some(key_index) = next_key(ctx, progress.key_index + 1) {
+            let until = progress.until;
+            return Err(suspend(ctx, PagingOut { key_index, until }));
+        }
+    }
+
+    // The pages that the row of the command has asked for can be cold again, so the request must run once more.
+    Err(suspend(ctx, PagedOut))
+}
+
+/// Whether the value of `key` is wanted and mostly cold, and its hot part is too large to copy at once.
+fn is_worth_paging_out(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    is_wanted: &dyn Fn(&Value) -> bool,
+) -> bool {
     let (Some(tier), Some(mut tiering)) = (
         ctx.keyspace.tier().cloned(),
         TieredKeyspace::of(ctx.keyspace),
     ) else {
-        return Ok(());
+        return false;
     };
-    let Some(value) = tiering
-        .paged_value(db, &key)
-        .filter(|value| is_wanted(value))
-    else {
-        return Ok(());
+    let value = tiering.paged_value(ctx.db, key);
+    let Some(value) = value.filter(|value| is_wanted(value)) else {
+        return false;
     };
 
-    let progress = match resumed {
-        Some(progress) => progress,
-        None => {
-            // Only measure the cold bytes. A value is paged out if it is mostly cold, and its hot
-            // part is too large to copy at once.
-            let hot_bytes = value.memory();
-            let mut cold = PageFetch::new(&tier, ReadMode::Measure);
-            value.page_in(&mut cold);
-            if hot_bytes <= COPIED_BYTES_MAX || cold.missing_bytes < hot_bytes as u64 {
-                return Ok(());
-            }
-            PagingOut {
-                until: now.plus(PAGING_OUT_MAX),
-            }
-        }
-    };
-
-    // Page out one slice, and suspend the request while more can be freed and time is left.
-    if now < progress.until && tiering.spill_slice(db, &key) {
-        return Err(suspend(ctx, progress));
-    }
-    Ok(())
+    let hot_bytes = value.memory();
+    let mut cold = PageFetch::new(&tier, ReadMode::Measure);
+    value.page_in(&mut cold);
+    hot_bytes > COPIED_BYTES_MAX && cold.missing_bytes >= hot_bytes as u64
 }
 
-/// A reply that is written in slices.
-struct PartialReply {
-    elements: FrozenElements,
-    /// The number of all elements.
-    len: usize,
-    buf: ReplyBuf,
-    slices: Slices,
+/// Freezes the elements that `select` chooses in the value of `key`, without those that have expired, and counts the access.
+/// `None` if the value has no cold pages, or `select` returns `None`.
+pub(crate) fn freeze(
+    ctx: &Ctx<'_>,
+    key: &Key<'_>,
+    select: &dyn Fn(&Value) -> Option<FrozenElements>,
+) -> Option<FrozenElements> {
+    let db = ctx.keyspace.peek_db(ctx.db);
+    let value = value_of(ctx, key)?;
+    let mut elements = select(value)?;
+    if let Value::Hash(table) | Value::Set(table) = value {
+        elements.hide(table.due_elements(db.now_ms()));
+    }
+    db.read(key);
+    Some(elements)
 }
 
-impl PartialReply {
-    /// Freezes the elements that `select` chooses in the value at argument 1, and writes the header
-    /// of the reply. `None` if the value has no cold pages, or `select` returns `None`.
-    fn begin(
-        ctx: &Ctx<'_>,
-        args: &Args<'_>,
-        select: &dyn Fn(&Value) -> Option<FrozenElements>,
-        write_header: &dyn Fn(&mut Reply<'_>, usize),
-    ) -> Option<Self> {
-        let key = ctx.key(args.get(1));
-        let tier = ctx.keyspace.tier()?;
-        let db = ctx.keyspace.peek_db(ctx.db);
-        let value = value_of(ctx, &key)?;
-        let mut elements = select(value)?;
-        if let Value::Hash(table) | Value::Set(table) = value {
-            elements.hide(table.due_elements(db.now_ms()));
-        }
-
-        // `value_of` has not counted the access.
-        db.read(&key);
-
-        let mut buf = ReplyBuf::new();
-        let slices = Slices::new(tier);
-        buf.limit(slices.reply_bytes_max().min(ctx.reply.buf.most()).max(1));
-        let len = elements.left();
-        let mut reply = Reply {
-            buf: &mut buf,
-            protocol: ctx.reply.protocol,
-        };
-        write_header(&mut reply, len);
-        Some(Self {
-            elements,
-            len,
-            buf,
-            slices,
-        })
-    }
-
-    /// Makes room for the whole reply, judging by its beginning. Growing a large buffer would copy
-    /// it.
-    fn reserve(&mut self) {
-        const SAMPLE_BYTES: usize = 64 << 10;
-        let (bytes, written) = (self.buf.len(), self.len - self.elements.left());
-        if bytes >= SAMPLE_BYTES && written > 0 && self.buf.capacity() - bytes < 4 * SAMPLE_BYTES {
-            let rest = (bytes / written + 1).saturating_mul(self.elements.left());
-            let room = self.buf.most().saturating_sub(bytes);
-            self.buf
-                .tail()
-                .reserve_exact(rest.saturating_add(rest / 8).min(room));
-        }
-    }
-}
-
-/// Replies with elements of the key at argument 1 if it has cold pages, as they are in the first
-/// slice. The row of the command asks for its pages with `page_in_if_few`.
+/// Replies with elements of the key at argument 1 if it has cold pages. The row of the command
+/// asks for its pages with `page_in_if_few`.
 ///
 /// `select` returns the elements, or `None` for another type. `write_header` begins the reply for
 /// their number, and `write_element` writes each.
 ///
 /// # Errors
-/// [`CmdError::Waits`] between the slices. Another error when a page cannot be read, or the reply
-/// is too large.
+/// Those of [`StreamedReply::send`].
 #[inline]
 pub fn reply_elements(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
     select: &dyn Fn(&Value) -> Option<FrozenElements>,
     write_header: &dyn Fn(&mut Reply<'_>, usize),
-    write_element: &dyn Fn(&mut Reply<'_>, Element<'_>),
+    write_element: &(impl Fn(&mut Reply<'_>, Element<'_>) + Clone + 'static),
 ) -> Result<Replied, CmdError> {
     if ctx.keyspace.tier().is_none() {
         return Ok(Replied::No);
     }
-    reply_in_slices(ctx, args, select, write_header, write_element)
+    let name = args.get(1);
+    match freeze(ctx, &ctx.key(name), select) {
+        Some(elements) => stream_elements(ctx, name, elements, write_header, write_element),
+        None => Ok(Replied::No),
+    }
 }
 
-/// The work of [`reply_elements`] on a server with tiering: writes one slice of the reply to a
-/// buffer of its own, and hands that to the client after the last slice.
+/// Like [`reply_elements`], for elements that are frozen already. Errors name the key `name`.
+///
+/// # Errors
+/// Those of [`StreamedReply::send`].
 #[cold]
-fn reply_in_slices(
+pub fn stream_elements(
     ctx: &mut Ctx<'_>,
-    args: &Args<'_>,
-    select: &dyn Fn(&Value) -> Option<FrozenElements>,
+    name: &[u8],
+    source: impl ElementSource + 'static,
     write_header: &dyn Fn(&mut Reply<'_>, usize),
-    write_element: &dyn Fn(&mut Reply<'_>, Element<'_>),
+    write_element: &(impl Fn(&mut Reply<'_>, Element<'_>) + Clone + 'static),
 ) -> Result<Replied, CmdError> {
-    let partial = resume(ctx).or_else(|| PartialReply::begin(ctx, args, select, write_header));
-    let Some(mut partial) = partial else {
+    let Some(tier) = ctx.keyspace.tier() else {
         return Ok(Replied::No);
     };
+    let mut reply = StreamedReply::new(tier, ctx.reply.protocol);
+    reply.push_text(|reply| write_header(reply, source.left()));
+    let elements = parts::Elements {
+        source,
+        write_element: write_element.clone(),
+    };
+    reply.push_part(name, elements);
+    reply.send(ctx)?;
+    Ok(Replied::Yes)
+}
 
-    partial.slices.begin(may_reply_later(ctx));
-    while partial.elements.left() > 0 && !partial.buf.is_cut() {
-        let reply = &mut Reply {
-            buf: &mut partial.buf,
-            protocol: ctx.reply.protocol,
-        };
-        let visited = partial
-            .elements
-            .visit_piece(&mut partial.slices, &mut |element| {
-                write_element(reply, element)
-            });
-        if let Some(reason) = visited.map_err(|error| unreadable(args.get(1), &error))? {
-            partial.reserve();
-            let memory = partial.elements.memory() + partial.buf.memory();
-            partial.slices.set_memory(memory);
-            return Err(pause(ctx, reason, partial).into());
+/// A longer part of a paged string is streamed even if none of it is cold, because its zeros take no memory.
+const JOINED_BYTES_MAX: usize = 1 << 20;
+
+/// Replies with bytes of the string at argument 1, if the string has pages and these bytes are cold or many. `range_of` returns
+/// their offsets, given the length of the string. The row of the command asks for their pages with `page_in_if_few`.
+///
+/// After [`Replied::No`], the bytes are in memory. In neither case has it counted an access.
+///
+/// # Errors
+/// Those of [`page_out_first`] and [`await_pages`].
+#[cold]
+pub fn reply_bytes(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    range_of: &dyn Fn(usize) -> Range<usize>,
+) -> Result<Replied, CmdError> {
+    let key = ctx.key(args.get(1));
+    if !may_suspend(ctx) {
+        // A contiguous copy takes less memory than a reply that is written at once: the kernel does not allocate its zeros.
+        await_pages(ctx, &key, &|value, from| {
+            if let Value::PagedString(text) = value {
+                text.page_in_range(range_of(text.len()), from);
+            }
+        })?;
+        return Ok(Replied::No);
+    }
+
+    page_out_first(ctx, args, |value| match value {
+        Value::PagedString(text) => {
+            let range = range_of(text.len());
+            is_most_of(range.len(), text.len()) && text.has_cold_bytes(range)
         }
-    }
-    if partial.buf.is_cut() {
-        return Err(REPLY_TOO_LARGE);
+        _ => false,
+    })?;
+
+    let text = ctx.keyspace.peek_db(ctx.db).peek(&key).and_then(as_paged);
+    let (Some(tier), Some(text)) = (ctx.keyspace.tier(), text) else {
+        return Ok(Replied::No);
+    };
+    let range = range_of(text.len());
+    if range.len() <= JOINED_BYTES_MAX && !text.has_cold_bytes(range.clone()) {
+        return Ok(Replied::No);
     }
 
-    // Otherwise the connection's buffer would get the lower limit.
-    partial.buf.limit(usize::MAX);
-    ctx.reply.buf.append(&mut partial.buf);
+    let mut reply = StreamedReply::new(tier, ctx.reply.protocol);
+    reply.push_bulk(key.bytes, range.len(), FrozenBytes::new(text, range));
+    reply.send(ctx)?;
     Ok(Replied::Yes)
 }
 

@@ -3,18 +3,26 @@
 use super::collections::notify_key_miss;
 use super::options::{integer_within, is};
 use super::{CmdError, Ctx, Outcome};
+use crate::module::may_suspend;
 use crate::paged::{self, Replied};
 use crate::refuse;
 use dovetail_base::rng::Rng;
 use dovetail_dataset::keyspace::Entry;
+use dovetail_dataset::keyspace::cold::{DistinctSample, FrozenElements, RepeatingSample};
+use dovetail_dataset::value::draw::Draw;
 use dovetail_dataset::value::pieces::Element;
-use dovetail_dataset::value::{Kind, object_in_memory};
+use dovetail_dataset::value::zset::Direction;
+use dovetail_dataset::value::{Kind, Value, object_in_memory};
 use dovetail_resp::{Args, Reply};
 
 /// The minimum size of an element in a reply: that of an empty bulk string.
 const ELEMENT_BYTES_MIN: u64 = 6;
 /// The steps for drawing one element and writing it.
 const DRAW_STEPS: u64 = 4;
+/// Each drawn element can page in a page. So a reply is streamed if it has more than one element for this many bytes of
+/// `maxmemory`, and more than [`PAGED_IN_DRAWS_MIN`].
+const MAXMEMORY_PER_DRAW: u64 = 64 << 10;
+const PAGED_IN_DRAWS_MIN: u64 = 1024;
 
 /// The arguments of SRANDMEMBER, ZRANDMEMBER or HRANDFIELD.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,14 +94,7 @@ impl SampleRequest {
             return Ok(());
         };
 
-        if let Some(count) = self.count
-            && count < 0
-        {
-            // With repetitions, the count alone decides the size of the reply.
-            self.check_size(&ctx.reply)?;
-            let draws = count.unsigned_abs();
-            ctx.check_work_budget(args, draws.saturating_mul(DRAW_STEPS))?;
-        }
+        self.check_repetitions(ctx, args)?;
 
         let sampler = Sampler {
             wanted: self,
@@ -113,15 +114,72 @@ impl SampleRequest {
         ctx: &mut Ctx<'_>,
         args: &Args<'_>,
         kind: Kind,
-        write_element: &dyn Fn(&mut Reply<'_>, Element<'_>),
+        write_element: &(impl Fn(&mut Reply<'_>, Element<'_>) + Clone + 'static),
     ) -> Result<Replied, CmdError> {
         if ctx.keyspace.tier().is_none() {
             return Ok(Replied::No);
         }
-        self.sample_from_pages(ctx, args, kind, write_element)
+        match self.stream_sample(ctx, args, kind, write_element)? {
+            Replied::Yes => Ok(Replied::Yes),
+            Replied::No => self.sample_from_pages(ctx, args, kind, write_element),
+        }
     }
 
-    /// The work of [`Self::sample_paged`] on a server with tiering.
+    /// Streams the reply if it has too many elements to page them in.
+    #[cold]
+    fn stream_sample(
+        self,
+        ctx: &mut Ctx<'_>,
+        args: &Args<'_>,
+        kind: Kind,
+        write_element: &(impl Fn(&mut Reply<'_>, Element<'_>) + Clone + 'static),
+    ) -> Result<Replied, CmdError> {
+        let key = ctx.key(args.get(1));
+        let (Some(signed_count), Some(value)) = (self.count, paged::value_of(ctx, &key)) else {
+            return Ok(Replied::No);
+        };
+        let is_of_kind = matches!(
+            (kind, value),
+            (Kind::Hash, Value::Hash(_))
+                | (Kind::Set, Value::Set(_))
+                | (Kind::SortedSet, Value::Zset(_))
+        );
+        if !is_of_kind {
+            return Ok(Replied::No);
+        }
+
+        let draws = signed_count.unsigned_abs();
+        let count = usize::try_from(draws).unwrap_or(usize::MAX);
+        let suits_draw = Draw::suits(value, count);
+        if !may_suspend(ctx) {
+            // The reply of a transaction or a script is in memory anyway.
+            if !suits_draw {
+                paged::await_pages(ctx, &key, &|value, from| value.page_in(from))?;
+            }
+            return Ok(Replied::No);
+        }
+        let maxmemory = ctx.config.memory.maxmemory.bytes;
+        if suits_draw && draws <= (maxmemory / MAXMEMORY_PER_DRAW).max(PAGED_IN_DRAWS_MIN) {
+            return Ok(Replied::No);
+        }
+
+        self.check_repetitions(ctx, args)?;
+        paged::page_out_first(ctx, args, |_| !suits_draw)?;
+        let Some(all) = paged::freeze(ctx, &key, &all_elements) else {
+            return Ok(Replied::No);
+        };
+        let rng = Rng::new(ctx.rng.bits());
+        let head = |reply: &mut Reply<'_>, len| self.write_header(reply, len);
+        if signed_count < 0 {
+            let sample = RepeatingSample::new(all, count, rng);
+            paged::stream_elements(ctx, key.bytes, sample, &head, write_element)
+        } else {
+            let sample = DistinctSample::new(all, count, rng);
+            paged::stream_elements(ctx, key.bytes, sample, &head, write_element)
+        }
+    }
+
+    /// Pages in the drawn elements, and replies with them.
     #[cold]
     fn sample_from_pages(
         self,
@@ -147,11 +205,30 @@ impl SampleRequest {
         };
 
         if self.count.is_some() {
-            let is_flat = self.is_paired && !ctx.reply.is_resp3();
-            ctx.reply.array(if is_flat { 2 * count } else { count });
+            self.write_header(&mut ctx.reply, count);
         }
         draw.visit(value, &mut |element| write_element(&mut ctx.reply, element));
         Ok(Replied::Yes)
+    }
+
+    /// Begins a reply with `len` elements.
+    #[inline]
+    fn write_header(self, reply: &mut Reply<'_>, len: usize) {
+        let is_flat = self.is_paired && !reply.is_resp3();
+        reply.array(if is_flat { 2 * len } else { len });
+    }
+
+    /// Refuses a negative count that is too large. With repetitions, the count alone decides the size of the reply.
+    #[inline]
+    fn check_repetitions(self, ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
+        if let Some(count) = self.count
+            && count < 0
+        {
+            self.check_size(&ctx.reply)?;
+            let draws = count.unsigned_abs();
+            ctx.check_work_budget(args, draws.saturating_mul(DRAW_STEPS))?;
+        }
+        Ok(())
     }
 
     /// Refuses a count whose reply would be too large even if all elements were empty. A count that passes may still
@@ -163,6 +240,20 @@ impl SampleRequest {
         } else {
             Ok(())
         }
+    }
+}
+
+/// Freezes all elements of a hash, a set or a sorted set.
+fn all_elements(value: &Value) -> Option<FrozenElements> {
+    match value {
+        Value::Hash(table) | Value::Set(table) => {
+            Some(FrozenElements::new(table.pieces(0).map(|(piece, _)| piece)))
+        }
+        Value::Zset(zset) => {
+            let pieces = zset.pieces(0..zset.len(), Direction::Ascending);
+            Some(FrozenElements::new(pieces))
+        }
+        _ => None,
     }
 }
 
@@ -205,8 +296,7 @@ impl<'r> Sampler<'_, 'r> {
             wanted.min(len)
         };
 
-        let is_flat = self.wanted.is_paired && !reply.is_resp3();
-        reply.array(if is_flat { 2 * drawn } else { drawn });
+        self.wanted.write_header(reply, drawn);
         if count >= 0 {
             several(drawn, reply, rng);
             return;

@@ -3,6 +3,7 @@
 use crate::computation::Computation;
 use crate::continuation::Continuations;
 use crate::module::shards::{Shard, SlotSet};
+use crate::paged::StreamedReply;
 use crate::{CmdError, Propagation, Wait, Waiting};
 use dovetail_acl::User;
 use dovetail_base::{ConnId, DbIndex, Now};
@@ -44,6 +45,10 @@ pub trait Server {
 
     /// Makes the running command wait, once its handler has ended.
     fn wait(&mut self, wait: Wait) -> Waiting;
+    /// Whether the running command is that of a blocked client, which is being woken. Such a command cannot yield.
+    fn is_blocked(&self, conn: ConnId) -> bool;
+    /// Sends the `rest` of the reply whose head the running command has written; see [`StreamedReply::send`].
+    fn stream_reply(&mut self, conn: ConnId, rest: StreamedReply);
     /// Sets the request that runs instead of the original when the blocked client is woken.
     fn retry_as(&mut self, request: OwnedArgs);
     /// The nanoseconds that the running command took before it ran again.

@@ -24,6 +24,7 @@ use dovetail_cluster::{ClusterBus, ClusterView};
 use dovetail_command::computation::Computation;
 use dovetail_command::continuation::Continuations;
 use dovetail_command::module::shards::{Shard, SlotSet};
+use dovetail_command::paged::StreamedReply;
 use dovetail_command::spec::Run;
 use dovetail_command::{
     CmdError, Ctx, Group, Outcome, Propagation, Server, Spec, Wait, Waiting, rows,
@@ -238,6 +239,15 @@ impl Server for Subsystems<'_> {
 
     fn wait(&mut self, wait: Wait) -> Waiting {
         self.effects.wait(wait)
+    }
+
+    fn is_blocked(&self, conn: ConnId) -> bool {
+        self.clients.has_flag(conn, SessionFlags::BLOCKED)
+    }
+
+    fn stream_reply(&mut self, conn: ConnId, rest: StreamedReply) {
+        self.clients.begin_streamed_reply(conn, rest);
+        self.effects.recheck_client();
     }
 
     fn retry_as(&mut self, request: OwnedArgs) {

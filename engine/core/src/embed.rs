@@ -216,14 +216,18 @@ impl Embedded {
         loop {
             self.engine.end_iteration(now, &mut self.out);
             self.refuse_to_connect();
+            // A streamed reply goes on only after its last slice was taken.
+            if self.engine.is_busy() && !self.engine.server.clients.is_streaming(self.caller) {
+                continue;
+            }
+            self.engine.drain_replies(&mut |_, reply: &mut ReplyBuf| {
+                answer.extend_from_slice(&reply.to_vec());
+                0
+            });
             if !self.engine.is_busy() {
                 break;
             }
         }
-        self.engine.drain_replies(&mut |_, reply: &mut ReplyBuf| {
-            answer.extend_from_slice(&reply.to_vec());
-            0
-        });
         #[cfg(test)]
         self.engine.check();
         self.act(now);

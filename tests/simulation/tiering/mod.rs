@@ -42,6 +42,7 @@ mod searcher;
 mod series;
 mod slices;
 mod small_writes;
+mod streamed_replies;
 mod strings;
 mod workload;
 

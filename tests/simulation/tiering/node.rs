@@ -74,6 +74,19 @@ impl Disks {
     }
 }
 
+/// Counts the output for a client that does not read. The test can see all of it, as if it had looked into the poller.
+struct FullSocket {
+    /// The bytes that the kernel takes.
+    capacity: usize,
+    given: usize,
+}
+
+impl FullSocket {
+    const fn unsent(&self) -> usize {
+        self.given.saturating_sub(self.capacity)
+    }
+}
+
 /// A running server. Like the event loop, it runs an iteration only after an event or when the engine is due.
 pub(super) struct Node {
     pub(super) engine: Engine,
@@ -91,6 +104,10 @@ pub(super) struct Node {
     due: Micros,
     /// The bytes that each open connection has received and the test has not taken.
     received: BTreeMap<ConnId, Vec<u8>>,
+    /// The same for the connection that was closed last.
+    last_closed: Option<(ConnId, Vec<u8>)>,
+    /// The sockets whose clients do not read.
+    full_sockets: BTreeMap<ConnId, FullSocket>,
     opened: u32,
     iterations: u64,
 }
@@ -140,6 +157,8 @@ impl Node {
             bell,
             due: now,
             received: BTreeMap::new(),
+            last_closed: None,
+            full_sockets: BTreeMap::new(),
             opened: 0,
             iterations: 0,
         };
@@ -250,7 +269,8 @@ impl Node {
     }
 
     pub(super) fn close(&mut self, conn: ConnId) {
-        if self.received.remove(&conn).is_some() {
+        if let Some(bytes) = self.received.remove(&conn) {
+            self.last_closed = Some((conn, bytes));
             let result = Ok(());
             self.event(Event::Closed { conn, result });
         }
@@ -285,10 +305,47 @@ impl Node {
         self.received.get_mut(&conn).map(std::mem::take)
     }
 
-    /// The replies that `conn` has received since the last call.
+    /// The bytes that the test has not taken from `conn`, which must be the connection that was closed last.
+    pub(super) fn take_last_bytes(&mut self, conn: ConnId) -> Vec<u8> {
+        let last = self.last_closed.take_if(|(closed, _)| *closed == conn);
+        last.expect("the connection was closed last").1
+    }
+
+    /// Lets the socket of `conn` take only `capacity` more bytes.
+    pub(super) fn stop_reading(&mut self, conn: ConnId, capacity: usize) {
+        self.full_sockets
+            .insert(conn, FullSocket { capacity, given: 0 });
+    }
+
+    /// Ends [`Self::stop_reading`].
+    pub(super) fn resume_reading(&mut self, conn: ConnId) {
+        let unsent = self.unsent(conn);
+        self.full_sockets.remove(&conn);
+        if unsent > 0 {
+            self.event(Event::Drained { conn });
+        }
+    }
+
+    /// The bytes of output for which the socket of `conn` has no room.
+    pub(super) fn unsent(&self, conn: ConnId) -> usize {
+        self.full_sockets.get(&conn).map_or(0, FullSocket::unsent)
+    }
+
+    /// The complete replies that `conn` has received since the last call.
     pub(super) fn take_replies(&mut self, conn: ConnId) -> Vec<Value> {
-        let bytes = self.take_bytes(conn).unwrap_or_default();
-        Value::decode_all(&bytes).expect("replies are well-formed")
+        let mut replies = Vec::new();
+        let Some(bytes) = self.received.get_mut(&conn) else {
+            return replies;
+        };
+        let mut used = 0;
+        while let Some((reply, len)) =
+            Value::decode(&bytes[used..]).expect("replies are well-formed")
+        {
+            replies.push(reply);
+            used += len;
+        }
+        bytes.drain(..used);
+        replies
     }
 
     fn has_background_work(&self) -> bool {
@@ -344,8 +401,12 @@ impl Node {
                         let _unmeasured = unmeasured();
                         bytes.append(&mut reply.to_vec());
                     }
+                    let unsent = self.full_sockets.get_mut(&conn).map_or(0, |socket| {
+                        socket.given += reply.len();
+                        socket.unsent()
+                    });
                     reply.clear(0);
-                    0
+                    unsent
                 });
         });
         self.received = received;

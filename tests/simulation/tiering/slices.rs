@@ -49,7 +49,7 @@ fn untiered_with_big(add: &str) -> (Node, ConnId) {
     (node, conn)
 }
 
-fn reply_of(node: &mut Node, conn: ConnId) -> Value {
+pub(super) fn reply_of(node: &mut Node, conn: ConnId) -> Value {
     let mut replies = Vec::new();
     node.until("the reply arrives", |node| {
         replies = node.take_replies(conn);

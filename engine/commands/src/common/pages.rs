@@ -118,6 +118,22 @@ pub(crate) fn listed(_: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn P
     }
 }
 
+/// SRANDMEMBER and similar commands. With a large count, they reply in slices.
+pub(crate) fn sampled(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    let count = args.try_get(2).map_or(Some(1), parse_i64);
+    let count = count.map(|count| usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX));
+    let is_collection = matches!(value, Value::Hash(_) | Value::Set(_) | Value::Zset(_));
+    if !is_collection || count.is_none_or(|count| Draw::suits(value, count)) {
+        return;
+    }
+
+    if args.len() > 2 {
+        page_in_if_few(from, |from| value.page_in(from));
+    } else {
+        value.page_in(from);
+    }
+}
+
 /// All elements of `table`, for such a reply.
 pub(crate) fn frozen(table: &Table) -> FrozenElements {
     FrozenElements::new(table.pieces(0).map(|(piece, _)| piece))

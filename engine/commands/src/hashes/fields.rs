@@ -228,7 +228,7 @@ fn reply_all(ctx: &mut Ctx<'_>, args: &Args<'_>, halves: Halves) -> Outcome {
         Value::Hash(table) => Some(pages::frozen(table)),
         _ => None,
     };
-    let write_element = |reply: &mut Reply<'_>, element: Element<'_>| {
+    let write_element = move |reply: &mut Reply<'_>, element: Element<'_>| {
         halves.write(reply, element.name, Item::Bytes(element.value));
     };
 

@@ -27,7 +27,7 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .tips(VARIES),
     row("hrandfield", -2, "6.2.0", Flags::READONLY, hrandfield)
-        .pages(pages::drawn)
+        .pages(pages::sampled)
         .cost("O(N) where N is the number of fields returned")
         .keys(&[Keys::first(READ)])
         .doc(
@@ -93,7 +93,7 @@ fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: a field or null; with a count an array, where a negative count allows repetitions.
 fn hrandfield(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = SampleRequest::read_with_pairs(args, "withvalues")?;
-    let write_field = |reply: &mut Reply<'_>, field: Item<'_>, value: Item<'_>| {
+    let write_field = move |reply: &mut Reply<'_>, field: Item<'_>, value: Item<'_>| {
         if request.is_paired && reply.is_resp3() {
             reply.array(2);
         }
@@ -103,7 +103,7 @@ fn hrandfield(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
     };
 
-    let write_element = |reply: &mut Reply<'_>, element: Element<'_>| {
+    let write_element = move |reply: &mut Reply<'_>, element: Element<'_>| {
         write_field(reply, element.name, Item::Bytes(element.value));
     };
     // With tiering, a hash that has cold pages (on disk) is sampled separately.

@@ -1,33 +1,35 @@
 //! DUMP and RESTORE: values as bytes that other servers understand.
 
+mod paged_dump;
+
 use super::row;
 use crate::common::overwrites::{Overwrite, without_overwrite_events};
 use bytes::Bytes;
 use dovetail_base::lzf;
 use dovetail_base::number::Digits;
 use dovetail_command::budget::GROWS_TOO_MUCH;
-use dovetail_command::cold::unreadable;
 use dovetail_command::collections::notify_key_miss;
 use dovetail_command::computation::{STEP_BYTES, Steps};
 use dovetail_command::error::{UNREADABLE_FOOTER, UNREADABLE_VALUE};
 use dovetail_command::expire::{Unit, to_unix_ms};
 use dovetail_command::module::resume;
 use dovetail_command::options::{compression, integer};
-use dovetail_command::paged::{self, REPLY_TOO_LARGE};
+use dovetail_command::paged;
 use dovetail_command::rows::{GROW, OVERWRITE, READ, VARIES};
 use dovetail_command::spec::Traits;
 use dovetail_command::{
     Categories, CmdError, CommandInfo, Ctx, Flags, Group, Keys, Options, Outcome, Spec, refuse,
 };
-use dovetail_dataset::keyspace::cold::{FrozenValue, Slices, page_in_if_few};
+use dovetail_dataset::keyspace::cold::page_in_if_few;
 use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Key, Stored};
 use dovetail_dataset::rdb::dump::{
-    FooterCheck, PagedDump, PartialRestore, PayloadError, Restored, dump as payload_of,
-    for_older_servers, restore as restored, restore_within,
+    FooterCheck, PartialRestore, PayloadError, Restored, dump as payload_of, for_older_servers,
+    restore as restored, restore_within,
 };
 use dovetail_dataset::rdb::{RdbErrorKind, Usage};
 use dovetail_dataset::value::restore::Limits;
 use dovetail_resp::Args;
+use paged_dump::Measuring;
 use std::borrow::Cow;
 
 const RESTORE: Spec = row("restore", -4, "2.6.0", GROW, restore)
@@ -74,10 +76,10 @@ const CHECKED_BYTES: usize = 1024;
 fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
 
-    // A value with cold pages is dumped in slices.
+    // A value with cold pages can be larger than memory, so its payload is streamed.
     paged::page_out_first(ctx, args, |_| true)?;
-    if let Some(dumping) = resume(ctx).or_else(|| Dumping::of(ctx, &key)) {
-        return dumping.advance(ctx, &key);
+    if let Some(measuring) = resume(ctx).or_else(|| Measuring::of(ctx, &key)) {
+        return measuring.advance(ctx, &key);
     }
 
     let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&key) else {
@@ -96,63 +98,6 @@ fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     );
     ctx.reply.bulk(&payload);
     Ok(())
-}
-
-/// The progress of DUMP for a value with cold pages.
-struct Dumping {
-    dump: PagedDump,
-    pieces: Vec<Bytes>,
-    bytes: usize,
-    slices: Slices,
-}
-
-impl Dumping {
-    /// `None` unless the value of `key` has cold pages.
-    #[cold]
-    fn of(ctx: &Ctx<'_>, key: &Key<'_>) -> Option<Self> {
-        let tier = ctx.keyspace.tier()?;
-        paged::value_of(ctx, key)?;
-        let value = FrozenValue::of(tier, ctx.keyspace.peek_db(ctx.db).read(key)?)?;
-        Some(Self {
-            dump: PagedDump::new(value, compression(ctx)),
-            pieces: Vec::new(),
-            bytes: 0,
-            slices: Slices::new(tier),
-        })
-    }
-
-    /// Serializes more of the value, and replies when the payload is complete. The request waits
-    /// between the slices, if it may.
-    #[cold]
-    fn advance(mut self, ctx: &mut Ctx<'_>, key: &Key<'_>) -> Outcome {
-        let may_pause = self.slices.begin(paged::may_reply_later(ctx));
-        loop {
-            let before = self.pieces.len();
-            let pause = self.dump.advance(&mut self.pieces, may_pause);
-            let pause = pause.map_err(|error| unreadable(key.bytes, &error))?;
-            self.bytes += self.pieces[before..].iter().map(Bytes::len).sum::<usize>();
-            if self.bytes > self.slices.reply_bytes_max().min(ctx.reply.buf.most()) {
-                return Err(REPLY_TOO_LARGE);
-            }
-
-            match pause {
-                None => break,
-                Some(reason) if may_pause => {
-                    self.slices.set_memory(self.bytes + self.dump.memory());
-                    return Err(paged::pause(ctx, reason, self).into());
-                }
-                Some(_) => {}
-            }
-        }
-
-        // Write the bulk string by hand, so that its pieces need not be joined first.
-        ctx.reply.raw(format!("${}\r\n", self.bytes).as_bytes());
-        for piece in self.pieces {
-            ctx.reply.buf.splice(piece);
-        }
-        ctx.reply.raw(b"\r\n");
-        Ok(())
-    }
 }
 
 #[derive(Clone, Copy, Debug, Default)]

@@ -3,7 +3,9 @@
 use dovetail_command::cold::unreadable;
 use dovetail_command::collections::{range_of, reply_item};
 use dovetail_command::module::{keep, may_suspend, resume};
-use dovetail_command::paged::{Replied, await_pages, pause, reply_elements, value_of};
+use dovetail_command::paged::{
+    Replied, await_pages, is_most_of, page_out_first, pause, reply_elements, value_of,
+};
 use dovetail_command::{CmdError, Ctx};
 use dovetail_dataset::keyspace::Key;
 use dovetail_dataset::keyspace::cold::{FrozenElements, ListQuery, ListSearch, Slices};
@@ -19,6 +21,14 @@ pub(super) fn reply_range(
     start: i64,
     stop: i64,
 ) -> Result<Replied, CmdError> {
+    page_out_first(ctx, args, |value| {
+        let Value::List(list) = value else {
+            return false;
+        };
+        let range = range_of(start, stop, list.len());
+        is_most_of(range.len(), list.len()) && list.has_cold_elements(range)
+    })?;
+
     let select = |value: &Value| {
         let Value::List(list) = value else {
             return None;

@@ -31,7 +31,7 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .tips(VARIES),
     row("srandmember", -2, "1.0.0", Flags::READONLY, srandmember)
-        .pages(pages::drawn)
+        .pages(pages::sampled)
         .cost("O(N) where N is the number of members returned")
         .keys(&[Keys::first(READ)])
         .doc("key [count]", "Returns random members of a set.")

@@ -3,7 +3,7 @@
 //! Not here: adding and removing entries (`add`, `removal`), the options for trimming (`trim`), and entries that a producer
 //! sends again (`idempotent`); reading (`read`) and its arguments (`request`); consumer groups (`groups`), reading through
 //! them (`read_group`), acknowledging or releasing what was read (`acks`); pending entries (`pending`), and taking them
-//! over (`claim`); XINFO (`info`); which cold pages the commands need (`pages`).
+//! over (`claim`); XINFO (`info`); which cold pages the commands need (`pages`), and replies with many of them (`streamed`).
 
 pub(crate) mod acks;
 pub(crate) mod add;
@@ -17,6 +17,7 @@ pub(crate) mod read;
 pub(crate) mod read_group;
 mod removal;
 mod request;
+mod streamed;
 mod trim;
 
 use dovetail_base::DbIndex;
@@ -230,6 +231,13 @@ fn reply_id_and_fields(reply: &mut Reply<'_>, entry: &stream::Entry<'_>) {
         reply.bulk(name);
         reply.bulk(value);
     }
+}
+
+/// Writes a pending entry that was deleted from the stream, so that only its id is left.
+fn reply_deleted(reply: &mut Reply<'_>, id: StreamId) {
+    reply.array(2);
+    reply_id(reply, id);
+    reply.null_array();
 }
 
 /// Writes at most `most` entries as an array.

@@ -6,13 +6,17 @@ use super::trim::TrimOptions;
 use super::{range_end, range_start};
 use dovetail_base::number::parse_i64;
 use dovetail_command::options::is;
+use dovetail_dataset::keyspace::cold::has_few_pages;
 use dovetail_dataset::value::Value;
-use dovetail_dataset::value::stream::{Stream, StreamId};
+use dovetail_dataset::value::stream::{Selection, Stream, StreamId};
+use dovetail_dataset::value::zset::Direction;
 use dovetail_resp::Args;
 use dovetail_seam::value_type::PageReader;
 use std::ops::RangeInclusive;
 
 const ALL: RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
+/// A read of more pending entries pages in none of them. The plan runs before each slice of the request, so it must be cheap.
+const PENDING_EXAMINED_MAX: usize = 1024;
 
 /// The number after the last `COUNT` from argument `first` on.
 fn count(args: &Args<'_>, first: usize) -> Option<usize> {
@@ -23,11 +27,7 @@ fn count(args: &Args<'_>, first: usize) -> Option<usize> {
 
 /// XRANGE.
 pub(super) fn range(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
-    if let (Value::Stream(stream), Ok(first), Ok(last)) =
-        (value, range_start(args.get(2)), range_end(args.get(3)))
-    {
-        stream.page_in_range(first..=last, count(args, 4).unwrap_or(usize::MAX), from);
-    }
+    between(args, Direction::Ascending, value, from);
 }
 
 /// XREVRANGE.
@@ -37,10 +37,24 @@ pub(super) fn reverse_range(
     value: &mut Value,
     from: &mut dyn PageReader,
 ) {
+    between(args, Direction::Descending, value, from);
+}
+
+fn between(args: &Args<'_>, direction: Direction, value: &mut Value, from: &mut dyn PageReader) {
+    let (start, end) = match direction {
+        Direction::Ascending => (args.get(2), args.get(3)),
+        Direction::Descending => (args.get(3), args.get(2)),
+    };
     if let (Value::Stream(stream), Ok(first), Ok(last)) =
-        (value, range_start(args.get(3)), range_end(args.get(2)))
+        (value, range_start(start), range_end(end))
     {
-        stream.page_in_reverse_range(first..=last, count(args, 4).unwrap_or(usize::MAX), from);
+        let selection = Selection {
+            first,
+            last,
+            direction,
+            count: count(args, 4).unwrap_or(usize::MAX),
+        };
+        stream.page_in_selection(selection, from);
     }
 }
 
@@ -134,66 +148,90 @@ fn read(
         .streams(args)
         .filter(|(name, _)| *name == args.get(key_index));
     // With a group, the second mention of a key goes on where the first has ended.
-    let count = request.entries_max().saturating_mul(ids.clone().count());
+    let reads = request.group.map_or(1, |_| ids.clone().count());
+    let count = request.entries_max().saturating_mul(reads);
+    let mut plan = ReadPlan {
+        stream,
+        count,
+        can_stream: request.can_stream(args),
+        from,
+    };
     for (_, id) in ids {
         match request.group {
             Some((group, consumer)) => {
                 let claims = request.min_idle_ms.is_some();
-                read_group(stream, group, consumer, id, count, claims, from);
+                plan.page_in_for_group(group, consumer, id, claims);
             }
-            None if id == b"+" => stream.page_in_reverse_range(ALL, 0, from),
-            None => page_in_after(stream, StreamId::parse(id, 0), count, from),
+            None if id == b"+" => plan.stream.page_in_reverse_range(ALL, 0, plan.from),
+            None => plan.page_in_after(StreamId::parse(id, 0)),
         }
     }
 }
 
-fn page_in_after(
-    stream: &mut Stream,
-    id: Option<StreamId>,
+/// Asks for the pages that XREAD or XREADGROUP needs in one stream.
+struct ReadPlan<'a> {
+    stream: &'a mut Stream,
+    /// The maximum number of entries.
     count: usize,
-    from: &mut dyn PageReader,
-) {
-    if let Some(first) = id.and_then(StreamId::next) {
-        stream.page_in_range(first..=StreamId::MAX, count, from);
-    }
+    /// Whether the handler can do without the pages if they are many.
+    can_stream: bool,
+    from: &'a mut dyn PageReader,
 }
 
-/// Pages in the entries that XREADGROUP will deliver for the argument `id`: the consumer's pending
-/// entries, or for `>` the new ones. With the option CLAIM (`claims`), also all pending entries.
-fn read_group(
-    stream: &mut Stream,
-    group: &[u8],
-    consumer: &[u8],
-    id: &[u8],
-    count: usize,
-    claims: bool,
-    from: &mut dyn PageReader,
-) {
-    let Some(group) = stream.groups().get(group) else {
-        return;
-    };
-
-    let last_delivered = group.last_delivered;
-    let first = StreamId::parse(id, 0).and_then(StreamId::next);
-    let pending: Vec<StreamId> = match (first, group.find_consumer(consumer)) {
-        (Some(first), Some(consumer)) => {
-            let own = group.pending_of(consumer, first..=StreamId::MAX);
-            own.take(count).map(|pending| pending.id).collect()
+impl ReadPlan<'_> {
+    fn page_in_after(&mut self, id: Option<StreamId>) {
+        let Some(first) = id.and_then(StreamId::next) else {
+            return;
+        };
+        if self.can_stream {
+            let selection = Selection::starting_at(first, self.count);
+            self.stream.page_in_selection(selection, self.from);
+        } else {
+            let ids = first..=StreamId::MAX;
+            self.stream.page_in_range(ids, self.count, self.from);
         }
-        // Take all pending entries, because it is not known yet which will be idle when the command
-        // runs.
-        _ if claims && id == b">" => group
-            .pending()
-            .range(ALL)
-            .map(|pending| pending.id)
-            .collect(),
-        _ => Vec::new(),
-    };
-
-    for pending_id in pending {
-        stream.page_in_entry(pending_id, from);
     }
-    if id == b">" {
-        page_in_after(stream, Some(last_delivered), count, from);
+
+    /// Pages in the entries that XREADGROUP will deliver for the argument `id`: the consumer's pending
+    /// entries, or for `>` the new ones. With the option CLAIM (`claims`), also all pending entries.
+    fn page_in_for_group(&mut self, group: &[u8], consumer: &[u8], id: &[u8], claims: bool) {
+        let Some(group) = self.stream.groups().get(group) else {
+            return;
+        };
+
+        let last_delivered = group.last_delivered;
+        let first = StreamId::parse(id, 0).and_then(StreamId::next);
+        let mut count = self.count;
+        if self.can_stream {
+            count = count.min(PENDING_EXAMINED_MAX + 1);
+        }
+        let pending: Vec<StreamId> = match (first, group.find_consumer(consumer)) {
+            (Some(first), Some(consumer)) => {
+                let own = group.pending_of(consumer, first..=StreamId::MAX);
+                own.take(count).map(|pending| pending.id).collect()
+            }
+            // Take all pending entries, because it is not known yet which will be idle when the command
+            // runs.
+            _ if claims && id == b">" => group
+                .pending()
+                .range(ALL)
+                .map(|pending| pending.id)
+                .collect(),
+            _ => Vec::new(),
+        };
+
+        let mut page_in_pending = |from: &mut dyn PageReader| {
+            for pending_id in &pending {
+                self.stream.page_in_entry(*pending_id, from);
+            }
+        };
+        if !self.can_stream
+            || (pending.len() <= PENDING_EXAMINED_MAX && has_few_pages(&mut page_in_pending))
+        {
+            page_in_pending(self.from);
+        }
+        if id == b">" {
+            self.page_in_after(Some(last_delivered));
+        }
     }
 }

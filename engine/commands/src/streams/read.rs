@@ -1,11 +1,12 @@
 //! Streams: reading entries by their ids, and waiting for new ones.
 
-use super::pages;
 use super::request::{ReadCommand, ReadRequest, add_stream, begin_streams, stream_keys};
 use super::{find, id, peek, range_end, range_start, reply_entries, reply_entry, row, stream_of};
+use super::{pages, streamed};
 use dovetail_command::collections::{notify_if_missing, read, read_number};
 use dovetail_command::ctx::WakeOn;
 use dovetail_command::options::is;
+use dovetail_command::paged::Replied;
 use dovetail_command::rows::{FAST_READ, READ};
 use dovetail_command::spec::NO_PAGES;
 use dovetail_command::spec::{Handler, Traits};
@@ -13,8 +14,10 @@ use dovetail_command::{
     CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec, refuse,
 };
 use dovetail_dataset::value::Kind;
-use dovetail_dataset::value::stream::{Stream, StreamId};
+use dovetail_dataset::value::stream::{Selection, Stream, StreamId};
+use dovetail_dataset::value::zset::Direction;
 use dovetail_resp::{Args, OwnedArgs, Reply};
+use std::ops::RangeInclusive;
 
 const fn range_reader(name: &'static str, run: Handler) -> Spec {
     row(name, -4, "5.0.0", Flags::READONLY, run)
@@ -61,23 +64,33 @@ fn xlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn xrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let from = range_start(args.get(2))?;
     let to = range_end(args.get(3))?;
-    reply_range(ctx, args, |stream, reply, most| {
-        reply_entries(reply, stream.range(from, to), most)
-    })
+    reply_range(
+        ctx,
+        args,
+        from..=to,
+        Direction::Ascending,
+        |stream, reply, most| reply_entries(reply, stream.range(from, to), most),
+    )
 }
 
 fn xrevrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let from = range_start(args.get(3))?;
     let to = range_end(args.get(2))?;
-    reply_range(ctx, args, |stream, reply, most| {
-        reply_entries(reply, stream.reverse_range(from, to), most)
-    })
+    reply_range(
+        ctx,
+        args,
+        from..=to,
+        Direction::Descending,
+        |stream, reply, most| reply_entries(reply, stream.reverse_range(from, to), most),
+    )
 }
 
 /// Replies for XRANGE and XREVRANGE: an array of entries; null if COUNT is 0 or negative.
 fn reply_range(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
+    ids: RangeInclusive<StreamId>,
+    direction: Direction,
     write: impl FnOnce(&Stream, &mut Reply<'_>, usize),
 ) -> Outcome {
     let mut options = Options::from(args, 4);
@@ -87,6 +100,18 @@ fn reply_range(
             return Err(CmdError::Syntax);
         }
         count_max = usize::try_from(options.integer()?).unwrap_or(0);
+    }
+
+    if ctx.keyspace.tier().is_some() {
+        let selection = Selection {
+            first: *ids.start(),
+            last: *ids.end(),
+            direction,
+            count: count_max,
+        };
+        if streamed::reply_range(ctx, args, selection)? == Replied::Yes {
+            return Ok(());
+        }
     }
 
     let missing = |reply: &mut Reply<'_>| reply.array(0);
@@ -140,6 +165,10 @@ impl Start {
 /// Replies: the entries of each stream that has some; null if there are none.
 fn xread(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = ReadRequest::parse(ctx, args, ReadCommand::Xread)?;
+    let may_stream = ctx.keyspace.tier().is_some() && request.can_stream(args);
+    if may_stream {
+        streamed::page_out_for_xread(ctx, args, &request)?;
+    }
 
     // Find the first id to read in each stream, before anything is written.
     let mut starts = Vec::with_capacity(request.keys.len());
@@ -157,6 +186,9 @@ fn xread(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     if found.is_empty() {
         return wait(ctx, args, request, &starts);
+    }
+    if may_stream && streamed::reply_to_xread(ctx, &request, &found)? == Replied::Yes {
+        return Ok(());
     }
 
     let start = ctx.reply.position();

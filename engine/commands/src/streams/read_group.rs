@@ -1,17 +1,20 @@
 //! Streams: XREADGROUP, which reads through a consumer group.
 
+mod streamed;
+
 use super::pages;
 use super::request::{
     ReadCommand, ReadRequest, ReplyQuota, add_stream, begin_streams, stream_keys,
 };
 use super::{
-    check_consumer_memory, has_group, id, no_group, peek, record_progress, reply_entry, reply_id,
-    reply_id_and_fields, report_new_consumer, row, stream_mut,
+    check_consumer_memory, has_group, id, no_group, peek, record_progress, reply_deleted,
+    reply_entry, reply_id_and_fields, report_new_consumer, row, stream_mut,
 };
 use dovetail_base::Micros;
 use dovetail_base::number::Digits;
 use dovetail_command::collections::propagate_list;
 use dovetail_command::ctx::WakeOn;
+use dovetail_command::paged::Replied;
 use dovetail_command::rows::BLOCKING_WRITE;
 use dovetail_command::{CmdError, Ctx, Outcome, Spec};
 use dovetail_dataset::keyspace::Key;
@@ -112,12 +115,23 @@ fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         retry_at_ms: u64::MAX,
     };
 
+    // With tiering, the reply is streamed if it needs cold entries.
+    let mut cold_ids = None;
+    if ctx.keyspace.tier().is_some() && request.can_stream(args) {
+        cold_ids = streamed::collect_ids(ctx, args, &request, &reader)?;
+    }
+
     // Check all streams first, so that no stream changes if one of them causes an error.
     for (arg, id) in request.streams(args) {
         let key = ctx.key(arg);
         reader.check(ctx, &key, id)?;
     }
     check_memory(ctx, args, &request, &reader)?;
+    if let Some(ids) = cold_ids
+        && streamed::read(ctx, args, &request, &mut reader, ids)? == Replied::Yes
+    {
+        return Ok(());
+    }
 
     let start = ctx.reply.position();
     // MAXCOUNT and MAXSIZE limit all streams together.
@@ -199,42 +213,56 @@ impl Reader<'_> {
         arg: &[u8],
         quota: &mut ReplyQuota,
     ) -> Result<bool, CmdError> {
+        let wanted = Wanted::parse(arg)?;
+        let mut is_in_reply = false;
+        self.update_group(ctx, key, |reader, stream, consumer, reply| {
+            let mut reading = Reading {
+                is_history: wanted != Wanted::New,
+                ..Reading::default()
+            };
+            is_in_reply = add_stream(reply, key.bytes, |reply| {
+                match wanted {
+                    Wanted::New => {
+                        reader.read_idle(stream, reply, quota, &mut reading);
+                        reader.read_new(stream, reply, quota, &mut reading);
+                    }
+                    Wanted::Pending(after) => {
+                        reader.read_pending(stream, consumer, after, reply, quota, &mut reading);
+                    }
+                }
+                // An empty array means "nothing is pending". So if the reply is full (MAXCOUNT, MAXSIZE), omit the
+                // stream instead.
+                let has_no_history = wanted != Wanted::New && !quota.is_full(reply);
+                (reading.written > 0 || has_no_history).then_some(reading.written)
+            });
+            reading
+        })?;
+        Ok(is_in_reply)
+    }
+
+    /// Creates the consumer if it is new, calls `read` with its number, and records what it has read.
+    fn update_group(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        key: &Key<'_>,
+        read: impl FnOnce(&Self, &mut Stream, u32, &mut Reply<'_>) -> Reading,
+    ) -> Outcome {
         let entry = ctx.keyspace.db(ctx.db).edit(key);
         let mut entry = entry.ok_or_else(|| self.no_group(key))?;
         let stream = stream_mut(&mut entry)?;
         let group = stream.group_mut(self.group);
         let group = group.ok_or_else(|| self.no_group(key))?;
-        let wanted = Wanted::parse(arg)?;
 
         let (consumer, is_new) = group.add_consumer(self.consumer, self.now_ms);
         group.consumer_mut(consumer).seen_ms = self.now_ms;
-
-        let mut reading = Reading {
-            is_history: wanted != Wanted::New,
-            ..Reading::default()
-        };
-        let is_in_reply = add_stream(&mut ctx.reply, key.bytes, |reply| {
-            match wanted {
-                Wanted::New => {
-                    self.read_idle(stream, reply, quota, &mut reading);
-                    self.read_new(stream, reply, quota, &mut reading);
-                }
-                Wanted::Pending(after) => {
-                    self.read_pending(stream, consumer, after, reply, quota, &mut reading);
-                }
-            }
-            // An empty array means "nothing is pending". So if the reply is full (MAXCOUNT, MAXSIZE), omit the
-            // stream instead.
-            let has_no_history = wanted != Wanted::New && !quota.is_full(reply);
-            (reading.written > 0 || has_no_history).then_some(reading.written)
-        });
+        let reading = read(self, stream, consumer, &mut ctx.reply);
 
         let mut last = StreamId::MIN;
         if let Some(group) = stream.group_mut(self.group) {
             if !reading.is_history && !reading.delivered.is_empty() {
                 group.consumer_mut(consumer).active_ms = Some(self.now_ms);
             }
-            // The reads above have only collected the deliveries. Apply them to the group now, and
+            // `read` has only collected the deliveries. Apply them to the group now, and
             // note when its oldest pending entry can be claimed, in case the client blocks.
             self.deliver(group, consumer, &reading);
             self.note_oldest(group);
@@ -245,7 +273,7 @@ impl Reader<'_> {
             report_new_consumer(ctx, key, self.group, self.consumer);
         }
         self.record(ctx, key, &reading, last);
-        Ok(is_in_reply)
+        Ok(())
     }
 
     /// For the option CLAIM: claims entries of any consumer that have been idle long enough, and adds them to the
@@ -359,10 +387,7 @@ impl Reader<'_> {
             }
             reading.written += 1;
             let Some(entry) = stream.get(pending.id) else {
-                // The entry was deleted from the stream, so the reply has only its id.
-                reply.array(2);
-                reply_id(reply, pending.id);
-                reply.null_array();
+                reply_deleted(reply, pending.id);
                 continue;
             };
             reply_entry(reply, &entry);

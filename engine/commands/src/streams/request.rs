@@ -7,6 +7,7 @@ use dovetail_command::options::{is, timeout_deadline};
 use dovetail_command::rows::READ;
 use dovetail_command::{CmdError, Ctx, Keys, Options, Outcome, refuse};
 use dovetail_resp::{Args, Reply};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// The key specification of XREAD and XREADGROUP: the first half of the arguments after STREAMS are keys.
@@ -26,7 +27,7 @@ pub(super) struct ReadRequest<'a> {
     /// The maximum number of entries of each stream.
     pub(super) count: usize,
     /// The maximum number of entries of all streams together.
-    max_count: usize,
+    pub(super) max_count: usize,
     /// The maximum number of bytes of the reply.
     max_size: usize,
     /// The option BLOCK: `None` if it is absent, `Some(None)` to wait forever, or else the deadline.
@@ -61,6 +62,18 @@ impl<'a> ReadRequest<'a> {
         const ENTRY_BYTES_MIN: usize = 16;
         let fitting = self.max_size / ENTRY_BYTES_MIN + 1;
         self.count.min(self.max_count).min(fitting)
+    }
+
+    /// Whether the reply can be streamed. That needs its number of entries in advance, which MAXSIZE and CLAIM make depend on
+    /// the entries themselves. If XREADGROUP names a key twice, the second read depends on the first.
+    pub(super) fn can_stream(&self, args: &Args<'a>) -> bool {
+        let has_distinct_keys = || {
+            let mut seen = BTreeSet::new();
+            self.streams(args).all(|(key, _)| seen.insert(key))
+        };
+        self.max_size == usize::MAX
+            && self.min_idle_ms.is_none()
+            && (self.group.is_none() || self.keys.len() == 1 || has_distinct_keys())
     }
 
     /// Like [`Self::parse`], outside of the handler. `deadline` reads the value of `BLOCK`.

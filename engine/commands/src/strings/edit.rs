@@ -3,6 +3,7 @@
 use super::{put_arg, row};
 use dovetail_command::collections::{notify_write, read, read_number};
 use dovetail_command::options::{integer, parse_as};
+use dovetail_command::paged::{self, Replied};
 use dovetail_command::rows::{FAST_GROW, FAST_READ, GROW, INSERT, READ, UPDATE};
 use dovetail_command::spec::{Handler, NO_PAGES, Traits};
 use dovetail_command::string_edits::{
@@ -10,6 +11,7 @@ use dovetail_command::string_edits::{
     text_len, text_of,
 };
 use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
+use dovetail_dataset::keyspace::cold::page_in_if_few;
 use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::string::{
@@ -79,7 +81,8 @@ fn pages_of_getrange(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dy
     if let Value::PagedString(text) = value
         && let (Ok(start), Ok(end)) = (integer(args.get(2)), integer(args.get(3)))
     {
-        text.page_in_range(part_between(start, end, text.len()), from);
+        let part = part_between(start, end, text.len());
+        page_in_if_few(from, |from| text.page_in_range(part.clone(), from));
     }
 }
 
@@ -179,6 +182,14 @@ fn getrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let end = integer(args.get(3))?;
     let missing = |reply: &mut Reply<'_>| reply.bulk(b"");
     note_partial_access(ctx, args);
+    if ctx.keyspace.tier().is_some()
+        && paged::reply_bytes(ctx, args, &|len| part_between(start, end, len))? == Replied::Yes
+    {
+        // That has not counted the access.
+        ctx.keyspace.peek_db(ctx.db).read(&ctx.key(args.get(1)));
+        return Ok(());
+    }
+
     read(ctx, args, missing, |entry, reply| {
         if let Some(text) = as_paged(entry) {
             reply.bulk_shared(&text.read(part_between(start, end, text.len())));

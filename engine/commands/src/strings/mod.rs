@@ -15,10 +15,12 @@ pub(crate) mod set;
 use dovetail_base::number::Digits;
 use dovetail_command::collections::{notify_key_miss, notify_write, remove_key};
 use dovetail_command::expire::{add_jitter, expire_time};
+use dovetail_command::paged::{self, Replied};
 use dovetail_command::rows::{CHANGE, FAST_READ, FAST_WRITE, READ, TAKE};
 use dovetail_command::spec::{Handler, Traits};
 use dovetail_command::string_edits::text_of;
 use dovetail_command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_dataset::keyspace::cold::page_in_if_few;
 use dovetail_dataset::keyspace::{Db, Entry, EventClasses, ExpireTime, Key, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::string::{
@@ -26,6 +28,7 @@ use dovetail_dataset::value::string::{
 };
 use dovetail_memory::Body;
 use dovetail_resp::{Args, Reply};
+use dovetail_seam::value_type::PageReader;
 use options::{Accepts, SetOptions, Timing};
 
 /// The row of a command of this family. Its cost is O(1) unless [`Spec::cost()`] sets another.
@@ -42,9 +45,11 @@ const fn row(
 
 pub(crate) const SPECS: &[Spec] = &[
     row("get", 2, "1.0.0", FAST_READ, get)
+        .pages(pages_of_get)
         .keys(&[Keys::first(READ)])
         .doc("key", "Returns the string at a key."),
     row("getdel", 2, "6.2.0", FAST_WRITE, getdel)
+        .pages(pages_of_get)
         .keys(&[Keys::first(TAKE)])
         .doc("key", "Returns the string at a key and removes the key."),
     row("getex", -2, "6.2.0", FAST_WRITE, getex)
@@ -59,14 +64,14 @@ pub(crate) const SPECS: &[Spec] = &[
 
 fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
-    reply_read(ctx, &key)?;
+    reply_read(ctx, args, &key)?;
     Ok(())
 }
 
 /// Effects: the key is removed; notifies `del`.
 fn getdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
-    if reply_read(ctx, &key)? {
+    if reply_read(ctx, args, &key)? {
         let is_lazy = ctx.config.memory.lazyfree_lazy_user_del;
         delete(ctx, &key, is_lazy);
     }
@@ -121,7 +126,7 @@ fn getex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Replies with the string at `key`, or null. Returns whether the key exists.
 #[inline(always)]
-fn reply_read(ctx: &mut Ctx<'_>, key: &Key<'_>) -> Result<bool, CmdError> {
+fn reply_read(ctx: &mut Ctx<'_>, args: &Args<'_>, key: &Key<'_>) -> Result<bool, CmdError> {
     match ctx.keyspace.peek_db(ctx.db).read(key) {
         None => {
             reply_missing(ctx, key);
@@ -133,11 +138,34 @@ fn reply_read(ctx: &mut Ctx<'_>, key: &Key<'_>) -> Result<bool, CmdError> {
                 Body::Bytes(text) if entry.tag() <= TAG_STRING_EDITED => ctx.reply.bulk(text),
                 Body::Int(number) => ctx.reply.bulk(Digits::of(number).as_bytes()),
                 Body::Object(Value::String(text)) => ctx.reply.bulk_shared(text),
+                Body::Object(Value::PagedString(_)) => reply_paged(ctx, args)?,
                 Body::Bytes(_) | Body::Object(_) => reply_compressed(&mut ctx.reply, entry)?,
             }
             Ok(true)
         }
     }
+}
+
+/// The plan of GET, GETDEL and GETSET, which stream a string with many cold pages.
+fn pages_of_get(_: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    if matches!(value, Value::PagedString(_)) {
+        page_in_if_few(from, |from| value.page_in(from));
+    }
+}
+
+/// Replies with the paged string at argument 1.
+#[cold]
+#[inline(never)]
+fn reply_paged(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if paged::reply_bytes(ctx, args, &|len| 0..len)? == Replied::Yes {
+        return Ok(());
+    }
+    let key = ctx.key(args.get(1));
+    match ctx.keyspace.peek_db(ctx.db).peek(&key) {
+        Some(entry) => reply_text(&mut ctx.reply, &text_of(entry)?),
+        None => ctx.reply.null(),
+    }
+    Ok(())
 }
 
 /// Replies with the compressed string in `entry`. Fails if it holds another type.

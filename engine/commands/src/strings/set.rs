@@ -53,6 +53,7 @@ pub(crate) const SPECS: &[Spec] = &[
     )
     .deprecated("2.6.12", "`SET` with `PX`"),
     row("getset", 3, "1.0.0", FAST_GROW, getset)
+        .pages(super::pages_of_get)
         .keys(&[Keys::first(CHANGE)])
         .doc(
             "key value",
@@ -158,7 +159,7 @@ fn set_with_ttl(ctx: &mut Ctx<'_>, args: &Args<'_>, unit: Unit) -> Outcome {
 
 fn getset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
-    reply_read(ctx, &key)?;
+    reply_read(ctx, args, &key)?;
     store(ctx, &key, args, 2, ExpireTime::Clear);
     propagate_set(ctx, args.get(1), args.get(2), ExpireTime::Clear);
     Ok(())

@@ -320,6 +320,14 @@ fn reply_paged(
         with_scores,
         ..
     } = request.options;
+    paged::page_out_first(ctx, args, |value| {
+        let Value::Zset(zset) = value else {
+            return false;
+        };
+        let ranks = request.ranks(ZsetRef::Large(zset));
+        paged::is_most_of(ranks.len(), zset.len()) && zset.has_cold_ranks(ranks)
+    })?;
+
     let select = |value: &Value| {
         let Value::Zset(zset) = value else {
             return None;
@@ -333,7 +341,7 @@ fn reply_paged(
         reply.array(if is_flat { 2 * len } else { len });
     };
 
-    paged::reply_elements(ctx, args, &select, &head, &|reply, element| {
+    paged::reply_elements(ctx, args, &select, &head, &move |reply, element| {
         reply_member(reply, element.name, element.score, with_scores);
     })
 }

@@ -22,7 +22,7 @@ use dovetail_resp::{Args, Reply};
 
 pub(crate) const SPECS: &[Spec] = &[
     row("zrandmember", -2, "6.2.0", Flags::READONLY, zrandmember)
-        .pages(pages::drawn)
+        .pages(pages::sampled)
         .cost(
             "O(N*log(S)) where N is the number of members returned and S the size of the sorted \
              set",
@@ -48,7 +48,7 @@ pub(crate) const SPECS: &[Spec] = &[
 fn zrandmember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = SampleRequest::read_with_pairs(args, "withscores")?;
 
-    let write_element = |reply: &mut Reply<'_>, element: Element<'_>| {
+    let write_element = move |reply: &mut Reply<'_>, element: Element<'_>| {
         reply_member(reply, element.name, element.score, request.is_paired);
     };
     // With tiering, a sorted set that has cold pages (on disk) is sampled separately.

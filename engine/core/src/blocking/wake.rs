@@ -127,6 +127,7 @@ impl Dispatcher<'_> {
             ctx.server
                 .blocked
                 .resume_later(ctx.conn, ctx.server.clients, ctx.now);
+            ctx.server.clients.start_streaming(ctx.conn);
         }
     }
 

@@ -32,6 +32,7 @@ impl Clients {
         );
 
         self.check_waits();
+        self.check_streaming();
 
         for id in &self.monitors {
             let flags = self.get(*id).map(|conn| conn.session.flags);

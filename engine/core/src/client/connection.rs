@@ -7,6 +7,7 @@ use super::delayed_replies::DelayedReplies;
 use super::input::Input;
 use super::memory::ClientMemory;
 use super::session::{Session, SessionFlags};
+use super::streamed_reply::Streaming;
 
 use dovetail_base::{ConnId, Endpoint, Micros};
 use dovetail_resp::ReplyBuf;
@@ -42,6 +43,8 @@ pub(crate) struct Conn {
     pub(super) over_soft_limit_since: Micros,
     /// The memory of this connection as it is currently included in `MemoryTotals`.
     pub(super) counted_memory: ClientMemory,
+    /// Set in the middle of a streamed reply.
+    pub(super) streaming: Option<Box<Streaming>>,
 }
 
 impl Conn {
@@ -60,6 +63,7 @@ impl Conn {
             has_replies: false,
             closing: false,
             counted_memory: ClientMemory::default(),
+            streaming: None,
         }
     }
 
@@ -114,10 +118,15 @@ impl Conn {
         self.closing || self.session.flags.intersects(SessionFlags::CLOSE_ASAP)
     }
 
-    /// Length of all output that was not sent: new, delayed, or held by the poller.
+    /// Length of all output that was not sent: new, delayed, behind a streamed reply, or held by the poller.
     #[must_use]
     pub(crate) fn output_bytes(&self) -> usize {
-        self.output.len() + self.delayed.bytes() + self.unsent
+        self.output.len() + self.delayed.bytes() + self.held_bytes() + self.unsent
+    }
+
+    /// Length of the messages that wait for the end of a streamed reply.
+    pub(super) fn held_bytes(&self) -> usize {
+        self.streaming.as_deref().map_or(0, Streaming::held_bytes)
     }
 
     /// Replies that wait for the append-only file or for replicas.

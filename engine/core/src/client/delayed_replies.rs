@@ -183,6 +183,19 @@ impl DelayedReplies {
         }
     }
 
+    /// Whether an error can still replace the last reply of the connection. `output` has the replies of this iteration.
+    pub(super) fn can_refuse_last_reply(&self, output: &ReplyBuf) -> bool {
+        if !output.is_empty() {
+            let mut places = self.iteration_replies.iter();
+            return places.any(|(place, _)| place.end == output.len());
+        }
+        self.batches.back().is_some_and(|batch| {
+            let last_places = [batch.write_replies.last(), batch.read_replies.last()];
+            let mut last_places = last_places.into_iter().flatten();
+            last_places.any(|place| place.end == batch.replies.len())
+        })
+    }
+
     /// Records that `bytes` of this iteration's output do not depend on the dataset.
     pub(crate) fn note_unrelated(&mut self, bytes: usize) {
         self.unrelated_bytes.add(bytes);

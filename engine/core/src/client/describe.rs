@@ -75,7 +75,10 @@ pub(super) fn append_description(
     line.count("rbp", conn.output.capacity());
     line.count("obl", conn.output.len());
     line.count("oll", usize::from(conn.unsent > 0) + conn.delayed.len());
-    line.count("omem", conn.unsent + conn.delayed.bytes());
+    line.count(
+        "omem",
+        conn.unsent + conn.delayed.bytes() + conn.held_bytes(),
+    );
     line.count("tot-mem", conn.memory());
     line.text("events", if conn.unsent > 0 { b"rw" } else { b"r" });
 

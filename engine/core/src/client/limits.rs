@@ -40,6 +40,7 @@ pub(crate) fn on_drained(clients: &mut Clients, now: Now, id: ConnId) {
         conn.over_soft_limit_since = Micros::NEVER;
     }
     clients.update_memory(id);
+    clients.wake_streaming(id);
 }
 
 /// Closes a connection whose incomplete requests, with those queued by MULTI, are larger than
@@ -135,13 +136,16 @@ fn is_idle(server: &ServerState, id: ConnId) -> bool {
     let Some(conn) = server.clients.get(id) else {
         return false;
     };
-    let exempt = SessionFlags::WAITING
-        | SessionFlags::PUBSUB
+    // A client that does not read its streamed reply makes the server wait, not the other way round.
+    let waits = conn.session.has(SessionFlags::WAITING)
+        && !(conn.session.awaited == Some(Awaited::Output) && conn.unsent > 0);
+    let exempt = SessionFlags::PUBSUB
         | SessionFlags::MONITOR
         | SessionFlags::REPLICA
         | SessionFlags::SLOT_PEER
         | SessionFlags::CLOSE_ASAP;
     timeout > 0
+        && !waits
         && !conn.session.flags.intersects(exempt)
         && server.now.monotonic.minus(conn.session.last_active) > Micros::from_secs(timeout)
 }

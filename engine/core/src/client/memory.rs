@@ -6,6 +6,7 @@
 
 use super::connection::Conn;
 use super::session::SessionFlags;
+use super::streamed_reply::Streaming;
 use super::table::Clients;
 use dovetail_base::ConnId;
 use std::cmp::Reverse;
@@ -275,6 +276,7 @@ impl Conn {
                 + self.input.memory()
                 + delayed
                 + self.unsent
+                + self.streaming.as_deref().map_or(0, Streaming::memory)
                 + session.memory(),
             shared: self.delayed.spliced() + self.unsent_shared.min(self.unsent),
             as_data: queue_bytes + session.subscriptions().memory(),

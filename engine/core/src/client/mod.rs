@@ -23,6 +23,7 @@ mod postponed;
 mod read;
 mod reply;
 mod session;
+mod streamed_reply;
 mod table;
 mod users;
 

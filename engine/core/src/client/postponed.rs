@@ -1,7 +1,8 @@
 //! Clients whose next requests may not run yet, and what each of them waits for.
 //!
 //! A *postponed* request has no reply yet. It waits for one [`Awaited`] thing, and then runs again from its start. A
-//! *blocked* client has a command such as BLPOP that has run, and that gets its reply later.
+//! *blocked* client has a command such as BLPOP that has run, and that gets its reply later. A client in the middle of a
+//! streamed reply waits in the same way as a postponed one, but its request has ended (`streamed_reply`).
 
 use super::connection::Conn;
 use super::session::SessionFlags;
@@ -28,6 +29,8 @@ pub(crate) enum Awaited {
     Slice,
     /// The changes that this replica has received, because the request may make it leave its primary.
     Changes,
+    /// The departure of its output, in the middle of a streamed reply.
+    Output,
 }
 
 /// The queues of postponed requests. The store and the fanouts to other nodes list their waiting clients themselves.
@@ -101,7 +104,7 @@ impl Clients {
             Awaited::Changes => self.postponed.after_changes.push(id),
             Awaited::Turn => self.postponed.turns.push_back(id),
             Awaited::Strings => self.postponed.string_writers.push(id),
-            Awaited::Store | Awaited::Nodes | Awaited::Result => {}
+            Awaited::Store | Awaited::Nodes | Awaited::Result | Awaited::Output => {}
         }
     }
 
@@ -191,7 +194,7 @@ impl Clients {
             Some(Awaited::Changes) => self.postponed.after_changes.retain(is_other),
             Some(Awaited::Turn) => self.postponed.turns.retain(is_other),
             Some(Awaited::Strings) => self.postponed.string_writers.retain(is_other),
-            Some(Awaited::Store | Awaited::Nodes | Awaited::Result) | None => {}
+            Some(Awaited::Store | Awaited::Nodes | Awaited::Result | Awaited::Output) | None => {}
         }
 
         self.continuations.drop_ended(id, u64::MAX);

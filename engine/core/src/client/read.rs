@@ -10,6 +10,7 @@ use super::input::Partial;
 use super::limits::{check_input_limit, keep_input, pace_input, store_partial};
 use super::postponed::Awaited;
 use super::session::SessionFlags;
+use super::streamed_reply::continue_streaming;
 use crate::blocking::{continue_computation, drop_unused_result};
 use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::{Counter, Job, begin_fetched_requests, begin_late_requests, end_late_requests};
@@ -336,12 +337,15 @@ impl Requests {
         self.retry(server, conn);
     }
 
-    /// Ends the wait of a client whose request was postponed, and runs its requests.
+    /// Ends the wait of a client whose request was postponed, and runs its requests. A streamed reply must be complete first.
     fn retry(&mut self, server: &mut ServerState, conn: ConnId) {
         #[cfg(test)]
         server.clients.postponed.reruns.update(|count| count + 1);
 
         server.clients.unblock(conn, server.now.monotonic);
+        if server.clients.is_streaming(conn) {
+            continue_streaming(server, conn);
+        }
         self.resume_client(server, conn);
         end_late_requests(&mut server.stats, &mut server.clients, conn);
         let ended = server

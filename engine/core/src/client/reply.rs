@@ -43,7 +43,8 @@ fn abandon_replies(server: &mut ServerState) {
     };
     for id in [&server.outputs.delayed[..], &server.clients.with_replies].concat() {
         if let Some(conn) = server.clients.get_mut(id) {
-            conn.delayed.abandon(&mut conn.output, errors);
+            conn.refuse_replies(|conn| conn.delayed.abandon(&mut conn.output, errors));
+            server.clients.update_memory(id);
         }
     }
 }
@@ -78,14 +79,16 @@ fn send_delayed_replies(
                 write: UNCERTAIN,
                 read: read.as_bytes(),
             };
-            if conn.delayed.time_out(overdue_before, reached, errors) {
-                server.stats.add(Counter::AckTimeouts, 1);
-            }
-            if let Some(error) = &aof_error {
-                let write = error.as_bytes();
-                conn.delayed
-                    .refuse_unlogged(reached.logged, Errors { write, ..errors });
-            }
+            conn.refuse_replies(|conn| {
+                if conn.delayed.time_out(overdue_before, reached, errors) {
+                    server.stats.add(Counter::AckTimeouts, 1);
+                }
+                if let Some(error) = &aof_error {
+                    let write = error.as_bytes();
+                    conn.delayed
+                        .refuse_unlogged(reached.logged, Errors { write, ..errors });
+                }
+            });
         }
 
         let ready = conn
@@ -105,6 +108,9 @@ fn send_delayed_replies(
         }
         if is_empty && flags.intersects(SessionFlags::CLOSE_AFTER_REPLY) {
             server.clients.to_close.push(*id);
+        }
+        if is_empty && flags.intersects(SessionFlags::STREAMING) {
+            server.clients.wake_streaming(*id);
         }
         !is_empty
     });
@@ -241,7 +247,7 @@ fn prepare_delays(server: &mut ServerState) -> Option<ReadRound> {
     }
 }
 
-/// Whether this connection has delayed replies, which must be sent before it is closed.
+/// Whether this connection has delayed or streamed replies, which must be sent before it is closed.
 pub(super) fn is_close_delayed(server: &ServerState, id: ConnId) -> bool {
     let conn = server.clients.get(id);
     // In a linearizable shard, only `send_all_replies` knows. It marks the connection again if nothing is delayed.
@@ -250,7 +256,9 @@ pub(super) fn is_close_delayed(server: &ServerState, id: ConnId) -> bool {
             || delay_until(server, id, ReadRound::NotNeeded).is_some()
     };
     conn.is_some_and(|conn| {
-        !conn.delayed.is_empty() || (!conn.output.is_empty() && may_be_delayed())
+        conn.streaming.is_some()
+            || !conn.delayed.is_empty()
+            || (!conn.output.is_empty() && may_be_delayed())
     })
 }
 

@@ -126,6 +126,9 @@ impl SessionFlags {
     /// The client may have given up waiting for its replies, so a command such as BLPOP must not take data for it.
     pub(crate) const ABANDONED: Self = Self(1 << 46);
 
+    /// The client is in the middle of a streamed reply.
+    pub(crate) const STREAMING: Self = Self(1 << 52);
+
     /// The connection's requests are not run for now.
     pub(crate) const WAITING: Self = Self(Self::BLOCKED.0 | Self::PAUSED.0);
     /// The connection runs no further requests.

@@ -272,7 +272,9 @@ impl Clients {
         (conn.output, conn.delayed) = Default::default();
         conn.has_replies = false;
         conn.unsent = 0;
+        conn.cancel_streamed_reply();
         self.update_memory(id);
+        self.wake_streaming(id);
     }
 
     /// Adds an internal connection. It has no slot in the poller, and cannot be found by CLIENT ID.
@@ -451,6 +453,9 @@ impl Clients {
     /// Adds a message to the output of a connection, and counts its memory. Does nothing if the connection is closed.
     #[inline]
     pub(crate) fn write_message(&mut self, id: ConnId, write: impl FnOnce(&mut ReplyBuf)) {
+        if self.is_streaming(id) {
+            return self.hold_message(id, write);
+        }
         if let Some(conn) = self.conn_to_write_to(id) {
             let before = conn.output.capacity();
             write(&mut conn.output);

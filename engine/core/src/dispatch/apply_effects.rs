@@ -47,7 +47,8 @@ impl Dispatcher<'_> {
             // The caller suspends its transaction or script.
             Some(Wait::Event(BlockedOn::Migration, _)) => Flow::Blocked,
             Some(Wait::Event(..)) | None => {
-                let halting_flags = SessionFlags::CLOSING | SessionFlags::BLOCKED;
+                let halting_flags =
+                    SessionFlags::CLOSING | SessionFlags::BLOCKED | SessionFlags::STREAMING;
                 let session = ctx.server.clients.session(ctx.conn);
                 let is_halted = session.is_none_or(|session| session.has(halting_flags));
                 if is_halted || ctx.server.shutdown.is_requested() {

@@ -234,6 +234,17 @@ fn publish_about(
 #[inline]
 pub(crate) fn send_own_messages(ctx: &mut ServerCtx<'_>) {
     if !ctx.server.own_messages.is_empty() {
-        ctx.reply.buf.append(&mut ctx.server.own_messages);
+        append_own_messages(ctx);
+    }
+}
+
+#[cold]
+fn append_own_messages(ctx: &mut ServerCtx<'_>) {
+    let messages = &mut ctx.server.own_messages;
+    let clients = &mut *ctx.server.clients;
+    if clients.is_streaming(ctx.conn) {
+        clients.hold_message(ctx.conn, |held| held.append(messages));
+    } else {
+        ctx.reply.buf.append(messages);
     }
 }

@@ -63,6 +63,29 @@ pub(crate) enum Content {
     Cold(Page),
 }
 
+impl Content {
+    /// The page, if the bytes are cold.
+    pub(crate) const fn page(&self) -> Option<&Page> {
+        match self {
+            Self::Hot(_) => None,
+            Self::Cold(page) => Some(page),
+        }
+    }
+
+    /// The number of bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.page().map_or_else(|| self.memory(), Page::bytes)
+    }
+
+    /// The number of bytes that are in memory.
+    pub(crate) fn memory(&self) -> usize {
+        match self {
+            Self::Hot(bytes) => bytes.len(),
+            Self::Cold(_) => 0,
+        }
+    }
+}
+
 /// Some consecutive elements of a collection.
 #[derive(Debug)]
 pub struct Piece {
@@ -75,10 +98,7 @@ pub struct Piece {
 impl Piece {
     /// The page, if the piece is cold.
     pub(crate) const fn page(&self) -> Option<&Page> {
-        match &self.content {
-            Content::Hot(_) => None,
-            Content::Cold(page) => Some(page),
-        }
+        self.content.page()
     }
 
     /// The number of its elements.
@@ -87,10 +107,7 @@ impl Piece {
     }
 
     pub(crate) fn memory(&self) -> usize {
-        match &self.content {
-            Content::Hot(bytes) => bytes.len(),
-            Content::Cold(_) => 0,
-        }
+        self.content.memory()
     }
 
     /// Visits the elements in `bytes`, which are the content of this piece.

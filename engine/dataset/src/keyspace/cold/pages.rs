@@ -698,10 +698,15 @@ pub fn has_more_pages(limit: usize, plan: impl FnOnce(&mut dyn PageReader)) -> b
     count.is_full()
 }
 
+/// Whether `plan` asks for so few pages that they are paged in, although the command could go through them in slices.
+pub fn has_few_pages(plan: impl FnOnce(&mut dyn PageReader)) -> bool {
+    !has_more_pages(PAGES_PER_ATTEMPT, plan)
+}
+
 /// The plan of a command whose handler can go through cold pages in [`Slices`](super::Slices). A few pages are paged in all the
 /// same, so that a small collection stays in memory while it is used.
 pub fn page_in_if_few(from: &mut dyn PageReader, mut plan: impl FnMut(&mut dyn PageReader)) {
-    if !has_more_pages(PAGES_PER_ATTEMPT, &mut plan) {
+    if has_few_pages(&mut plan) {
         plan(from);
     }
 }

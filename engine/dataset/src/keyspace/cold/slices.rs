@@ -5,6 +5,7 @@ use crate::value::pieces::{Content, Element, Piece};
 use crate::value::with_text;
 use dovetail_seam::cold::{ColdResult, Handle};
 use dovetail_seam::value_type::Page;
+use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
@@ -12,6 +13,8 @@ use std::rc::Rc;
 const SLICE_BYTES: usize = 256 << 10;
 /// A page counts as at least this many bytes, because each read has a fixed cost.
 const PAGE_BYTES_MIN: usize = 2 << 10;
+/// Pages that are further ahead would leave the cache before they are used.
+pub(crate) const PAGES_AHEAD_MAX: usize = 2 * SLICE_BYTES / PAGE_BYTES_MIN;
 
 /// The event for which unfinished work waits before its next slice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +57,18 @@ impl Slices {
         self.left.is_some()
     }
 
+    /// Whether the present slice can end before the work.
+    #[must_use]
+    pub const fn may_pause(&self) -> bool {
+        self.left.is_some()
+    }
+
+    /// Notes that the pages which were read ahead can leave the cache before the next slice. That slice then reads them in the
+    /// background again.
+    pub const fn note_long_pause(&mut self) {
+        self.has_asked = false;
+    }
+
     /// The largest reply that the work may build.
     #[must_use]
     pub fn reply_bytes_max(&self) -> usize {
@@ -67,14 +82,14 @@ impl Slices {
     }
 
     /// Counts work on `bytes`. Returns false if the slice was over already.
-    pub(super) fn spend(&mut self, bytes: usize) -> bool {
+    pub(crate) fn spend(&mut self, bytes: usize) -> bool {
         let goes_on = self.left != Some(0);
         self.left = self.left.map(|left| left.saturating_sub(bytes));
         goes_on
     }
 
     /// The bytes of the next page; `None` if the slice ends before it.
-    pub(super) fn read(&mut self, page: &Page) -> ColdResult<Option<Vec<u8>>> {
+    pub(crate) fn read(&mut self, page: &Page) -> ColdResult<Option<Vec<u8>>> {
         let tier = &self.tier;
         // If the read has failed, or another client has taken its bytes, only a blocking read makes sure that the work goes on.
         let is_overdue = std::mem::take(&mut self.has_asked) && tier.running_read(page).is_none();
@@ -86,8 +101,16 @@ impl Slices {
         self.tier.read_page(page).map(Some)
     }
 
+    /// Like [`Self::read`], for bytes that can also be in memory.
+    pub(super) fn take<'c>(&mut self, content: &'c Content) -> ColdResult<Option<Cow<'c, [u8]>>> {
+        Ok(match content {
+            Content::Hot(bytes) => self.spend(bytes.len()).then_some(Cow::Borrowed(bytes)),
+            Content::Cold(page) => self.read(page)?.map(Cow::Owned),
+        })
+    }
+
     /// Ends a slice, and starts to read the `next` pages, for two slices at most.
-    pub(super) fn pause<'p>(&mut self, next: impl Iterator<Item = &'p Page>) -> Pause {
+    pub(crate) fn pause<'p>(&mut self, next: impl Iterator<Item = &'p Page>) -> Pause {
         let (mut pause, mut bytes) = (Pause::Turn, 0);
         for page in next {
             self.tier.prefetch_page(page);
@@ -109,6 +132,44 @@ impl Slices {
 impl Drop for Slices {
     fn drop(&mut self) {
         self.set_memory(0);
+    }
+}
+
+/// A known number of elements that are visited in slices.
+pub trait ElementSource {
+    /// The number of elements that have not been visited.
+    fn left(&self) -> usize;
+
+    /// The bytes of memory that it takes.
+    fn memory(&self) -> usize;
+
+    /// Does the work for about one page, and visits the elements that this yields. If the slice ends first, returns the reason
+    /// for the pause.
+    ///
+    /// # Errors
+    /// When a page cannot be read.
+    fn visit_some(
+        &mut self,
+        slices: &mut Slices,
+        visit: &mut dyn FnMut(Element<'_>),
+    ) -> ColdResult<Option<Pause>>;
+}
+
+impl ElementSource for FrozenElements {
+    fn left(&self) -> usize {
+        self.len
+    }
+
+    fn memory(&self) -> usize {
+        self.memory
+    }
+
+    fn visit_some(
+        &mut self,
+        slices: &mut Slices,
+        visit: &mut dyn FnMut(Element<'_>),
+    ) -> ColdResult<Option<Pause>> {
+        self.visit_piece(slices, visit)
     }
 }
 
@@ -142,6 +203,22 @@ impl FrozenElements {
             self.len -= 1;
             self.memory += element.len() + size_of::<Box<[u8]>>();
         }
+    }
+
+    /// Whether [`Self::hide`] has left out any elements.
+    pub(super) fn has_hidden(&self) -> bool {
+        !self.expired.is_empty()
+    }
+
+    /// Keeps the pieces for whose number of elements `keep` returns true. No element may be hidden.
+    pub(super) fn retain_pieces(&mut self, mut keep: impl FnMut(usize) -> bool) {
+        let pieces = std::mem::take(&mut self.pieces).into_iter();
+        *self = Self::new(pieces.filter(|piece| keep(piece.len())));
+    }
+
+    /// The pieces, and the hidden elements in them.
+    pub(super) fn into_pieces(self) -> (VecDeque<Piece>, BTreeSet<Box<[u8]>>) {
+        (self.pieces, self.expired)
     }
 
     /// The number of elements that have not been visited.
@@ -179,27 +256,11 @@ impl FrozenElements {
                 visit(element);
             }
         };
-        let is_visited = match &piece.content {
-            Content::Hot(bytes) => {
-                let has_time = slices.spend(bytes.len());
-                if has_time {
-                    piece.visit(bytes, visit);
-                }
-                has_time
-            }
-            Content::Cold(page) => match slices.read(page)? {
-                Some(bytes) => {
-                    piece.visit(&bytes, visit);
-                    true
-                }
-                None => false,
-            },
-        };
-        if !is_visited {
-            // Pages that lie far ahead would leave the cache before they are used.
-            let near = self.pieces.iter().take(2 * SLICE_BYTES / PAGE_BYTES_MIN);
+        let Some(bytes) = slices.take(&piece.content)? else {
+            let near = self.pieces.iter().take(PAGES_AHEAD_MAX);
             return Ok(Some(slices.pause(near.filter_map(Piece::page))));
-        }
+        };
+        piece.visit(&bytes, visit);
 
         self.len -= visible;
         self.memory -= piece.memory();

@@ -270,10 +270,14 @@ impl TieredKeyspace<'_> {
 
     /// Frees as many pages of `key` as a slice of work may. Returns whether a further call may free more.
     pub fn spill_slice(&mut self, db: DbIndex, key: &Key<'_>) -> bool {
-        const PAGES_PER_SLICE: usize = 32;
+        const STEPS: usize = 8;
+        const PAGES_PER_STEP: usize = 4;
         let (db, locator) = (self.keyspace.db(db), Store::<Value>::locator(key.hash));
-        let spilled = spill_pages_at(&self.tier, db, locator, &|_| false, PAGES_PER_SLICE);
-        matches!(spilled, Spilled::Value | Spilled::Refused(Refusal::Busy))
+        // A slice that finds only a few pages is the last one. The waiting request can fetch those again in each of its runs.
+        (0..STEPS).all(|_| {
+            let spilled = spill_pages_at(&self.tier, db, locator, &|_| false, PAGES_PER_STEP);
+            matches!(spilled, Spilled::Value | Spilled::Refused(Refusal::Busy))
+        })
     }
 }
 

@@ -6,6 +6,7 @@
 //! Not here: the commands (`commands::streams`).
 
 mod entries;
+mod frozen;
 mod groups;
 mod id;
 mod info;
@@ -21,6 +22,7 @@ mod snapshot;
 mod tests;
 
 pub use entries::{Entries, ReverseEntries};
+pub use frozen::{FrozenEntries, KnownIds, Selection};
 pub use groups::{Consumer, Group, Groups, is_release};
 pub use id::{IdText, StreamId};
 pub use node::{Entry, Limits};

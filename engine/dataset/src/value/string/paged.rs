@@ -6,6 +6,7 @@
 //! Invariants: 1. a page that is both hot and stored has the same bytes in both places. 2. All bytes from `len` on are zeros.
 
 use crate::value::directory::ensure;
+use crate::value::pieces::Content;
 use bytes::Bytes;
 use dovetail_base::varint::push;
 use dovetail_memory::heap_bytes;
@@ -167,6 +168,26 @@ impl PagedString {
             }
         }
         Some(part)
+    }
+
+    /// Whether one of the bytes in `range` is cold.
+    #[must_use]
+    pub fn has_cold_bytes(&self, range: Range<usize>) -> bool {
+        let mut stored = self.stored.range(self.pages_of(range));
+        stored.any(|(number, _)| !self.hot.contains_key(number))
+    }
+
+    /// The pages that have the bytes in `range`, with their offsets, in no order. Hot pages are copied.
+    pub(crate) fn contents(&self, range: Range<usize>) -> impl Iterator<Item = (usize, Content)> {
+        let numbers = self.pages_of(range);
+        let hot = self.hot.range(numbers.clone());
+        let hot = hot.map(|(number, bytes)| (number, Content::Hot(trimmed(bytes).into())));
+        let cold = self.stored.range(numbers);
+        let cold = cold
+            .filter(|(number, _)| !self.hot.contains_key(number))
+            .map(|(number, page)| (number, Content::Cold(page.clone())));
+        hot.chain(cold)
+            .map(|(number, content)| (number * self.page_bytes, content))
     }
 
     /// Pads the string with zeros to at least `len` bytes.
