@@ -43,6 +43,7 @@ mod searcher;
 mod series;
 mod slices;
 mod small_writes;
+mod streamed_replies;
 mod strings;
 mod workload;
 

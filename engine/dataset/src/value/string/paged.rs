@@ -381,7 +381,6 @@ impl PagedString {
     }
 
     /// The pages that have the bytes in `range`, with their offsets, in no order. Hot pages are copied.
-    #[expect(dead_code, reason = "streamed replies read a string through it")]
     pub(crate) fn contents(&self, range: Range<usize>) -> impl Iterator<Item = (usize, Content)> {
         let mut contents = Vec::new();
         for Span { start, bytes } in self.spans(range) {
