@@ -15,6 +15,7 @@ pub mod docs;
 pub mod elements;
 pub mod error;
 pub mod expire;
+pub mod external;
 pub mod key_commands;
 pub mod keys;
 pub mod memory;

@@ -358,6 +358,14 @@ pub fn reply_bytes(
 ) -> Result<Replied, CmdError> {
     let key = ctx.key(args.get(1));
     if !may_suspend(ctx) {
+        // A sparse bitmap can be too long for memory although it has few pages.
+        let text = ctx.keyspace.peek_db(ctx.db).peek(&key).and_then(as_paged);
+        let bytes = text.map_or(0, |text| range_of(text.len()).len() as u64);
+        let tier = ctx.keyspace.tier();
+        if tier.is_some_and(|tier| tier.ensure_fits(bytes).is_err()) && !ctx.replays_records() {
+            return Err(too_many_pages(bytes));
+        }
+
         // A contiguous copy takes less memory than a reply that is written at once: the kernel does not allocate its zeros.
         await_pages(ctx, &key, &|value, from| {
             if let Value::PagedString(text) = value {

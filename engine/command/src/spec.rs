@@ -111,6 +111,8 @@ bit_set! {
         INTERSECTS = 18, "intersects";
         /// The same with its first set, unless going through the others is less work: SDIFF.
         SUBTRACTS = 19, "subtracts";
+        /// Goes through all its sets: SUNION. Like the two above, it runs as an external operation if it needs too many pages.
+        UNITES = 20, "unites";
     }
 }
 

@@ -71,7 +71,7 @@ pub(super) fn is_unordered(command: &str) -> bool {
     let name = command.split(' ').next();
     matches!(
         name,
-        Some("SMEMBERS" | "SINTER" | "SDIFF" | "HKEYS" | "HVALS")
+        Some("SMEMBERS" | "SINTER" | "SUNION" | "SDIFF" | "HKEYS" | "HVALS")
     )
 }
 

@@ -27,6 +27,7 @@ mod damage;
 mod element_ttls;
 mod endings;
 mod evicting;
+mod external;
 mod fetching;
 mod life;
 mod no_room;

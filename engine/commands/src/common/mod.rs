@@ -8,10 +8,11 @@ use dovetail_base::number::Digits;
 use dovetail_command::collections::{key_count, notify_key_miss, wait_deadline};
 use dovetail_command::ctx::{NullReply, WakeOn};
 use dovetail_command::options::parse_positive;
+use dovetail_command::paged::Replied;
 use dovetail_command::{CmdError, Ctx, Options, Outcome};
 use dovetail_dataset::keyspace::{Entry, Key};
 use dovetail_dataset::value::Kind;
-use dovetail_resp::Args;
+use dovetail_resp::{Args, Reply};
 use std::ops::Range;
 
 /// Propagates a ZADD that gives `members` their scores in the sorted set at `key`. `condition` is NX or XX.
@@ -78,6 +79,19 @@ pub(crate) trait PopEnd: Copy {
 
     /// Pops `count` elements, which must exist, and writes them to the reply.
     fn pop(self, ctx: &mut Ctx<'_>, key: &Key<'_>, count: usize, layout: PairLayout);
+
+    /// Like [`Self::pop`], if the row of the command has left some of these elements cold. It writes the whole reply, which
+    /// `write_header` begins for their number. After an error, nothing has changed.
+    fn pop_cold(
+        self,
+        _ctx: &mut Ctx<'_>,
+        _key: &Key<'_>,
+        _count: usize,
+        _layout: PairLayout,
+        _write_header: &dyn Fn(&mut Reply<'_>, usize),
+    ) -> Result<Replied, CmdError> {
+        Ok(Replied::No)
+    }
 }
 
 /// The first key that exists among the arguments at the indexes `keys`, and the number of its elements.
@@ -169,10 +183,19 @@ impl<E: PopEnd> MultiPop<E> {
 
         let count = len.min(self.count_max);
         debug_assert!(count > 0, "a collection that exists has an element to pop");
-        ctx.reply.array(2);
-        ctx.reply.bulk(key.bytes);
-        ctx.reply.array(count);
-        self.end.pop(ctx, &key, count, PairLayout::Nested);
+        let head = |reply: &mut Reply<'_>, count| {
+            reply.array(2);
+            reply.bulk(key.bytes);
+            reply.array(count);
+        };
+        if self
+            .end
+            .pop_cold(ctx, &key, count, PairLayout::Nested, &head)?
+            == Replied::No
+        {
+            head(&mut ctx.reply, count);
+            self.end.pop(ctx, &key, count, PairLayout::Nested);
+        }
 
         // Propagate a plain pop with a count, such as `LPOP key 2`: the event has the command's name.
         let count = Digits::of_u64(count as u64);

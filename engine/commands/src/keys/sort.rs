@@ -8,26 +8,34 @@ use dovetail_base::hash_slot::slot_of;
 use dovetail_command::budget::{Budget, GROWS_TOO_MUCH};
 use dovetail_command::cold::{await_values, with_fields};
 use dovetail_command::collections::{
-    has_elements, notify_key_miss, notify_write, propagate_stored, remove_if_exists,
+    has_elements, notify_key_miss, notify_write, propagate_stored, remove_if_exists, reply_item,
 };
+use dovetail_command::external::{self, Input, Order, Output, Plan, SortKey, Target};
 use dovetail_command::options::is;
+use dovetail_command::paged::value_of;
 use dovetail_command::rows::{GROW, OVERWRITE, READ};
 use dovetail_command::sorted_sets::zset_of;
 use dovetail_command::spec::Traits;
 use dovetail_command::{Categories, CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, Waiting};
+use dovetail_dataset::keyspace::cold::page_in_if_few;
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Stored};
 use dovetail_dataset::value::hash::HashRef;
 use dovetail_dataset::value::list::{self, End, ListRef};
 use dovetail_dataset::value::set::SetRef;
 use dovetail_dataset::value::string::StringRef;
-use dovetail_dataset::value::with_text;
-use dovetail_memory::Lookup;
-use dovetail_resp::Args;
+use dovetail_dataset::value::zset::Direction;
+use dovetail_dataset::value::{Value, pieces, with_text};
+use dovetail_memory::{Lookup, VacantEntry};
+use dovetail_resp::{Args, Reply};
+use dovetail_seam::value_type::PageReader;
 use std::cmp::Ordering;
 use std::ops::Range;
 
 const COST: &str = "O(N+M*log(M)) where N is the number of elements and M the number of elements \
                     returned";
+
+/// With GET, an external sort returns at most this many elements. Their lookups happen in one step.
+const EXTERNAL_GETS_MAX: usize = 16_384;
 
 const CATEGORIES: Categories = Categories::LIST
     .union(Categories::SET)
@@ -37,6 +45,7 @@ const CATEGORIES: Categories = Categories::LIST
 pub(crate) const SPECS: &[Spec] = &[
     row("sort", -2, "1.0.0", GROW, sort)
         .traits(Traits::MAY_ONLY_READ)
+        .pages(page_in_sorted)
         .cost(COST)
         .categories(CATEGORIES)
         .keys(&[
@@ -53,6 +62,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("sort_ro", -2, "7.0.0", Flags::READONLY, |ctx, args| {
         run(ctx, args, &SortOptions::read(args, SortCommand::SortRo)?)
     })
+    .pages(page_in_sorted)
     .cost(COST)
     .categories(CATEGORIES)
     .keys(&[
@@ -161,6 +171,19 @@ impl<'a> SortOptions<'a> {
         self.by.is_some_and(|by| !by.contains(&b'*'))
     }
 
+    /// Whether the command can run as an external operation. That protects only the sorted key from changes between its
+    /// slices, so any lookups in other keys must come at its end, and be few.
+    fn may_be_external(&self) -> bool {
+        let has_weights = self.by.is_some() && !self.keeps_order();
+        !has_weights && (self.gets.is_empty() || self.range(usize::MAX).len() <= EXTERNAL_GETS_MAX)
+    }
+
+    /// Whether the members of a set are sorted by their bytes first. A set has no order, but the result must be the same on
+    /// every server if it is stored or if a script reads it.
+    fn orders_sets(&self, ctx: &Ctx<'_>) -> bool {
+        self.store.is_some() || ctx.server.is_in_script()
+    }
+
     /// The range of indexes that LIMIT selects from `len` elements.
     fn range(&self, len: usize) -> Range<usize> {
         let Some((offset, count)) = self.limit else {
@@ -201,17 +224,17 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
     }
 
     let key = ctx.key(args.get(1));
-    let sorted = sorted_elements(ctx, &budget, &key, request)?;
-
-    let range = request.range(sorted.len());
-    let wanted = &sorted[range];
-    // Charge the lookups of GET, and wait for those values that are on disk. After a wait the
-    // command runs again from its start, so the hits and misses of BY must not stay counted.
-    charge_lookups(&budget, wanted, &request.gets)?;
-    if let Err(waiting) = await_lookups(ctx, wanted, &request.gets) {
-        uncount_weight_lookups(ctx, &sorted, request);
-        return Err(waiting.into());
-    }
+    let wanted = match external::run(ctx, &|ctx| plan(ctx, &key, request))? {
+        Some(Output::Few(members)) => {
+            // Waiting for the values of GET would lose the result, so they are read while all clients wait.
+            let wanted: Vec<Element> = members.into_iter().map(|(name, _)| name).collect();
+            charge_lookups(&budget, &wanted, &request.gets)?;
+            wanted
+        }
+        Some(output) => return finish_large(ctx, &key, output, request),
+        None => select_in_memory(ctx, &budget, &key, request)?,
+    };
+    let wanted = wanted.as_slice();
 
     match request.store {
         None => {
@@ -229,10 +252,119 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
                 let key = ctx.key(target);
                 propagate_stored(ctx, "RPUSH", &key, found.iter());
             }
-            store(ctx, target, &found);
+            let limits = ctx.keyspace.limits(&ctx.config.encodings).list;
+            store(ctx, target, found.len(), |vacant| {
+                list::create(vacant, End::Tail, found.iter().map(AsRef::as_ref), limits);
+            });
         }
     }
     Ok(())
+}
+
+/// The pages of the sorted key. An external sort reads them itself, unless they are few.
+fn page_in_sorted(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    let Ok(request) = SortOptions::read(args, SortCommand::Sort) else {
+        return;
+    };
+    if !matches!(value, Value::List(_) | Value::Set(_) | Value::Zset(_)) {
+        return;
+    }
+
+    if request.may_be_external() {
+        page_in_if_few(from, |from| value.page_in(from));
+    } else {
+        value.page_in(from);
+    }
+}
+
+/// Plans the external sort of `key`, if its row has left pages cold.
+fn plan(ctx: &Ctx<'_>, key: &Key<'_>, request: &SortOptions<'_>) -> Option<Plan> {
+    let is_set = match value_of(ctx, key)? {
+        Value::Set(_) => true,
+        Value::List(_) | Value::Zset(_) => false,
+        _ => return None,
+    };
+    debug_assert!(request.may_be_external(), "the row has asked for all pages");
+
+    // This is the order of `elements_of` and `order`.
+    let directed = if request.descending {
+        Direction::Descending
+    } else {
+        Direction::Ascending
+    };
+    let (sort_key, direction) = match request.keeps_order() {
+        true if is_set && request.orders_sets(ctx) => (SortKey::Bytes, directed),
+        true if is_set => (SortKey::Arrival, Direction::Ascending),
+        true => (SortKey::Arrival, directed),
+        false if request.alpha => (SortKey::Bytes, directed),
+        false => (SortKey::Number(|text| number_of(text).ok()), directed),
+    };
+
+    let inputs = vec![Input::whole(key.bytes)];
+    let target = match request.store {
+        _ if !request.gets.is_empty() => external::in_memory(ctx),
+        Some(_) if external::has_expired_members(ctx, &inputs) => external::in_memory(ctx),
+        Some(_) => Target::List(ctx.keyspace.limits(&ctx.config.encodings).list),
+        None => Target::Reply,
+    };
+    Some(Plan {
+        inputs,
+        combination: None,
+        order: Some(Order {
+            key: sort_key,
+            direction,
+            window: request.range(usize::MAX),
+        }),
+        target,
+    })
+}
+
+/// Stores the result of an external sort that is too large for memory, or replies with it.
+fn finish_large(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    output: Output,
+    request: &SortOptions<'_>,
+) -> Outcome {
+    match (output, request.store) {
+        (Output::Paged(result), Some(target)) => {
+            store(ctx, target, result.elements(), |vacant| {
+                result.store(|tag, body| vacant.insert(tag, body, None));
+            });
+            Ok(())
+        }
+        (output, _) => {
+            let head = |reply: &mut Reply<'_>, len| reply.array(len);
+            let write_element = |reply: &mut Reply<'_>, element: pieces::Element<'_>| {
+                reply_item(reply, element.name);
+            };
+            external::reply(ctx, key.bytes, output, &head, &write_element)
+        }
+    }
+}
+
+/// Sorts the elements of `key` in memory, and returns those that LIMIT selects.
+fn select_in_memory(
+    ctx: &mut Ctx<'_>,
+    budget: &Budget,
+    key: &Key<'_>,
+    request: &SortOptions<'_>,
+) -> Result<Vec<Element>, CmdError> {
+    let mut sorted = sorted_elements(ctx, budget, key, request)?;
+    let range = request.range(sorted.len());
+
+    // Charge the lookups of GET, and wait for those values that are on disk. After a wait the
+    // command runs again from its start, so the hits and misses of BY must not stay counted.
+    let wanted = &sorted[range.clone()];
+    charge_lookups(budget, wanted, &request.gets)?;
+    if let Err(waiting) = await_lookups(ctx, wanted, &request.gets) {
+        uncount_weight_lookups(ctx, &sorted, request);
+        return Err(waiting.into());
+    }
+
+    sorted.truncate(range.end);
+    sorted.drain(..range.start);
+    Ok(sorted)
 }
 
 /// Copies the elements of the collection at `key`, and sorts them. A missing key has none.
@@ -247,10 +379,7 @@ fn sorted_elements(
         return Ok(Vec::new());
     };
 
-    // A set has no order, but the result must be the same on every server if it is stored or if a
-    // script reads it.
-    let orders_sets = request.store.is_some() || ctx.server.is_in_script();
-    let elements = elements_of(entry, request, orders_sets)?;
+    let elements = elements_of(entry, request, request.orders_sets(ctx))?;
 
     // Charge the lookups of BY to the budget, and wait for those values that are on disk.
     charge_lookups(budget, &elements, request.by.as_slice())?;
@@ -409,7 +538,7 @@ fn number_of(text: &[u8]) -> Result<f64, CmdError> {
         return Ok(0.0);
     }
     let score = parse_score(after_space(text));
-    Ok(score.ok_or("ERR One or more scores can't be converted into double")?)
+    score.ok_or(external::NOT_A_NUMBER)
 }
 
 /// The key that `pattern` names when its first `*` is replaced by `element`, and the field of a hash if the pattern ends
@@ -517,13 +646,17 @@ fn list_to_store(
     Ok(found)
 }
 
-/// Stores the result as a list. An empty result removes the destination.
+/// Stores a result of `len` elements as a list, which `create` inserts. An empty result removes the destination.
 ///
 /// Effects: notifies `sortstore` or `del`.
-fn store(ctx: &mut Ctx<'_>, target: &[u8], found: &[Element]) {
-    let limits = ctx.keyspace.limits(&ctx.config.encodings).list;
+fn store(
+    ctx: &mut Ctx<'_>,
+    target: &[u8],
+    len: usize,
+    create: impl FnOnce(VacantEntry<'_, Value>),
+) {
     let target = ctx.keyspace.key(target);
-    if found.is_empty() {
+    if len == 0 {
         remove_if_exists(ctx, &target);
     } else {
         // Note the old value's type now, for the overwrite notifications below.
@@ -537,17 +670,16 @@ fn store(ctx: &mut Ctx<'_>, target: &[u8], found: &[Element]) {
         // Drop any old value without counting a change: `changed_elements` counts it below.
         db.remove_emptied(&target);
         if let Lookup::Vacant(vacant) = db.entry(&target) {
-            list::create(vacant, End::Tail, found.iter().map(AsRef::as_ref), limits);
+            create(vacant);
         }
-        db.changed_elements(target.bytes, found.len());
+        db.changed_elements(target.bytes, len);
         overwrite.notify(ctx.keyspace);
         notify_write(ctx, &target, stored, EventClasses::LIST, "sortstore");
     }
 
     debug_assert!(
-        has_elements(ctx, &target, found.len()),
-        "the destination does not have the {} elements of the result",
-        found.len()
+        has_elements(ctx, &target, len),
+        "the destination does not have the {len} elements of the result"
     );
-    ctx.reply.count(found.len());
+    ctx.reply.count(len);
 }

@@ -5,15 +5,18 @@ use dovetail_base::DbIndex;
 use dovetail_command::collections::{
     has_elements, notify_key_miss, notify_write, propagate_stored, remove_if_exists, reply_item,
 };
+use dovetail_command::external::{self, Combination, Membership, Output, Plan, Target};
+use dovetail_command::paged::Replied;
 use dovetail_command::rows::{GROW, OVERWRITE, READ, UNORDERED};
 use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Keyspace};
 use dovetail_dataset::value::lookups::Batch;
+use dovetail_dataset::value::pieces::Element;
 use dovetail_dataset::value::scored_members::ScoredMembers;
 use dovetail_dataset::value::set::{Limits, SetBuilder, SetRef};
 use dovetail_dataset::value::{Item, with_text};
-use dovetail_resp::Args;
+use dovetail_resp::{Args, Reply};
 use std::ops::Range;
 
 pub(super) const INTER_COST: &str =
@@ -29,15 +32,15 @@ pub(crate) const SPECS: &[Spec] = &[
         .traits(Traits::LISTS_UNORDERED.union(Traits::INTERSECTS))
         .tips(UNORDERED),
     row("sunion", -2, "1.0.0", Flags::READONLY, |ctx, args| {
-        reply_combined(ctx, args, unite)
+        reply_combined(ctx, args, Membership::Any)
     })
     .cost(COST)
     .keys(&[Keys::all(READ)])
     .doc("key [key ...]", "Returns the union of several sets.")
-    .traits(Traits::LISTS_UNORDERED)
+    .traits(Traits::LISTS_UNORDERED.union(Traits::UNITES))
     .tips(UNORDERED),
     row("sdiff", -2, "1.0.0", Flags::READONLY, |ctx, args| {
-        reply_combined(ctx, args, subtract)
+        reply_combined(ctx, args, Membership::OnlyFirst)
     })
     .cost(COST)
     .keys(&[Keys::all(READ)])
@@ -48,7 +51,7 @@ pub(crate) const SPECS: &[Spec] = &[
     .traits(Traits::LISTS_UNORDERED.union(Traits::SUBTRACTS))
     .tips(UNORDERED),
     row("sinterstore", -3, "1.0.0", GROW, |ctx, args| {
-        store(ctx, args, common, "sinterstore")
+        store(ctx, args, Membership::All, "sinterstore")
     })
     .traits(Traits::INTERSECTS)
     .cost(INTER_COST)
@@ -58,8 +61,9 @@ pub(crate) const SPECS: &[Spec] = &[
         "Stores the intersection of several sets.",
     ),
     row("sunionstore", -3, "1.0.0", GROW, |ctx, args| {
-        store(ctx, args, unite, "sunionstore")
+        store(ctx, args, Membership::Any, "sunionstore")
     })
+    .traits(Traits::UNITES)
     .cost(COST)
     .keys(STORED)
     .doc(
@@ -67,7 +71,7 @@ pub(crate) const SPECS: &[Spec] = &[
         "Stores the union of several sets.",
     ),
     row("sdiffstore", -3, "1.0.0", GROW, |ctx, args| {
-        store(ctx, args, subtract, "sdiffstore")
+        store(ctx, args, Membership::OnlyFirst, "sdiffstore")
     })
     .traits(Traits::SUBTRACTS)
     .cost(COST)
@@ -78,7 +82,48 @@ pub(crate) const SPECS: &[Spec] = &[
     ),
 ];
 
+/// Plans the external operation for the sets at the indexes `keys`. `None` if the command can run in memory, or will fail.
+pub(super) fn plan(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    keys: Range<usize>,
+    membership: Membership,
+    target: Target,
+) -> Option<Plan> {
+    let order =
+        external::operand_order(ctx, args, keys, membership, |entry| set_of(entry).is_ok())?;
+    Some(Plan {
+        inputs: external::inputs_at(args, &order),
+        combination: Some(Combination::unscored(membership)),
+        order: None,
+        target,
+    })
+}
+
+/// Replies to SINTER, SUNION or SDIFF if the sets are too large to be combined in memory.
+fn reply_external(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    membership: Membership,
+) -> Result<Replied, CmdError> {
+    let keys = 1..args.len();
+    let planner = |ctx: &mut Ctx<'_>| plan(ctx, args, keys.clone(), membership, Target::Reply);
+    let Some(output) = external::run(ctx, &planner)? else {
+        return Ok(Replied::No);
+    };
+
+    let head = |reply: &mut Reply<'_>, len| reply.set(len);
+    let write_element =
+        |reply: &mut Reply<'_>, element: Element<'_>| reply_item(reply, element.name);
+    external::reply(ctx, args.get(1), output, &head, &write_element)?;
+    Ok(Replied::Yes)
+}
+
 fn sinter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if reply_external(ctx, args, Membership::All)? == Replied::Yes {
+        return Ok(());
+    }
+
     ctx.check_repeated_keys(args, args.iter_from(1))?;
     notify_key_misses(ctx, args, 1..args.len());
     let sets = sets_at(ctx.keyspace, ctx.db, args, 1..args.len())?;
@@ -98,28 +143,71 @@ fn sinter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Computes one set from several.
-type Combine = for<'l> fn(&[Option<SetRef<'_>>], &'l Limits) -> SetBuilder<'l>;
+/// Computes one set from several, in memory.
+fn combine<'l>(
+    sets: &[Option<SetRef<'_>>],
+    membership: Membership,
+    limits: &'l Limits,
+) -> SetBuilder<'l> {
+    match membership {
+        Membership::Any => unite(sets, limits),
+        Membership::All => common(sets, limits),
+        Membership::OnlyFirst => subtract(sets, limits),
+    }
+}
 
-fn reply_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, combine: Combine) -> Outcome {
+fn reply_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, membership: Membership) -> Outcome {
+    if reply_external(ctx, args, membership)? == Replied::Yes {
+        return Ok(());
+    }
+
     let limits = limits(ctx);
     ctx.check_repeated_keys(args, args.iter_from(1))?;
     notify_key_misses(ctx, args, 1..args.len());
     let sets = sets_at(ctx.keyspace, ctx.db, args, 1..args.len())?;
-    reply_members(&mut ctx.reply, combine(&sets, &limits).as_ref());
+    reply_members(&mut ctx.reply, combine(&sets, membership, &limits).as_ref());
     Ok(())
 }
 
 /// Runs SUNIONSTORE, SINTERSTORE or SDIFFSTORE: `destination key [key ...]`.
 /// Replies: how many members the destination has. An empty result removes the destination.
-fn store(ctx: &mut Ctx<'_>, args: &Args<'_>, combine: Combine, event: &'static str) -> Outcome {
+fn store(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    membership: Membership,
+    event: &'static str,
+) -> Outcome {
     let limits = limits(ctx);
-    // Refuse a request that repeats source keys so often that it exceeds its work budget.
-    ctx.check_repeated_keys(args, args.iter_from(2))?;
-    notify_key_misses(ctx, args, 2..args.len());
-    let sets = sets_at(ctx.keyspace, ctx.db, args, 2..args.len())?;
-    let result = combine(&sets, &limits);
     let target = ctx.key(args.get(1));
+    let planner = |ctx: &mut Ctx<'_>| {
+        let form = Target::Set(limits.clone());
+        let mut plan = plan(ctx, args, 2..args.len(), membership, form)?;
+        if external::has_expired_members(ctx, &plan.inputs) {
+            plan.target = external::in_memory(ctx);
+        }
+        Some(plan)
+    };
+
+    let result = match external::run(ctx, &planner)? {
+        Some(Output::Paged(result)) => {
+            external::store(ctx, &target, result, EventClasses::SET, event);
+            return Ok(());
+        }
+        Some(output) => {
+            let mut result = SetBuilder::new(0, &limits);
+            for (member, _) in output.into_members() {
+                result.add_item(Item::Bytes(&member));
+            }
+            result
+        }
+        None => {
+            // Refuse a request that repeats source keys so often that it exceeds its work budget.
+            ctx.check_repeated_keys(args, args.iter_from(2))?;
+            notify_key_misses(ctx, args, 2..args.len());
+            let sets = sets_at(ctx.keyspace, ctx.db, args, 2..args.len())?;
+            combine(&sets, membership, &limits)
+        }
+    };
     let count = result.len();
 
     // Propagate the result if a source has expired members: the AOF and the replicas still have

@@ -1,8 +1,11 @@
 //! Sets: SINTERCARD, SUNIONCARD and SDIFFCARD, which count members without returning them.
 
-use super::algebra::{COST, INTER_COST, intersect, notify_key_misses, sets_at, subtract, unite};
+use super::algebra::{
+    COST, INTER_COST, intersect, notify_key_misses, plan, sets_at, subtract, unite,
+};
 use super::{limits, row};
 use dovetail_command::collections::{count_limit, key_count};
+use dovetail_command::external::{self, Membership, Output, Target};
 use dovetail_command::options::is;
 use dovetail_command::rows::READ;
 use dovetail_command::spec::Traits;
@@ -28,6 +31,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Returns the size of the intersection of several sets.",
         ),
     row("sunioncard", -3, "8.10.0", Flags::READONLY, sunioncard)
+        .traits(Traits::UNITES)
         .cost(COST)
         .keys(COUNTED)
         .doc(
@@ -66,18 +70,11 @@ impl Counter {
     }
 }
 
-/// Whether a command takes the option APPROX.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Approx {
-    Accepted,
-    Refused,
-}
-
 /// Reads the request and looks up its sets. Replies with the number of members that `count` has counted.
 fn reply_count(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
-    approx: Approx,
+    membership: Membership,
     count: fn(&Ctx<'_>, &[Option<SetRef<'_>>], &mut Counter),
 ) -> Outcome {
     let keys = key_count(args, 1)?;
@@ -90,11 +87,30 @@ fn reply_count(
     while let Some(arg) = options.next() {
         if is(arg, "limit") {
             counter.limit = count_limit(&mut options)?;
-        } else if approx == Approx::Accepted && is(arg, "approx") {
+        } else if membership == Membership::Any && is(arg, "approx") {
             counter.approximates = true;
         } else {
             return Err(CmdError::Syntax);
         }
+    }
+
+    let limit = if counter.limit == 0 {
+        u64::MAX
+    } else {
+        counter.limit
+    };
+    let planner = |ctx: &mut Ctx<'_>| {
+        let mut plan = plan(ctx, args, 2..2 + keys, membership, Target::Count(limit))?;
+        if counter.approximates {
+            // A HyperLogLog ignores repeated members by itself.
+            plan.combination = None;
+            plan.target = Target::Estimate;
+        }
+        Some(plan)
+    };
+    if let Some(Output::Count(count)) = external::run(ctx, &planner)? {
+        ctx.reply.unsigned(count.min(limit));
+        return Ok(());
     }
 
     notify_key_misses(ctx, args, 2..2 + keys);
@@ -108,7 +124,7 @@ fn reply_count(
 
 /// Replies: how many members are in all sets, at most the limit.
 fn sintercard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_count(ctx, args, Approx::Refused, |_, sets, counter| {
+    reply_count(ctx, args, Membership::All, |_, sets, counter| {
         intersect(sets, |_| counter.add(1));
     })
 }
@@ -116,7 +132,7 @@ fn sintercard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: how many members are in any of the sets, at most the limit. With APPROX it is the estimate of a
 /// HyperLogLog, which needs the same memory for any number of members.
 fn sunioncard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_count(ctx, args, Approx::Accepted, |ctx, sets, counter| {
+    reply_count(ctx, args, Membership::Any, |ctx, sets, counter| {
         if counter.approximates {
             counter.add(estimate_union(sets));
             return;
@@ -169,7 +185,7 @@ fn estimate_union(sets: &[Option<SetRef<'_>>]) -> usize {
 
 /// Replies: how many members of the first set are in no other set, at most the limit.
 fn sdiffcard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_count(ctx, args, Approx::Refused, |ctx, sets, counter| {
+    reply_count(ctx, args, Membership::OnlyFirst, |ctx, sets, counter| {
         let Some((Some(first), others)) = sets.split_first() else {
             return;
         };

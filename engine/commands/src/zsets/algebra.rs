@@ -5,17 +5,19 @@ use crate::common::propagate_zadd;
 use dovetail_base::DbIndex;
 use dovetail_base::map::Map;
 use dovetail_command::collections::{count_limit, notify_key_miss};
+use dovetail_command::external::{self, Membership, Order, Output, Plan, Target};
 use dovetail_command::options::{integer, is};
 use dovetail_command::rows::{GROW, OVERWRITE, READ};
-use dovetail_command::sorted_sets::store_result;
+use dovetail_command::sorted_sets::{rules, store_result};
 use dovetail_command::spec::Traits;
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec};
-use dovetail_dataset::keyspace::Keyspace;
+use dovetail_dataset::keyspace::{Entry, EventClasses, Keyspace};
 use dovetail_dataset::value::Item;
 use dovetail_dataset::value::lookups::Batch;
+use dovetail_dataset::value::pieces::Element;
 use dovetail_dataset::value::scored_members::ScoredMembers;
 use dovetail_dataset::value::zset::{self, Zset};
-use dovetail_resp::Args;
+use dovetail_resp::{Args, Reply};
 use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -30,6 +32,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("zunion", -3, "6.2.0", Flags::READONLY, |ctx, args| {
         reply_combined(ctx, args, Op::Union)
     })
+    .traits(Traits::UNITES)
     .cost(COST)
     .keys(&[Keys::counted(1, READ)])
     .doc(
@@ -61,6 +64,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("zunionstore", -4, "2.0.0", GROW, |ctx, args| {
         store_combined(ctx, args, Op::Union)
     })
+    .traits(Traits::UNITES)
     .cost(COST)
     .keys(STORED)
     .doc(
@@ -101,6 +105,18 @@ pub(crate) const SPECS: &[Spec] = &[
 
 /// Replies: an array of members in the order of their scores, with the scores if WITHSCORES is given.
 fn reply_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op) -> Outcome {
+    if let Some((request, output)) = Combination::run_external(ctx, args, op, Form::Reply)? {
+        let with_scores = request.with_scores;
+        let head = |reply: &mut Reply<'_>, len: usize| {
+            let is_flat = with_scores && !reply.is_resp3();
+            reply.array(if is_flat { 2 * len } else { len });
+        };
+        let write_element = move |reply: &mut Reply<'_>, element: Element<'_>| {
+            reply_member(reply, element.name, element.score, with_scores);
+        };
+        return external::reply(ctx, args.get(2), output, &head, &write_element);
+    }
+
     let request = Combination::read(ctx, args, op, Form::Reply)?;
     let result = request.combine(ctx.keyspace, ctx.db, args);
     let is_flat = request.with_scores && !ctx.reply.is_resp3();
@@ -119,15 +135,25 @@ fn reply_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op) -> Outcome {
 /// Runs ZUNIONSTORE, ZINTERSTORE or ZDIFFSTORE: `destination numkeys key [key ...] [option ...]`.
 /// Replies: how many members the destination has. An empty result removes the destination.
 fn store_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op) -> Outcome {
-    let request = Combination::read(ctx, args, op, Form::Store)?;
     let event = match op {
         Op::Union => "zunionstore",
         Op::Inter => "zinterstore",
         Op::Diff => "zdiffstore",
     };
     let hasher = ctx.keyspace.hasher().clone();
-    let result = Zset::from_sorted(&request.combine(ctx.keyspace, ctx.db, args), hasher);
     let target = ctx.key(args.get(1));
+    let (request, result) = match Combination::run_external(ctx, args, op, Form::Store)? {
+        Some((_, Output::Paged(result))) => {
+            external::store(ctx, &target, result, EventClasses::ZSET, event);
+            return Ok(());
+        }
+        Some((request, output)) => (request, Zset::from_sorted(&output.into_members(), hasher)),
+        None => {
+            let request = Combination::read(ctx, args, op, Form::Store)?;
+            let result = Zset::from_sorted(&request.combine(ctx.keyspace, ctx.db, args), hasher);
+            (request, result)
+        }
+    };
 
     let mut sources = request.keys.clone().map(|index| ctx.key(args.get(index)));
     // Propagate the result if a source set has expired members: the AOF and the replicas still have them.
@@ -148,6 +174,13 @@ fn store_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op) -> Outcome {
 
 /// Replies: how many members are in all inputs, at most the limit.
 fn zintercard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if let Some((_, Output::Count(count))) =
+        Combination::run_external(ctx, args, Op::Inter, Form::Count)?
+    {
+        ctx.reply.unsigned(count);
+        return Ok(());
+    }
+
     let request = Combination::read(ctx, args, Op::Inter, Form::Count)?;
     let inputs = request.inputs(ctx.keyspace, ctx.db, args);
     let mut count = 0;
@@ -169,6 +202,16 @@ enum Op {
     Union,
     Inter,
     Diff,
+}
+
+impl Op {
+    const fn membership(self) -> Membership {
+        match self {
+            Self::Union => Membership::Any,
+            Self::Inter => Membership::All,
+            Self::Diff => Membership::OnlyFirst,
+        }
+    }
 }
 
 /// The variant of a command: it returns its result (ZINTER), stores it (ZINTERSTORE) or counts it (ZINTERCARD).
@@ -248,8 +291,8 @@ struct Input<'a> {
 }
 
 impl Combination {
-    /// Reads all arguments. The types of the keys are checked before the options, as Redis does.
-    fn read(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op, form: Form) -> Result<Self, CmdError> {
+    /// Reads the number of keys. The options keep their defaults.
+    fn read_keys(ctx: &Ctx<'_>, args: &Args<'_>, op: Op, form: Form) -> Result<Self, CmdError> {
         let numkeys_index = if form == Form::Store { 2 } else { 1 };
         let count = integer(args.get(numkeys_index))?;
         let Ok(count @ 1..) = usize::try_from(count) else {
@@ -262,15 +305,19 @@ impl Combination {
             return Err(CmdError::Syntax);
         }
 
-        let mut request = Self {
+        Ok(Self {
             op,
             keys: numkeys_index + 1..numkeys_index + 1 + count,
             weights: None,
             aggregate: Aggregate::Sum,
             with_scores: false,
             limit: 0,
-        };
+        })
+    }
 
+    /// Reads all arguments. The types of the keys are checked before the options, as Redis does.
+    fn read(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op, form: Form) -> Result<Self, CmdError> {
+        let mut request = Self::read_keys(ctx, args, op, form)?;
         for index in request.keys.clone() {
             let key = ctx.key(args.get(index));
             match ctx.keyspace.peek_db(ctx.db).read(&key) {
@@ -313,6 +360,76 @@ impl Combination {
         Ok(())
     }
 
+    /// Computes the result as an external operation. `None` if the command can run in memory, or will fail in [`Self::read`].
+    #[inline]
+    fn run_external(
+        ctx: &mut Ctx<'_>,
+        args: &Args<'_>,
+        op: Op,
+        form: Form,
+    ) -> Result<Option<(Self, Output)>, CmdError> {
+        if ctx.keyspace.tier().is_none() {
+            return Ok(None);
+        }
+        let mut request = Self::read_keys(ctx, args, op, form)?;
+        if request.read_options(args, form).is_err() {
+            return Ok(None);
+        }
+
+        let output = external::run(ctx, &|ctx| request.plan(ctx, args, form))?;
+        Ok(output.map(|output| (request, output)))
+    }
+
+    /// Describes the external operation, if the command needs one.
+    fn plan(&self, ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Option<Plan> {
+        let (op, aggregate) = (self.op, self.aggregate);
+        let has_type = |entry: Entry<'_>| ScoredMembers::of(entry).is_some();
+        let order =
+            external::operand_order(ctx, args, self.keys.clone(), op.membership(), has_type)?;
+        let inputs = external::inputs_at(args, &order);
+
+        // Sums depend on the order of their terms. It is the same as in `Self::inputs`.
+        let weights: Vec<f64> = order.iter().map(|&key| self.weight(args, key)).collect();
+        let score_of = move |found: &[(usize, f64)]| {
+            let weighted =
+                |&(input, score): &(usize, f64)| aggregate.weighted(score, weights[input]);
+            let first = number_or_0(weighted(&found[0]));
+            let others = found[1..].iter().map(weighted);
+            match op {
+                Op::Union => others.fold(first, |total, score| {
+                    aggregate.of(total, number_or_0(score))
+                }),
+                Op::Inter | Op::Diff => {
+                    others.fold(first, |total, score| aggregate.of(total, score))
+                }
+            }
+        };
+
+        let propagates_result =
+            aggregate == Aggregate::Count || external::has_expired_members(ctx, &inputs);
+        let target = match form {
+            Form::Count if self.limit == 0 => Target::Count(u64::MAX),
+            Form::Count => Target::Count(self.limit),
+            Form::Reply => Target::Reply,
+            Form::Store if propagates_result => external::in_memory(ctx),
+            Form::Store => Target::SortedSet(rules(ctx)),
+        };
+        Some(Plan {
+            inputs,
+            combination: Some(external::Combination::new(op.membership(), score_of)),
+            order: (form != Form::Count).then_some(Order::BY_SCORE),
+            target,
+        })
+    }
+
+    /// The weight of the input whose key has this index in the request.
+    fn weight(&self, args: &Args<'_>, key_index: usize) -> f64 {
+        let nth = key_index - self.keys.start;
+        let weight = self.weights.map(|first| score_at(args.get(first + nth)));
+        debug_assert!(!matches!(weight, Some(Err(_))), "all weights were read");
+        weight.and_then(Result::ok).unwrap_or(1.0)
+    }
+
     /// The input sets, with `None` for a missing key. They are sorted by size, smallest first, except for a
     /// difference.
     fn inputs<'k>(
@@ -321,21 +438,19 @@ impl Combination {
         db: DbIndex,
         args: &Args<'_>,
     ) -> Vec<Option<Input<'k>>> {
-        let input = |(index, position)| {
+        let input = |position| {
             let entry = keyspace
                 .peek_db(db)
                 .peek(&keyspace.key(args.get(position)))?;
             let members = ScoredMembers::of(entry);
             debug_assert!(members.is_some(), "the types of all keys were checked");
-            let weight = self.weights.map(|first| score_at(args.get(first + index)));
-            debug_assert!(!matches!(weight, Some(Err(_))), "all weights were read");
             Some(Input {
                 members: members?,
-                weight: weight.and_then(Result::ok).unwrap_or(1.0),
+                weight: self.weight(args, position),
             })
         };
 
-        let mut inputs: Vec<_> = self.keys.clone().enumerate().map(input).collect();
+        let mut inputs: Vec<_> = self.keys.clone().map(input).collect();
         if self.op != Op::Diff {
             inputs.sort_by_key(|input| input.map_or(0, |input| input.members.len()));
         }

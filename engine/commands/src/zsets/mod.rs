@@ -51,6 +51,14 @@ fn text_of(member: Item<'_>) -> Cow<'_, [u8]> {
     }
 }
 
+/// The ranks of up to `count` members at one `end` of a sorted set with `len` members.
+fn ranks_at_end(end: Direction, count: usize, len: usize) -> Range<usize> {
+    match end {
+        Direction::Ascending => 0..count.min(len),
+        Direction::Descending => len.saturating_sub(count)..len,
+    }
+}
+
 /// Writes an array of the members with these `ranks`, in the order `direction`.
 fn reply_ranks(
     reply: &mut Reply<'_>,

@@ -3,7 +3,7 @@
 use super::bounds::{LexRange, ScoreRange};
 use super::change::AddRequest;
 use super::ranges::{By, Form, RangeRequest};
-use super::score_at;
+use super::{ranks_at_end, score_at};
 use dovetail_base::number::parse_i64;
 use dovetail_command::collections::range_of;
 use dovetail_command::options::is;
@@ -12,6 +12,7 @@ use dovetail_dataset::value::Value;
 use dovetail_dataset::value::zset::{Direction, Zset, ZsetRef};
 use dovetail_resp::Args;
 use dovetail_seam::value_type::PageReader;
+use std::ops::Range;
 
 fn add(args: &Args<'_>, request: AddRequest, value: &mut Value, from: &mut dyn PageReader) {
     let Value::Zset(zset) = value else { return };
@@ -45,7 +46,7 @@ pub(super) fn incremented(args: &Args<'_>, _: usize, value: &mut Value, from: &m
     add(args, AddRequest::increment(), value, from);
 }
 
-/// The commands that return a range, which reply in slices.
+/// The commands that return or store a range, which read a long one in slices.
 pub(super) fn listed(args: &Args<'_>, form: Form, value: &mut Value, from: &mut dyn PageReader) {
     if let (Value::Zset(zset), Ok(request)) = (value, RangeRequest::read(args, form))
         && request.page_in_bounds(zset, from)
@@ -55,12 +56,21 @@ pub(super) fn listed(args: &Args<'_>, form: Form, value: &mut Value, from: &mut 
     }
 }
 
-/// The commands that store or remove a range.
-pub(super) fn range(args: &Args<'_>, form: Form, value: &mut Value, from: &mut dyn PageReader) {
+/// Pages in what the removal of these `ranks` needs.
+fn page_in_removal(zset: &mut Zset, ranks: Range<usize>, from: &mut dyn PageReader) {
+    // Removing all members removes the key.
+    if ranks.len() < zset.len() {
+        zset.page_in_removal(ranks, from);
+    }
+}
+
+/// The commands that remove a range.
+fn range(args: &Args<'_>, form: Form, value: &mut Value, from: &mut dyn PageReader) {
     if let (Value::Zset(zset), Ok(request)) = (value, RangeRequest::read(args, form))
         && request.page_in_bounds(zset, from)
     {
-        zset.page_in_ranks(request.ranks(ZsetRef::Large(zset)), from);
+        let ranks = request.ranks(ZsetRef::Large(zset));
+        page_in_removal(zset, ranks, from);
     }
 }
 
@@ -108,19 +118,12 @@ pub(super) fn ranks(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn
     if let (Value::Zset(zset), Some(start), Some(stop)) =
         (value, parse_i64(args.get(2)), parse_i64(args.get(3)))
     {
-        zset.page_in_ranks(range_of(start, stop, zset.len()), from);
+        let ranks = range_of(start, stop, zset.len());
+        page_in_removal(zset, ranks, from);
     }
 }
 
-fn page_in_end(zset: &mut Zset, end: Direction, count: usize, from: &mut dyn PageReader) {
-    let (len, count) = (zset.len(), count.min(zset.len()));
-    match end {
-        Direction::Ascending => zset.page_in_ranks(0..count, from),
-        Direction::Descending => zset.page_in_ranks(len - count..len, from),
-    }
-}
-
-/// The commands that pop at one `end`, as many members as the argument `count` says.
+/// The commands that pop at one `end`, as many members as the argument `count` says. The reply reads a long range itself.
 pub(super) fn popped(
     end: Direction,
     count: Option<&[u8]>,
@@ -128,7 +131,8 @@ pub(super) fn popped(
     from: &mut dyn PageReader,
 ) {
     if let (Value::Zset(zset), Some(count)) = (value, count.map_or(Some(1), parse_i64)) {
-        page_in_end(zset, end, usize::try_from(count).unwrap_or(0), from);
+        let count = usize::try_from(count).unwrap_or(0);
+        zset.page_in_removal(ranks_at_end(end, count, zset.len()), from);
     }
 }
 

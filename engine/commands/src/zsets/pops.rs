@@ -1,17 +1,20 @@
 //! Sorted sets: popping members with the lowest or highest scores, including the blocking commands.
 
-use super::{members_at, pages, row};
+use super::{members_at, pages, ranks_at_end, row};
 use crate::common::{PairLayout, PopEnd, multi_pop, multi_pop_or_wait, pop_or_wait};
 use dovetail_command::collections::{finish_removal, non_negative, reply_item};
 use dovetail_command::options::choice;
+use dovetail_command::paged::{self, Replied};
 use dovetail_command::rows::{BLOCKING_WRITE, FAST_WRITE, TAKE};
 use dovetail_command::sorted_sets::zset_of;
 use dovetail_command::spec::Handler;
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Outcome, Spec};
+use dovetail_dataset::keyspace::cold::FrozenElements;
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key};
-use dovetail_dataset::value::Kind;
+use dovetail_dataset::value::pieces::Element;
 use dovetail_dataset::value::zset::{self, Direction, ZsetRef};
-use dovetail_resp::Args;
+use dovetail_dataset::value::{Item, Kind, Value};
+use dovetail_resp::{Args, Reply};
 
 const COST: &str =
     "O(M*log(N)) where N is the size of the sorted set and M the number of members taken";
@@ -115,14 +118,30 @@ fn pop(ctx: &mut Ctx<'_>, args: &Args<'_>, end: Direction) -> Outcome {
     } else {
         PairLayout::Flat
     };
-    ctx.reply.array(match layout {
-        PairLayout::Nested => taken,
-        PairLayout::Flat => 2 * taken,
-    });
+    let head = |reply: &mut Reply<'_>, taken| {
+        reply.array(match layout {
+            PairLayout::Nested => taken,
+            PairLayout::Flat => 2 * taken,
+        });
+    };
+    if end.pop_cold(ctx, &key, taken, layout, &head)? == Replied::Yes {
+        return Ok(());
+    }
+
+    head(&mut ctx.reply, taken);
     if taken > 0 {
         end.pop(ctx, &key, taken, layout);
     }
     Ok(())
+}
+
+#[inline]
+fn reply_pair(reply: &mut Reply<'_>, member: Item<'_>, score: f64, layout: PairLayout) {
+    if layout == PairLayout::Nested {
+        reply.array(2);
+    }
+    reply_item(reply, member);
+    reply.double(score);
 }
 
 impl PopEnd for Direction {
@@ -145,6 +164,48 @@ impl PopEnd for Direction {
         Ok(zset_of(entry)?.len())
     }
 
+    #[inline]
+    fn pop_cold(
+        self,
+        ctx: &mut Ctx<'_>,
+        key: &Key<'_>,
+        count: usize,
+        layout: PairLayout,
+        write_header: &dyn Fn(&mut Reply<'_>, usize),
+    ) -> Result<Replied, CmdError> {
+        if ctx.keyspace.tier().is_none() {
+            return Ok(Replied::No);
+        }
+        let Some(Value::Zset(zset)) = paged::value_of(ctx, key) else {
+            return Ok(Replied::No);
+        };
+        let len = zset.len();
+        let ranks = ranks_at_end(self, count, len);
+        if !zset.has_cold_ranks(ranks.clone()) {
+            return Ok(Replied::No);
+        }
+
+        // The reply keeps the pages after their removal. Nobody reads that of a replayed change, which must not fail for its size.
+        if ctx.replays_records() && !ctx.server.is_in_script() {
+            write_header(&mut ctx.reply, 0);
+        } else {
+            let members = FrozenElements::new(zset.pieces(ranks.clone(), self));
+            let write_element = move |reply: &mut Reply<'_>, element: Element<'_>| {
+                reply_pair(reply, element.name, element.score, layout);
+            };
+            let _always_replied =
+                paged::stream_elements(ctx, key.bytes, members, write_header, &write_element)?;
+        }
+
+        if let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(key)
+            && count < len
+        {
+            zset::remove_range(&mut entry, ranks);
+        }
+        finish_removal(ctx, key, EventClasses::ZSET, self.pop_event(), count, len);
+        Ok(Replied::Yes)
+    }
+
     fn pop(self, ctx: &mut Ctx<'_>, key: &Key<'_>, count: usize, layout: PairLayout) {
         let wants_members = ctx.keyspace.peek_db(ctx.db).wants_description(key);
         let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(key) else {
@@ -155,20 +216,13 @@ impl PopEnd for Direction {
         };
 
         let len = zset.len();
-        let ranks = match self {
-            Self::Ascending => 0..count,
-            Self::Descending => len - count..len,
-        };
+        let ranks = ranks_at_end(self, count, len);
 
         let reply = &mut ctx.reply;
         let mut written = 0;
         zset.range(ranks.clone(), self, |member, score| {
             written += 1;
-            if layout == PairLayout::Nested {
-                reply.array(2);
-            }
-            reply_item(reply, member);
-            reply.double(score);
+            reply_pair(reply, member, score, layout);
         });
         debug_assert_eq!(written, count, "the members in the reply");
 

@@ -3,13 +3,15 @@
 use super::bounds::{LexRange, ScoreRange};
 use super::{pages, reply_member, reply_ranks, row};
 use dovetail_command::collections::{notify_key_miss, range_of, read};
+use dovetail_command::external::{self, Input, Output, Plan, Target};
 use dovetail_command::options::{integer, is};
 use dovetail_command::paged::{self, Replied};
 use dovetail_command::rows::{GROW, OVERWRITE, READ};
-use dovetail_command::sorted_sets::{store_result, zset_of};
+use dovetail_command::sorted_sets::{rules, store_result, zset_of};
 use dovetail_command::spec::{Handler, Traits};
 use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::cold::FrozenElements;
+use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::zset::Direction::{Ascending, Descending};
 use dovetail_dataset::value::zset::{Direction, Zset, ZsetRef};
@@ -41,7 +43,7 @@ pub(crate) const SPECS: &[Spec] = &[
         ("9.2.0", "`XX`."),
     ]),
     row("zrangestore", -5, "6.2.0", GROW, zrangestore)
-        .pages(|args, _, value, from| pages::range(args, Form::Store, value, from))
+        .pages(|args, _, value, from| pages::listed(args, Form::Store, value, from))
         .cost(
             "O(log(N)+M) where N is the size of the sorted set and M the number of members stored",
         )
@@ -114,7 +116,13 @@ fn zrangestore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let source = ctx.key(args.get(2));
 
     let hasher = ctx.keyspace.hasher().clone();
-    let result = if let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&source) {
+    let output = external::run(ctx, &|ctx| plan_copy(ctx, &source, &request))?;
+    let result = if let Some(Output::Paged(result)) = output {
+        external::store(ctx, &target, result, EventClasses::ZSET, "zrangestore");
+        return Ok(());
+    } else if let Some(output) = output {
+        Zset::from_sorted(&output.into_members(), hasher)
+    } else if let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&source) {
         let zset = zset_of(entry)?;
         let ranks = request.ranks(zset);
         let mut members = Vec::with_capacity(ranks.len());
@@ -129,6 +137,23 @@ fn zrangestore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
     store_result(ctx, &target, result, "zrangestore");
     Ok(())
+}
+
+/// Plans the external operation of ZRANGESTORE, if its range has cold members.
+fn plan_copy(ctx: &Ctx<'_>, source: &Key<'_>, request: &RangeRequest<'_>) -> Option<Plan> {
+    let Value::Zset(zset) = paged::value_of(ctx, source)? else {
+        return None;
+    };
+    let ranks = request.ranks(ZsetRef::Large(zset));
+    zset.has_cold_ranks(ranks.clone()).then(|| Plan {
+        inputs: vec![Input {
+            key: source.bytes.into(),
+            ranks: Some(ranks),
+        }],
+        combination: None,
+        order: None,
+        target: Target::SortedSet(rules(ctx)),
+    })
 }
 
 /// The kind of bounds of a range: ranks, scores (BYSCORE) or member names (BYLEX).

@@ -1,20 +1,25 @@
 //! Sorted sets: ZMOVE, BZMOVE and ZMOVEMEMBER, which move members from one sorted set to another.
 
 use super::bounds::ScoreRange;
-use super::row;
+use super::{ranks_at_end, row};
 use crate::common::{PopEnd as _, propagate_zadd};
+use dovetail_command::cold::unreadable;
 use dovetail_command::collections::{
     has_elements, non_negative, propagate_list, remove_emptied, wait_deadline,
 };
 use dovetail_command::ctx::{NullReply, WakeOn};
 use dovetail_command::options::parse_positive;
+use dovetail_command::paged::await_pages;
 use dovetail_command::rows::{BLOCKING_GROW, GROW, TAKE, UPDATE};
 use dovetail_command::sorted_sets::{AddOptions, add_members, zset_of};
-use dovetail_command::{CmdError, Ctx, Keys, Options, Outcome, Spec, refuse};
+use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, refuse};
+use dovetail_dataset::keyspace::cold::{PageFetch, ReadMode, TieredKeyspace};
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::zset::{self, Direction, ZsetRef};
-use dovetail_dataset::value::{Kind, with_text};
+use dovetail_dataset::value::{Kind, Value, with_text};
 use dovetail_resp::Args;
+use dovetail_seam::value_type::{PageReader, Pageable as _};
+use std::ops::Range;
 
 const COST: &str =
     "O(M*log(N)) where N is the size of the larger sorted set and M the number of members moved";
@@ -23,6 +28,7 @@ const MOVED_MEMBERS: &[Keys] = &[Keys::first(TAKE), Keys::at(2, UPDATE)];
 
 pub(crate) const SPECS: &[Spec] = &[
     row("zmove", -4, "8.12.0", GROW, zmove)
+        .pages(|args, key, value, from| page_in_source(key, Move::of_zmove(args), value, from))
         .cost(COST)
         .keys(MOVED_MEMBERS)
         .doc(
@@ -30,6 +36,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Moves the members with the lowest, the highest or some scores to another sorted set.",
         ),
     row("bzmove", -5, "8.12.0", BLOCKING_GROW, bzmove)
+        .pages(|args, key, value, from| page_in_source(key, Move::of_bzmove(args), value, from))
         .cost(COST)
         .keys(MOVED_MEMBERS)
         .doc(
@@ -38,6 +45,7 @@ pub(crate) const SPECS: &[Spec] = &[
              until there is one.",
         ),
     row("zmovemember", -6, "8.12.0", GROW, zmovemember)
+        .pages(page_in_named)
         .cost(COST)
         .keys(MOVED_MEMBERS)
         .doc(
@@ -55,30 +63,125 @@ enum Selection {
     Scores(ScoreRange),
 }
 
-fn zmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let mut options = Options::from(args, 3);
-    let (selection, usual_count) = if options.take("byscore") {
-        let min = options.value()?;
-        let max = options.value()?;
-        (Selection::Scores(ScoreRange::read(min, max)?), usize::MAX)
-    } else {
-        (Selection::End(Direction::named(options.value()?)?), 1)
+/// The options of ZMOVE or BZMOVE.
+#[derive(Clone, Copy, Debug)]
+struct Move {
+    selection: Selection,
+    count_max: usize,
+}
+
+impl Move {
+    fn of_zmove(args: &Args<'_>) -> Result<Self, CmdError> {
+        let mut options = Options::from(args, 3);
+        let (selection, usual_count) = if options.take("byscore") {
+            let min = options.value()?;
+            let max = options.value()?;
+            (Selection::Scores(ScoreRange::read(min, max)?), usize::MAX)
+        } else {
+            (Selection::End(Direction::named(options.value()?)?), 1)
+        };
+        let count_max = read_count(&mut options)?.unwrap_or(usual_count);
+        Ok(Self {
+            selection,
+            count_max,
+        })
+    }
+
+    fn of_bzmove(args: &Args<'_>) -> Result<Self, CmdError> {
+        let selection = Selection::End(Direction::named(args.get(3))?);
+        let count_max = read_count(&mut Options::from(args, 5))?.unwrap_or(1);
+        if count_max == 0 {
+            return refuse("ERR count should be greater than 0");
+        }
+        Ok(Self {
+            selection,
+            count_max,
+        })
+    }
+
+    /// The ranks of the members that move, and their order in the reply.
+    fn ranks(self, source: ZsetRef<'_>) -> (Range<usize>, Direction) {
+        match self.selection {
+            Selection::End(end) => (ranks_at_end(end, self.count_max, source.len()), end),
+            Selection::Scores(range) => {
+                let found = range.ranks(source);
+                let end = found.start + self.count_max.min(found.len());
+                (found.start..end, Direction::Ascending)
+            }
+        }
+    }
+}
+
+/// The pages of ZMOVE and BZMOVE in the key with the index `key`. Those of the destination depend on the members of the source,
+/// so the handler asks for them.
+fn page_in_source(
+    key: usize,
+    request: Result<Move, CmdError>,
+    value: &mut Value,
+    from: &mut dyn PageReader,
+) {
+    let (1, Ok(request), Value::Zset(zset)) = (key, request, value) else {
+        return;
     };
-    let count = read_count(&mut options)?.unwrap_or(usual_count);
-    if !move_selected(ctx, args, selection, count)? {
+    if let Selection::Scores(range) = request.selection
+        && !range.page_in_bounds(zset, from)
+    {
+        return;
+    }
+    let (ranks, _) = request.ranks(ZsetRef::Large(zset));
+    zset.page_in_ranks(ranks, from);
+}
+
+/// The pages of ZMOVEMEMBER: those of its members, in both keys. Taking an option for a member rarely costs a read.
+fn page_in_named(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
+    if let Value::Zset(zset) = value {
+        for name in args.iter_from(5) {
+            zset.page_in_member(name, from);
+        }
+    }
+}
+
+/// Pages in the places of the `moved` members in the destination `to`. Call it before any change.
+fn page_in_target(ctx: &mut Ctx<'_>, to: &Key<'_>, moved: &[(&[u8], f64)]) -> Outcome {
+    let Some(tier) = ctx.keyspace.tier().cloned() else {
+        return Ok(());
+    };
+    let plan = |value: &mut Value, from: &mut dyn PageReader| {
+        if let Value::Zset(zset) = value {
+            for (name, score) in moved {
+                zset.page_in_insertion(name, *score, moved.len(), from);
+            }
+        }
+    };
+    let flags = ctx.commands.row(ctx.command).flags;
+    if !flags.intersects(Flags::BLOCKING) {
+        return await_pages(ctx, to, &plan);
+    }
+
+    // The command of a client that was blocked cannot wait for the store as well.
+    let mut fetch = PageFetch::new(&tier, ReadMode::Blocking);
+    if let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace)
+        && let Some(value) = tiering.paged_value(ctx.db, to)
+    {
+        plan(value, &mut fetch);
+    }
+    match fetch.failure {
+        Some(error) => Err(unreadable(to.bytes, &error)),
+        None => Ok(()),
+    }
+}
+
+fn zmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if !move_selected(ctx, args, Move::of_zmove(args)?)? {
         ctx.reply.null_array();
     }
     Ok(())
 }
 
 fn bzmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let selection = Selection::End(Direction::named(args.get(3))?);
-    let count = read_count(&mut Options::from(args, 5))?.unwrap_or(1);
-    if count == 0 {
-        return refuse("ERR count should be greater than 0");
-    }
+    let request = Move::of_bzmove(args)?;
     let deadline = wait_deadline(ctx, args.get(4))?;
-    if !move_selected(ctx, args, selection, count)? {
+    if !move_selected(ctx, args, request)? {
         let wake = WakeOn::Value(Kind::SortedSet);
         return ctx.block_on_keys(1..2, wake, NullReply::NullArray, deadline);
     }
@@ -96,15 +199,10 @@ fn read_count(options: &mut Options<'_>) -> Result<Option<usize>, CmdError> {
     Ok(count)
 }
 
-/// Moves up to `count_max` members. Returns false, and writes no reply, if the source key does not exist.
+/// Moves the members that `request` selects. Returns false, and writes no reply, if the source key does not exist.
 ///
 /// Replies: an array of member-score pairs; null when nothing has moved.
-fn move_selected(
-    ctx: &mut Ctx<'_>,
-    args: &Args<'_>,
-    selection: Selection,
-    count_max: usize,
-) -> Result<bool, CmdError> {
+fn move_selected(ctx: &mut Ctx<'_>, args: &Args<'_>, request: Move) -> Result<bool, CmdError> {
     let from = ctx.key(args.get(1));
     let to = ctx.key(args.get(2));
     let Some((source, _)) = source_and_target(ctx, &from, &to)? else {
@@ -112,17 +210,7 @@ fn move_selected(
     };
 
     let len = source.len();
-    let (ranks, direction) = match selection {
-        Selection::End(Direction::Ascending) => (0..count_max.min(len), Direction::Ascending),
-        Selection::End(Direction::Descending) => {
-            (len - count_max.min(len)..len, Direction::Descending)
-        }
-        Selection::Scores(range) => {
-            let found = range.ranks(source);
-            let end = found.start + count_max.min(found.len());
-            (found.start..end, Direction::Ascending)
-        }
-    };
+    let (ranks, direction) = request.ranks(source);
     if from.bytes == to.bytes || ranks.is_empty() {
         ctx.reply.null_array();
         return Ok(true);
@@ -132,6 +220,12 @@ fn move_selected(
     source.range(ranks.clone(), direction, |member, score| {
         copies.push((with_text(member, |name| name.into()), score));
     });
+    let moved: Vec<_> = copies
+        .iter()
+        .map(|(name, score)| (&**name, *score))
+        .collect();
+    page_in_target(ctx, &to, &moved)?;
+
     // Remove members one by one only if some remain; otherwise the whole key is removed.
     if copies.len() < len
         && let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&from)
@@ -139,10 +233,6 @@ fn move_selected(
         zset::remove_range(&mut entry, ranks);
     }
 
-    let moved: Vec<_> = copies
-        .iter()
-        .map(|(name, score)| (&**name, *score))
-        .collect();
     finish_move(ctx, &from, &to, &moved, len - moved.len())?;
     Ok(true)
 }
@@ -164,7 +254,7 @@ fn source_and_target<'c>(
 
 /// `ZMOVEMEMBER source destination [NX | XX] MEMBERS nummembers member [member ...]`.
 /// Replies: an array of member-score pairs; null when nothing has moved.
-fn zmovemember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+fn zmovemember<'a>(ctx: &mut Ctx<'_>, args: &Args<'a>) -> Outcome {
     let mut options = Options::from(args, 3);
     let must_be_in_target = if options.take("nx") {
         Some(false)
@@ -200,6 +290,12 @@ fn zmovemember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let wanted: Vec<&[u8]> = names.filter(is_wanted).collect();
 
     let len = source.len();
+    if matches!(target, Some(ZsetRef::Large(target)) if target.has_cold_pages()) {
+        let scored = |name: &&'a [u8]| Some((*name, source.score(name)?));
+        let found: Vec<_> = wanted.iter().filter_map(scored).collect();
+        page_in_target(ctx, &to, &found)?;
+    }
+
     let mut moved = Vec::with_capacity(wanted.len());
     if let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&from) {
         for name in wanted {

@@ -3,20 +3,19 @@
 //! The row of a command says which pages it needs (`Spec::pages`). Without that, it needs all pages of its keys.
 
 use super::fetch::{Reads, needs_value};
-use super::operands::Probes;
 use crate::ctx::ServerCtx;
 use crate::dispatch::commands_of_exec;
 use crate::evict::note_time;
 use crate::stats::Job;
 use dovetail_base::DbIndex;
 use dovetail_command::cold::unreadable;
+use dovetail_command::external::Operands;
 use dovetail_command::keys::find_key;
 use dovetail_command::paged::too_many_pages;
 use dovetail_command::spec::Traits;
-use dovetail_command::{CmdError, CommandId, Group};
+use dovetail_command::{CmdError, CommandId, Group, Server as _};
 use dovetail_dataset::keyspace::cold::{PageFetch, ReadMode, Tier, TieredKeyspace};
 use dovetail_dataset::value::Value;
-use dovetail_dataset::value::expiring::hidden_len;
 use dovetail_resp::Args;
 use dovetail_seam::value_type::PageReader as _;
 
@@ -51,41 +50,34 @@ fn request_pages(
         return None;
     }
 
-    let mut lacking = None;
-    let mut probes = Probes::of(ctx, db, command, args);
-    // The probe set comes first, because its members name the pages of the other sets.
-    if let Some(probe_set) = &probes
-        && probe_set.is_paged()
-        && let Some(key_index) = probe_set.key_index
-    {
-        let key = ctx.keyspace.key(args.get(key_index));
-        let mut tiering = TieredKeyspace::of(ctx.keyspace)?;
-        let value = tiering.paged_value(db, &key)?;
-        value.page_in(fetch);
-        if value.has_cold_pages() {
-            return Some(key_index);
+    if let Some(membership) = Operands::membership_of(row.spec) {
+        // A handler that lacks pages runs an external operation, which reads them itself.
+        let request = ctx.server.request_number(ctx.conn);
+        if ctx.server.continuations().has(ctx.conn, request) {
+            return None;
         }
-        // The probe set is in memory now, so its members can be listed.
-        probes = Probes::of(ctx, db, command, args);
+        let operands = Operands::of_request(ctx.keyspace, db, row.spec, args, membership)?;
+        if operands.need_too_many_pages(ctx.keyspace) {
+            return None;
+        }
+        return operands.page_in(ctx.keyspace, fetch);
     }
 
+    let mut lacking = None;
     let _invalid = find_key(row.spec, args, |key_arg| {
         let key = ctx.keyspace.key(args.get(key_arg.index));
         let missing_before = fetch.missing;
         if ctx.keyspace.peek_db(db).has_cold_pages(&key) && needs_value(row, key_arg.flags, args) {
-            // The elements that have expired, and are still stored.
-            let expired = ctx.keyspace.peek_db(db).peek(&key).map_or(0, hidden_len);
             // No command reads a key that has expired.
             if let Some(mut tiering) = TieredKeyspace::of(ctx.keyspace)
                 && let Some(value) = tiering.paged_value(db, &key)
             {
                 // Use the command's own plan of the pages it needs. Without one, it needs none for a
-                // value of the wrong type, the pages of the probed members, or else all pages.
-                match (row.spec.pages, &probes) {
-                    (Some(plan), _) => plan(args, key_arg.index, value, fetch),
-                    (None, _) if is_wrong_type(row.spec.group, value) => {}
-                    (None, Some(probes)) => probes.page_in(value, expired, fetch),
-                    (None, None) => value.page_in(fetch),
+                // value of the wrong type, or else all pages.
+                match row.spec.pages {
+                    Some(plan) => plan(args, key_arg.index, value, fetch),
+                    None if is_wrong_type(row.spec.group, value) => {}
+                    None => value.page_in(fetch),
                 }
             }
         }

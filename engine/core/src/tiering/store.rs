@@ -106,7 +106,9 @@ impl StoreDriver {
     /// When the store or the clients that wait for it need the next iteration.
     #[inline]
     pub(crate) fn due(&self, server: &ServerState) -> Micros {
-        if server.fetching.can_resume_writers(server.keyspace.tier()) {
+        let tier = server.keyspace.tier();
+        if server.fetching.can_resume_writers(tier) || tier.is_some_and(|tier| tier.has_due_turn())
+        {
             AT_ONCE
         } else {
             self.due.unwrap_or(NEVER)

@@ -199,7 +199,9 @@ pub(super) struct Observers {
     pub(super) followed: Option<KeyFilter>,
     /// The journal of changed keys, for change data capture.
     pub(super) journal: Option<SharedJournal>,
-    /// Set if any client watches, is blocked on or caches a key, if keys are `followed`, or if there is a `journal`. If it is
+    /// Set while an external operation of the tier must learn of changes to its inputs.
+    is_guarded: bool,
+    /// Set if any client watches, is blocked on or caches a key, or if one of the three fields above is in use. If it is
     /// not set, a write skips all these checks.
     any: bool,
 }
@@ -214,6 +216,7 @@ impl Observers {
             is_cached: false,
             followed: None,
             journal: None,
+            is_guarded: false,
             any: false,
         }
     }
@@ -230,7 +233,22 @@ impl Observers {
     }
 
     fn is_needed(&self) -> bool {
-        self.has_clients() || self.followed.is_some() || self.journal.is_some()
+        self.has_clients() || self.followed.is_some() || self.journal.is_some() || self.is_guarded
+    }
+
+    /// Says whether the tier must learn of changes, because an external operation reads keys of this database.
+    pub(super) fn set_guarded(&mut self, is_guarded: bool) {
+        self.is_guarded = is_guarded;
+        self.note_clients();
+    }
+
+    /// Tells the tier that `key` has changed, if it must know. With `None`, any key may have changed.
+    fn note_in_tier(&self, key: Option<&[u8]>) {
+        if self.is_guarded
+            && let Some(tier) = &*self.common.tier.borrow()
+        {
+            tier.note_change(self.db, key);
+        }
     }
 
     fn has_clients(&self) -> bool {
@@ -255,16 +273,18 @@ impl Observers {
         }
     }
 
-    /// Adds `key` to the journal, if there is one. A later call for the same key replaces the reason.
+    /// Adds `key` to the journal, if there is one, and tells the tier. A later call for the same key replaces the reason.
     pub(super) fn note_in_journal(&self, key: &[u8], reason: Reason) {
+        self.note_in_tier(Some(key));
         if let Some(journal) = &self.journal {
             let unix_ms = self.common.unix_ms.get();
             journal.borrow_mut().note(self.db, key, reason, unix_ms);
         }
     }
 
-    /// Tells the journal, if there is one, that any key may have changed.
+    /// Tells the journal, if there is one, and the tier that any key may have changed.
     pub(super) fn note_gap_in_journal(&self) {
+        self.note_in_tier(None);
         if let Some(journal) = &self.journal {
             journal.borrow_mut().note_replaced(self.db);
         }

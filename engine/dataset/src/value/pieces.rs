@@ -96,6 +96,15 @@ pub struct Piece {
 }
 
 impl Piece {
+    /// The `len` members and scores in `page`, which has the format of a sorted set.
+    pub(crate) const fn of_members(page: Page, len: usize) -> Self {
+        Self {
+            layout: Layout::Leaf,
+            content: Content::Cold(page),
+            wanted: 0..len,
+        }
+    }
+
     /// The page, if the piece is cold.
     pub(crate) const fn page(&self) -> Option<&Page> {
         self.content.page()

@@ -6,7 +6,7 @@ use super::{Item, Kind, Value, kind_of, with_text};
 use dovetail_memory::EntryRef;
 
 /// The score of every member of a plain set.
-pub(super) const PLAIN: f64 = 1.0;
+pub(crate) const PLAIN: f64 = 1.0;
 
 /// The members of a sorted set or a set, with their scores.
 #[derive(Clone, Copy, Debug)]

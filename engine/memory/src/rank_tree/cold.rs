@@ -5,7 +5,7 @@
 //! While any leaf is cold, no leaves are joined or balanced: a change touches only the leaves of its members.
 
 use super::index::Index;
-use super::inner::Separator;
+use super::inner::{Separator, separator};
 use super::leaf::compare;
 use super::tree::{LEAF_MAX, Spot, Tree};
 use super::{RankTree, tag};
@@ -146,6 +146,51 @@ impl RankTree {
         leaf.fill(members, tags, &mut tree.longs);
         tree.block_bytes += leaf.bytes();
         tree.cold_leaves -= 1;
+    }
+
+    /// Adds a cold leaf for `members`, which must be new, in order, and after `last`, the highest member so far.
+    ///
+    /// # Panics
+    /// If no leaf can have that many members.
+    pub fn push_cold_leaf<M: AsRef<[u8]>>(
+        &mut self,
+        last: Option<&(M, f64)>,
+        members: &[(M, f64)],
+        rehash: Rehash<'_>,
+    ) -> LeafRef {
+        assert!((1..=LEAF_MAX).contains(&members.len()));
+        debug_assert_eq!(last.is_none(), self.is_empty());
+        let len = u8::try_from(members.len()).expect("leaves are small");
+
+        let first = (members[0].1, members[0].0.as_ref());
+        let start = last.map(|(member, score)| separator((*score, member.as_ref()), first));
+        let id = self.tree.push_cold_leaf(len, start.unwrap_or_default());
+        for (member, _) in members {
+            self.index.add(rehash(member.as_ref()), id);
+        }
+        self.leaf_ref(id)
+    }
+
+    /// Removes distinct cold `leaves` with their members. Cost: a pass over the index, because their hashes are not known.
+    ///
+    /// # Panics
+    /// If one of them is not cold.
+    pub fn remove_cold_leaves(&mut self, leaves: &[LeafRef]) {
+        let ids = leaves.iter().map(|leaf| leaf.id as usize);
+        let mut is_removed = vec![false; ids.clone().max().map_or(0, |id| id + 1)];
+        ids.for_each(|id| is_removed[id] = true);
+        self.index
+            .retain(|id| is_removed.get(id as usize) != Some(&true));
+
+        let tree = &mut self.tree;
+        for leaf in leaves {
+            let len = tree.leaves.get_mut(leaf.id).clear_cold();
+            tree.cold_leaves -= 1;
+            tree.count(leaf.id, -len.cast_signed());
+            // The leaf is empty, so it is unlinked and no members move.
+            tree.rebalance(leaf.id);
+        }
+        self.check_lens();
     }
 }
 

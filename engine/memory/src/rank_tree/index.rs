@@ -148,6 +148,25 @@ impl Index {
         }
     }
 
+    /// Removes the slots of all leaves for which `is_kept` returns false.
+    pub(super) fn retain(&mut self, is_kept: impl Fn(u32) -> bool) {
+        for address in 0..self.table.buckets() {
+            let slots = self.table.at_mut(address);
+            let (len, bytes) = (slots.0.len(), slots.bytes());
+            let mut list = std::mem::take(&mut slots.0).into_vec();
+            list.retain(|&slot| is_kept(leaf(slot)));
+            slots.0 = list.into_boxed_slice();
+
+            let removed = len - slots.0.len();
+            self.slot_bytes = self.slot_bytes - bytes + slots.bytes();
+            self.table.removed_several(removed, fill);
+        }
+
+        while self.table.is_sparse() {
+            self.shrink();
+        }
+    }
+
     /// Records that a member with this `hash` has moved from leaf `from` to leaf `to`.
     pub(super) fn rename(&mut self, hash: u64, from: u32, to: u32) {
         let address = self.table.address(hash);

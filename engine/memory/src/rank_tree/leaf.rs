@@ -125,6 +125,12 @@ impl Leaf {
         self.len = len;
     }
 
+    /// Makes this cold leaf an empty one. Returns how many members it had.
+    pub(super) fn clear_cold(&mut self) -> usize {
+        assert!(self.is_cold(), "the block would be left");
+        std::mem::take(&mut self.len).into()
+    }
+
     /// Heap bytes of the block.
     pub(super) const fn bytes(&self) -> usize {
         self.block.len()

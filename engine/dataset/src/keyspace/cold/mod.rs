@@ -6,7 +6,8 @@
 //! snapshot, `retained` counts those that only a snapshot needs, and `bytes` is the form of a value in the store. A large collection moves in
 //! `pages` instead, and a snapshot writes a `frozen` copy of it. A `checkpoint` saves handles instead of values, and the
 //! `directory` of a paged one. `write_back` precedes it, and `claims` gives the handles back to their keys. Commands go through many
-//! pages in `slices`, and a `batch` reads values ahead. `strings` decides which strings are split into pages.
+//! pages in `slices`, compute from them in `external` operations, and a `batch` reads values ahead. `strings` decides which strings
+//! are split into pages.
 //! Invariants: 1. spilling and fetching are not changes: no client, AOF or replica learns of them. 2. a value stays
 //! in the store while a record has its handle, while it is being read, and while a snapshot runs. 3. nothing reads
 //! the body of a cold record: callers fetch it first, or use [`Tier::with_value`].
@@ -19,6 +20,7 @@ mod claims;
 mod damage;
 mod directory;
 mod expired_elements;
+pub mod external;
 mod fetch;
 mod frozen;
 mod frozen_bytes;
@@ -121,6 +123,7 @@ pub struct Tier {
     /// The memory that all [`Slices`] count.
     slices_memory: Cell<usize>,
     has_split_strings: Cell<bool>,
+    turns: external::Turns,
     /// Set while a [`ColdSnapshot`] scans the store.
     is_scanning: Cell<bool>,
     /// Set while a [`CheckpointWriter`] exists.
@@ -183,6 +186,7 @@ impl Tier {
             batch_cache: RefCell::default(),
             slices_memory: Cell::default(),
             has_split_strings: Cell::default(),
+            turns: external::Turns::default(),
             is_scanning: Cell::default(),
             is_checkpointing: Cell::default(),
             is_debug_child: Cell::default(),

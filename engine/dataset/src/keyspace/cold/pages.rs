@@ -575,6 +575,16 @@ impl Tier {
         (limit > 0 && min_bytes > 0).then(|| limit.max(min_bytes))
     }
 
+    /// How many bytes of pages a command should work on in memory, if it can also run as an external operation.
+    pub fn work_bytes(&self) -> u64 {
+        let min_bytes = (PAGES_MIN * TEST_PAGE_BYTES) as u64;
+        match self.maxmemory.get() {
+            _ if self.paging.borrow().page_bytes == TEST_PAGE_BYTES => min_bytes,
+            0 => u64::MAX,
+            limit => min_bytes.max(limit / 8),
+        }
+    }
+
     /// The bytes of `page`: from the cache, or else from the disk while all clients wait.
     ///
     /// # Errors

@@ -57,7 +57,7 @@ impl Limits {
     }
 
     /// Whether a node with this many bytes and elements is within `list-max-listpack-size`.
-    fn allows(self, bytes: usize, count: usize) -> bool {
+    pub(crate) fn allows(self, bytes: usize, count: usize) -> bool {
         bytes <= self.bytes_max() && count <= self.count_max()
     }
 

@@ -7,6 +7,7 @@
 //! Invariants: 1. the ranges do not overlap. 2. The table has no element of a cold range, and exactly the elements of the page of
 //! any other range. 3. Positions outside of all ranges are in memory.
 
+mod append;
 mod directory;
 mod drafts;
 mod presize;

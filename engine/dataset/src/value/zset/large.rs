@@ -152,10 +152,11 @@ impl Zset {
         self.ranked.remove(hash, member, &rehash)
     }
 
-    pub(super) fn remove_range(&mut self, ranks: Range<usize>) {
+    pub(super) fn remove_range(&mut self, mut ranks: Range<usize>) {
         debug_assert!(ranks.end <= self.len(), "there are no ranks {ranks:?}");
         let left = self.len() - ranks.len();
         if self.pages.is_some() {
+            ranks = self.remove_cold_leaves(ranks);
             self.before_range_removal(ranks.clone());
         }
         let hasher = &self.hasher;

@@ -3,9 +3,11 @@
 //! Format of a page: for each member in order, its length as a varint, its bytes, and its score as a little-endian double.
 //! Invariant: each cold leaf has a page, and each page has exactly the members of its leaf.
 
+mod bulk;
 mod directory;
 mod drafts;
 
+pub(crate) use bulk::page_of_members;
 pub(crate) use directory::UnsavedIndex;
 
 use super::{Direction, Zset};

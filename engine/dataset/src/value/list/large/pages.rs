@@ -4,7 +4,7 @@ use super::List;
 use crate::value::Item;
 use crate::value::directory::ensure;
 use crate::value::list::node::Node;
-use crate::value::list::{End, StoredNode};
+use crate::value::list::{End, Limits, StoredNode};
 use crate::value::pieces::{Content, Layout, Piece};
 use dovetail_seam::value_type::{
     Damaged, DirectoryReader, DirectoryWriter, Page, PageReader, PageWriter, Pageable,
@@ -136,6 +136,21 @@ impl List {
             }
             self.cold_nodes -= u32::from(node.page_in(from));
         }
+    }
+
+    /// Pushes `elements` at the tail, and pages out the nodes that they complete. Returns false if `out` refuses one.
+    pub(crate) fn append_cold<'e>(
+        &mut self,
+        elements: impl Iterator<Item = &'e [u8]>,
+        limits: Limits,
+        out: &mut dyn PageWriter,
+    ) -> bool {
+        let first = self.nodes().saturating_sub(1);
+        for element in elements {
+            self.push(End::Tail, element, limits);
+        }
+        (first..self.nodes().saturating_sub(1))
+            .all(|at| self.page_out_node(at, out) && self.nodes[at].is_cold())
     }
 
     /// Frees the node `at`, unless it is cold or cannot be stored. Returns false if `out` wants no more.
