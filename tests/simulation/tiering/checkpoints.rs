@@ -175,6 +175,30 @@ fn damage_costs_one_value_or_page_and_fails_no_start_and_no_checkpoint() {
 }
 
 #[test]
+fn a_snapshot_that_cannot_read_a_page_names_the_key_unless_user_data_is_hidden() {
+    let rig = checkpointed();
+    rig.cold.damage(field(1_000).as_bytes());
+    let mut rig = rig.after_power_failure(CHECKPOINTS);
+    let key = format!("secret{}", "x".repeat(5_000));
+    assert_eq!(rig.ask(&format!("RENAME large {key}")), Value::ok());
+
+    for (hides, names_key) in [("no", true), ("yes", false)] {
+        rig.ask(&format!("CONFIG SET hide-user-data-from-log {hides}"));
+        for command in ["SAVE", "BGSAVE"] {
+            rig.until("aof_rewrite_in_progress", 0);
+            rig.ask(command);
+            rig.until("rdb_bgsave_in_progress", 0);
+
+            let lines = rig.node.process.take_lines();
+            let has_line = |part: &str| lines.iter().any(|line| line.1.contains(part));
+            assert!(has_line("a cold value cannot be read"), "{lines:?}");
+            assert_eq!(has_line("secret"), names_key, "{lines:?}");
+            assert_eq!(has_line("'... in database 0"), names_key, "{lines:?}");
+        }
+    }
+}
+
+#[test]
 fn the_directory_of_a_large_sorted_set_is_written_in_steps() {
     let lines = format!("{CHECKPOINTS}\nmaxmemory 4mb");
     let mut rig = Rig::new(&lines);

@@ -191,8 +191,8 @@ impl Encoded {
         self.steps += 1;
         let entry = first.value.entry();
         let next = writer.key_part_in_place(entry, first.usage, streaming.next_part);
-        if let Err(error) = writer.take_unreadable(entry.key()) {
-            self.failure = Some(error);
+        if let Err(error) = writer.take_unreadable() {
+            self.failure = Some(self.key_names.add_to(error, first.db, entry.key()));
             return Scanned::Waiting;
         }
 

@@ -15,7 +15,7 @@ use super::write_dataset::{FileSink, SnapshotOptions, write_head, write_hot_key}
 use dovetail_base::DbIndex;
 use dovetail_base::crc64::checksum;
 use dovetail_config::Config;
-use dovetail_dataset::keyspace::cold::CheckpointWriter;
+use dovetail_dataset::keyspace::cold::{CheckpointWriter, KeyNames};
 use dovetail_dataset::keyspace::{AfterVisit, Entry, Keyspace};
 use dovetail_dataset::rdb::{BlockPosition, Compression, Sink as _, Writer};
 use dovetail_dataset::value::module::ModuleTypes;
@@ -287,7 +287,14 @@ fn write_contents(
     options.backlog.write_all(&mut writer)?;
 
     for index in (0..).map(DbIndex).take(context.keyspace.count()) {
-        write_database(&mut writer, checkpoint, context.keyspace, index, purpose)?;
+        write_database(
+            &mut writer,
+            checkpoint,
+            context.keyspace,
+            index,
+            purpose,
+            options.key_names,
+        )?;
     }
 
     checkpoint.flush(&mut writer)?;
@@ -303,6 +310,7 @@ fn write_database(
     keyspace: &mut Keyspace,
     index: DbIndex,
     purpose: SaveKind,
+    key_names: KeyNames,
 ) -> Result<(), SeamError> {
     let db = keyspace.peek_db(index);
     if db.is_empty() {
@@ -317,7 +325,7 @@ fn write_database(
         if may_stay_in_store && checkpoint.write_key(writer, index, entry)? {
             return Ok(());
         }
-        write_hot_key(writer, entry, usage.of(index, entry))
+        write_hot_key(writer, index, entry, usage.of(index, entry), key_names)
     };
 
     if usage.is_recorded(index) {

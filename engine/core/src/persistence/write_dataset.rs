@@ -388,13 +388,15 @@ fn aux_fields(purpose: SaveKind, options: &SnapshotOptions) -> Vec<(&'static str
 #[inline]
 pub(super) fn write_hot_key<S: Sink<Error = SeamError>>(
     writer: &mut Writer<S>,
+    db: DbIndex,
     entry: Entry<'_>,
     usage: Option<Usage>,
+    key_names: KeyNames,
 ) -> Result<(), S::Error> {
     writer.key(entry, usage)?;
     writer
-        .take_unreadable(entry.key())
-        .map_err(unreadable_value)
+        .take_unreadable()
+        .map_err(|error| unreadable_value(key_names.add_to(error, db, entry.key())))
 }
 
 /// Writes the dataset to `sink` as an RDB snapshot: the head, the hot keys of each database, and
@@ -428,8 +430,10 @@ fn write_snapshot<S: Sink<Error = SeamError>>(
         };
         let db = dataset.keyspace.peek_db(index);
         writer.select(index.0.into(), db.len() as u64, db.with_ttl() as u64)?;
-        let mut write =
-            |entry: Entry<'_>| write_hot_key(&mut writer, entry, usage.of(index, entry));
+        let mut write = |entry: Entry<'_>| {
+            let usage = usage.of(index, entry);
+            write_hot_key(&mut writer, index, entry, usage, options.key_names)
+        };
         dataset.each(index, clocks, &mut write)?;
     }
 

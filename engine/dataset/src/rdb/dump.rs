@@ -167,7 +167,7 @@ impl PagedDump {
 
             let entry = self.value.entry();
             let next = writer.encoder().payload_part(entry, *from);
-            writer.take_unreadable(entry.key())?;
+            writer.take_unreadable()?;
             if next.is_none() {
                 writer.encoder().end_payload();
             }

@@ -14,6 +14,8 @@ const BUCKETS_PER_STEP: usize = 16;
 /// The search gives up after so many intact values, because each read blocks. The store `log` scans on after damage, so
 /// only damaged values are missing. Another store may have stopped at the first.
 const READS_MAX: u32 = 16;
+/// An error shows at most this many bytes of a key.
+const KEY_SHOWN_MAX: usize = 128;
 
 /// Whether errors for the server's log may contain keys (`hide-user-data-from-log`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,8 +33,9 @@ impl KeyNames {
         if self == Self::Hidden {
             return error;
         }
-        let key = key.escape_ascii();
-        error.wrap(format!("the key '{key}' in database {db}: {error}"))
+        let shown = key[..key.len().min(KEY_SHOWN_MAX)].escape_ascii();
+        let more = if key.len() > KEY_SHOWN_MAX { "..." } else { "" };
+        error.wrap(format!("the key '{shown}'{more} in database {db}: {error}"))
     }
 }
 

@@ -37,23 +37,14 @@ impl<S: Sink> Writer<S> {
         self.0.output.pages.as_ref().map_or(0, |pages| pages.read)
     }
 
-    /// Why a page of the value of `key` could not be read. The output is useless then.
+    /// Why a page of the last value could not be read. The output is useless then.
     ///
     /// # Errors
-    /// That reason.
-    pub fn take_unreadable(&mut self, key: &[u8]) -> Result<(), ColdError> {
-        let failure = self
-            .0
-            .output
-            .pages
-            .as_mut()
-            .and_then(|pages| pages.failure.take());
-        failure.map_or(Ok(()), |error| {
-            Err(error.wrap(format!(
-                "a page of the key '{}': {error}",
-                key.escape_ascii()
-            )))
-        })
+    /// That reason. It does not name the key.
+    pub fn take_unreadable(&mut self) -> Result<(), ColdError> {
+        let pages = self.0.output.pages.as_mut();
+        let failure = pages.and_then(|pages| pages.failure.take());
+        failure.map_or(Ok(()), Err)
     }
 }
 
