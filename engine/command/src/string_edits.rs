@@ -11,6 +11,10 @@ use dovetail_dataset::value::string::{
 use dovetail_resp::Args;
 use std::ops::Range;
 
+/// A long string without pages is copied whenever it has grown by an eighth, so all its copies add up to this many times its
+/// length. The allocator keeps their memory for seconds.
+const COPIES_OF_GROWING_STRING: u64 = 9;
+
 /// When a replayed change makes a string longer than this, the server first tests whether it can allocate the
 /// memory.
 const TRIED_BYTES: usize = 64 << 20;
@@ -134,10 +138,10 @@ fn pad_with_absent_pages(ctx: &mut Ctx<'_>, key: &Key<'_>, len: usize) -> bool {
     }
 
     let zeros = len_of(entry).map_or(0, |old_len| len.saturating_sub(old_len));
+    let copied_bytes = (len as u64).saturating_mul(COPIES_OF_GROWING_STRING);
     let page_bytes = match tier.page_bytes_for_padding(zeros) {
         Some(page_bytes) => Some(page_bytes),
-        // A whole string is copied again and again as it grows, and the allocator keeps the old copies for seconds.
-        None if zeros > 0 && ctx.excess_memory_after(len as u64) > 0 => tier.size_of_new_pages(),
+        None if zeros > 0 && ctx.excess_memory_after(copied_bytes) > 0 => tier.size_of_new_pages(),
         None => None,
     };
     let Some(page_bytes) = page_bytes else {

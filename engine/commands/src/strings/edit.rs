@@ -196,7 +196,7 @@ fn getrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn strlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    note_partial_access(ctx, args);
+    // This does not count as a partial access, or `redis-cli --bigkeys` would split and rewrite every medium string.
     read_number(ctx, args, text_len)
 }
 

@@ -9,7 +9,7 @@
 //! | was set as a whole | when it is spilled | 1 MB | 8 KB, and 16 KB from 2 MB on |
 //! | was spilled as a whole | when a command has fetched it for a part | 128 KB | 4 KB |
 //! | gets more than 1 MB of padding | at once | | 4 KB |
-//! | is padded while memory has no room for a copy | at once | 1 MB | 4 KB |
+//! | is padded while memory has no room for its copies | at once | 1 MB | 4 KB |
 
 mod building;
 mod reading;
