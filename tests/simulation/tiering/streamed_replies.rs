@@ -85,6 +85,25 @@ fn a_client_that_does_not_read_gets_one_slice_and_its_next_requests_wait() {
 }
 
 #[test]
+fn the_sent_part_of_a_slice_counts_as_memory_of_its_client() {
+    // The zeros of a sparse string need no reads, so each slice has its full size.
+    let mut rig = Rig::new("maxmemory 1mb\ntiered-page-size 1024");
+    for _ in 0..20 {
+        rig.ask(&format!("APPEND b {}", "a".repeat(10_000)));
+    }
+    rig.spill_all();
+    rig.ask("SETRANGE b 8000000 far");
+
+    let conn = rig.node.connect();
+    rig.node.stop_reading(conn, 200_000);
+    rig.node.send(conn, &["GETRANGE b 1000000 7000000"]);
+    rig.pass(MOMENT);
+    assert!((1..100_000).contains(&rig.node.unsent(conn)));
+    let counted = rig.metric("mem_clients_normal");
+    assert!((256 << 10..300 << 10).contains(&counted), "{counted}");
+}
+
+#[test]
 fn a_reply_outlives_its_value() {
     let mut rig = with_big(LIST, "persistence-backend checkpoint");
     let conn = stopped_client(&mut rig, &[ALL]);

@@ -6,7 +6,6 @@
 
 use super::connection::Conn;
 use super::session::SessionFlags;
-use super::streamed_reply::Streaming;
 use super::table::Clients;
 use dovetail_base::ConnId;
 use std::cmp::Reverse;
@@ -266,6 +265,7 @@ impl Conn {
     /// Computes the current memory of the connection.
     fn measure_memory(&self) -> ClientMemory {
         let delayed = self.delayed.memory();
+        let streaming = self.streaming.as_deref();
         let session = &self.session;
         let closing = session.flags.intersects(SessionFlags::CLOSE_ASAP);
         let multi = session.transaction().multi();
@@ -276,7 +276,7 @@ impl Conn {
                 + self.input.memory()
                 + delayed
                 + self.unsent
-                + self.streaming.as_deref().map_or(0, Streaming::memory)
+                + streaming.map_or(0, |streaming| streaming.memory(self.unsent))
                 + session.memory(),
             shared: self.delayed.spliced() + self.unsent_shared.min(self.unsent),
             as_data: queue_bytes + session.subscriptions().memory(),
