@@ -288,6 +288,22 @@ fn writers_of_an_input_and_other_operations_wait_in_order_while_all_others_go_on
 }
 
 #[test]
+fn a_large_read_does_not_wait_for_an_operation_that_a_pause_of_writes_holds_back() {
+    let mut pair = Pair::with_sets("");
+    let command = "SINTERSTORE out a b";
+    let conn = pair.begin(command);
+    assert_eq!(pair.rig.ask("CLIENT PAUSE 86400000 WRITE"), Value::ok());
+    pair.expect_equal("SINTERCARD 2 a b");
+    pair.expect_equal("EXISTS out");
+    pair.rig.node.engine.check();
+
+    assert_eq!(pair.rig.ask("CLIENT UNPAUSE"), Value::ok());
+    pair.finish(command, conn);
+    pair.expect_equal("DEBUG DIGEST-VALUE out");
+    pair.expect_no_pages_are_left();
+}
+
+#[test]
 fn an_operation_starts_again_after_a_change_that_cannot_wait() {
     let mut pair = Pair::with_sets("");
     // The length stays the same, and the script does not declare the key. It also tells whether the command has ended.

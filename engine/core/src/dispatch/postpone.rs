@@ -8,6 +8,14 @@ use dovetail_command::computation::Computation;
 
 /// Makes the current request wait for `awaited`, and undoes what the start of the request has changed in the session.
 pub(super) fn postpone(ctx: &mut ServerCtx<'_>, awaited: Awaited) -> Flow {
+    // A paused external operation gives up its turn, or large reads would also wait for the end of a pause of writes. It has
+    // changed nothing yet, and starts again afterwards.
+    let tier = ctx.keyspace.tier();
+    if awaited == Awaited::EndOfPause && tier.is_some_and(|tier| tier.has_turn(ctx.conn)) {
+        let continuations = ctx.server.clients.continuations_mut();
+        continuations.drop_ended(ctx.conn, u64::MAX);
+    }
+
     ctx.server.clients.postpone(ctx.conn, awaited);
     ctx.session().rewind_request();
     if let Some(client) = ctx.server.tracking.get_mut(ctx.conn) {

@@ -95,6 +95,11 @@ impl Tier {
         self.turns.queue.borrow_mut().push(conn);
     }
 
+    /// Whether `conn` is between two slices of its external operation.
+    pub fn has_turn(&self, conn: ConnId) -> bool {
+        self.turns.owner.get() == Some(conn)
+    }
+
     /// Whether an external operation protects its inputs.
     #[inline]
     pub fn guards_inputs(&self) -> bool {
@@ -105,7 +110,7 @@ impl Tier {
     pub fn is_guarded_from(&self, conn: ConnId, db: DbIndex, key: &[u8]) -> bool {
         let guarded = self.turns.guarded.borrow();
         let has_key = |guarded: &Guarded| guarded.db == db && guarded.keys.contains(key);
-        self.turns.owner.get() != Some(conn) && guarded.as_ref().is_some_and(has_key)
+        !self.has_turn(conn) && guarded.as_ref().is_some_and(has_key)
     }
 
     /// Notes a change of `key` in `db`; with `None`, of any key.
