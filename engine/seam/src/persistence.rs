@@ -457,14 +457,20 @@ pub trait Persistence: fmt::Debug {
     /// # Errors
     /// When this backend makes no hot backups, or its files lack some changes.
     fn begin_backup(&mut self, _now: Now, _request: BackupRequest) -> Result<(), SeamError> {
-        Err(no_backups(self.name()))
+        Err(SeamError::unsupported(format!(
+            "persistence-backend {} makes no hot backups. Use BGSAVE",
+            self.name()
+        )))
     }
     /// The result of the backup, once it is durable or has failed. It is returned once. The backend wakes the event loop for it.
     ///
     /// # Errors
     /// Why there is no complete backup.
     fn poll_backup(&mut self) -> Poll<Result<BackupSizes, SeamError>> {
-        Poll::Ready(Err(no_backups(self.name())))
+        // Only the backend that this one has replaced can have begun a backup.
+        Poll::Ready(Err(SeamError::invalid(
+            "persistence was reconfigured during the backup. Remove its directory and try again",
+        )))
     }
     /// The path of the base file of the open AOF, as of the last finished save. `None` if the backend has no such file.
     fn base_file(&self) -> Option<PathBuf> {
@@ -490,12 +496,6 @@ pub trait Persistence: fmt::Debug {
     fn aof_end(&self) -> Option<AofEnd> {
         None
     }
-}
-
-fn no_backups(backend: &str) -> SeamError {
-    SeamError::unsupported(format!(
-        "persistence-backend {backend} makes no hot backups. Use BGSAVE"
-    ))
 }
 
 /// An entry in the table of the kinds of persistence.

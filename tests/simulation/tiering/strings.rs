@@ -258,6 +258,10 @@ fn a_huge_sparse_bitmap_is_never_joined() {
         ("GETEX new", "OOM this command needs 476 MB"),
         ("PFCOUNT new", "OOM this command needs 476 MB"),
         (
+            "EVAL return(redis.call('GET',KEYS[1])) 1 new",
+            "OOM this command needs 476 MB",
+        ),
+        (
             "BITOP ONE one new grown both",
             "OOM the AOF and the replicas",
         ),
