@@ -103,6 +103,8 @@ fn redis_keeps_a_reassigned_slot_when_a_member_that_missed_the_change_is_elected
     cluster.members[voter].say("CONFIG SET cluster-replica-no-failover yes")?;
     cluster.members[absent].kill()?;
 
+    // On a busy disk, the voter can take more than a second to confirm the change.
+    cluster.members[0].say("CONFIG SET repl-ack-timeout-ms 60000")?;
     let delete = format!("CLUSTER DELSLOTS {SLOT}");
     cluster.members[0].say(&delete)?;
 

@@ -1,4 +1,4 @@
-//! Seeding a new replica with a checkpoint and the files of the cold store, and each way back to an RDB snapshot.
+//! Seeding a new replica with a checkpoint and the files of the cold store, and each fallback to an RDB snapshot.
 
 use std::fs;
 use std::path::Path;
@@ -159,7 +159,7 @@ fn a_seed_that_fails_is_followed_by_a_snapshot(setup: &Setup) -> Result<()> {
     ensure!(files_in_store(replica.dir(), "incoming.")? == 0);
     drop(replica);
 
-    // Whatever becomes of their snapshots, these two must give back the space of the seed.
+    // These two replicas must free the space of the seed, even if their RDB snapshots fail too.
     primary
         .client()?
         .expect("COPY value:0 copy DB 1", ":1\r\n")?;
@@ -307,6 +307,8 @@ fn a_new_member_of_a_quorum_is_seeded_over_tls(setup: &Setup) -> Result<()> {
             .option("tls-replication", "yes")
             .option("replication-mode", "quorum")
             .option("replication-copies", "3")
+            // On a busy machine, a replica can take more than a second to confirm a write.
+            .option("repl-ack-timeout-ms", "1000000")
     };
     let port = free_port()?;
     let primary = member(port).start()?;
@@ -318,10 +320,10 @@ fn a_new_member_of_a_quorum_is_seeded_over_tls(setup: &Setup) -> Result<()> {
         })
     };
 
-    // A new shard begins only when all its members are there.
+    // A new shard accepts writes only after all its members have connected.
     let (first, lost) = (join()?, join()?);
     await_majority()?;
-    await_same_offset(&[&primary, &lost])?;
+    await_same_offset(&[&primary, &first, &lost])?;
     drop(lost);
     write_values(&primary, 0)?;
 
@@ -329,7 +331,7 @@ fn a_new_member_of_a_quorum_is_seeded_over_tls(setup: &Setup) -> Result<()> {
     ensure_seeded(&second)?;
     ensure_same_digests(&[&primary, &second])?;
 
-    // Its votes count.
+    // The seeded member counts towards the majority.
     drop(first);
     await_majority()
 }

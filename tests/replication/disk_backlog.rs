@@ -306,6 +306,8 @@ fn a_failed_manual_snapshot_leaves_the_backlog_alone(setup: &Setup) -> Result<()
     // A snapshot cannot replace a directory.
     fs::create_dir(primary.dir().join("blocked.rdb"))?;
     let mut client = primary.client()?;
+    // BGSAVE is refused until the primary has noticed the end of the replica's snapshot.
+    await_no_child(&mut client)?;
     client.expect("CONFIG SET dbfilename blocked.rdb", OK)?;
     client.say("BGSAVE")?;
     await_field(&mut client, "rdb_last_bgsave_status", "err")?;
@@ -357,7 +359,7 @@ fn a_record_that_was_added_to_a_torn_batch_leads_to_a_full_resync(setup: &Setup)
     let text = fs::read_to_string(&path)?;
     let (before, _) = text.split_once(&requests).context("no batch")?;
     let mut text = format!("{before}{INCR}{}", INCR.replace("INCR", "DECR"));
-    // The server would take the end of a disk sector for the work of a crash.
+    // If the file ended at a disk sector, the server would assume that a crash had cut it.
     if text.len().is_multiple_of(512) {
         text.push_str("#\r\n");
     }
@@ -380,7 +382,6 @@ fn replicas_do_not_resume_from_a_promoted_replica_with_writes_of_its_own(
 ) -> Result<()> {
     for (appendonly, restarts) in [("no", false), ("no", true), ("yes", false), ("yes", true)] {
         let launch = with_aof(setup).option("appendonly", appendonly);
-        let launch = launch.option("save", "3600 1");
         let primary = launch.start()?;
         let mut promoted = start_replica(&launch, &primary)?;
         primary.client()?.expect("SET shared write", OK)?;
@@ -390,6 +391,8 @@ fn replicas_do_not_resume_from_a_promoted_replica_with_writes_of_its_own(
         client.expect("CONFIG SET replica-read-only no", OK)?;
         client.expect("SET own write", OK)?;
         if restarts {
+            // `stop` saves no snapshot, so a server without an AOF would restart empty.
+            client.expect("SAVE", OK)?;
             let port = promoted.port();
             promoted = restart(&launch, stop(promoted)?, port)?;
         } else {

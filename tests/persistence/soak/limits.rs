@@ -47,7 +47,8 @@ pub(super) struct Limits {
 impl Limits {
     /// The limits for a server that is still empty.
     pub(super) fn new(server: &Server, settings: &Settings) -> Result<Self> {
-        // One copy is a backup or a snapshot for a replica. Without checkpoints, the disk also has two base files with all values during a rewrite.
+        // One copy is a backup or a snapshot for a replica. Without checkpoints, a rewrite also needs two base files
+        // that contain all values.
         let copies = if settings.backend == "checkpoint" {
             4
         } else {

@@ -334,7 +334,7 @@ impl Model for Mixed {
         let reply = self.reference.call(&arguments);
         let reply = reply.expect("the server without tiering replies");
 
-        // A crash can swallow the command of a script that gives a key its type. Any other error is a mistake in the script.
+        // WRONGTYPE is possible if a crash has lost the command that replaced the key. Any other error is a mistake in the script.
         let is_valid = !reply.is_error() || reply.text().starts_with("WRONGTYPE");
         assert!(is_valid, "{words:?} got {reply}");
         reply

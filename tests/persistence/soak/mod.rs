@@ -1,4 +1,4 @@
-//! Soak tests: a dataset many times larger than `maxmemory` agrees with its models across crashes, resyncs, restores and migrations.
+//! Soak tests: a tiered dataset agrees with its models across crashes, resyncs, restores and migrations.
 //!
 //! Each client of the [`traffic`] owns some keys, and compares every reply with a model of them. A scenario injects one
 //! fault after another while the clients run. [`replication`] has a primary and a replica, and [`migration`] has two cluster
@@ -6,8 +6,8 @@
 //!
 //! | variable | default | meaning |
 //! | --- | --- | --- |
-//! | `DOVETAIL_SOAK_SECONDS` | 0 | the least time from the end of the fill to the last comparison |
-//! | `DOVETAIL_SOAK_MB` | 4, or 8 in a full run | `maxmemory`; if the run has a duration, the dataset is about 11 times as large, or 5 times for migrations |
+//! | `DOVETAIL_SOAK_SECONDS` | 0 | the minimum time from the end of the fill to the last comparison |
+//! | `DOVETAIL_SOAK_MB` | 4, or 8 in a full run | `maxmemory`; if the run has a duration, the dataset is about 11 times as large |
 //! | `DOVETAIL_SOAK_RATE` | 2000 | the requests per second of all clients together |
 //! | `DOVETAIL_SERVER` | the one that cargo has built | the server, such as a release build |
 //!
@@ -78,15 +78,6 @@ impl Settings {
         })
     }
 
-    /// The same settings with half the data in a run that has a duration.
-    fn with_less_data(mut self) -> Self {
-        if !self.duration.is_zero() {
-            self.collection_bytes /= 2;
-            self.mixed_bytes /= 2;
-        }
-        self
-    }
-
     /// About the size of the whole dataset.
     fn data_bytes(&self) -> u64 {
         5 * self.collection_bytes + 4 * self.mixed_bytes
@@ -143,7 +134,5 @@ fn without_checkpoints_they_agree_too() -> Result<(), ShortError> {
 #[test]
 #[ignore = "needs a full run"]
 fn migrated_slots_agree_with_the_models() -> Result<(), ShortError> {
-    // The target also needs memory for the commands that it has received, and fails the migration if it has none.
-    let settings = Settings::from_environment("migration", "checkpoint")?;
-    settings.with_less_data().run(migration::soak)
+    Settings::from_environment("migration", "checkpoint")?.run(migration::soak)
 }

@@ -1,6 +1,6 @@
 //! A server under test, which keeps its port and its directory across restarts.
 
-use std::net::TcpListener;
+use std::net::TcpStream;
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
@@ -48,7 +48,8 @@ pub(super) fn lasting_port() -> Result<u16> {
     for _ in 0..PORTS {
         let offset = process::id() % PORTS * 16 + TAKEN.fetch_add(1, Ordering::Relaxed);
         let port = u16::try_from(20_000 + offset % PORTS)?;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+        // Do not listen on it: a process that another thread is starting could hold a copy of that socket.
+        if TcpStream::connect(("127.0.0.1", port)).is_err() {
             return Ok(port);
         }
     }

@@ -175,6 +175,10 @@ impl Scenario<'_> {
             ensure!(has_copied, "an empty replica has needed no full resync");
             let seeded = traffic.on_all(&mut self.replica, Worker::compare_all);
             seeded.context("on the new replica")?;
+            let has_loaded_seed = self.replica.log().contains("Loading the keys of the seed");
+            if self.settings.backend == "checkpoint" && !has_loaded_seed {
+                return Ok(Effect::Missed);
+            }
             return Ok(Effect::Intended);
         }
 

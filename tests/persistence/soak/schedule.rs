@@ -8,7 +8,7 @@ use rand::Rng as _;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 
-/// The range of the longest time that the clients run before or after a fault.
+/// The clients run for a random time before and after each fault. These are the bounds for its maximum.
 const SPAN_MIN: Duration = Duration::from_millis(200);
 const SPAN_MAX: Duration = Duration::from_secs(20);
 /// A run fails if a kind of fault has had no effect in this many attempts.
@@ -27,7 +27,7 @@ struct Tally<F> {
     intended: u32,
 }
 
-/// Deals all kinds of faults in random order, round after round.
+/// Injects faults in rounds. Each round has every kind of fault once, in random order.
 pub(super) struct Schedule<F> {
     tallies: Vec<Tally<F>>,
     /// The rest of this round.

@@ -15,7 +15,7 @@ use super::node::{Node, connect, field_of};
 use super::worker::{ELEMENT_BYTES, ELEMENTS_IN_STRING, Model, Signals, Worker};
 use super::{Settings, queues, tables};
 
-/// The number of times that the clients can repeat their commands until all kinds of pages have been seen.
+/// How often the clients may repeat their small commands before every paged key must have a cold page.
 const PAGING_ATTEMPTS: u32 = 10;
 
 pub(super) struct Traffic {

@@ -3,7 +3,7 @@
 use super::behaviour::Rig;
 use super::contents::{in_fixed_order, shortened};
 use super::node::Node;
-use super::slices::untiered;
+use super::slices::{reply_of, untiered};
 use dovetail_base::{ConnId, Micros};
 use dovetail_seam::machine::Machine as _;
 use dovetail_tests::Value;
@@ -111,12 +111,8 @@ impl Pair {
 
     /// Waits for the reply to `command` on `conn`. The other server runs the command only now.
     fn finish(&mut self, command: &str, conn: ConnId) {
-        let mut replies = Vec::new();
-        self.rig.node.until("the reply arrives", |node| {
-            replies = node.take_replies(conn);
-            !replies.is_empty()
-        });
-        self.expect_reply(command, &replies[0]);
+        let reply = reply_of(&mut self.rig.node, conn);
+        self.expect_reply(command, &reply);
     }
 
     fn expect_no_pages_are_left(&mut self) {
