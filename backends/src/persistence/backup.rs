@@ -51,7 +51,7 @@ struct Builder<'f> {
     files: &'f Files,
     root: PathBuf,
     created: Vec<PathBuf>,
-    /// The root and its subdirectories, as far as they may exist.
+    /// The root and the subdirectories that it has tried to create.
     folders: Vec<PathBuf>,
     sizes: BackupSizes,
 }

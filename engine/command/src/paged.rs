@@ -37,7 +37,7 @@ use std::any::Any;
 use std::ops::Range;
 
 /// The error for a reply that cannot be built in memory.
-pub const REPLY_TOO_LARGE: CmdError = CmdError::fixed(
+const REPLY_TOO_LARGE: CmdError = CmdError::fixed(
     "OOM the reply needs more than 'maxmemory' or the client's output buffer. Use a range, a count or a cursor",
 );
 

@@ -3,6 +3,7 @@
 //! | the handler | has the plan | calls |
 //! | --- | --- | --- |
 //! | reads the string once, from front to end | [`page_in_if_short`] | [`scan`] |
+//! | replies with the string | `page_in_if_few` | [`reply_bytes`](crate::paged::reply_bytes) |
 //! | can use only a short string | [`PAGES_OF_SHORT_STRING`] | [`is_too_long_to_join`] |
 //! | needs contiguous bytes of any length | none | `text_of`; the dispatcher refuses a string that does not fit into memory |
 

@@ -19,7 +19,7 @@ use dovetail_resp::{Args, Reply};
 const ELEMENT_BYTES_MIN: u64 = 6;
 /// The steps for drawing one element and writing it.
 const DRAW_STEPS: u64 = 4;
-/// Each drawn element can page in a page. So a reply is streamed if it has more than one element for this many bytes of
+/// Each drawn element can need a different page. So a reply is streamed if it has more than one element for this many bytes of
 /// `maxmemory`, and more than [`PAGED_IN_DRAWS_MIN`].
 const MAXMEMORY_PER_DRAW: u64 = 64 << 10;
 const PAGED_IN_DRAWS_MIN: u64 = 1024;

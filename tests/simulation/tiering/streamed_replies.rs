@@ -4,6 +4,7 @@ use super::behaviour::Rig;
 use super::contents::shortened;
 use super::pages::{BIG_CONFIG, BIG_TYPES, add_elements, with_element};
 use super::slices::{HASH, reply_of, untiered};
+use super::strings::spill;
 use dovetail_base::{ConnId, Micros};
 use dovetail_tests::Value;
 use dovetail_tests::setup::cases_by_depth;
@@ -91,7 +92,7 @@ fn the_sent_part_of_a_slice_counts_as_memory_of_its_client() {
     for _ in 0..20 {
         rig.ask(&format!("APPEND b {}", "a".repeat(10_000)));
     }
-    rig.spill_all();
+    spill(&mut rig);
     rig.ask("SETRANGE b 8000000 far");
 
     let conn = rig.node.connect();
@@ -382,7 +383,7 @@ fn a_sparse_string_is_streamed_with_its_zeros() {
     for _ in 0..20 {
         rig.ask(&format!("APPEND b {}", "a".repeat(10_000)));
     }
-    rig.spill_all();
+    spill(&mut rig);
     for (offset, text) in [(200_005, "near"), (1_000_000, "x"), (8_000_000, "far")] {
         assert!(!rig.ask(&format!("SETRANGE b {offset} {text}")).is_error());
         expected.resize(offset, 0);

@@ -13,7 +13,7 @@ const PAGE_BYTES: u64 = 1024;
 const PAGES: u64 = 100;
 
 /// Makes all values and pages cold. `tiered-spill-all` does not stay on, because it would make new pages tiny.
-fn spill(rig: &mut Rig) {
+pub(super) fn spill(rig: &mut Rig) {
     rig.ask("CONFIG SET tiered-spill-all yes");
     // The search for hot values pauses for up to 16 iterations, and a long string leaves memory over many.
     let mut stashes = None;

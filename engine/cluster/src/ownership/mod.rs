@@ -229,7 +229,7 @@ impl Ownership {
             };
             let mut slots = node.slots.clone();
 
-            // Redis and Valkey must not get a provisional claim from a third node either, nor what it has left in the table.
+            // Do not pass a provisional claim on to Redis or Valkey. Also leave out the slots that the owner no longer claims.
             if !state.links.reads_provisional(link) {
                 let is_own_shard = state.table.are_one_shard(ME, owner);
                 if node.is_provisional || (is_own_shard && state.replication.is_provisional) {

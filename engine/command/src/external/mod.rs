@@ -10,7 +10,7 @@ mod operands;
 mod reply;
 
 pub use dovetail_dataset::keyspace::cold::external::{
-    Combination, Input, Members, Membership, Order, Output, PagedResult, Plan, SortKey, Target,
+    Combination, Input, Membership, Order, Output, PagedResult, Plan, SortKey, Target,
 };
 pub use operands::Operands;
 pub use reply::reply;
@@ -145,7 +145,7 @@ fn begin(
     }))
 }
 
-/// Makes the request run again when the tier names its client.
+/// Makes the request run again when the tier wakes its client.
 fn await_tier(ctx: &mut Ctx<'_>) -> Waiting {
     ctx.server.note_cold_wait(ctx.conn, false, ctx.now);
     ctx.server.wait(Wait::Store)
@@ -212,7 +212,7 @@ fn page_in_inputs(ctx: &mut Ctx<'_>, op: &ExternalOp) -> Result<(), CmdError> {
     Ok(())
 }
 
-/// Does once what each lookup of an input would do in a command that runs in memory.
+/// Counts one access and a hit or miss for each input, as a command that runs in memory does.
 fn count_lookups(ctx: &mut Ctx<'_>, op: &ExternalOp) {
     for (input, len) in op.inputs() {
         let key = ctx.keyspace.key(&input.key);

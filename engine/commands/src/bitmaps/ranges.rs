@@ -230,7 +230,7 @@ fn unit_bits(args: &Args<'_>, at: usize) -> Result<usize, CmdError> {
     choice(arg, &[("byte", 8), ("bit", 1)]).ok_or(CmdError::Syntax)
 }
 
-/// The bytes that have the range `bits`.
+/// The range of bytes that contains `bits`.
 const fn bytes_of(bits: &Range<usize>) -> Range<usize> {
     bits.start / 8..bits.end.div_ceil(8)
 }

@@ -111,14 +111,14 @@ pub(crate) fn scanned(args: &Args<'_>, _: usize, value: &mut Value, from: &mut d
     }
 }
 
-/// HGETALL, SMEMBERS and similar commands, which reply in slices.
+/// HGETALL, SMEMBERS and similar commands, which stream a long reply.
 pub(crate) fn listed(_: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
     if matches!(value, Value::Hash(_) | Value::Set(_)) {
         page_in_if_few(from, |from| value.page_in(from));
     }
 }
 
-/// SRANDMEMBER and similar commands. With a large count, they reply in slices.
+/// SRANDMEMBER and similar commands. With a large count, they stream their reply.
 pub(crate) fn sampled(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
     let count = args.try_get(2).map_or(Some(1), parse_i64);
     let count = count.map(|count| usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX));
@@ -139,7 +139,7 @@ pub(crate) fn frozen(table: &Table) -> FrozenElements {
     FrozenElements::new(table.pieces(0).map(|(piece, _)| piece))
 }
 
-/// SPOP, SRANDMEMBER and similar commands. For a small count, the handler draws first and then asks for the pages.
+/// SPOP. For a small count, the handler draws first and then asks for the pages.
 pub(crate) fn drawn(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
     let count = args.try_get(2).map_or(Some(1), parse_i64);
     let count = count.map(|count| usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX));

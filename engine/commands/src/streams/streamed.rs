@@ -146,7 +146,7 @@ pub(super) fn reply_range(
 }
 
 /// The entries that XREAD can return for the argument `id`, if that is an id and not `$` or `+`.
-pub(super) fn selection_after(id: &[u8], count: usize) -> Option<Selection> {
+fn selection_after(id: &[u8], count: usize) -> Option<Selection> {
     let first = StreamId::parse(id, 0)?.next()?;
     Some(Selection::starting_at(first, count))
 }

@@ -185,7 +185,7 @@ fn getrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.keyspace.tier().is_some()
         && paged::reply_bytes(ctx, args, &|len| part_between(start, end, len))? == Replied::Yes
     {
-        // That has not counted the access.
+        // `reply_bytes` has not counted the access.
         ctx.keyspace.peek_db(ctx.db).read(&ctx.key(args.get(1)));
         return Ok(());
     }

@@ -185,7 +185,8 @@ impl PopEnd for Direction {
             return Ok(Replied::No);
         }
 
-        // The reply keeps the pages after their removal. Nobody reads that of a replayed change, which must not fail for its size.
+        // The reply keeps the pages after their removal. A replayed change must not fail because its reply is too large, and
+        // nobody reads that reply, so it stays empty.
         if ctx.replays_records() && !ctx.server.is_in_script() {
             write_header(&mut ctx.reply, 0);
         } else {

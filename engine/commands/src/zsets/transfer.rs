@@ -132,7 +132,7 @@ fn page_in_source(
     zset.page_in_ranks(ranks, from);
 }
 
-/// The pages of ZMOVEMEMBER: those of its members, in both keys. Taking an option for a member rarely costs a read.
+/// The pages of ZMOVEMEMBER: those of its members, in both keys. An option can be mistaken for a member, which rarely costs a read.
 fn page_in_named(args: &Args<'_>, _: usize, value: &mut Value, from: &mut dyn PageReader) {
     if let Value::Zset(zset) = value {
         for name in args.iter_from(5) {

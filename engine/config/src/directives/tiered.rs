@@ -48,7 +48,7 @@ group! {
         /// 16 KB, or of at least 32 pages, moves to and from disk page by page, and a command reads only the
         /// pages that it needs. Lists and streams use their nodes as pages. With 0, every value moves as a
         /// whole, except for time series with labels or rules.
-        /// A string of at least 32 pages is split when it is fetched for a command that needs only a part.
+        /// A string is split if it has at least 256 pages, or if it has at least 32 and commands use parts of it.
         page_size: u32 = 4096,
         "tiered-page-size", int(0, 1 << 20), Mutable, Live;
 

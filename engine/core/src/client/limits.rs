@@ -136,7 +136,7 @@ fn is_idle(server: &ServerState, id: ConnId) -> bool {
     let Some(conn) = server.clients.get(id) else {
         return false;
     };
-    // A client that does not read its streamed reply makes the server wait, not the other way round.
+    // A waiting client is not idle, unless it waits only because it does not read its streamed reply.
     let waits = conn.session.has(SessionFlags::WAITING)
         && !(conn.session.awaited == Some(Awaited::Output) && conn.unsent > 0);
     let exempt = SessionFlags::PUBSUB

@@ -29,7 +29,7 @@ pub(crate) enum Awaited {
     Slice,
     /// The changes that this replica has received, because the request may make it leave its primary.
     Changes,
-    /// The departure of its output, in the middle of a streamed reply.
+    /// The sending of its earlier output, in the middle of a streamed reply.
     Output,
 }
 

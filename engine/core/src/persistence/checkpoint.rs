@@ -257,7 +257,7 @@ impl PersistenceState {
             return false;
         }
 
-        // A seed gives way if writes may depend on the rewrite.
+        // If writes may fail until the next rewrite, it begins anyway and cancels the seed.
         let refusal = keyspace.tier().and_then(|tier| tier.refusal());
         !self.progress.needs_base && !matches!(refusal, Some(Refusal::Failed(_)))
     }

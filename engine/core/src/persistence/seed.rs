@@ -92,7 +92,7 @@ impl PersistenceState {
             .tier()
             .and_then(|tier| Some(tier.store().checkpoints()?.held_files()));
         let Some((checkpoint, cold_files)) = base.zip(cold_files) else {
-            return Err(SeamError::invalid("the AOF begins with no checkpoint"));
+            return Err(SeamError::invalid("the AOF has no checkpoint"));
         };
 
         let cold_files = cold_files?;

@@ -48,7 +48,7 @@ impl Replication {
         self.own_changes.replicated_count = keyspace.change_count();
     }
 
-    /// Notes that the data already had changes of a replica's own when they came to their present position.
+    /// Notes that the data include changes that a replica made on its own earlier, for example before a restart.
     pub(super) const fn inherit_own_changes(&mut self) {
         self.own_changes.exist = true;
         self.stop_describing();

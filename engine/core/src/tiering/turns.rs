@@ -7,7 +7,7 @@ use dovetail_command::{CommandId, Flags, KeyFlags};
 use dovetail_resp::Args;
 
 /// Queues the running request if it may change a protected input. Returns whether it has: the caller must then postpone it
-/// until the tier names its client.
+/// until the tier wakes its client.
 #[cold]
 pub(crate) fn await_inputs(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> bool {
     let Some(tier) = ctx.keyspace.tier() else {

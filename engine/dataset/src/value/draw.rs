@@ -31,7 +31,7 @@ enum Places {
 }
 
 impl Draw {
-    /// Whether `count` elements are few enough to be drawn from `value`. Otherwise a command needs all its pages.
+    /// Whether `count` elements are few enough to be drawn from `value`. Otherwise a command goes through all its pages.
     #[must_use]
     pub fn suits(value: &Value, count: usize) -> bool {
         let len = match value {

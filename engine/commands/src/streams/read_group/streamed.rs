@@ -189,7 +189,7 @@ pub(super) fn read(
         return Ok(Replied::No);
     }
 
-    // Only now can nothing fail, so the groups change last.
+    // `send` is the last step that can fail, so the groups change only after it.
     reply.send(ctx)?;
     for (name, reading) in readings {
         let key = ctx.key(name);

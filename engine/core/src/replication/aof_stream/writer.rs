@@ -346,7 +346,7 @@ impl Replication {
             records: Records::of(&records),
         };
         Note::Batch(header).write(&mut out);
-        // Without a position, the log would have a gap. A replica only needs a full resync, which is not worth this cost.
+        // Only a log is worth the cost of the checks: a lost position leaves a gap in it, while a replica just needs a full resync.
         if self.has_confirming_link() {
             write_checks(&mut out, &records);
         }

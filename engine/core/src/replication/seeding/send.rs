@@ -36,7 +36,7 @@ pub(in crate::replication) struct Seeder {
 }
 
 impl Seeder {
-    /// Lets the waiting replicas that cannot get the seed they have asked for wait for an RDB snapshot.
+    /// Switches each waiting replica that cannot be seeded to an RDB snapshot.
     pub(in crate::replication) fn refuse_unsuited(server: &mut ServerState) {
         let waiting = server.replication.replicas.iter();
         let waiting = waiting.filter(|row| waits_for_seed(row));
@@ -184,7 +184,7 @@ fn obstacle(server: &ServerState, row: &Replica) -> Option<&'static str> {
     obstacle_to_seeding(server, row.seed_format.as_deref()?)
 }
 
-/// Notes the progress of the replica `conn`. One that reads its seed is alive.
+/// Sets the stage of the replica `conn`. Reading the seed counts as a sign of life.
 fn set_stage(server: &mut ServerState, conn: ConnId, stage: Stage) {
     if let Some(row) = server.replication.replicas.get_mut(conn) {
         row.stage = stage;

@@ -45,6 +45,12 @@ impl BatchCache {
         self.values.remove(&handle);
     }
 
+    pub(super) fn clear(&mut self) {
+        self.values.clear();
+        self.order.clear();
+        self.bytes = 0;
+    }
+
     pub(super) const fn memory(&self) -> usize {
         self.bytes
     }

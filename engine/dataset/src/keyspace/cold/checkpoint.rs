@@ -339,6 +339,11 @@ impl Tier {
     /// # Errors
     /// Those of the store.
     pub fn import(&self, files: &[ImportedFile], index: &mut dyn io::Read) -> ColdResult<()> {
+        // The imported values can have the handles of former ones.
+        if let Some(cache) = self.batch_cache() {
+            cache.borrow_mut().clear();
+        }
+
         let imported = self.with_checkpoints(|store| store.import(files, index));
         imported.unwrap_or_else(|| Err(ColdError::unsupported("the store has no checkpoints")))
     }

@@ -24,12 +24,11 @@ impl FrozenBytes {
     /// Shares the cold pages that have the bytes of `text` in `range`, and copies the hot ones.
     #[must_use]
     pub fn new(text: &PagedString, range: Range<usize>) -> Self {
-        let mut pages: Vec<_> = text.contents(range.clone()).collect();
-        pages.sort_by_key(|(offset, _)| *offset);
+        let pages: VecDeque<_> = text.contents(range.clone()).collect();
         Self {
             range,
             hot_bytes: pages.iter().map(|(_, content)| content.memory()).sum(),
-            pages: pages.into(),
+            pages,
         }
     }
 

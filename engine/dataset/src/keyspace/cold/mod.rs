@@ -7,7 +7,7 @@
 //! `pages` instead, and a snapshot writes a `frozen` copy of it. A `checkpoint` saves handles instead of values, and the
 //! `directory` of a paged one. `write_back` precedes it, and `claims` gives the handles back to their keys. Commands go through many
 //! pages in `slices`, compute from them in `external` operations, and a `batch` reads values ahead. `strings` decides which strings
-//! are split into pages.
+//! are split into pages. `frozen_bytes` and `samples` feed streamed replies, and `damage` finds the key of an unreadable value.
 //! Invariants: 1. spilling and fetching are not changes: no client, AOF or replica learns of them. 2. a value stays
 //! in the store while a record has its handle, while it is being read, and while a snapshot runs. 3. nothing reads
 //! the body of a cold record: callers fetch it first, or use [`Tier::with_value`].

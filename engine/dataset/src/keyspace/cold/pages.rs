@@ -76,7 +76,7 @@ const fn fixed_bytes(value: &Value) -> Option<usize> {
 pub(super) struct Paging {
     /// `tiered-page-size`; 0 if values move only as a whole.
     page_bytes: usize,
-    /// The same, also with `tiered-spill-all`.
+    /// `tiered-page-size` as configured. Unlike `page_bytes`, `tiered-spill-all` does not lower it.
     configured_page_bytes: usize,
     /// The pages that values have, and their bytes. A delta and its base count separately.
     pub(super) handles: HandleSet,
@@ -556,7 +556,7 @@ impl Tier {
         limit == 0 || self.paging.borrow().kept_bytes < limit / 8 * purpose.eighths_of_maxmemory()
     }
 
-    /// `tiered-page-size`, which `tiered-spill-all` does not lower here. `None` if paging is off.
+    /// `tiered-page-size`, regardless of `tiered-spill-all`. `None` if paging is off.
     pub fn configured_page_bytes(&self) -> Option<usize> {
         Some(self.paging.borrow().configured_page_bytes).filter(|bytes| *bytes > 0)
     }

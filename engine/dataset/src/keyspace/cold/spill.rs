@@ -274,7 +274,7 @@ impl TieredKeyspace<'_> {
         const STEPS: usize = 8;
         const PAGES_PER_STEP: usize = 4;
         let (db, locator) = (self.keyspace.db(db), Store::<Value>::locator(key.hash));
-        // A slice that finds only a few pages is the last one. The waiting request can fetch those again in each of its runs.
+        // Stop once only a few pages are left: each run of the waiting request can fetch those again, so it would never end.
         (0..STEPS).all(|_| {
             let spilled = spill_pages_at(&self.tier, db, locator, &|_| false, PAGES_PER_STEP);
             matches!(spilled, Spilled::Value | Spilled::Refused(Refusal::Busy))

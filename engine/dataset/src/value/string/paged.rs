@@ -6,7 +6,7 @@
 //! contiguous bytes get them from [`PagedString::whole`].
 //! Format of a page: its bytes, without the zeros at its end.
 //! Invariants: 1. a page that is both in memory and stored has the same bytes in both places. 2. All bytes from `len` on are zeros.
-//! 3. While there is a block, no page is cold. The hot pages are those that have changed since, and they hide the block.
+//! 3. While there is a block, no page is cold. A page that has changed since then is hot, and overrides its bytes in the block.
 
 use crate::value::directory::ensure;
 use crate::value::pieces::Content;
@@ -380,7 +380,7 @@ impl PagedString {
         self.cold_pages > 0 && stored.any(|(number, _)| !self.hot.contains_key(number))
     }
 
-    /// The pages that have the bytes in `range`, with their offsets, in no order. Hot pages are copied.
+    /// The pages that have the bytes in `range`, with their offsets, in order. Hot pages are copied.
     pub(crate) fn contents(&self, range: Range<usize>) -> impl Iterator<Item = (usize, Content)> {
         let mut contents = Vec::new();
         for Span { start, bytes } in self.spans(range) {

@@ -109,7 +109,7 @@ impl Written {
             Self::SortedSet { .. } => (LEAF_BYTES_MAX, Zset::LEAF_MEMBERS_MAX),
             Self::Reply(_) => (scratch.block_bytes, usize::MAX),
         };
-        // A page of a set has all members with a position, or none.
+        // Members of a set that have the same position must be in the same page.
         let may_end_between = |last: &[u8], next: &[u8]| match self {
             Self::Set(table) => table.position_of(last) != table.position_of(next),
             _ => true,

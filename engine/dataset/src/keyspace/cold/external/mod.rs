@@ -126,8 +126,8 @@ impl ExternalOp {
         self.reader.is_done()
     }
 
-    /// Whether the inputs have survived what no [`Turn`] notices: the expiry of keys and members, and moving to the store as a
-    /// whole. Otherwise the operation must start again.
+    /// False if the operation must start again for a reason that no [`Turn`] notices: a key or a member has expired, or an
+    /// input has been spilled as a whole.
     #[must_use]
     pub fn is_current(&self, keyspace: &Keyspace) -> bool {
         self.reader.is_current(keyspace)

@@ -45,7 +45,6 @@ pub(super) type Step<T> = Result<T, Stop>;
 pub(super) struct Scratch {
     tier: Rc<Tier>,
     slices: Slices,
-    may_pause: bool,
     /// How many bytes a sort collects before it writes them.
     pub(super) buffer_bytes: usize,
     /// The size of a temporary page.
@@ -60,14 +59,13 @@ impl Scratch {
         Self {
             tier: Rc::clone(tier),
             slices: Slices::new(tier),
-            may_pause: false,
             buffer_bytes,
             block_bytes: (buffer_bytes / BLOCKS_PER_BUFFER).max(BLOCK_BYTES_MIN),
         }
     }
 
     pub(super) fn begin_slice(&mut self, may_pause: bool) {
-        self.may_pause = self.slices.begin(may_pause);
+        self.slices.begin(may_pause);
     }
 
     /// Reports the memory of all buffers, which does not count towards `maxmemory`.
@@ -105,7 +103,7 @@ impl Scratch {
 
     /// Starts to read a page that is needed soon. Work that cannot pause would never see the end of that read.
     pub(super) fn prefetch(&self, page: &Page) {
-        if self.may_pause {
+        if self.slices.may_pause() {
             self.tier.prefetch_page(page);
         }
     }
@@ -116,7 +114,7 @@ impl Scratch {
         if self.tier.is_debug_child.get() {
             return Err(Stop::NoRoom);
         }
-        if self.may_pause && self.tier.refusal() == Some(Refusal::Busy) {
+        if self.slices.may_pause() && self.tier.refusal() == Some(Refusal::Busy) {
             return Err(Stop::StoreIsBusy);
         }
         self.spend(bytes)?;

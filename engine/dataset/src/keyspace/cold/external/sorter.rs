@@ -336,7 +336,7 @@ impl Sorter {
             self.runs.push_back(run);
         }
 
-        // A merge has a block of each run in memory. One that is not the last merges no more runs than it must.
+        // A merge has a block of each run in memory. An intermediate merge takes as few runs as possible.
         let fan_in = (scratch.buffer_bytes / scratch.block_bytes.max(self.longest_name)).max(2);
         let mut count = self.runs.len();
         if count > fan_in {

@@ -60,7 +60,7 @@ impl Turn {
         }
     }
 
-    /// Makes [`TieredKeyspace::finish_fetches`] name the owner when the store is no longer busy.
+    /// Makes [`TieredKeyspace::finish_fetches`] wake the owner when the store is no longer busy.
     pub fn await_store(&self) {
         self.0.turns.awaits_store.set(true);
     }
@@ -71,7 +71,7 @@ impl Drop for Turn {
         let turns = &self.0.turns;
         turns.guarded.take();
         turns.is_queue_due.set(true);
-        // An owner that has disconnected while it waited is still named once, as it would be after a read.
+        // An owner that has disconnected while it waited is still woken once, as it would be after a read.
         let owner = turns.owner.take();
         if turns.awaits_store.take() {
             turns.queue.borrow_mut().extend(owner);
@@ -90,7 +90,7 @@ impl Tier {
         Some(Turn(Rc::clone(self)))
     }
 
-    /// Makes [`TieredKeyspace::finish_fetches`] name `conn` when the present turn or its protection has ended.
+    /// Makes [`TieredKeyspace::finish_fetches`] wake `conn` when the present turn or its protection has ended.
     pub fn await_turn(&self, conn: ConnId) {
         self.turns.queue.borrow_mut().push(conn);
     }
@@ -122,7 +122,7 @@ impl Tier {
         }
     }
 
-    /// Whether [`TieredKeyspace::finish_fetches`] would name a client that has waited for a turn, or during one.
+    /// Whether [`TieredKeyspace::finish_fetches`] would wake a client that has waited for a turn, or during one.
     #[inline]
     pub fn has_due_turn(&self) -> bool {
         self.turns.is_queue_due.get() || self.may_owner_resume()

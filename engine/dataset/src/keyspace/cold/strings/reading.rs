@@ -3,16 +3,13 @@
 //! Shape: the strings are frozen as lists of spans, which share their bytes and pages with the live values. The reader asks for
 //! ascending offsets. Only the span at the present offset of each string is read from the store, and earlier ones are dropped.
 
-use crate::keyspace::cold::{Pause, Slices, Tier};
+use crate::keyspace::cold::{PAGES_AHEAD_MAX, Pause, Slices, Tier};
 use crate::value::string::{PagedString, Span, SpanBytes, Version};
 use bytes::Bytes;
 use dovetail_seam::cold::ColdError;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
-
-/// A pause looks at this many of the next spans of all strings together, to read their pages ahead.
-const SPANS_AHEAD: usize = 256;
 
 /// A string, or a part of it, as it was at one moment.
 #[derive(Debug)]
@@ -171,7 +168,7 @@ impl FrozenStrings {
 
     /// Ends the slice, and starts to read the next pages in the order in which they are needed from `offset` on.
     fn pause(&mut self, offset: usize) -> Pause {
-        let spans_each = (SPANS_AHEAD / self.strings.len()).max(2);
+        let spans_each = (PAGES_AHEAD_MAX / self.strings.len()).max(2);
         let mut pages = Vec::new();
         for string in &self.strings {
             for span in string.spans.iter().take(spans_each) {
