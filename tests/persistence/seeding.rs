@@ -21,6 +21,7 @@ one_poller! {
     two_replicas_share_a_seed_and_one_seeds_a_third,
     a_seed_that_fails_is_followed_by_a_snapshot,
     a_killed_replica_has_its_old_dataset_or_the_new_one,
+    a_seed_replaces_the_values_that_scripts_have_read_ahead,
     a_checkpoint_waits_until_the_seed_is_sent,
     a_damaged_value_does_not_keep_a_replica_from_the_others,
     a_new_member_of_a_quorum_is_seeded_over_tls,
@@ -226,6 +227,51 @@ fn a_killed_replica_has_its_old_dataset_or_the_new_one(setup: &Setup) -> Result<
     let replica = start_in_dir(&launch.clone().option("replicaof", &address), dir)?;
     ensure_same_digests(&[&primary, &replica])?;
     ensure!(counter(&primary, "sync_full")? == full_resyncs);
+    Ok(())
+}
+
+fn a_seed_replaces_the_values_that_scripts_have_read_ahead(setup: &Setup) -> Result<()> {
+    const JOBS: usize = 100;
+    const TAKE_JOB: &str = "return redis.call('GET', 'job:' .. redis.call('LPOP', KEYS[1]))";
+
+    let launch = seeding(setup);
+    let start_with_jobs = |text: &str| -> Result<Server> {
+        let server = launch.clone().option("tiered-spill-all", "yes").start()?;
+        let mut client = server.client()?;
+        for job in 0..JOBS {
+            client.call(&["SET", &format!("job:{job}"), text])?;
+            client.say(&format!("RPUSH queue {job}"))?;
+        }
+        until("the jobs are cold", || {
+            Ok((counter(&server, "tiered_entries")? >= JOBS as u64).then_some(()))
+        })?;
+        Ok(server)
+    };
+    let (old, new) = ("old".repeat(70), "new".repeat(70));
+    let primary = start_with_jobs(&new)?;
+
+    // After a restart no file is open for appends, so a checkpoint can remove them all.
+    let replica = start_with_jobs(&old)?;
+    checkpoint(&replica)?;
+    let replica = start_in_dir(&launch, kill(replica)?)?;
+    let mut client = replica.client()?;
+    for _ in 0..JOBS / 3 {
+        client.call(&["EVAL", TAKE_JOB, "1", "queue"])?;
+    }
+    client.expect("FLUSHALL", OK)?;
+    until("the store has no data files", || {
+        checkpoint(&replica)?;
+        Ok((files_in_store(replica.dir(), "cold-log.0")? == 0).then_some(()))
+    })?;
+
+    // The values of the seed have the same handles as the old ones.
+    replicate_from(&replica, primary.port())?;
+    await_replication(&replica)?;
+    for job in 0..JOBS {
+        let script = format!("return redis.call('GET', 'job:{job}')");
+        let text = client.call(&["EVAL_RO", &script, "0"])?.text();
+        ensure!(text == new, "job {job}: {text}");
+    }
     Ok(())
 }
 
