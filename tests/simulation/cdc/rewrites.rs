@@ -164,7 +164,9 @@ fn a_collection_becomes_complete_while_changes_without_a_description_keep_coming
             let (mut head_count, mut len_at_head) = (0, 0);
             let is_completed = (1..WRITES_MAX).any(|count| {
                 server.say(&format!("SADD extra {count}"));
-                server.say(&expand(write, count));
+                // Outside a script, a union of cold pages runs in slices, and the first pass would end meanwhile.
+                let write = expand(write, count);
+                server.say(&format!("EVAL return(redis.call(unpack(ARGV))) 0 {write}"));
                 server.wait(1);
                 let records = records_of(&server, "k");
                 let is_completed = records.iter().any(is_complete);
