@@ -43,7 +43,7 @@ enum Fit {
     Lost,
 }
 
-/// What is known about the origin of the records since the last batch began.
+/// The origin of the records that the loader has read since the last batch began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Origin {
     /// They are the records of the batch.

@@ -217,7 +217,7 @@ impl Collector {
         self.write_pages(scratch)
     }
 
-    /// The empty start of a large result. `None` if the result must stay in memory, at least for now.
+    /// The empty start of a large result. `None` while the result must stay in memory.
     fn begin_writing(&self) -> Step<Option<Written>> {
         let (len, longest) = (self.pending.len(), self.longest_name);
         let written = match &self.target {

@@ -214,7 +214,7 @@ impl Merge {
 #[derive(Debug)]
 pub(super) struct Sorter {
     direction: Direction,
-    /// Nobody asks for more than this many records, so a run needs no more.
+    /// The caller reads at most this many records, so the sorter cuts each run off there.
     wanted: usize,
     buffer: Vec<u8>,
     slots: Vec<Slot>,
