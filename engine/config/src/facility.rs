@@ -73,7 +73,7 @@ impl Facility {
         match self {
             Self::MemoryCounter => {
                 "This engine cannot measure its memory usage, so it cannot enforce a limit. For a server, add \
-                 `#[global_allocator] static ALLOCATOR: dovetail::CountingAllocator = dovetail::CountingAllocator;` \
+                 `#[global_allocator] static ALLOCATOR: dovetail_db::CountingAllocator = dovetail_db::CountingAllocator;` \
                  to the program. An embedded engine needs a `host` that implements `counts_memory` and \
                  `used_memory`."
             }

@@ -5,8 +5,8 @@
 //! [`Server`] runs in a thread of your process, and stops when it is dropped. Any Redis client can connect to it.
 //!
 //! ```
-//! use dovetail::Server;
-//! use dovetail::config::{Config, LogLevel, SavePoints};
+//! use dovetail_db::Server;
+//! use dovetail_db::config::{Config, LogLevel, SavePoints};
 //! use std::io::{Read, Write};
 //! use std::os::unix::net::UnixStream;
 //!
@@ -36,15 +36,15 @@
 //! a TTL. With [`options`] as they are, it counts no memory and stores nothing, so it refuses `maxmemory`, `save` and the like.
 //!
 //! ```
-//! use dovetail::{Embedded, Micros, Now, Value};
+//! use dovetail_db::{Embedded, Micros, Now, Value};
 //!
 //! let at = |secs: u64| Now { monotonic: Micros::from_secs(secs), unix_us: secs * 1_000_000 };
-//! let mut engine = Embedded::new(dovetail::options(1), at(1))?;
+//! let mut engine = Embedded::new(dovetail_db::options(1), at(1))?;
 //!
 //! engine.query(at(1), &[b"SET", b"greeting", b"hello", b"EX", b"60"]);
 //! assert_eq!(engine.query(at(11), &[b"TTL", b"greeting"]), [Value::Integer(50)]);
 //! assert_eq!(engine.query(at(62), &[b"GET", b"greeting"]), [Value::Null]);
-//! # Ok::<(), dovetail::StartError>(())
+//! # Ok::<(), dovetail_db::StartError>(())
 //! ```
 //!
 //! # Your own backend
@@ -53,8 +53,8 @@
 //! `CONFIG SET maxmemory-policy allkeys-two-choices` selects this one.
 //!
 //! ```no_run,standalone_crate
-//! use dovetail::seam::eviction::{Candidates, EvictionPolicy, Pick, PolicyEntry, PolicyMemory, Touch, Victim};
-//! use dovetail::{Backends, CountingAllocator};
+//! use dovetail_db::seam::eviction::{Candidates, EvictionPolicy, Pick, PolicyEntry, PolicyMemory, Touch, Victim};
+//! use dovetail_db::{Backends, CountingAllocator};
 //! use std::process::ExitCode;
 //!
 //! // `maxmemory` limits what this allocator counts.
@@ -78,10 +78,10 @@
 //!     }
 //! }
 //!
-//! fn main() -> Result<ExitCode, dovetail::BackendError> {
+//! fn main() -> Result<ExitCode, dovetail_db::BackendError> {
 //!     let policy = PolicyEntry::new("two-choices", |_| Box::new(TwoChoices)).touch(Touch::FineClock);
 //!     let backends = Backends::default().with_eviction_policy(policy)?;
-//!     Ok(dovetail::main_with(std::env::args_os(), backends))
+//!     Ok(dovetail_db::main_with(std::env::args_os(), backends))
 //! }
 //! ```
 //!
