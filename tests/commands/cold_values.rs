@@ -157,7 +157,9 @@ fn labels_and_links_that_lead_to_a_cold_value_are_ignored(setup: &Setup) -> Resu
 fn a_value_that_is_too_long_for_the_store_does_not_keep_others_hot(setup: &Setup) -> Result<()> {
     let launch = setup.launch().option("tiered-store", "log");
     let launch = launch.option("tiered-max-disk", "8mb");
+    // If it were compressed, the value would fit.
     let launch = launch.option("tiered-compression", "none");
+    let launch = launch.option("value-compression", "none");
     let server = launch.option("tiered-policy", "lru").start()?;
     let mut client = server.client()?;
     let stored = client.call(&["SET", "long", &"x".repeat(9_000_000)])?;

@@ -443,10 +443,12 @@ fn flushall_releases_all_memory_of_the_data(setup: &Setup) -> Result<()> {
         client.expect("FLUSHALL SYNC", "+OK\r\n")?;
         seen.push(data_bytes(&mut client)?);
     }
-    // The first rounds allocate buffers that stay for the next ones. One buffer may still grow later. Each I/O thread has
-    // several, which take turns.
-    let growth = if has_io_threads() { 200_000 } else { 8000 };
-    ensure!(seen[7] <= seen[3] + growth, "{seen:?} bytes in use");
+
+    // A leak grows in every round. Buffers and compression dictionaries appear in only some rounds, which depend on timing.
+    // Each I/O thread has several buffers, which take turns.
+    let growths = seen[3..].windows(2).map(|pair| pair[1] - pair[0]);
+    let allowed = if has_io_threads() { 50_000 } else { 2000 };
+    ensure!(growths.min() <= Some(allowed), "{seen:?} bytes in use");
     Ok(())
 }
 
