@@ -59,7 +59,7 @@ pub(crate) fn run(workspace: &Workspace, args: &TestArgs) -> Result<()> {
             });
         }
     });
-    summary(&chosen, &progress.into_ended())
+    summary(&chosen, &progress.into_ended(), &runner.logs)
 }
 
 /// The suites that have ended, with their outcome. Both lanes share it.
@@ -436,8 +436,29 @@ fn verdict(suite: &Suite, outcome: &Outcome, took: Duration) -> String {
     format!("{word} {} in {}{why}", suite.name, clock(took))
 }
 
-/// Prints the summary. Its last line counts the suites.
-fn summary(chosen: &[&Suite], ended: &BTreeMap<&str, Outcome>) -> Result<()> {
+/// The names of the failed tests in the log of a suite, each followed by the first lines of its output.
+fn failed_tests(text: &str) -> Vec<&str> {
+    const LINES_PER_TEST: usize = 4;
+
+    let mut shown = Vec::new();
+    let mut lines_left = 0;
+    for line in text.lines().filter(|line| !line.is_empty()) {
+        if line.starts_with("---- ") && line.ends_with(" stdout ----") {
+            lines_left = LINES_PER_TEST;
+        } else if line == "failures:" {
+            lines_left = 0;
+        }
+        if lines_left > 0 {
+            shown.push(line);
+            lines_left -= 1;
+        }
+    }
+    shown
+}
+
+/// Prints the summary. It repeats the failed tests from `logs`, because CI services often show only the end of the output.
+/// Its last line counts the suites.
+fn summary(chosen: &[&Suite], ended: &BTreeMap<&str, Outcome>, logs: &Path) -> Result<()> {
     let names = |wanted: fn(&Outcome) -> bool| {
         let names = chosen.iter().map(|suite| suite.name);
         names
@@ -449,6 +470,12 @@ fn summary(chosen: &[&Suite], ended: &BTreeMap<&str, Outcome>) -> Result<()> {
     for suite in chosen {
         if let Some(Outcome::NotRun(why)) = ended.get(suite.name) {
             println!("not run: {} ({why})", suite.name);
+        }
+    }
+    for name in &failed {
+        let log = fs::read(logs.join(format!("{name}.log"))).unwrap_or_default();
+        for line in failed_tests(&String::from_utf8_lossy(&log)) {
+            println!("{name}: {line}");
         }
     }
     if !failed.is_empty() {
@@ -564,9 +591,21 @@ mod tests {
         let suites = [find("fmt").unwrap(), find("memory-asan").unwrap()];
         let not_run = Outcome::NotRun("no nightly toolchain".to_string());
         let ended = [("fmt", Outcome::Passed), ("memory-asan", not_run)].into();
-        assert!(summary(&suites, &ended).is_ok());
+        let no_logs = std::path::Path::new("");
+        assert!(summary(&suites, &ended, no_logs).is_ok());
         let failed = Outcome::Failed(String::new());
         let ended = [("fmt", failed)].into();
-        assert!(summary(&suites, &ended).is_err());
+        assert!(summary(&suites, &ended, no_logs).is_err());
+    }
+
+    #[test]
+    fn summary_names_each_failed_test_with_the_start_of_its_output() {
+        let log = "test one ... FAILED\n\nfailures:\n\n---- one stdout ----\n1\n2\n\n3\n4\n\n\
+                   ---- two stdout ----\nError: why\n\nfailures:\n    one\n    two\n";
+        let shown = super::failed_tests(log).join("|");
+        assert_eq!(
+            shown,
+            "---- one stdout ----|1|2|3|---- two stdout ----|Error: why"
+        );
     }
 }
