@@ -33,6 +33,7 @@ mod scripts;
 mod snapshots;
 mod stopping;
 mod switching;
+mod test_server;
 mod tiering;
 mod users;
 #[cfg(not(feature = "tls"))]

@@ -380,6 +380,14 @@ pub fn kill(pid: u32) -> Result<(), SystemError> {
     process::kill_process(to_pid(pid), Signal::KILL).map_err(failed("kill"))
 }
 
+/// Makes this process the leader of a new process group in the same session.
+///
+/// # Errors
+/// When the process leads its session, and so its group, already.
+pub fn lead_group() -> Result<(), SystemError> {
+    process::setpgid(None, None).map_err(failed("setpgid"))
+}
+
 fn to_pid(pid: u32) -> Pid {
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
     pid.expect("a process id is positive, and has 22 bits")

@@ -37,7 +37,7 @@ use dovetail_command::ctx::MonotonicClock;
 use dovetail_command::module::{self, ModuleStates};
 use dovetail_command::table::RenameError;
 use dovetail_command::{CommandTable, Propagation};
-use dovetail_config::Config;
+use dovetail_config::{Config, Permission};
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::keyspace::cold::Tier;
 use dovetail_lua::Scripts;
@@ -107,8 +107,14 @@ pub(crate) struct ServerState {
 
 impl ServerState {
     /// Creates a server with an empty dataset. The caller applies the configuration with `admin::config::follow_config`.
-    pub(crate) fn new(options: EngineOptions) -> Result<Self, StartError> {
-        let commands = command_table(&options).map_err(StartError::RenameCommand)?;
+    pub(crate) fn new(
+        options: EngineOptions,
+        commands: Option<CommandTable>,
+    ) -> Result<Self, StartError> {
+        let commands = match commands {
+            Some(commands) => commands,
+            None => command_table(&options).map_err(StartError::RenameCommand)?,
+        };
         let mut config = options.config;
         let mut host = options.host;
         let seed = options.seed;
@@ -385,6 +391,9 @@ fn command_table(options: &EngineOptions) -> Result<CommandTable, RenameError> {
     let mut server_families = options.server_families.to_vec();
     if config.has_members() {
         server_families.push(crate::commands::DISCOVERY);
+    }
+    if config.security.enable_test_commands != Permission::No {
+        server_families.push(crate::commands::TEST);
     }
 
     let mut commands = CommandTable::new(&server_families, options.families, options.modules);
