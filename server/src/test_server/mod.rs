@@ -56,12 +56,15 @@ impl TestServer {
     }
 
     /// Like [`Self::start`], with `directives` as in a configuration file, such as `"notify-keyspace-events KEA"`.
+    /// With `"loglevel notice"`, the server logs to standard error.
     ///
     /// # Errors
     /// Also for an invalid directive, and for those that would change the test's process, such as `dir`. `maxmemory` needs
     /// [`CountingAllocator`](crate::CountingAllocator) as the global allocator.
     pub fn start_with(directives: &[&str]) -> Result<Self> {
-        let options = directives.iter().map(|line| format!("--{}", line.trim()));
+        // The test harness does not capture the server's log, so even warnings would clutter its output.
+        let lines = ["loglevel nothing"].iter().chain(directives);
+        let options = lines.map(|line| format!("--{}", line.trim()));
         let mut sources = Sources {
             options: options.map(String::into_bytes).collect(),
             ..Sources::default()
