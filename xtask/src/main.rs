@@ -15,6 +15,7 @@ mod package;
 mod peers;
 mod peers_with_modules;
 mod programs;
+mod python;
 mod redis;
 mod setup;
 mod suites;
@@ -22,6 +23,7 @@ mod surface;
 mod test;
 mod tidy;
 mod tiered;
+mod wheel;
 mod workspace;
 
 use std::path::PathBuf;
@@ -74,6 +76,14 @@ enum Task {
         #[arg(long)]
         check: bool,
     },
+    /// Check and test the Python package from its sources. This builds nothing.
+    Python {
+        /// The folder with dovetail-server; by default that of the profile `ci`.
+        #[arg(long, value_name = "FOLDER")]
+        programs: Option<PathBuf>,
+    },
+    /// Build the Python wheel, in target/wheels.
+    Wheel(wheel::WheelArgs),
     /// Make a crate in which your own pollers, policies, persistence and links are compared with Dovetail's.
     Lab {
         /// A folder that does not exist yet.
@@ -140,6 +150,8 @@ fn run(task: Task) -> Result<()> {
         Task::Setup { .. } => setup::install(&workspace),
         Task::Package { profile, check } if check => package::check(&workspace, &profile),
         Task::Package { profile, .. } => package::build(&workspace, &profile).map(drop),
+        Task::Python { programs } => python::test(&workspace, programs),
+        Task::Wheel(args) => wheel::make(&workspace, &args),
         Task::Lab { folder } => lab::run(&workspace.root, &folder),
         Task::Peers { dir } => peers::install(dir),
     }

@@ -367,6 +367,13 @@ pub(crate) const SUITES: &[Suite] = &[
     .waits(),
     target!("differential", "does it answer as Redis does?"),
     target!("clients", "do the client libraries work with it?"),
+    suite(
+        "python",
+        "does the Python package work, and do RQ, limits and BullMQ follow the test clock?",
+        one!(Xtask, "python"),
+    )
+    .needs(SERVERS)
+    .waits(),
     target!(
         "sentinel",
         "is a failed primary replaced, without losing acknowledged writes?"
@@ -530,6 +537,12 @@ pub(crate) const SUITES: &[Suite] = &[
     target!("programs", "do programs that use Redis do their work with it?")
         .needs(&["build", "setup", "setup-programs"])
         .long(),
+    suite(
+        "wheel",
+        "does the wheel install and work where there is no compiler?",
+        one!(Xtask, "wheel --check --profile release"),
+    )
+    .long(),
     suite(
         "package",
         "can it be installed where there is no Rust, and does it start there?",
