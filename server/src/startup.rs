@@ -102,8 +102,8 @@ impl TestProcess {
         }))
     }
 
-    fn watch_parent(&self) -> io::Result<()> {
-        self.parent.watch(self.launch.folder())
+    fn watch_parent(&self, config: &Config) -> io::Result<()> {
+        self.parent.watch(self.launch.folder(), config)
     }
 }
 
@@ -225,7 +225,7 @@ fn run(
     }
     signal::install(&assembly.event_loop.sockets.waker())?;
     if let Some(test) = test {
-        test.watch_parent()?;
+        test.watch_parent(config)?;
     }
     let _pid_file = PidFile::write(config, log);
 
@@ -282,7 +282,7 @@ fn run_sentinel(
     supervisor::log_failure(log, settings.supervisor.notify_ready());
     launcher.report_started();
     if let Some(test) = test {
-        test.watch_parent()?;
+        test.watch_parent(config)?;
         ReadyLine::new(config, &event_loop.addresses())?.print();
     }
 

@@ -5,7 +5,9 @@ use dovetail_server::{Fault, TestServer};
 use dovetail_tests::durable::{await_field, field, send_signal};
 use dovetail_tests::process::TempDir;
 use dovetail_tests::{Address, Client, Setup, each_poller, until};
+use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _};
+use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -21,14 +23,17 @@ struct Process {
 
 impl Process {
     fn start(setup: &Setup, options: &[&str]) -> Result<Self> {
+        Self::start_in(TempDir::new()?, setup, options)
+    }
+
+    fn start_in(dir: TempDir, setup: &Setup, options: &[&str]) -> Result<Self> {
         let mut command = Command::new(&setup.program);
         command.arg("--test-server").args(options);
         command.args(["--poller", setup.name()]);
-        Self::spawn(command)
+        Self::spawn(command, dir)
     }
 
-    fn spawn(mut command: Command) -> Result<Self> {
-        let dir = TempDir::new()?;
+    fn spawn(mut command: Command, dir: TempDir) -> Result<Self> {
         command.current_dir(dir.path()).env("TMPDIR", dir.path());
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.stderr(Stdio::null()).spawn()?;
@@ -89,7 +94,9 @@ fn a_busy_test_server_ends_with_its_input_and_leaves_nothing(setup: &Setup) -> R
     if !setup.is_dovetail() {
         return Ok(());
     }
-    for options in [&[][..], &["--cluster-enabled", "yes"], &["--sentinel"]] {
+    let cluster = ["--cluster-enabled", "yes"];
+    let files = ["--unixsocket", "socket", "--pidfile", "pid"];
+    for options in [&[][..], &cluster, &files, &["--sentinel"]] {
         let mut server = Process::start(setup, options)?;
         let mut client = server.client()?;
         let port = server.reported("port")?.to_string();
@@ -105,6 +112,28 @@ fn a_busy_test_server_ends_with_its_input_and_leaves_nothing(setup: &Setup) -> R
     Ok(())
 }
 
+fn a_saving_child_ends_with_the_test_server(setup: &Setup) -> Result<()> {
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
+    let mut server = Process::start(setup, &["--rdb-key-save-delay", "300000000"])?;
+    let mut client = server.client()?;
+    client.expect("SET key value", OK)?;
+    client.expect("BGSAVE", "+Background saving started\r\n")?;
+    let dir = client.say("CONFIG GET dir")?.elements()[1].text();
+    until("the child has opened its file", || {
+        Ok(std::fs::read_dir(&dir)?.next().map(drop))
+    })?;
+    server.child.wait()?;
+
+    // The child shares standard output, so that ends only with both processes.
+    let reader = std::thread::spawn(move || server.ensure_clean_end());
+    until("the child has ended", || {
+        Ok(reader.is_finished().then_some(()))
+    })?;
+    reader.join().ok().context("the reader has panicked")?
+}
+
 fn a_stopped_test_server_ends_with_its_parent(setup: &Setup) -> Result<()> {
     if !setup.is_dovetail() {
         return Ok(());
@@ -113,7 +142,7 @@ fn a_stopped_test_server_ends_with_its_parent(setup: &Setup) -> Result<()> {
     let mut shell = Command::new("setsid");
     shell.args(["sh", "-c", r#""$0" --test-server </dev/null & read line"#]);
     shell.arg(&setup.program);
-    let mut server = Process::spawn(shell)?;
+    let mut server = Process::spawn(shell, TempDir::new()?)?;
     server.client()?.expect("PING", "+PONG\r\n")?;
 
     let pid = server.reported("pid")?;
@@ -131,6 +160,110 @@ fn a_stopped_test_server_ends_with_its_parent(setup: &Setup) -> Result<()> {
         return Err(error);
     }
     server.ensure_clean_end()
+}
+
+/// Creates a folder that has not changed since 1970.
+fn create_old_folder(parent: &TempDir, suffix: &str) -> Result<PathBuf> {
+    let path = parent.path().join(format!("dovetail-test-server-{suffix}"));
+    std::fs::create_dir(&path)?;
+    File::open(&path)?.set_modified(UNIX_EPOCH)?;
+    Ok(path)
+}
+
+fn only_the_folders_of_dead_test_servers_are_removed(setup: &Setup) -> Result<()> {
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
+    let dir = TempDir::new()?;
+    let abandoned = create_old_folder(&dir, "000000000000dead")?;
+    let inherited = create_old_folder(&dir, "0000000000000001")?;
+    let mut kept = vec![create_old_folder(&dir, "notes")?, inherited.clone()];
+    // Only root can give a folder away, and only root could remove it then.
+    let foreign = create_old_folder(&dir, "0000000000000002")?;
+    if std::os::unix::fs::chown(&foreign, Some(12345), None).is_ok() {
+        kept.push(foreign);
+    }
+    let _heir = Process::start(setup, &["--dir", &inherited.to_string_lossy()])?;
+    File::open(&inherited)?.set_modified(UNIX_EPOCH)?;
+
+    let _server = Process::start_in(dir, setup, &[])?;
+    until("the abandoned folder is removed", || {
+        Ok((!abandoned.exists()).then_some(()))
+    })?;
+    ensure!(
+        kept.iter().all(|path| path.exists()),
+        "lost one of {kept:?}"
+    );
+    Ok(())
+}
+
+fn a_configuration_file_cannot_move_files_out_of_the_private_folder(setup: &Setup) -> Result<()> {
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
+    let production = TempDir::new()?;
+    let path = production.path().display();
+    let dir = TempDir::new()?;
+    let lines = format!(
+        "dir {path}\nappendonly yes\nunixsocket {path}/socket\ncluster-enabled yes\n\
+         cluster-config-file {path}/nodes.conf\ntiering yes\nmaxmemory 100mb\ntiered-dir {path}/cold\n"
+    );
+    std::fs::write(dir.path().join("production.conf"), lines)?;
+
+    let server = Process::start_in(dir, setup, &["production.conf"])?;
+    server.client()?.expect("CLUSTER SAVECONFIG", OK)?;
+    let files: Vec<_> = std::fs::read_dir(production.path())?.collect();
+    ensure!(files.is_empty(), "{files:?}");
+    Ok(())
+}
+
+fn idle_times_follow_jumps_of_any_length(setup: &Setup) -> Result<()> {
+    const HOUR: i64 = 3600;
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
+    let server = Process::start(setup, &[])?;
+    let mut client = server.client()?;
+    let mut hours_idle_after = |jumps: &[i64]| -> Result<Option<i64>> {
+        client.expect("TEST.CLOCK FREEZE 0", OK)?;
+        client.expect("SET key value", OK)?;
+        for secs in jumps {
+            client.expect(&format!("TEST.CLOCK ADVANCE {secs}000"), OK)?;
+        }
+        let secs = client.say("OBJECT IDLETIME key")?.integer();
+        Ok(secs.map(|secs| secs / HOUR))
+    };
+
+    // An access clock counts whole hours after the first four, and stops at 32,767 of them.
+    ensure!(hours_idle_after(&[1000 * 365 * 24 * HOUR, HOUR])? == Some(32_767));
+    ensure!(hours_idle_after(&[3 * HOUR])? == Some(3));
+    ensure!(hours_idle_after(&[24 * HOUR, 24 * HOUR])? == Some(48));
+    ensure!(matches!(hours_idle_after(&[HOUR / 2; 48])?, Some(23 | 24)));
+    Ok(())
+}
+
+fn the_clock_refuses_to_overflow(setup: &Setup) -> Result<()> {
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
+    let server = Process::start(setup, &[])?;
+    let mut control = server.client()?;
+    let mut worker = server.client()?;
+    worker.send(&["BLPOP", "jobs", "0"])?;
+    await_field(&mut control, "blocked_clients", "1")?;
+
+    control.expect("TEST.CLOCK SET 253402300799999", OK)?;
+    control.expect("DEBUG SLEEP 0.002", OK)?;
+    ensure!(control.say("TEST.CLOCK ADVANCE 1")?.is_error());
+
+    for _ in 0..100 {
+        control.say("TEST.CLOCK FREEZE 0")?;
+        control.say("TEST.CLOCK SET 253402300799999")?;
+    }
+    ensure!(control.say("TEST.CLOCK FREEZE")?.text().contains("years"));
+    control.expect("TEST.CLOCK RESET", OK)?;
+    ensure!(field(&mut control, "blocked_clients")? == "1");
+    Ok(())
 }
 
 fn blocked_clients_follow_the_clock(setup: &Setup) -> Result<()> {
@@ -354,7 +487,12 @@ fn test_servers_in_one_process_have_their_own_clocks() -> Result<()> {
 
 each_poller!(
     a_busy_test_server_ends_with_its_input_and_leaves_nothing,
+    a_saving_child_ends_with_the_test_server,
     a_stopped_test_server_ends_with_its_parent,
+    only_the_folders_of_dead_test_servers_are_removed,
+    a_configuration_file_cannot_move_files_out_of_the_private_folder,
+    idle_times_follow_jumps_of_any_length,
+    the_clock_refuses_to_overflow,
     blocked_clients_follow_the_clock,
     faults_keep_the_order_of_a_pipeline,
     a_reset_undoes_all_that_a_test_has_done,

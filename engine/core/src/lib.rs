@@ -80,7 +80,7 @@ use check::check_server;
 use cluster::Node;
 use dovetail_base::{ConnId, Micros, Now};
 use dovetail_cluster::ClusterBus;
-use dovetail_command::{CommandTable, Module, Propagation, Spec};
+use dovetail_command::{Module, Propagation, Spec};
 use dovetail_config::{Config, ConfigError, Permission, Unsupported};
 use dovetail_memory::PageSource;
 use dovetail_resp::ReplyBuf;
@@ -97,7 +97,7 @@ use dovetail_seam::replication::{AckPolicyEntry, ReplicationLink};
 use expire::Expiry;
 use migrate::Migrator;
 use replication::Replicator;
-use server_state::ServerState;
+use server_state::{ServerState, Tables};
 use std::rc::Rc;
 
 /// A deadline that is never reached.
@@ -208,16 +208,16 @@ impl Engine {
                 ),
             }));
         }
-        Self::with_commands(options, None)
+        Self::with_tables(options, None)
     }
 
-    /// Creates an engine. `commands` is the table of a former engine with the same options, which saves building one.
-    fn with_commands(
-        mut options: EngineOptions,
-        commands: Option<CommandTable>,
-    ) -> Result<Self, StartError> {
+    /// Creates an engine. `tables` are those of a former engine with the same options, which saves building them.
+    fn with_tables(mut options: EngineOptions, tables: Option<Tables>) -> Result<Self, StartError> {
         options.declare_missing_facilities();
-        options.config.check().map_err(StartError::Unsupported)?;
+        // The former engine has started with the same configuration, so it is valid.
+        if tables.is_none() {
+            options.config.check().map_err(StartError::Unsupported)?;
+        }
         options
             .register_backends()
             .map_err(StartError::UnknownBackend)?;
@@ -226,7 +226,7 @@ impl Engine {
 
         let http_clients = HttpClients::new(options.http_endpoints);
         let change_sink = options.change_sink.take();
-        let mut server = ServerState::new(options, commands)?;
+        let mut server = ServerState::new(options, tables)?;
         admin::config::follow_config(&mut server.ctx());
         if server.replication.is_linearizable() {
             replication::check_requirements(&server.config).map_err(StartError::Unsupported)?;

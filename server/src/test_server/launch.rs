@@ -1,6 +1,6 @@
 //! The configuration of a test server: the options that `--test-server` stands for, its ports and its folder.
 
-use super::folder::Folder;
+use super::folder::{self, Folder};
 use crate::config_file::Loaded;
 use crate::invocation::Sources;
 use crate::listeners::Reserved;
@@ -9,6 +9,8 @@ use anyhow::{Context as _, Result, ensure};
 use dovetail_base::ListenerPurpose;
 use dovetail_base::json::Quoted;
 use dovetail_config::{Config, Text};
+use std::ffi::OsStr;
+use std::fs::File;
 use std::io::{self, Write as _};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::ffi::OsStrExt as _;
@@ -18,6 +20,7 @@ use std::sync::Mutex;
 /// The options of every test server and test sentinel.
 const COMMON: &[&str] = &[
     "--bind 127.0.0.1",
+    "--unixsocket \"\"",
     "--daemonize no",
     "--supervised no",
     "--pidfile \"\"",
@@ -31,8 +34,12 @@ const WITH_DATA: &[&str] = &[
     "--enable-test-commands yes",
     "--enable-debug-command yes",
 ];
-/// The further options of a server whose files are removed at its end, so that nothing is worth waiting for.
+/// The further options of a server with a private folder. All its files are in there, and none is worth waiting for at the end.
 const WITHOUT_DIR: &[&str] = &[
+    "--tiered-dir tiered",
+    "--hotbackup-dir backups",
+    "--cluster-config-file nodes.conf",
+    "--quorum-config-file quorum.conf",
     "--shutdown-on-sigterm nosave now force",
     "--shutdown-on-sigint nosave now force",
 ];
@@ -50,6 +57,8 @@ pub(crate) struct Launch {
     kind: Kind,
     /// `None` if the option `--dir` names a folder.
     folder: Option<Folder>,
+    /// The lock on the folder that `--dir` names, if a killed test server has left that folder.
+    inherited_folder: Mutex<Option<File>>,
     /// The sockets on free ports, until the listeners take them.
     reserved: Mutex<Vec<Reserved>>,
 }
@@ -81,6 +90,7 @@ impl Launch {
         Ok(Self {
             kind,
             folder,
+            inherited_folder: Mutex::new(None),
             reserved: Mutex::new(vec![clients, bus]),
         })
     }
@@ -103,6 +113,8 @@ impl Launch {
         }
 
         let Some(folder) = self.folder() else {
+            let dir = Path::new(OsStr::from_bytes(config.process.dir.as_bytes()));
+            *lock(&self.inherited_folder) = folder::protect(dir);
             return Ok(());
         };
         let text = |path: &Path| Text::from(path.as_os_str().as_bytes());

@@ -17,12 +17,15 @@ use crate::backends::Backends;
 use crate::in_process::Server;
 use crate::invocation::Sources;
 use crate::{config_file, lock};
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use control::Control;
 use dovetail_resp::Value;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Once};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// Makes only the first [`TestServer`] of a process search for abandoned folders.
+static REMOVE_ABANDONED: Once = Once::new();
 
 /// A server for one test, in a thread of the test's process. Dropping the value stops it.
 ///
@@ -70,10 +73,11 @@ impl TestServer {
             ..Sources::default()
         };
         let launch = Launch::prepare(&mut sources, Kind::Server)?;
-        ensure!(
-            launch.folder().is_some(),
-            "dir: a TestServer keeps its files in a temporary folder. Use `Server` to keep them"
-        );
+        let folder = launch.folder().context(
+            "dir: a TestServer keeps its files in a temporary folder. Use `Server` to keep them",
+        )?;
+        // A server in a static variable is never dropped, so each run of such tests leaves a folder.
+        REMOVE_ABANDONED.call_once(|| folder::remove_abandoned(folder));
 
         let backends = Backends::default();
         let mut loaded = config_file::load(&sources, &backends)?;

@@ -5,9 +5,12 @@
 
 use super::folder;
 use dovetail_backends::sys::process as system;
-use std::fs::File;
+use dovetail_config::{Config, Text};
+use std::ffi::OsStr;
+use std::fs::{self, File};
 use std::io::{self, IsTerminal as _};
 use std::os::fd::AsFd as _;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::FileTypeExt as _;
 use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
@@ -33,8 +36,8 @@ impl Parent {
         }
     }
 
-    /// Starts the threads that end this process, and remove its private `folder` first.
-    pub(crate) fn watch(self, folder: Option<&Path>) -> io::Result<()> {
+    /// Starts the threads that end this process. They first remove its private `folder`, its unix socket and its pid file.
+    pub(crate) fn watch(self, folder: Option<&Path>, config: &Config) -> io::Result<()> {
         // The threads of a stopped process see nothing. But the kernel continues a stopped process group when it loses its
         // parent. On a terminal the server stays in its group, so that Ctrl-C reaches it.
         if !io::stdin().is_terminal() {
@@ -42,18 +45,53 @@ impl Parent {
             let _ignored = system::lead_group();
         }
 
+        let leftovers = Leftovers::of(folder, config);
         if self.holds_stdin {
-            exit_after("stdin", folder, || {
+            exit_after("stdin", leftovers.clone(), || {
                 // An error ends the input too.
                 let _ignored = io::copy(&mut io::stdin(), &mut io::sink());
             })?;
         }
-        exit_after("parent", folder, move || {
-            folder::remove_abandoned();
+
+        let folder = leftovers.folder.clone();
+        exit_after("parent", leftovers, move || {
+            // In this thread, the search does not delay the start.
+            if let Some(own) = folder {
+                folder::remove_abandoned(&own);
+            }
             while parent_id() == self.pid {
                 thread::sleep(CHECK_PERIOD);
             }
         })
+    }
+}
+
+/// What a regular end of the server would remove.
+#[derive(Clone, Debug)]
+struct Leftovers {
+    folder: Option<PathBuf>,
+    files: Vec<PathBuf>,
+}
+
+impl Leftovers {
+    fn of(folder: Option<&Path>, config: &Config) -> Self {
+        let names = [&config.network.unixsocket, &config.process.pidfile];
+        let names = names.into_iter().filter(|name| !name.is_empty());
+        let path = |name: &Text| PathBuf::from(OsStr::from_bytes(name.as_bytes()));
+        Self {
+            folder: folder.map(PathBuf::from),
+            files: names.map(path).collect(),
+        }
+    }
+
+    fn remove(&self) {
+        for file in &self.files {
+            // Nobody is left to read an error.
+            let _ignored = fs::remove_file(file);
+        }
+        if let Some(folder) = &self.folder {
+            folder::remove(folder);
+        }
     }
 }
 
@@ -67,16 +105,13 @@ fn is_stdin_pipe() -> io::Result<bool> {
 /// Starts a thread that ends the process when `wait` returns.
 fn exit_after(
     name: &str,
-    folder: Option<&Path>,
+    leftovers: Leftovers,
     wait: impl FnOnce() + Send + 'static,
 ) -> io::Result<()> {
-    let folder = folder.map(PathBuf::from);
     let thread = thread::Builder::new().name(name.to_owned());
     let watcher = thread.spawn(move || {
         wait();
-        if let Some(folder) = folder {
-            folder::remove(&folder);
-        }
+        leftovers.remove();
         system::exit_now(0)
     });
     watcher.map(drop)

@@ -5,6 +5,9 @@
 
 use dovetail_base::{Micros, Now};
 
+/// The limit of the elapsed time: 500,000 years. No single change can take it from there to the end of `Micros`.
+const ELAPSED_MAX: Micros = Micros::from_secs(500_000 * 365 * 86_400);
+
 /// A change of the clock, as TEST.CLOCK asks for it.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Change {
@@ -95,6 +98,11 @@ impl Clock {
 
     pub(super) const fn is_frozen(&self) -> bool {
         self.current.is_frozen
+    }
+
+    /// Whether the jumps forward have added up to so much that more of them could overflow the elapsed time.
+    pub(super) fn is_used_up(&self) -> bool {
+        self.elapsed() > ELAPSED_MAX
     }
 
     /// Begins a new period.

@@ -87,7 +87,8 @@ pub(crate) const SPECS: &[ServerSpec] = &[
 
 fn advance(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     await_clock(ctx, |unix_us| {
-        let left = UNIX_MS_MAX.saturating_sub_unsigned(unix_us / 1000);
+        // A running clock can pass the limit by itself.
+        let left = UNIX_MS_MAX.saturating_sub_unsigned(unix_us / 1000).max(0);
         let jump = millis(args.get(2), left)?;
         Ok(Change::Set(unix_us + jump.0))
     })
@@ -124,7 +125,13 @@ fn await_clock(
     let is_first_run = module::resume::<()>(ctx).is_none();
     let clock = &mut testing(ctx.server.clients).clock;
     if is_first_run {
-        clock.change(choose(clock.unix_us())?);
+        let change = choose(clock.unix_us())?;
+        if clock.is_used_up() && !matches!(change, Change::Reset) {
+            return refuse(
+                "ERR The clock has moved forward by 500,000 years in total. Reset or restart the server",
+            );
+        }
+        clock.change(change);
     }
     if !clock.is_settled() {
         return Err(module::suspend(ctx, ()).into());

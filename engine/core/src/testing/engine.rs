@@ -7,10 +7,9 @@ use crate::client::{Awaited, Conn, adopt_client};
 use crate::expire::remove_all_due;
 use crate::process::restore_process;
 use crate::scripting::end_debug_child;
-use crate::server_state::ServerState;
+use crate::server_state::{ServerState, Tables};
 use crate::{Engine, EngineOptions, StartError};
 use dovetail_base::{ConnId, Micros, Now};
-use dovetail_command::CommandTable;
 use dovetail_config::Config;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::Host;
@@ -97,8 +96,8 @@ impl TestEngine {
         }
     }
 
-    /// Replaces the engine, and closes all connections except that of `caller`. Only the host and the command table, which
-    /// no command changes, pass to the new engine. So no feature can leak state into the next test.
+    /// Replaces the engine, and closes all connections except that of `caller`. Only the host and the immutable
+    /// [`Tables`] pass to the new engine. So no feature can leak state into the next test.
     fn replace_engine(
         &mut self,
         caller: ConnId,
@@ -116,15 +115,14 @@ impl TestEngine {
         out.actions
             .extend(others.map(|conn| Action::Close(*conn, Close::Now)));
 
-        let (host, commands, former_config) = dismantle(*former);
+        let (host, tables, former_config) = dismantle(*former);
         let options = make_options(self.config.clone(), host)?;
-        let mut engine = create(options, Some(commands), None).map_err(|why| why.to_string())?;
+        let mut engine = create(options, Some(tables), None).map_err(|why| why.to_string())?;
         restore_process(&mut engine.server.ctx(), &former_config).map_err(|why| why.to_string())?;
-        engine
-            .server
-            .out
-            .switch_to
-            .take_if(|poller| *poller == self.poller);
+
+        // Another value of `poller` may name the one that runs already.
+        let switch_to = &mut engine.server.out.switch_to;
+        switch_to.take_if(|poller| *poller == self.poller);
         let now = read_clock(&mut engine.server, real);
         engine.start(now, self.poller, out);
 
@@ -140,26 +138,31 @@ impl TestEngine {
     }
 }
 
+/// Creates an engine whose clients are under the control of the test commands.
 fn create(
     options: EngineOptions,
-    commands: Option<CommandTable>,
+    tables: Option<Tables>,
     reset_refusal: Option<&'static str>,
 ) -> Result<Box<Engine>, StartError> {
-    let mut engine = Box::new(Engine::with_commands(options, commands)?);
+    let mut engine = Box::new(Engine::with_tables(options, tables)?);
     let testing = Testing::new(reset_refusal);
     engine.server.clients.begin_testing(testing);
     Ok(engine)
 }
 
-/// Ends the child processes of an engine, and drops all of it except its host, its commands and its configuration.
-fn dismantle(mut engine: Engine) -> (Box<dyn Host>, CommandTable, Config) {
+/// Ends the child processes of an engine, and drops all of it except its host, its tables and its configuration.
+fn dismantle(mut engine: Engine) -> (Box<dyn Host>, Tables, Config) {
     let server = &mut engine.server;
     server.host.kill_child();
     for conn in server.debug_children.clone() {
         end_debug_child(server, conn);
     }
     let server = engine.server;
-    (server.host, server.commands, server.config)
+    let tables = Tables {
+        commands: server.commands,
+        catalog: server.acl.into_catalog(),
+    };
+    (server.host, tables, server.config)
 }
 
 /// Passes a reading of the real clocks to the test clock, and returns the time for the engine.

@@ -310,10 +310,21 @@ impl Keyspace {
     }
 
     /// Sets the time by which keys become idle. From the first call on, it replaces the monotonic clock, and must never go
-    /// back.
+    /// back. It may jump forward. Visits all keys if a new hour has begun.
     pub fn set_idle_clock(&mut self, now: Micros) {
+        let before_secs = self.common.access.now_secs();
         self.idle_clock = Some(now);
         self.common.access.set_now(now.0);
+
+        // The access clocks would wrap around, because `refresh_clocks` takes an hour of real time to visit them.
+        let now_secs = self.common.access.now_secs();
+        if now_secs / access::SECS_PER_HOUR > before_secs / access::SECS_PER_HOUR {
+            let aged = |clock| access::clock_after_jump(clock, before_secs, now_secs);
+            for db in &self.dbs {
+                let mut steps = u32::MAX;
+                db.store.age(0, &mut steps, &aged);
+            }
+        }
     }
 
     /// Stops or resumes expiry. While the AOF is loaded, no key expires, so that each command finds the same keys as
