@@ -27,6 +27,9 @@ pub(crate) struct WheelArgs {
     /// The profile of cargo: `dist` is what is shipped.
     #[arg(long, default_value = "dist")]
     profile: String,
+    /// On Linux, use this machine's C compiler instead of Zig. The wheel then needs this machine's version of glibc.
+    #[arg(long)]
+    no_zig: bool,
     /// Also install the wheel in a new virtual environment, and run the package's tests there.
     #[arg(long)]
     check: bool,
@@ -63,7 +66,9 @@ fn build(workspace: &Workspace, args: &WheelArgs) -> Result<PathBuf> {
         }
         maturin.args(["--target", target]);
     }
-    if let Some(platform) = linux_platform(args.target.as_deref()) {
+    if !args.no_zig
+        && let Some(platform) = linux_platform(args.target.as_deref())
+    {
         maturin.args(["--zig", "--compatibility", platform]);
     }
     run(&mut maturin)?;

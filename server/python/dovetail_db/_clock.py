@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import datetime, timedelta, timezone
 from typing import Any, NamedTuple, Protocol
 
-from ._control import ServerError, to_dict
+from ._control import ConnectionLost, ServerError, to_dict
 from ._node import Node
 from ._resp import Argument
 from ._time import Duration, real_seconds, to_millis
@@ -52,7 +52,8 @@ class Clock:
 
     def advance(self, duration: Duration) -> None:
         """Moves the clock forward by a `timedelta` or a number of seconds. A frozen clock stays frozen."""
-        self._change("ADVANCE", to_millis(duration))
+        millis = to_millis(duration)
+        self._change("ADVANCE", millis, retry_with=("SET", self._read().unix_ms + millis))
 
     def set(self, when: datetime) -> None:
         """Moves the clock to `when`. A frozen clock stays frozen. Going back does not bring back expired keys."""
@@ -67,19 +68,19 @@ class Clock:
     def link(self, fake_time: FakeTime) -> None:
         """Freezes the clock at the application's time. From then on, each change moves the application's clock too.
 
-        with time_machine.travel("2030-01-01", tick=False) as traveller:  # or freezegun.freeze_time(...)
-            server.clock.link(traveller)
-            server.clock.advance(60)
+            with time_machine.travel("2030-01-01", tick=False) as traveller:  # or freezegun.freeze_time(...)
+                server.clock.link(traveller)
+                server.clock.advance(60)
 
         The link lasts until `Server.reset`. It works one way: moving `fake_time` itself does not move the server.
         """
         self._linked = fake_time
         self.freeze(datetime.now(timezone.utc))
 
-    def _change(self, *args: Argument) -> None:
+    def _change(self, *args: Argument, retry_with: tuple[Argument, ...] = ()) -> None:
         running = self._running()
         for server in running:
-            server._call("TEST.CLOCK", *args)
+            _send(server, *args, retry_with=retry_with)
         self._behind.update(server for server in self._servers if server not in running)
 
         self._after_last_change = self._read()
@@ -87,7 +88,7 @@ class Clock:
             self._linked.move_to(_to_datetime(self._after_last_change.unix_ms))
 
     def _read(self) -> _Reading:
-        reply = to_dict(self._running()[0]._call("TEST.CLOCK", "GET"))
+        reply = to_dict(_send(self._running()[0], "GET"))
         return _Reading(reply["unix-ms"], bool(reply["frozen"]), real_seconds())
 
     def _running(self) -> list[Node]:
@@ -106,17 +107,26 @@ class Clock:
         last = self._after_last_change
         if last is None:
             # This opens the control connection before the test can change a password.
-            server._call("TEST.CLOCK", "GET")
+            _send(server, "GET")
         elif last.is_frozen:
-            server._call("TEST.CLOCK", "FREEZE", last.unix_ms)
+            _send(server, "FREEZE", last.unix_ms)
         else:
-            server._call("TEST.CLOCK", "RESUME")
-            server._call("TEST.CLOCK", "SET", last.unix_ms + to_millis(real_seconds() - last.taken_at))
+            _send(server, "RESUME")
+            _send(server, "SET", last.unix_ms + to_millis(real_seconds() - last.taken_at))
 
     def _forget(self) -> None:
         self._behind.clear()
         self._after_last_change = None
         self._linked = None
+
+
+def _send(server: Node, *args: Argument, retry_with: tuple[Argument, ...] = ()) -> Any:
+    """Sends a subcommand of `TEST.CLOCK`. One that must not run twice needs a substitute in `retry_with`."""
+    try:
+        return server._call("TEST.CLOCK", *args)
+    except ConnectionLost:
+        # A server that changes its role disconnects all clients.
+        return server._call("TEST.CLOCK", *(retry_with or args))
 
 
 def _to_datetime(unix_ms: int) -> datetime:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from ._node import Directive, import_redis
 from ._server import Server
-from ._time import TIMEOUT, Duration, to_millis
+from ._time import TIMEOUT, Duration
 from ._topology import Topology, require
 
 if TYPE_CHECKING:
@@ -20,17 +20,17 @@ class Cluster(Topology):
     """Starts `shards` primaries with `replicas` replicas each, and returns when every node serves the same map of slots.
 
     A primary with a replica is replaced when it has been silent for `down_after`, a `timedelta` or seconds of real time.
-    Other keyword arguments are directives for each server, as in `Server`.
+    `wait_until_ready` shortens that wait. Other keyword arguments are directives for each server, as in `Server`.
     """
 
-    def __init__(self, shards: int = 3, *, replicas: int = 0, down_after: Duration = 2.0, **directives: Directive) -> None:
+    def __init__(self, shards: int = 3, *, replicas: int = 0, down_after: Duration = 5.0, **directives: Directive) -> None:
         if shards < 1 or replicas < 0:
             raise ValueError("a cluster needs at least one shard, and the number of replicas cannot be negative")
 
-        super().__init__()
+        super().__init__(down_after)
         defaults: dict[str, Directive] = {
             "cluster_enabled": True,
-            "cluster_node_timeout": to_millis(down_after),
+            "cluster_node_timeout": self._down_after_ms,
             # CLUSTER SLOTS lists a replica only after it has received something.
             "repl_ping_replica_period": 1,
         }
@@ -48,12 +48,12 @@ class Cluster(Topology):
     @property
     def primaries(self) -> list[Server]:
         """The primaries, in the order of their slots. During a failover, this waits as `wait_until_ready` does."""
-        ranges = self._wait_for("the cluster", self._settled_slots, TIMEOUT)
+        ranges = self._settle("the cluster", self._settled_slots, TIMEOUT)
         return list(dict.fromkeys(primary for _, primary in ranges))
 
     def primary_for(self, key: str | bytes) -> Server:
         """Returns the primary that serves a key."""
-        ranges = self._wait_for("the cluster", self._settled_slots, TIMEOUT)
+        ranges = self._settle("the cluster", self._settled_slots, TIMEOUT)
         slot = self._any_node()._call("CLUSTER", "KEYSLOT", key)
         for slots, primary in ranges:
             if slot in slots:
@@ -70,7 +70,11 @@ class Cluster(Topology):
 
         Raises `TimeoutError` after `timeout` seconds, for example if a dead primary has no replica.
         """
-        self._wait_for("the cluster", self._settled_slots, timeout)
+        self._settle("the cluster", self._settled_slots, timeout)
+
+    def _set_down_after(self, millis: int) -> None:
+        for server in self._running():
+            server._call("CONFIG", "SET", "cluster-node-timeout", millis)
 
     def _any_node(self) -> Server:
         running = self._running()

@@ -14,6 +14,10 @@ class ServerError(RuntimeError):
     """A server has not started, cannot be reached, or has refused a command."""
 
 
+class ConnectionLost(ServerError):
+    """The connection has closed before the reply, so the command may or may not have run."""
+
+
 class Control:
     """A connection for all threads, which is opened again if the test has closed it."""
 
@@ -30,7 +34,8 @@ class Control:
                 reply = _exchange(self._connected(), *args)
             except (OSError, EOFError) as error:
                 self.close()
-                raise ServerError(f"the server on port {self._address[1]} does not answer {args[0]!s}: {error}") from error
+                kind = ConnectionLost if isinstance(error, (ConnectionError, EOFError)) else ServerError
+                raise kind(f"the server on port {self._address[1]} does not answer {args[0]!s}: {error}") from error
             except BaseException:
                 # After Ctrl-C, the next command would get the reply to this one.
                 self.close()

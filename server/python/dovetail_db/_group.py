@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from ._control import to_dict
 from ._node import Directive, Node, import_redis
 from ._server import Server
-from ._time import TIMEOUT, Duration, to_millis
+from ._time import TIMEOUT, Duration
 from ._topology import Topology, require
 
 if TYPE_CHECKING:
@@ -27,8 +27,8 @@ class ReplicatedGroup(Topology):
     With `mode="async"`, three sentinels watch the servers, as with Redis. With `mode="quorum"`, the servers elect their
     primary, lose no acknowledged write, and answer Sentinel's discovery commands themselves.
 
-    A primary is replaced when it has been silent for `down_after`, a `timedelta` or seconds of real time. Raise it if your
-    machine stalls for longer. Other keyword arguments are directives for each server, as in `Server`.
+    A primary is replaced when it has been silent for `down_after`, a `timedelta` or seconds of real time. `failover` and
+    `wait_for_primary` shorten that wait. Other keyword arguments are directives for each server, as in `Server`.
     """
 
     name = "mymaster"
@@ -42,7 +42,7 @@ class ReplicatedGroup(Topology):
         mode: Literal["async", "quorum"] = "async",
         *,
         replicas: int = 2,
-        down_after: Duration = 1.0,
+        down_after: Duration = 5.0,
         **directives: Directive,
     ) -> None:
         if mode not in ("async", "quorum"):
@@ -50,12 +50,12 @@ class ReplicatedGroup(Topology):
         if replicas < 1:
             raise ValueError("a group needs at least one replica")
 
-        super().__init__()
+        super().__init__(down_after)
         self.mode = mode
         self.sentinels = []
         with self._stopping_on_error():
             start = self._start_async if mode == "async" else self._start_quorum
-            start(replicas + 1, to_millis(down_after), directives)
+            start(replicas + 1, directives)
             self.wait_for_primary()
 
     @property
@@ -94,9 +94,9 @@ class ReplicatedGroup(Topology):
 
         Raises `TimeoutError` after `timeout` seconds, for example if no majority is running.
         """
-        return self._wait_for("a primary", self._settled_primary, timeout)
+        return self._settle("a primary", self._settled_primary, timeout)
 
-    def _start_async(self, count: int, down_after_ms: int, directives: dict[str, Directive]) -> None:
+    def _start_async(self, count: int, directives: dict[str, Directive]) -> None:
         for _ in range(count):
             self._start_server({}, directives)
 
@@ -106,7 +106,7 @@ class ReplicatedGroup(Topology):
             replica._call("CONFIG", "REWRITE")
 
         # Sentinels that split their votes try again after twice the failover timeout.
-        settings: dict[str, str | int] = {"down-after-milliseconds": down_after_ms, "failover-timeout": 2 * down_after_ms}
+        settings: dict[str, str | int] = {"down-after-milliseconds": self._down_after_ms, "failover-timeout": 2000}
         if primary._password:
             settings["auth-pass"] = primary._password
 
@@ -119,7 +119,7 @@ class ReplicatedGroup(Topology):
             for name, value in settings.items():
                 sentinel._call("SENTINEL", "SET", self.name, name, value)
 
-    def _start_quorum(self, count: int, down_after_ms: int, directives: dict[str, Directive]) -> None:
+    def _start_quorum(self, count: int, directives: dict[str, Directive]) -> None:
         # Each member must know all addresses when it starts. A socket holds each port until its server is about to take it.
         with ExitStack() as stack:
             holders = [stack.enter_context(socket.socket()) for _ in range(count)]
@@ -129,15 +129,25 @@ class ReplicatedGroup(Topology):
 
             defaults: dict[str, Directive] = {
                 "quorum_members": [f"127.0.0.1:{port}" for port in ports],
-                "quorum_election_timeout_ms": down_after_ms,
+                "quorum_election_timeout_ms": self._down_after_ms,
             }
             for holder, port in zip(holders, ports):
                 holder.close()
                 self._start_server({**defaults, "port": port}, directives)
         self.sentinels.extend(self.servers)
 
+    def _running_sentinels(self) -> list[Node]:
+        return [sentinel for sentinel in self.sentinels if sentinel.is_running]
+
+    def _set_down_after(self, millis: int) -> None:
+        for sentinel in self._running_sentinels():
+            if self.mode == "quorum":
+                sentinel._call("CONFIG", "SET", "quorum-election-timeout-ms", millis)
+            else:
+                sentinel._call("SENTINEL", "SET", self.name, "down-after-milliseconds", millis)
+
     def _settled_primary(self) -> Server:
-        sentinels = [sentinel for sentinel in self.sentinels if sentinel.is_running]
+        sentinels = self._running_sentinels()
         addresses = [sentinel._call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", self.name) for sentinel in sentinels]
         require(bool(addresses) and all(addresses), "a sentinel knows no primary, or none is running")
         require(all(address == addresses[0] for address in addresses), "the sentinels name different primaries")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, TypeVar
@@ -10,7 +11,7 @@ from ._clock import Clock
 from ._control import ServerError
 from ._node import Directive, Node
 from ._server import Server
-from ._time import attempts
+from ._time import TIMEOUT, Duration, attempts, to_millis
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -18,7 +19,11 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class Topology:
+# How long a server may be silent while this package waits for the successor of one that it knows to be down.
+_HURRIED_DOWN_AFTER_MS = 1000
+
+
+class Topology(ABC):
     """Several nodes that stop together."""
 
     servers: list[Server]
@@ -27,10 +32,13 @@ class Topology:
     clock: Clock
     """The clock of all servers. A server that was paused or dead gets its time when it returns."""
 
-    def __init__(self) -> None:
+    def __init__(self, down_after: Duration) -> None:
         self.servers = []
         self.clock = Clock()
         self._nodes: list[Node] = []
+        self._down_after_ms = to_millis(down_after)
+        # The servers that were paused or dead when the nodes last agreed.
+        self._known_down: set[Server] = set()
 
     def __enter__(self) -> Self:
         return self
@@ -70,6 +78,28 @@ class Topology:
             if server.port == port:
                 return server
         raise ServerError(f"no server is running on port {port}")
+
+    @abstractmethod
+    def _set_down_after(self, millis: int) -> None:
+        """Tells the running nodes after how much silence a server counts as down."""
+
+    def _settle(self, what: str, check: Callable[[], T], timeout: float) -> T:
+        """Waits until the nodes agree, which may take a failover.
+
+        A short `down_after` would cause unwanted failovers on a busy machine, and a long one would make tests slow. So it
+        is short only while the nodes have yet to notice that a server is down.
+        """
+        down = set(self.servers).difference(self._running())
+        if down - self._known_down and self._down_after_ms > _HURRIED_DOWN_AFTER_MS:
+            try:
+                self._wait_for(what, lambda: self._set_down_after(_HURRIED_DOWN_AFTER_MS), timeout)
+                self._wait_for(what, check, timeout)
+            finally:
+                self._wait_for(what, lambda: self._set_down_after(self._down_after_ms), TIMEOUT)
+
+        result = self._wait_for(what, check, timeout)
+        self._known_down = down
+        return result
 
     def _wait_for(self, what: str, check: Callable[[], T], timeout: float) -> T:
         """Repeats `check` until it raises no `ServerError`."""
