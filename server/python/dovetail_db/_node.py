@@ -77,12 +77,12 @@ class Node:
 
     def client(self, **options: Any) -> redis.Redis:
         """Returns a new redis-py client. The options are those of `redis.Redis`, such as `decode_responses=True`."""
-        client: redis.Redis = import_redis("redis").Redis.from_url(self._url_for(options), **options)
+        client: redis.Redis = self._new_client("redis", options)
         return client
 
     def async_client(self, **options: Any) -> redis.asyncio.Redis:
         """Returns a new redis-py client for asyncio."""
-        client: redis.asyncio.Redis = import_redis("redis.asyncio").Redis.from_url(self._url_for(options), **options)
+        client: redis.asyncio.Redis = self._new_client("redis.asyncio", options)
         return client
 
     def kill(self) -> None:
@@ -167,6 +167,13 @@ class Node:
 
     def _has_private_folder(self) -> bool:
         return "dir" not in map(str.lower, self._directives) and self._process.dir.is_dir()
+
+    def _new_client(self, module: str, options: dict[str, Any]) -> Any:
+        # Unless it is told, redis-py reads its own version from disk for each connection. That takes longer than connecting.
+        library = import_redis("redis")
+        if hasattr(library, "DriverInfo") and options.keys().isdisjoint({"driver_info", "lib_name", "lib_version"}):
+            options = {**options, "driver_info": library.DriverInfo(lib_version=library.__version__)}
+        return import_redis(module).Redis.from_url(self._url_for(options), **options)
 
     def _url_for(self, options: Mapping[str, Any]) -> str:
         # In redis-py, a password in the URL would override the one in the options.
