@@ -131,6 +131,7 @@ macro_rules! tools {
     () => {
         concat!(
 "--package dovetail-bench --package dovetail-plugins --package dovetail-embedded-stores",
+" --package dovetail-simulator",
 " --package dovetail-tests --package dovetail-testkit --package dovetail-history --package xtask")
     };
 }

@@ -47,6 +47,11 @@
 //! # Ok::<(), dovetail_db::StartError>(())
 //! ```
 //!
+//! # Failovers in your tests
+//!
+//! With the cargo feature `simulator`, the module `simulator` runs replicas, sentinels and clusters on a simulated network
+//! and clock. A test can then partition, kill and pause them, and repeat any run from its seed.
+//!
 //! # Your own backend
 //!
 //! Implement a trait of [`seam`], and register it in [`Backends`]. It then stands beside the built-in ones:
@@ -99,3 +104,5 @@ pub use dovetail_engine::{
 pub use dovetail_server::{
     BackendError, Backends, CountingAllocator, LinkEntry, Server, SinkEntry, main_with,
 };
+#[cfg(feature = "simulator")]
+pub use dovetail_simulator as simulator;

@@ -222,6 +222,24 @@ impl SimPeer {
         }
     }
 
+    /// Whether the other side has accepted the connection; `None` while that is undecided.
+    pub(crate) fn is_accepted(&self) -> Option<bool> {
+        self.net.state.borrow().was_accepted(self.line)
+    }
+
+    /// Whether the connection was reset.
+    pub(crate) fn is_broken(&self) -> bool {
+        self.net.state.borrow().connect_result(self.line) == Some(false)
+    }
+
+    /// Whether a write would not block.
+    pub(crate) fn is_writable(&self) -> bool {
+        self.net
+            .state
+            .borrow()
+            .is_writable(self.line, Side::Initiator)
+    }
+
     /// Closes the sending direction.
     pub fn finish(&mut self) {
         self.net

@@ -1,7 +1,7 @@
 //! A simulated child process: the disk calls of its job, and how it ends.
 
-use crate::sim::disk::SimDisk;
-use crate::sim::meter::unmeasured;
+use crate::parts::disk::SimDisk;
+use crate::parts::meter::unmeasured;
 use dovetail_base::rng::Rng;
 use dovetail_seam::disk::{
     Disk, DiskError, DiskJob, DiskResult, FileId, FinishedSync, NullDisk, Open, Sync,

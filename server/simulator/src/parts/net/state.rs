@@ -5,6 +5,7 @@
 //! order. Without delays they arrive at once.
 
 use super::NetworkQuality;
+use crate::parts::meter::unmeasured;
 use dovetail_base::rng::Rng;
 use dovetail_base::{Endpoint, Micros};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -210,6 +211,12 @@ impl NetworkState {
         (end.is_open || end.is_broken).then_some(!end.is_broken)
     }
 
+    /// Like [`Self::connect_result`], but a later reset does not change the answer.
+    pub(super) fn was_accepted(&self, line: usize) -> Option<bool> {
+        let end = self.end(line, Side::Initiator);
+        (end.is_open || end.is_broken).then_some(end.is_open)
+    }
+
     /// How many more bytes this side can write.
     fn room(&self, line: usize, side: Side) -> usize {
         let there = self.end(line, side.other()).received.len();
@@ -229,6 +236,7 @@ impl NetworkState {
         most: usize,
         into: &mut Vec<u8>,
     ) -> Transfer {
+        let _unmeasured = unmeasured();
         let was_full = self.room(line, side.other()) == 0;
         let end = self.end_mut(line, side);
         if end.is_broken && end.received.is_empty() {
@@ -259,6 +267,7 @@ impl NetworkState {
     }
 
     pub(crate) fn write(&mut self, line: usize, side: Side, bytes: &[u8]) -> Transfer {
+        let _unmeasured = unmeasured();
         let len = bytes.len().min(self.room(line, side));
         let end = self.end_mut(line, side);
         if end.is_broken {
@@ -324,6 +333,7 @@ impl NetworkState {
 
     /// Connects a machine to a listener; `None` when that is refused at once.
     pub(crate) fn connect(&mut self, from: usize, to: &Endpoint) -> Option<usize> {
+        let _unmeasured = unmeasured();
         let machine = match to {
             Endpoint::Ip(at) if !at.ip().is_loopback() => *self.by_ip.get(&at.ip())?,
             _ => from,
@@ -353,6 +363,7 @@ impl NetworkState {
 
     /// Sends a packet to the other end.
     fn send_packet(&mut self, line: usize, side: Side, parcel: Packet) {
+        let _unmeasured = unmeasured();
         let delay = self.delay(line, side);
         let now = self.now;
         let end = self.end_mut(line, side);

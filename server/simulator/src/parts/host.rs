@@ -11,14 +11,14 @@ mod child;
 use super::disk::SimDisk;
 use super::meter::{Meter, unmeasured};
 use child::Child;
-use dovetail_base::ListenerId;
 use dovetail_base::rng::Rng;
+use dovetail_base::{ListenerId, Micros};
 use dovetail_config::Config;
 use dovetail_seam::host::{
     AllocatorHost, ChildEnd, ChildProgress, ConfigHost, ForkHost, Host, HostError, Job, LogHost,
     NetworkHost, Output, ProcessHost, ProcessStats, StopSignal,
 };
-use dovetail_seam::log_event::{LogEvent, LogLevel};
+use dovetail_seam::log_event::LogEvent;
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -45,7 +45,7 @@ struct State {
     refuses_fork: bool,
     child: Option<Child>,
     children: u32,
-    lines: Vec<(LogLevel, String)>,
+    lines: Vec<(LogEvent, String)>,
     is_ready: bool,
     /// The path of the configuration file, if there is one.
     config_file: Option<PathBuf>,
@@ -54,7 +54,18 @@ struct State {
     /// The signals that the engine has not taken yet.
     signals: Vec<StopSignal>,
     meter: Option<Rc<Meter>>,
+    counts_memory: bool,
+    /// The source of nonces and generated passwords.
+    secrets: Rng,
+    /// How long the engine has asked to sleep since [`SimProcess::take_sleep`].
+    sleep: Micros,
+    has_crashed: bool,
+    /// Decides whether CONFIG SET may make a change.
+    check_config: ConfigCheck,
 }
+
+/// Says why a process cannot run with a configuration.
+type ConfigCheck = fn(&Config) -> Result<(), &'static str>;
 
 /// A simulated process. Clones are handles to the same process.
 #[derive(Clone)]
@@ -89,6 +100,11 @@ impl SimProcess {
             available_memory: 0,
             signals: Vec::new(),
             meter: None,
+            counts_memory: true,
+            secrets: Rng::new(!seed),
+            sleep: Micros(0),
+            has_crashed: false,
+            check_config: |_| Ok(()),
         })))
     }
 
@@ -110,6 +126,32 @@ impl SimProcess {
     /// Adds the reading of `meter` to the bytes that the process seems to use.
     pub fn set_meter(&self, meter: Rc<Meter>) {
         self.0.borrow_mut().meter = Some(meter);
+    }
+
+    /// Makes the engine refuse `maxmemory`, because nothing counts its memory.
+    pub(crate) fn ignore_memory(&self) {
+        self.0.borrow_mut().counts_memory = false;
+    }
+
+    /// Makes CONFIG SET refuse the configurations that fail `check`.
+    pub(crate) fn set_config_check(&self, check: ConfigCheck) {
+        self.0.borrow_mut().check_config = check;
+    }
+
+    /// Whether the engine has asked to sleep since [`Self::take_sleep`].
+    pub(crate) fn is_asleep(&self) -> bool {
+        self.0.borrow().sleep > Micros(0)
+    }
+
+    /// How long the engine has asked to sleep since the last call.
+    pub(crate) fn take_sleep(&self) -> Option<Micros> {
+        let sleep = std::mem::take(&mut self.0.borrow_mut().sleep);
+        (sleep > Micros(0)).then_some(sleep)
+    }
+
+    /// Whether a command such as DEBUG SEGFAULT has crashed the process.
+    pub(crate) fn has_crashed(&self) -> bool {
+        self.0.borrow().has_crashed
     }
 
     /// Sets the path to which CONFIG REWRITE writes.
@@ -162,7 +204,7 @@ impl SimProcess {
 
     /// The log's lines since the last call.
     #[must_use]
-    pub fn take_lines(&self) -> Vec<(LogLevel, String)> {
+    pub fn take_lines(&self) -> Vec<(LogEvent, String)> {
         std::mem::take(&mut self.0.borrow_mut().lines)
     }
 
@@ -188,7 +230,7 @@ const NOT_HERE: &str = "not available in the simulation";
 impl LogHost for SimHost {
     fn log(&mut self, event: LogEvent, line: &str) {
         let _unmeasured = unmeasured();
-        self.state().lines.push((event.level, line.to_owned()));
+        self.state().lines.push((event, line.to_owned()));
     }
 }
 
@@ -209,8 +251,18 @@ impl ProcessHost for SimHost {
         self.state().is_ready = true;
     }
 
-    fn crash(&mut self, how: &str) {
-        panic!("the simulation does not support this crash: {how}");
+    fn crash(&mut self, _how: &str) {
+        self.state().has_crashed = true;
+    }
+
+    fn sleep(&mut self, micros: u64) {
+        let mut state = self.state();
+        state.sleep = state.sleep.plus(Micros(micros));
+    }
+
+    fn secure_random(&mut self, bytes: &mut [u8]) -> Result<(), HostError> {
+        self.state().secrets.fill(bytes);
+        Ok(())
     }
 }
 
@@ -221,7 +273,7 @@ impl AllocatorHost for SimHost {
     }
 
     fn counts_memory(&self) -> bool {
-        true
+        self.state().counts_memory
     }
 }
 
@@ -287,6 +339,10 @@ impl NetworkHost for SimHost {
 }
 
 impl ConfigHost for SimHost {
+    fn reconfigure(&mut self, config: &mut Config) -> Result<(), HostError> {
+        (self.state().check_config)(config).map_err(HostError::unsupported)
+    }
+
     fn rewrite_config(&mut self, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> Result<(), HostError> {
         let state = self.state();
         let path = state.config_file.as_ref();

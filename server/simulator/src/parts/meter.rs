@@ -1,8 +1,8 @@
 //! Measures the memory that one simulated process has taken from the global allocator.
 //!
-//! The test program needs `Counting` as its global allocator. The contents of simulated disks are not measured.
+//! The test program needs `Counting` as its global allocator. The contents of simulated disks and of the network are not measured.
 
-use dovetail_backends::sys::alloc::{Account, AccountGuard};
+use dovetail_backends::sys::alloc::{Account, AccountGuard, is_counting};
 use std::cell::Cell;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -27,25 +27,38 @@ pub struct Meter {
 
 impl Default for Meter {
     fn default() -> Self {
-        let unused = UNUSED.lock().unwrap_or_else(PoisonError::into_inner).pop();
-        let account = unused.unwrap_or_else(Account::open);
-        let entered = account.enter();
-        let ballast = Vec::with_capacity(BALLAST_BYTES);
-        drop(entered);
-        assert!(account.used() > 0, "the global allocator does not count");
-        Self {
-            account,
-            zero: Cell::new(account.used()),
-            peak: Cell::default(),
-            _ballast: ballast,
-        }
+        Self::open().expect("the global allocator counts")
     }
 }
 
 impl Meter {
+    /// A meter that shows 0 bytes. `None` if the global allocator does not count, or has no counter left.
+    pub(crate) fn open() -> Option<Self> {
+        if !is_counting() {
+            return None;
+        }
+
+        let unused = UNUSED.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let account = unused.unwrap_or_else(Account::open);
+        let entered = account.enter();
+        let ballast = std::hint::black_box(Vec::with_capacity(BALLAST_BYTES));
+        drop(entered);
+        (account.used() > 0).then(|| Self {
+            account,
+            zero: Cell::new(account.used()),
+            peak: Cell::default(),
+            _ballast: ballast,
+        })
+    }
+
+    /// Counts the memory that this thread allocates and frees while the result lives.
+    pub(crate) fn enter(&self) -> AccountGuard {
+        self.account.enter()
+    }
+
     /// Runs `work`, and counts the memory that it allocates and frees.
     pub fn measure<R>(&self, work: impl FnOnce() -> R) -> R {
-        let _entered = self.account.enter();
+        let _entered = self.enter();
         work()
     }
 

@@ -1,26 +1,39 @@
-//! A machine of a simulated cluster: its clock, its network address, and the program that it runs.
+//! A simulated machine: its clock, its network address, and the program that it runs.
 
 use super::{CrashKind, ITERATION_US, Program, StartInfo};
-use crate::setup::{by_depth, is_long};
-use crate::sim::net::{SimListenSocket, SimNetwork};
-use crate::sim::poller::SimPoller;
+use crate::parts::net::{SimListenSocket, SimNetwork};
+use crate::parts::poller::SimPoller;
 use dovetail_base::{ListenerId, Micros, Now};
 use dovetail_seam::event_loop::{EventLoop, IterationOutcome};
 use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::{LoopCounters, Machine};
 use dovetail_seam::poller::{Poller, SystemError};
 
-/// The wall clock at monotonic time 0, in microseconds since the unix epoch.
-const EPOCH_US: u64 = 1_700_000_000_000_000;
-/// All data of a program are checked after one of this many iterations, and when it ends. Everything else is checked
-/// after each iteration. A long run checks all data after each iteration, too.
-const ITERATIONS_PER_DATA_CHECK: u64 = 16;
-/// A quick run makes the checks of only one of this many iterations, because they take a third of the time.
-const QUICK_ITERATIONS_PER_CHECK: u64 = 31;
+/// How often a program asserts its invariants. It also asserts all of them when it ends.
+#[derive(Clone, Copy, Debug)]
+pub struct Checks {
+    /// The program makes a check after one of this many iterations.
+    pub iterations_per_check: u64,
+    /// One of this many checks includes all data.
+    pub checks_per_data_check: u64,
+}
+
+impl Checks {
+    fn after_iteration(self, iteration: u64, machine: &dyn Machine) {
+        let period = self.iterations_per_check;
+        if iteration.is_multiple_of(period.saturating_mul(self.checks_per_data_check)) {
+            machine.check();
+        } else if iteration.is_multiple_of(period) {
+            machine.check_without_data();
+        }
+    }
+}
 
 /// A clock that may be wrong.
 #[derive(Clone, Copy, Debug, Default)]
 struct Clock {
+    /// A correct wall clock at monotonic time 0, in microseconds since the unix epoch.
+    epoch_us: u64,
     /// How far the wall clock is ahead of the true time.
     ahead_us: i64,
     /// How much too fast both clocks are, in millionths.
@@ -37,7 +50,7 @@ impl Clock {
         let counted = self.counted.0 + passed.saturating_add_signed(drift);
         Now {
             monotonic: Micros(counted),
-            unix_us: (EPOCH_US + counted).saturating_add_signed(self.ahead_us),
+            unix_us: (self.epoch_us + counted).saturating_add_signed(self.ahead_us),
         }
     }
 
@@ -48,6 +61,7 @@ impl Clock {
             fast_ppm,
             counted,
             since: now,
+            ..*self
         };
     }
 
@@ -99,11 +113,13 @@ pub(super) struct Node {
     program: Box<dyn Program>,
     running: Option<RunningProgram>,
     is_frozen: bool,
+    /// The program is inside a blocking call, which returns when it is due.
+    is_stalled: bool,
     /// When the program wants to be woken.
     due: Option<Micros>,
     /// The number of iterations so far.
     iterations: u64,
-    iterations_per_data_check: u64,
+    checks: Option<Checks>,
 }
 
 impl std::fmt::Debug for Node {
@@ -117,26 +133,34 @@ impl std::fmt::Debug for Node {
 }
 
 impl Node {
-    pub(super) fn new(name: &str, net: SimNetwork, program: Box<dyn Program>) -> Self {
+    pub(super) fn new(
+        name: &str,
+        net: SimNetwork,
+        program: Box<dyn Program>,
+        epoch_us: u64,
+        checks: Option<Checks>,
+    ) -> Self {
         Self {
             name: name.to_owned(),
             net,
-            clock: Clock::default(),
+            clock: Clock {
+                epoch_us,
+                ..Clock::default()
+            },
             program,
             running: None,
             is_frozen: false,
+            is_stalled: false,
             due: None,
             iterations: 0,
-            iterations_per_data_check: if is_long() {
-                1
-            } else {
-                ITERATIONS_PER_DATA_CHECK
-            },
+            checks,
         }
     }
 
     pub(super) fn check_data_after(&mut self, iterations: u64) {
-        self.iterations_per_data_check = iterations;
+        if let Some(checks) = &mut self.checks {
+            checks.checks_per_data_check = iterations;
+        }
     }
 
     pub(super) fn name(&self) -> &str {
@@ -182,9 +206,14 @@ impl Node {
         self.due.filter(|_| !self.is_frozen)
     }
 
+    /// Whether the program wakes up when something arrives.
+    pub(super) fn is_listening(&self) -> bool {
+        self.running.is_some() && !self.is_frozen && !self.is_stalled
+    }
+
     /// Whether something has arrived since the last call that the program can process.
     pub(super) fn take_activity(&self) -> bool {
-        self.running.is_some() && !self.is_frozen && self.net.take_activity()
+        self.is_listening() && self.net.take_activity()
     }
 
     pub(super) fn start(&mut self, now: Micros, seed: u64) {
@@ -226,6 +255,8 @@ impl Node {
         let Some(running) = &mut self.running else {
             return;
         };
+        let meter = self.program.meter();
+        let measuring = meter.as_ref().map(|meter| meter.enter());
         let is_busy = self.program.tick();
         let present = self.clock.at(now);
         running.host.present = present;
@@ -237,19 +268,16 @@ impl Node {
                 &mut running.host,
             )
             .expect("a simulated poller never fails");
+
         self.iterations += 1;
-        let period = by_depth(QUICK_ITERATIONS_PER_CHECK, 1);
-        if self
-            .iterations
-            .is_multiple_of(period.saturating_mul(self.iterations_per_data_check))
-        {
-            running.machine.check();
-        } else if self.iterations.is_multiple_of(period) {
-            running.machine.check_without_data();
+        if let Some(checks) = self.checks {
+            checks.after_iteration(self.iterations, &*running.machine);
         }
         if iteration != IterationOutcome::Again {
+            drop(measuring);
             return self.kill(CrashKind::Process);
         }
+
         running.host.reading = present;
         let mut sleep = running.machine.wait_options(present).timeout;
         if is_busy {
@@ -258,7 +286,9 @@ impl Node {
         if !running.poller.is_idle() {
             sleep = Some(Micros(0));
         }
-        self.due = sleep.map(|sleep| {
+        let stall = self.program.take_stall();
+        self.is_stalled = stall.is_some();
+        self.due = stall.or(sleep).map(|sleep| {
             let span = self.clock.true_span(sleep);
             now.plus(span.max(Micros(ITERATION_US)))
         });
@@ -269,8 +299,11 @@ impl Node {
         let Some(running) = self.running.take() else {
             return;
         };
-        running.machine.check();
+        if self.checks.is_some() {
+            running.machine.check();
+        }
         self.due = None;
+        self.is_stalled = false;
         self.is_frozen = false;
         match crash {
             CrashKind::Process => self.net.end_process(),

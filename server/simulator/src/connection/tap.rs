@@ -1,0 +1,140 @@
+//! Reads along on a client's connection: writes its commands and replies to the timeline, and loses the planned replies.
+
+use crate::error::{Error, ErrorKind};
+use crate::simulation::Simulation;
+use crate::wire;
+use crate::world::{Node, PlannedLoss};
+use dovetail_resp::{Value, ValueReader};
+
+/// What happens to bytes from the server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fate {
+    Delivered,
+    /// The client never gets them, because it is about to lose a reply.
+    Dropped,
+    /// They complete the reply that is lost.
+    Reset,
+}
+
+/// The observer of one connection.
+#[derive(Debug)]
+pub(super) struct Tap {
+    simulation: Simulation,
+    client: Node,
+    server: String,
+    /// The parsers of both directions. Each is `None` after bytes that it cannot parse, such as an inline command.
+    requests: Option<ValueReader>,
+    replies: Option<ValueReader>,
+    /// The number of commands without a reply.
+    unanswered: usize,
+    /// The connection is reset when this many more replies have arrived.
+    replies_until_reset: Option<usize>,
+}
+
+impl Tap {
+    pub(super) fn new(simulation: Simulation, client: Node, server: String) -> Self {
+        Self {
+            simulation,
+            client,
+            server,
+            requests: Some(ValueReader::new(wire::VALUE_BYTES_MAX)),
+            replies: Some(ValueReader::new(wire::VALUE_BYTES_MAX)),
+            unanswered: 0,
+            replies_until_reset: None,
+        }
+    }
+
+    pub(super) fn on_sent(&mut self, bytes: &[u8]) {
+        let was_parsing = self.requests.is_some();
+        for request in parse(&mut self.requests, bytes) {
+            let words = wire::items(&request);
+            self.write("->", &wire::summarize_request(words));
+            self.on_command(&words.first().map(wire::text).unwrap_or_default());
+        }
+
+        // Bytes that are not RESP count as one inline command.
+        if self.requests.is_none() {
+            let line = String::from_utf8_lossy(bytes);
+            self.write("->", &wire::summarize(&wire::bulk(bytes)));
+            if was_parsing || line.ends_with('\n') {
+                self.on_command(line.split_whitespace().next().unwrap_or_default());
+            }
+        }
+    }
+
+    /// Counts a command, and decides whether its reply is lost.
+    fn on_command(&mut self, name: &str) {
+        self.unanswered += 1;
+        if self.replies_until_reset.is_some() {
+            return;
+        }
+
+        let applies = |loss: &PlannedLoss| {
+            let command = loss.command.as_deref();
+            loss.client == self.client
+                && command.is_none_or(|command| command.eq_ignore_ascii_case(name))
+        };
+        let mut world = self.simulation.world();
+        if let Some(at) = world.planned_losses.iter().position(applies) {
+            world.planned_losses.remove(at);
+            self.replies_until_reset = Some(self.unanswered);
+        }
+    }
+
+    pub(super) fn on_received(&mut self, bytes: &[u8]) -> Fate {
+        for reply in parse(&mut self.replies, bytes) {
+            let answered = usize::from(!matches!(reply, Value::Push(_)));
+            self.unanswered = self.unanswered.saturating_sub(answered);
+
+            let mut summary = wire::summarize(&reply);
+            if let Some(left) = &mut self.replies_until_reset {
+                *left = left.saturating_sub(answered);
+                summary.push_str(" (this reply is lost)");
+            }
+            self.write("<-", &summary);
+        }
+
+        match self.replies_until_reset {
+            None => Fate::Delivered,
+            Some(left) if left > 0 && self.replies.is_some() => Fate::Dropped,
+            Some(_) => Fate::Reset,
+        }
+    }
+
+    /// Writes an error to the timeline, unless it only ends a poll, and returns it.
+    pub(super) fn fail(&self, error: Error) -> Error {
+        if error.kind() != ErrorKind::WouldBlock {
+            self.note(&error.to_string());
+        }
+        error
+    }
+
+    pub(super) fn note(&self, text: &str) {
+        self.write("--", text);
+    }
+
+    fn write(&self, arrow: &str, text: &str) {
+        let line = format!("{arrow} {}  {text}", self.server);
+        self.simulation.world().note_about(self.client, &line);
+    }
+}
+
+/// The values that `bytes` complete. Drops the parser if they are not RESP.
+fn parse(parser: &mut Option<ValueReader>, bytes: &[u8]) -> Vec<Value> {
+    let mut values = Vec::new();
+    let Some(reader) = parser else {
+        return values;
+    };
+
+    reader.push(bytes);
+    loop {
+        match reader.pull() {
+            Ok(Some(value)) => values.push(value),
+            Ok(None) => return values,
+            Err(_) => {
+                *parser = None;
+                return values;
+            }
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! What has happened in a simulation, for people to read.
+
+use dovetail_base::Micros;
+use dovetail_seam::log_event::LogEvent;
+use std::collections::VecDeque;
+
+/// The timeline keeps its last lines, and so does the verbose one.
+const LINES_MAX: usize = 2_000;
+const VERBOSE_LINES_MAX: usize = 20_000;
+
+/// The events of the servers' logs that an application can notice.
+const NOTABLE: &[&str] = &[
+    "role-changed",
+    "failover-started",
+    "failover-aborted",
+    "quorum-problem",
+    "restart-fenced",
+    "script-blocks",
+    "cluster-node-failed",
+    "cluster-state",
+    "cluster-role",
+    "cluster-failover",
+    "+odown",
+    "+elected-leader",
+    "+promoted-slave",
+    "+switch-master",
+    "+convert-to-slave",
+    "+tilt",
+    "-tilt",
+];
+
+/// The lines of one timeline.
+#[derive(Debug, Default)]
+struct Lines {
+    kept: VecDeque<String>,
+    dropped: u64,
+}
+
+impl Lines {
+    fn push(&mut self, time: Micros, actor: &str, text: &str, most: usize) {
+        if self.kept.len() == most {
+            self.kept.pop_front();
+            self.dropped += 1;
+        }
+        let (secs, micros) = (time.as_secs(), time.0 % 1_000_000);
+        let line = format!("{secs:4}.{micros:06}  {actor:<10} {text}\n");
+        self.kept.push_back(line);
+    }
+
+    fn render(&self) -> String {
+        let mut text = match self.dropped {
+            0 => String::new(),
+            dropped => format!("({dropped} earlier lines are left out)\n"),
+        };
+        text.extend(self.kept.iter().map(String::as_str));
+        text
+    }
+}
+
+/// The timeline in its short and its verbose form.
+#[derive(Debug, Default)]
+pub(crate) struct Timeline {
+    short: Lines,
+    verbose: Lines,
+    /// A topology is being set up. The roles that its servers take meanwhile are no news.
+    pub(crate) is_setting_up: bool,
+}
+
+impl Timeline {
+    /// Adds a line to both forms.
+    pub(crate) fn note(&mut self, time: Micros, actor: &str, text: &str) {
+        self.short.push(time, actor, text, LINES_MAX);
+        self.verbose.push(time, actor, text, VERBOSE_LINES_MAX);
+    }
+
+    /// Adds a line of a server's log.
+    pub(crate) fn log(&mut self, time: Micros, actor: &str, event: LogEvent, line: &str) {
+        self.verbose.push(time, actor, line, VERBOSE_LINES_MAX);
+
+        let is_notable = NOTABLE.contains(&event.name) || event.name.starts_with("-failover-abort");
+        if is_notable && !self.is_setting_up {
+            // A change of the role ends with everything that CLIENT INFO knows about who has asked for it.
+            let news = line.split(" (user request from").next().unwrap_or(line);
+            self.short.push(time, actor, news, LINES_MAX);
+        }
+    }
+
+    pub(crate) fn short(&self) -> String {
+        self.short.render()
+    }
+
+    pub(crate) fn verbose(&self) -> String {
+        self.verbose.render()
+    }
+}
