@@ -315,6 +315,12 @@ pub(crate) const SUITES: &[Suite] = &[
     )
     .long(),
     suite(
+        "simulator-redis",
+        "does redis-rs run on the simulator's connections?",
+        one!(Cargo, "test --package dovetail-simulator --features redis --doc"),
+    )
+    .long(),
+    suite(
         "exchange",
         "do threads hand everything over, whatever the order of their steps?",
         one!(

@@ -8,6 +8,11 @@ use std::collections::VecDeque;
 const LINES_MAX: usize = 2_000;
 const VERBOSE_LINES_MAX: usize = 20_000;
 
+/// When several machines report the same news within this time, the short timeline has only the first report.
+const ECHO_TIME: Micros = Micros::from_millis(100);
+/// The length of a node ID in a cluster.
+const NODE_ID_LEN: usize = 40;
+
 /// The events of the servers' logs that an application can notice.
 const NOTABLE: &[&str] = &[
     "role-changed",
@@ -62,6 +67,8 @@ impl Lines {
 pub(crate) struct Timeline {
     short: Lines,
     verbose: Lines,
+    /// The hearsay of the last [`ECHO_TIME`].
+    recent: Vec<(Micros, String)>,
     /// A topology is being set up. The roles that its servers take meanwhile are no news.
     pub(crate) is_setting_up: bool,
 }
@@ -78,11 +85,20 @@ impl Timeline {
         self.verbose.push(time, actor, line, VERBOSE_LINES_MAX);
 
         let is_notable = NOTABLE.contains(&event.name) || event.name.starts_with("-failover-abort");
-        if is_notable && !self.is_setting_up {
-            // A change of the role ends with everything that CLIENT INFO knows about who has asked for it.
-            let news = line.split(" (user request from").next().unwrap_or(line);
-            self.short.push(time, actor, news, LINES_MAX);
+        if !is_notable || self.is_setting_up {
+            return;
         }
+
+        let news = abridge(line);
+        if is_hearsay(event, line) {
+            self.recent
+                .retain(|(since, _)| time.minus(*since) < ECHO_TIME);
+            if self.recent.iter().any(|(_, earlier)| *earlier == news) {
+                return;
+            }
+            self.recent.push((time, news.clone()));
+        }
+        self.short.push(time, actor, &news, LINES_MAX);
     }
 
     pub(crate) fn short(&self) -> String {
@@ -92,4 +108,18 @@ impl Timeline {
     pub(crate) fn verbose(&self) -> String {
         self.verbose.render()
     }
+}
+
+/// Whether a line is about another machine or the whole cluster, so that all machines may log it.
+fn is_hearsay(event: LogEvent, line: &str) -> bool {
+    line.starts_with("Node ") || ["cluster-state", "+odown", "+switch-master"].contains(&event.name)
+}
+
+/// A line of a log without node IDs, and without the details of the client that has asked for a change.
+fn abridge(line: &str) -> String {
+    let line = line.split(" (user request from").next().unwrap_or(line);
+    let is_id =
+        |word: &str| word.len() == NODE_ID_LEN && word.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let words: Vec<&str> = line.split(' ').filter(|word| !is_id(word)).collect();
+    words.join(" ")
 }

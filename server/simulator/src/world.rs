@@ -240,16 +240,30 @@ impl World {
     }
 
     pub(crate) fn add_server(&mut self, directives: &[String]) -> Result<Node> {
+        let delay = self.machines.rng().below(START_DELAY_MAX.0);
+        self.advance(Micros(delay));
+
         let reporter = self.reporter("server");
         let name = Rc::clone(&reporter.name);
         let program = ServerProgram::new(self.machines.rng().bits(), directives, reporter);
-        self.add_and_start(&name, Box::new(program))
+        let server = self.add(&name, Box::new(program))?;
+        self.start_first_time(server)?;
+        Ok(server)
     }
 
-    pub(crate) fn add_sentinel(&mut self, lines: &[String]) -> Result<Node> {
-        let reporter = self.reporter("sentinel");
-        let name = Rc::clone(&reporter.name);
-        self.add_and_start(&name, Box::new(SentinelProgram::new(lines, reporter)))
+    /// Starts a sentinel for each file, all at once: one that finds another missing waits a second before it tries again.
+    pub(crate) fn add_sentinels(&mut self, files: &[Vec<String>]) -> Result<Vec<Node>> {
+        let mut sentinels = Vec::new();
+        for lines in files {
+            let reporter = self.reporter("sentinel");
+            let name = Rc::clone(&reporter.name);
+            sentinels.push(self.add(&name, Box::new(SentinelProgram::new(lines, reporter)))?);
+        }
+
+        for sentinel in &sentinels {
+            self.start_first_time(*sentinel)?;
+        }
+        Ok(sentinels)
     }
 
     /// A reporter with the first free name of `kind` and a number.
@@ -262,13 +276,9 @@ impl World {
         }
     }
 
-    fn add_and_start(&mut self, name: &str, program: Box<dyn Program>) -> Result<Node> {
-        let node = self.add(name, program)?;
-        let delay = self.machines.rng().below(START_DELAY_MAX.0);
-        self.advance(Micros(delay));
-        self.note(name, &format!("starts at {}", node.address));
-        self.start(node.id)?;
-        Ok(node)
+    fn start_first_time(&mut self, node: Node) -> Result<()> {
+        self.note_about(node, &format!("starts at {}", node.address));
+        self.start(node.id)
     }
 
     fn add(&mut self, name: &str, program: Box<dyn Program>) -> Result<Node> {

@@ -3,10 +3,15 @@
 use dovetail_simulator::{
     Error, ErrorKind, Failure, Group, GroupOptions, Mode, Node, Simulation, Value, explore,
 };
+use dovetail_tests::setup::by_depth;
+use std::ops::Range;
 use std::time::Duration;
 
-const SEEDS: std::ops::Range<u64> = 0..2;
 const PATIENCE: Duration = Duration::from_secs(60);
+
+fn seeds() -> Range<u64> {
+    0..by_depth(1, 20)
+}
 
 /// Three servers and three sentinels; returns the group, its primary and two clients.
 fn set_up(sim: &Simulation, mode: Mode) -> Result<(Group, Node, [Node; 2]), Error> {
@@ -23,7 +28,7 @@ fn set_up(sim: &Simulation, mode: Mode) -> Result<(Group, Node, [Node; 2]), Erro
 #[test]
 fn a_lock_has_two_holders_only_under_async() -> Result<(), Failure> {
     for (mode, expected_holders) in [(Mode::Async, 2), (Mode::Quorum, 1)] {
-        explore(SEEDS, |sim| {
+        explore(seeds(), |sim| {
             let (group, old, [ann, bob]) = set_up(sim, mode)?;
             let locks = |client, server| {
                 let reply = sim.call(client, server, &["SET", "lock", "mine", "NX", "EX", "600"]);
@@ -48,7 +53,7 @@ fn a_write_is_lost_despite_wait_only_under_async() -> Result<(), Failure> {
         (Mode::Async, Value::Null),
         (Mode::Quorum, Value::Bulk(b"paid".to_vec())),
     ] {
-        explore(SEEDS, |sim| {
+        explore(seeds(), |sim| {
             let (group, old, [ann, bob]) = set_up(sim, mode)?;
             let (informed, behind) = (group.servers()[1], group.servers()[2]);
 
@@ -60,7 +65,7 @@ fn a_write_is_lost_despite_wait_only_under_async() -> Result<(), Failure> {
             // Under `quorum`, one server of three cannot take over, so the group waits for the informed replica.
             sim.cut_power(old)?;
             sim.isolate(&[informed])?;
-            let failover = group.wait_for_failover(old, Duration::from_secs(20));
+            let failover = group.wait_for_failover(old, Duration::from_secs(10));
             assert_eq!(failover.is_ok(), mode == Mode::Async);
 
             sim.heal();
@@ -79,7 +84,7 @@ fn a_retried_incr_counts_twice_in_both_modes_unless_it_has_an_id() -> Result<(),
                              return tonumber(redis.call('GET', KEYS[1]))";
 
     for mode in [Mode::Async, Mode::Quorum] {
-        explore(SEEDS, |sim| {
+        explore(seeds(), |sim| {
             let (_, primary, [ann, _]) = set_up(sim, mode)?;
             let with_retry = |command: &[&str]| {
                 sim.lose_next_reply(ann, None)?;
@@ -106,7 +111,7 @@ fn a_retried_incr_counts_twice_in_both_modes_unless_it_has_an_id() -> Result<(),
 #[test]
 fn a_job_runs_twice_only_under_async() -> Result<(), Failure> {
     for (mode, expected_runs) in [(Mode::Async, 2), (Mode::Quorum, 1)] {
-        explore(SEEDS, |sim| {
+        explore(seeds(), |sim| {
             let (group, old, [ann, bob]) = set_up(sim, mode)?;
             let gets_job = |worker, server| {
                 matches!(

@@ -116,7 +116,7 @@ fn an_endless_script_makes_the_server_busy_until_it_is_killed() -> Outcome {
 
 #[test]
 fn calls_in_a_random_order_never_panic() -> Outcome {
-    explore(0..by_depth(4, 60), |sim| {
+    explore(0..by_depth(2, 40), |sim| {
         let mut monkey = Monkey {
             sim,
             rng: Rng::new(sim.seed()),

@@ -8,12 +8,15 @@ fn talk(requests: &[&str]) -> Vec<(i64, String)> {
     let encode = |line: &&str| request(&line.split('|').collect::<Vec<_>>());
     let input: Vec<u8> = requests.iter().flat_map(encode).collect();
     let mut output = Vec::new();
-    dovetail_simulator::serve(&input[..], &mut output).unwrap();
+    dovetail_simulator::serve(&input[..], &mut output).expect("the input is RESP");
 
-    let replies = Value::decode_all(&output).unwrap();
+    let replies = Value::decode_all(&output).expect("the output is RESP");
     let parts = |reply: Value| {
-        let parts = reply.items().unwrap();
-        (parts[0].integer().unwrap(), show(&parts[2]))
+        let parts = reply.items().expect("a reply is an array");
+        (
+            parts[0].integer().expect("it starts with the time"),
+            show(&parts[2]),
+        )
     };
     replies.into_iter().map(parts).collect()
 }

@@ -2,12 +2,14 @@
 
 use super::{Report, Reporter};
 use crate::parts::{CrashKind, Program, StartInfo};
-use dovetail_base::Endpoint;
+use dovetail_base::{ConnId, Endpoint, Now};
+use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::{HostError, Lookup, ProcessInfo, ProcessStats, StopSignal};
 use dovetail_seam::log_event::LogEvent;
-use dovetail_seam::machine::Machine;
+use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
+use dovetail_seam::poller::{Event, SystemError, WaitOptions};
 use dovetail_sentinel::{Config, ScriptEnd, Sentinel, SentinelHost, SentinelOptions};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
@@ -32,17 +34,18 @@ impl SentinelProgram {
         read(lines.join("\n").as_bytes()).map(drop)
     }
 
-    fn sentinel(&self, start: StartInfo) -> Result<Sentinel, String> {
+    fn sentinel(&self, start: StartInfo) -> Result<Running, String> {
         let config = read(&self.file.borrow())?;
         let mut server = dovetail_config::Config::default();
         server.network.port = Self::PORT;
         server.network.protected_mode = false;
 
+        let has_crashed = Rc::default();
         let host = Host {
             file: Rc::clone(&self.file),
             reporter: self.reporter.clone(),
             ip: start.ip,
-            signals: Vec::new(),
+            has_crashed: Rc::clone(&has_crashed),
         };
         let options = SentinelOptions {
             host: Box::new(host),
@@ -51,7 +54,11 @@ impl SentinelProgram {
             seed: start.seed,
             identity: ProcessInfo::default(),
         };
-        Sentinel::new(options, start.now).map_err(|error| error.to_string())
+        let sentinel = Sentinel::new(options, start.now).map_err(|error| error.to_string())?;
+        Ok(Running {
+            sentinel,
+            has_crashed,
+        })
     }
 }
 
@@ -74,13 +81,52 @@ impl Program for SentinelProgram {
     }
 }
 
+/// A running sentinel.
+struct Running {
+    sentinel: Sentinel,
+    /// SENTINEL SIMULATE-FAILURE has ended the process in this iteration, so nothing leaves it any more.
+    has_crashed: Rc<Cell<bool>>,
+}
+
+impl Machine for Running {
+    fn start(&mut self, now: Now, poller: &'static str, out: &mut Outbox) {
+        self.sentinel.start(now, poller, out);
+    }
+
+    fn on_event(&mut self, now: Now, event: Event<'_>, out: &mut Outbox) {
+        self.sentinel.on_event(now, event, out);
+    }
+
+    fn on_connect_started(&mut self, ticket: ConnectTicket, result: Result<ConnId, SystemError>) {
+        self.sentinel.on_connect_started(ticket, result);
+    }
+
+    fn end_iteration(&mut self, now: Now, out: &mut Outbox) {
+        self.sentinel.end_iteration(now, out);
+    }
+
+    fn drain_replies(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {
+        if !self.has_crashed.get() {
+            self.sentinel.drain_replies(send);
+        }
+    }
+
+    fn wait_options(&mut self, now: Now) -> WaitOptions {
+        self.sentinel.wait_options(now)
+    }
+
+    fn is_finished(&self) -> bool {
+        self.sentinel.is_finished() || self.has_crashed.get()
+    }
+}
+
 /// The process around a sentinel.
 #[derive(Debug)]
 struct Host {
     file: Rc<RefCell<Vec<u8>>>,
     reporter: Reporter,
     ip: IpAddr,
-    signals: Vec<StopSignal>,
+    has_crashed: Rc<Cell<bool>>,
 }
 
 impl SentinelHost for Host {
@@ -109,12 +155,11 @@ impl SentinelHost for Host {
     }
 
     fn take_signals(&mut self) -> Vec<StopSignal> {
-        std::mem::take(&mut self.signals)
+        Vec::new()
     }
 
-    /// SENTINEL SIMULATE-FAILURE ends the process at its next timer.
     fn crash(&mut self) {
-        self.signals.push(StopSignal::Terminate);
+        self.has_crashed.set(true);
     }
 
     fn is_script(&mut self, _path: &str) -> bool {

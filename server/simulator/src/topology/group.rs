@@ -149,9 +149,7 @@ impl Simulation {
             let primary = group.inspector.wait("a primary", || group.primary())?;
             group.inspector.wait_for_replicas(primary, &group.servers)?;
 
-            for file in &sentinel_files {
-                group.sentinels.push(self.world().add_sentinel(file)?);
-            }
+            group.sentinels = self.world().add_sentinels(&sentinel_files)?;
             let are_informed = || {
                 group
                     .sentinels
@@ -198,7 +196,8 @@ impl Group {
         &self.sentinels
     }
 
-    /// The running server that was made the primary last. `None` while there is none, as during a failover.
+    /// The running server that the latest election has made the primary. `None` while there is none, as during a failover. In an
+    /// `async` group without sentinels, it is the primary with the most replicas.
     ///
     /// The simulator asks the machines, past all partitions, which takes some microseconds. So a primary that is cut off remains the
     /// answer until it steps down or is replaced, and clients may learn of a new one later.
