@@ -3,6 +3,7 @@
 use dovetail_base::Micros;
 use dovetail_seam::log_event::LogEvent;
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 
 /// The timeline keeps its last lines, and so does the verbose one.
 const LINES_MAX: usize = 2_000;
@@ -67,6 +68,8 @@ impl Lines {
 pub(crate) struct Timeline {
     short: Lines,
     verbose: Lines,
+    /// The name of the machine at each address.
+    names: Vec<(SocketAddr, String)>,
     /// The hearsay of the last [`ECHO_TIME`].
     recent: Vec<(Micros, String)>,
     /// A topology is being set up. The roles that its servers take meanwhile are no news.
@@ -74,6 +77,11 @@ pub(crate) struct Timeline {
 }
 
 impl Timeline {
+    /// From now on, the short form has `name` where a log has `address`.
+    pub(crate) fn set_name(&mut self, address: SocketAddr, name: &str) {
+        self.names.push((address, name.to_owned()));
+    }
+
     /// Adds a line to both forms.
     pub(crate) fn note(&mut self, time: Micros, actor: &str, text: &str) {
         self.short.push(time, actor, text, LINES_MAX);
@@ -89,7 +97,7 @@ impl Timeline {
             return;
         }
 
-        let news = abridge(line);
+        let news = reword(&self.with_names(abridge(line)));
         if is_hearsay(event, line) {
             self.recent
                 .retain(|(since, _)| time.minus(*since) < ECHO_TIME);
@@ -99,6 +107,17 @@ impl Timeline {
             self.recent.push((time, news.clone()));
         }
         self.short.push(time, actor, &news, LINES_MAX);
+    }
+
+    /// Replaces addresses by names, in each of the forms that the logs use.
+    fn with_names(&self, mut line: String) -> String {
+        for (address, name) in &self.names {
+            line = line
+                .replace(&format!("Node ({address})"), name)
+                .replace(&address.to_string(), name)
+                .replace(&format!("{} {}", address.ip(), address.port()), name);
+        }
+        line
     }
 
     pub(crate) fn short(&self) -> String {
@@ -122,4 +141,25 @@ fn abridge(line: &str) -> String {
         |word: &str| word.len() == NODE_ID_LEN && word.bytes().all(|byte| byte.is_ascii_hexdigit());
     let words: Vec<&str> = line.split(' ').filter(|word| !is_id(word)).collect();
     words.join(" ")
+}
+
+/// Says in plain words what a line in the jargon of Redis means. It keeps the name of a sentinel's event, for those who know it.
+fn reword(line: &str) -> String {
+    let words: Vec<&str> = line.split(' ').collect();
+    match words[..] {
+        ["MASTER", "MODE", "enabled"] => "becomes a primary".to_owned(),
+        ["REPLICAOF", primary, "enabled"] => format!("becomes a replica of {primary}"),
+        [event @ "+odown", _, _, old, ..] => {
+            format!("has enough reports that {old} is down ({event})")
+        }
+        [event @ "+elected-leader", _, _, old] => format!("leads the failover of {old} ({event})"),
+        [event @ "+promoted-slave", _, new, ..] => format!("has promoted {new} ({event})"),
+        [event @ "+switch-master", _, old, new] => {
+            format!("announces that {new} replaces {old} ({event})")
+        }
+        [event @ "+convert-to-slave", _, old, ..] => {
+            format!("turns {old} into a replica ({event})")
+        }
+        _ => line.to_owned(),
+    }
 }

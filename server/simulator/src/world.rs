@@ -293,6 +293,9 @@ impl World {
             address,
         };
         self.nodes.push(node);
+        if !node.is_client() {
+            self.timeline.set_name(address, name);
+        }
         Ok(node)
     }
 

@@ -45,6 +45,7 @@ fn directives_that_cannot_take_effect_are_refused() {
         "io-threads 4",
         "maxmemory-policy nonsense",
         "busy-reply-threshold 0",
+        "databases 2000000000",
     ] {
         assert_eq!(
             kind(sim.add_server(&[directive])),
@@ -61,6 +62,21 @@ fn directives_that_cannot_take_effect_are_refused() {
         kind(sim.add_group(&GroupOptions::new(Mode::Quorum).servers(2))),
         Some(ErrorKind::Config)
     );
+}
+
+#[test]
+fn changes_that_cannot_take_effect_are_refused() -> Outcome {
+    let (sim, server, app) = single(&["enable-protected-configs yes"])?;
+    for (name, value) in [("dir", "/tmp"), ("port", "7000"), ("io-threads", "4")] {
+        let reply = sim.call(app, server, &["CONFIG", "SET", name, value]);
+        assert_eq!(kind(reply), Some(ErrorKind::Reply), "{name}");
+    }
+
+    sim.call(app, server, &["CONFIG", "SET", "maxmemory", "1gb"])?;
+    sim.call(app, server, &["CONFIG", "REWRITE"])?;
+    sim.kill(server)?;
+    sim.restart(server)?;
+    Ok(())
 }
 
 #[test]

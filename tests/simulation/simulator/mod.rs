@@ -89,6 +89,56 @@ fn a_cluster_replaces_the_primary_of_a_shard() -> Result<(), Failure> {
 }
 
 #[test]
+fn a_deposed_primary_is_not_the_answer_when_its_successor_dies() -> Outcome {
+    let sim = Simulation::new(1);
+    let groups = [
+        sim.add_group(&GroupOptions::new(Mode::Async).sentinels(3))?,
+        sim.add_group(&GroupOptions::new(Mode::Quorum))?,
+        sim.add_cluster(&ClusterOptions::new(Mode::Async))?.shards()[0].clone(),
+    ];
+
+    for group in groups {
+        let old = group.wait_for_primary(MINUTE)?;
+        sim.isolate(&[old])?;
+        sim.pause(old)?;
+        sim.kill(group.wait_for_failover(old, MINUTE)?)?;
+        for sentinel in group.sentinels() {
+            sim.kill(*sentinel)?;
+        }
+
+        sim.resume(old)?;
+        assert_eq!(group.primary(), None);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_reply_is_lost_whatever_precedes_its_command() -> Outcome {
+    let (sim, server, app) = single(&[])?;
+    let cases: [&[&str]; 4] = [
+        &["PING\r\nINCR n\r\n"],
+        &["\r\nIN", "CR n\r\n"],
+        &["PING\r\n*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n"],
+        &["HELLO 3\r\n", "SUBSCRIBE news\r\n", "INCR n\r\n"],
+    ];
+
+    for writes in cases {
+        let mut connection = sim.connect(app, server, Some(SECOND))?;
+        sim.lose_next_reply(app, Some("INCR"))?;
+        for bytes in writes {
+            connection.write_all(bytes.as_bytes())?;
+        }
+        assert_eq!(
+            kind(connection.receive()),
+            Some(ErrorKind::Closed),
+            "{writes:?}"
+        );
+    }
+    assert_eq!(sim.call(app, server, &["GET", "n"])?, bulk("4"));
+    Ok(())
+}
+
+#[test]
 fn a_seed_repeats_its_run_and_another_seed_does_not() {
     let timeline = |seed| {
         let sim = Simulation::new(seed);
@@ -114,7 +164,8 @@ fn a_failure_shows_the_seed_and_what_has_happened() {
         &seed,
         "-> server1  SET k v",
         "is killed",
-        "+elected-leader",
+        "leads the failover of server1",
+        "becomes a primary",
         "the application is wrong",
     ] {
         assert!(report.contains(expected), "{expected} is not in {report}");

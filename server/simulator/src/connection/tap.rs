@@ -4,7 +4,7 @@ use crate::error::{Error, ErrorKind};
 use crate::simulation::Simulation;
 use crate::wire;
 use crate::world::{Node, PlannedLoss};
-use dovetail_resp::{Value, ValueReader};
+use dovetail_resp::{Value, ValueReader, split_args};
 
 /// What happens to bytes from the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,9 +22,11 @@ pub(super) struct Tap {
     simulation: Simulation,
     client: Node,
     server: String,
-    /// The parsers of both directions. Each is `None` after bytes that it cannot parse, such as an inline command.
+    /// The parsers of both directions. Each is `None` after bytes that it cannot parse.
     requests: Option<ValueReader>,
     replies: Option<ValueReader>,
+    /// The start of an inline command whose line has not ended yet.
+    inline: Vec<u8>,
     /// The number of commands without a reply.
     unanswered: usize,
     /// The connection is reset when this many more replies have arrived.
@@ -39,31 +41,48 @@ impl Tap {
             server,
             requests: Some(ValueReader::new(wire::VALUE_BYTES_MAX)),
             replies: Some(ValueReader::new(wire::VALUE_BYTES_MAX)),
+            inline: Vec::new(),
             unanswered: 0,
             replies_until_reset: None,
         }
     }
 
     pub(super) fn on_sent(&mut self, bytes: &[u8]) {
-        let was_parsing = self.requests.is_some();
-        for request in parse(&mut self.requests, bytes) {
-            let words = wire::items(&request);
-            self.write("->", &wire::summarize_request(words));
-            self.on_command(&words.first().map(wire::text).unwrap_or_default());
-        }
+        // Each request ends with a line, and the next one may be in the other format.
+        for line in bytes.split_inclusive(|byte| *byte == b'\n') {
+            let is_between_requests = self.requests.as_ref().is_some_and(ValueReader::is_empty);
+            if !self.inline.is_empty() || (is_between_requests && !line.starts_with(b"*")) {
+                self.on_inline(line);
+                continue;
+            }
 
-        // Bytes that are not RESP count as one inline command.
-        if self.requests.is_none() {
-            let line = String::from_utf8_lossy(bytes);
-            self.write("->", &wire::summarize(&wire::bulk(bytes)));
-            if was_parsing || line.ends_with('\n') {
-                self.on_command(line.split_whitespace().next().unwrap_or_default());
+            for request in parse(&mut self.requests, line) {
+                self.on_command(wire::items(&request));
             }
         }
     }
 
-    /// Counts a command, and decides whether its reply is lost.
-    fn on_command(&mut self, name: &str) {
+    /// Reads a line of an inline command, or a part of it.
+    fn on_inline(&mut self, bytes: &[u8]) {
+        self.inline.extend_from_slice(bytes);
+        if !bytes.ends_with(b"\n") {
+            return;
+        }
+
+        // The server closes the connection if the quotes are unbalanced.
+        let line = std::mem::take(&mut self.inline);
+        let words = split_args::split(line.trim_ascii_end()).unwrap_or_default();
+        self.on_command(&words.into_iter().map(Value::Bulk).collect::<Vec<_>>());
+    }
+
+    /// Writes a command to the timeline, and decides whether its reply is lost.
+    fn on_command(&mut self, words: &[Value]) {
+        // The server ignores an empty request.
+        let Some(name) = words.first().map(wire::text) else {
+            return;
+        };
+        self.write("->", &wire::summarize_request(words));
+
         self.unanswered += 1;
         if self.replies_until_reset.is_some() {
             return;
@@ -72,7 +91,7 @@ impl Tap {
         let applies = |loss: &PlannedLoss| {
             let command = loss.command.as_deref();
             loss.client == self.client
-                && command.is_none_or(|command| command.eq_ignore_ascii_case(name))
+                && command.is_none_or(|command| command.eq_ignore_ascii_case(&name))
         };
         let mut world = self.simulation.world();
         if let Some(at) = world.planned_losses.iter().position(applies) {
@@ -83,7 +102,7 @@ impl Tap {
 
     pub(super) fn on_received(&mut self, bytes: &[u8]) -> Fate {
         for reply in parse(&mut self.replies, bytes) {
-            let answered = usize::from(!matches!(reply, Value::Push(_)));
+            let answered = usize::from(is_answer(&reply));
             self.unanswered = self.unanswered.saturating_sub(answered);
 
             let mut summary = wire::summarize(&reply);
@@ -116,6 +135,16 @@ impl Tap {
     fn write(&self, arrow: &str, text: &str) {
         let line = format!("{arrow} {}  {text}", self.server);
         self.simulation.world().note_about(self.client, &line);
+    }
+}
+
+/// Whether a value answers a command. In RESP3, `SUBSCRIBE` and its relatives are answered with push messages.
+fn is_answer(reply: &Value) -> bool {
+    match reply {
+        Value::Push(items) => items
+            .first()
+            .is_some_and(|kind| wire::text(kind).ends_with("subscribe")),
+        _ => true,
     }
 }
 

@@ -30,6 +30,8 @@ const JOB_STEPS_MAX: u64 = 2;
 /// The time between two slices of a script that has exceeded `busy-reply-threshold`. A slice costs real time, so without
 /// this pause an endless script would all but stop the simulated clock.
 const SLOW_SCRIPT_PAUSE: Micros = Micros::from_millis(100);
+/// A server allocates each database at its start, in the memory of the test.
+const DATABASES_MAX: u32 = 65_536;
 
 /// The directives that need something that a simulated machine lacks, or that the simulator sets. A `*` stands for the rest
 /// of a name.
@@ -192,6 +194,17 @@ fn check_limits(config: &Config) -> Result<(), &'static str> {
     }
     if config.memory.maxmemory.is_auto {
         return Err("a simulated machine has no memory size, so maxmemory cannot be auto");
+    }
+    if config.process.dir.to_text() != SimDisk::HOME {
+        return Err("a simulated server cannot change its directory");
+    }
+    if config
+        .limits
+        .databases
+        .max(config.cluster.cluster_databases)
+        > DATABASES_MAX
+    {
+        return Err("a simulated server has at most 65536 databases");
     }
     // Simulated time stands still while a script runs, so only this limit interrupts an endless one.
     if !(1..=60_000).contains(&config.limits.busy_reply_threshold_ms) {

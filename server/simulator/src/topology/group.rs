@@ -7,7 +7,9 @@ use crate::simulation::Simulation;
 use crate::wire;
 use crate::world::Node;
 use dovetail_resp::Value;
+use std::cell::Cell;
 use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
 use std::time::Duration;
 
 const NAME: &str = Group::NAME;
@@ -170,17 +172,29 @@ pub struct Group {
     inspector: Inspector,
     servers: Vec<Node>,
     sentinels: Vec<Node>,
+    newest: Rc<Newest>,
+}
+
+/// The newest election that a group has seen. It stays valid when the machines that know of it go down, while a deposed primary
+/// that is cut off goes on claiming its role.
+#[derive(Debug, Default)]
+struct Newest {
+    /// The highest epoch of a primary, in a cluster or under `quorum`.
+    epoch: Cell<u64>,
+    /// The epoch of the sentinels' newest configuration, and its primary.
+    configuration: Cell<Option<(u64, SocketAddr)>>,
 }
 
 impl Group {
     /// The name under which sentinels, and servers that elect their primary, know the group.
     pub const NAME: &str = "mymaster";
 
-    pub(super) const fn new(inspector: Inspector, servers: Vec<Node>) -> Self {
+    pub(super) fn new(inspector: Inspector, servers: Vec<Node>) -> Self {
         Self {
             inspector,
             servers,
             sentinels: Vec::new(),
+            newest: Rc::default(),
         }
     }
 
@@ -200,7 +214,10 @@ impl Group {
     /// `async` group without sentinels, it is the primary with the most replicas.
     ///
     /// The simulator asks the machines, past all partitions, which takes some microseconds. So a primary that is cut off remains the
-    /// answer until it steps down or is replaced, and clients may learn of a new one later.
+    /// answer until it steps down or is replaced, and clients may learn of a new one later. Once this method has returned a
+    /// successor, the deposed primary is not the answer again unless it wins another election.
+    ///
+    /// A server that refuses `INFO` is never the answer. That happens during a slow script, and after a client has changed its password.
     #[must_use]
     pub fn primary(&self) -> Option<Node> {
         let named = self.named_by_sentinels();
@@ -208,9 +225,13 @@ impl Group {
         let candidates =
             candidates.filter(|server| named.is_none_or(|address| server.address() == address));
         let ranked = candidates.filter_map(|server| Some((self.rank(server)?, server)));
-        ranked
-            .max_by_key(|(rank, _)| *rank)
-            .map(|(_, server)| server)
+        let ((epoch, _), server) = ranked.max_by_key(|(rank, _)| *rank)?;
+        if epoch < self.newest.epoch.get() {
+            return None;
+        }
+
+        self.newest.epoch.set(epoch);
+        Some(server)
     }
 
     /// Lets time pass until there is a [primary](Self::primary).
@@ -257,7 +278,7 @@ impl Group {
         Some((epoch.unwrap_or(0), info.number("connected_slaves")?))
     }
 
-    /// The primary in the newest configuration that a sentinel has.
+    /// The primary in the newest configuration that a sentinel has, or has had.
     fn named_by_sentinels(&self) -> Option<SocketAddr> {
         let view = |sentinel: &Node| {
             let commands: [&[&str]; 2] = [
@@ -273,11 +294,10 @@ impl Group {
             let ip = wire::text(wire::items(&replies[1]).first()?).parse().ok()?;
             Some((epoch, SocketAddr::new(ip, ServerProgram::PORT)))
         };
-        self.sentinels
-            .iter()
-            .filter_map(view)
-            .max()
-            .map(|(_, address)| address)
+        let current = self.sentinels.iter().filter_map(view).max();
+        let newest = current.max(self.newest.configuration.get());
+        self.newest.configuration.set(newest);
+        newest.map(|(_, address)| address)
     }
 
     /// Whether a sentinel is connected to all machines of the group, and has the INFO of each server.
@@ -302,7 +322,8 @@ impl Group {
 
 /// A field of a sentinel's reply, which alternates between names and values.
 fn field(reply: &Value, name: &str) -> Option<String> {
-    let mut pairs = wire::items(reply).chunks_exact(2);
-    let pair = pairs.find(|pair| matches!(&pair[0], Value::Bulk(key) if key == name.as_bytes()))?;
-    Some(wire::text(&pair[1]))
+    let (pairs, _) = wire::items(reply).as_chunks();
+    let is_name = |key: &Value| matches!(key, Value::Bulk(key) if key == name.as_bytes());
+    let [_, value] = pairs.iter().find(|[key, _]| is_name(key))?;
+    Some(wire::text(value))
 }

@@ -16,7 +16,6 @@ use dovetail_base::{Endpoint, ListenerId, Micros, Now};
 use dovetail_seam::machine::Machine;
 use node::Node;
 use std::collections::VecDeque;
-use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::rc::Rc;
@@ -234,11 +233,8 @@ impl Machines {
     /// The last events.
     #[must_use]
     pub fn event_log(&self) -> String {
-        let mut text = String::new();
-        for line in &self.events {
-            writeln!(text, "  {line}").expect("a string takes everything");
-        }
-        text
+        let lines = self.events.iter();
+        lines.flat_map(|line| ["  ", line, "\n"]).collect()
     }
 }
 
