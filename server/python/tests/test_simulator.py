@@ -85,7 +85,7 @@ def test_everything_is_restored_after_an_error() -> None:
 def test_random_numbers_follow_the_seed() -> None:
     def draw(seed: int) -> tuple[object, ...]:
         with Simulation(seed):
-            return random.random(), uuid.uuid4()
+            return random.random(), uuid.uuid1(), uuid.uuid4()
 
     assert draw(1) == draw(1)
     assert set(draw(1)).isdisjoint(draw(2))

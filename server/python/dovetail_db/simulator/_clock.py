@@ -9,6 +9,7 @@ import random
 import sys
 import threading
 import time
+import uuid
 from contextlib import ExitStack
 from datetime import datetime, timezone, tzinfo
 
@@ -17,6 +18,9 @@ from ._session import Session, microseconds
 
 # Code often uses 0 for "long ago", so the monotonic clock starts well after it.
 _UPTIME_US = 100_000 * 1_000_000
+
+# A UUID counts steps of 100 nanoseconds since 15 October 1582.
+_UUID_TICKS_UNTIL_1970 = 12_219_292_800 * 10_000_000
 
 _real_wait = threading.Condition.wait
 
@@ -54,6 +58,16 @@ def _utcnow(session: Session, cls: type[datetime]) -> datetime:
     return _now(session, cls, timezone.utc).replace(tzinfo=None)
 
 
+def _uuid1(session: Session, node: int | None = None, clock_seq: int | None = None) -> uuid.UUID:
+    """Uses the simulated time, and random bits for the rest. Older versions of redis-py make the token of a lock with it."""
+    ticks = _UUID_TICKS_UNTIL_1970 + _unix_us(session) * 10
+    node = session.entropy.getrandbits(48) if node is None else node
+    clock_seq = session.entropy.getrandbits(14) if clock_seq is None else clock_seq
+
+    time_fields = ticks & 0xFFFF_FFFF, ticks >> 32 & 0xFFFF, ticks >> 48
+    return uuid.UUID(fields=(*time_fields, clock_seq >> 8 & 0x3F, clock_seq & 0xFF, node), version=1)
+
+
 register(time.sleep, _sleep)
 register(time.time, lambda session: _unix_us(session) / 1e6)
 register(time.time_ns, lambda session: _unix_us(session) * 1000)
@@ -61,6 +75,7 @@ register(time.monotonic, lambda session: _monotonic_us(session) / 1e6)
 register(time.monotonic_ns, lambda session: _monotonic_us(session) * 1000)
 register(time.perf_counter, lambda session: _monotonic_us(session) / 1e6)
 register(time.perf_counter_ns, lambda session: _monotonic_us(session) * 1000)
+register(uuid.uuid1, _uuid1)
 # `uuid.uuid4` and `secrets` draw from it.
 register(os.urandom, lambda session, size: session.entropy.randbytes(size))
 
