@@ -69,7 +69,7 @@ impl Simulation {
         self.world().timeline.short()
     }
 
-    /// The timeline together with the logs of all servers and sentinels. It has the last 20,000 lines.
+    /// The timeline together with the handshakes of clients and the logs of all servers and sentinels. It has the last 20,000 lines.
     #[must_use]
     pub fn verbose_timeline(&self) -> String {
         self.world().timeline.verbose()

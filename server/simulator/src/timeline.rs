@@ -85,12 +85,17 @@ impl Timeline {
     /// Adds a line to both forms.
     pub(crate) fn note(&mut self, time: Micros, actor: &str, text: &str) {
         self.short.push(time, actor, text, LINES_MAX);
+        self.detail(time, actor, text);
+    }
+
+    /// Adds a line to the verbose form only.
+    pub(crate) fn detail(&mut self, time: Micros, actor: &str, text: &str) {
         self.verbose.push(time, actor, text, VERBOSE_LINES_MAX);
     }
 
     /// Adds a line of a server's log.
     pub(crate) fn log(&mut self, time: Micros, actor: &str, event: LogEvent, line: &str) {
-        self.verbose.push(time, actor, line, VERBOSE_LINES_MAX);
+        self.detail(time, actor, line);
 
         let is_notable = NOTABLE.contains(&event.name) || event.name.starts_with("-failover-abort");
         if !is_notable || self.is_setting_up {

@@ -150,6 +150,12 @@ impl World {
             .note(self.elapsed(), self.machines.name(node.id), text);
     }
 
+    /// Adds a line about a machine to the verbose timeline only.
+    pub(crate) fn detail_about(&mut self, node: Node, text: &str) {
+        self.timeline
+            .detail(self.elapsed(), self.machines.name(node.id), text);
+    }
+
     /// Moves the reports of the programs to the timeline. Returns why a program has failed, if one has.
     fn read_reports(&mut self) -> Option<String> {
         let mut failure = None;

@@ -139,6 +139,25 @@ fn a_reply_is_lost_whatever_precedes_its_command() -> Outcome {
 }
 
 #[test]
+fn only_the_verbose_timeline_has_a_handshake_that_succeeds() -> Outcome {
+    let (sim, server, app) = single(&[])?;
+    let mut connection = sim.connect(app, server, Some(SECOND))?;
+    connection.write_all(b"HELLO 3\r\nCLIENT SETINFO LIB-NAME x\r\nHELLO 9\r\nPING\r\n")?;
+    sim.run_until(MINUTE, || {
+        connection
+            .receive()
+            .ok()
+            .filter(|reply| *reply == Value::Status("PONG".into()))
+    })?;
+
+    let timeline = sim.timeline();
+    assert_eq!(timeline.matches(" app ").count(), 3, "{timeline}");
+    assert!(timeline.contains("NOPROTO"), "{timeline}");
+    assert!(sim.verbose_timeline().contains("CLIENT SETINFO"));
+    Ok(())
+}
+
+#[test]
 fn a_seed_repeats_its_run_and_another_seed_does_not() {
     let timeline = |seed| {
         let sim = Simulation::new(seed);

@@ -5,6 +5,7 @@ use crate::simulation::Simulation;
 use crate::wire;
 use crate::world::{Node, PlannedLoss};
 use dovetail_resp::{Value, ValueReader, split_args};
+use std::collections::VecDeque;
 
 /// What happens to bytes from the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,6 +15,33 @@ pub(super) enum Fate {
     Dropped,
     /// They complete the reply that is lost.
     Reset,
+}
+
+/// How the short timeline treats a command. Libraries begin each connection with a handshake, which would crowd out the rest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Ordinary,
+    /// `HELLO`: only an error is shown.
+    Hello,
+    /// A part of the handshake whose errors libraries ignore.
+    Optional,
+}
+
+impl Kind {
+    fn of(words: &[Value]) -> Self {
+        let is = |at: usize, name: &str| matches!(words.get(at), Some(Value::Bulk(word)) if word.eq_ignore_ascii_case(name.as_bytes()));
+        if is(0, "HELLO") {
+            Self::Hello
+        } else if is(0, "CLIENT") && (is(1, "SETINFO") || is(1, "MAINT_NOTIFICATIONS")) {
+            Self::Optional
+        } else {
+            Self::Ordinary
+        }
+    }
+
+    fn shows(self, reply: &Value) -> bool {
+        self == Self::Ordinary || (self == Self::Hello && matches!(reply, Value::Error(_)))
+    }
 }
 
 /// The observer of one connection.
@@ -27,8 +55,8 @@ pub(super) struct Tap {
     replies: Option<ValueReader>,
     /// The start of an inline command whose line has not ended yet.
     inline: Vec<u8>,
-    /// The number of commands without a reply.
-    unanswered: usize,
+    /// The commands without a reply, the oldest first.
+    unanswered: VecDeque<Kind>,
     /// The connection is reset when this many more replies have arrived.
     replies_until_reset: Option<usize>,
 }
@@ -42,7 +70,7 @@ impl Tap {
             requests: Some(ValueReader::new(wire::VALUE_BYTES_MAX)),
             replies: Some(ValueReader::new(wire::VALUE_BYTES_MAX)),
             inline: Vec::new(),
-            unanswered: 0,
+            unanswered: VecDeque::new(),
             replies_until_reset: None,
         }
     }
@@ -81,9 +109,14 @@ impl Tap {
         let Some(name) = words.first().map(wire::text) else {
             return;
         };
-        self.write("->", &wire::summarize_request(words));
+        let kind = Kind::of(words);
+        self.write(
+            "->",
+            &wire::summarize_request(words),
+            kind == Kind::Ordinary,
+        );
 
-        self.unanswered += 1;
+        self.unanswered.push_back(kind);
         if self.replies_until_reset.is_some() {
             return;
         }
@@ -96,21 +129,23 @@ impl Tap {
         let mut world = self.simulation.world();
         if let Some(at) = world.planned_losses.iter().position(applies) {
             world.planned_losses.remove(at);
-            self.replies_until_reset = Some(self.unanswered);
+            self.replies_until_reset = Some(self.unanswered.len());
         }
     }
 
     pub(super) fn on_received(&mut self, bytes: &[u8]) -> Fate {
         for reply in parse(&mut self.replies, bytes) {
-            let answered = usize::from(is_answer(&reply));
-            self.unanswered = self.unanswered.saturating_sub(answered);
+            let answers = is_answer(&reply);
+            let command = answers.then(|| self.unanswered.pop_front()).flatten();
+            let is_notable =
+                self.replies_until_reset.is_some() || command.is_none_or(|kind| kind.shows(&reply));
 
             let mut summary = wire::summarize(&reply);
             if let Some(left) = &mut self.replies_until_reset {
-                *left = left.saturating_sub(answered);
+                *left = left.saturating_sub(usize::from(answers));
                 summary.push_str(" (this reply is lost)");
             }
-            self.write("<-", &summary);
+            self.write("<-", &summary, is_notable);
         }
 
         match self.replies_until_reset {
@@ -129,12 +164,18 @@ impl Tap {
     }
 
     pub(super) fn note(&self, text: &str) {
-        self.write("--", text);
+        self.write("--", text, true);
     }
 
-    fn write(&self, arrow: &str, text: &str) {
+    /// Adds a line to the verbose timeline, and a notable one also to the short timeline.
+    fn write(&self, arrow: &str, text: &str, is_notable: bool) {
         let line = format!("{arrow} {}  {text}", self.server);
-        self.simulation.world().note_about(self.client, &line);
+        let mut world = self.simulation.world();
+        if is_notable {
+            world.note_about(self.client, &line);
+        } else {
+            world.detail_about(self.client, &line);
+        }
     }
 }
 
