@@ -131,6 +131,7 @@ macro_rules! tools {
     () => {
         concat!(
 "--package dovetail-bench --package dovetail-plugins --package dovetail-embedded-stores",
+" --package dovetail-simulator",
 " --package dovetail-tests --package dovetail-testkit --package dovetail-history --package xtask")
     };
 }
@@ -311,6 +312,12 @@ pub(crate) const SUITES: &[Suite] = &[
         "memory-miri",
         "is the unsafe code sound under Miri?",
         one!(Miri, "miri test --package dovetail-memory --lib"),
+    )
+    .long(),
+    suite(
+        "simulator-redis",
+        "does redis-rs run on the simulator's connections?",
+        one!(Cargo, "test --package dovetail-simulator --features redis --doc"),
     )
     .long(),
     suite(
