@@ -453,7 +453,7 @@ impl NetworkHost for ServerHost {
     fn choose_poller(&mut self, name: &str) -> Result<&'static str, HostError> {
         let chosen =
             choose(self.pollers, name).map_err(|why| HostError::unsupported(why.to_string()))?;
-        check_room(chosen.entry.name, process::descriptors_in_use())?;
+        check_room(chosen.entry.name, system::descriptors_in_use())?;
         let line = format!("Poller: {chosen}");
         self.log
             .line(log_event::POLLER_CHOSEN.at(LogLevel::Verbose), &line);

@@ -28,6 +28,8 @@ mod misbehaving;
 mod monitoring;
 mod oom_score;
 mod options;
+#[cfg(any(feature = "portable", not(target_os = "linux")))]
+mod portable;
 mod rewrite;
 mod scripts;
 mod snapshots;

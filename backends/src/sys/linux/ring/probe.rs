@@ -43,7 +43,7 @@ fn pair() -> Result<(Fd, Fd), SystemError> {
         far.set_nonblocking(true)?;
         Ok((near.into(), far.into()))
     });
-    pair.map_err(|error| super::system_error("socketpair", &error))
+    pair.map_err(|error| crate::sys::system_error("socketpair", &error))
 }
 
 /// Submits the queued requests, waits, and returns the completions.

@@ -1,54 +1,17 @@
 //! epoll(7): the kernel keeps a list of descriptors, each with interests and a token of the caller.
 
-use super::{Fd, failed, last_error, timespec};
+use crate::sys::ready::{Interest, Ready};
+use crate::sys::{Fd, failed, last_error, timespec};
 use dovetail_base::Micros;
 use dovetail_seam::poller::SystemError;
 use rustix::buffer::spare_capacity;
 use rustix::event::Timespec;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use std::fmt;
-use std::ops::BitOr;
 use std::os::fd::{AsRawFd as _, BorrowedFd};
 
 /// The longest timeout of `epoll_pwait`, which takes milliseconds in a C integer.
 const COARSE_TIMEOUT_MAX: Micros = Micros::from_millis(i32::MAX as u64);
-
-/// A set of socket events (readable, writable): those to watch for, or those that have occurred.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Interest {
-    /// Reading: bytes, a client to accept, or the end of the stream.
-    pub read: bool,
-    /// Writing: room in the send buffer.
-    pub write: bool,
-}
-
-impl Interest {
-    /// Neither reading nor writing.
-    pub const NONE: Self = Self {
-        read: false,
-        write: false,
-    };
-    /// Reading only.
-    pub const READ: Self = Self {
-        read: true,
-        write: false,
-    };
-
-    /// Selects among the flags for reading, for writing and for neither.
-    pub(super) fn flags<F: Copy + BitOr<Output = F>>(self, read: F, write: F, none: F) -> F {
-        let flag = |is_set, flag| if is_set { flag } else { none };
-        flag(self.read, read) | flag(self.write, write)
-    }
-}
-
-/// A ready descriptor.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ready {
-    /// The token that was registered with it.
-    pub token: u64,
-    /// Tells whether the descriptor is readable, writable or both. An error counts as both.
-    pub can: Interest,
-}
 
 /// An epoll instance, with a buffer for its events.
 pub(crate) struct Epoll {
@@ -168,7 +131,7 @@ impl Epoll {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::filter::refuse;
+    use crate::sys::linux::filter::refuse;
     use crate::sys::process::{PipeMode, pipe};
     use std::os::fd::AsFd as _;
 

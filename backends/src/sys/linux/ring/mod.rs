@@ -16,7 +16,7 @@ pub(crate) use in_flight::{Completion, Filled, FinishedSend, Outcome};
 pub(crate) use pool::Lease;
 pub(crate) use probe::features;
 
-use super::{last_error, system_error, timespec};
+use crate::sys::{last_error, system_error, timespec};
 use dovetail_base::Micros;
 use dovetail_resp::{ReplyBuf, SpareBuffers};
 use dovetail_seam::poller::{CallCounts, SystemError, WaitOptions};
