@@ -11,9 +11,11 @@ mod compressed;
 mod docs;
 mod kafka;
 mod lab;
+mod macos;
 mod package;
 mod peers;
 mod peers_with_modules;
+mod portable;
 mod programs;
 mod redis;
 mod setup;
@@ -74,6 +76,10 @@ enum Task {
         #[arg(long)]
         check: bool,
     },
+    /// Run the tests that apply to the portable fallbacks, which macOS uses. Works on Linux and on macOS.
+    Portable,
+    /// Link the programs for macOS on x86-64 Linux, without running them. This installs about 2 GB of compilers.
+    Macos,
     /// Make a crate in which your own pollers, policies, persistence and links are compared with Dovetail's.
     Lab {
         /// A folder that does not exist yet.
@@ -140,6 +146,8 @@ fn run(task: Task) -> Result<()> {
         Task::Setup { .. } => setup::install(&workspace),
         Task::Package { profile, check } if check => package::check(&workspace, &profile),
         Task::Package { profile, .. } => package::build(&workspace, &profile).map(drop),
+        Task::Portable => portable::test(&workspace),
+        Task::Macos => macos::link(&workspace),
         Task::Lab { folder } => lab::run(&workspace.root, &folder),
         Task::Peers { dir } => peers::install(dir),
     }

@@ -485,7 +485,7 @@ pub(crate) const SUITES: &[Suite] = &[
         "does the lab measure the indexes of hnsw_rs and USearch?",
         one!(
             Cargo,
-            "test --profile ci --package dovetail-bench --lib --all-features indexes"
+            "test --profile ci --package dovetail-bench --lib --features index-libraries indexes"
         ),
     )
     .long(),
@@ -522,6 +522,20 @@ pub(crate) const SUITES: &[Suite] = &[
     )
     .quick()
     .long(),
+    suite(
+        "portable",
+        "does the server work with the fallbacks that macOS uses?",
+        &[
+            (
+                Program::Cargo,
+                "clippy --package dovetail-backends --features portable --all-targets --target-dir target/portable -- -D warnings",
+            ),
+            (Program::Xtask, "portable"),
+        ],
+    )
+    .quick()
+    .long(),
+    suite("macos", "do the programs link for macOS?", one!(Xtask, "macos")).long(),
     suite("spilled-simulation", SPILLED, targets!("simulation"))
         .tiered("memory")
         .long(),
