@@ -535,6 +535,7 @@ impl ConfigHost for ServerHost {
         }
 
         self.log.apply(config);
+        Title::report_if_ignored(&self.applied, config, &self.log);
         self.show_title(config);
         // Keep the old network and TLS settings: `update_listeners` applies those.
         let network = std::mem::take(&mut self.applied.network);

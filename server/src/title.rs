@@ -19,12 +19,7 @@ impl Title {
     /// has other threads. Returns `None` for process 1, whose command line the health checks of a container need.
     pub(crate) fn take(config: &Config, log: &Log) -> Option<Self> {
         // `set-proc-title` is on by default, so only a template shows that the operator cares about the title.
-        if IS_PORTABLE
-            && config.process.proc_title_template != Config::default().process.proc_title_template
-        {
-            let line = format!("proc-title-template has no effect: {NEEDS_LINUX}");
-            log.line(log_event::SETTING_IGNORED, &line);
-        }
+        Self::report_if_ignored(&Config::default(), config, log);
         if std::process::id() == 1 {
             return None;
         }
@@ -34,6 +29,14 @@ impl Title {
             place,
             program: program.to_string_lossy().into_owned(),
         })
+    }
+
+    /// Logs that a new template has no effect, in a build that cannot set titles.
+    pub(crate) fn report_if_ignored(old: &Config, new: &Config, log: &Log) {
+        if IS_PORTABLE && new.process.proc_title_template != old.process.proc_title_template {
+            let line = format!("proc-title-template has no effect: {NEEDS_LINUX}");
+            log.line(log_event::SETTING_IGNORED, &line);
+        }
     }
 
     /// Sets the title from the template in `config`. `mode` is `[cluster]`, `[sentinel]` or empty.

@@ -22,7 +22,7 @@ fn directives_without_effect_are_logged(setup: &Setup) -> Result<()> {
         .launch()
         .option("server-cpulist", "0")
         .option("bgsave-cpulist", "0")
-        .option("proc-title-template", "{title}")
+        .option("proc-title-template", "{port}")
         .start()?;
     for name in ["server-cpulist", "bgsave-cpulist", "proc-title-template"] {
         server.wait_log(&format!("{name} has no effect: only Linux supports it"))?;
