@@ -459,7 +459,7 @@ impl NetworkHost for ServerHost {
     fn choose_poller(&mut self, name: &str) -> Result<&'static str, HostError> {
         let chosen =
             choose(self.pollers, name).map_err(|why| HostError::unsupported(why.to_string()))?;
-        check_room(chosen.entry.name, process::descriptors_in_use())?;
+        check_room(chosen.entry.name, system::descriptors_in_use())?;
         let line = format!("Poller: {chosen}");
         self.log
             .line(log_event::POLLER_CHOSEN.at(LogLevel::Verbose), &line);
@@ -541,6 +541,7 @@ impl ConfigHost for ServerHost {
         }
 
         self.log.apply(config);
+        Title::report_if_ignored(&self.applied, config, &self.log);
         self.show_title(config);
         // Keep the old network and TLS settings: `update_listeners` applies those.
         let network = std::mem::take(&mut self.applied.network);
