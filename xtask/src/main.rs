@@ -6,6 +6,7 @@
     reason = "a tool prints for its user"
 )]
 
+mod arm64;
 mod book;
 mod compressed;
 mod docs;
@@ -16,6 +17,7 @@ mod peers;
 mod peers_with_modules;
 mod programs;
 mod redis;
+mod release;
 mod setup;
 mod suites;
 mod surface;
@@ -65,14 +67,16 @@ enum Task {
         #[arg(long, conflicts_with = "programs")]
         kafka: bool,
     },
-    /// Build the Debian package and static programs, which need no library of the system.
-    Package {
-        /// The profile of cargo: `dist` is what is shipped.
-        #[arg(long, default_value = "dist")]
+    /// Build the static programs, the Debian package, the image or the crates, in target/release-artifacts.
+    Package(package::PackageArgs),
+    /// The steps of a release that build nothing. See docs/releasing.md.
+    #[command(subcommand)]
+    Release(release::Step),
+    /// Build the static server for arm64, and test it in QEMU with pages of 16 and 64 KiB (needs Debian).
+    Arm64 {
+        /// The profile of cargo for the server.
+        #[arg(long, default_value = "dev")]
         profile: String,
-        /// Also install the package in a new minimal Debian and start it there (needs root, about 500 MB).
-        #[arg(long)]
-        check: bool,
     },
     /// Make a crate in which your own pollers, policies, persistence and links are compared with Dovetail's.
     Lab {
@@ -138,8 +142,9 @@ fn run(task: Task) -> Result<()> {
         Task::Setup { kafka: true, .. } => kafka::install(&workspace),
         Task::Setup { programs: true, .. } => programs::install(&workspace),
         Task::Setup { .. } => setup::install(&workspace),
-        Task::Package { profile, check } if check => package::check(&workspace, &profile),
-        Task::Package { profile, .. } => package::build(&workspace, &profile).map(drop),
+        Task::Package(args) => package::run(&workspace, &args),
+        Task::Release(step) => release::run(&workspace, step),
+        Task::Arm64 { profile } => arm64::run(&workspace, &profile),
         Task::Lab { folder } => lab::run(&workspace.root, &folder),
         Task::Peers { dir } => peers::install(dir),
     }

@@ -533,7 +533,19 @@ pub(crate) const SUITES: &[Suite] = &[
     suite(
         "package",
         "can it be installed where there is no Rust, and does it start there?",
-        one!(Xtask, "package --check --profile release"),
+        one!(Xtask, "package static deb image --check --profile release"),
+    )
+    .long(),
+    suite(
+        "crates",
+        "do the packaged crates build and run without this repository?",
+        one!(Xtask, "package crates --check"),
+    )
+    .long(),
+    suite(
+        "arm64",
+        "does the server with all features work on arm64, with pages of 16 and 64 KiB?",
+        one!(Xtask, "arm64"),
     )
     .long(),
 ];
