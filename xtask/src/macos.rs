@@ -17,7 +17,12 @@ use crate::workspace::{Workspace, output_of, program, remove_folder};
 const TARGET: &str = "aarch64-apple-darwin";
 
 /// The programs to link.
-const PROGRAMS: &[&str] = &["dovetail-server", "dovetail-check", "dovetail-bench"];
+const PROGRAMS: &[&str] = &[
+    "dovetail-server",
+    "dovetail-check",
+    "dovetail-bench",
+    "dovetail-simulator",
+];
 
 /// conda-forge has no library for macOS in the version that `rust-toolchain.toml` names.
 const RUST: &[&str] = &[
@@ -42,7 +47,7 @@ pub(crate) fn link(workspace: &Workspace) -> Result<()> {
     let path = env::join_paths(own.into_iter().chain(env::split_paths(&inherited)))?;
 
     let build = folder.join("build");
-    let arguments = "zigbuild --locked --package dovetail-server --package dovetail-bench --target";
+    let arguments = "zigbuild --locked --package dovetail-server --package dovetail-bench --package dovetail-simulator --target";
     let mut cargo = program(zig.join("bin/cargo-zigbuild"), arguments);
     cargo.arg(TARGET).arg("--target-dir").arg(&build);
     for name in PROGRAMS {

@@ -16,6 +16,7 @@ pub(crate) const PACKAGE: &str = "server/python";
 /// What the tests import, then the packages that those need.
 const LIBRARIES: &[&str] = &[
     "freezegun==1.5.5",
+    "hiredis==3.5.0",
     "limits==5.8.0",
     "pytest==9.2.0",
     "pytest-xdist==3.9.0",
@@ -82,7 +83,10 @@ pub(crate) fn test(workspace: &Workspace, programs: Option<PathBuf>) -> Result<(
 
     // The package is not installed, so pytest cannot find the plugin by itself.
     let mut pytest = python("-m pytest --quiet --numprocesses 3");
-    pytest.env("PYTEST_PLUGINS", "dovetail_db.pytest_plugin");
+    pytest.env(
+        "PYTEST_PLUGINS",
+        "dovetail_db.pytest_plugin,dovetail_db.simulator_plugin",
+    );
     pytest.env("DOVETAIL_BIN_DIR", programs);
     run(pytest.env("NODE_PATH", node.join("node_modules")))
 }
