@@ -6,7 +6,7 @@
 //! message has the reason. Data for a replica ([`Output::Piped`]) goes through a second pipe, which a
 //! thread of the parent reads, so that the event loop never blocks on it.
 //! Invariants: the child never returns to the code that called `fork`. It keeps only its pipes, the standard
-//! descriptors and the files of cold values open. It ends when its parent ends, unless the job asks to finish.
+//! descriptors and the files of cold values open. The kernel kills it when its parent ends, unless the job asks to finish.
 
 use crate::disk::SystemDisk;
 use crate::sys::cpus::{self, Part};
@@ -16,7 +16,8 @@ use dovetail_base::Micros;
 use dovetail_seam::error::{ErrorKind, SeamError};
 use dovetail_seam::host::{ChildEnd, ChildProgress, HostError, Job, Output, ProgressReporter};
 use dovetail_seam::poller::{SystemError, Wake};
-use rustix::process::setpriority_process;
+use rustix::pipe::fcntl_setpipe_size;
+use rustix::process::{Signal, set_parent_process_death_signal, setpriority_process};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -195,7 +196,6 @@ impl Child {
             // The caller must take the rest of the output before it learns of the success.
             Some(Ok(Exit::Code(0))) if running.output.is_some() => return (facts, None),
             Some(Ok(Exit::Code(0))) => ChildEnd::Done,
-            Some(Ok(Exit::Signal(libc::SIGUSR1))) => ChildEnd::Cancelled(libc::SIGUSR1),
             Some(Ok(Exit::Signal(signal))) => ChildEnd::Killed(signal),
             Some(Ok(Exit::Code(code))) => {
                 let unreported =
@@ -293,7 +293,8 @@ pub(crate) fn read_in_thread(from: Fd, wake: Option<Arc<dyn Wake>>) -> io::Resul
 
 /// Passes on the output of the child until the pipe ends or the receiver is dropped.
 fn read_all(from: &Fd, to: &SyncSender<Vec<u8>>, queued: &AtomicUsize, wake: &dyn Fn()) {
-    process::grow_pipe(from, PIPE_BYTES);
+    // If the system refuses, the pipe keeps its capacity.
+    let _ignored = fcntl_setpipe_size(from, PIPE_BYTES);
     let mut buffer = vec![0; CHUNK_BYTES];
     loop {
         // Treat a read error like the end of the output: the exit status says what went wrong.
@@ -313,8 +314,12 @@ fn read_all(from: &Fd, to: &SyncSender<Vec<u8>>, queued: &AtomicUsize, wake: &dy
 /// Sets up a newly forked child: it dies with its parent, and closes all descriptors but `kept` and the standard
 /// ones.
 pub(crate) fn become_child(parent: u32, kept: &[BorrowedFd<'_>]) {
-    process::end_with_parent(parent);
-    // The child also works with the handlers of its parent.
+    // Failures are ignored here: the child also works without these settings.
+    let _ignored = set_parent_process_death_signal(Some(Signal::KILL));
+    if std::os::unix::process::parent_id() != parent {
+        // The parent ended before that call took effect, so the kernel will not kill this child.
+        process::exit_now(1);
+    }
     let _ignored = signal::restore();
     process::close_all_except(kept);
 }
@@ -391,7 +396,7 @@ impl PipeReporter<'_> {
 
 impl ProgressReporter for PipeReporter<'_> {
     fn outlive_parent(&mut self) {
-        process::outlive_parent();
+        let _ignored = set_parent_process_death_signal(None);
     }
 
     fn begin_rewrite(&mut self) {
@@ -411,8 +416,7 @@ impl ProgressReporter for PipeReporter<'_> {
     }
 
     fn pause(&mut self, micros: u64) {
-        // Unlike `clock::sleep_for`, this sleeps on after the signals with which a portable build watches the parent.
-        std::thread::sleep(std::time::Duration::from_micros(micros));
+        clock::sleep_for(Micros(micros));
     }
 
     fn owns_memory(&self) -> bool {
@@ -452,7 +456,7 @@ mod tests {
         child.start(job, Output::None).unwrap();
         let (facts, end) = end_of(&mut child);
         assert_eq!((facts.keys, end), (17, ChildEnd::Done));
-        assert_eq!(facts.cow_bytes[1] == 0, crate::sys::IS_PORTABLE);
+        assert!(facts.cow_bytes[1] > 0);
     }
 
     #[test]

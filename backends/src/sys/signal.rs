@@ -4,10 +4,8 @@
 //!
 //! The handler uses only atomics, write(2) and _exit(2), which are safe in signal handlers.
 
-pub use libc::SIGSTOP;
-
+use super::checked;
 use super::eventfd::Waker;
-use super::{checked, native};
 use dovetail_seam::poller::SystemError;
 use std::sync::Arc;
 use std::sync::OnceLock;
@@ -46,7 +44,8 @@ extern "C" fn on_signal(signal: libc::c_int) {
 
     if let Some(waker) = WAKER.get() {
         // Save and restore errno: the interrupted code may be about to read it.
-        let location = native::errno_location();
+        // SAFETY: takes no pointers.
+        let location = unsafe { libc::__errno_location() };
         // SAFETY: the location of this thread's error number is always valid.
         let errno = unsafe { *location };
         waker.wake_surely();
@@ -55,10 +54,7 @@ extern "C" fn on_signal(signal: libc::c_int) {
     }
 }
 
-pub(super) fn set_handler(
-    signal: libc::c_int,
-    handler: libc::sighandler_t,
-) -> Result<(), SystemError> {
+fn set_handler(signal: libc::c_int, handler: libc::sighandler_t) -> Result<(), SystemError> {
     // SAFETY: all-zero bytes are a valid value of this plain structure.
     let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
     action.sa_sigaction = handler;

@@ -21,10 +21,9 @@ pub(crate) struct CpuTimes {
 }
 
 impl CpuTimes {
-    /// `None` if the system does not report them.
+    /// `None` if `/proc` cannot be read.
     pub(crate) fn now() -> Option<Self> {
-        let own = Process::current().usage().ok();
-        let own = own.filter(|own| !own.children.is_nan())?;
+        let own = Process::current().usage().ok()?;
         let stat = fs::read_to_string("/proc/stat").ok()?;
         Self::parse(&stat, own.user + own.system + own.children)
     }

@@ -39,7 +39,6 @@ mod server_state;
 mod shutdown;
 mod start_error;
 mod stats;
-mod testing;
 #[cfg(test)]
 mod tests;
 mod tiering;
@@ -54,7 +53,6 @@ pub use http::status::HTTP_ENDPOINTS;
 pub use pubsub::Publication;
 pub use pubsub::subscriptions::Topic;
 pub use start_error::StartError;
-pub use testing::{Reset, TestEngine};
 
 /// The replica's side of PSYNC, for a replication link that follows a primary.
 pub mod psync {
@@ -81,7 +79,7 @@ use cluster::Node;
 use dovetail_base::{ConnId, Micros, Now};
 use dovetail_cluster::ClusterBus;
 use dovetail_command::{Module, Propagation, Spec};
-use dovetail_config::{Config, ConfigError, Permission, Unsupported};
+use dovetail_config::Config;
 use dovetail_memory::PageSource;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::cdc::ChangeSink;
@@ -97,7 +95,7 @@ use dovetail_seam::replication::{AckPolicyEntry, ReplicationLink};
 use expire::Expiry;
 use migrate::Migrator;
 use replication::Replicator;
-use server_state::{ServerState, Tables};
+use server_state::ServerState;
 use std::rc::Rc;
 
 /// A deadline that is never reached.
@@ -198,26 +196,9 @@ impl Engine {
     ///
     /// Listeners, the log and the process are up to the caller. One that does not carry out their directives says so with
     /// [`Config::declare_missing`].
-    pub fn new(options: EngineOptions) -> Result<Self, StartError> {
-        if options.config.security.enable_test_commands != Permission::No {
-            return Err(StartError::Unsupported(Unsupported {
-                directive: "enable-test-commands",
-                reason: ConfigError::Missing(
-                    "Only a server with data has the test commands, not a sentinel or an embedded engine. Remove this \
-                     setting, or use `TestServer`.",
-                ),
-            }));
-        }
-        Self::with_tables(options, None)
-    }
-
-    /// Creates an engine. `tables` are those of a former engine with the same options, which saves building them.
-    fn with_tables(mut options: EngineOptions, tables: Option<Tables>) -> Result<Self, StartError> {
+    pub fn new(mut options: EngineOptions) -> Result<Self, StartError> {
         options.declare_missing_facilities();
-        // The former engine has started with the same configuration, so it is valid.
-        if tables.is_none() {
-            options.config.check().map_err(StartError::Unsupported)?;
-        }
+        options.config.check().map_err(StartError::Unsupported)?;
         options
             .register_backends()
             .map_err(StartError::UnknownBackend)?;
@@ -226,7 +207,7 @@ impl Engine {
 
         let http_clients = HttpClients::new(options.http_endpoints);
         let change_sink = options.change_sink.take();
-        let mut server = ServerState::new(options, tables)?;
+        let mut server = ServerState::new(options)?;
         admin::config::follow_config(&mut server.ctx());
         if server.replication.is_linearizable() {
             replication::check_requirements(&server.config).map_err(StartError::Unsupported)?;

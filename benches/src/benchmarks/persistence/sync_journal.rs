@@ -187,10 +187,6 @@ impl Disk for JournaledDisk {
         self.disk.is_being_written(path)
     }
 
-    fn is_running(&mut self, pid: u32) -> bool {
-        self.disk.is_running(pid)
-    }
-
     fn start_removal(&mut self, path: &Path) {
         self.disk.start_removal(path);
     }

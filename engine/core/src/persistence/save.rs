@@ -22,6 +22,9 @@ use dovetail_seam::persistence::{Save, SaveKind};
 use std::rc::Rc;
 use std::task::Poll;
 
+/// SIGUSR1. A child that this signal ends was stopped on purpose, so its save does not count as failed.
+const SIGNAL_WITHOUT_FAILURE: i32 = 10;
+
 /// The name of a background save in the log lines about its end.
 const fn activity_name(purpose: SaveKind) -> &'static str {
     match purpose {
@@ -319,7 +322,7 @@ impl PersistenceState {
         history.last_secs = Some(context.now.monotonic.minus(running.since).as_secs());
         history.cow_bytes = peak_cow_bytes;
 
-        if let ChildEnd::Killed(signal) | ChildEnd::Cancelled(signal) = end {
+        if let ChildEnd::Killed(signal) = end {
             let line = format!("{} terminated by signal {signal}", activity_name(purpose));
             context.log(log_event::SAVE_FAILED, &line);
         }
@@ -381,7 +384,7 @@ impl PersistenceState {
         why: &SeamError,
         context: &mut SaveContext<'_>,
     ) {
-        if matches!(end, ChildEnd::Cancelled(_)) {
+        if *end == ChildEnd::Killed(SIGNAL_WITHOUT_FAILURE) {
             return;
         }
 

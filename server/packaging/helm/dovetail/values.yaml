@@ -1,5 +1,4 @@
-# Your copy of the image that `cargo x package static image` builds: no public registry has it.
-# `tag` is the version of the chart's application by default.
+# The image that server/packaging/image/Containerfile builds. `tag` is the version of the chart's application by default.
 image:
   repository: dovetail
   tag: ""

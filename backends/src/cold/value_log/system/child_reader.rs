@@ -102,7 +102,7 @@ impl BlockIo for ChildReader {
     }
 }
 
-#[cfg(all(test, not(portable)))]
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::sys::direct::DirectFile;
