@@ -6,7 +6,7 @@
 //! message has the reason. Data for a replica ([`Output::Piped`]) goes through a second pipe, which a
 //! thread of the parent reads, so that the event loop never blocks on it.
 //! Invariants: the child never returns to the code that called `fork`. It keeps only its pipes, the standard
-//! descriptors and the files of cold values open. The kernel kills it when its parent ends, unless the job asks to finish.
+//! descriptors and the files of cold values open. It ends when its parent ends, unless the job asks to finish.
 
 use crate::disk::SystemDisk;
 use crate::sys::cpus::{self, Part};
@@ -16,8 +16,7 @@ use dovetail_base::Micros;
 use dovetail_seam::error::{ErrorKind, SeamError};
 use dovetail_seam::host::{ChildEnd, ChildProgress, HostError, Job, Output, ProgressReporter};
 use dovetail_seam::poller::{SystemError, Wake};
-use rustix::pipe::fcntl_setpipe_size;
-use rustix::process::{Signal, set_parent_process_death_signal, setpriority_process};
+use rustix::process::setpriority_process;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -196,6 +195,7 @@ impl Child {
             // The caller must take the rest of the output before it learns of the success.
             Some(Ok(Exit::Code(0))) if running.output.is_some() => return (facts, None),
             Some(Ok(Exit::Code(0))) => ChildEnd::Done,
+            Some(Ok(Exit::Signal(libc::SIGUSR1))) => ChildEnd::Cancelled(libc::SIGUSR1),
             Some(Ok(Exit::Signal(signal))) => ChildEnd::Killed(signal),
             Some(Ok(Exit::Code(code))) => {
                 let unreported =
@@ -293,8 +293,7 @@ pub(crate) fn read_in_thread(from: Fd, wake: Option<Arc<dyn Wake>>) -> io::Resul
 
 /// Passes on the output of the child until the pipe ends or the receiver is dropped.
 fn read_all(from: &Fd, to: &SyncSender<Vec<u8>>, queued: &AtomicUsize, wake: &dyn Fn()) {
-    // If the system refuses, the pipe keeps its capacity.
-    let _ignored = fcntl_setpipe_size(from, PIPE_BYTES);
+    process::grow_pipe(from, PIPE_BYTES);
     let mut buffer = vec![0; CHUNK_BYTES];
     loop {
         // Treat a read error like the end of the output: the exit status says what went wrong.
@@ -314,12 +313,8 @@ fn read_all(from: &Fd, to: &SyncSender<Vec<u8>>, queued: &AtomicUsize, wake: &dy
 /// Sets up a newly forked child: it dies with its parent, and closes all descriptors but `kept` and the standard
 /// ones.
 pub(crate) fn become_child(parent: u32, kept: &[BorrowedFd<'_>]) {
-    // Failures are ignored here: the child also works without these settings.
-    let _ignored = set_parent_process_death_signal(Some(Signal::KILL));
-    if std::os::unix::process::parent_id() != parent {
-        // The parent ended before that call took effect, so the kernel will not kill this child.
-        process::exit_now(1);
-    }
+    process::end_with_parent(parent);
+    // The child also works with the handlers of its parent.
     let _ignored = signal::restore();
     process::close_all_except(kept);
 }
@@ -396,7 +391,7 @@ impl PipeReporter<'_> {
 
 impl ProgressReporter for PipeReporter<'_> {
     fn outlive_parent(&mut self) {
-        let _ignored = set_parent_process_death_signal(None);
+        process::outlive_parent();
     }
 
     fn begin_rewrite(&mut self) {
@@ -416,7 +411,8 @@ impl ProgressReporter for PipeReporter<'_> {
     }
 
     fn pause(&mut self, micros: u64) {
-        clock::sleep_for(Micros(micros));
+        // Unlike `clock::sleep_for`, this sleeps on after the signals with which a portable build watches the parent.
+        std::thread::sleep(std::time::Duration::from_micros(micros));
     }
 
     fn owns_memory(&self) -> bool {
@@ -456,7 +452,7 @@ mod tests {
         child.start(job, Output::None).unwrap();
         let (facts, end) = end_of(&mut child);
         assert_eq!((facts.keys, end), (17, ChildEnd::Done));
-        assert!(facts.cow_bytes[1] > 0);
+        assert_eq!(facts.cow_bytes[1] == 0, crate::sys::IS_PORTABLE);
     }
 
     #[test]

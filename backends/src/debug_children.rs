@@ -3,7 +3,7 @@
 //! Shape: [`DebugChildren::start`] forks and returns in both processes. Two pipes lead to the child and back. A thread reads
 //! what the child sends, so that the event loop never waits for it.
 //! Invariants: a child ends when its [`Conversation`] is dropped, so it cannot run the event loop of the server. It keeps
-//! only its pipes, the standard descriptors and the log open. The kernel kills it when the server ends.
+//! only its pipes, the standard descriptors and the log open. It ends when the server ends.
 
 use crate::child::{OutputQueue, become_child, kill_and_reap, read_in_thread};
 use crate::sys::process::{self, Forked, PipeMode};

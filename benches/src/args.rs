@@ -70,7 +70,7 @@ pub(crate) enum Task {
     #[command(hide = true)]
     Null {
         /// The poller
-        #[arg(long, default_value = "epoll")]
+        #[arg(long, default_value = dovetail_backends::poller::STANDARD)]
         poller: String,
         /// The port on 127.0.0.1
         #[arg(long)]

@@ -9,6 +9,7 @@ use crate::oom_score::OomScore;
 use crate::resources::Resources;
 use crate::restart::Invoked;
 use crate::supervisor::{LoadingReports, Supervisor};
+use crate::test_server::{Launch, ReadyLine, empty_folder};
 use crate::title::Title;
 use crate::tls::OutgoingFailures;
 use crate::watchdog::Watchdog;
@@ -24,14 +25,14 @@ use dovetail_backends::sys::memory::MappedPages;
 use dovetail_backends::sys::{alloc, clock, entropy, process as system};
 use dovetail_cluster::ClusterBus;
 use dovetail_commands::FAMILIES;
-use dovetail_config::{Config, Facility};
+use dovetail_config::{Config, Facility, Permission};
 use dovetail_core::commands::SERVER_FAMILIES;
-use dovetail_core::{Engine, EngineOptions, HTTP_ENDPOINTS};
+use dovetail_core::{Engine, EngineOptions, HTTP_ENDPOINTS, Reset, TestEngine};
 use dovetail_seam::disk::Disk as _;
-use dovetail_seam::host::{Host as _, ProcessInfo};
+use dovetail_seam::host::{Host, ProcessInfo};
 use dovetail_seam::log_event::LogEvent;
 use std::cell::RefCell;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -46,12 +47,21 @@ pub(crate) struct Settings {
     pub(crate) config_file: Option<PathBuf>,
     pub(crate) log: Log,
     pub(crate) supervisor: Supervisor,
+    /// The ports and the folder of a test server.
+    pub(crate) test: Option<Arc<Launch>>,
+}
+
+/// The machine that the event loop runs.
+#[derive(Debug)]
+enum Program {
+    Plain(Box<Engine>),
+    WithTestCommands(Box<TestEngine>),
 }
 
 /// A server with open listeners that does not run yet.
 #[derive(Debug)]
 pub(crate) struct Assembly {
-    engine: Engine,
+    program: Program,
     pub(crate) event_loop: EventLoop,
     /// The number of connections for which the poller reserves memory.
     expected: usize,
@@ -91,12 +101,16 @@ impl Assembly {
         let node = ClusterNode::open(&config, &log)?;
         // If the start fails, variables are dropped in reverse order: the socket must go before the lock.
         let mut event_loop = event_loop;
-        event_loop.listen(&config)?;
+        let test = settings.test.as_deref();
+        event_loop.listen(&config, test)?;
+        let is_own_process = matches!(stop_source, StopSource::Signals { .. });
+        let ready_line = (test.is_some() && is_own_process)
+            .then(|| ReadyLine::new(&config, &event_loop.addresses()))
+            .transpose()?;
 
         let identity = identity(settings.config_file.as_ref(), settings.supervisor.word())?;
         let sockets = event_loop.sockets;
-        let disk = SystemDisk::new();
-        disk.waker().set(sockets.waker());
+        let disk = open_disk(sockets.waker());
         let mut host = ServerHost {
             log,
             pollers: backends.pollers(),
@@ -120,6 +134,7 @@ impl Assembly {
             title,
             watchdog: Watchdog::new(event_loop.host.heartbeat.clone(), sockets.waker()),
             tls: Arc::clone(&event_loop.host.tls),
+            ready_line,
         };
 
         // Start the watchdog, if `watchdog-period` is set.
@@ -133,17 +148,22 @@ impl Assembly {
         event_loop.sockets = sockets.with_options(host.socket_options(&config));
         let resolver = Resolver::new(event_loop.sockets.waker());
         let cluster = node.map(|node| node.start(&config, resolver, disk.new_handle()));
-        let waker = event_loop.sockets.waker();
+        let parts = EngineParts {
+            backends,
+            waker: event_loop.sockets.waker(),
+            pages: Rc::clone(&host.pages),
+            identity,
+        };
+        let options = parts.options(config, Box::new(host), disk, cluster.transpose()?)?;
+
+        let program = if options.config.security.enable_test_commands == Permission::No {
+            Program::Plain(Box::new(Engine::new(options)?))
+        } else {
+            let reset = parts.into_reset(&options.config, test.and_then(Launch::folder));
+            Program::WithTestCommands(Box::new(TestEngine::new(options, reset)?))
+        };
         Ok(Self {
-            engine: engine(
-                config,
-                host,
-                identity,
-                disk,
-                backends,
-                waker,
-                cluster.transpose()?,
-            )?,
+            program,
             event_loop,
             expected: usize::try_from(expected).unwrap_or(0),
             resources,
@@ -152,67 +172,125 @@ impl Assembly {
 
     /// The startup lines for the server's log about the available memory and CPU time, and the disk for cold values.
     pub(crate) fn about_resources(&self) -> Vec<(LogEvent, String)> {
-        let mut lines = self.resources.report(self.engine.config());
-        lines.extend(cold::report(self.engine.config()));
+        let config = match &self.program {
+            Program::Plain(engine) => engine.config(),
+            Program::WithTestCommands(engine) => engine.initial_config(),
+        };
+        let mut lines = self.resources.report(config);
+        lines.extend(cold::report(config));
         lines
     }
 
     /// Runs the server until it is stopped. Fails if the event loop fails, or if the dataset cannot be loaded.
     pub(crate) fn run(mut self) -> Result<()> {
-        self.event_loop.run(&mut self.engine, self.expected)?;
-        match self.engine.failure() {
+        let failure = match &mut self.program {
+            Program::Plain(engine) => {
+                self.event_loop.run(&mut **engine, self.expected)?;
+                engine.failure()
+            }
+            Program::WithTestCommands(engine) => {
+                self.event_loop.run(&mut **engine, self.expected)?;
+                engine.failure()
+            }
+        };
+        match failure {
             Some(why) => Err(anyhow!("{why}")),
             None => Ok(()),
         }
     }
 }
 
-/// Creates the engine and connects it to the host, the disk, the replication links, the store for cold values and the
-/// cluster bus.
-fn engine(
-    config: Config,
-    host: ServerHost,
-    identity: ProcessInfo,
-    disk: SystemDisk,
+fn open_disk(waker: Arc<Waker>) -> SystemDisk {
+    let disk = SystemDisk::new();
+    disk.waker().set(waker);
+    disk
+}
+
+/// What each engine of this server is made from. TEST.RESET makes more than one.
+struct EngineParts {
     backends: Backends,
     waker: Arc<Waker>,
-    cluster: Option<Box<ClusterBus>>,
-) -> Result<Engine> {
-    let mut replication_links = replication_log::open(&config.replication, &waker)?;
-    let link = &config.replication.replication_link;
-    if let Some(entry) = backends.links().iter().find(|entry| *link == entry.name) {
-        let failed = |why| anyhow!("Can't open the replication link {link}: {why}");
-        replication_links.push((entry.open)(Arc::clone(&waker)).map_err(failed)?);
+    pages: Rc<MappedPages>,
+    identity: ProcessInfo,
+}
+
+impl EngineParts {
+    /// Opens the replication links, the change sink and the store for cold values, and collects all that an engine needs.
+    fn options(
+        &self,
+        config: Config,
+        host: Box<dyn Host>,
+        disk: SystemDisk,
+        cluster: Option<Box<ClusterBus>>,
+    ) -> Result<EngineOptions> {
+        let Self {
+            backends, waker, ..
+        } = self;
+        let mut replication_links = replication_log::open(&config.replication, waker)?;
+        let link = &config.replication.replication_link;
+        if let Some(entry) = backends.links().iter().find(|entry| *link == entry.name) {
+            let failed = |why| anyhow!("Can't open the replication link {link}: {why}");
+            replication_links.push((entry.open)(Arc::clone(waker)).map_err(failed)?);
+        }
+
+        let change_sink = cdc::open(&config.cdc, backends.change_sinks(), waker)?;
+        let descriptors = crate::process::descriptors_for_store(&config);
+        let wake = Arc::<Waker>::clone(waker);
+        let cold = cold::open(&config, backends.cold_stores(), wake, descriptors)?;
+
+        Ok(EngineOptions {
+            server_families: SERVER_FAMILIES,
+            families: FAMILIES,
+            modules: backends.modules(),
+            indexes: backends.added_indexes(),
+            http_endpoints: HTTP_ENDPOINTS,
+            config,
+            seed: entropy::seed()?,
+            pages: Rc::<MappedPages>::clone(&self.pages),
+            host,
+            identity: self.identity.clone(),
+            disk: Rc::new(RefCell::new(disk)),
+            persistence: backends.persistence(),
+            policies: backends.eviction_policies(),
+            compressors: backends.compressors(),
+            cold,
+            ack_policies: backends.ack_policies(),
+            replication_links,
+            change_sink,
+            cluster,
+            clock_ns: clock::clock_ns,
+            debugs_scripts: true,
+        })
     }
 
-    let change_sink = cdc::open(&config.cdc, backends.change_sinks(), &waker)?;
-    let descriptors = crate::process::descriptors_for_store(&config);
-    let cold = cold::open(&config, backends.cold_stores(), waker, descriptors)?;
+    /// Decides how the server answers TEST.RESET. That works only if all its state is in memory or in its private `folder`.
+    fn into_reset(self, config: &Config, folder: Option<&Path>) -> Reset {
+        let default = Config::default();
+        let replication = &config.replication;
+        let has_peers = config.cluster.cluster_enabled
+            || config.has_members()
+            || replication.replicaof.0.is_some()
+            || replication.replication_log != default.replication.replication_log
+            || replication.replication_link != default.replication.replication_link
+            || config.cdc.url != default.cdc.url;
+        if has_peers {
+            return Reset::Refused(
+                "ERR TEST.RESET does not work on a replica, in a cluster, or with a message broker. Start new servers",
+            );
+        }
+        let Some(folder) = folder.map(PathBuf::from) else {
+            return Reset::Refused(
+                "ERR TEST.RESET removes the files of the server, so it needs --test-server without --dir",
+            );
+        };
 
-    let options = EngineOptions {
-        server_families: SERVER_FAMILIES,
-        families: FAMILIES,
-        modules: backends.modules(),
-        indexes: backends.added_indexes(),
-        http_endpoints: HTTP_ENDPOINTS,
-        config,
-        seed: entropy::seed()?,
-        pages: Rc::<MappedPages>::clone(&host.pages),
-        host: Box::new(host),
-        identity,
-        disk: Rc::new(RefCell::new(disk)),
-        persistence: backends.persistence(),
-        policies: backends.eviction_policies(),
-        compressors: backends.compressors(),
-        cold,
-        ack_policies: backends.ack_policies(),
-        replication_links,
-        change_sink,
-        cluster,
-        clock_ns: clock::clock_ns,
-        debugs_scripts: true,
-    };
-    Ok(Engine::new(options)?)
+        Reset::With(Box::new(move |config, host| {
+            empty_folder(&folder).map_err(|why| format!("{}: {why}", folder.display()))?;
+            let disk = open_disk(Arc::clone(&self.waker));
+            let options = self.options(config, host, disk, None);
+            options.map_err(|why| format!("{why:#}"))
+        }))
+    }
 }
 
 /// The facts about this process that INFO shows, with a new random run id.

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, anyhow};
 use dovetail_backends::cold::{COLD_STORES, Compressed};
+use dovetail_backends::sys::{IS_PORTABLE, NEEDS_LINUX};
 use dovetail_config::{BackendName, Config};
 use dovetail_seam::cold::{ColdSettings, ColdStore, ColdStoreEntry};
 use dovetail_seam::log_event::{self, LogEvent};
@@ -84,6 +85,11 @@ pub(crate) fn report(config: &Config) -> Vec<(LogEvent, String)> {
 
     let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     let mut lines = vec![(log_event::TIERED_NOTE, note)];
+    if IS_PORTABLE {
+        let line =
+            format!("Cold values go through the page cache, without direct I/O: {NEEDS_LINUX}");
+        lines.push((log_event::TIERED_NOTE, line));
+    }
     if let Some(drawback) = drawback(&mounts, &folder) {
         let line =
             format!("WARNING: tiered-dir {path} {drawback}. Choose a directory on a local SSD");

@@ -9,7 +9,7 @@ use dovetail_base::glob::{self, CaseFold};
 use dovetail_command::{CommandTable, is_not_yet_here};
 use dovetail_commands::FAMILIES;
 use dovetail_config::{Config, ConfigSource, LoadError, Text, text};
-use dovetail_core::commands::SERVER_FAMILIES;
+use dovetail_core::commands::{SERVER_FAMILIES, TEST};
 use dovetail_seam::host::HostError;
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
@@ -38,7 +38,9 @@ pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<Loaded> {
         Config::default()
     };
     backends.register(&mut config)?;
-    let commands = CommandTable::new(SERVER_FAMILIES, FAMILIES, backends.modules());
+    // If `enable-test-commands` is off, the engine refuses the lines that name these commands.
+    let families = [SERVER_FAMILIES, &[TEST]].concat();
+    let commands = CommandTable::new(&families, FAMILIES, backends.modules());
     load_into(config, sources, commands.catalog(), commands, &mut |_| {})
 }
 

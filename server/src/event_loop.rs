@@ -2,6 +2,7 @@
 
 use crate::listeners::Listeners;
 use crate::logging::Log;
+use crate::test_server::Launch;
 use crate::tls::{OutgoingFailures, ServerTls};
 use crate::watchdog::Heartbeat;
 use anyhow::{Result, anyhow};
@@ -15,6 +16,7 @@ use dovetail_seam::log_event;
 use dovetail_seam::machine::Machine;
 use dovetail_seam::poller::SystemError;
 use std::cell::RefCell;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -54,9 +56,16 @@ impl EventLoop {
         })
     }
 
-    pub(crate) fn listen(&self, config: &Config) -> Result<()> {
-        *self.host.listeners.borrow_mut() = Listeners::open(config, &self.host.log)?;
+    /// Opens the listeners. A test server has reserved its ports in `test`.
+    pub(crate) fn listen(&self, config: &Config, test: Option<&Launch>) -> Result<()> {
+        let reserved = test.map(Launch::take_reserved).unwrap_or_default();
+        *self.host.listeners.borrow_mut() = Listeners::open(config, reserved, &self.host.log)?;
         Ok(())
+    }
+
+    /// The TCP addresses on which clients can connect.
+    pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
+        self.host.listeners.borrow().addresses()
     }
 
     /// Runs `machine` until it stops, and then removes the file of the unix socket. The poller reserves memory for

@@ -6,6 +6,7 @@ use crate::oom_score::{OomScore, Process};
 use crate::resources::Resources;
 use crate::restart::Invoked;
 use crate::supervisor::{self, LoadingReports, Supervisor};
+use crate::test_server::ReadyLine;
 use crate::title::Title;
 use crate::tls::ServerTls;
 use crate::watchdog::Watchdog;
@@ -86,6 +87,8 @@ pub(crate) struct ServerHost {
     pub(crate) title: Option<Title>,
     pub(crate) watchdog: Watchdog,
     pub(crate) tls: Arc<ServerTls>,
+    /// What `--test-server` prints when the server is ready for the first time.
+    pub(crate) ready_line: Option<ReadyLine>,
 }
 
 impl ServerHost {
@@ -310,12 +313,15 @@ impl ProcessHost for ServerHost {
             self.log.line(log_event::READY, &line);
         }
         supervisor::log_failure(&self.log, self.supervisor.notify_ready());
+        if let Some(line) = self.ready_line.take() {
+            line.print();
+        }
     }
 
     fn restart(&mut self, pause: Micros) -> HostError {
         let Some(invoked) = &self.invoked else {
-            let why = "this server cannot start again: it is a part of another program, or has read its \
-                       configuration from standard input";
+            let why = "this server cannot start again: it is a part of another program or a test server, or has \
+                       read its configuration from standard input";
             return HostError::unsupported(why);
         };
         if let Err(error) = invoked.check() {
@@ -453,7 +459,7 @@ impl NetworkHost for ServerHost {
     fn choose_poller(&mut self, name: &str) -> Result<&'static str, HostError> {
         let chosen =
             choose(self.pollers, name).map_err(|why| HostError::unsupported(why.to_string()))?;
-        check_room(chosen.entry.name, process::descriptors_in_use())?;
+        check_room(chosen.entry.name, system::descriptors_in_use())?;
         let line = format!("Poller: {chosen}");
         self.log
             .line(log_event::POLLER_CHOSEN.at(LogLevel::Verbose), &line);
@@ -535,6 +541,7 @@ impl ConfigHost for ServerHost {
         }
 
         self.log.apply(config);
+        Title::report_if_ignored(&self.applied, config, &self.log);
         self.show_title(config);
         // Keep the old network and TLS settings: `update_listeners` applies those.
         let network = std::mem::take(&mut self.applied.network);

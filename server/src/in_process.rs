@@ -6,6 +6,7 @@ use crate::host::StopSource;
 use crate::logging::{Log, Role};
 use crate::startup::log_ignored_settings;
 use crate::supervisor::Supervisor;
+use crate::test_server::Launch;
 use anyhow::{Result, anyhow};
 use dovetail_backends::sys::alloc::Account;
 use dovetail_backends::sys::eventfd::Waker;
@@ -52,12 +53,21 @@ impl Server {
     /// # Errors
     /// Those of [`Self::start`].
     pub fn start_with(config: Config, backends: Backends) -> Result<Self> {
+        Self::spawn(config, backends, None)
+    }
+
+    /// Starts the thread. A test server has its ports and its folder in `test`.
+    pub(crate) fn spawn(
+        config: Config,
+        backends: Backends,
+        test: Option<Arc<Launch>>,
+    ) -> Result<Self> {
         let end = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&end);
         let (sender, receiver) = mpsc::channel();
         let thread = std::thread::Builder::new()
             .name("dovetail".to_owned())
-            .spawn(move || run_server(config, backends, flag, &sender))?;
+            .spawn(move || run_server(config, backends, test, flag, &sender))?;
         match receiver.recv() {
             Ok(Started { addresses, waker }) => Ok(Self {
                 addresses,
@@ -131,13 +141,19 @@ fn place_files_in_dir(config: &mut Config) {
 fn run_server(
     mut config: Config,
     backends: Backends,
+    test: Option<Arc<Launch>>,
     flag: Arc<AtomicBool>,
     sender: &mpsc::Sender<Started>,
 ) -> Result<()> {
     // Count this server's memory separately from that of the embedding program.
     let _entered = Account::open().enter();
-    place_files_in_dir(&mut config);
-    let log = Log::open(&config)?;
+    if test.is_none() {
+        place_files_in_dir(&mut config);
+    }
+    let mut log = Log::open(&config)?;
+    if test.is_some() {
+        log.use_stderr();
+    }
     log.set_role(Role::Primary);
     // The process is shared, so refuse the settings that need one for the server alone.
     config.declare_missing(Facility::OwnProcess);
@@ -148,12 +164,14 @@ fn run_server(
         config_file: None,
         log,
         supervisor: Supervisor::Unsupervised,
+        // The folder of a test server must outlive the engine.
+        test: test.clone(),
     };
     // The two `None`: this server cannot restart the process or set its title.
     let assembly = Assembly::new(settings, StopSource::Flag(flag), None, None, backends)?;
 
     let opened = Started {
-        addresses: assembly.event_loop.host.listeners.borrow().addresses(),
+        addresses: assembly.event_loop.addresses(),
         waker: assembly.event_loop.sockets.waker(),
     };
     // This cannot fail: `start` waits for the message.

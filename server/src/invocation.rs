@@ -36,6 +36,8 @@ pub(crate) enum Question {
 pub(crate) struct Sources {
     /// Whether the defaults are those of the container image, instead of those of `dovetail.conf`.
     pub(crate) is_container: bool,
+    /// Whether the arguments have `--test-server`.
+    pub(crate) is_test_server: bool,
     pub(crate) file: Option<PathBuf>,
     /// Whether to read more configuration lines from standard input, after the file.
     pub(crate) reads_stdin: bool,
@@ -88,8 +90,10 @@ fn parse_args(program: &OsStr, mut args: Vec<OsString>, is_container: bool) -> R
 
     let has_sentinel_flag = args.extract_if(.., |arg| arg == "--sentinel").count() > 0;
     let is_sentinel = has_sentinel_flag || program.as_bytes().ends_with(b"sentinel");
+    let is_test_server = args.extract_if(.., |arg| arg == "--test-server").count() > 0;
     let mut sources = Sources {
         is_container,
+        is_test_server,
         ..Sources::default()
     };
     match args.first().map(|arg| arg.as_bytes()) {

@@ -32,6 +32,7 @@
 //! | `panic` | writes a bug report when the program panics |
 //! | `sentinel` | the same program as a sentinel |
 //! | `in_process` | a server in a thread of another program |
+//! | `test_server` | `--test-server`, and the same server in a thread of a test |
 //!
 //! This package neither parses requests nor handles connections: the engine does.
 
@@ -66,6 +67,7 @@ mod supervisor;
 mod syslog;
 #[cfg(test)]
 mod test_folder;
+mod test_server;
 mod title;
 mod tls;
 mod watchdog;
@@ -74,6 +76,7 @@ pub use backends::{BackendError, Backends, LinkEntry, OpenLink, OpenSink, SinkEn
 pub use dovetail_backends::sys::alloc::Counting as CountingAllocator;
 pub use in_process::Server;
 pub use startup::{main, main_with};
+pub use test_server::{Fault, TestServer};
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

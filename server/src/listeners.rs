@@ -8,7 +8,7 @@ use anyhow::{Result, anyhow, bail};
 use dovetail_backends::poller::ListenSocket;
 use dovetail_backends::sys::socket::{self, Sharing};
 use dovetail_backends::sys::{self, Fd, clock};
-use dovetail_base::{ListenerId, ListenerPurpose, Micros};
+use dovetail_base::{Endpoint, ListenerId, ListenerPurpose, Micros};
 use dovetail_config::{Addresses, BusPortError, Config};
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::poller::SystemError;
@@ -120,6 +120,29 @@ pub(crate) struct Listeners {
     /// The ports of the listeners that the poller closes at the end of this iteration.
     closing_ports: Vec<u16>,
     next: u32,
+    /// Whether the listeners of the start are open.
+    has_started: bool,
+}
+
+/// A socket that listens on a port of 127.0.0.1 which the kernel has chosen. No other program can take that port before the
+/// configuration names it.
+#[derive(Debug)]
+pub(crate) struct Reserved(NewListener);
+
+impl Reserved {
+    pub(crate) fn on_free_port(purpose: ListenerPurpose) -> Result<Self> {
+        let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        let backlog = Config::default().network.tcp_backlog;
+        let mut new = Listeners::default().listen(any_port, purpose, backlog)?;
+        if let Endpoint::Ip(addr) = socket::local(new.listen_socket.as_fd())? {
+            new.addr = addr;
+        }
+        Ok(Self(new))
+    }
+
+    pub(crate) const fn port(&self) -> u16 {
+        self.0.addr.port()
+    }
 }
 
 /// A pending change of the TCP listeners: the existing ones to keep, and the newly opened ones.
@@ -151,9 +174,15 @@ struct NewListener {
 }
 
 impl Listeners {
-    pub(crate) fn open(config: &Config, log: &Log) -> Result<Self> {
+    /// Opens the listeners of `config`. It uses those of the `reserved` sockets that have the right address.
+    pub(crate) fn open(config: &Config, reserved: Vec<Reserved>, log: &Log) -> Result<Self> {
         let mut listeners = Self::default();
+        for Reserved(new) in reserved {
+            listeners.add(new);
+        }
         listeners.update_tcp(config, log)?;
+        listeners.has_started = true;
+
         let path = config.network.unixsocket.to_text();
         if !path.is_empty() {
             if let Err(fault) = listeners.open_unix(config, &path) {
@@ -248,18 +277,22 @@ impl Listeners {
         self.new_sockets.retain(|(id, _)| !closed.contains(id));
 
         for new in opened {
-            let id = self.next_id(new.purpose);
-            self.tcp.push(Listener {
-                id,
-                addr: new.addr,
-                socket: new.duplicate,
-            });
-            self.new_sockets.push((id, new.listen_socket));
+            self.add(new);
         }
 
         // Turn address sharing off, so that no other server can listen on their addresses.
         self.set_sharing(Sharing::Exclusive);
         Ok(closed)
+    }
+
+    fn add(&mut self, new: NewListener) {
+        let id = self.next_id(new.purpose);
+        self.tcp.push(Listener {
+            id,
+            addr: new.addr,
+            socket: new.duplicate,
+        });
+        self.new_sockets.push((id, new.listen_socket));
     }
 
     fn set_sharing(&self, sharing: Sharing) {
@@ -361,9 +394,7 @@ impl Listeners {
             Sharing::Exclusive
         };
 
-        // No listener has got an id yet during the start.
-        let is_start = self.next == 0;
-        let mut retries = if is_start { RETRIES } else { 0 };
+        let mut retries = if self.has_started { 0 } else { RETRIES };
         let listen_socket = loop {
             match socket::listen_tcp_with(addr, backlog, sharing) {
                 Err(fault) if sys::is_address_in_use(fault) && retries > 0 => {
@@ -484,7 +515,7 @@ mod tests {
 
     fn open(config: &Config) -> Result<(Listeners, Log)> {
         let log = Log::open(config).unwrap();
-        Listeners::open(config, &log).map(|listeners| (listeners, log))
+        Listeners::open(config, Vec::new(), &log).map(|listeners| (listeners, log))
     }
 
     #[test]

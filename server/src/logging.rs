@@ -96,6 +96,8 @@ impl Present {
 pub(crate) struct Log {
     /// Path from the directive `logfile`; `None` is standard output.
     path: Option<PathBuf>,
+    /// Whether standard error takes the place of standard output.
+    uses_stderr: bool,
     /// The open file. All threads share it, so that no thread keeps a deleted file open.
     file: Arc<Mutex<Option<Arc<LogFile>>>>,
     /// Syslog, which gets all lines, too.
@@ -139,10 +141,16 @@ impl Log {
         let file = path.as_deref().map(LogFile::open).transpose()?;
         Ok(Self {
             path,
+            uses_stderr: false,
             file: Arc::new(Mutex::new(file.map(Arc::new))),
             syslog: Syslog::open(config)?.map(Arc::new),
             present: Arc::new(Mutex::new(Present::of(config, Role::Starting))),
         })
+    }
+
+    /// Keeps the lines away from standard output: without a file, they go to standard error.
+    pub(crate) const fn use_stderr(&mut self) {
+        self.uses_stderr = true;
     }
 
     /// Applies the level and format of `config`. The file stays the same.
@@ -241,6 +249,7 @@ impl Log {
         let open = lock(&self.file).clone();
         let _ignored = match open {
             Some(open) => (&open.file).write_all(text.as_bytes()),
+            None if self.uses_stderr => io::stderr().write_all(text.as_bytes()),
             None => write_out(text),
         };
     }

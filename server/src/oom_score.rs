@@ -1,6 +1,7 @@
 //! The OOM score of the process (`oom-score-adj`). When memory runs out, the kernel kills the process with the highest one.
 
 use crate::config_file::reason;
+use dovetail_backends::sys::{IS_PORTABLE, NEEDS_LINUX};
 use dovetail_config::{Config, OomScoreAdj};
 use std::fs;
 
@@ -65,6 +66,9 @@ fn wanted(config: &Config, process: Process, before: i32) -> Option<i32> {
 }
 
 fn read() -> Result<i32, String> {
+    if IS_PORTABLE {
+        return Err(NEEDS_LINUX.to_string());
+    }
     let text = fs::read_to_string(FILE).map_err(|error| reason(&error))?;
     let score = text.trim().parse();
     score.map_err(|_| format!("{FILE} has no number"))

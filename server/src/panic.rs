@@ -12,7 +12,7 @@ use std::path::PathBuf;
 /// first line of the report.
 ///
 /// The hook does not use [`crate::logging::Log`], because the log itself may have panicked.
-pub(crate) fn install(logfile: Option<PathBuf>, syslog: Option<Syslog>) {
+pub(crate) fn install(logfile: Option<PathBuf>, syslog: Option<Syslog>, uses_stderr: bool) {
     std::panic::set_hook(Box::new(move |info| {
         if let Some(syslog) = &syslog {
             let time = clock::local_time(clock::now().unix_secs());
@@ -25,6 +25,7 @@ pub(crate) fn install(logfile: Option<PathBuf>, syslog: Option<Syslog>) {
         // If writing fails, there is no other place to report to.
         let _ignored = match logfile.as_deref().map(open_for_append) {
             Some(Ok(mut file)) => file.write_all(report.as_bytes()),
+            _ if uses_stderr => std::io::stderr().write_all(report.as_bytes()),
             _ => std::io::stdout().write_all(report.as_bytes()),
         };
     }));

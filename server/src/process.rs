@@ -4,7 +4,7 @@ use crate::config_file::reason;
 use crate::logging::Log;
 use anyhow::{Result, bail};
 use dovetail_backends::sys::cpus::{self, CpuSet, Part};
-use dovetail_backends::sys::process as system;
+use dovetail_backends::sys::{NEEDS_LINUX, process as system, socket};
 use dovetail_config::Config;
 use dovetail_seam::log_event::{self, LogLevel};
 use std::fs;
@@ -120,11 +120,6 @@ pub(crate) fn raise_descriptors(config: &Config) -> Result<(), u32> {
     }
 }
 
-/// Number of open descriptors; 0 without /proc.
-pub(crate) fn descriptors_in_use() -> usize {
-    fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)
-}
-
 /// The descriptors that are left for the store for cold values when all clients are connected.
 pub(crate) fn descriptors_for_store(config: &Config) -> usize {
     let (_, most) = system::descriptor_limit();
@@ -202,19 +197,21 @@ pub(crate) fn assign_cpus(config: &Config, log: &Log) {
         }
         let name = lists.iter().find(|(_, other, _)| *other == part);
         let name = name.map_or("server-cpulist", |(name, ..)| name);
-        let why = format!("this process may use none of them ({error})");
+        let why = match error {
+            NEEDS_LINUX => error.to_string(),
+            _ => format!("this process may use none of them ({error})"),
+        };
         warn(name, &why);
     }
 }
 
 /// A warning for the log, if the kernel limits the queue of waiting clients to less than `tcp-backlog`.
 pub(crate) fn backlog_warning(config: &Config) -> Option<String> {
-    const LIMIT: &str = "/proc/sys/net/core/somaxconn";
     let backlog = config.network.tcp_backlog;
-    let limit: u32 = fs::read_to_string(LIMIT).ok()?.trim().parse().ok()?;
+    let (name, limit) = socket::backlog_limit()?;
     (limit < backlog).then(|| {
         format!(
-            "WARNING: The TCP backlog setting of {backlog} cannot be enforced because {LIMIT} \
+            "WARNING: The TCP backlog setting of {backlog} cannot be enforced because {name} \
              is set to the lower value of {limit}."
         )
     })

@@ -93,7 +93,7 @@ pub(crate) fn assemble(
     let file = settings.config_file.context(no_file)?;
 
     let event_loop = EventLoop::new(&config, &log, pollers, OutgoingFailures::LoggedHere)?;
-    event_loop.listen(&config)?;
+    event_loop.listen(&config, settings.test.as_deref())?;
     let identity = identity(Some(&file), settings.supervisor.word())?;
     let process = HostProcess {
         log,

@@ -15,6 +15,7 @@ use crate::restart::{self, Invoked};
 use crate::sentinel;
 use crate::supervisor::{self, Environment, Supervisor};
 use crate::syslog::Syslog;
+use crate::test_server::{Kind, Launch, Parent, ReadyLine};
 use crate::title::Title;
 use anyhow::{Context as _, Result, anyhow, bail};
 use dovetail_backends::sys::signal;
@@ -25,6 +26,7 @@ use std::ffi::OsString;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -51,16 +53,26 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backen
         }
         Invocation::Feed(args) => crate::feed::run(args, &backends),
         Invocation::Other(args) => entrypoint::run_other(&args).map(|()| ExitCode::SUCCESS),
-        Invocation::Server(sources) => {
+        Invocation::Server(mut sources) => {
+            let test = TestProcess::prepare(&mut sources, Kind::Server)?;
             let loaded = config_file::load(&sources, &backends)?;
-            serve(&sources, loaded, |settings, launcher| {
-                run(settings, launcher, invoked, backends)
+            // A test server would come back on another port.
+            let invoked = invoked.filter(|_| test.is_none());
+            serve(&sources, loaded, test.as_ref(), |settings, launcher| {
+                run(settings, launcher, test.as_ref(), invoked, backends)
             })
         }
-        Invocation::Sentinel(sources) => {
+        Invocation::Sentinel(mut sources) => {
+            let test = TestProcess::prepare(&mut sources, Kind::Sentinel)?;
             let (loaded, sentinel_config) = sentinel::load(&sources, &backends)?;
-            serve(&sources, loaded, |settings, launcher| {
-                run_sentinel(settings, launcher, sentinel_config, &backends)
+            serve(&sources, loaded, test.as_ref(), |settings, launcher| {
+                run_sentinel(
+                    settings,
+                    launcher,
+                    test.as_ref(),
+                    sentinel_config,
+                    &backends,
+                )
             })
         }
     });
@@ -72,6 +84,29 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backen
     })
 }
 
+/// What a process with `--test-server` has in addition.
+struct TestProcess {
+    launch: Arc<Launch>,
+    parent: Parent,
+}
+
+impl TestProcess {
+    /// Adds the options of a test server to `sources`. `None` without `--test-server`.
+    fn prepare(sources: &mut Sources, kind: Kind) -> Result<Option<Self>> {
+        if !sources.is_test_server {
+            return Ok(None);
+        }
+        Ok(Some(Self {
+            parent: Parent::find(sources.reads_stdin),
+            launch: Arc::new(Launch::prepare(sources, kind)?),
+        }))
+    }
+
+    fn watch_parent(&self, config: &Config) -> io::Result<()> {
+        self.parent.watch(self.launch.folder(), config)
+    }
+}
+
 fn print(text: &str) -> Result<ExitCode> {
     io::stdout().write_all(text.as_bytes())?;
     Ok(ExitCode::SUCCESS)
@@ -80,10 +115,16 @@ fn print(text: &str) -> Result<ExitCode> {
 /// Runs the server or the sentinel. Once the log is open, a failure is logged instead of being returned.
 fn serve(
     sources: &Sources,
-    loaded: Loaded,
+    mut loaded: Loaded,
+    test: Option<&TestProcess>,
     run: impl FnOnce(Settings, &Launcher) -> Result<()>,
 ) -> Result<ExitCode> {
-    let (settings, launcher) = prepare(loaded)?;
+    let test = test.map(|test| Arc::clone(&test.launch));
+    if let Some(launch) = &test {
+        launch.complete(&mut loaded)?;
+    }
+
+    let (settings, launcher) = prepare(loaded, test)?;
     let log = settings.log.clone();
     log_start(sources, &settings.config, &log);
     let Err(error) = run(settings, &launcher) else {
@@ -96,9 +137,9 @@ fn serve(
 }
 
 /// Opens the log, finds the supervisor, becomes a daemon if configured, and installs the panic hook.
-fn prepare(loaded: Loaded) -> Result<(Settings, Launcher)> {
+fn prepare(loaded: Loaded, test: Option<Arc<Launch>>) -> Result<(Settings, Launcher)> {
     let Loaded { config, file } = loaded;
-    let log = Log::open(&config).map_err(|error| {
+    let mut log = Log::open(&config).map_err(|error| {
         let name = &config.logging.logfile;
         let why = reason(&error);
         anyhow!(
@@ -107,6 +148,9 @@ fn prepare(loaded: Loaded) -> Result<(Settings, Launcher)> {
             fatal_headline()
         )
     })?;
+    if test.is_some() {
+        log.use_stderr();
+    }
 
     let supervisor = Supervisor::find(config.process.supervised, Environment::here());
     let supervisor = supervisor.unwrap_or_else(|why| {
@@ -121,12 +165,13 @@ fn prepare(loaded: Loaded) -> Result<(Settings, Launcher)> {
 
     // If syslog cannot be opened, the report of a panic is in the server's log only.
     let syslog = Syslog::open(&config).unwrap_or_default();
-    panic::install(log.path().map(PathBuf::from), syslog);
+    panic::install(log.path().map(PathBuf::from), syslog, test.is_some());
     let settings = Settings {
         config,
         config_file: file,
         log,
         supervisor,
+        test,
     };
     Ok((settings, launcher))
 }
@@ -159,12 +204,13 @@ fn log_start(sources: &Sources, config: &Config, log: &Log) {
 fn run(
     mut settings: Settings,
     launcher: &Launcher,
+    test: Option<&TestProcess>,
     invoked: Option<Invoked>,
     backends: Backends,
 ) -> Result<()> {
     settings.log.set_role(Role::Primary);
     // This takes over the memory of the command line, and must come before any other thread.
-    let title = Title::take(&settings.config);
+    let title = Title::take(&settings.config, &settings.log);
     process::reserve_descriptors(&mut settings.config, &settings.log)?;
 
     let config = &settings.config;
@@ -178,6 +224,9 @@ fn run(
         bail!("Configured to not listen anywhere, exiting. Set port or unixsocket.");
     }
     signal::install(&assembly.event_loop.sockets.waker())?;
+    if let Some(test) = test {
+        test.watch_parent(config)?;
+    }
     let _pid_file = PidFile::write(config, log);
 
     let mode = if config.cluster.cluster_enabled {
@@ -204,13 +253,14 @@ fn run(
 fn run_sentinel(
     mut settings: Settings,
     launcher: &Launcher,
+    test: Option<&TestProcess>,
     sentinel_config: SentinelConfig,
     backends: &Backends,
 ) -> Result<()> {
     let config = &mut settings.config;
     let log = &settings.log;
     log.set_role(Role::Sentinel);
-    if let Some(mut title) = Title::take(config) {
+    if let Some(mut title) = Title::take(config, log) {
         title.show(config, settings.config_file.as_deref(), "[sentinel]");
     }
 
@@ -231,6 +281,10 @@ fn run_sentinel(
     // A supervisor may send signals and look for the pid file from now on.
     supervisor::log_failure(log, settings.supervisor.notify_ready());
     launcher.report_started();
+    if let Some(test) = test {
+        test.watch_parent(config)?;
+        ReadyLine::new(config, &event_loop.addresses())?.print();
+    }
 
     // 0: the poller reserves no memory for connections in advance.
     let ended = event_loop.run(&mut sentinel, 0);

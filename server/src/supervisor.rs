@@ -6,18 +6,15 @@
 
 use crate::config_file::reason;
 use crate::logging::Log;
-use dovetail_backends::sys::signal;
+use dovetail_backends::sys::signal::{self, SIGSTOP};
+use dovetail_backends::sys::socket::abstract_address;
 use dovetail_base::Micros;
 use dovetail_config::Supervision;
 use dovetail_seam::log_event;
 use std::ffi::OsString;
 use std::io;
-use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-
-/// The number of SIGSTOP, on all architectures but MIPS.
-const SIGSTOP: i32 = 19;
 
 /// The shortest time between two reports to systemd about the progress of loading.
 const LOADING_INTERVAL: Micros = Micros::from_secs(1);
@@ -146,7 +143,7 @@ pub(crate) fn log_failure(log: &Log, notified: io::Result<()>) {
 
 fn notify(socket: &OsString, message: &[u8]) -> io::Result<()> {
     let address = match socket.as_bytes() {
-        [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
+        [b'@', name @ ..] => abstract_address(name)?,
         _ => SocketAddr::from_pathname(socket)?,
     };
     UnixDatagram::unbound()?
@@ -182,9 +179,10 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn systemd_is_notified_through_an_abstract_socket() {
         let name = format!("dovetail-supervisor-{}", std::process::id());
-        let address = SocketAddr::from_abstract_name(&name).unwrap();
+        let address = abstract_address(name.as_bytes()).unwrap();
         let receiver = UnixDatagram::bind_addr(&address).unwrap();
         let supervisor = Supervisor::Systemd(OsString::from(format!("@{name}")));
         supervisor.notify_ready().unwrap();
@@ -200,9 +198,10 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn systemd_gets_a_report_of_loading_each_second() {
         let name = format!("dovetail-loading-{}", std::process::id());
-        let address = SocketAddr::from_abstract_name(&name).unwrap();
+        let address = abstract_address(name.as_bytes()).unwrap();
         let receiver = UnixDatagram::bind_addr(&address).unwrap();
         receiver.set_nonblocking(true).unwrap();
         let supervisor = Supervisor::Systemd(OsString::from(format!("@{name}")));

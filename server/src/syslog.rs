@@ -4,13 +4,12 @@
 
 use crate::logging::month_name;
 use dovetail_backends::sys::clock::LocalTime;
+use dovetail_backends::sys::socket::SYSLOG_SOCKET;
 use dovetail_config::{Config, SyslogFacility};
 use dovetail_seam::log_event::LogLevel;
 use std::io;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
-
-const SOCKET: &str = "/dev/log";
 
 #[derive(Debug)]
 pub(crate) struct Syslog {
@@ -28,7 +27,7 @@ impl Syslog {
     pub(crate) fn open(config: &Config) -> io::Result<Option<Self>> {
         let logging = &config.logging;
         let ident = logging.syslog_ident.to_text();
-        let open = || Self::to(Path::new(SOCKET), ident, logging.syslog_facility);
+        let open = || Self::to(Path::new(SYSLOG_SOCKET), ident, logging.syslog_facility);
         logging.syslog_enabled.then(open).transpose()
     }
 

@@ -1,7 +1,10 @@
 //! The title of the server's process (`set-proc-title`, `proc-title-template`).
 
+use crate::logging::Log;
 use dovetail_backends::sys::title::ProcessTitle;
+use dovetail_backends::sys::{IS_PORTABLE, NEEDS_LINUX};
 use dovetail_config::{Config, Text};
+use dovetail_seam::log_event;
 use std::path::Path;
 
 /// The title of the process, and the text for `{title}` in its template.
@@ -14,7 +17,9 @@ pub(crate) struct Title {
 impl Title {
     /// Takes over the memory of the command line for the title, if `config` allows that. Call it before the process
     /// has other threads. Returns `None` for process 1, whose command line the health checks of a container need.
-    pub(crate) fn take(config: &Config) -> Option<Self> {
+    pub(crate) fn take(config: &Config, log: &Log) -> Option<Self> {
+        // `set-proc-title` is on by default, so only a template shows that the operator cares about the title.
+        Self::report_if_ignored(&Config::default(), config, log);
         if std::process::id() == 1 {
             return None;
         }
@@ -24,6 +29,14 @@ impl Title {
             place,
             program: program.to_string_lossy().into_owned(),
         })
+    }
+
+    /// Logs that a new template has no effect, in a build that cannot set titles.
+    pub(crate) fn report_if_ignored(old: &Config, new: &Config, log: &Log) {
+        if IS_PORTABLE && new.process.proc_title_template != old.process.proc_title_template {
+            let line = format!("proc-title-template has no effect: {NEEDS_LINUX}");
+            log.line(log_event::SETTING_IGNORED, &line);
+        }
     }
 
     /// Sets the title from the template in `config`. `mode` is `[cluster]`, `[sentinel]` or empty.

@@ -12,8 +12,8 @@
 #![expect(clippy::print_stdout, reason = "a program that prints its result")]
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use dovetail_backends::sys::epoll::Interest;
 use dovetail_backends::sys::poll::{self, Entry};
+use dovetail_backends::sys::ready::Interest;
 use dovetail_base::Micros;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_tests::deadline::{patiently, until};

@@ -5,8 +5,7 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use anyhow::{Context, Result, bail};
-use dovetail_backends::poller::io_uring::IoUring;
-use dovetail_seam::poller::Poller as _;
+use dovetail_backends::poller::{self, STANDARD};
 
 use crate::process::is_dovetail;
 use crate::process::{Launch, Server};
@@ -19,9 +18,11 @@ pub const POLLERS: [&str; 4] = ["select", "poll", "epoll", "io_uring"];
 /// The pollers that work on this machine. Many containers forbid `io_uring`.
 #[must_use]
 pub fn usable_pollers() -> Vec<&'static str> {
-    static HAS_IO_URING: LazyLock<bool> = LazyLock::new(|| IoUring::open(1).is_ok());
-    let is_usable = |name: &&str| *name != "io_uring" || *HAS_IO_URING;
-    POLLERS.into_iter().filter(is_usable).collect()
+    static USABLE: LazyLock<Vec<&str>> = LazyLock::new(|| {
+        let is_usable = |name: &&str| poller::choose(poller::POLLERS, name).is_ok();
+        POLLERS.into_iter().filter(is_usable).collect()
+    });
+    USABLE.clone()
 }
 
 /// The server under test and its poller.
@@ -34,7 +35,8 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// The subject over `poller`; `None` when `DOVETAIL_POLLERS` leaves that poller out.
+    /// The subject over `poller`; `None` when `DOVETAIL_POLLERS` leaves that poller out. In a portable build, `poll`
+    /// stands in for `epoll`, which most tests ask for.
     ///
     /// # Errors
     /// When the subject is missing, or `DOVETAIL_POLLERS` contains an unknown name.
@@ -48,7 +50,7 @@ impl Setup {
         if is_dovetail(&program) {
             return Ok(Some(Self {
                 program,
-                poller: Some(poller),
+                poller: Some(if poller == "epoll" { STANDARD } else { poller }),
             }));
         }
         let stand_in = (poller == "epoll").then_some(Self {

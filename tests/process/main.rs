@@ -28,11 +28,14 @@ mod misbehaving;
 mod monitoring;
 mod oom_score;
 mod options;
+#[cfg(any(feature = "portable", not(target_os = "linux")))]
+mod portable;
 mod rewrite;
 mod scripts;
 mod snapshots;
 mod stopping;
 mod switching;
+mod test_server;
 mod tiering;
 mod users;
 #[cfg(not(feature = "tls"))]

@@ -13,6 +13,7 @@ mod replication_log;
 mod search;
 mod search_rights;
 mod seeds;
+mod simulator;
 mod sliced_queries;
 mod snapshots;
 mod tiering;

@@ -18,8 +18,8 @@ const GENERATED: &[(&str, &str)] = &[
     ("docs/operations/log-events.md", "log-events"),
 ];
 
-/// The folder of the manual pages and the completions for shells. Only packages need them, so git ignores it.
-const PACKAGED_FOLDER: &str = "server/packaging/generated";
+/// The folder of the manual pages, the completions for shells and the notices. Only packages need them, so git ignores it.
+pub(crate) const PACKAGED_FOLDER: &str = "server/packaging/generated";
 
 /// The files in `PACKAGED_FOLDER`, each with the name of its text in the example `render`.
 const PACKAGED: &[(&str, &str)] = &[

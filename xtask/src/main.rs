@@ -6,22 +6,28 @@
     reason = "a tool prints for its user"
 )]
 
+mod arm64;
 mod book;
 mod compressed;
 mod docs;
 mod kafka;
 mod lab;
+mod macos;
 mod package;
 mod peers;
 mod peers_with_modules;
+mod portable;
 mod programs;
+mod python;
 mod redis;
+mod release;
 mod setup;
 mod suites;
 mod surface;
 mod test;
 mod tidy;
 mod tiered;
+mod wheel;
 mod workspace;
 
 use std::path::PathBuf;
@@ -65,15 +71,29 @@ enum Task {
         #[arg(long, conflicts_with = "programs")]
         kafka: bool,
     },
-    /// Build the Debian package and static programs, which need no library of the system.
-    Package {
-        /// The profile of cargo: `dist` is what is shipped.
-        #[arg(long, default_value = "dist")]
+    /// Build the static programs, the Debian package, the image or the crates, in target/release-artifacts.
+    Package(package::PackageArgs),
+    /// The steps of a release that build nothing. See docs/releasing.md.
+    #[command(subcommand)]
+    Release(release::Step),
+    /// Build the static server for arm64, and test it in QEMU with pages of 16 and 64 KiB (needs Debian).
+    Arm64 {
+        /// The profile of cargo for the server.
+        #[arg(long, default_value = "dev")]
         profile: String,
-        /// Also install the package in a new minimal Debian and start it there (needs root, about 500 MB).
-        #[arg(long)]
-        check: bool,
     },
+    /// Check and test the Python package from its sources. This builds nothing.
+    Python {
+        /// The folder with dovetail-server; by default that of the profile `ci`.
+        #[arg(long, value_name = "FOLDER")]
+        programs: Option<PathBuf>,
+    },
+    /// Build the Python wheel, in target/wheels.
+    Wheel(wheel::WheelArgs),
+    /// Run the tests that apply to the portable fallbacks, which macOS uses. Works on Linux and on macOS.
+    Portable,
+    /// Link the programs for macOS on x86-64 Linux, without running them. This installs about 2 GB of compilers.
+    Macos,
     /// Make a crate in which your own pollers, policies, persistence and links are compared with Dovetail's.
     Lab {
         /// A folder that does not exist yet.
@@ -138,8 +158,13 @@ fn run(task: Task) -> Result<()> {
         Task::Setup { kafka: true, .. } => kafka::install(&workspace),
         Task::Setup { programs: true, .. } => programs::install(&workspace),
         Task::Setup { .. } => setup::install(&workspace),
-        Task::Package { profile, check } if check => package::check(&workspace, &profile),
-        Task::Package { profile, .. } => package::build(&workspace, &profile).map(drop),
+        Task::Python { programs } => python::test(&workspace, programs),
+        Task::Wheel(args) => wheel::make(&workspace, &args),
+        Task::Portable => portable::test(&workspace),
+        Task::Macos => macos::link(&workspace),
+        Task::Package(args) => package::run(&workspace, &args),
+        Task::Release(step) => release::run(&workspace, step),
+        Task::Arm64 { profile } => arm64::run(&workspace, &profile),
         Task::Lab { folder } => lab::run(&workspace.root, &folder),
         Task::Peers { dir } => peers::install(dir),
     }

@@ -131,6 +131,7 @@ macro_rules! tools {
     () => {
         concat!(
 "--package dovetail-bench --package dovetail-plugins --package dovetail-embedded-stores",
+" --package dovetail-simulator",
 " --package dovetail-tests --package dovetail-testkit --package dovetail-history --package xtask")
     };
 }
@@ -314,6 +315,12 @@ pub(crate) const SUITES: &[Suite] = &[
     )
     .long(),
     suite(
+        "simulator-redis",
+        "does redis-rs run on the simulator's connections?",
+        one!(Cargo, "test --package dovetail-simulator --features redis --doc"),
+    )
+    .long(),
+    suite(
         "exchange",
         "do threads hand everything over, whatever the order of their steps?",
         one!(
@@ -367,6 +374,13 @@ pub(crate) const SUITES: &[Suite] = &[
     .waits(),
     target!("differential", "does it answer as Redis does?"),
     target!("clients", "do the client libraries work with it?"),
+    suite(
+        "python",
+        "does the Python package work, and do RQ, limits and BullMQ follow the test clock?",
+        one!(Xtask, "python"),
+    )
+    .needs(SERVERS)
+    .waits(),
     target!(
         "sentinel",
         "is a failed primary replaced, without losing acknowledged writes?"
@@ -485,7 +499,7 @@ pub(crate) const SUITES: &[Suite] = &[
         "does the lab measure the indexes of hnsw_rs and USearch?",
         one!(
             Cargo,
-            "test --profile ci --package dovetail-bench --lib --all-features indexes"
+            "test --profile ci --package dovetail-bench --lib --features index-libraries indexes"
         ),
     )
     .long(),
@@ -522,6 +536,20 @@ pub(crate) const SUITES: &[Suite] = &[
     )
     .quick()
     .long(),
+    suite(
+        "portable",
+        "does the server work with the fallbacks that macOS uses?",
+        &[
+            (
+                Program::Cargo,
+                "clippy --package dovetail-backends --features portable --all-targets --target-dir target/portable -- -D warnings",
+            ),
+            (Program::Xtask, "portable"),
+        ],
+    )
+    .quick()
+    .long(),
+    suite("macos", "do the programs link for macOS?", one!(Xtask, "macos")).long(),
     suite("spilled-simulation", SPILLED, targets!("simulation"))
         .tiered("memory")
         .long(),
@@ -531,9 +559,27 @@ pub(crate) const SUITES: &[Suite] = &[
         .needs(&["build", "setup", "setup-programs"])
         .long(),
     suite(
+        "wheel",
+        "does the wheel install and work where there is no compiler?",
+        one!(Xtask, "wheel --check --profile release"),
+    )
+    .long(),
+    suite(
         "package",
         "can it be installed where there is no Rust, and does it start there?",
-        one!(Xtask, "package --check --profile release"),
+        one!(Xtask, "package static deb image --check --profile release"),
+    )
+    .long(),
+    suite(
+        "crates",
+        "do the packaged crates build and run without this repository?",
+        one!(Xtask, "package crates --check"),
+    )
+    .long(),
+    suite(
+        "arm64",
+        "does the server with all features work on arm64, with pages of 16 and 64 KiB?",
+        one!(Xtask, "arm64"),
     )
     .long(),
 ];

@@ -23,6 +23,11 @@ impl Workspace {
         Self::parse(&output_of(cargo().args(arguments))?)
     }
 
+    /// Reads a text file of the repository.
+    pub(crate) fn read(&self, path: &str) -> Result<String> {
+        fs::read_to_string(self.root.join(path)).with_context(|| format!("cannot read {path}"))
+    }
+
     /// Reads the output of `cargo metadata`.
     pub(crate) fn parse(metadata: &str) -> Result<Self> {
         let json: Value = serde_json::from_str(metadata).context("cargo metadata is no JSON")?;
@@ -34,7 +39,8 @@ impl Workspace {
     }
 }
 
-fn text(json: &Value, field: &str) -> Result<String> {
+/// A field of the output of `cargo metadata`.
+pub(crate) fn text(json: &Value, field: &str) -> Result<String> {
     let text = json[field].as_str().map(str::to_string);
     text.with_context(|| format!("no `{field}` in metadata"))
 }
@@ -103,6 +109,11 @@ pub(crate) fn output_of(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
+/// Runs a command that takes long, and lets the user see its output.
+pub(crate) fn run_visibly(command: &mut Command) -> Result<()> {
+    output_of(command.stdout(Stdio::inherit()).stderr(Stdio::inherit())).map(drop)
+}
+
 /// Installs Debian packages, as root or with sudo.
 pub(crate) fn apt_install(packages: &[&str]) -> Result<()> {
     let names = packages.join(" ");
@@ -111,23 +122,26 @@ pub(crate) fn apt_install(packages: &[&str]) -> Result<()> {
         "missing: {names}; there is no apt-get here, install them by hand"
     );
 
+    println!("installing {names}");
+    let apt = |args: &[&str]| {
+        let apt = ["env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-qq"];
+        run_as_root(&[&apt, args].concat())
+    };
+    apt(&["update"])?;
+    apt(&[&["install", "-y", "--no-install-recommends"], packages].concat())
+}
+
+/// Runs a command line as root, with sudo if that needs no password.
+pub(crate) fn run_as_root(words: &[&str]) -> Result<()> {
     let prefix: &[&str] = if is_root()? {
         &[]
     } else {
         let by_sudo = output_of(Command::new("sudo").args(["-n", "true"]));
-        by_sudo
-            .with_context(|| format!("missing: {names}; run as root: apt-get install {names}"))?;
+        by_sudo.with_context(|| format!("only root can run `{}`", words.join(" ")))?;
         &["sudo", "-n"]
     };
-
-    println!("installing {names}");
-    let apt = |args: &[&str]| {
-        let apt = ["env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-qq"];
-        let line = [prefix, &apt, args].concat();
-        output_of(Command::new(line[0]).args(&line[1..])).map(drop)
-    };
-    apt(&["update"])?;
-    apt(&[&["install", "-y", "--no-install-recommends"], packages].concat())
+    let line = [prefix, words].concat();
+    output_of(Command::new(line[0]).args(&line[1..])).map(drop)
 }
 
 pub(crate) fn is_root() -> Result<bool> {

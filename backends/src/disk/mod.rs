@@ -11,7 +11,7 @@ mod worker;
 
 pub use worker::DiskWaker;
 
-use crate::sys::{file, retry_interrupted, system_error};
+use crate::sys::{file, process, retry_interrupted, system_error};
 use dovetail_seam::disk::{Disk, DiskError, DiskJob, DiskResult, FileId, FinishedSync, Open, Sync};
 use dovetail_seam::poller::SystemError;
 use std::collections::BTreeMap;
@@ -223,6 +223,10 @@ impl Disk for SystemDisk {
     fn is_being_written(&mut self, path: &Path) -> bool {
         let found = retry_interrupted(|| file::open(path, file::Purpose::Read));
         found.is_ok_and(|fd| !file::try_lock(&fd))
+    }
+
+    fn is_running(&mut self, pid: u32) -> bool {
+        process::is_running(pid)
     }
 
     fn start_removal(&mut self, path: &Path) {

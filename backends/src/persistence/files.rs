@@ -194,19 +194,13 @@ impl Files {
         let names = self.names(dir).unwrap_or_default().into_iter();
         let unfinished = names.filter_map(|name| Some((dir.join(&name), writer(&name)?)));
         unfinished
-            .filter(|(_, pid)| *pid == own || !self.is_alive(*pid))
+            .filter(|(_, pid)| *pid == own || !self.disk().is_running(*pid))
             .collect()
     }
 
     /// Whether another process, such as the child of a killed server, is still writing this file.
     pub(super) fn is_being_written(&self, path: &Path) -> bool {
         self.disk().is_being_written(path)
-    }
-
-    /// Whether the process `pid` is running, according to /proc. Always false if /proc is not mounted.
-    fn is_alive(&self, pid: u32) -> bool {
-        let folder = PathBuf::from(format!("/proc/{pid}"));
-        !self.names(&folder).unwrap_or_default().is_empty()
     }
 }
 

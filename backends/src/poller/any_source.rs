@@ -2,7 +2,7 @@
 
 use super::readiness::ReadySource;
 use super::{epoll, poll, select};
-use crate::sys::epoll::{Interest, Ready};
+use crate::sys::ready::{Interest, Ready};
 use dovetail_base::Micros;
 use dovetail_seam::poller::SystemError;
 use std::os::fd::BorrowedFd;
@@ -76,6 +76,7 @@ mod tests {
     #[test]
     fn each_name_opens_its_own_source() {
         let open = |name| AnySource::open_as(name, 1).unwrap();
+        #[cfg(not(portable))]
         assert!(matches!(open("epoll"), AnySource::Epoll(_)));
         assert!(matches!(open("poll"), AnySource::Poll(_)));
         assert!(matches!(open("select"), AnySource::Select(_)));

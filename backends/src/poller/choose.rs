@@ -117,7 +117,7 @@ mod tests {
     }
 
     static ROWS: &[PollerEntry] = &[
-        row("new", || Err(SystemError::new("new_setup", 38))),
+        row("new", || Err(SystemError::new("new_setup", libc::ENOSYS))),
         row("old", || Ok(())),
     ];
 
@@ -146,6 +146,17 @@ mod tests {
         assert_eq!(
             text(ROWS, "odd"),
             "no: There is no poller 'odd'; choose one of auto, new, old"
+        );
+    }
+
+    #[test]
+    #[cfg(portable)]
+    fn portable_build_chooses_poll_and_says_why() {
+        let why = "io_uring unavailable: only Linux supports it";
+        assert_eq!(text(POLLERS, "io_uring"), format!("no: {why}"));
+        assert_eq!(
+            text(POLLERS, AUTO),
+            format!("poll (auto: {why}; epoll unavailable: only Linux supports it)")
         );
     }
 

@@ -2,7 +2,7 @@
 
 use super::readiness::{Readiness, ReadySource};
 use crate::sys;
-use crate::sys::epoll::{Interest, Ready};
+use crate::sys::ready::{Interest, Ready};
 use dovetail_base::Micros;
 use dovetail_seam::poller::SystemError;
 use std::os::fd::BorrowedFd;
@@ -44,7 +44,7 @@ impl ReadySource for Source {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, not(portable)))]
 mod tests {
     use super::super::threads::SystemPoller as _;
     use super::*;

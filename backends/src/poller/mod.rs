@@ -8,6 +8,7 @@
 mod any_source;
 pub mod choose;
 pub mod epoll;
+#[cfg_attr(portable, path = "no_io_uring.rs")]
 pub mod io_uring;
 pub mod poll;
 pub mod readiness;
@@ -35,6 +36,16 @@ type Encrypted<P> = tls::Tls<P>;
 /// TLS cannot be turned on in this build, so no event loop is compiled for it.
 #[cfg(not(feature = "tls"))]
 type Encrypted<P> = P;
+
+/// The fastest poller that every kernel of this system has.
+#[cfg(not(portable))]
+pub type Standard = epoll::Epoll;
+/// The fastest poller that every kernel of this system has.
+#[cfg(portable)]
+pub type Standard = poll::Poll;
+
+/// The name of the [`Standard`] poller: `epoll`, or `poll` in a portable build.
+pub const STANDARD: &str = Standard::NAME;
 
 /// A listening socket, as [`Poller::listen`] takes it.
 pub type ListenSocket = Fd;
@@ -87,7 +98,7 @@ impl PollerEntry {
     }
 }
 
-/// All pollers, in the order in which `auto` tries them.
+/// All pollers, in the order in which `auto` tries them. In a portable build, the first two cannot be opened.
 pub static POLLERS: &[PollerEntry] = &[
     PollerEntry::of::<io_uring::IoUring>(),
     PollerEntry::of_source::<epoll::Source>(),

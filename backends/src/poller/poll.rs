@@ -3,7 +3,7 @@
 
 use super::readiness::{Readiness, ReadySource};
 use crate::sys;
-use crate::sys::epoll::{Interest, Ready};
+use crate::sys::ready::{Interest, Ready};
 use dovetail_base::Micros;
 use dovetail_seam::poller::SystemError;
 use std::os::fd::{AsRawFd, BorrowedFd};

@@ -17,7 +17,7 @@ use super::sockets::{
     SMALL_RECEIVES, Sockets,
 };
 use super::threads::SystemPoller;
-use crate::sys::epoll::{Interest, Ready};
+use crate::sys::ready::{Interest, Ready};
 use crate::sys::{Fd, clock, is_interrupted, process, socket, would_block};
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
@@ -40,7 +40,7 @@ const WAKER_TOKEN: u64 = u64::MAX;
 /// ```
 /// use dovetail_backends::poller::readiness::{Readiness, ReadySource};
 /// use dovetail_backends::poller::{PollerEntry, epoll};
-/// use dovetail_backends::sys::epoll::{Interest, Ready};
+/// use dovetail_backends::sys::ready::{Interest, Ready};
 /// use dovetail_base::Micros;
 /// use dovetail_seam::poller::SystemError;
 /// use std::os::fd::BorrowedFd;

@@ -2,7 +2,7 @@
 //! descriptors above 1023.
 
 use super::readiness::{Readiness, ReadySource};
-use crate::sys::epoll::{Interest, Ready};
+use crate::sys::ready::{Interest, Ready};
 use crate::sys::select::{LIMIT, Set};
 use dovetail_base::Micros;
 use dovetail_seam::poller::SystemError;

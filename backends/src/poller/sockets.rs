@@ -6,8 +6,8 @@
 //! number of unsent bytes in `output`.
 
 use super::tls::TlsState;
-use crate::sys::epoll::Interest;
 use crate::sys::eventfd::Waker;
+use crate::sys::ready::Interest;
 use crate::sys::{Fd, clock, socket};
 use crate::tls::TlsHost;
 use dovetail_base::{ConnId, ListenerId, Micros};
@@ -460,6 +460,7 @@ pub(super) struct Conn {
 
 /// Requests of a connection that the ring has not completed.
 #[derive(Debug, Default)]
+#[cfg_attr(portable, expect(dead_code, reason = "only io_uring needs it"))]
 pub(super) struct RingRequests {
     pub(super) is_receiving: bool,
     /// A cancellation of the receive request was submitted.
@@ -660,6 +661,7 @@ impl Output {
     }
 
     /// Removes the first reply, and returns it with the number of its sent bytes.
+    #[cfg_attr(portable, expect(dead_code, reason = "only io_uring needs it"))]
     pub(super) fn pop(&mut self) -> Option<(ReplyBuf, usize)> {
         let first = self.queue.pop_front()?;
         let sent = std::mem::take(&mut self.sent);
@@ -668,6 +670,7 @@ impl Output {
     }
 
     /// Puts a reply back at the front. `sent` of its bytes were sent already.
+    #[cfg_attr(portable, expect(dead_code, reason = "only io_uring needs it"))]
     pub(super) fn push_front(&mut self, reply: ReplyBuf, sent: usize) {
         assert_eq!(self.sent, 0, "only the first reply can be partly sent");
         if sent < reply.len() {

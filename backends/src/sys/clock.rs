@@ -3,17 +3,19 @@
 //! The stopwatch is read before and after every command, so it must be cheap. It uses the CPU's
 //! time-stamp counter if that has a constant rate, and the kernel's clock otherwise.
 
+pub use super::native::ThreadClock;
+pub use super::os::process::cpu_wait_time;
+
 use dovetail_base::{Micros, Now};
-use std::os::unix::thread::JoinHandleExt as _;
 use std::sync::OnceLock;
-use std::thread::JoinHandle;
 
 /// Reads a clock that every kernel has, in nanoseconds.
 fn read(clock: libc::clockid_t) -> u64 {
     try_read(clock).expect("the kernel has the clocks that POSIX asks for")
 }
 
-fn try_read(clock: libc::clockid_t) -> Option<u64> {
+/// Reads a clock, in nanoseconds. `None` if there is no such clock.
+pub(super) fn try_read(clock: libc::clockid_t) -> Option<u64> {
     let mut time = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,
@@ -39,42 +41,10 @@ pub fn monotonic() -> Micros {
     Micros(read(libc::CLOCK_MONOTONIC) / 1_000)
 }
 
-/// The total time that this thread has waited for a CPU core while ready to run. 0 if the kernel does not say.
-#[must_use]
-pub fn cpu_wait_time() -> Micros {
-    let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
-    let nanos = text.split_whitespace().nth(1);
-    let nanos: Option<u64> = nanos.and_then(|nanos| nanos.parse().ok());
-    Micros(nanos.unwrap_or(0) / 1000)
-}
-
 /// The CPU time that the calling thread has used.
 #[must_use]
 pub fn thread_time() -> Micros {
     Micros(read(libc::CLOCK_THREAD_CPUTIME_ID) / 1_000)
-}
-
-/// A clock that measures the CPU time of another thread.
-#[derive(Clone, Copy, Debug)]
-pub struct ThreadClock(libc::clockid_t);
-
-impl ThreadClock {
-    /// The clock of `thread`. `None` if the thread has ended.
-    #[must_use]
-    pub fn of<T>(thread: &JoinHandle<T>) -> Option<Self> {
-        let mut clock = 0;
-        // With musl, the id is a pointer.
-        let id = thread.as_pthread_t() as libc::pthread_t;
-        // SAFETY: the id is valid as long as the handle exists; the pointer refers to a writable clock id.
-        let error = unsafe { libc::pthread_getcpuclockid(id, &raw mut clock) };
-        (error == 0).then_some(Self(clock))
-    }
-
-    /// The CPU time that the thread has used. `None` if it has ended.
-    #[must_use]
-    pub fn read(self) -> Option<Micros> {
-        Some(Micros(try_read(self.0)? / 1_000))
-    }
 }
 
 /// A local date and time.

@@ -1,14 +1,16 @@
-//! CPU affinity of each part of the server: sched_setaffinity(2).
+//! CPU affinity of each part of the server. Only Linux has it.
 //!
 //! Shape: threads and child processes inherit the CPUs of the thread that starts them. So the I/O threads
 //! run on the CPUs of the event loop. A background thread switches to its own CPUs when it starts.
 
 use super::alloc::Account;
-use super::{failed, process};
+use super::{os, process};
 use dovetail_seam::poller::SystemError;
-use rustix::thread::{self, sched_getaffinity, sched_setaffinity};
 use std::sync::OnceLock;
 use std::thread::{Builder, JoinHandle};
+
+/// The number of CPUs that fit into a set of the kernel.
+const CPUS_MAX: usize = 1024;
 
 /// A group of threads or child processes that can be pinned to its own CPUs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +40,7 @@ impl CpuSet {
             let (first, last): (usize, usize) =
                 (first.trim().parse().ok()?, last.trim().parse().ok()?);
             let step = step.trim().parse().ok().filter(|step| *step > 0)?;
-            if first > last || last >= thread::CpuSet::MAX_CPU {
+            if first > last || last >= CPUS_MAX {
                 return None;
             }
             all.extend((first..=last).step_by(step));
@@ -48,18 +50,12 @@ impl CpuSet {
 
     /// The CPUs that the calling thread may use.
     fn of_this_thread() -> Result<Self, SystemError> {
-        let set = sched_getaffinity(None).map_err(failed("sched_getaffinity"))?;
-        let all = 0..thread::CpuSet::MAX_CPU;
-        Ok(Self(all.filter(|cpu| set.is_set(*cpu)).collect()))
+        os::process::affinity().map(Self)
     }
 
     /// Lets the calling thread use these CPUs only.
     fn enter(&self) -> Result<(), SystemError> {
-        let mut set = thread::CpuSet::new();
-        for cpu in &self.0 {
-            set.set(*cpu);
-        }
-        sched_setaffinity(None, &set).map_err(failed("sched_setaffinity"))
+        os::process::set_affinity(&self.0)
     }
 }
 
@@ -142,6 +138,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(not(portable))]
     fn thread_uses_the_cpus_that_it_enters() {
         // A thread of its own, because the others must keep theirs.
         let thread = std::thread::spawn(|| {

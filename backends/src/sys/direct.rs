@@ -2,9 +2,9 @@
 
 use super::file::{self, Purpose};
 use super::inherited::{DESCRIPTORS_MAX, Inherited};
-use super::{failed, process};
+use super::{failed, os, process};
 use dovetail_seam::poller::SystemError;
-use rustix::fs::{FallocateFlags, OFlags, fallocate, fcntl_getfl, fcntl_setfl};
+use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::{Errno, fcntl_dupfd_cloexec};
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -17,7 +17,7 @@ const FILES_MAX: u64 = 1 << 16;
 /// Whether a file bypasses the page cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum IoMode {
-    /// It does, if its file system has direct I/O.
+    /// It does, on Linux, if its file system has direct I/O.
     Direct,
     /// It does not. This works with any alignment.
     Buffered,
@@ -40,17 +40,7 @@ impl DirectFile {
 
     fn of(fd: File, mode: IoMode) -> Result<Self, SystemError> {
         file::expect_regular(&fd)?;
-        let flags = match mode {
-            IoMode::Direct => OFlags::DIRECT,
-            IoMode::Buffered => OFlags::empty(),
-        };
-        // Both calls also clear `O_APPEND` and `O_NONBLOCK`. Some file systems have no direct I/O.
-        let set = fcntl_setfl(&fd, flags).or_else(|_| fcntl_setfl(&fd, OFlags::empty()));
-        let flags = set
-            .and_then(|()| fcntl_getfl(&fd))
-            .map_err(failed("fcntl"))?;
-        // Without this flag each read checks the time of the last access. Only the owner of a file may set it.
-        let _ignored = fcntl_setfl(&fd, flags | OFlags::NOATIME);
+        os::file::prepare_for_blocks(&fd, mode)?;
         // select(2) can only watch low descriptors. Leave those to sockets: move the file to a high one, if there is one.
         let lowest = i32::try_from(super::select::LIMIT).unwrap_or(0);
         Inherited::new(fcntl_dupfd_cloexec(&fd, lowest).map_or(fd, File::from)).map(Self)
@@ -86,8 +76,9 @@ pub(crate) fn allocate(path: &Path, bytes: u64) -> Result<(), SystemError> {
     let fd = file::open(path, Purpose::Append).or_else(|_| file::open(path, Purpose::Create))?;
     file::truncate(&fd, bytes)?;
     match fallocate(&fd, FallocateFlags::empty(), 0, bytes) {
-        Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
-        Err(errno) => Err(failed("fallocate")(errno)),
+        // The first two are the same number only on Linux.
+        Err(errno) if [Errno::OPNOTSUPP, Errno::NOTSUP, Errno::NOSYS].contains(&errno) => Ok(()),
+        other => other.map_err(failed("fallocate")),
     }
 }
 

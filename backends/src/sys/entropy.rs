@@ -1,21 +1,14 @@
 //! Random bytes from the kernel, for seeds and run ids.
 
-use super::failed;
+use super::os;
 use dovetail_seam::poller::SystemError;
-use rustix::io::retry_on_intr;
-use rustix::rand::{GetRandomFlags, getrandom};
 
 /// Fills `bytes` with random bytes.
 ///
 /// # Errors
-/// When the kernel is older than 3.17.
+/// On Linux before 3.17.
 pub fn fill(bytes: &mut [u8]) -> Result<(), SystemError> {
-    let mut done = 0;
-    while done < bytes.len() {
-        let got = retry_on_intr(|| getrandom(&mut bytes[done..], GetRandomFlags::empty()));
-        done += got.map_err(failed("getrandom"))?;
-    }
-    Ok(())
+    os::process::fill_random(bytes)
 }
 
 /// A random seed.
@@ -30,6 +23,13 @@ pub fn seed() -> Result<u64, SystemError> {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn long_buffer_is_filled_to_its_end() {
+        let mut bytes = [0; 1000];
+        super::fill(&mut bytes).unwrap();
+        assert_ne!(bytes[984..], [0; 16]);
+    }
+
     #[test]
     fn two_seeds_differ() {
         assert_ne!(super::seed().unwrap(), super::seed().unwrap());

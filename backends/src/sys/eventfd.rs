@@ -1,9 +1,9 @@
-//! eventfd(2) as a waker: any thread or signal handler can wake the event loop.
+//! eventfd(2) as a waker: any thread or signal handler can wake the event loop. A portable build uses a pipe instead.
 
-use super::{Fd, failed};
+use super::os::fd::EventFd;
 use dovetail_seam::poller::{SystemError, Wake};
-use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use rustix::event::{PollFd, PollFlags, poll};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Wakes an event loop. Several wakes before [`Waker::take`] count as one.
@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// but does not set the flag: the event loop and the I/O threads use it to signal work to each other.
 #[derive(Debug)]
 pub struct Waker {
-    fd: Fd,
+    fd: EventFd,
     woken: AtomicBool,
 }
 
@@ -22,9 +22,8 @@ impl Waker {
     /// # Errors
     /// When descriptors have run out.
     pub fn new() -> Result<Self, SystemError> {
-        let flags = EventfdFlags::NONBLOCK | EventfdFlags::CLOEXEC;
         Ok(Self {
-            fd: eventfd(0, flags).map_err(failed("eventfd"))?,
+            fd: EventFd::new()?,
             woken: AtomicBool::new(false),
         })
     }
@@ -53,8 +52,7 @@ impl Waker {
     /// the caller sees that thread's work anyway. In the other order, such a wake would set the flag and its write
     /// would be consumed at once: the flag would stay set, and no later wake would work.
     pub fn reset(&self) -> bool {
-        // Ignore `EAGAIN`: an earlier call has emptied the eventfd already.
-        let _ = rustix::io::read(&self.fd, &mut [0; size_of::<u64>()]);
+        self.fd.clear();
         self.take()
     }
 
@@ -67,8 +65,7 @@ impl Waker {
 
     /// Ends the wait of the thread that watches this waker. Unlike a wake, it causes no `Woken` event.
     pub fn nudge(&self) {
-        // This fails only if the counter is full, and the eventfd is readable then.
-        let _ = rustix::io::write(&self.fd, &1_u64.to_ne_bytes());
+        self.fd.signal();
     }
 
     /// Wakes without checking the flag. For signal handlers, which may interrupt [`Waker::reset`].
@@ -86,7 +83,7 @@ impl Wake for Waker {
     }
 
     fn eventfd(&self) -> Option<i32> {
-        Some(self.fd.as_raw_fd())
+        self.fd.for_kernel()
     }
 }
 
@@ -110,6 +107,17 @@ mod tests {
             assert!(waker.reset());
             assert!(!is_readable(&waker));
         }
+    }
+
+    #[test]
+    fn more_nudges_than_a_pipe_holds_neither_block_nor_outlast_a_reset() {
+        let waker = Waker::new().unwrap();
+        for _ in 0..70_000 {
+            waker.nudge();
+        }
+        assert!(is_readable(&waker));
+        waker.reset();
+        assert!(!is_readable(&waker));
     }
 
     #[test]

@@ -1,10 +1,13 @@
 //! Files and directories. Most functions are those of `std::fs`, with errors that name the system call.
 
-use super::{checked, failed, retry_interrupted};
+pub use super::os::file::{bypass_cache, evict_from_cache};
+pub(crate) use super::os::file::{expect_sequential, write_back};
+
+use super::{failed, os, retry_interrupted};
 use dovetail_seam::poller::SystemError;
-use rustix::fs::{Advice, Mode, OFlags};
+use rustix::fs::{Mode, OFlags};
 use std::fs::{self, DirBuilder, File, Metadata, Permissions, TryLockError};
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::fd::BorrowedFd;
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
@@ -45,7 +48,7 @@ pub(crate) fn open(path: &Path, purpose: Purpose) -> Result<File, SystemError> {
         Purpose::Create => writing | OFlags::CREATE | OFlags::TRUNC,
         Purpose::CreateNew => writing | OFlags::CREATE | OFlags::EXCL,
         Purpose::Folder => OFlags::RDONLY | OFlags::DIRECTORY,
-        Purpose::Keep => OFlags::PATH | OFlags::NOFOLLOW,
+        Purpose::Keep => os::file::KEEP | OFlags::NOFOLLOW,
     };
     let fd = rustix::fs::open(path, flags | OFlags::CLOEXEC | OFlags::NONBLOCK, FILE_MODE);
     fd.map(File::from).map_err(failed("open"))
@@ -92,9 +95,9 @@ pub(crate) fn modified(file: &File) -> Result<u64, SystemError> {
 
 /// Checks that this is a regular file, and not a directory, a pipe or a device.
 pub(crate) fn expect_regular(file: &File) -> Result<(), SystemError> {
-    match metadata(file)?.mode() & libc::S_IFMT {
-        libc::S_IFREG => Ok(()),
-        libc::S_IFDIR => Err(SystemError::new("open", libc::EISDIR)),
+    match metadata(file)?.file_type() {
+        kind if kind.is_file() => Ok(()),
+        kind if kind.is_dir() => Err(SystemError::new("open", libc::EISDIR)),
         _ => Err(SystemError::new("not a regular file", libc::EINVAL)),
     }
 }
@@ -126,27 +129,9 @@ pub(crate) fn sync_data(file: &File) -> Result<(), SystemError> {
     converted("fdatasync", file.sync_data())
 }
 
-/// Waits for the file's pages that are being written to the disk, and starts to write all other changed ones. Where
-/// the system cannot or may not do that, this is [`sync_data`].
-pub(crate) fn write_back(file: &File) -> Result<(), SystemError> {
-    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE;
-    // SAFETY: takes no pointers.
-    let done = unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) };
-    match checked("sync_file_range", done) {
-        Err(fault) if matches!(fault.errno, libc::ENOSYS | libc::EPERM) => sync_data(file),
-        other => other.map(drop),
-    }
-}
-
 /// Waits until the file's data and all metadata are on the disk.
 pub(crate) fn sync_all(file: &File) -> Result<(), SystemError> {
     converted("fsync", file.sync_all())
-}
-
-/// Tells the system that the file will be read from start to end, so that it reads ahead.
-pub(crate) fn expect_sequential(file: &File) {
-    // Without the advice, reading is only slower.
-    let _ignored = rustix::fs::fadvise(file, 0, None, Advice::Sequential);
 }
 
 /// Renames `from` to `to`, and replaces an existing file.

@@ -17,6 +17,7 @@
 //! are larger than a chunk, as with pages of 16 or 64 KiB, the table has normal pages.
 
 use super::cpus::spawn_background;
+use super::os;
 use super::process::page_bytes;
 use dovetail_memory::{ChunkKind, FreeChunk, PageSource};
 use std::cell::{Cell, OnceCell, RefCell};
@@ -124,9 +125,7 @@ impl PreparedChunk {
     /// Maps a chunk, requests a huge page for it, and writes to every page so that the kernel allocates it.
     fn make() -> Option<Self> {
         let at = map_aligned(HUGE)?;
-        // SAFETY: the range is mapped; the advice changes no contents. Kernels without huge pages return an
-        // error, and the chunk keeps its normal pages.
-        unsafe { libc::madvise(at.as_ptr().cast(), HUGE, libc::MADV_HUGEPAGE) };
+        os::process::request_huge_pages(at, HUGE);
         for offset in (0..HUGE).step_by(page_bytes()) {
             // SAFETY: the offset lies within the chunk.
             let page = unsafe { at.add(offset) };
@@ -363,7 +362,9 @@ mod tests {
         assert_eq!(pages.huge_chunks.get(), 0);
     }
 
+    // Other systems take the advice only as a hint.
     #[test]
+    #[cfg(target_os = "linux")]
     fn discard_clears_only_whole_pages_inside_its_range_with_every_page_size() {
         let sizes = [4 << 10, 16 << 10, 64 << 10].into_iter();
         for page in sizes.filter(|page| *page >= page_bytes()) {

@@ -5,6 +5,16 @@
 //!
 //! The calls go through `std` or `rustix`. `libc` remains where those have no safe function, and for pages and clocks
 //! (decision 0033).
+//!
+//! The files of this folder work on every system. Three folders have what differs (decision 0063):
+//!
+//! | folder | what it holds |
+//! | --- | --- |
+//! | `linux` | the calls that only Linux has, such as epoll, `io_uring` and eventfd |
+//! | `portable` | the same interface on POSIX, for macOS, and for Linux with the cargo feature `portable` |
+//! | `native` | the few things that POSIX has no call for, in one file for each system |
+//!
+//! `os` is whichever of the first two this build uses.
 
 pub(crate) mod aligned;
 pub mod alloc;
@@ -12,21 +22,34 @@ pub mod clock;
 pub mod cpus;
 pub(crate) mod direct;
 pub mod entropy;
-pub mod epoll;
 pub mod eventfd;
 pub mod file;
 pub mod file_ring;
-#[cfg(test)]
-mod filter;
 pub(crate) mod inherited;
+#[cfg(not(portable))]
+mod linux;
 pub mod memory;
+#[cfg_attr(target_os = "linux", path = "native/linux.rs")]
+#[cfg_attr(target_os = "macos", path = "native/macos.rs")]
+mod native;
 pub mod poll;
+#[cfg(portable)]
+mod portable;
 pub mod process;
-pub(crate) mod ring;
+pub mod ready;
 pub mod select;
 pub mod signal;
 pub mod socket;
-pub mod title;
+
+#[cfg(not(portable))]
+use linux as os;
+#[cfg(portable)]
+use portable as os;
+
+#[cfg(not(portable))]
+pub(crate) use linux::{fd::is_over, ring};
+pub(crate) use os::epoll;
+pub use os::title;
 
 use dovetail_base::Micros;
 use dovetail_seam::poller::SystemError;
@@ -35,6 +58,12 @@ use rustix::io::Errno;
 
 /// A descriptor that is closed when dropped.
 pub type Fd = std::os::fd::OwnedFd;
+
+/// Whether this build uses the portable fallbacks instead of the calls that only Linux has.
+pub const IS_PORTABLE: bool = cfg!(portable);
+
+/// The error of everything that the portable fallbacks cannot do.
+pub const NEEDS_LINUX: SystemError = SystemError::unsupported("only Linux supports it");
 
 /// The error of the system call that has just failed on this thread.
 #[cold]

@@ -2,11 +2,11 @@
 //!
 //! The entries of `rustix` borrow their descriptors, so a poller could not keep its list from one wait to the next.
 
-use super::epoll::Interest;
-use super::{c_timespec, checked_count};
+use super::ready::Interest;
+use super::{checked_count, os};
 use dovetail_base::Micros;
 use dovetail_seam::poller::SystemError;
-use std::os::fd::{AsRawFd as _, BorrowedFd, RawFd};
+use std::os::fd::RawFd;
 
 /// A descriptor to watch.
 #[derive(Clone, Copy, Debug)]
@@ -48,25 +48,27 @@ impl Entry {
     }
 }
 
-/// Checks without waiting whether a connection has ended in both directions, for example by a reset.
-#[must_use]
-pub fn is_over(socket: BorrowedFd<'_>) -> bool {
-    let mut entry = [Entry::new(socket.as_raw_fd(), Interest::NONE)];
-    matches!(wait(&mut entry, Some(Micros(0))), Ok(1))
-}
-
-/// Waits at most `timeout` until an entry is ready, and returns the number of ready entries.
+/// Waits at most `timeout` until an entry is ready, and returns the number of ready entries. A portable build
+/// rounds the timeout up to milliseconds.
 ///
 /// # Errors
 /// `EINTR` when a signal interrupts the wait.
 pub fn wait(entries: &mut [Entry], timeout: Option<Micros>) -> Result<usize, SystemError> {
-    let limit = timeout.map(c_timespec);
-    let until = limit.as_ref().map_or(std::ptr::null(), std::ptr::from_ref);
     let count = libc::nfds_t::try_from(entries.len()).unwrap_or(libc::nfds_t::MAX);
     let at = entries.as_mut_ptr().cast();
-    // SAFETY: `at` and `count` describe the entries, which have the layout of `pollfd`; `until`
-    // is null or outlives the call.
-    checked_count("poll", unsafe {
-        libc::ppoll(at, count, until, std::ptr::null())
-    })
+    // SAFETY: `at` and `count` describe the entries, which have the layout of `pollfd`.
+    checked_count("poll", unsafe { os::fd::poll(at, count, timeout) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::clock::monotonic;
+
+    #[test]
+    fn wait_does_not_end_before_a_timeout_of_less_than_a_millisecond() {
+        let begun = monotonic();
+        assert_eq!(wait(&mut [], Some(Micros(900))), Ok(0));
+        assert!(monotonic().minus(begun) >= Micros(900));
+    }
 }

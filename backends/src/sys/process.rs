@@ -1,17 +1,21 @@
 //! This process and its children: resource usage, limits, fork, pipes, and daemon mode.
 
-use super::{Fd, checked, failed, last_error};
+pub use super::native::{cpu_time_of, resident_bytes, resident_bytes_of};
+pub use super::os::fd::pipe;
+pub use super::os::process::{disable_transparent_huge_pages, set_timer_slack};
+
+pub(crate) use super::os::fd::grow_pipe;
+pub(crate) use super::os::process::{
+    end_with_parent, is_running, may_change_priority, outlive_parent, private_dirty_bytes,
+    set_patient,
+};
+
+use super::{checked, failed, last_error, native, os};
 use dovetail_seam::poller::SystemError;
 use rustix::io::retry_on_intr;
-use rustix::pipe::{PipeFlags, pipe_with};
-use rustix::process::{
-    self, DumpableBehavior, Pid, Resource, Rlimit, Signal, WaitOptions, WaitStatus,
-};
-use rustix::{fs, stdio, thread};
-use std::num::NonZeroU64;
+use rustix::process::{self, Pid, Resource, Rlimit, Signal, WaitOptions, WaitStatus};
+use rustix::{fs, stdio};
 use std::os::fd::{AsRawFd, BorrowedFd};
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The processes or threads whose CPU time is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,15 +31,18 @@ pub enum CpuScope {
 /// CPU time in seconds: system, user.
 #[must_use]
 pub fn cpu_seconds(scope: CpuScope) -> [f64; 2] {
-    let who = match scope {
-        CpuScope::Process => libc::RUSAGE_SELF,
-        CpuScope::Children => libc::RUSAGE_CHILDREN,
-        CpuScope::Thread => libc::RUSAGE_THREAD,
-    };
+    match scope {
+        CpuScope::Process => rusage_seconds(libc::RUSAGE_SELF),
+        CpuScope::Children => rusage_seconds(libc::RUSAGE_CHILDREN),
+        CpuScope::Thread => native::thread_cpu_seconds(),
+    }
+}
+
+/// The CPU time that getrusage(2) reports for `who`, in seconds: system, user.
+pub(super) fn rusage_seconds(who: libc::c_int) -> [f64; 2] {
     // SAFETY: all-zero bytes are a valid value of this plain structure.
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
-    // SAFETY: the pointer refers to a writable structure that outlives the call; every kernel knows
-    // these three values, and an error would leave zeros.
+    // SAFETY: the pointer refers to a writable structure that outlives the call; an error would leave zeros.
     unsafe { libc::getrusage(who, &raw mut usage) };
     [seconds(usage.ru_stime), seconds(usage.ru_utime)]
 }
@@ -43,17 +50,6 @@ pub fn cpu_seconds(scope: CpuScope) -> [f64; 2] {
 #[expect(clippy::cast_precision_loss, reason = "figures for display")]
 fn seconds(time: libc::timeval) -> f64 {
     time.tv_sec as f64 + time.tv_usec as f64 / 1e6
-}
-
-/// Resident memory in bytes; 0 without /proc.
-#[must_use]
-pub fn resident_bytes() -> u64 {
-    let text = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let pages = text
-        .split(' ')
-        .nth(1)
-        .and_then(|field| field.parse::<u64>().ok());
-    pages.unwrap_or(0) * page_bytes() as u64
 }
 
 /// Physical memory of the machine in bytes.
@@ -86,10 +82,16 @@ pub fn system_name() -> String {
 #[must_use]
 pub fn descriptor_limit() -> (u64, u64) {
     let limit = process::getrlimit(Resource::Nofile);
-    (
-        limit.current.unwrap_or(u64::MAX),
-        limit.maximum.unwrap_or(u64::MAX),
-    )
+    (usable(limit.current), usable(limit.maximum))
+}
+
+/// How many descriptors a process with this limit can really use.
+fn usable(limit: Option<u64>) -> u64 {
+    [limit, native::OPEN_MAX]
+        .into_iter()
+        .flatten()
+        .min()
+        .unwrap_or(u64::MAX)
 }
 
 /// The bytes that the process may map: the lower of the soft limits on its address space and on its data. `None` without a limit.
@@ -105,6 +107,7 @@ pub fn address_space_limit() -> Option<u64> {
 /// # Errors
 /// Never on Linux, short of a broken kernel.
 pub fn raise_descriptor_limit(wanted: u64) -> Result<u64, SystemError> {
+    let wanted = usable(Some(wanted));
     let (now, most) = descriptor_limit();
     if now >= wanted {
         return Ok(now);
@@ -127,51 +130,6 @@ pub fn set_descriptor_limit(now: u64, most: u64) -> Result<(), SystemError> {
         maximum: Some(most),
     };
     process::setrlimit(Resource::Nofile, limit).map_err(failed("setrlimit"))
-}
-
-/// Sets how late the kernel may fire timers of this thread, in nanoseconds.
-pub fn set_timer_slack(nanos: u32) {
-    // A refusal only makes timers less exact.
-    let _ignored = thread::set_current_timer_slack(NonZeroU64::new(nanos.into()));
-}
-
-/// Sets whether this thread is "patient": on waking up, it does not preempt another thread, but waits for a free
-/// CPU or the end of that thread's time slice. With few CPUs, threads then work in larger batches. Does
-/// nothing if the operator has chosen a scheduling policy, or if a system call filter would kill the process.
-pub(crate) fn set_patient(is_patient: bool) {
-    if may_change_priority() {
-        change_patience(is_patient);
-    }
-}
-
-fn change_patience(is_patient: bool) {
-    /// Set once this function has changed a thread's policy. Until then, `SCHED_BATCH` is the operator's choice.
-    static HAS_CHANGED: AtomicBool = AtomicBool::new(false);
-    let (now, wanted) = match is_patient {
-        true => (libc::SCHED_OTHER, libc::SCHED_BATCH),
-        false if HAS_CHANGED.load(Ordering::Relaxed) => (libc::SCHED_BATCH, libc::SCHED_OTHER),
-        false => return,
-    };
-    if scheduling_policy() == now.into() {
-        HAS_CHANGED.store(true, Ordering::Relaxed);
-        // The kernel's `sched_param` has only this field.
-        let priority: libc::c_int = 0;
-        // SAFETY: the pointer refers to an integer that outlives the call. A refusal leaves things as they are.
-        unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, wanted, &raw const priority) };
-    }
-}
-
-/// The scheduling policy of this thread. The functions of musl for policies always fail, so the kernel is called directly.
-fn scheduling_policy() -> libc::c_long {
-    // SAFETY: takes no pointers; 0 is this thread.
-    unsafe { libc::syscall(libc::SYS_sched_getscheduler, 0) }
-}
-
-/// Disables transparent huge pages for this process, even for memory with the advice `MADV_HUGEPAGE`. Less memory is
-/// then copied while a forked child runs.
-pub fn disable_transparent_huge_pages() {
-    // Kernels before 3.15 refuse, which leaves things as they are.
-    let _ignored = thread::disable_transparent_huge_pages(true);
 }
 
 /// The result of `fork`: whether the code now runs in the parent or in the child.
@@ -206,34 +164,6 @@ pub fn exit_now(code: i32) -> ! {
     unsafe { libc::_exit(code) }
 }
 
-/// Whether this process may change its nice value and call [`set_patient`]. The system call filters of many services
-/// (seccomp, systemd's `SystemCallFilter=~@resources`) kill a process that does. If there is a filter, the first
-/// call forks a child to try them, so call this before the process has much memory.
-pub(crate) fn may_change_priority() -> bool {
-    static ANSWER: OnceLock<bool> = OnceLock::new();
-    *ANSWER.get_or_init(survives_change_of_priority)
-}
-
-fn survives_change_of_priority() -> bool {
-    if matches!(
-        thread::secure_computing_mode(),
-        Ok(thread::SecureComputingMode::Disabled)
-    ) {
-        return true;
-    }
-    match fork() {
-        Ok(Forked::Parent(pid)) => wait_for(pid) == Ok(Exit::Code(0)),
-        Ok(Forked::Child) => {
-            // A core dump of the killed child would look like a crash of the server.
-            let _ignored = process::set_dumpable_behavior(DumpableBehavior::NotDumpable);
-            let _ignored = process::setpriority_process(None, 1);
-            change_patience(true);
-            exit_now(0)
-        }
-        Err(_) => false,
-    }
-}
-
 /// Closes all descriptors except `kept`, the standard ones and the files of cold values. A forked child calls this: it
 /// must not keep the parent's listeners and connections open.
 pub fn close_all_except(kept: &[BorrowedFd<'_>]) {
@@ -243,29 +173,28 @@ pub fn close_all_except(kept: &[BorrowedFd<'_>]) {
         .chain(super::inherited::all())
         .collect();
     kept.sort_unstable();
-    let mut from = libc::STDERR_FILENO.unsigned_abs() + 1;
-    for end in kept.iter().copied().chain([u32::MAX]) {
-        // Close the descriptors from `from` to `end - 1`. The last `end`, `u32::MAX`, is never a descriptor.
-        // SAFETY: takes no pointers; only a forked child calls this, and it never uses or drops the values that
-        // own these descriptors.
-        if from < end && unsafe { libc::syscall(libc::SYS_close_range, from, end - 1, 0) } != 0 {
-            // Kernels before 5.9 lack the call, and older filters of containers refuse it.
-            return close_each_except(&kept);
-        }
-        from = end.saturating_add(1);
+    if !os::fd::close_ranges_around(&kept) {
+        close_each_except(&kept);
     }
+}
+
+/// Number of open descriptors; 0 if the system does not list them.
+#[must_use]
+pub fn descriptors_in_use() -> usize {
+    std::fs::read_dir(os::fd::LISTING).map_or(0, Iterator::count)
 }
 
 /// Does the work of [`close_all_except`] with a call for each descriptor. `kept` is sorted.
 fn close_each_except(kept: &[u32]) {
     let close = |fd: u32| {
         if fd > libc::STDERR_FILENO.unsigned_abs() && kept.binary_search(&fd).is_err() {
-            // SAFETY: as in `close_all_except`.
+            // SAFETY: takes no pointers; only a forked child calls this, and it never uses or drops the values that
+            // own these descriptors.
             unsafe { libc::close(fd.cast_signed()) };
         }
     };
-    // The limit can be a billion, so it is used only without /proc.
-    let Ok(listing) = std::fs::read_dir("/proc/self/fd") else {
+    // The limit can be a billion, so it is used only if the system has no listing.
+    let Ok(listing) = std::fs::read_dir(os::fd::LISTING) else {
         let (limit, _) = descriptor_limit();
         return (0..u32::try_from(limit).unwrap_or(u32::MAX)).for_each(close);
     };
@@ -282,30 +211,6 @@ pub enum PipeMode {
     Blocking,
     /// Reads and writes fail instead of waiting.
     NonBlocking,
-}
-
-/// Creates a pipe; returns its reading end and its writing end.
-///
-/// # Errors
-/// When descriptors have run out.
-pub fn pipe(mode: PipeMode) -> Result<(Fd, Fd), SystemError> {
-    let flags = match mode {
-        PipeMode::Blocking => PipeFlags::CLOEXEC,
-        PipeMode::NonBlocking => PipeFlags::CLOEXEC | PipeFlags::NONBLOCK,
-    };
-    pipe_with(flags).map_err(failed("pipe2"))
-}
-
-/// Bytes of memory that only this process has and that it has changed; 0 without /proc. For a forked child
-/// this is the memory that was copied since the fork.
-pub(crate) fn private_dirty_bytes() -> u64 {
-    let text = std::fs::read_to_string("/proc/self/smaps_rollup").unwrap_or_default();
-    let line = text
-        .lines()
-        .find_map(|line| line.strip_prefix("Private_Dirty:"));
-    let kilobytes =
-        line.and_then(|rest| rest.trim().strip_suffix(" kB")?.trim().parse::<u64>().ok());
-    kilobytes.unwrap_or(0) * 1024
 }
 
 /// Waits until child `pid` has ended, and returns how.
@@ -380,6 +285,14 @@ pub fn kill(pid: u32) -> Result<(), SystemError> {
     process::kill_process(to_pid(pid), Signal::KILL).map_err(failed("kill"))
 }
 
+/// Makes this process the leader of a new process group in the same session.
+///
+/// # Errors
+/// When the process leads its session, and so its group, already.
+pub fn lead_group() -> Result<(), SystemError> {
+    process::setpgid(None, None).map_err(failed("setpgid"))
+}
+
 fn to_pid(pid: u32) -> Pid {
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
     pid.expect("a process id is positive, and has 22 bits")
@@ -402,25 +315,19 @@ pub fn detach() -> Result<(), SystemError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::filter::{kill_at, refuse};
     use std::os::fd::AsFd as _;
-
-    #[test]
-    fn thread_is_patient_until_it_is_told_otherwise() {
-        let before = scheduling_policy();
-        set_patient(true);
-        if before == libc::SCHED_OTHER.into() {
-            assert_eq!(scheduling_policy(), libc::SCHED_BATCH.into());
-        }
-        set_patient(false);
-        assert_eq!(scheduling_policy(), before);
-    }
 
     #[test]
     fn figures_of_a_running_process_are_not_zero() {
         assert!(resident_bytes() > 100_000);
         assert!(total_memory_bytes() > resident_bytes());
-        assert!(system_name().starts_with("Linux "));
+        assert!(
+            ["Linux ", "Darwin "]
+                .iter()
+                .any(|name| system_name().starts_with(name))
+        );
+        assert!(cpu_time_of(std::process::id()).unwrap().0 > 0);
+        assert!(descriptors_in_use() >= 3);
         assert!(raise_descriptor_limit(64).unwrap() >= 64);
         assert!(cpu_seconds(CpuScope::Thread)[1] >= 0.0);
     }
@@ -440,29 +347,48 @@ mod tests {
     }
 
     #[test]
-    fn filter_that_kills_at_a_change_of_priority_is_found_without_dying() {
-        let answer_under_filter = |number| {
-            let Forked::Parent(pid) = fork().unwrap() else {
-                kill_at(number);
-                exit_now(i32::from(survives_change_of_priority()))
-            };
-            wait_for(pid).unwrap()
-        };
-        for deadly in [libc::SYS_setpriority, libc::SYS_sched_setscheduler] {
-            assert_eq!(answer_under_filter(deadly), Exit::Code(0));
-        }
-        assert_eq!(answer_under_filter(libc::SYS_reboot), Exit::Code(1));
-    }
-
-    #[test]
-    fn child_closes_descriptors_on_a_kernel_without_close_range() {
+    fn child_keeps_only_the_descriptors_that_it_names() {
         let (kept, other) = pipe(PipeMode::Blocking).unwrap();
-        let is_open = |fd: &Fd| rustix::io::fcntl_getfd(fd).is_ok();
+        let is_open = |fd: &crate::sys::Fd| rustix::io::fcntl_getfd(fd).is_ok();
         let Forked::Parent(pid) = fork().unwrap() else {
-            refuse(libc::SYS_close_range, libc::ENOSYS);
             close_all_except(&[kept.as_fd()]);
             exit_now(i32::from(!is_open(&kept) || is_open(&other)))
         };
         assert_eq!(wait_for(pid).unwrap(), Exit::Code(0));
+    }
+
+    #[test]
+    fn child_ends_with_its_parent() {
+        let (from_grandchild, to_test) = pipe(PipeMode::Blocking).unwrap();
+        let Forked::Parent(pid) = fork().unwrap() else {
+            // The grandchild must not keep the pipes of other tests open.
+            close_all_except(&[to_test.as_fd()]);
+            let parent = std::process::id();
+            let (from_child, to_parent) = pipe(PipeMode::Blocking).unwrap();
+            if fork() == Ok(Forked::Child) {
+                end_with_parent(parent);
+                drop(to_parent);
+                std::thread::sleep(std::time::Duration::from_secs(120));
+                exit_now(i32::from(rustix::io::write(&to_test, b"x").is_err()))
+            }
+            drop(to_parent);
+            exit_now(i32::from(rustix::io::read(&from_child, &mut [0]) != Ok(0)))
+        };
+        drop(to_test);
+        assert_eq!(wait_for(pid).unwrap(), Exit::Code(0));
+        let read = retry_on_intr(|| rustix::io::read(&from_grandchild, &mut [0]));
+        assert_eq!(read, Ok(0), "the grandchild has slept to the end");
+    }
+
+    #[test]
+    fn process_runs_until_it_is_reaped() {
+        let Forked::Parent(pid) = fork().unwrap() else {
+            exit_now(0)
+        };
+        wait_for(pid).unwrap();
+        assert!(is_running(std::process::id()));
+        for other in [pid, 0, u32::MAX] {
+            assert!(!is_running(other), "{other}");
+        }
     }
 }

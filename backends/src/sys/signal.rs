@@ -4,8 +4,10 @@
 //!
 //! The handler uses only atomics, write(2) and _exit(2), which are safe in signal handlers.
 
-use super::checked;
+pub use libc::SIGSTOP;
+
 use super::eventfd::Waker;
+use super::{checked, native};
 use dovetail_seam::poller::SystemError;
 use std::sync::Arc;
 use std::sync::OnceLock;
@@ -44,8 +46,7 @@ extern "C" fn on_signal(signal: libc::c_int) {
 
     if let Some(waker) = WAKER.get() {
         // Save and restore errno: the interrupted code may be about to read it.
-        // SAFETY: takes no pointers.
-        let location = unsafe { libc::__errno_location() };
+        let location = native::errno_location();
         // SAFETY: the location of this thread's error number is always valid.
         let errno = unsafe { *location };
         waker.wake_surely();
@@ -54,7 +55,10 @@ extern "C" fn on_signal(signal: libc::c_int) {
     }
 }
 
-fn set_handler(signal: libc::c_int, handler: libc::sighandler_t) -> Result<(), SystemError> {
+pub(super) fn set_handler(
+    signal: libc::c_int,
+    handler: libc::sighandler_t,
+) -> Result<(), SystemError> {
     // SAFETY: all-zero bytes are a valid value of this plain structure.
     let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
     action.sa_sigaction = handler;

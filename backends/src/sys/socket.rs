@@ -1,13 +1,18 @@
 //! Stream sockets, TCP and unix: listen, accept, connect, receive, send, options.
 
-use super::{Fd, failed, file};
+pub use super::native::{SYSLOG_SOCKET, abstract_address, backlog_limit};
+
+use super::native::SEND_FLAGS;
+use super::os::fd::open_socket as open;
+use super::{Fd, failed, file, os};
 use dovetail_seam::poller::{Endpoint, SystemError};
 use rustix::io::Errno;
 use rustix::net::{
-    self, AddressFamily, RecvFlags, SendAncillaryBuffer, SendFlags, Shutdown, SocketAddrAny,
-    SocketAddrUnix, SocketFlags, SocketType, sockopt,
+    self, AddressFamily, RecvFlags, SendAncillaryBuffer, Shutdown, SocketAddrAny, SocketAddrUnix,
+    sockopt,
 };
 use std::io::IoSlice;
+use std::mem::offset_of;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd, RawFd};
 use std::path::Path;
@@ -15,10 +20,8 @@ use std::time::Duration;
 
 /// Highest keep-alive time that the kernel accepts, in seconds.
 const KEEPALIVE_MAX: u32 = 32_767;
-/// Longest path of a unix socket, including its final zero byte.
-const PATH_BYTES: usize = 108;
-/// The flags of all sockets.
-const FLAGS: SocketFlags = SocketFlags::NONBLOCK.union(SocketFlags::CLOEXEC);
+/// Longest path of a unix socket, including its final zero byte: 108 on Linux, 104 on macOS.
+const PATH_BYTES: usize = size_of::<libc::sockaddr_un>() - offset_of!(libc::sockaddr_un, sun_path);
 
 /// The kernel's form of `endpoint`. Fails for a unix path that is too long or contains a zero byte.
 fn address_of(endpoint: &Endpoint) -> Result<SocketAddrAny, SystemError> {
@@ -35,11 +38,6 @@ fn address_of(endpoint: &Endpoint) -> Result<SocketAddrAny, SystemError> {
 fn peer_endpoint(address: Option<SocketAddrAny>) -> Endpoint {
     let address = address.and_then(|address| SocketAddr::try_from(address).ok());
     address.map_or(Endpoint::Unix(String::new()), Endpoint::Ip)
-}
-
-/// An unconnected non-blocking socket.
-fn open(family: AddressFamily) -> Result<Fd, SystemError> {
-    net::socket_with(family, SocketType::STREAM, FLAGS, None).map_err(failed("socket"))
 }
 
 /// Whether other sockets of the same user may listen on the same address (`SO_REUSEPORT`).
@@ -140,7 +138,7 @@ pub fn connect(peer: &Endpoint, source: Option<IpAddr>) -> Result<Fd, SystemErro
 /// # Errors
 /// `EAGAIN` when no client waits; see accept(2) for others.
 pub fn accept(listener: BorrowedFd<'_>) -> Result<(Fd, Endpoint), SystemError> {
-    let (fd, address) = net::acceptfrom_with(listener, FLAGS).map_err(failed("accept"))?;
+    let (fd, address) = os::fd::accept(listener)?;
     Ok((fd, peer_endpoint(address)))
 }
 
@@ -206,7 +204,7 @@ pub(crate) fn recv_behind(
 /// `EAGAIN` when the kernel accepts none; any other error means that the connection has failed.
 #[inline]
 pub fn send(fd: BorrowedFd<'_>, bytes: &[u8]) -> Result<usize, SystemError> {
-    net::send(fd, bytes, SendFlags::NOSIGNAL).map_err(failed("send"))
+    net::send(fd, bytes, SEND_FLAGS).map_err(failed("send"))
 }
 
 /// Like [`send`], for several buffers in one call.
@@ -215,7 +213,7 @@ pub(crate) fn send_vectored(
     pieces: &[IoSlice<'_>],
 ) -> Result<usize, SystemError> {
     let mut no_control = SendAncillaryBuffer::default();
-    net::sendmsg(fd, pieces, &mut no_control, SendFlags::NOSIGNAL).map_err(failed("sendmsg"))
+    net::sendmsg(fd, pieces, &mut no_control, SEND_FLAGS).map_err(failed("sendmsg"))
 }
 
 /// Ends a connection, or stops a listener. Closing the descriptor would not do that while a child process or a request
@@ -276,6 +274,7 @@ pub fn duplicate(fd: BorrowedFd<'_>, least: RawFd) -> Result<Fd, SystemError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rustix::io::{FdFlags, fcntl_getfd};
     use std::io::{Read, Write};
 
     fn any_port(ip: &str) -> SocketAddr {
@@ -323,6 +322,8 @@ mod tests {
         let client = std::net::TcpStream::connect(addr).unwrap();
         let (fd, from) = accepted(&listener);
         assert_eq!(from, Endpoint::Ip(client.local_addr().unwrap()));
+        assert_eq!(recv(fd.as_fd(), &mut [0]).unwrap_err().errno, libc::EAGAIN);
+        assert_eq!(fcntl_getfd(&fd), Ok(FdFlags::CLOEXEC));
         assert_eq!(sockopt::tcp_nodelay(&fd), Ok(true));
         assert_eq!(sockopt::socket_keepalive(&fd), Ok(true));
         assert_eq!(sockopt::tcp_keepidle(&fd), Ok(Duration::from_secs(300)));

@@ -2,7 +2,7 @@
 
 use dovetail_bench::backends::poller::epoll;
 use dovetail_bench::backends::poller::readiness::ReadySource;
-use dovetail_bench::backends::sys::epoll::{Interest, Ready};
+use dovetail_bench::backends::sys::ready::{Interest, Ready};
 use dovetail_bench::base::Micros;
 use dovetail_bench::seam::poller::SystemError;
 use std::os::fd::BorrowedFd;

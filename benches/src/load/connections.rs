@@ -6,7 +6,7 @@ use std::io::{BufRead as _, ErrorKind, Write as _};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Error, Result, bail, ensure};
-use dovetail_backends::poller::epoll::Epoll;
+use dovetail_backends::poller::Standard;
 use dovetail_base::{ConnId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{self, Event, Poller as _, WaitOptions};
@@ -36,7 +36,7 @@ pub(super) enum Arrival {
 /// The connections, numbered from 0.
 #[derive(Debug)]
 pub(super) struct Connections {
-    poller: Epoll,
+    poller: Standard,
     /// For each connection, one socket to each node.
     sockets: Vec<Socket>,
     socket_by_slot: Vec<usize>,
@@ -69,7 +69,7 @@ impl Connections {
         let nodes = endpoint.nodes.len();
         let total = count * nodes;
         let mut opened = Self {
-            poller: Epoll::open(total)?,
+            poller: Standard::open(total)?,
             sockets: Vec::with_capacity(total),
             socket_by_slot: Vec::new(),
             cluster: None,

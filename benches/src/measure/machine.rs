@@ -4,9 +4,10 @@ use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
+use dovetail_backends::sys::process::{system_name, total_memory_bytes};
 use serde::{Deserialize, Serialize};
 
-use crate::load::Fields;
+const LINUX: &str = "Linux";
 
 /// The hardware, the kernel, the commit and the time.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -15,6 +16,10 @@ pub(crate) struct Machine {
     pub(crate) cores: usize,
     /// Bytes of memory.
     pub(crate) memory: u64,
+    /// The name of the kernel, such as `Darwin`. Empty for Linux.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) system: String,
+    /// The release of the kernel.
     pub(crate) kernel: String,
     /// The default congestion control of TCP. Loopback uses it, too.
     pub(crate) congestion_control: String,
@@ -39,15 +44,18 @@ impl Machine {
         let (_, cpu) = cpu
             .and_then(|line| line.split_once(':'))
             .unwrap_or_default();
-        let kibibytes = Fields(read("/proc/meminfo")).integer("MemTotal");
+        let names = system_name();
+        let mut names = names.split(' ');
+        let system = names.next().filter(|name| *name != LINUX);
         let load_average = read("/proc/loadavg").split(' ').next().map(str::parse);
         let age = SystemTime::now().duration_since(UNIX_EPOCH);
 
         Self {
             cpu: cpu.trim().to_owned(),
             cores: std::thread::available_parallelism().map_or(1, usize::from),
-            memory: 1024 * kibibytes.unwrap_or(0),
-            kernel: read("/proc/sys/kernel/osrelease"),
+            memory: total_memory_bytes(),
+            system: system.unwrap_or_default().to_owned(),
+            kernel: names.next().unwrap_or_default().to_owned(),
             congestion_control: read("/proc/sys/net/ipv4/tcp_congestion_control"),
             huge_pages: bracketed(&read("/sys/kernel/mm/transparent_hugepage/enabled")),
             load_average: load_average.and_then(Result::ok).unwrap_or(0.0),
@@ -57,6 +65,16 @@ impl Machine {
         }
     }
 
+    /// The name and the release of the kernel, such as "Linux 6.1.0".
+    pub(crate) fn operating_system(&self) -> String {
+        let name = if self.system.is_empty() {
+            LINUX
+        } else {
+            &self.system
+        };
+        format!("{name} {}", self.kernel)
+    }
+
     /// Fails if measurements on this machine and on `other` cannot be compared.
     pub(crate) fn ensure_same(&self, other: &Self) -> Result<()> {
         let facts = |machine: &Self| {
@@ -64,7 +82,7 @@ impl Machine {
                 machine.cpu.clone(),
                 format!("{} cores", machine.cores),
                 format!("{:.1} GB of memory", machine.memory as f64 / 1e9),
-                format!("Linux {}", machine.kernel),
+                machine.operating_system(),
                 format!("transparent huge pages '{}'", machine.huge_pages),
             ]
         };

@@ -21,9 +21,10 @@ pub(crate) struct CpuTimes {
 }
 
 impl CpuTimes {
-    /// `None` if `/proc` cannot be read.
+    /// `None` if the system does not report them.
     pub(crate) fn now() -> Option<Self> {
-        let own = Process::current().usage().ok()?;
+        let own = Process::current().usage().ok();
+        let own = own.filter(|own| !own.children.is_nan())?;
         let stat = fs::read_to_string("/proc/stat").ok()?;
         Self::parse(&stat, own.user + own.system + own.children)
     }

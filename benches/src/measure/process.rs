@@ -5,6 +5,9 @@
 //! ticks of 10 ms.
 //! Interrupts are not counted separately: without `CONFIG_IRQ_TIME_ACCOUNTING` the kernel charges
 //! the receive path of loopback to the sender. This is the same for every server.
+//!
+//! Other systems than Linux report only the total CPU time and the resident memory of a process. A benchmark that needs
+//! more fails there, and says so.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -12,12 +15,22 @@ use std::os::unix::fs::FileExt as _;
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
+use dovetail_backends::sys::{IS_PORTABLE, clock, process as system};
 
 use crate::load::Fields;
 
 /// The length of a clock tick in `/proc`, which has 100 ticks per second on every Linux.
 pub(super) const TICK_S: f64 = 0.01;
+
+/// Fails in a build that cannot read `/proc`.
+fn require_proc() -> Result<()> {
+    ensure!(
+        !IS_PORTABLE,
+        "this benchmark needs Linux, because it reads /proc"
+    );
+    Ok(())
+}
 
 /// A process of this machine, by its id. Its values can be read until it ends.
 #[derive(Clone, Copy, Debug)]
@@ -61,6 +74,7 @@ impl Process {
 
     /// Reads the `name:value` lines of one of the process's files in `/proc`, such as `status` or `io`.
     pub(crate) fn fields_of(self, file: &str) -> Result<Fields> {
+        require_proc()?;
         let path = format!("/proc/{}/{file}", self.0);
         let text = fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
         Ok(Fields(text))
@@ -68,6 +82,10 @@ impl Process {
 
     /// The resources that the process has used since its start.
     pub(crate) fn usage(self) -> Result<Usage> {
+        if IS_PORTABLE {
+            return self.cpu_time_only();
+        }
+
         let [user, system, children_user, children_system] =
             times_in(&self.fields_of("stat")?.0).context("stat has no times")?;
         let mut usage = Usage {
@@ -90,6 +108,19 @@ impl Process {
         Ok(usage)
     }
 
+    /// The usage with only the total CPU time. All other values are unknown.
+    fn cpu_time_only(self) -> Result<Usage> {
+        let cpu = system::cpu_time_of(self.0).context("the process has ended")?;
+        Ok(Usage {
+            cpu: cpu.0 as f64 / 1e6,
+            main_thread: f64::NAN,
+            user: f64::NAN,
+            system: f64::NAN,
+            children: f64::NAN,
+            sleeps: f64::NAN,
+        })
+    }
+
     /// Runs `work`. Returns its result, and the resources that the process has used meanwhile.
     pub(crate) fn usage_during<T>(self, work: impl FnOnce() -> Result<T>) -> Result<(T, Usage)> {
         let before = self.usage()?;
@@ -99,6 +130,7 @@ impl Process {
 
     /// The run and wait times of all threads, by thread id.
     pub(crate) fn threads(self) -> Result<BTreeMap<u32, ThreadTimes>> {
+        require_proc()?;
         let mut threads = BTreeMap::new();
         for task in fs::read_dir(format!("/proc/{}/task", self.0))? {
             let id = task?.file_name().to_string_lossy().parse()?;
@@ -119,11 +151,11 @@ impl Process {
 
     fn clock_of(self, thread: u32) -> Result<ThreadClock> {
         let path = format!("/proc/{}/task/{thread}/schedstat", self.0);
-        Ok(ThreadClock(File::open(path)?))
+        Ok(ThreadClock::Schedstat(File::open(path)?))
     }
 
     pub(crate) fn resident_bytes(self) -> Result<u64> {
-        Ok(1024 * self.fields_of("status")?.integer("VmRSS")?)
+        system::resident_bytes_of(self.0).context("the process has ended")
     }
 
     /// The largest resident set since the start or since [`Self::reset_peak`], in bytes.
@@ -133,6 +165,7 @@ impl Process {
 
     /// Makes the kernel forget the largest resident set so far.
     pub(crate) fn reset_peak(self) -> Result<()> {
+        require_proc()?;
         let path = format!("/proc/{}/clear_refs", self.0);
         fs::write(&path, "5").with_context(|| format!("writing {path}"))
     }
@@ -196,20 +229,33 @@ impl ThreadTimes {
     }
 }
 
-/// The `schedstat` of one thread. The file stays open, so that reading is cheap.
+/// The source of the times of one thread.
 #[derive(Debug)]
-pub(crate) struct ThreadClock(File);
+pub(crate) enum ThreadClock {
+    /// Its `schedstat`. The file stays open, so that reading is cheap.
+    Schedstat(File),
+    /// The CPU clock of the calling thread. Waits for a core are unknown, so they stay part of each latency.
+    CallingThread,
+}
 
 impl ThreadClock {
-    /// Opens the `schedstat` file of the calling thread.
+    /// The clock of the calling thread. Only that thread may read it.
     pub(crate) fn of_this_thread() -> Result<Self> {
-        Ok(Self(File::open("/proc/thread-self/schedstat")?))
+        if IS_PORTABLE {
+            return Ok(Self::CallingThread);
+        }
+        Ok(Self::Schedstat(File::open("/proc/thread-self/schedstat")?))
     }
 
     /// Reads how long the thread has run, and has waited for a core, since its start.
     pub(crate) fn times(&self) -> Result<ThreadTimes> {
+        let Self::Schedstat(file) = self else {
+            let run_ns = clock::thread_time().0 * 1_000;
+            return Ok(ThreadTimes { run_ns, wait_ns: 0 });
+        };
+
         let mut text = [0; 96];
-        let length = self.0.read_at(&mut text, 0)?;
+        let length = file.read_at(&mut text, 0)?;
         let mut fields = std::str::from_utf8(&text[..length])?.split(' ');
         let mut number = || {
             let field = fields.next().unwrap_or_default();

@@ -444,11 +444,11 @@ pub(super) fn conditions(record: &Record) -> Vec<String> {
     let machine = &record.machine;
     let versions = distinct(record.systems.iter().map(|system| system.version.as_str()));
     let mut sentences = vec![format!(
-        "Measured on {} ({}, {} cores, Linux {}) with {}.",
+        "Measured on {} ({}, {} cores, {}) with {}.",
         machine.date(),
         machine.cpu,
         machine.cores,
-        machine.kernel,
+        machine.operating_system(),
         versions.join(", ")
     )];
 

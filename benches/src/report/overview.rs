@@ -26,12 +26,12 @@ pub(crate) fn about(machine: &Machine) -> Vec<String> {
     let source = machine.source();
     let cpu = &machine.cpu;
     let cores = machine.cores;
-    let kernel = &machine.kernel;
+    let system = machine.operating_system();
     let memory = machine.memory as f64 / 1e9;
     let average = machine.load_average;
 
     let mut lines = vec![format!(
-        "{date}: {cpu}, {cores} cores, {memory:.0} GB of memory, Linux {kernel}; {source}."
+        "{date}: {cpu}, {cores} cores, {memory:.0} GB of memory, {system}; {source}."
     )];
 
     if cfg!(debug_assertions) {

@@ -3,6 +3,7 @@
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Result, ensure};
+use dovetail_backends::sys::IS_PORTABLE;
 
 use crate::measure::Process;
 
@@ -49,9 +50,9 @@ impl Pinning {
     /// core 0 and the generator on core 1, if there are two. `shared` puts both on one core, and `free` pins
     /// nothing.
     pub(crate) fn completed(self, cores: &str) -> Result<Self> {
-        if !is_installed("taskset") {
+        if IS_PORTABLE || !is_installed("taskset") {
             let is_asked = self != Self::default() || cores == "shared";
-            ensure!(!is_asked, "pinning needs taskset, which is not installed");
+            ensure!(!is_asked, "pinning needs Linux and the program taskset");
             return Ok(self);
         }
 

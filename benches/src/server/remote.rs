@@ -224,13 +224,25 @@ impl fmt::Display for Remote {
     }
 }
 
+/// The CA certificates of the system.
+#[cfg(not(target_os = "macos"))]
+fn system_certificates() -> Vec<CertificateDer<'static>> {
+    rustls_native_certs::load_native_certs().certs
+}
+
+/// The CA certificates that come with macOS, without those that were added to the keychain.
+#[cfg(target_os = "macos")]
+fn system_certificates() -> Vec<CertificateDer<'static>> {
+    certificates_in(Path::new("/etc/ssl/cert.pem")).unwrap_or_default()
+}
+
 impl TlsFiles {
     /// The TLS configuration: the given CA or those of the system, and any client certificate.
     fn config(&self) -> Result<Arc<ClientConfig>> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(match &self.cacert {
             Some(path) => certificates_in(path)?,
-            None => rustls_native_certs::load_native_certs().certs,
+            None => system_certificates(),
         });
         ensure!(
             !roots.is_empty(),

@@ -80,6 +80,12 @@ impl Acl {
         })
     }
 
+    /// Drops the users, and returns the catalog for another [`Self::new`].
+    #[must_use]
+    pub fn into_catalog(self) -> Catalog {
+        self.catalog
+    }
+
     /// Replaces all users by those in the file that `aclfile` names. `read` returns the content of a file, or the
     /// reason why it cannot.
     ///

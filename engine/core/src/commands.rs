@@ -37,6 +37,9 @@ pub use crate::admin::info::sections;
 /// The commands that a server has in addition if it starts with `quorum-members`.
 pub const DISCOVERY: &[ServerSpec] = crate::replication::DISCOVERY_COMMANDS;
 
+/// The commands that a server has in addition if it starts with `enable-test-commands`.
+pub const TEST: &[ServerSpec] = crate::testing::commands::SPECS;
+
 /// ACL.
 pub const ACL: &[ServerSpec] = crate::acl::commands::SPECS;
 /// CLIENT.

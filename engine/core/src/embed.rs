@@ -26,9 +26,6 @@ use std::rc::Rc;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NullHost;
 
-/// The system's error number for an operation that is not implemented (ENOSYS).
-const NOT_IMPLEMENTED: i32 = 38;
-
 impl LogHost for NullHost {
     fn log(&mut self, _event: LogEvent, _line: &str) {}
 }
@@ -290,10 +287,7 @@ impl Embedded {
 
     /// Reports that connections to other servers cannot be opened: there is no poller.
     fn refuse_to_connect(&mut self) {
-        let error = SystemError {
-            op: "connect",
-            errno: NOT_IMPLEMENTED,
-        };
+        let error = SystemError::unsupported("this engine has no network");
         self.out.actions.retain(|action| {
             if let Action::Connect { ticket, .. } = action {
                 self.engine.on_connect_started(*ticket, Err(error));

@@ -251,6 +251,29 @@ impl Expiry {
     }
 }
 
+/// Removes all that has expired, however long that takes. Under `expiry-cycle sampled`, no index knows the expired keys, so
+/// only elements are removed.
+pub(crate) fn remove_all_due(server: &mut ServerState) {
+    if !is_active_expiry_on(server) {
+        return;
+    }
+
+    server.keyspace.begin_removing_expired();
+    for index in databases(server) {
+        // Steps are left over only if nothing more is due in this database.
+        let mut steps = 0;
+        while steps == 0 {
+            steps = STEPS_PER_KEY * BATCH_KEYS * BATCHES_MAX;
+            if server.config.memory.expiry_cycle == ExpiryCycle::Ordered {
+                server.keyspace.expire_due(index, &mut steps);
+            }
+            server.keyspace.expire_elements(index, &mut steps);
+            tell_modules(server);
+        }
+    }
+    server.keyspace.end_removing_expired();
+}
+
 /// Removes what has expired in the keys of a command, so that it need not wait for active expiry.
 /// This is for the mode in which no reply may depend on an expiry that replicas do not learn of.
 /// Nothing expires while the data must not change: while clients are paused, or while this server

@@ -39,6 +39,7 @@ mod server_state;
 mod shutdown;
 mod start_error;
 mod stats;
+mod testing;
 #[cfg(test)]
 mod tests;
 mod tiering;
@@ -53,6 +54,7 @@ pub use http::status::HTTP_ENDPOINTS;
 pub use pubsub::Publication;
 pub use pubsub::subscriptions::Topic;
 pub use start_error::StartError;
+pub use testing::{Reset, TestEngine};
 
 /// The replica's side of PSYNC, for a replication link that follows a primary.
 pub mod psync {
@@ -79,7 +81,7 @@ use cluster::Node;
 use dovetail_base::{ConnId, Micros, Now};
 use dovetail_cluster::ClusterBus;
 use dovetail_command::{Module, Propagation, Spec};
-use dovetail_config::Config;
+use dovetail_config::{Config, ConfigError, Permission, Unsupported};
 use dovetail_memory::PageSource;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::cdc::ChangeSink;
@@ -95,7 +97,7 @@ use dovetail_seam::replication::{AckPolicyEntry, ReplicationLink};
 use expire::Expiry;
 use migrate::Migrator;
 use replication::Replicator;
-use server_state::ServerState;
+use server_state::{ServerState, Tables};
 use std::rc::Rc;
 
 /// A deadline that is never reached.
@@ -196,9 +198,26 @@ impl Engine {
     ///
     /// Listeners, the log and the process are up to the caller. One that does not carry out their directives says so with
     /// [`Config::declare_missing`].
-    pub fn new(mut options: EngineOptions) -> Result<Self, StartError> {
+    pub fn new(options: EngineOptions) -> Result<Self, StartError> {
+        if options.config.security.enable_test_commands != Permission::No {
+            return Err(StartError::Unsupported(Unsupported {
+                directive: "enable-test-commands",
+                reason: ConfigError::Missing(
+                    "Only a server with data has the test commands, not a sentinel or an embedded engine. Remove this \
+                     setting, or use `TestServer`.",
+                ),
+            }));
+        }
+        Self::with_tables(options, None)
+    }
+
+    /// Creates an engine. `tables` are those of a former engine with the same options, which saves building them.
+    fn with_tables(mut options: EngineOptions, tables: Option<Tables>) -> Result<Self, StartError> {
         options.declare_missing_facilities();
-        options.config.check().map_err(StartError::Unsupported)?;
+        // The former engine has started with the same configuration, so it is valid.
+        if tables.is_none() {
+            options.config.check().map_err(StartError::Unsupported)?;
+        }
         options
             .register_backends()
             .map_err(StartError::UnknownBackend)?;
@@ -207,7 +226,7 @@ impl Engine {
 
         let http_clients = HttpClients::new(options.http_endpoints);
         let change_sink = options.change_sink.take();
-        let mut server = ServerState::new(options)?;
+        let mut server = ServerState::new(options, tables)?;
         admin::config::follow_config(&mut server.ctx());
         if server.replication.is_linearizable() {
             replication::check_requirements(&server.config).map_err(StartError::Unsupported)?;

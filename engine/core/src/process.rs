@@ -1,7 +1,8 @@
 //! Keeps the process and the event loop as the configuration says: poller, listeners, socket options, certificates.
 
 use crate::ctx::ServerCtx;
-use dovetail_config::{Apply, Changes, SetError};
+use dovetail_config::{Apply, Changes, Config, SetError};
+use dovetail_seam::host::HostError;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Action;
 
@@ -60,11 +61,34 @@ pub(crate) fn update_certificates(
 pub(crate) fn update_listeners(ctx: &mut ServerCtx<'_>, changes: &Changes) -> Result<(), SetError> {
     // The event loop also learns in this way that it may have to encrypt.
     if changes.affect(Apply::Listeners) || changes.mention(Apply::Certificates) {
-        let closed = ctx.host.update_listeners(ctx.config);
-        let closed = closed.map_err(|why| changes.failure(Apply::Listeners, why.to_string()))?;
-        let out = &mut ctx.server.out;
-        out.actions.extend(closed.into_iter().map(Action::Unlisten));
-        out.listeners_changed = true;
+        listen(ctx).map_err(|why| changes.failure(Apply::Listeners, why.to_string()))?;
+    }
+    Ok(())
+}
+
+fn listen(ctx: &mut ServerCtx<'_>) -> Result<(), HostError> {
+    let closed = ctx.host.update_listeners(ctx.config)?;
+    let out = &mut ctx.server.out;
+    out.actions.extend(closed.into_iter().map(Action::Unlisten));
+    out.listeners_changed = true;
+    Ok(())
+}
+
+/// Undoes what the engine before TEST.RESET has changed in the process. `former` is the last configuration of that engine.
+pub(crate) fn restore_process(ctx: &mut ServerCtx<'_>, former: &Config) -> Result<(), HostError> {
+    ctx.host.set_replica(false);
+    ctx.host.reconfigure(ctx.config)?;
+
+    let has_other_tls = former.tls != ctx.config.tls;
+    if has_other_tls {
+        ctx.host.update_certificates(ctx.config)?;
+    }
+    if has_other_tls || former.network != ctx.config.network {
+        listen(ctx)?;
+    }
+    if former.network.poller != ctx.config.network.poller {
+        let poller = ctx.host.choose_poller(ctx.config.network.poller.as_str())?;
+        ctx.server.out.switch_to = Some(poller);
     }
     Ok(())
 }

@@ -218,6 +218,11 @@ pub trait Disk: fmt::Debug {
     fn is_being_written(&mut self, _path: &Path) -> bool {
         false
     }
+    /// Whether the process `pid`, which may own unfinished files, is running. A backend that only one process uses
+    /// may always return false.
+    fn is_running(&mut self, _pid: u32) -> bool {
+        false
+    }
     /// Removes a file, if possible, and frees its space on a background thread, because that takes long for
     /// a large file. The name is free at once.
     fn start_removal(&mut self, path: &Path);
@@ -250,16 +255,10 @@ pub trait Disk: fmt::Debug {
 pub struct NullDisk;
 
 impl NullDisk {
-    /// `ENOSYS` ("Function not implemented") on Linux.
-    const MISSING: i32 = 38;
-
     fn unsupported<T>(path: &Path) -> DiskResult<T> {
         Err(DiskError {
             path: path.to_path_buf(),
-            cause: SystemError {
-                op: "disk",
-                errno: Self::MISSING,
-            },
+            cause: SystemError::unsupported("this engine has no disk"),
         })
     }
 }

@@ -45,7 +45,7 @@ impl ErrorKind {
 impl From<&io::Error> for ErrorKind {
     fn from(error: &io::Error) -> Self {
         use io::ErrorKind as Io;
-        // The standard library has no kinds for these two error numbers.
+        // The standard library has no kinds for these two error numbers, which are the same on every Unix.
         const ENFILE: i32 = 23;
         const EMFILE: i32 = 24;
 
@@ -222,6 +222,14 @@ mod tests {
         ] {
             assert_eq!(SystemError::new("write", errno).kind(), kind, "{errno}");
         }
+    }
+
+    #[test]
+    fn unsupported_operation_needs_no_error_number_of_the_system() {
+        let error = SystemError::unsupported("there is no disk");
+        assert_eq!(error.kind(), ErrorKind::Unsupported);
+        assert_eq!(error.to_string(), "there is no disk");
+        assert_eq!(error.reason(), "there is no disk");
     }
 
     #[test]

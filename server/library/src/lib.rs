@@ -2,33 +2,38 @@
 //!
 //! # A server in your tests
 //!
-//! [`Server`] runs in a thread of your process, and stops when it is dropped. Any Redis client can connect to it.
+//! [`TestServer`] runs in a thread of your test, on a free port, and leaves no files. Pass its URL to any Redis client. You
+//! control its clock, and can make requests fail with a [`Fault`].
 //!
 //! ```
-//! use dovetail_db::Server;
-//! use dovetail_db::config::{Config, LogLevel, SavePoints};
-//! use std::io::{Read, Write};
-//! use std::os::unix::net::UnixStream;
+//! use dovetail_db::{Fault, TestServer};
+//! use std::time::Duration;
 //!
-//! let socket = format!("{}/test-{}.sock", std::env::temp_dir().display(), std::process::id());
-//! let mut config = Config::default();
-//! config.network.port = 0; // no TCP
-//! config.network.unixsocket = socket.as_str().into();
-//! config.persistence.save = SavePoints(Vec::new());
-//! config.logging.loglevel = LogLevel::Nothing;
-//! let server = Server::start(config)?;
+//! let server = TestServer::start()?;
+//! let url = server.url(); // such as redis://127.0.0.1:40123
+//! # use std::io::{BufRead, BufReader, Write};
+//! # let mut client = BufReader::new(std::net::TcpStream::connect(server.address())?);
+//! # let mut send = |command: &str| -> std::io::Result<String> {
+//! #     client.get_mut().write_all(format!("{command}\r\n").as_bytes())?;
+//! #     let mut reply = String::new();
+//! #     client.read_line(&mut reply)?;
+//! #     Ok(reply.trim_end().to_owned())
+//! # };
 //!
-//! let mut client = UnixStream::connect(&socket)?;
-//! client.write_all(b"PING\r\n")?;
-//! let mut reply = [0; 7];
-//! client.read_exact(&mut reply)?;
-//! assert_eq!(&reply, b"+PONG\r\n");
-//! server.stop()?;
+//! // `send` stands for your client.
+//! send("SET session ann EX 3600")?;
+//! server.advance_clock(Duration::from_secs(3600))?;
+//! assert_eq!(send("EXISTS session")?, ":0");
+//!
+//! server.inject(Fault::error("LOADING try again").command("GET"))?;
+//! assert_eq!(send("GET session")?, "-LOADING try again");
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! `maxmemory` needs [`CountingAllocator`] as the global allocator of your program, as in the last example. Without it the server
-//! refuses the directive, and so it does with those about the process, such as `daemonize`.
+//! Outside of tests, [`Server`] runs a server with any [`config::Config`] in a thread.
+//!
+//! `maxmemory` needs [`CountingAllocator`] as the global allocator of your program, as in the last example. Without it both
+//! refuse the directive, and so they do with those about the process, such as `daemonize`.
 //!
 //! # The engine without sockets
 //!
@@ -46,6 +51,11 @@
 //! assert_eq!(engine.query(at(62), &[b"GET", b"greeting"]), [Value::Null]);
 //! # Ok::<(), dovetail_db::StartError>(())
 //! ```
+//!
+//! # Failovers in your tests
+//!
+//! With the cargo feature `simulator`, the module `simulator` runs replicas, sentinels and clusters on a simulated network
+//! and clock. A test can then partition, kill and pause them, and repeat any run from its seed.
 //!
 //! # Your own backend
 //!
@@ -97,5 +107,8 @@ pub use dovetail_engine::{
     EngineOptions, StartError, base, command, config, dataset, options, resp, seam,
 };
 pub use dovetail_server::{
-    BackendError, Backends, CountingAllocator, LinkEntry, Server, SinkEntry, main_with,
+    BackendError, Backends, CountingAllocator, Fault, LinkEntry, Server, SinkEntry, TestServer,
+    main_with,
 };
+#[cfg(feature = "simulator")]
+pub use dovetail_simulator as simulator;

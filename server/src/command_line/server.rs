@@ -35,6 +35,8 @@ Examples:
     dovetail-server /etc/dovetail/dovetail.conf --loglevel verbose
   Run a 1 GB cache on another port:
     dovetail-server --port 7777 --maxmemory 1gb --maxmemory-policy allkeys-lru
+  Run a server for tests, on a free port:
+    dovetail-server --test-server
   Run a sentinel:
     dovetail-server sentinel.conf --sentinel
   Read the configuration from standard input:
@@ -43,6 +45,7 @@ Examples:
 const USAGE: &str = "\
 dovetail-server [FILE] [--DIRECTIVE VALUE...]... [-]
        dovetail-server FILE --sentinel
+       dovetail-server --test-server [FILE] [--sentinel] [--DIRECTIVE VALUE...]...
        dovetail-server --check-ready | --check-alive [FILE] [--DIRECTIVE VALUE...]...
        dovetail-server --feed ADDRESS [--name NAME] [--after POSITION | --snapshot FILE]
        dovetail-server --version | --help";
@@ -100,6 +103,11 @@ pub(crate) fn command_with(backends: &Backends) -> Command {
             "Run as a sentinel, which monitors the primaries listed in FILE and promotes a replica when one fails. It \
              saves its state in FILE and listens on port 26379 by default. Implied if the program's name ends in \
              `sentinel`",
+        ))
+        .arg(flag(
+            "test-server",
+            "Run a server for tests. It listens on a free port, prints its URL as a line of JSON when it is ready, leaves \
+             no files, and exits with its parent. TEST.CLOCK, TEST.FAULT and TEST.RESET control it",
         ))
         .arg(flag(
             "check-ready",

@@ -2,6 +2,7 @@
 
 use super::encrypted::TlsSockets;
 use super::environment::{SimulatedSockets, ThreadedSockets};
+use dovetail_backends::poller::Standard;
 use dovetail_backends::poller::epoll::Epoll;
 use dovetail_backends::poller::io_uring::{IoUring, MinimalUring};
 use dovetail_backends::poller::poll::Poll;
@@ -17,7 +18,7 @@ crate::poller! {
     io_uring: IoUring;
     #[ignore = "needs io_uring"]
     io_uring_with_fallbacks: MinimalUring;
-    plain_clients_beside_tls: Tls<Epoll>;
+    plain_clients_beside_tls: Tls<Standard>;
     epoll_with_idle_threads: Threads<Epoll>;
 }
 

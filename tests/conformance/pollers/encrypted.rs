@@ -3,7 +3,7 @@
 use crate::pollers::environment::{
     Environment, Peer, ReadResult, SocketPoller, tcp_listen_socket, with_threads,
 };
-use dovetail_backends::poller::epoll::Epoll;
+use dovetail_backends::poller::Standard;
 use dovetail_backends::poller::io_uring::IoUring;
 use dovetail_backends::poller::tls::Tls;
 use dovetail_backends::poller::{ListenSocket, Sockets};
@@ -329,20 +329,20 @@ fn an_unfinished_handshake_is_cut<P: SocketPoller>(
 #[test]
 fn unfinished_handshakes_are_cut_after_some_time() {
     let host = TestHost::new(Micros::from_millis(20));
-    an_unfinished_handshake_is_cut::<Tls<Epoll>>(&host, 1, usize::MAX);
+    an_unfinished_handshake_is_cut::<Tls<Standard>>(&host, 1, usize::MAX);
 }
 
 #[test]
 fn the_oldest_unfinished_handshake_is_cut_when_there_are_too_many() {
     let mut host = TestHost::new(Micros::from_secs(100_000));
     Arc::get_mut(&mut host).unwrap().handshakes_max = 2;
-    an_unfinished_handshake_is_cut::<Tls<Epoll>>(&host, 3, usize::MAX);
+    an_unfinished_handshake_is_cut::<Tls<Standard>>(&host, 3, usize::MAX);
 }
 
 #[test]
 fn the_oldest_unfinished_handshake_gives_way_when_there_are_too_many_connections() {
     let host = TestHost::new(Micros::from_secs(100_000));
-    an_unfinished_handshake_is_cut::<Tls<Epoll>>(&host, 3, 2);
+    an_unfinished_handshake_is_cut::<Tls<Standard>>(&host, 3, 2);
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! the seed and takes effect when it ends, so requests overtake each other. A crash is [`SimBlocks::kill`], and a power
 //! failure is that and [`SimBlocks::lose_power`].
 
-use super::meter::unmeasured;
+use super::unmeasured;
 use dovetail_backends::cold::value_log::{
     BLOCK_BYTES, BlockIo, Buffer, Completion, FileId, IoResult, Operation, Request,
 };

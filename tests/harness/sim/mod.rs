@@ -1,21 +1,15 @@
-//! The simulator: processes, sockets, disks and whole clusters in memory. Every run is repeatable from its
-//! seed.
+//! The simulator as Dovetail's own tests use it: the parts of `dovetail-simulator`, and the simulated stores, brokers and
+//! checks that only these tests need. Every run is repeatable from its seed.
 
 mod blocks;
 pub mod cluster;
-mod disk;
-mod host;
 mod log;
-mod meter;
-mod net;
-mod poller;
 mod topic;
 
 pub use blocks::{BlockFaults, BlockStats, SimBlocks};
-pub use disk::{Call, DiskStats, SimDisk, TornWrite};
-pub use host::{ChildPace, SimProcess};
+pub use dovetail_simulator::parts::{
+    Call, ChildPace, DiskStats, Meter, NetworkQuality, SimDisk, SimListenSocket, SimNetwork,
+    SimPeer, SimPoller, SimProcess, SimSockets, TornWrite, Traffic, unmeasured,
+};
 pub use log::SimLog;
-pub use meter::{Meter, unmeasured};
-pub use net::{NetworkQuality, SimListenSocket, SimNetwork, SimPeer, Traffic};
-pub use poller::{SimPoller, SimSockets};
 pub use topic::{SimTopic, StoredRecord};

@@ -6,6 +6,7 @@ use std::env;
 use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Write};
 use std::net::{Ipv4Addr, SocketAddrV4};
+use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -14,7 +15,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
-use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
+use rustix::net::{self, AddressFamily, SocketType};
 
 use crate::client::{Address, Client};
 use crate::deadline::{TIMEOUT, until};
@@ -98,12 +99,26 @@ pub fn free_port() -> Result<u16> {
 /// If another thread starts a process at this moment, the child keeps a copy of the socket until it calls `exec`. A
 /// listening copy would accept the first connection meant for the server, and then reset it.
 fn unused_port() -> Result<u16> {
-    let flags = SocketFlags::CLOEXEC;
-    let socket = net::socket_with(AddressFamily::INET, SocketType::STREAM, flags, None)?;
+    let socket = tcp_socket()?;
     // This lets the server bind the port while such a copy exists.
     net::sockopt::set_socket_reuseaddr(&socket, true)?;
     net::bind(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0))?;
     Ok(SocketAddrV4::try_from(net::getsockname(&socket)?)?.port())
+}
+
+/// A TCP socket that is close-on-exec.
+#[cfg(target_os = "linux")]
+fn tcp_socket() -> rustix::io::Result<OwnedFd> {
+    let flags = net::SocketFlags::CLOEXEC;
+    net::socket_with(AddressFamily::INET, SocketType::STREAM, flags, None)
+}
+
+/// A TCP socket that is close-on-exec. Only Linux sets that in the same call.
+#[cfg(not(target_os = "linux"))]
+fn tcp_socket() -> rustix::io::Result<OwnedFd> {
+    let socket = net::socket(AddressFamily::INET, SocketType::STREAM, None)?;
+    rustix::io::fcntl_setfd(&socket, rustix::io::FdFlags::CLOEXEC)?;
+    Ok(socket)
 }
 
 /// The variable with the number of threads that serve the clients.
@@ -549,7 +564,7 @@ impl Server {
     /// The CPU time it has used so far, user and system, in microseconds.
     ///
     /// # Errors
-    /// When the process is gone.
+    /// When the process is gone, or the system has no /proc.
     pub fn cpu_micros(&self) -> Result<u64> {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid()))?;
         let after = stat.rsplit(')').next().unwrap_or_default();

@@ -1,9 +1,9 @@
 //! Tests of what only the log promises. `tests/conformance/cold` checks the contract of the seam.
 
 use super::*;
-use crate::sys::epoll::Interest;
 use crate::sys::eventfd::Waker;
 use crate::sys::poll;
+use crate::sys::ready::Interest;
 use dovetail_base::Micros;
 use dovetail_base::rng::Rng;
 use dovetail_seam::cold::{

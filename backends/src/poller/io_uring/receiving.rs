@@ -2,7 +2,7 @@
 
 use super::{DIRECT_BYTES, Processed, Uring};
 use crate::poller::sockets::{Phase, SMALL_RECEIVE_BYTES};
-use crate::sys::poll;
+use crate::sys::is_over;
 use crate::sys::ring::{Filled, Lease, Shots};
 use dovetail_base::ConnId;
 use dovetail_seam::poller::{Reading, SystemError};
@@ -155,8 +155,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
             return;
         };
         // A reset looks like a normal end of input if a send has already consumed its error. So check for one.
-        let is_reset =
-            conn.fault.is_some() || (conn.unsent() > 0 && poll::is_over(conn.fd.as_fd()));
+        let is_reset = conn.fault.is_some() || (conn.unsent() > 0 && is_over(conn.fd.as_fd()));
         if is_reset && !self.is_releasing {
             return self.on_receive_failed(id, libc::ECONNRESET);
         }

@@ -2,7 +2,7 @@
 
 use super::{NO_CONN_SLOT, Readiness, ReadySource};
 use crate::poller::sockets::OpenListener;
-use crate::sys::epoll::Interest;
+use crate::sys::ready::Interest;
 use crate::sys::{is_out_of_resources, socket, would_block};
 use dovetail_base::{ConnId, ListenerId};
 use dovetail_seam::poller::{CallCounts, Event, SystemError};

@@ -1,13 +1,13 @@
-//! The `malloc` of the C library, for builds without the cargo feature `jemalloc` (`MALLOC=libc` in Redis).
+//! The `malloc` of the C library, for portable builds and those without the cargo feature `jemalloc` (`MALLOC=libc` in Redis).
 
 use super::{Account, Figures};
+use crate::sys::native::malloc_usable_size;
 use dovetail_seam::host::{AllocatorRequest, AllocatorValue, HostError};
 use std::alloc::System;
 
 pub(super) const ALLOCATOR: System = System;
 
-const NEEDS_JEMALLOC: &str =
-    "this server uses the malloc of the C library: build it with the cargo feature 'jemalloc'";
+const NEEDS_JEMALLOC: &str = "this server uses the malloc of the C library: build it for Linux with the cargo feature 'jemalloc'";
 
 /// The usable size of a block.
 ///
@@ -15,8 +15,8 @@ const NEEDS_JEMALLOC: &str =
 /// `at` is a block of [`ALLOCATOR`] that is not freed.
 #[inline]
 pub(super) unsafe fn usable_bytes(at: *mut u8, _size: usize, _align: usize) -> usize {
-    // SAFETY: the caller's promise. On Linux, `System` returns the pointers of `malloc` and its relatives as they are.
-    unsafe { libc::malloc_usable_size(at.cast()) }
+    // SAFETY: the caller's promise. On Unix, `System` returns the pointers of `malloc` and its relatives as they are.
+    unsafe { malloc_usable_size(at.cast()) }
 }
 
 /// The bytes in use. The C library has no portable statistics, so its fragmentation shows only in the RSS of the process.
@@ -78,7 +78,7 @@ mod tests {
             // SAFETY: the pointer is of that layout.
             let at = unsafe { Counting.realloc(at, layout, 3 * size) };
             // SAFETY: the block has just been allocated.
-            let usable = unsafe { libc::malloc_usable_size(at.cast()) };
+            let usable = unsafe { malloc_usable_size(at.cast()) };
             assert_eq!(account.used(), usable, "{size} bytes at {align}");
             let layout = Layout::from_size_align(3 * size, align).unwrap();
             // SAFETY: it is given back with its new layout.

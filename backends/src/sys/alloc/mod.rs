@@ -1,6 +1,6 @@
 //! The global allocator, with counters of the memory in use (`zmalloc` in Redis).
 //!
-//! It is jemalloc, or without the cargo feature `jemalloc` the `malloc` of the C library.
+//! It is jemalloc. In a portable build, or without the cargo feature `jemalloc`, it is the `malloc` of the C library.
 //!
 //! Shape: each thread has its own counter slot, which no other thread writes. So counting needs only plain
 //! loads and stores, and the sum is exact at any time. A slot belongs to an [`Account`]; a thread that enters
@@ -8,16 +8,16 @@
 //! slots cancel out in the sum.
 //! Units: the usable size of each block, which is what a request really uses.
 
-#[cfg(feature = "jemalloc")]
+#[cfg(jemalloc)]
 mod jemalloc;
-#[cfg(not(feature = "jemalloc"))]
+#[cfg(not(jemalloc))]
 mod libc_malloc;
-#[cfg(feature = "jemalloc")]
+#[cfg(jemalloc)]
 mod mallctl;
 
-#[cfg(feature = "jemalloc")]
+#[cfg(jemalloc)]
 use jemalloc as heap;
-#[cfg(not(feature = "jemalloc"))]
+#[cfg(not(jemalloc))]
 use libc_malloc as heap;
 
 pub use heap::{control, figures, name, purge, report};
@@ -187,7 +187,7 @@ pub fn is_counting() -> bool {
 /// By default, glibc returns the memory to the kernel after each burst, and takes a page fault for every page in the next one.
 /// This has no effect with another C library, or if that `malloc` also holds the dataset.
 pub fn keep_freed_memory_of_c_libraries() {
-    #[cfg(all(target_env = "gnu", feature = "jemalloc"))]
+    #[cfg(all(target_env = "gnu", jemalloc))]
     for (parameter, bytes) in [
         (libc::M_TRIM_THRESHOLD, 32 << 20),
         (libc::M_TOP_PAD, 4 << 20),
@@ -318,7 +318,7 @@ pub struct Figures {
 }
 
 // The expected numbers are size classes of jemalloc.
-#[cfg(all(test, feature = "jemalloc"))]
+#[cfg(all(test, jemalloc))]
 mod tests {
     use super::*;
 

@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::Result;
-use rustix::fs::{Advice, fadvise};
+use dovetail_backends::sys::file::evict_from_cache;
 
 use crate::load::{Worker, wait_until};
 use crate::server::{Server, await_idle};
@@ -123,7 +123,7 @@ impl Files {
 }
 
 fn evict(file: &File) {
-    fadvise(file, 0, None, Advice::DontNeed).ok();
+    evict_from_cache(file).ok();
 }
 
 /// Opens each file below a directory. The server may remove some meanwhile.

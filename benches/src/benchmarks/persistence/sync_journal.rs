@@ -187,6 +187,10 @@ impl Disk for JournaledDisk {
         self.disk.is_being_written(path)
     }
 
+    fn is_running(&mut self, pid: u32) -> bool {
+        self.disk.is_running(pid)
+    }
+
     fn start_removal(&mut self, path: &Path) {
         self.disk.start_removal(path);
     }

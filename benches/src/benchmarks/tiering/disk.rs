@@ -2,12 +2,13 @@
 
 use std::fs::File;
 use std::os::fd::{AsFd as _, BorrowedFd};
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use dovetail_backends::sys::file::bypass_cache;
 use dovetail_backends::sys::file_ring::{FileRing, Transfer, Transferable};
 use dovetail_testkit::process::TempDir;
 use rand::rngs::SmallRng;
@@ -156,9 +157,13 @@ impl Disk {
 fn create(path: &Path) -> Result<File> {
     let mut options = File::options();
     options.read(true).write(true).create_new(true);
-    let file = options.custom_flags(libc::O_DIRECT).open(path);
-    let path = path.display();
-    file.with_context(|| format!("opening {path} for direct I/O; --dir chooses another disk"))
+    let shown = path.display();
+    let file = options
+        .open(path)
+        .with_context(|| format!("creating {shown}"))?;
+    bypass_cache(&file)
+        .with_context(|| format!("direct I/O for {shown}; --dir chooses another disk"))?;
+    Ok(file)
 }
 
 /// A read that is repeated, each time at another random offset.

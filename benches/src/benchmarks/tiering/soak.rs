@@ -9,6 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use dovetail_backends::poller::STANDARD;
 use dovetail_testkit::Value;
 use dovetail_testkit::value::write_request;
 use rand::rngs::SmallRng;
@@ -45,7 +46,7 @@ const CHARTS: [(&str, &str); 4] = [
 pub(super) fn run(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     // The null responder is a control: its stalls are those of the machine.
     let lab = std::env::current_exe()?;
-    let null = Kind::Null("epoll".to_owned());
+    let null = Kind::Null(STANDARD.to_owned());
     let null = System::new("control", null, [&lab.to_string_lossy(), "null"]);
     let control = Server::start(
         &null,

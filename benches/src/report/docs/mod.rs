@@ -158,11 +158,10 @@ fn conditions_of(Published(record): &Published) -> String {
 }
 
 fn date_and_machine(record: &Record) -> String {
-    let Machine {
-        cpu, cores, kernel, ..
-    } = &record.machine;
+    let Machine { cpu, cores, .. } = &record.machine;
     let date = record.machine.date();
-    format!("Measured on {date}: {cpu}, {cores} cores, Linux {kernel}")
+    let system = record.machine.operating_system();
+    format!("Measured on {date}: {cpu}, {cores} cores, {system}")
 }
 
 fn versions(record: &Record) -> String {

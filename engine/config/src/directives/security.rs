@@ -85,6 +85,11 @@ group! {
         enable_debug_command: Permission = Permission::No,
         "enable-debug-command", choice::<Permission>(), StartOnly, Live;
 
+        /// Whether clients can run TEST.CLOCK, TEST.FAULT and TEST.RESET, which move the clock, inject faults and
+        /// delete all data: `no`, `yes`, or `local` to allow it for local clients only. Never set it in production.
+        enable_test_commands: Permission = Permission::No,
+        "enable-test-commands", choice::<Permission>(), StartOnly, Live;
+
         /// Whether clients can load modules with the MODULE command. Dovetail's modules are compiled in.
         enable_module_command: Permission = Permission::No,
         "enable-module-command", choice::<Permission>(), StartOnly,

@@ -48,8 +48,8 @@ pub(crate) fn log_denial(ctx: &mut ServerCtx<'_>, denied: Denied) {
     };
     ctx.server.stats.add(counter, 1);
     let conn = ctx.server.clients.get(ctx.conn);
-    let client =
-        conn.map(|conn| describe::describe(conn, ctx.server.tracking, ctx.commands, ctx.now));
+    let ages = ctx.server.clients.ages(ctx.now);
+    let client = conn.map(|conn| describe::describe(conn, ctx.server.tracking, ctx.commands, ages));
     let most = ctx.config.security.acllog_max_len;
     let client = client.unwrap_or_default();
     ctx.acl.log.note(denied, client, ctx.now, most);

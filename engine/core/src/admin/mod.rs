@@ -33,7 +33,7 @@ pub(crate) const fn row(
 }
 
 /// Classifies the client's connection as local or remote, for directives such as `enable-debug-command`.
-fn locality(ctx: &mut ServerCtx<'_>) -> Locality {
+pub(crate) fn locality(ctx: &mut ServerCtx<'_>) -> Locality {
     if ctx.session().is_local() {
         Locality::Local
     } else {

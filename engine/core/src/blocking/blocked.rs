@@ -9,9 +9,9 @@
 
 use super::acks::AckWaits;
 use super::flush::FlushWaits;
-use crate::NEVER;
 use crate::client::{Clients, SessionFlags};
 use crate::ctx::{Caller as _, ServerCtx};
+use crate::{AT_ONCE, NEVER};
 use dovetail_base::map::{Map, hasher, shrink_map};
 use dovetail_base::{ConnId, DbIndex, Micros, Now};
 use dovetail_command::CommandId;
@@ -245,9 +245,7 @@ impl Blocked {
         {
             self.retry_at.pop_first();
             let waiting = self.waiting.get_mut(&conn);
-            if let Some(BlockedOn::Keys { wake, .. }) = waiting.map(|waiting| &mut waiting.on)
-                && let WakeOn::Group { retry_at, .. } = wake
-            {
+            if let Some(retry_at) = waiting.and_then(|waiting| retry_time(&mut waiting.on)) {
                 *retry_at = None;
             }
             due.push(conn);
@@ -269,6 +267,25 @@ impl Blocked {
         waiting.on = on;
         self.retry_at
             .extend(waiting.retry_at().map(|at| (at, waiting.ticket, conn)));
+    }
+
+    /// Makes the command of `conn` run again in this iteration, if it is one that retries at a set time.
+    pub(crate) fn retry_at_once(&mut self, conn: ConnId) {
+        if let Some(mut on) = self.awaited_by(conn).cloned()
+            && let Some(retry_at) = retry_time(&mut on)
+        {
+            *retry_at = Some(AT_ONCE);
+            self.wait_on(conn, on);
+        }
+    }
+
+    /// Makes `conn` time out in this iteration, unless it is served first.
+    pub(crate) fn time_out_at_once(&mut self, conn: ConnId) {
+        if let Some(waiting) = self.waiting.get_mut(&conn) {
+            let former = std::mem::replace(&mut waiting.deadline, AT_ONCE);
+            self.deadlines.remove(&(former, waiting.ticket, conn));
+            self.deadlines.insert((AT_ONCE, waiting.ticket, conn));
+        }
     }
 
     /// Unblocks `conn` at the end of this iteration.
@@ -470,17 +487,31 @@ impl Blocked {
     }
 }
 
+/// The time at which a blocked command runs again without a change of its keys; `None` for commands that never do.
+pub(crate) const fn retry_time(on: &mut BlockedOn) -> Option<&mut Option<Micros>> {
+    match on {
+        BlockedOn::Keys {
+            wake: WakeOn::Group { retry_at, .. },
+            ..
+        } => Some(retry_at),
+        _ => None,
+    }
+}
+
 /// Blocks the client of the running command. A client that blocks again after a retry keeps its position in the
 /// queues.
 pub(crate) fn block_client(
     ctx: &mut ServerCtx<'_>,
-    on: BlockedOn,
-    deadline: Option<Micros>,
+    mut on: BlockedOn,
+    mut deadline: Option<Micros>,
     command: CommandId,
     args: &Args<'_>,
 ) {
     // The command was retried and blocks again: update only the event that it waits for.
     if ctx.server.blocked.waiting.contains_key(&ctx.conn) {
+        if let Some(testing) = ctx.server.clients.testing_mut() {
+            testing.take_retry(ctx.conn, &mut on, ctx.now);
+        }
         ctx.server.blocked.wait_on(ctx.conn, on);
         return;
     }
@@ -493,6 +524,10 @@ pub(crate) fn block_client(
         ctx.server.clients.block_with_timeout(ctx.conn);
     } else {
         ctx.server.clients.block(ctx.conn);
+    }
+    if let Some(testing) = ctx.server.clients.testing_mut() {
+        deadline = testing.take_timeout(ctx.conn, &on, deadline, ctx.now);
+        testing.take_retry(ctx.conn, &mut on, ctx.now);
     }
 
     let db = ctx.db;

@@ -8,7 +8,7 @@ mod reply_kind;
 mod unblock;
 mod wake;
 
-pub(crate) use blocked::{Blocked, UnblockReason, block_client};
+pub(crate) use blocked::{Blocked, UnblockReason, block_client, retry_time};
 pub(crate) use computation::{cancel_computation, continue_computation, drop_unused_result};
 pub(crate) use flush::unblock_finished_flushes;
 pub(crate) use reply_kind::{ReplyStart, classify_reply, end_late_reply, note_reply_start};

@@ -46,6 +46,9 @@ pub(crate) fn remove_client(server: &mut ServerState, id: ConnId) -> Option<Sess
         "{id:?} is removed in the middle of its transaction or script"
     );
 
+    if let Some(testing) = server.clients.testing_mut() {
+        testing.forget(id);
+    }
     for watched in conn.session.transaction().watched() {
         server.keyspace.db(watched.db).unwatch(&watched.key, id);
     }

@@ -3,8 +3,8 @@
 use super::connection::Conn;
 use super::session::{NO_COMMAND, SessionFlags};
 use crate::pubsub::Topic;
+use crate::testing::Ages;
 use crate::tracking::Tracking;
-use dovetail_base::Now;
 use dovetail_base::number::Digits;
 use dovetail_command::CommandTable;
 use dovetail_resp::Protocol;
@@ -17,10 +17,10 @@ pub(crate) fn describe(
     conn: &Conn,
     tracking: &Tracking,
     commands: &CommandTable,
-    now: Now,
+    ages: Ages<'_>,
 ) -> String {
     let mut line = Vec::new();
-    append_description(&mut line, conn, tracking, commands, now);
+    append_description(&mut line, conn, tracking, commands, ages);
     String::from_utf8_lossy(&line).into_owned()
 }
 
@@ -30,7 +30,7 @@ pub(super) fn append_description(
     conn: &Conn,
     tracking: &Tracking,
     commands: &CommandTable,
-    now: Now,
+    ages: Ages<'_>,
 ) {
     let session = &conn.session;
     let multi = session.transaction().multi();
@@ -50,8 +50,8 @@ pub(super) fn append_description(
     line.display("laddr", &session.socket_info.local);
     line.signed("fd", session.socket_info.descriptor.into());
     line.text("name", &session.name);
-    line.number("age", now.monotonic.minus(session.created).as_secs());
-    line.number("idle", now.monotonic.minus(session.last_active).as_secs());
+    line.number("age", ages.secs_since(session.created));
+    line.number("idle", ages.secs_since(session.last_active));
     line.text("flags", session.flag_letters().as_bytes());
     if session.flags.intersects(SessionFlags::CAPA_REDIRECT) {
         line.text("capa", b"r");

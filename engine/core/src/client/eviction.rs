@@ -121,7 +121,8 @@ fn log_eviction(server: &mut ServerState, id: ConnId) {
         let client = if server.config.logging.hide_user_data_from_log {
             format!("id={}", conn.session.client_id)
         } else {
-            describe(conn, &server.tracking, &server.commands, server.now)
+            let ages = server.clients.ages(server.now);
+            describe(conn, &server.tracking, &server.commands, ages)
         };
         let text = format!("Evicting client: {client}");
         server.host.log(log_event::CLIENT_EVICTED, &text);

@@ -31,6 +31,8 @@ pub(crate) enum Awaited {
     Changes,
     /// The sending of its earlier output, in the middle of a streamed reply.
     Output,
+    /// The end of a delay that TEST.FAULT has injected.
+    EndOfDelay,
 }
 
 /// The queues of postponed requests. The store and the fanouts to other nodes list their waiting clients themselves.
@@ -104,7 +106,11 @@ impl Clients {
             Awaited::Changes => self.postponed.after_changes.push(id),
             Awaited::Turn => self.postponed.turns.push_back(id),
             Awaited::Strings => self.postponed.string_writers.push(id),
-            Awaited::Store | Awaited::Nodes | Awaited::Result | Awaited::Output => {}
+            Awaited::Store
+            | Awaited::Nodes
+            | Awaited::Result
+            | Awaited::Output
+            | Awaited::EndOfDelay => {}
         }
     }
 
@@ -194,7 +200,14 @@ impl Clients {
             Some(Awaited::Changes) => self.postponed.after_changes.retain(is_other),
             Some(Awaited::Turn) => self.postponed.turns.retain(is_other),
             Some(Awaited::Strings) => self.postponed.string_writers.retain(is_other),
-            Some(Awaited::Store | Awaited::Nodes | Awaited::Result | Awaited::Output) | None => {}
+            Some(
+                Awaited::Store
+                | Awaited::Nodes
+                | Awaited::Result
+                | Awaited::Output
+                | Awaited::EndOfDelay,
+            )
+            | None => {}
         }
 
         self.continuations.drop_ended(id, u64::MAX);

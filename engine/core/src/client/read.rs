@@ -338,7 +338,7 @@ impl Requests {
     }
 
     /// Ends the wait of a client whose request was postponed, and runs its requests. A streamed reply must be complete first.
-    fn retry(&mut self, server: &mut ServerState, conn: ConnId) {
+    pub(crate) fn retry(&mut self, server: &mut ServerState, conn: ConnId) {
         #[cfg(test)]
         server.clients.postponed.reruns.update(|count| count + 1);
 

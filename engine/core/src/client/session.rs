@@ -129,6 +129,11 @@ impl SessionFlags {
     /// The client is in the middle of a streamed reply.
     pub(crate) const STREAMING: Self = Self(1 << 52);
 
+    /// The server has `enable-test-commands`, so a fault may hit each request.
+    pub(crate) const TESTED: Self = Self(1 << 39);
+    /// TEST.FAULT LOSE-REPLY has hit the current request. The connection is closed when the request has ended.
+    pub(crate) const LOSES_REPLY: Self = Self(1 << 40);
+
     /// The connection's requests are not run for now.
     pub(crate) const WAITING: Self = Self(Self::BLOCKED.0 | Self::PAUSED.0);
     /// The connection runs no further requests.
@@ -140,7 +145,8 @@ impl SessionFlags {
     pub(crate) const UNIT: Self =
         Self(Self::EXECUTING.0 | Self::MAY_WRITE.0 | Self::DATA_IS_STALE.0);
     /// The current command gets no reply.
-    pub(crate) const SILENT: Self = Self(Self::REPLY_OFF.0 | Self::REPLY_SKIP.0);
+    pub(crate) const SILENT: Self =
+        Self(Self::REPLY_OFF.0 | Self::REPLY_SKIP.0 | Self::LOSES_REPLY.0);
 
     /// The modes in which a command cannot take the fast path, and goes through all checks before it runs.
     pub(crate) const MODES: Self = Self(
@@ -157,7 +163,8 @@ impl SessionFlags {
             | Self::REPLICA.0
             | Self::OPERATOR.0
             | Self::IMPORT_SOURCE.0
-            | Self::ABANDONED.0,
+            | Self::ABANDONED.0
+            | Self::TESTED.0,
     );
     /// If any of these flags is set, a command needs an extra check, or its keys must be remembered for CLIENT
     /// TRACKING.

@@ -6,9 +6,10 @@ use super::memory::{EXEMPT, MemoryTotals};
 use super::pause::{HeldSlots, Pause, WritePause};
 use super::postponed::Postponed;
 use super::session::{Session, SessionFlags};
+use crate::testing::{Ages, Testing};
 use dovetail_base::ids::PRIMARY;
 use dovetail_base::map::{Map, map, shrink_map};
-use dovetail_base::{ConnId, Micros};
+use dovetail_base::{ConnId, Micros, Now};
 use dovetail_command::continuation::Continuations;
 use dovetail_memory::prefetch;
 use dovetail_resp::ReplyBuf;
@@ -75,6 +76,8 @@ pub(crate) struct Clients {
     pub(super) cron_slot: usize,
     /// The number of connections that the current poller supports.
     supported: usize,
+    /// The clock and the faults of a server with `enable-test-commands`.
+    testing: Option<Box<Testing>>,
 }
 
 impl Clients {
@@ -107,6 +110,30 @@ impl Clients {
             cron_slot: 0,
             // No limit until the poller says how many connections it supports.
             supported: usize::MAX,
+            testing: None,
+        }
+    }
+
+    /// Puts all future clients under the control of the test commands.
+    pub(crate) fn begin_testing(&mut self, testing: Testing) {
+        self.testing = Some(Box::new(testing));
+    }
+
+    /// The state of the test commands, if the server has them.
+    pub(crate) fn testing(&self) -> Option<&Testing> {
+        self.testing.as_deref()
+    }
+
+    /// Like [`Self::testing`], to change it.
+    pub(crate) fn testing_mut(&mut self) -> Option<&mut Testing> {
+        self.testing.as_deref_mut()
+    }
+
+    /// Measures the ages and the idle times that CLIENT LIST shows at `now`.
+    pub(crate) fn ages(&self, now: Now) -> Ages<'_> {
+        match self.testing() {
+            Some(testing) => testing.ages(now),
+            None => Ages::by_real_clock(now),
         }
     }
 

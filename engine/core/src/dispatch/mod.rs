@@ -30,7 +30,7 @@ mod whole_replies;
 pub(crate) use checks::redirect::{AfterDemotion, after_demotion, redirection};
 pub(crate) use checks::rules::is_allowed_by_rules;
 pub(crate) use checks::slots::{ScriptSlots, judge_slots};
-pub(crate) use checks::{ScriptLimits, Source, check_maxmemory};
+pub(crate) use checks::{Refusal, ScriptLimits, Source, check_maxmemory};
 pub(crate) use effects::Effects;
 pub(crate) use propagate::{check, end_record, flush_propagation, flush_units, update_recording};
 pub(crate) use refuse::refuse;

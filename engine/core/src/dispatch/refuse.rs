@@ -4,7 +4,7 @@ use super::Flow;
 use super::checks::slots::is_redirection;
 use super::request_info::runs_queue;
 use crate::client::SessionFlags;
-use crate::ctx::{Caller as _, ServerCtx};
+use crate::ctx::{Caller as _, ServerCtx, ServerSpec};
 use crate::stats::{error_text, reply_with_error};
 use crate::tracking::begin_tracked_request;
 use crate::transaction::discard_transaction;
@@ -141,6 +141,11 @@ fn close_http(ctx: &mut ServerCtx<'_>) -> Flow {
 
 /// The hint for an unknown command: the module that it needs, or the command that the client probably meant.
 fn hint_for(ctx: &ServerCtx<'_>, args: &Args<'_>) -> Option<String> {
+    let is_named = |spec: &ServerSpec| spec.info.name.as_bytes().eq_ignore_ascii_case(args.get(0));
+    if ctx.server.clients.testing().is_none() && crate::commands::TEST.iter().any(is_named) {
+        return Some("start the server with --test-server or enable-test-commands".to_owned());
+    }
+
     let is_authenticated = !ctx
         .server
         .clients

@@ -5,7 +5,9 @@
 use super::checks::redirect::check_redirect;
 use super::checks::rules::check_rules;
 use super::checks::slots::{check_slots, serves_only_key};
-use super::checks::{Refusal, Source, admit_client, check_maxmemory, has_special_mode};
+use super::checks::{
+    Refusal, Source, admit_client, admit_tested_client, check_maxmemory, has_special_mode,
+};
 use super::postpone::postpone;
 use super::refuse::{disconnect_replica, refuse, refuse_malformed};
 use super::request_info::runs_queue;
@@ -123,7 +125,12 @@ impl Dispatcher<'_> {
             begin_tracked_request(ctx, Some(command));
         }
 
-        match admit_client(ctx, self.eviction, flags, command, args) {
+        let admitted = if flags.intersects(SessionFlags::TESTED) {
+            admit_tested_client(ctx, self.eviction, flags, command, args)
+        } else {
+            admit_client(ctx, self.eviction, flags, command, args)
+        };
+        match admitted {
             Ok(()) => {}
             Err(Refusal::Error(error)) => {
                 let flow = refuse(ctx, command, &error);
@@ -226,7 +233,9 @@ impl Dispatcher<'_> {
         if flags.intersects(SessionFlags::SILENT) {
             // Replies to SUBSCRIBE and the like are messages, which CLIENT REPLY OFF does not suppress.
             let traits = ctx.commands.row(command).spec.traits;
-            if !traits.intersects(Traits::REPLIES_WITH_MESSAGES) {
+            if !traits.intersects(Traits::REPLIES_WITH_MESSAGES)
+                || flags.intersects(SessionFlags::LOSES_REPLY)
+            {
                 ctx.reply.buf.truncate(mark);
             }
             // A blocked command replies later, and that reply must still be skipped.

@@ -10,7 +10,7 @@ use super::write_dataset::{SnapshotOptions, send_snapshot, write_file};
 use crate::replication::SnapshotParts;
 use bytes::Bytes;
 use dovetail_base::Micros;
-use dovetail_config::SnapshotMethod;
+use dovetail_config::{Permission, SnapshotMethod};
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::{Format, Writer};
@@ -369,11 +369,14 @@ fn fork(
 ) -> Result<(u64, u32), SeamError> {
     let keyspace = &mut *context.keyspace;
     let functions = context.functions;
+    let is_tested = context.config.security.enable_test_commands != Permission::No;
     let mut job = |disk: &mut dyn Disk, reporter: &mut dyn ProgressReporter| {
         let Some(save) = save else {
             return send_snapshot(keyspace, functions, options, reporter);
         };
         match save.purpose {
+            // A server under test leaves no process behind.
+            SaveKind::Snapshot if is_tested => {}
             // The child finishes a snapshot even if the server is killed, because the next start needs it. It does
             // not finish an AOF base file: only the server could add that file to the AOF.
             SaveKind::Snapshot => reporter.outlive_parent(),

@@ -22,9 +22,6 @@ use dovetail_seam::persistence::{Save, SaveKind};
 use std::rc::Rc;
 use std::task::Poll;
 
-/// SIGUSR1. A child that this signal ends was stopped on purpose, so its save does not count as failed.
-const SIGNAL_WITHOUT_FAILURE: i32 = 10;
-
 /// The name of a background save in the log lines about its end.
 const fn activity_name(purpose: SaveKind) -> &'static str {
     match purpose {
@@ -322,7 +319,7 @@ impl PersistenceState {
         history.last_secs = Some(context.now.monotonic.minus(running.since).as_secs());
         history.cow_bytes = peak_cow_bytes;
 
-        if let ChildEnd::Killed(signal) = end {
+        if let ChildEnd::Killed(signal) | ChildEnd::Cancelled(signal) = end {
             let line = format!("{} terminated by signal {signal}", activity_name(purpose));
             context.log(log_event::SAVE_FAILED, &line);
         }
@@ -384,7 +381,7 @@ impl PersistenceState {
         why: &SeamError,
         context: &mut SaveContext<'_>,
     ) {
-        if *end == ChildEnd::Killed(SIGNAL_WITHOUT_FAILURE) {
+        if matches!(end, ChildEnd::Cancelled(_)) {
             return;
         }
 

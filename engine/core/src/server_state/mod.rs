@@ -27,7 +27,7 @@ use crate::stats::Stats;
 use crate::tiering::Fetching;
 use crate::tracking::Tracking;
 use crate::{EngineOptions, StartError, compression};
-use dovetail_acl::Acl;
+use dovetail_acl::{Acl, Catalog};
 use dovetail_base::crc64::checksum;
 use dovetail_base::ids::PRIMARY;
 use dovetail_base::rng::Rng;
@@ -37,7 +37,7 @@ use dovetail_command::ctx::MonotonicClock;
 use dovetail_command::module::{self, ModuleStates};
 use dovetail_command::table::RenameError;
 use dovetail_command::{CommandTable, Propagation};
-use dovetail_config::Config;
+use dovetail_config::{Config, Permission};
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::keyspace::cold::Tier;
 use dovetail_lua::Scripts;
@@ -105,14 +105,31 @@ pub(crate) struct ServerState {
     no_replies: ReplyBuf,
 }
 
+/// The tables that describe the commands. No command changes them, and building them is most of the work of creating a server.
+pub(crate) struct Tables {
+    pub(crate) commands: CommandTable,
+    pub(crate) catalog: Catalog,
+}
+
+impl Tables {
+    fn new(options: &EngineOptions) -> Result<Self, RenameError> {
+        let commands = command_table(options)?;
+        let catalog = commands.catalog();
+        Ok(Self { commands, catalog })
+    }
+}
+
 impl ServerState {
     /// Creates a server with an empty dataset. The caller applies the configuration with `admin::config::follow_config`.
-    pub(crate) fn new(options: EngineOptions) -> Result<Self, StartError> {
-        let commands = command_table(&options).map_err(StartError::RenameCommand)?;
+    pub(crate) fn new(options: EngineOptions, tables: Option<Tables>) -> Result<Self, StartError> {
+        let Tables { commands, catalog } = match tables {
+            Some(tables) => tables,
+            None => Tables::new(&options).map_err(StartError::RenameCommand)?,
+        };
         let mut config = options.config;
         let mut host = options.host;
         let seed = options.seed;
-        let acl = users(&commands, &config, &mut *host)?;
+        let acl = users(catalog, &config, &mut *host)?;
 
         let mut rng = Rng::new(seed);
         let tracking = Tracking::new(seed, Rc::clone(&options.pages));
@@ -386,6 +403,9 @@ fn command_table(options: &EngineOptions) -> Result<CommandTable, RenameError> {
     if config.has_members() {
         server_families.push(crate::commands::DISCOVERY);
     }
+    if config.security.enable_test_commands != Permission::No {
+        server_families.push(crate::commands::TEST);
+    }
 
     let mut commands = CommandTable::new(&server_families, options.families, options.modules);
     for rename in &config.security.rename_command.0 {
@@ -424,9 +444,9 @@ fn attach_cold_store(
 }
 
 /// The users that the configuration or the ACL file defines.
-fn users(commands: &CommandTable, config: &Config, host: &mut dyn Host) -> Result<Acl, StartError> {
+fn users(catalog: Catalog, config: &Config, host: &mut dyn Host) -> Result<Acl, StartError> {
     let security = &config.security;
-    let mut acl = Acl::new(commands.catalog(), security).map_err(StartError::Acl)?;
+    let mut acl = Acl::new(catalog, security).map_err(StartError::Acl)?;
     if !security.aclfile.is_empty() {
         let loaded = acl.load_file(security, |path| {
             let text = host.read_acl_file(path);

@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn busy_jobs_share_one_budget() {
-        let mut server = ServerState::new(EngineOptions::bare(&[], 1)).unwrap();
+        let mut server = ServerState::new(EngineOptions::bare(&[], 1), None).unwrap();
         let mut tick = |jobs: &[Job]| {
             server.budget.renew();
             jobs.iter()

@@ -14,7 +14,7 @@ use std::cell::Cell;
 /// This bit of a key's access clock is set if the clock counts hours instead of seconds.
 const HOURS: u16 = 1 << 15;
 const MASK: u64 = HOURS as u64 - 1;
-const SECS_PER_HOUR: u64 = 3600;
+pub(super) const SECS_PER_HOUR: u64 = 3600;
 /// The access clock of a key that has been idle for longer than this is converted from seconds to hours.
 pub(super) const RECENT_SECS: u64 = 4 * SECS_PER_HOUR;
 /// Access times are fixed-point numbers of seconds, with this many bits for the fraction.
@@ -87,6 +87,16 @@ pub fn refreshed_clock(clock: u16, now_secs: u64) -> u16 {
     } else {
         clock
     }
+}
+
+/// The access clock of a key after the time has jumped from `before_secs` to `now_secs`. Unlike [`refreshed_clock`], it works
+/// for a jump of any length. The idle time stops at the most that a clock can show.
+pub(super) fn clock_after_jump(clock: u16, before_secs: u64, now_secs: u64) -> u16 {
+    let jump = match clock & HOURS {
+        0 => now_secs - before_secs,
+        _ => (now_secs / SECS_PER_HOUR - before_secs / SECS_PER_HOUR) * SECS_PER_HOUR,
+    };
+    clock_for_idle(idle_secs(clock, before_secs) + jump, now_secs)
 }
 
 /// Access to the eviction data of a key: its access clock, and its mark, whose meaning the eviction policy defines.
@@ -197,8 +207,8 @@ impl SharedAccess {
 
     #[inline]
     pub(super) fn set_now(&self, micros: u64) {
-        // 65,536 / 1,000,000 in lowest terms, so that the product fits for 570 years.
-        let now = micros.saturating_mul(1024) / 15_625;
+        // 65,536 / 1,000,000 in lowest terms. A single product would overflow after 570 years, which a test clock reaches.
+        let now = micros / 15_625 * 1024 + micros % 15_625 * 1024 / 15_625;
         debug_assert!(
             now >= self.now.get(),
             "keys would seem to be used in the future"

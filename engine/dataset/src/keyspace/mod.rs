@@ -56,7 +56,7 @@ pub use watch::Watched;
 use crate::value::{ElementHasher, Value};
 use dovetail_base::hash_slot::{SLOTS, slot_of};
 use dovetail_base::map::Set;
-use dovetail_base::{ConnId, DbIndex, Now};
+use dovetail_base::{ConnId, DbIndex, Micros, Now};
 use dovetail_memory::{ChangeHook, PageSource, Store};
 use std::rc::Rc;
 
@@ -105,6 +105,8 @@ pub struct Keyspace {
     async_load: Vec<Db>,
     common: Rc<Common>,
     now: Now,
+    /// The time by which keys become idle, if a test controls it.
+    idle_clock: Option<Micros>,
     hasher: KeyHasher,
     pages: Rc<dyn PageSource>,
     /// Set if the last call of `return_pages` left unused memory that is still to be returned to the system.
@@ -182,6 +184,7 @@ impl Keyspace {
             eviction: Eviction::new(seed.rotate_left(32), Rc::clone(&common)),
             common,
             now: Now::default(),
+            idle_clock: None,
             hasher,
             pages,
             has_pages_to_return: false,
@@ -296,11 +299,30 @@ impl Keyspace {
     /// An earlier time than the current one is ignored: DEBUG SLEEP may have moved the time forward within an event
     /// loop iteration.
     pub fn set_now(&mut self, now: Now) {
-        if now.monotonic >= self.now.monotonic {
+        if now != self.now && now.monotonic >= self.now.monotonic {
             self.now = now;
-            self.common.access.set_now(now.monotonic.0);
+            let idle_now = self.idle_clock.unwrap_or(now.monotonic);
+            self.common.access.set_now(idle_now.0);
             if now.unix_ms() != self.wall_ms && !self.is_expiry_suspended {
                 self.update_expiry_clock();
+            }
+        }
+    }
+
+    /// Sets the time by which keys become idle. From the first call on, it replaces the monotonic clock, and must never go
+    /// back. It may jump forward. Visits all keys if a new hour has begun.
+    pub fn set_idle_clock(&mut self, now: Micros) {
+        let before_secs = self.common.access.now_secs();
+        self.idle_clock = Some(now);
+        self.common.access.set_now(now.0);
+
+        // The access clocks would wrap around, because `refresh_clocks` takes an hour of real time to visit them.
+        let now_secs = self.common.access.now_secs();
+        if now_secs / access::SECS_PER_HOUR > before_secs / access::SECS_PER_HOUR {
+            let aged = |clock| access::clock_after_jump(clock, before_secs, now_secs);
+            for db in &self.dbs {
+                let mut steps = u32::MAX;
+                db.store.age(0, &mut steps, &aged);
             }
         }
     }

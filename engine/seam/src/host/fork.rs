@@ -86,6 +86,8 @@ pub enum ChildEnd {
     Failed(SeamError),
     /// The signal with this number has killed the child.
     Killed(i32),
+    /// An operator has ended the child on purpose with SIGUSR1, which has this number on the host.
+    Cancelled(i32),
 }
 
 impl ChildEnd {
@@ -95,7 +97,7 @@ impl ChildEnd {
         match self {
             Self::Done => None,
             Self::Failed(why) => Some(why.clone()),
-            Self::Killed(signal) => {
+            Self::Killed(signal) | Self::Cancelled(signal) => {
                 let message = format!("the child was killed by signal {signal}");
                 Some(SeamError::new(ErrorKind::Io, message))
             }

@@ -1,4 +1,4 @@
-# What must work after the package was installed. `cargo x package --check` runs it as the service `check`.
+# What must work after the package was installed. `cargo x package deb --check` runs it as the service `check`.
 ask() { redis-cli -e "$@"; }
 wait_for_server() { until dovetail-server --check-ready; do sleep 0.1; done; }
 main_pid() { systemctl show --property MainPID --value "$1"; }

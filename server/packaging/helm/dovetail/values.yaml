@@ -1,4 +1,5 @@
-# The image that server/packaging/image/Containerfile builds. `tag` is the version of the chart's application by default.
+# Your copy of the image that `cargo x package static image` builds: no public registry has it.
+# `tag` is the version of the chart's application by default.
 image:
   repository: dovetail
   tag: ""

@@ -2,7 +2,7 @@
 
 use super::promises::{SavedState, SentinelHistory};
 use super::{CrashKind, Program, StartInfo};
-use crate::sim::disk::SimDisk;
+use crate::sim::SimDisk;
 use dovetail_base::{ConnId, Endpoint, Now};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::error::ErrorKind;

@@ -2,15 +2,13 @@
 
 use super::bus::{BUS_PORT, Process};
 use super::{CrashKind, Program, SlotHistory, StartInfo};
-use crate::sim::disk::SimDisk;
-use crate::sim::host::{ChildPace, SimProcess};
-use crate::sim::{SimBlocks, SimLog, SimTopic};
+use crate::sim::{ChildPace, SimBlocks, SimDisk, SimLog, SimProcess, SimTopic};
 use dovetail_backends::cold::value_log::{LogSizes, LogStore};
 use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_backends::replication::ACK_POLICIES;
 use dovetail_base::{ConnId, ListenerId, ListenerPurpose, Now};
 use dovetail_cluster::Settings;
-use dovetail_config::{Config, ConfigSource};
+use dovetail_config::Config;
 use dovetail_engine::{Engine, EngineOptions, options};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::cold::ColdStore;
@@ -18,6 +16,7 @@ use dovetail_seam::host::ProcessInfo;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Event, SystemError, WaitOptions};
 use dovetail_seam::replication::AckPolicyEntry;
+use dovetail_simulator::parts::parse_config;
 use std::cell::RefCell;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -279,34 +278,5 @@ impl Machine for WatchedNode {
 /// When the text is invalid.
 #[must_use]
 pub fn read_config(text: &[u8]) -> Config {
-    let mut config = Config::default();
-    let loaded = config.load(text, &mut Source);
-    loaded.expect("the configuration is valid");
-    config
-}
-
-/// The configuration has no further files to include.
-struct Source;
-
-impl ConfigSource for Source {
-    fn read(&mut self, _path: &[u8]) -> Result<Vec<u8>, String> {
-        Err("No such file or directory".to_owned())
-    }
-
-    fn expand(&mut self, _pattern: &[u8]) -> Vec<Vec<u8>> {
-        Vec::new()
-    }
-
-    fn change_directory(&mut self, _path: &[u8]) -> Result<(), String> {
-        Ok(())
-    }
-
-    fn has_command(&self, _name: &[u8]) -> bool {
-        true
-    }
-
-    /// The engine checks the rules, too.
-    fn check_user(&self, _words: &[&[u8]]) -> Result<(), String> {
-        Ok(())
-    }
+    parse_config(text).expect("the configuration is valid")
 }

@@ -5,7 +5,7 @@ use crate::recovery::Kind;
 use crate::recovery::model::{Change, Data, Model, Op, reply_len, text_request};
 use crate::recovery::server::{ReplyBytes, SimServer, at};
 use dovetail_config::{AppendFsync, SnapshotMethod};
-use dovetail_seam::log_event::LogLevel;
+use dovetail_seam::log_event::LogEvent;
 
 /// The number of writing clients, and the indexes of the other clients.
 const WRITERS: usize = 4;
@@ -17,7 +17,7 @@ const ASKED_MAX: usize = 3;
 const EVERYSEC_US: u64 = 2_000_000;
 
 /// A line of the log.
-type Line = (LogLevel, String);
+type Line = (LogEvent, String);
 
 /// The configuration of the log before an iteration.
 struct Before {

@@ -102,7 +102,7 @@ impl BlockIo for ChildReader {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, not(portable)))]
 mod tests {
     use super::*;
     use crate::sys::direct::DirectFile;

@@ -314,7 +314,10 @@ fn sleep(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if !ctx.server.scripts.is_running {
         // Advance the clock, so that the next commands of this iteration see the time that has passed. In a script, the
         // clock is frozen.
-        ctx.now.unix_us = ctx.now.unix_us.saturating_add(micros);
+        let testing = ctx.server.clients.testing();
+        if !testing.is_some_and(crate::testing::Testing::is_frozen) {
+            ctx.now.unix_us = ctx.now.unix_us.saturating_add(micros);
+        }
         ctx.now.monotonic = ctx.now.monotonic.plus(Micros(micros));
         ctx.keyspace.set_now(ctx.now);
     }

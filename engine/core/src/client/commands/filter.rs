@@ -3,8 +3,9 @@
 use crate::client::connection::Conn;
 use crate::client::session::SessionFlags;
 use crate::ctx::ServerCtx;
+use crate::testing::Ages;
 use dovetail_base::number::parse_i64;
-use dovetail_base::{ConnId, DbIndex, Endpoint, Micros};
+use dovetail_base::{ConnId, DbIndex, Endpoint};
 use dovetail_command::options::{choice, existing_db, is, parse_as};
 use dovetail_command::{CmdError, Options, Outcome};
 use dovetail_resp::Args;
@@ -121,14 +122,14 @@ impl<'a> Filter<'a> {
     }
 
     /// Whether `conn` matches the filter. `me` is the connection that sent the command.
-    pub(super) fn matches(&self, conn: &Conn, me: ConnId, now: Micros) -> bool {
+    pub(super) fn matches(&self, conn: &Conn, me: ConnId, ages: Ages<'_>) -> bool {
         // A connection that is being closed is not visible any more.
         let is_gone = conn.session.flags.intersects(SessionFlags::CLOSE_ASAP);
         if is_gone || (self.skip_me && conn.id == me) {
             return false;
         }
         let mut tests = self.tests.iter();
-        tests.all(|(test, negated)| test.holds(conn, now) != *negated)
+        tests.all(|(test, negated)| test.holds(conn, ages) != *negated)
     }
 }
 
@@ -247,7 +248,7 @@ fn kind_of(flags: SessionFlags) -> Kind {
 
 impl Test<'_> {
     /// Whether a connection passes this filter.
-    fn holds(&self, conn: &Conn, now: Micros) -> bool {
+    fn holds(&self, conn: &Conn, ages: Ages<'_>) -> bool {
         let session = &conn.session;
         match self {
             Self::Kind(kind) => *kind == kind_of(session.flags),
@@ -262,9 +263,9 @@ impl Test<'_> {
                 _ => session.peer_text().as_bytes() == *addr,
             },
             Self::Local(addr) => session.socket_info.local.to_string().as_bytes() == *addr,
-            Self::AgeAtLeast(secs) => now.minus(session.created).as_secs() >= *secs,
+            Self::AgeAtLeast(secs) => ages.secs_since(session.created) >= *secs,
             Self::Name(name) => session.name == *name,
-            Self::IdleAtLeast(secs) => now.minus(session.last_active).as_secs() >= *secs,
+            Self::IdleAtLeast(secs) => ages.secs_since(session.last_active) >= *secs,
             Self::Flags(wanted) => {
                 let letters = session.flag_letters();
                 wanted

@@ -167,9 +167,10 @@ fn id(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 
 /// Replies with a line for each of the connections `ids`.
 fn describe(ctx: &mut ServerCtx<'_>, ids: &[ConnId]) -> Outcome {
+    let ages = ctx.server.clients.ages(ctx.now);
     let mut text = Vec::new();
     for conn in ids.iter().filter_map(|id| ctx.server.clients.get(*id)) {
-        append_description(&mut text, conn, ctx.server.tracking, ctx.commands, ctx.now);
+        append_description(&mut text, conn, ctx.server.tracking, ctx.commands, ages);
         text.push(b'\n');
     }
     ctx.reply.verbatim("txt", &text);
@@ -198,7 +199,7 @@ fn kill(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 /// The connections that match a filter, oldest first.
 fn matching(ctx: &ServerCtx<'_>, filter: &Filter<'_>) -> Vec<ConnId> {
     let clients = &ctx.server.clients;
-    let is_wanted = |conn: &Conn| filter.matches(conn, ctx.conn, ctx.now.monotonic);
+    let is_wanted = |conn: &Conn| filter.matches(conn, ctx.conn, clients.ages(ctx.now));
     let chosen = match filter.client_ids() {
         Some(ids) => {
             let named = clients.with_client_ids(ids);

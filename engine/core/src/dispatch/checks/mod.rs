@@ -30,6 +30,9 @@
 pub(crate) mod redirect;
 pub(crate) mod rules;
 pub(crate) mod slots;
+mod tested;
+
+pub(crate) use tested::admit_tested_client;
 
 use crate::ctx::{Caller as _, ServerCtx};
 use redirect::check_redirect;

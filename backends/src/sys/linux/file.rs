@@ -1,0 +1,63 @@
+//! Control over the page cache.
+
+use crate::sys::direct::IoMode;
+use crate::sys::file::sync_data;
+use crate::sys::{checked, failed};
+use dovetail_seam::poller::SystemError;
+use rustix::fs::{Advice, OFlags, fadvise, fcntl_getfl, fcntl_setfl};
+use std::fs::File;
+use std::os::fd::AsRawFd as _;
+
+/// The access mode of a file that is only kept open.
+pub(crate) const KEEP: OFlags = OFlags::PATH;
+
+/// Waits for the file's pages that are being written to the disk, and starts to write all other changed ones. Where
+/// the system cannot or may not do that, this is [`sync_data`].
+pub(crate) fn write_back(file: &File) -> Result<(), SystemError> {
+    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE;
+    // SAFETY: takes no pointers.
+    let done = unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) };
+    match checked("sync_file_range", done) {
+        Err(fault) if matches!(fault.errno, libc::ENOSYS | libc::EPERM) => sync_data(file),
+        other => other.map(drop),
+    }
+}
+
+/// Tells the system that the file will be read from start to end, so that it reads ahead.
+pub(crate) fn expect_sequential(file: &File) {
+    // Without the advice, reading is only slower.
+    let _ignored = fadvise(file, 0, None, Advice::Sequential);
+}
+
+/// Prepares a file for reads and writes of whole blocks at offsets.
+pub(crate) fn prepare_for_blocks(file: &File, mode: IoMode) -> Result<(), SystemError> {
+    let flags = match mode {
+        IoMode::Direct => OFlags::DIRECT,
+        IoMode::Buffered => OFlags::empty(),
+    };
+    // Both calls also clear `O_APPEND` and `O_NONBLOCK`. Some file systems have no direct I/O.
+    let set = fcntl_setfl(file, flags).or_else(|_| fcntl_setfl(file, OFlags::empty()));
+    let flags = set
+        .and_then(|()| fcntl_getfl(file))
+        .map_err(failed("fcntl"))?;
+    // Without this flag each read checks the time of the last access. Only the owner of a file may set it.
+    let _ignored = fcntl_setfl(file, flags | OFlags::NOATIME);
+    Ok(())
+}
+
+/// Turns on direct I/O for a file.
+///
+/// # Errors
+/// When its file system has none.
+pub fn bypass_cache(file: &File) -> Result<(), SystemError> {
+    let flags = fcntl_getfl(file).map_err(failed("fcntl"))?;
+    fcntl_setfl(file, flags | OFlags::DIRECT).map_err(failed("fcntl"))
+}
+
+/// Drops the unchanged pages of a file from the page cache.
+///
+/// # Errors
+/// When the file is a pipe.
+pub fn evict_from_cache(file: &File) -> Result<(), SystemError> {
+    fadvise(file, 0, None, Advice::DontNeed).map_err(failed("fadvise"))
+}

@@ -1,0 +1,653 @@
+//! A safe wrapper of io_uring(7), which owns the memory of all requests in flight.
+//!
+//! Shape: the submission queue and the completion queue; a pool of buffers to receive into; replies of the
+//! current batch; replies and buffers that the kernel uses for longer. Memory that the kernel may read or
+//! write is owned here until the completion of its request was read. That makes the functions safe.
+//! Invariants: `in_flight` counts the requests whose last completion is still to come. A try-send is finished
+//! once its batch was submitted and all completions were read.
+//! Errors: queuing a request fails only if the ring is broken. The ring remembers that, and [`Ring::check`] returns it.
+//! Units: a token is a number of the caller, below 2^61, which comes back with the completion.
+
+mod in_flight;
+mod pool;
+mod probe;
+
+pub(crate) use in_flight::{Completion, Filled, FinishedSend, Outcome};
+pub(crate) use pool::Lease;
+pub(crate) use probe::features;
+
+use crate::sys::{last_error, system_error, timespec};
+use dovetail_base::Micros;
+use dovetail_resp::{ReplyBuf, SpareBuffers};
+use dovetail_seam::poller::{CallCounts, SystemError, WaitOptions};
+use in_flight::{Header, InFlight, KernelMemory, TrySend};
+use io_uring::squeue::{Entry, Flags};
+use io_uring::types::CancelBuilder;
+use io_uring::{EnterFlags, IoUring, opcode, types};
+use pool::Pool;
+use std::collections::VecDeque;
+use std::mem::ManuallyDrop;
+use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
+
+/// Entries of the submission queue. When it is full, it is submitted before the wait.
+const SUBMISSIONS: u32 = 512;
+/// Entries of the completion queue. The kernel keeps completions that do not fit.
+const COMPLETIONS: u32 = 16 * 1024;
+/// The upper limit for `min_completions` in a wait: half of the completion queue.
+const WANT_MAX: u32 = COMPLETIONS / 2;
+/// The maximum number of bytes of one send or receive.
+const TRANSFER_MAX: usize = 1 << 30;
+/// Reply buffers larger than this are freed instead of reused.
+const REPLY_KEPT_BYTES_MAX: usize = 64 * 1024;
+/// The buffer group id of the pool.
+const GROUP: u16 = 0;
+/// Flag in the user data of try-sends, whose memory is in `try_sends`.
+const TRY_SEND: u64 = 1 << 62;
+/// Flag in the user data of requests whose memory is in `held`.
+const HELD: u64 = 1 << 63;
+/// Flag in the user data of accept requests.
+const ACCEPT: u64 = 1 << 61;
+/// The user data of cancellations; their results are ignored.
+const CANCELLATION: u64 = TRY_SEND - 1;
+
+/// Features of the kernel, found out by trying them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Features {
+    /// Incremental buffers: several messages share one (6.12).
+    pub(crate) is_incremental: bool,
+    /// Multishot receive: one request serves many messages (6.0).
+    pub(crate) is_multishot: bool,
+    /// Try-sends: non-blocking sends that complete only if they could not send everything.
+    pub(crate) has_try_sends: bool,
+    /// A wait can have a minimum time, during which it collects several completions (6.12).
+    pub(crate) has_min_wait: bool,
+    /// Deferred task work: the kernel processes completions only during a wait (6.1).
+    pub(crate) is_deferred: bool,
+}
+
+impl Features {
+    /// All features.
+    pub(crate) const ALL: Self = Self {
+        is_incremental: true,
+        is_multishot: true,
+        has_try_sends: true,
+        has_min_wait: true,
+        is_deferred: true,
+    };
+
+    /// No optional feature.
+    pub(crate) const MINIMUM: Self = Self {
+        is_incremental: false,
+        is_multishot: false,
+        has_try_sends: false,
+        has_min_wait: false,
+        is_deferred: false,
+    };
+}
+
+/// Selects a single-shot or a multishot request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Shots {
+    /// The request completes once. A receive brings at most this many bytes.
+    Single(usize),
+    /// The request completes repeatedly until it is cancelled, if the kernel supports multishot.
+    Multi,
+}
+
+/// A ring with the memory of its requests.
+pub(crate) struct Ring {
+    ring: ManuallyDrop<IoUring>,
+    in_flight: ManuallyDrop<InFlight>,
+    features: Features,
+    /// The index under which this thread has registered the ring, if the kernel supports that.
+    registered: Option<RawFd>,
+    /// Flags of every wait.
+    wait_flags: EnterFlags,
+    spare: SpareBuffers,
+    calls: CallCounts,
+    /// The first error while a request was queued.
+    failure: Option<SystemError>,
+}
+
+impl std::fmt::Debug for Ring {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(out, "Ring({} in flight)", self.requests_in_flight())
+    }
+}
+
+/// The argument of a wait, as the kernel reads it.
+#[repr(C)]
+struct WaitArgument {
+    mask: u64,
+    mask_bytes: u32,
+    min_wait_usec: u32,
+    timeout: u64,
+}
+
+/// The argument for registering a ring's descriptor, as the kernel reads it.
+#[repr(C)]
+struct Registration {
+    offset: u32,
+    reserved: u32,
+    data: u64,
+}
+
+/// Creates a ring with the best flags that the kernel supports. Returns whether task work is deferred.
+fn set_up(is_deferred: bool) -> Result<(IoUring, bool), SystemError> {
+    let with = |deferred: bool, modern: bool| {
+        let mut builder = IoUring::builder();
+        builder.dontfork().setup_clamp().setup_cqsize(COMPLETIONS);
+        if deferred {
+            builder.setup_single_issuer().setup_defer_taskrun();
+            builder.setup_taskrun_flag();
+        } else if modern {
+            builder.setup_coop_taskrun();
+        }
+        if modern {
+            builder.setup_submit_all();
+        }
+        builder.build(SUBMISSIONS)
+    };
+
+    // Older kernels refuse newer flags, so try with fewer and fewer.
+    if is_deferred && let Ok(ring) = with(true, true) {
+        return Ok((ring, true));
+    }
+    with(false, true)
+        .or_else(|_| with(false, false))
+        .map(|ring| (ring, false))
+        .map_err(|error| system_error("io_uring_setup", &error))
+}
+
+impl Ring {
+    /// Opens a ring that uses no features beyond `wanted`.
+    ///
+    /// # Errors
+    /// When the kernel has no io_uring, forbids it, or does not support provided buffer rings.
+    pub(crate) fn open(wanted: Features) -> Result<Self, SystemError> {
+        let (ring, is_deferred) = set_up(wanted.is_deferred)?;
+        let parameters = ring.params();
+        if !parameters.is_feature_nodrop() || !parameters.is_feature_ext_arg() {
+            return Err(SystemError::new("io_uring_setup", libc::ENOSYS));
+        }
+
+        let has_min_wait = wanted.has_min_wait && parameters.is_feature_min_timeout();
+        let pool = match Self::open_pool(&ring, wanted.is_incremental) {
+            Err(_) if wanted.is_incremental => Self::open_pool(&ring, false)?,
+            opened => opened?,
+        };
+        let is_incremental = pool.is_incremental;
+
+        let mut this = Self {
+            ring: ManuallyDrop::new(ring),
+            in_flight: ManuallyDrop::new(InFlight::new(pool)),
+            features: Features {
+                is_incremental,
+                has_min_wait,
+                is_deferred,
+                ..wanted
+            },
+            registered: None,
+            wait_flags: EnterFlags::GETEVENTS | EnterFlags::EXT_ARG,
+            spare: SpareBuffers::default(),
+            calls: CallCounts::default(),
+            failure: None,
+        };
+        this.register();
+        Ok(this)
+    }
+
+    fn open_pool(ring: &IoUring, is_incremental: bool) -> Result<Pool, SystemError> {
+        const INCREMENTAL: u16 = 2;
+        let pool = Pool::new(is_incremental)?;
+        let at = pool.address();
+        let submitter = ring.submitter();
+        let flags = if is_incremental { INCREMENTAL } else { 0 };
+        // SAFETY: the pool starts with a ring of that many entries and outlives the ring that
+        // it is registered with: `Ring` drops it last.
+        let done = unsafe { submitter.register_buf_ring_with_flags(at, pool.count, GROUP, flags) };
+        done.map_err(|error| system_error("io_uring_register", &error))?;
+        Ok(pool)
+    }
+
+    /// Registers the ring with this thread, which makes each system call cheaper. Also sets the flag that
+    /// keeps waits out of the system's I/O wait statistics, where the kernel has it.
+    fn register(&mut self) {
+        const REGISTER_RING_FDS: libc::c_uint = 20;
+        let fd = self.ring.as_raw_fd();
+        let data = u64::try_from(fd).expect("descriptors are not negative");
+        let mut argument = Registration {
+            offset: u32::MAX,
+            reserved: 0,
+            data,
+        };
+
+        let pointer = &raw mut argument;
+        let call = libc::SYS_io_uring_register;
+        let op = REGISTER_RING_FDS;
+        let count = 1_u32;
+        // SAFETY: the argument is one entry of the layout that the operation reads and writes.
+        if unsafe { libc::syscall(call, fd, op, pointer, count) } == 1 {
+            self.registered = RawFd::try_from(argument.offset).ok();
+        }
+
+        if self.ring.params().is_feature_no_iowait() {
+            self.wait_flags |= EnterFlags::NO_IOWAIT;
+        }
+    }
+
+    /// Counters of system calls, submissions and completions.
+    pub(crate) fn calls(&self) -> CallCounts {
+        self.calls
+    }
+
+    /// Counts a system call that was made without the ring.
+    pub(crate) fn count_call(&mut self) {
+        self.calls.syscalls += 1;
+    }
+
+    /// Number of requests whose last completion is still to come.
+    pub(crate) fn requests_in_flight(&self) -> usize {
+        self.in_flight.requests_in_flight
+    }
+
+    /// Whether all queued requests were submitted.
+    pub(crate) fn is_submitted(&mut self) -> bool {
+        self.ring.submission().is_empty()
+    }
+
+    fn push(&mut self, entry: &Entry) -> Result<(), SystemError> {
+        self.calls.sqes += 1;
+        loop {
+            // SAFETY: this ring owns the memory that the entry points to until its completion was
+            // read; entries without pointers need nothing.
+            if unsafe { self.ring.submission().push(entry) }.is_ok() {
+                return Ok(());
+            }
+            self.submit()?;
+        }
+    }
+
+    /// Fails if a request could not be queued.
+    pub(crate) fn check(&self) -> Result<(), SystemError> {
+        self.failure.map_or(Ok(()), Err)
+    }
+
+    fn record_failure(&mut self, result: Result<(), SystemError>) {
+        if let Err(fault) = result {
+            self.failure.get_or_insert(fault);
+        }
+    }
+
+    /// Queues a request that always completes, and counts it as in flight.
+    fn start_request(&mut self, entry: &Entry) {
+        let pushed = self.push(entry);
+        self.in_flight.requests_in_flight += usize::from(pushed.is_ok());
+        self.record_failure(pushed);
+    }
+
+    /// Accepts clients of a listener: all of them with multishot, otherwise one.
+    pub(crate) fn accept(&mut self, listener: BorrowedFd<'_>, token: u64) {
+        let fd = types::Fd(listener.as_raw_fd());
+        let flags = libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
+        let entry = if self.features.is_multishot {
+            opcode::AcceptMulti::new(fd).flags(flags).build()
+        } else {
+            let none = std::ptr::null_mut();
+            opcode::Accept::new(fd, none, std::ptr::null_mut())
+                .flags(flags)
+                .build()
+        };
+        self.start_request(&entry.user_data(ACCEPT | token));
+    }
+
+    /// Receives bytes into the pool.
+    pub(crate) fn receive(&mut self, socket: BorrowedFd<'_>, token: u64, shots: Shots) {
+        let fd = types::Fd(socket.as_raw_fd());
+        let once = |most| {
+            let recv = opcode::Recv::new(fd, std::ptr::null_mut(), most);
+            recv.buf_group(GROUP).build().flags(Flags::BUFFER_SELECT)
+        };
+        let entry = match shots {
+            Shots::Single(most) => once(u32::try_from(most).unwrap_or(u32::MAX)),
+            Shots::Multi if self.features.is_multishot => opcode::RecvMulti::new(fd, GROUP).build(),
+            Shots::Multi => once(0),
+        };
+        self.start_request(&entry.user_data(token));
+    }
+
+    /// Completes once when `socket` is writable, which means that its connection attempt has ended.
+    pub(crate) fn watch_writable(&mut self, socket: BorrowedFd<'_>, token: u64) {
+        let fd = types::Fd(socket.as_raw_fd());
+        let events = libc::POLLOUT.cast_unsigned();
+        let entry = opcode::PollAdd::new(fd, events.into()).build();
+        self.start_request(&entry.user_data(token));
+    }
+
+    /// Completes whenever something is written to `fd`, even if `fd` is never read.
+    pub(crate) fn watch_readable(&mut self, fd: BorrowedFd<'_>, token: u64) {
+        let events = libc::POLLIN.cast_unsigned();
+        let poll = opcode::PollAdd::new(types::Fd(fd.as_raw_fd()), events.into());
+        // Every kernel with buffer rings has multishot poll, even if it lacks other multishot requests.
+        let entry = poll.multi(true).build();
+        self.start_request(&entry.user_data(token));
+    }
+
+    /// Cancels the request with this token. The request still completes one last time.
+    pub(crate) fn cancel(&mut self, token: u64) {
+        let pushed = self.cancel_by(CancelBuilder::user_data(token));
+        self.record_failure(pushed);
+    }
+
+    /// Cancels the request of [`Self::accept`] with this token, and submits all queued requests at once.
+    pub(crate) fn cancel_accept(&mut self, token: u64) {
+        let pushed = self.cancel_by(CancelBuilder::user_data(ACCEPT | token));
+        let submitted = pushed.and_then(|()| self.submit());
+        self.record_failure(submitted);
+    }
+
+    /// Cancels all requests.
+    pub(crate) fn cancel_all(&mut self) -> Result<(), SystemError> {
+        self.cancel_by(CancelBuilder::any().all())
+    }
+
+    fn cancel_by(&mut self, whom: CancelBuilder) -> Result<(), SystemError> {
+        let entry = opcode::AsyncCancel2::new(whom)
+            .build()
+            .user_data(CANCELLATION);
+        self.push(&entry.flags(Flags::SKIP_SUCCESS))
+    }
+
+    /// Keeps the buffer of a sent reply for reuse.
+    pub(crate) fn recycle(&mut self, mut reply: ReplyBuf) {
+        reply.clear(REPLY_KEPT_BYTES_MAX);
+        if self.spare.has_room() && reply.capacity() > 0 {
+            self.spare.put(reply);
+        }
+    }
+
+    /// The number of reply buffers that are kept for reuse.
+    pub(crate) const fn spare_buffers(&self) -> usize {
+        self.spare.count()
+    }
+
+    /// Frees the reply buffers that were not used since the last call.
+    #[cold]
+    pub(crate) fn free_unused_buffers(&mut self) {
+        self.spare.age();
+    }
+
+    /// Queues a non-blocking send of `reply`. It completes, as a [`FinishedSend`], only if the kernel could not send
+    /// everything. Call it at most once per socket and batch: otherwise a second reply could be sent after only a
+    /// part of the first.
+    ///
+    /// Returns false, and does not take the reply, if the reply is too long or has too many parts.
+    pub(crate) fn try_send(
+        &mut self,
+        socket: BorrowedFd<'_>,
+        token: u64,
+        reply: &mut ReplyBuf,
+    ) -> bool {
+        if !self.features.has_try_sends || reply.len() > TRANSFER_MAX {
+            return false;
+        }
+        let flags = libc::MSG_WAITALL | libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
+        let (entry, header, described) = send_request(socket, reply, 0, flags);
+        if described != reply.len() {
+            return false;
+        }
+
+        let spare = self.spare.take().unwrap_or_default();
+        let reply = std::mem::replace(reply, spare);
+        let index = self.in_flight.try_sends.len() as u64;
+        self.in_flight.try_sends.push(TrySend {
+            token,
+            reply,
+            _header: header,
+        });
+        let pushed = self.push(&entry.user_data(TRY_SEND | index).flags(Flags::SKIP_SUCCESS));
+        self.record_failure(pushed);
+        true
+    }
+
+    /// Sends `reply` from byte `sent` on, however long that takes, and completes as a [`FinishedSend`].
+    /// Allowed once per socket at a time.
+    pub(crate) fn send(
+        &mut self,
+        socket: BorrowedFd<'_>,
+        token: u64,
+        reply: ReplyBuf,
+        sent: usize,
+    ) {
+        let flags = libc::MSG_WAITALL | libc::MSG_NOSIGNAL;
+        let (entry, header, _) = send_request(socket, &reply, sent, flags);
+        let at = self.in_flight.hold(KernelMemory::Send {
+            token,
+            reply,
+            sent,
+            _header: header,
+        });
+        self.start_request(&entry.user_data(HELD | u64::from(at)));
+    }
+
+    /// Receives `most` bytes and appends them to `buffer`, fewer only if the stream ends. Completes as
+    /// [`Outcome::Filled`].
+    ///
+    /// # Panics
+    /// When the buffer has no spare capacity.
+    pub(crate) fn fill(
+        &mut self,
+        socket: BorrowedFd<'_>,
+        token: u64,
+        mut buffer: Vec<u8>,
+        most: usize,
+    ) {
+        let spare = buffer.spare_capacity_mut();
+        let len = spare.len().min(most).min(TRANSFER_MAX);
+        assert!(len > 0, "nothing can be received into a full buffer");
+        let len = u32::try_from(len).expect("a bounded length fits");
+        let at = spare.as_mut_ptr().cast();
+        let recv = opcode::Recv::new(types::Fd(socket.as_raw_fd()), at, len);
+        let entry = recv.flags(libc::MSG_WAITALL).build();
+        let at = self.in_flight.hold(KernelMemory::Fill { token, buffer });
+        self.start_request(&entry.user_data(HELD | u64::from(at)));
+    }
+
+    /// Cancels the requests with this token that `send` and `fill` have started.
+    pub(crate) fn cancel_held(&mut self, token: u64) {
+        for at in self.in_flight.held_for(token) {
+            self.cancel(HELD | u64::from(at));
+        }
+    }
+
+    /// Submits the queued requests without waiting.
+    fn submit(&mut self) -> Result<(), SystemError> {
+        self.enter(0, Micros(0), Some(Micros(0)))
+    }
+
+    /// Submits the queued requests and waits. Each completion counts as an event.
+    ///
+    /// # Errors
+    /// When the ring is broken; a wait that ends early is no error.
+    pub(crate) fn wait(&mut self, wait: WaitOptions) -> Result<(), SystemError> {
+        let wanted = wait.min_events.min(WANT_MAX);
+        if !wait.waits_for_batch() {
+            let min_completions = u32::from(wait.timeout != Some(Micros(0)));
+            self.enter(min_completions, Micros(0), wait.timeout)?;
+            return self.collect_ready(wanted);
+        }
+        if self.features.has_min_wait {
+            return self.enter(wanted, wait.max_delay, wait.timeout);
+        }
+
+        let max_delay = wait
+            .timeout
+            .map_or(wait.max_delay, |timeout| timeout.min(wait.max_delay));
+        self.enter(wanted, Micros(0), Some(max_delay))?;
+        if !self.ring.completion().is_empty() {
+            return Ok(());
+        }
+        self.enter(1, Micros(0), wait.timeout)
+    }
+
+    /// Makes the kernel complete the requests that are ready, until there are `wanted` completions. Never sleeps.
+    ///
+    /// With deferred task work, a recent kernel completes only one request after a sleep, and 20 in each further call,
+    /// however many are ready. A flag in shared memory shows whether any remain.
+    fn collect_ready(&mut self, wanted: u32) -> Result<(), SystemError> {
+        // Task work need not produce a completion, so the number of calls has a limit too.
+        for _ in 1..wanted {
+            let has_enough = self.ring.completion().len() >= wanted as usize;
+            if has_enough || !self.ring.submission().taskrun() {
+                break;
+            }
+            self.submit()?;
+        }
+        Ok(())
+    }
+
+    /// Calls io_uring_enter(2): submits the queued entries, and waits for `min_completions` or `timeout`.
+    /// `max_delay` limits the wait for more than one completion.
+    fn enter(
+        &mut self,
+        min_completions: u32,
+        max_delay: Micros,
+        timeout: Option<Micros>,
+    ) -> Result<(), SystemError> {
+        self.calls.syscalls += 1;
+        let timeout = timeout.map(timespec);
+        let argument = WaitArgument {
+            mask: 0,
+            mask_bytes: 0,
+            min_wait_usec: if min_completions > 1 {
+                u32::try_from(max_delay.0).unwrap_or(u32::MAX)
+            } else {
+                0
+            },
+            timeout: timeout
+                .as_ref()
+                .map_or(0, |timeout| std::ptr::from_ref(timeout).addr() as u64),
+        };
+
+        let queued = self.ring.submission().len();
+        let mut flags = self.wait_flags;
+        let fd = self.registered.unwrap_or_else(|| self.ring.as_raw_fd());
+        if self.registered.is_some() {
+            flags |= EnterFlags::REGISTERED_RING;
+        }
+
+        let call = libc::SYS_io_uring_enter;
+        let pointer = &raw const argument;
+        let bits = flags.bits();
+        let bytes = size_of::<WaitArgument>();
+        // SAFETY: the argument and the time it points to outlive the call; entries that were
+        // pushed point to memory that this ring owns.
+        let done =
+            unsafe { libc::syscall(call, fd, queued, min_completions, bits, pointer, bytes) };
+        if done >= 0 {
+            return Ok(());
+        }
+
+        let fault = last_error("io_uring_enter");
+        match fault.errno {
+            // A timeout, a signal, or a full completion queue: the caller reads completions next.
+            libc::ETIME | libc::EINTR | libc::EBUSY | libc::EAGAIN => Ok(()),
+            _ => Err(fault),
+        }
+    }
+
+    /// Moves the completions of sends to `sent`, and all others to `done`, in order. A non-blocking send of this
+    /// batch that has no completion has sent everything, so its buffer is reused.
+    pub(crate) fn reap(
+        &mut self,
+        done: &mut VecDeque<Completion>,
+        sent: &mut Vec<FinishedSend>,
+    ) -> Result<(), SystemError> {
+        loop {
+            let mut completions = self.ring.completion();
+            for entry in completions.by_ref() {
+                self.calls.cqes += 1;
+                done.extend(self.in_flight.decode(&entry, sent));
+            }
+            drop(completions);
+            if !self.ring.submission().cq_overflow() {
+                break;
+            }
+            self.submit()?;
+        }
+
+        if !self.in_flight.try_sends.is_empty() && self.ring.submission().is_empty() {
+            let mut try_sends = std::mem::take(&mut self.in_flight.try_sends);
+            for finished in try_sends.drain(..) {
+                self.recycle(finished.reply);
+            }
+            self.in_flight.try_sends = try_sends;
+        }
+        Ok(())
+    }
+
+    /// The received bytes in the buffer pool that `lease` refers to.
+    pub(crate) fn bytes(&mut self, lease: &Lease) -> &mut [u8] {
+        self.in_flight.pool.bytes(lease)
+    }
+
+    /// Returns leased bytes to the pool.
+    pub(crate) fn give_back(&mut self, lease: Lease) {
+        self.in_flight.pool.give_back(lease);
+    }
+
+    /// Cancels all requests and waits until the kernel no longer uses their memory.
+    fn cancel_and_wait(&mut self) -> Result<(), SystemError> {
+        const ROUNDS: u32 = 1000;
+        self.cancel_all()?;
+        let mut done = VecDeque::new();
+        let mut sent = Vec::new();
+        for _ in 0..ROUNDS {
+            self.enter(1, Micros(0), Some(Micros::from_millis(10)))?;
+            self.reap(&mut done, &mut sent)?;
+            if self.in_flight.requests_in_flight == 0 {
+                return Ok(());
+            }
+        }
+        Err(SystemError::new("io_uring_enter", libc::ETIMEDOUT))
+    }
+}
+
+impl Drop for Ring {
+    fn drop(&mut self) {
+        let is_quiet = self.in_flight.requests_in_flight == 0 || self.cancel_and_wait().is_ok();
+        // SAFETY: the ring is not used again. Dropped first: it refers to the pool.
+        unsafe { ManuallyDrop::drop(&mut self.ring) };
+        if is_quiet {
+            // SAFETY: neither this process nor the kernel uses the memory any more. If requests are
+            // still in flight, the memory is leaked instead.
+            unsafe { ManuallyDrop::drop(&mut self.in_flight) };
+        }
+    }
+}
+
+/// Builds the request that sends `reply` from byte `sent` on. Returns it with the message header that it
+/// points to, if it needs one, and the number of bytes that it covers.
+fn send_request(
+    socket: BorrowedFd<'_>,
+    reply: &ReplyBuf,
+    sent: usize,
+    flags: libc::c_int,
+) -> (Entry, Option<Box<Header>>, usize) {
+    let fd = types::Fd(socket.as_raw_fd());
+    if let Some(bytes) = reply.as_contiguous() {
+        let rest = &bytes[sent..];
+        let len = u32::try_from(rest.len().min(TRANSFER_MAX)).expect("a bounded length fits");
+        let entry = opcode::Send::new(fd, rest.as_ptr(), len)
+            .flags(flags)
+            .build();
+        return (entry, None, len as usize);
+    }
+
+    let (header, described) = Header::new(reply, sent);
+    let flags = flags.cast_unsigned();
+    let entry = opcode::SendMsg::new(fd, header.message())
+        .flags(flags)
+        .build();
+    (entry, Some(header), described)
+}

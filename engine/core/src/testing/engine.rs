@@ -1,0 +1,301 @@
+//! The engine of a server with `enable-test-commands`.
+
+use super::faults::close_after_lost_replies;
+use super::{Testing, testing};
+use crate::blocking::announce_own_changes;
+use crate::client::{Awaited, Conn, adopt_client};
+use crate::expire::remove_all_due;
+use crate::process::restore_process;
+use crate::scripting::end_debug_child;
+use crate::server_state::{ServerState, Tables};
+use crate::{Engine, EngineOptions, StartError};
+use dovetail_base::{ConnId, Micros, Now};
+use dovetail_config::Config;
+use dovetail_resp::ReplyBuf;
+use dovetail_seam::host::Host;
+use dovetail_seam::machine::{Action, ConnectTicket, Machine, Outbox};
+use dovetail_seam::poller::{Close, Event, SystemError, WaitOptions};
+use std::collections::BTreeSet;
+use std::fmt;
+
+/// Makes the options of a fresh engine from the configuration at startup and the host of the former engine.
+type MakeOptions = dyn FnMut(Config, Box<dyn Host>) -> Result<EngineOptions, String>;
+
+/// How a [`TestEngine`] answers TEST.RESET.
+pub enum Reset {
+    /// It drops its engine, and creates another one with the options from this function. The function must remove the
+    /// files of the former engine. Its error ends the server.
+    With(Box<MakeOptions>),
+    /// It replies with this error, which begins with an error code.
+    Refused(&'static str),
+}
+
+impl fmt::Debug for Reset {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("Reset").finish_non_exhaustive()
+    }
+}
+
+/// The progress of TEST.RESET.
+#[derive(Clone, Copy, Debug)]
+enum Phase {
+    Serving,
+    /// The caller has got all its earlier replies. The engine is replaced at the end of this iteration.
+    Replacing(ConnId),
+    /// The other connections are closed. The caller gets its reply when the new engine is ready.
+    Starting(ConnId),
+}
+
+/// An [`Engine`] with the commands TEST.CLOCK, TEST.FAULT and TEST.RESET.
+#[derive(Debug)]
+pub struct TestEngine {
+    /// The engine, or why TEST.RESET could not create one.
+    engine: Result<Box<Engine>, String>,
+    /// The configuration at startup.
+    config: Config,
+    reset: Reset,
+    phase: Phase,
+    /// All connections, whichever feature they belong to.
+    open: BTreeSet<ConnId>,
+    poller: &'static str,
+}
+
+impl TestEngine {
+    /// Creates an engine with an empty dataset. Its configuration should have `enable-test-commands`.
+    ///
+    /// # Errors
+    /// Those of [`Engine::new`].
+    pub fn new(options: EngineOptions, reset: Reset) -> Result<Self, StartError> {
+        let config = options.config.clone();
+        let refusal = match reset {
+            Reset::With(_) => None,
+            Reset::Refused(error) => Some(error),
+        };
+        Ok(Self {
+            engine: Ok(create(options, None, refusal)?),
+            config,
+            reset,
+            phase: Phase::Serving,
+            open: BTreeSet::new(),
+            poller: "",
+        })
+    }
+
+    /// The configuration at startup.
+    #[must_use]
+    pub const fn initial_config(&self) -> &Config {
+        &self.config
+    }
+
+    /// The error that ended the engine, if there was one.
+    #[must_use]
+    pub fn failure(&self) -> Option<&str> {
+        match &self.engine {
+            Ok(engine) => engine.failure(),
+            Err(why) => Some(why),
+        }
+    }
+
+    /// Replaces the engine, and closes all connections except that of `caller`. Only the host and the immutable
+    /// [`Tables`] pass to the new engine. So no feature can leak state into the next test.
+    fn replace_engine(
+        &mut self,
+        caller: ConnId,
+        real: Now,
+        out: &mut Outbox,
+    ) -> Result<(), String> {
+        let Reset::With(make_options) = &mut self.reset else {
+            return Ok(());
+        };
+        let mut former = std::mem::replace(&mut self.engine, Err(String::new()))?;
+        let is_controller = testing(&mut former.server.clients).is_controller(caller);
+        let kept = former.server.clients.remove(caller);
+        let kept = kept.filter(|_| self.open.contains(&caller));
+        let others = self.open.iter().filter(|conn| **conn != caller);
+        out.actions
+            .extend(others.map(|conn| Action::Close(*conn, Close::Now)));
+
+        let (host, tables, former_config) = dismantle(*former);
+        let options = make_options(self.config.clone(), host)?;
+        let mut engine = create(options, Some(tables), None).map_err(|why| why.to_string())?;
+        restore_process(&mut engine.server.ctx(), &former_config).map_err(|why| why.to_string())?;
+
+        // Another value of `poller` may name the one that runs already.
+        let switch_to = &mut engine.server.out.switch_to;
+        switch_to.take_if(|poller| *poller == self.poller);
+        let now = read_clock(&mut engine.server, real);
+        engine.start(now, self.poller, out);
+
+        if let Some(conn) = kept {
+            adopt_client(&mut engine.server, *conn);
+            engine.server.clients.block(caller);
+            if is_controller {
+                testing(&mut engine.server.clients).add_controller(caller);
+            }
+        }
+        self.engine = Ok(engine);
+        Ok(())
+    }
+}
+
+/// Creates an engine whose clients are under the control of the test commands.
+fn create(
+    options: EngineOptions,
+    tables: Option<Tables>,
+    reset_refusal: Option<&'static str>,
+) -> Result<Box<Engine>, StartError> {
+    let mut engine = Box::new(Engine::with_tables(options, tables)?);
+    let testing = Testing::new(reset_refusal);
+    engine.server.clients.begin_testing(testing);
+    Ok(engine)
+}
+
+/// Ends the child processes of an engine, and drops all of it except its host, its tables and its configuration.
+fn dismantle(mut engine: Engine) -> (Box<dyn Host>, Tables, Config) {
+    let server = &mut engine.server;
+    server.host.kill_child();
+    for conn in server.debug_children.clone() {
+        end_debug_child(server, conn);
+    }
+    let server = engine.server;
+    let tables = Tables {
+        commands: server.commands,
+        catalog: server.acl.into_catalog(),
+    };
+    (server.host, tables, server.config)
+}
+
+/// Passes a reading of the real clocks to the test clock, and returns the time for the engine.
+fn read_clock(server: &mut ServerState, real: Now) -> Now {
+    let clock = &mut testing(&mut server.clients).clock;
+    let now = clock.read(real);
+    server.keyspace.set_idle_clock(clock.elapsed());
+    now
+}
+
+/// Does what is due by the test clock, and ends delays. The hooks of the engine then answer the clients.
+fn run_timers(engine: &mut Engine, now: Now) {
+    let server = &mut engine.server;
+    server.now = now;
+    engine.replicator.detect_stall(server);
+
+    // A suspended script must find its keys unchanged.
+    if server.scripts.busy.is_none() {
+        server.keyspace.set_now(now);
+        if testing(&mut server.clients).clock.settle() {
+            remove_all_due(server);
+            announce_own_changes(server);
+        }
+    }
+
+    let testing = testing(&mut server.clients);
+    let elapsed = testing.clock.elapsed();
+    testing.timers.fire(elapsed, &mut server.blocked);
+    for conn in testing.faults.take_delayed(now.monotonic) {
+        if server.clients.awaits(conn, Awaited::EndOfDelay) {
+            engine.requests.retry(server, conn);
+        }
+    }
+}
+
+/// Sends the reply to TEST.RESET, and runs the requests behind it.
+fn answer_reset(engine: &mut Engine, caller: ConnId) {
+    let server = &mut engine.server;
+    if server.clients.conn_to_write_to(caller).is_some() {
+        server.as_client(caller, |dispatcher| dispatcher.ctx.reply.ok());
+    }
+    if server.clients.get(caller).is_some() {
+        engine.requests.retry(server, caller);
+    }
+}
+
+impl Machine for TestEngine {
+    fn start(&mut self, real: Now, poller: &'static str, out: &mut Outbox) {
+        self.poller = poller;
+        if let Ok(engine) = &mut self.engine {
+            let now = read_clock(&mut engine.server, real);
+            engine.start(now, poller, out);
+        }
+    }
+
+    fn on_event(&mut self, real: Now, event: Event<'_>, out: &mut Outbox) {
+        let Ok(engine) = &mut self.engine else { return };
+        if let Event::Accepted { conn, .. } = event {
+            self.open.insert(conn);
+        } else if let Event::Closed { conn, .. } = event {
+            self.open.remove(&conn);
+        }
+
+        let now = read_clock(&mut engine.server, real);
+        engine.on_event(now, event, out);
+    }
+
+    fn on_connect_started(&mut self, ticket: ConnectTicket, result: Result<ConnId, SystemError>) {
+        self.open.extend(result.ok());
+        if let Ok(engine) = &mut self.engine {
+            engine.on_connect_started(ticket, result);
+        }
+    }
+
+    fn end_iteration(&mut self, real: Now, out: &mut Outbox) {
+        let phase = self.phase;
+        if let Phase::Replacing(caller) = phase {
+            if let Err(why) = self.replace_engine(caller, real, out) {
+                self.engine = Err(format!("TEST.RESET has failed: {why}"));
+            }
+            self.phase = Phase::Starting(caller);
+        }
+
+        let Ok(engine) = &mut self.engine else { return };
+        let now = read_clock(&mut engine.server, real);
+        run_timers(engine, now);
+        if let Phase::Starting(caller) = phase
+            && !engine.server.is_loading()
+        {
+            self.phase = Phase::Serving;
+            answer_reset(engine, caller);
+        }
+
+        // A request that has run since the last reading may have changed the clock.
+        let now = read_clock(&mut engine.server, real);
+        engine.end_iteration(now, out);
+        close_after_lost_replies(&mut engine.server.clients);
+    }
+
+    fn drain_replies(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {
+        if let Ok(engine) = &mut self.engine {
+            engine.drain_replies(send);
+        }
+    }
+
+    fn wait_options(&mut self, real: Now) -> WaitOptions {
+        let Ok(engine) = &mut self.engine else {
+            return WaitOptions::until_first_event(Some(Micros(0)));
+        };
+        let now = read_clock(&mut engine.server, real);
+        let mut options = engine.wait_options(now);
+
+        let clients = &mut engine.server.clients;
+        if let (Phase::Serving, Some(caller)) = (self.phase, testing(clients).reset_caller) {
+            let delayed = clients.get(caller).map(Conn::delayed);
+            if delayed.is_none_or(|delayed| delayed.is_empty()) {
+                self.phase = Phase::Replacing(caller);
+            }
+        }
+
+        let testing = testing(clients);
+        let timer = testing.clock.real_wait_until(testing.timers.next());
+        let delay = testing.faults.next_end_of_delay().minus(real.monotonic);
+        let sleep = match self.phase {
+            Phase::Serving => timer.min(delay),
+            Phase::Replacing(_) | Phase::Starting(_) => Micros(0),
+        };
+        options.timeout = options.timeout.map(|timeout| timeout.min(sleep));
+        options
+    }
+
+    fn is_finished(&self) -> bool {
+        let engine = self.engine.as_deref();
+        engine.ok().is_none_or(Engine::is_finished)
+    }
+}

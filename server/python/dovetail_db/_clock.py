@@ -1,0 +1,137 @@
+"""The clock of one or several servers."""
+
+from __future__ import annotations
+
+from datetime import datetime, timedelta, timezone
+from typing import Any, NamedTuple, Protocol
+
+from ._control import ConnectionLost, ServerError, to_dict
+from ._node import Node
+from ._resp import Argument
+from ._time import Duration, real_seconds, to_millis
+
+
+class FakeTime(Protocol):
+    """What `time_machine.travel(...)` and `freezegun.freeze_time(...)` give to a `with` block."""
+
+    def move_to(self, when: datetime, /) -> Any: ...
+
+
+class _Reading(NamedTuple):
+    unix_ms: int
+    is_frozen: bool
+    taken_at: float
+
+
+class Clock:
+    """The time of TTLs, `TIME`, stream IDs and the timeouts of blocking commands, in whole milliseconds.
+
+    When a change returns, the keys that were due have expired. Failure detection and replication keep real time.
+    """
+
+    def __init__(self) -> None:
+        self._servers: list[Node] = []
+        # The servers that have missed a change, because they were paused or dead.
+        self._behind: set[Node] = set()
+        self._after_last_change: _Reading | None = None
+        self._linked: FakeTime | None = None
+
+    def now(self) -> datetime:
+        """Returns the server's time, in UTC."""
+        return _to_datetime(self._read().unix_ms)
+
+    def freeze(self, when: datetime | None = None) -> None:
+        """Stops the clock, at `when` or where it is. A `datetime` without a time zone is local time.
+
+        While the clock is frozen, a blocking command such as `BLPOP key 1` times out only if you advance it.
+        """
+        if when is None and len(self._servers) == 1:
+            self._change("FREEZE")
+        else:
+            self._change("FREEZE", _to_unix_ms(when or self.now()))
+
+    def advance(self, duration: Duration) -> None:
+        """Moves the clock forward by a `timedelta` or a number of seconds. A frozen clock stays frozen."""
+        millis = to_millis(duration)
+        self._change("ADVANCE", millis, retry_with=("SET", self._read().unix_ms + millis))
+
+    def set(self, when: datetime) -> None:
+        """Moves the clock to `when`. A frozen clock stays frozen. Going back does not bring back expired keys."""
+        self._change("SET", _to_unix_ms(when))
+
+    def resume(self) -> None:
+        """Lets the clock run on from where it is."""
+        if self._linked is not None:
+            raise ServerError("a linked clock cannot run, because the application's clock would stay behind")
+        self._change("RESUME")
+
+    def link(self, fake_time: FakeTime) -> None:
+        """Freezes the clock at the application's time. From then on, each change moves the application's clock too.
+
+            with time_machine.travel("2030-01-01", tick=False) as traveller:  # or freezegun.freeze_time(...)
+                server.clock.link(traveller)
+                server.clock.advance(60)
+
+        The link lasts until `Server.reset`. It works one way: moving `fake_time` itself does not move the server.
+        """
+        self._linked = fake_time
+        self.freeze(datetime.now(timezone.utc))
+
+    def _change(self, *args: Argument, retry_with: tuple[Argument, ...] = ()) -> None:
+        running = self._running()
+        for server in running:
+            _send(server, *args, retry_with=retry_with)
+        self._behind.update(server for server in self._servers if server not in running)
+
+        self._after_last_change = self._read()
+        if self._linked is not None:
+            self._linked.move_to(_to_datetime(self._after_last_change.unix_ms))
+
+    def _read(self) -> _Reading:
+        reply = to_dict(_send(self._running()[0], "GET"))
+        return _Reading(reply["unix-ms"], bool(reply["frozen"]), real_seconds())
+
+    def _running(self) -> list[Node]:
+        running = [server for server in self._servers if server.is_running]
+        if not running:
+            raise ServerError("the clock needs a server that is neither paused nor dead")
+        return running
+
+    def _add(self, server: Node) -> None:
+        self._servers.append(server)
+        self._catch_up(server)
+
+    def _catch_up(self, server: Node) -> None:
+        """Gives this clock's time to a server that has just started or resumed."""
+        self._behind.discard(server)
+        last = self._after_last_change
+        if last is None:
+            # This opens the control connection before the test can change a password.
+            _send(server, "GET")
+        elif last.is_frozen:
+            _send(server, "FREEZE", last.unix_ms)
+        else:
+            _send(server, "RESUME")
+            _send(server, "SET", last.unix_ms + to_millis(real_seconds() - last.taken_at))
+
+    def _forget(self) -> None:
+        self._behind.clear()
+        self._after_last_change = None
+        self._linked = None
+
+
+def _send(server: Node, *args: Argument, retry_with: tuple[Argument, ...] = ()) -> Any:
+    """Sends a subcommand of `TEST.CLOCK`. One that must not run twice needs a substitute in `retry_with`."""
+    try:
+        return server._call("TEST.CLOCK", *args)
+    except ConnectionLost:
+        # A server that changes its role disconnects all clients.
+        return server._call("TEST.CLOCK", *(retry_with or args))
+
+
+def _to_datetime(unix_ms: int) -> datetime:
+    return datetime(1970, 1, 1, tzinfo=timezone.utc) + timedelta(milliseconds=unix_ms)
+
+
+def _to_unix_ms(when: datetime) -> int:
+    return (when.astimezone(timezone.utc) - _to_datetime(0)) // timedelta(milliseconds=1)

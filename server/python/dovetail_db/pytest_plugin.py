@@ -1,0 +1,92 @@
+"""The fixtures. pytest loads this module by itself when the package is installed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import datetime, timezone
+from typing import Any
+
+import pytest
+
+from . import Clock, Cluster, ReplicatedGroup, Server, ServerError
+
+
+class _SharedServer:
+    """The process that serves all tests without directives."""
+
+    def __init__(self) -> None:
+        self.server = Server()
+
+    def fresh(self) -> Server:
+        try:
+            self.server.reset()
+        except ServerError:
+            # A test has stopped it, as `with dovetail:` does.
+            self.server.stop()
+            self.server = Server()
+        return self.server
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    for marker, target in [("dovetail", "Server"), ("dovetail_group", "ReplicatedGroup"), ("dovetail_cluster", "Cluster")]:
+        config.addinivalue_line("markers", f"{marker}(...): the arguments of dovetail_db.{target} for the fixture `{marker}`")
+
+
+@pytest.fixture(scope="session")
+def _dovetail_shared() -> Iterator[_SharedServer]:
+    shared = _SharedServer()
+    yield shared
+    shared.server.stop()
+
+
+@pytest.fixture
+def dovetail(request: pytest.FixtureRequest) -> Iterator[Server]:
+    """An empty server with default settings and the real time. `@pytest.mark.dovetail(maxmemory="10mb")` sets directives."""
+    args, directives = _arguments(request, "dovetail")
+    if args or directives:
+        with Server(*args, **directives) as server:
+            yield server
+        return
+
+    # A reset is much faster than a new process. It comes before the test, to undo what a leftover thread has done too.
+    yield request.getfixturevalue("_dovetail_shared").fresh()
+
+
+@pytest.fixture
+def dovetail_clock(dovetail: Server) -> Iterator[Clock]:
+    """The clock of `dovetail`, frozen and linked to Python's clock, so that `advance` moves both. It needs time-machine."""
+    try:
+        import time_machine
+    except ModuleNotFoundError:
+        pytest.fail("dovetail_clock needs `pip install time-machine`. With freezegun, use dovetail.clock.link()", pytrace=False)
+
+    # Many libraries round timestamps to seconds. Starting on a whole second gives them the same result in each run.
+    with time_machine.travel(datetime.now(timezone.utc).replace(microsecond=0), tick=False) as traveller:
+        dovetail.clock.link(traveller)
+        yield dovetail.clock
+
+
+@pytest.fixture
+def dovetail_group(request: pytest.FixtureRequest) -> Iterator[ReplicatedGroup]:
+    """A new primary with two replicas and three sentinels. `@pytest.mark.dovetail_group(mode="quorum")` changes that."""
+    args, options = _arguments(request, "dovetail_group")
+    with ReplicatedGroup(*args, **options) as group:
+        yield group
+
+
+@pytest.fixture
+def dovetail_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
+    """A new cluster of three primaries. `@pytest.mark.dovetail_cluster(replicas=1)` changes that."""
+    args, options = _arguments(request, "dovetail_cluster")
+    with Cluster(*args, **options) as cluster:
+        yield cluster
+
+
+def _arguments(request: pytest.FixtureRequest, name: str) -> tuple[tuple[Any, ...], dict[str, Any]]:
+    """Merges the markers of the module, the class and the test. The closest one wins."""
+    args: tuple[Any, ...] = ()
+    options: dict[str, Any] = {}
+    for marker in reversed(list(request.node.iter_markers(name))):
+        args = marker.args or args
+        options.update(marker.kwargs)
+    return args, options

@@ -1,0 +1,169 @@
+"""A single server: its start, its clock, its faults and its reset."""
+
+import asyncio
+import os
+import time
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta, timezone
+
+import pytest
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+from dovetail_db import Server, ServerError
+
+NEW_YEAR = datetime(2040, 1, 1, tzinfo=timezone.utc)
+NO_RETRY = Retry(NoBackoff(), 0)
+
+
+def test_a_failed_start_shows_the_servers_message():
+    with pytest.raises(ServerError, match="(?s)status 1.*maxmemory"):
+        Server(maxmemory="plenty")
+
+
+def test_a_missing_program_names_the_folder(monkeypatch, tmp_path):
+    monkeypatch.setenv("DOVETAIL_BIN_DIR", str(tmp_path))
+    with pytest.raises(FileNotFoundError, match=tmp_path.name):
+        Server()
+
+
+@pytest.mark.dovetail(maxmemory_samples=7, save=[60, 1], lazyfree_lazy_expire=True, requirepass="p@ss/ word")
+def test_directives_take_effect(dovetail):
+    config = redis.Redis.from_url(dovetail.url).config_get("maxmemory-samples", "save", "lazyfree-lazy-expire")
+    assert config == {"maxmemory-samples": "7", "save": "60 1", "lazyfree-lazy-expire": "yes"}
+
+    with pytest.raises(redis.AuthenticationError):
+        dovetail.client(password="wrong", retry=NO_RETRY).ping()
+
+
+def test_both_clients_take_options(dovetail):
+    async def read():
+        async with dovetail.async_client(db=3, decode_responses=True) as client:
+            return await client.get("key")
+
+    dovetail.client(db=3).set("key", "value")
+    assert asyncio.run(read()) == "value"
+    assert dovetail.client().get("key") is None
+
+
+def test_the_clock_freezes_moves_and_resumes(dovetail):
+    dovetail.clock.freeze(NEW_YEAR)
+    dovetail.clock.advance(timedelta(days=1))
+    dovetail.clock.advance(0.001)
+    assert dovetail.client().time() == (NEW_YEAR.timestamp() + 86400, 1000)
+
+    dovetail.clock.set(NEW_YEAR)
+    assert dovetail.clock.now() == NEW_YEAR
+
+    dovetail.clock.resume()
+    assert dovetail.client().blpop("nothing", 0.01) is None
+    assert dovetail.clock.now() > NEW_YEAR
+
+
+def test_a_linked_clock_moves_pythons_clock(dovetail, dovetail_clock):
+    start = time.time()
+    dovetail_clock.advance(90)
+    assert time.time() == dovetail.client().time()[0] == start + 90
+
+    with pytest.raises(ServerError, match="linked"):
+        dovetail_clock.resume()
+
+
+def test_misuse_is_an_error(dovetail):
+    with pytest.raises(ValueError, match="negative"):
+        dovetail.clock.advance(-1)
+    with pytest.raises(TypeError, match="comand"):
+        dovetail.faults.error(comand="GET")
+    with pytest.raises(ServerError):
+        dovetail.faults.error(command="NO-SUCH-COMMAND")
+
+    dovetail.pause()
+    with pytest.raises(ServerError, match="paused"):
+        dovetail.clock.advance(1)
+
+
+def test_filters_choose_the_requests_that_fail(dovetail):
+    dovetail.faults.error(command="GET", key="a*", skip=1, times=2)
+
+    pipeline = dovetail.client().pipeline(transaction=False)
+    for key in ["a", "b", "a", "a", "a"]:
+        pipeline.get(key)
+    failed = [isinstance(reply, redis.ResponseError) for reply in pipeline.execute(raise_on_error=False)]
+    assert failed == [False, False, True, True, False]
+
+
+def test_a_fault_without_a_limit_lasts_until_it_is_cleared(dovetail):
+    client = dovetail.client(retry=NO_RETRY)
+    dovetail.faults.disconnect(times=None)
+    for _ in range(3):
+        with pytest.raises(redis.ConnectionError):
+            client.incr("visits")
+
+    dovetail.faults.clear()
+    assert client.incr("visits") == 1
+
+
+def test_a_delay_makes_a_client_time_out(dovetail):
+    dovetail.faults.delay(timedelta(hours=1))
+    with pytest.raises(redis.TimeoutError):
+        dovetail.client(socket_timeout=0.2, retry=NO_RETRY).get("key")
+
+
+def test_the_clock_works_after_the_test_has_locked_clients_out(dovetail):
+    client = dovetail.client()
+    client.client_kill_filter(_type="normal", skipme=True)
+    dovetail.clock.freeze(NEW_YEAR)
+
+    client.execute_command("ACL SETUSER default -@all")
+    assert dovetail.clock.now() == NEW_YEAR
+
+
+def test_threads_share_the_clock(dovetail):
+    dovetail.clock.freeze(NEW_YEAR)
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(dovetail.clock.advance, [1] * 40))
+    assert dovetail.clock.now() == NEW_YEAR + timedelta(seconds=40)
+
+
+def test_a_restart_keeps_the_port_the_files_and_the_clock(dovetail):
+    client = dovetail.client(retry=Retry(NoBackoff(), 1))
+    dovetail.clock.freeze(NEW_YEAR)
+    client.set("saved", 1)
+    client.save()
+    client.set("unsaved", 1)
+
+    dovetail.restart()
+    assert client.keys() == [b"saved"]
+    assert dovetail.clock.now() == NEW_YEAR
+
+
+def lock_out(server):
+    client = server.client()
+    client.config_set("requirepass", "unknown")
+    client.client_kill_filter(_type="normal", skipme=True)
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [Server.kill, Server.pause, Server.restart, lock_out, lambda server: server.client(retry=NO_RETRY).shutdown()],
+    ids=["kill", "pause", "restart", "lock out", "shutdown"],
+)
+def test_a_reset_recovers_from(damage, dovetail):
+    dovetail.client().set("key", 1)
+    dovetail.client().save()
+    dovetail.clock.freeze(NEW_YEAR)
+    damage(dovetail)
+
+    dovetail.reset()
+    assert dovetail.client().dbsize() == 0
+    assert dovetail.clock.now() < NEW_YEAR
+
+
+def test_a_folder_of_the_user_is_neither_reset_nor_removed(tmp_path):
+    with Server(dir=tmp_path) as server:
+        server.client().save()
+        server.restart()
+        with pytest.raises(ServerError, match="dir"):
+            server.reset()
+    assert os.listdir(tmp_path) == ["dump.rdb"]

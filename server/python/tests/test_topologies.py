@@ -1,0 +1,62 @@
+"""Replicated groups and clusters."""
+
+from datetime import datetime, timedelta, timezone
+
+import pytest
+from freezegun import freeze_time
+
+from dovetail_db import ReplicatedGroup
+
+NEW_YEAR = datetime(2040, 1, 1, tzinfo=timezone.utc)
+
+
+@pytest.mark.parametrize("mode", ["async", "quorum"])
+def test_a_group_fails_over_twice_with_one_clock(mode):
+    with ReplicatedGroup(mode, requirepass="secret") as group:
+        group.clock.freeze(NEW_YEAR)
+        client = group.client()
+        client.set("owner", "ann")
+        assert client.wait(2, 0) == 2
+
+        first = group.primary
+        assert group.failover() is not first
+        group.clock.advance(60)
+        first.restart()
+        group.sentinels[0].restart()
+        assert len(group.replicas) == 2
+
+        silent = group.primary
+        silent.pause()
+        assert group.wait_for_primary() is not silent
+        group.clock.advance(60)
+        silent.resume()
+
+        group.wait_for_primary()
+        assert group.client().get("owner") == b"ann"
+        times = {server.client().time() for server in group.servers}
+        assert times == {((NEW_YEAR + timedelta(seconds=120)).timestamp(), 0)}
+
+
+@pytest.mark.dovetail_group("quorum")
+def test_waiting_without_a_majority_times_out_while_time_is_frozen(dovetail_group):
+    for replica in dovetail_group.replicas:
+        replica.kill()
+
+    with freeze_time(NEW_YEAR), pytest.raises(TimeoutError, match="a primary"):
+        dovetail_group.wait_for_primary(timeout=0.1)
+
+
+@pytest.mark.dovetail_cluster(replicas=1, requirepass="secret")
+def test_a_cluster_replaces_a_primary_and_takes_it_back(dovetail_cluster):
+    first = dovetail_cluster.primary_for("owner")
+    client = first.client()
+    client.set("owner", "ann")
+    assert client.wait(1, 0) == 1
+
+    first.kill()
+    assert dovetail_cluster.primary_for("owner") is not first
+    assert dovetail_cluster.client().get("owner") == b"ann"
+
+    first.restart()
+    assert len(dovetail_cluster.primaries) == 3
+    assert first.client().info("replication")["role"] == "slave"

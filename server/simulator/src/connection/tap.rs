@@ -1,0 +1,210 @@
+//! Reads along on a client's connection: writes its commands and replies to the timeline, and loses the planned replies.
+
+use crate::error::{Error, ErrorKind};
+use crate::simulation::Simulation;
+use crate::wire;
+use crate::world::{Node, PlannedLoss};
+use dovetail_resp::{Value, ValueReader, split_args};
+use std::collections::VecDeque;
+
+/// What happens to bytes from the server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fate {
+    Delivered,
+    /// The client never gets them, because it is about to lose a reply.
+    Dropped,
+    /// They complete the reply that is lost.
+    Reset,
+}
+
+/// How the short timeline treats a command. Libraries begin each connection with a handshake, which would crowd out the rest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Ordinary,
+    /// `HELLO`: only an error is shown.
+    Hello,
+    /// A part of the handshake whose errors libraries ignore.
+    Optional,
+}
+
+impl Kind {
+    fn of(words: &[Value]) -> Self {
+        let is = |at: usize, name: &str| matches!(words.get(at), Some(Value::Bulk(word)) if word.eq_ignore_ascii_case(name.as_bytes()));
+        if is(0, "HELLO") {
+            Self::Hello
+        } else if is(0, "CLIENT") && (is(1, "SETINFO") || is(1, "MAINT_NOTIFICATIONS")) {
+            Self::Optional
+        } else {
+            Self::Ordinary
+        }
+    }
+
+    fn shows(self, reply: &Value) -> bool {
+        self == Self::Ordinary || (self == Self::Hello && matches!(reply, Value::Error(_)))
+    }
+}
+
+/// The observer of one connection.
+#[derive(Debug)]
+pub(super) struct Tap {
+    simulation: Simulation,
+    client: Node,
+    server: String,
+    /// The parsers of both directions. Each is `None` after bytes that it cannot parse.
+    requests: Option<ValueReader>,
+    replies: Option<ValueReader>,
+    /// The start of an inline command whose line has not ended yet.
+    inline: Vec<u8>,
+    /// The commands without a reply, the oldest first.
+    unanswered: VecDeque<Kind>,
+    /// The connection is reset when this many more replies have arrived.
+    replies_until_reset: Option<usize>,
+}
+
+impl Tap {
+    pub(super) fn new(simulation: Simulation, client: Node, server: String) -> Self {
+        Self {
+            simulation,
+            client,
+            server,
+            requests: Some(ValueReader::new(wire::VALUE_BYTES_MAX)),
+            replies: Some(ValueReader::new(wire::VALUE_BYTES_MAX)),
+            inline: Vec::new(),
+            unanswered: VecDeque::new(),
+            replies_until_reset: None,
+        }
+    }
+
+    pub(super) fn on_sent(&mut self, bytes: &[u8]) {
+        // Each request ends with a line, and the next one may be in the other format.
+        for line in bytes.split_inclusive(|byte| *byte == b'\n') {
+            let is_between_requests = self.requests.as_ref().is_some_and(ValueReader::is_empty);
+            if !self.inline.is_empty() || (is_between_requests && !line.starts_with(b"*")) {
+                self.on_inline(line);
+                continue;
+            }
+
+            for request in parse(&mut self.requests, line) {
+                self.on_command(wire::items(&request));
+            }
+        }
+    }
+
+    /// Reads a line of an inline command, or a part of it.
+    fn on_inline(&mut self, bytes: &[u8]) {
+        self.inline.extend_from_slice(bytes);
+        if !bytes.ends_with(b"\n") {
+            return;
+        }
+
+        // The server closes the connection if the quotes are unbalanced.
+        let line = std::mem::take(&mut self.inline);
+        let words = split_args::split(line.trim_ascii_end()).unwrap_or_default();
+        self.on_command(&words.into_iter().map(Value::Bulk).collect::<Vec<_>>());
+    }
+
+    /// Writes a command to the timeline, and decides whether its reply is lost.
+    fn on_command(&mut self, words: &[Value]) {
+        // The server ignores an empty request.
+        let Some(name) = words.first().map(wire::text) else {
+            return;
+        };
+        let kind = Kind::of(words);
+        self.write(
+            "->",
+            &wire::summarize_request(words),
+            kind == Kind::Ordinary,
+        );
+
+        self.unanswered.push_back(kind);
+        if self.replies_until_reset.is_some() {
+            return;
+        }
+
+        let applies = |loss: &PlannedLoss| {
+            let command = loss.command.as_deref();
+            loss.client == self.client
+                && command.is_none_or(|command| command.eq_ignore_ascii_case(&name))
+        };
+        let mut world = self.simulation.world();
+        if let Some(at) = world.planned_losses.iter().position(applies) {
+            world.planned_losses.remove(at);
+            self.replies_until_reset = Some(self.unanswered.len());
+        }
+    }
+
+    pub(super) fn on_received(&mut self, bytes: &[u8]) -> Fate {
+        for reply in parse(&mut self.replies, bytes) {
+            let answers = is_answer(&reply);
+            let command = answers.then(|| self.unanswered.pop_front()).flatten();
+            let is_notable =
+                self.replies_until_reset.is_some() || command.is_none_or(|kind| kind.shows(&reply));
+
+            let mut summary = wire::summarize(&reply);
+            if let Some(left) = &mut self.replies_until_reset {
+                *left = left.saturating_sub(usize::from(answers));
+                summary.push_str(" (this reply is lost)");
+            }
+            self.write("<-", &summary, is_notable);
+        }
+
+        match self.replies_until_reset {
+            None => Fate::Delivered,
+            Some(left) if left > 0 && self.replies.is_some() => Fate::Dropped,
+            Some(_) => Fate::Reset,
+        }
+    }
+
+    /// Writes an error to the timeline, unless it only ends a poll, and returns it.
+    pub(super) fn fail(&self, error: Error) -> Error {
+        if error.kind() != ErrorKind::WouldBlock {
+            self.note(&error.to_string());
+        }
+        error
+    }
+
+    pub(super) fn note(&self, text: &str) {
+        self.write("--", text, true);
+    }
+
+    /// Adds a line to the verbose timeline, and a notable one also to the short timeline.
+    fn write(&self, arrow: &str, text: &str, is_notable: bool) {
+        let line = format!("{arrow} {}  {text}", self.server);
+        let mut world = self.simulation.world();
+        if is_notable {
+            world.note_about(self.client, &line);
+        } else {
+            world.detail_about(self.client, &line);
+        }
+    }
+}
+
+/// Whether a value answers a command. In RESP3, `SUBSCRIBE` and its relatives are answered with push messages.
+fn is_answer(reply: &Value) -> bool {
+    match reply {
+        Value::Push(items) => items
+            .first()
+            .is_some_and(|kind| wire::text(kind).ends_with("subscribe")),
+        _ => true,
+    }
+}
+
+/// The values that `bytes` complete. Drops the parser if they are not RESP.
+fn parse(parser: &mut Option<ValueReader>, bytes: &[u8]) -> Vec<Value> {
+    let mut values = Vec::new();
+    let Some(reader) = parser else {
+        return values;
+    };
+
+    reader.push(bytes);
+    loop {
+        match reader.pull() {
+            Ok(Some(value)) => values.push(value),
+            Ok(None) => return values,
+            Err(_) => {
+                *parser = None;
+                return values;
+            }
+        }
+    }
+}

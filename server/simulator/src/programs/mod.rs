@@ -1,0 +1,95 @@
+//! The programs that simulated machines run: the server and the sentinel, without any checks or faults of their own.
+
+mod sentinel;
+mod server;
+
+pub(crate) use sentinel::SentinelProgram;
+pub(crate) use server::ServerProgram;
+
+use crate::parts::{Program, StartInfo, unmeasured};
+use dovetail_base::{ConnId, Micros, Now};
+use dovetail_resp::ReplyBuf;
+use dovetail_seam::log_event::{LogEvent, LogLevel};
+use dovetail_seam::machine::{Machine, Outbox};
+use dovetail_seam::poller::{Event, WaitOptions};
+use std::cell::RefCell;
+use std::rc::Rc;
+
+/// Something that a program tells the simulation.
+#[derive(Debug)]
+pub(crate) enum Report {
+    /// A line of its log.
+    Line(LogEvent, String),
+    /// It cannot start, or cannot go on, for this reason.
+    Failed(String),
+    /// Its process has ended.
+    Ended,
+}
+
+/// The reports that the simulation has not read yet, each with the name of its machine.
+pub(crate) type Reports = Rc<RefCell<Vec<(Rc<str>, Report)>>>;
+
+/// Where the program of one machine sends its reports.
+#[derive(Clone, Debug)]
+pub(crate) struct Reporter {
+    pub(crate) name: Rc<str>,
+    pub(crate) reports: Reports,
+}
+
+impl Reporter {
+    fn send(&self, report: Report) {
+        self.reports
+            .borrow_mut()
+            .push((Rc::clone(&self.name), report));
+    }
+
+    fn log(&self, event: LogEvent, line: &str) {
+        if event.level >= LogLevel::Notice {
+            let _unmeasured = unmeasured();
+            self.send(Report::Line(event, line.to_owned()));
+        }
+    }
+
+    /// The machine of a start that has succeeded, or one that exits at once.
+    fn started(&self, result: Result<impl Machine + 'static, String>) -> Box<dyn Machine> {
+        match result {
+            Ok(machine) => Box::new(machine),
+            Err(why) => {
+                self.send(Report::Failed(why));
+                Box::new(Idle)
+            }
+        }
+    }
+}
+
+/// A program that exits at once. The machines of clients have it, because the test itself is their program.
+#[derive(Debug)]
+pub(crate) struct Idle;
+
+impl Program for Idle {
+    fn start(&mut self, _start: StartInfo) -> Box<dyn Machine> {
+        Box::new(Self)
+    }
+}
+
+impl Machine for Idle {
+    fn start(&mut self, _now: Now, _poller: &'static str, _out: &mut Outbox) {}
+
+    fn on_event(&mut self, _now: Now, _event: Event<'_>, _out: &mut Outbox) {}
+
+    fn end_iteration(&mut self, _now: Now, _out: &mut Outbox) {}
+
+    fn drain_replies(&mut self, _send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {}
+
+    fn wait_options(&mut self, _now: Now) -> WaitOptions {
+        WaitOptions {
+            timeout: Some(Micros(0)),
+            min_events: 0,
+            max_delay: Micros(0),
+        }
+    }
+
+    fn is_finished(&self) -> bool {
+        true
+    }
+}

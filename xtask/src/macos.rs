@@ -1,0 +1,90 @@
+//! `cargo x macos`: links the programs for macOS on Linux. That finds missing functions and types, but runs nothing.
+//!
+//! The compiler and its library for macOS come from conda-forge. Zig compiles the C code and links, because it needs
+//! no SDK from Apple.
+
+use std::env;
+use std::fs::File;
+use std::io::Read as _;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::programs::renew;
+use crate::setup::pip_install;
+use crate::workspace::{Workspace, output_of, program, remove_folder};
+
+const TARGET: &str = "aarch64-apple-darwin";
+
+/// The programs to link.
+const PROGRAMS: &[&str] = &[
+    "dovetail-server",
+    "dovetail-check",
+    "dovetail-bench",
+    "dovetail-simulator",
+];
+
+/// conda-forge has no library for macOS in the version that `rust-toolchain.toml` names.
+const RUST: &[&str] = &[
+    "rust=1.96.0",
+    "rust-std-aarch64-apple-darwin=1.96.0",
+    "rust-std-x86_64-unknown-linux-gnu=1.96.0",
+];
+const ZIG: &[&str] = &["ziglang==0.17.1", "cargo-zigbuild==0.24.1"];
+
+/// How a Mach-O program for arm64 begins: magic number, CPU type, CPU subtype, file type.
+const MACH_O_HEADER: [u32; 4] = [0xfeed_facf, 0x0100_000c, 0, 2];
+
+pub(crate) fn link(workspace: &Workspace) -> Result<()> {
+    let folder = workspace.target.join("macos");
+    let rust = folder.join("rust");
+    let zig = folder.join("zig");
+    renew(&rust, RUST, "", install_rust).context("Rust for macOS, which needs `micromamba`")?;
+    renew(&zig, ZIG, "", pip_install).context("Zig")?;
+
+    let inherited = env::var_os("PATH").unwrap_or_default();
+    let own = [rust.join("bin"), zig.join("bin"), zig.join("ziglang")];
+    let path = env::join_paths(own.into_iter().chain(env::split_paths(&inherited)))?;
+
+    let build = folder.join("build");
+    let arguments = "zigbuild --locked --package dovetail-server --package dovetail-bench --package dovetail-simulator --target";
+    let mut cargo = program(zig.join("bin/cargo-zigbuild"), arguments);
+    cargo.arg(TARGET).arg("--target-dir").arg(&build);
+    for name in PROGRAMS {
+        cargo.args(["--bin", name]);
+    }
+    cargo
+        .current_dir(&workspace.root)
+        .env("PATH", path)
+        .env("CARGO", rust.join("bin/cargo"))
+        .env("RUSTC", rust.join("bin/rustc"));
+    let status = cargo.status().context("cannot start cargo-zigbuild")?;
+    ensure!(status.success(), "the build for macOS failed ({status})");
+
+    for name in PROGRAMS {
+        let path = build.join(TARGET).join("debug").join(name);
+        expect_mach_o(&path).with_context(|| path.display().to_string())?;
+        println!("linked for {TARGET}: {}", path.display());
+    }
+    Ok(())
+}
+
+/// Leaves out the C compiler that the packages depend on: build scripts use that of this machine.
+fn install_rust(folder: &Path, packages: &[&str]) -> Result<()> {
+    remove_folder(folder)?;
+    println!("installing {}", packages.join(" "));
+    let create =
+        "create --quiet --yes --no-deps --override-channels --channel conda-forge --prefix";
+    output_of(program("micromamba", create).arg(folder).args(packages)).map(drop)
+}
+
+fn expect_mach_o(path: &Path) -> Result<()> {
+    let mut header = [0; size_of_val(&MACH_O_HEADER)];
+    File::open(path)?.read_exact(&mut header)?;
+    let expected = MACH_O_HEADER.map(u32::to_le_bytes);
+    ensure!(
+        header == expected.as_flattened(),
+        "it is not a Mach-O program for arm64"
+    );
+    Ok(())
+}

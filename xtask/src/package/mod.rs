@@ -1,0 +1,110 @@
+//! `cargo x package`: builds what a release consists of, in `target/release-artifacts`.
+//!
+//! Shape: each kind of artifact has a module that builds and checks it. A [`Build`] compiles the programs, also for
+//! another processor. The image compiles nothing: it is assembled from the archives of the static programs.
+
+mod archive;
+mod build;
+mod chart;
+pub(crate) mod crates;
+mod debian;
+mod image;
+mod notices;
+
+use std::fs;
+use std::path::PathBuf;
+
+use anyhow::{Result, ensure};
+use clap::{Args, ValueEnum};
+
+pub(crate) use self::build::{Build, Target, add_architecture};
+use crate::workspace::{Workspace, is_root};
+
+/// The version of all crates and artifacts.
+pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// The programs in the archive, the Debian package and the image.
+pub(crate) const PROGRAMS: [&str; 2] = ["dovetail-server", "dovetail-check"];
+
+/// The features that these programs have besides the default ones.
+const FEATURES: &str = "dovetail-server/chinese,dovetail-server/phonetic,dovetail-server/jetstream,\
+                        dovetail-server/kafka,dovetail-server/redb,dovetail-server/zstd";
+
+/// Options of `cargo x package`.
+#[derive(Args, Debug)]
+pub(crate) struct PackageArgs {
+    /// What to build.
+    #[arg(default_values = ["static", "deb"])]
+    kinds: Vec<Kind>,
+    /// The system that `static` and `deb` are for; by default this one. Cross-compiling needs Debian.
+    #[arg(long)]
+    target: Option<Target>,
+    /// The profile of cargo for `static` and `deb`: `dist` is what is shipped.
+    #[arg(long, default_value = "dist")]
+    profile: String,
+    /// Also test the results. For `deb` (about 500 MB) and `image`, this needs root.
+    #[arg(long)]
+    check: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Kind {
+    /// An archive of programs that need no library of the system.
+    Static,
+    /// The Debian package.
+    Deb,
+    /// One container image for all processors whose archive has been built.
+    Image,
+    /// The crates, as the Rust registry would get them.
+    Crates,
+}
+
+pub(crate) fn run(workspace: &Workspace, args: &PackageArgs) -> Result<()> {
+    let wants = |kind| args.kinds.contains(&kind);
+    let build = Build::new(args.target, &args.profile)?;
+    if args.check {
+        let needs_root = wants(Kind::Deb) || wants(Kind::Image);
+        ensure!(
+            build.is_native(),
+            "--check cannot run the programs of another processor"
+        );
+        ensure!(
+            !needs_root || is_root()?,
+            "checking the Debian package or the image needs root"
+        );
+    }
+
+    if wants(Kind::Static) {
+        archive::build(workspace, &build)?;
+        if args.check {
+            archive::check(workspace, build.target)?;
+        }
+    }
+    if wants(Kind::Deb) {
+        let package = debian::build(workspace, &build)?;
+        if args.check {
+            debian::check(workspace, &package)?;
+        }
+    }
+    if wants(Kind::Image) {
+        image::build(workspace)?;
+        if args.check {
+            image::check(workspace, build.target)?;
+            chart::check(workspace)?;
+        }
+    }
+    if wants(Kind::Crates) {
+        let packaged = crates::build(workspace)?;
+        if args.check {
+            crates::check(workspace, &packaged)?;
+        }
+    }
+    Ok(())
+}
+
+/// Creates the folder of the results if it is missing, and returns its path.
+pub(crate) fn artifacts(workspace: &Workspace) -> Result<PathBuf> {
+    let folder = workspace.target.join("release-artifacts");
+    fs::create_dir_all(&folder)?;
+    Ok(folder)
+}
