@@ -2,7 +2,7 @@
 //! `maxmemory-clients`.
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::process::has_io_threads;
+use dovetail_tests::process::{compresses_all_strings, has_io_threads};
 use dovetail_tests::setup::by_depth;
 use dovetail_tests::value::request;
 use dovetail_tests::{Client, Setup, each_poller, setup, until};
@@ -444,11 +444,17 @@ fn flushall_releases_all_memory_of_the_data(setup: &Setup) -> Result<()> {
         seen.push(data_bytes(&mut client)?);
     }
 
-    // A leak grows in every round. Buffers and compression dictionaries appear in only some rounds, which depend on timing.
-    // Each I/O thread has several buffers, which take turns.
-    let growths = seen[3..].windows(2).map(|pair| pair[1] - pair[0]);
-    let allowed = if has_io_threads() { 50_000 } else { 2000 };
-    ensure!(growths.min() <= Some(allowed), "{seen:?} bytes in use");
+    // The first rounds allocate buffers that stay for the next ones. One buffer may still grow later. Each I/O thread has
+    // several, which take turns.
+    let allowed = if has_io_threads() { 200_000 } else { 8000 };
+    let growth = if compresses_all_strings() {
+        // Such a server replaces its dictionary every second, and its size varies. A leak also shows in the calmest round.
+        let rounds = seen[3..].windows(2).map(|pair| pair[1] - pair[0]);
+        4 * rounds.min().unwrap_or_default()
+    } else {
+        seen[7] - seen[3]
+    };
+    ensure!(growth <= allowed, "{seen:?} bytes in use");
     Ok(())
 }
 

@@ -57,11 +57,13 @@ const NODE: &[&str] = &["--before=2026-12-20", "bullmq@6.7.12", "ioredis@5.8.2"]
 pub(crate) fn test(workspace: &Workspace, programs: Option<PathBuf>) -> Result<()> {
     let programs = programs.unwrap_or_else(|| workspace.target.join("ci"));
     let programs = std::path::absolute(programs)?;
-    ensure!(
-        programs.join("dovetail-server").is_file(),
-        "{} has no dovetail-server: run `cargo x test --only python`, which builds it",
-        programs.display()
-    );
+    for name in ["dovetail-server", "dovetail-simulator"] {
+        ensure!(
+            programs.join(name).is_file(),
+            "{} has no {name}: run `cargo x test --only python`, which builds it",
+            programs.display()
+        );
+    }
 
     let package = workspace.root.join(PACKAGE);
     let libraries = libraries(workspace)?;

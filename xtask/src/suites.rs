@@ -206,8 +206,18 @@ pub(crate) const SUITES: &[Suite] = &[
     .waits(),
     suite(
         "build",
-        "do the optimized server and the tests compile that plain `cargo test` does not select?",
-        one!(Cargo, "test --no-run", optimized!(), unselected!()),
+        "do the optimized programs and the tests compile that plain `cargo test` does not select?",
+        &[
+            (
+                Program::Cargo,
+                concat!("test --no-run ", optimized!(), " ", unselected!()),
+            ),
+            // With the packages of the suite `tools`, cargo chooses the features with which it has built the engine.
+            (
+                Program::Cargo,
+                concat!("build ", optimized!(), " ", tools!(), " --bin dovetail-simulator"),
+            ),
+        ],
     ),
     suite(
         "cargo-test",

@@ -159,6 +159,12 @@ pub fn has_io_threads() -> bool {
     env::var_os(IO_THREADS).is_some()
 }
 
+/// Whether each server compresses all its strings.
+#[must_use]
+pub fn compresses_all_strings() -> bool {
+    env::var_os(COMPRESSED).is_some()
+}
+
 /// The program, options and configuration of a server to start.
 #[derive(Clone, Debug)]
 pub struct Launch {
