@@ -178,6 +178,88 @@ fn sentinels_log_in_to_each_other_as_users() -> Result<()> {
     Ok(())
 }
 
+/// Waits until a sentinel has `count` connections to `node`, all as `user` and none among `former`. Returns their IDs.
+fn await_connections(
+    node: &Server,
+    count: usize,
+    user: &str,
+    former: &[String],
+) -> Result<Vec<String>> {
+    let mut client = node.client()?;
+    let user = format!(" user={user} ");
+    until("new connections of the sentinel", || {
+        let list = client.say("CLIENT LIST")?.text();
+        let lines = || list.lines().filter(|line| line.contains(" name=sentinel-"));
+        let ids = lines().filter_map(|line| line.split(' ').next().map(str::to_owned));
+        let ids: Vec<String> = ids.collect();
+
+        let are_new = ids.iter().all(|id| !former.contains(id));
+        let are_logged_in = lines().all(|line| line.contains(&user));
+        Ok((ids.len() == count && are_new && are_logged_in).then_some(ids))
+    })
+}
+
+#[test]
+fn setting_credentials_replaces_the_connections_to_the_servers() -> Result<()> {
+    let launch = || Ok::<_, anyhow::Error>(Launch::new(&Make::Dovetail.program()?));
+    let servers = [launch()?.start()?, launch()?.start()?];
+    let [primary, replica] = servers.each_ref().map(Server::port);
+    servers[1]
+        .client()?
+        .expect(&format!("REPLICAOF 127.0.0.1 {primary}"), "+OK\r\n")?;
+    let file = format!(
+        "bind 127.0.0.1\nsentinel monitor db 127.0.0.1 {primary} 2\nsentinel known-replica db 127.0.0.1 {replica}\n"
+    );
+    let sentinel = start_sentinel(Make::Dovetail, &file)?;
+
+    let mut connections = Vec::new();
+    for server in &servers {
+        let rules = "ACL SETUSER watcher on >pw allchannels +@all";
+        server.client()?.expect(rules, "+OK\r\n")?;
+        connections.push(await_connections(server, 2, "default", &[])?);
+    }
+    for options in [
+        "auth-user watcher auth-pass pw",
+        "auth-user watcher",
+        "AUTH-PASS pw",
+    ] {
+        sentinel
+            .client()?
+            .expect(&format!("SENTINEL SET db {options}"), "+OK\r\n")?;
+        for (server, ids) in servers.iter().zip(&mut connections) {
+            *ids = await_connections(server, 2, "watcher", ids)?;
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn setting_credentials_replaces_the_connections_to_other_sentinels() -> Result<()> {
+    let other = start_sentinel(
+        Make::Dovetail,
+        "bind 127.0.0.1\nuser peer on >pw allchannels +@all\n",
+    )?;
+    let id = other.client()?.say("SENTINEL MYID")?.text();
+    let file = format!(
+        "{MONITOR}sentinel known-sentinel db 127.0.0.1 {} {id}\n",
+        other.port()
+    );
+    let sentinel = start_sentinel(Make::Dovetail, &file)?;
+
+    let mut ids = await_connections(&other, 1, "default", &[])?;
+    for options in [
+        "sentinel-user peer sentinel-pass pw",
+        "sentinel-user peer",
+        "sentinel-pass pw",
+    ] {
+        sentinel
+            .client()?
+            .expect(&format!("SENTINEL CONFIG SET {options}"), "+OK\r\n")?;
+        ids = await_connections(&other, 1, "peer", &ids)?;
+    }
+    Ok(())
+}
+
 /// The rest of such a request is chosen by the web page, and may contain commands.
 #[test]
 fn a_web_page_cannot_send_commands() -> Result<()> {

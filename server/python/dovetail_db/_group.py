@@ -118,8 +118,6 @@ class ReplicatedGroup(Topology):
             sentinel._call("SENTINEL", "MONITOR", self.name, primary.host, primary.port, _SENTINELS // 2 + 1)
             for name, value in settings.items():
                 sentinel._call("SENTINEL", "SET", self.name, name, value)
-            # The sentinel may have connected before it had the password.
-            sentinel._call("SENTINEL", "RESET", self.name)
 
     def _start_quorum(self, count: int, directives: dict[str, Directive]) -> None:
         # Each member must know all addresses when it starts. A socket holds each port until its server is about to take it.

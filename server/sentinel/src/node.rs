@@ -305,15 +305,20 @@ impl Node {
     pub(crate) fn move_to(&mut self, address: Address, state: &mut SentinelState) {
         self.address = address;
         self.connect_attempted_at = None;
-        self.hang_up(state);
-    }
-
-    /// Closes the command connection, so that a new one replaces it.
-    pub(crate) fn hang_up(&self, state: &mut SentinelState) {
         state.connections.close_now(self.command_connection);
     }
 
-    /// Closes both connections of a node that is no longer watched.
+    /// Replaces both connections without delay, so that they log in with the present credentials.
+    pub(crate) fn log_in_again(&mut self, state: &mut SentinelState) {
+        // The node is not to blame for the time since its last reply, which could make it count as down.
+        if self.is_connected(state) {
+            self.unanswered_since.get_or_insert(state.time());
+        }
+        self.connect_attempted_at = None;
+        self.disconnect(state);
+    }
+
+    /// Closes both connections, after sending their output.
     pub(crate) fn disconnect(&self, state: &mut SentinelState) {
         for ticket in [self.command_connection, self.pubsub_connection] {
             state.connections.close_after_sending(ticket);

@@ -123,6 +123,7 @@ pub(super) fn set(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
     let all: Vec<&[u8]> = call.args.iter_from(3).collect();
     let mut rest = all.as_slice();
     let mut changes = Vec::new();
+    let mut has_credentials = false;
     while let Some((option, after)) = rest.split_first() {
         let option = text(option);
         let name = option.to_ascii_lowercase();
@@ -141,6 +142,7 @@ pub(super) fn set(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
             let line = format!("Invalid argument '{arg}' for SENTINEL SET '{option}'");
             return Err(error(line));
         }
+        has_credentials |= matches!(name.as_str(), "auth-user" | "auth-pass");
         changes.push(match name.as_str() {
             "auth-pass" => format!(" {option} ******"),
             _ => format!(" {option} {}", text(&argv.join(&b' '))),
@@ -149,6 +151,10 @@ pub(super) fn set(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
     }
 
     monitor.change_settings(id, settings, &changes);
+    // Also for the same values, as in Redis: the servers may have refused them before, and accept them now.
+    if has_credentials {
+        monitor.log_in_to_servers(id);
+    }
     confirm_saved(monitor, call)
 }
 
@@ -197,8 +203,10 @@ fn set_options(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
         }
     }
 
+    let mut has_credentials = false;
     for pair in argv.chunks(2) {
         let name = text(pair[0]).to_ascii_lowercase();
+        has_credentials |= matches!(name.as_str(), "sentinel-user" | "sentinel-pass");
         let is_valid = match name.as_str() {
             LOGLEVEL => match Choice::from_keyword(pair[1]) {
                 Some(level) => {
@@ -220,7 +228,10 @@ fn set_options(monitor: &mut Monitor, call: &mut Call<'_>) -> Outcome {
     }
 
     monitor.state.host.set_log_level(log_level);
-    monitor.change_options(options);
+    monitor.state.options = options;
+    if has_credentials {
+        monitor.log_in_to_peers();
+    }
     confirm_saved(monitor, call)
 }
 

@@ -10,7 +10,7 @@ mod discovery;
 mod replies;
 
 use crate::address::Address;
-use crate::config::{Config, Options, PrimaryConfig, Settings};
+use crate::config::{Config, PrimaryConfig, Settings};
 use crate::election::{Urgency, Vote};
 use crate::failover::{Abort, Cause, Retry};
 use crate::ids::{PrimaryId, ServerId};
@@ -260,16 +260,21 @@ impl Monitor {
         }
     }
 
-    /// Replaces the sentinel's options. If `sentinel-user` or `sentinel-pass` changes, reconnects to the other
-    /// sentinels.
-    pub(crate) fn change_options(&mut self, options: Options) {
-        let old = &self.state.options;
-        if (&old.peer_user, &old.peer_password) != (&options.peer_user, &options.peer_password) {
-            for peer in self.peers.by_id().values() {
-                peer.node.hang_up(&mut self.state);
+    /// Reconnects to a primary and its replicas, after a client has set their credentials.
+    pub(crate) fn log_in_to_servers(&mut self, id: PrimaryId) {
+        let (watched, _, state) = self.parts(id);
+        for server in watched.group.servers() {
+            watched.group.node_mut(server).log_in_again(state);
+        }
+    }
+
+    /// Reconnects to the other sentinels, after a client has set their credentials.
+    pub(crate) fn log_in_to_peers(&mut self) {
+        for peer in self.peers.by_id().keys().copied().collect::<Vec<_>>() {
+            if let Some(node) = self.peers.node_of(peer) {
+                node.log_in_again(&mut self.state);
             }
         }
-        self.state.options = options;
     }
 
     /// Begins the failover that a client has requested. Returns `false` if its epoch cannot be written to disk.
