@@ -134,8 +134,18 @@ fn a_saving_child_ends_with_the_test_server(setup: &Setup) -> Result<()> {
     reader.join().ok().context("the reader has panicked")?
 }
 
+/// Whether all threads of a process have stopped. Only then does the kernel count its group as stopped.
+fn is_stopped(pid: u32) -> Result<bool> {
+    let mut threads = std::fs::read_dir(format!("/proc/{pid}/task"))?.flatten();
+    Ok(threads.all(|thread| {
+        let status = std::fs::read_to_string(thread.path().join("status"));
+        status.is_ok_and(|status| status.contains("(stopped)"))
+    }))
+}
+
 fn a_stopped_test_server_ends_with_its_parent(setup: &Setup) -> Result<()> {
-    if !setup.is_dovetail() {
+    // Other systems have neither `setsid` nor /proc.
+    if !setup.is_dovetail() || !cfg!(target_os = "linux") {
         return Ok(());
     }
     // In a new session, no process that might adopt the server keeps its group from being orphaned.
@@ -148,8 +158,7 @@ fn a_stopped_test_server_ends_with_its_parent(setup: &Setup) -> Result<()> {
     let pid = server.reported("pid")?;
     send_signal(pid, "STOP")?;
     until("the server is stopped", || {
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-        Ok(status.contains("(stopped)").then_some(()))
+        Ok(is_stopped(pid)?.then_some(()))
     })?;
     server.child.wait()?;
 
