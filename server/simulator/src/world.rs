@@ -1,13 +1,15 @@
 //! The state of a simulation, which its handles and connections share.
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::parts::{CrashKind, Machines, NetworkQuality, NodeId, Program, Traffic};
+use crate::parts::{CrashKind, Machines, NetworkQuality, NodeId, Program, SimDisk, Traffic};
 use crate::programs::{Idle, Report, Reporter, Reports, SentinelProgram, ServerProgram};
 use crate::timeline::Timeline;
 use crate::wire;
 use dovetail_base::Micros;
 use dovetail_resp::{Value, ValueReader};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -111,6 +113,8 @@ pub(crate) struct World {
     pub(crate) isolated: Vec<Node>,
     pub(crate) planned_losses: Vec<PlannedLoss>,
     pub(crate) timeline: Timeline,
+    /// The disk of each server and sentinel.
+    disks: BTreeMap<Node, SimDisk>,
     began: Micros,
     reports: Reports,
 }
@@ -135,6 +139,7 @@ impl World {
             isolated: Vec::new(),
             planned_losses: Vec::new(),
             timeline: Timeline::default(),
+            disks: BTreeMap::new(),
             reports: Reports::default(),
         }
     }
@@ -220,6 +225,13 @@ impl World {
         }
     }
 
+    /// A text file in the directory of a server or a sentinel, which need not be running.
+    pub(crate) fn read_file(&self, node: Node, name: &str) -> Option<String> {
+        let path = Path::new(SimDisk::HOME).join(name);
+        let bytes = self.disks.get(&node)?.peek(&path)?;
+        Some(String::from_utf8_lossy(&bytes).into_owned())
+    }
+
     /// The IP addresses of the next `count` machines. Fails if there is no room for them.
     pub(crate) fn next_ips(&self, count: usize) -> Result<Vec<IpAddr>> {
         if count > MACHINES_MAX - self.nodes.len() {
@@ -251,8 +263,10 @@ impl World {
 
         let reporter = self.reporter("server");
         let name = Rc::clone(&reporter.name);
-        let program = ServerProgram::new(self.machines.rng().bits(), directives, reporter);
+        let disk = SimDisk::new(self.machines.rng().bits());
+        let program = ServerProgram::new(disk.clone(), directives, reporter);
         let server = self.add(&name, Box::new(program))?;
+        self.disks.insert(server, disk);
         self.start_first_time(server)?;
         Ok(server)
     }
@@ -263,7 +277,11 @@ impl World {
         for lines in files {
             let reporter = self.reporter("sentinel");
             let name = Rc::clone(&reporter.name);
-            sentinels.push(self.add(&name, Box::new(SentinelProgram::new(lines, reporter)))?);
+            let disk = SimDisk::new(self.seed);
+            let program = SentinelProgram::new(disk.clone(), lines, reporter);
+            let sentinel = self.add(&name, Box::new(program))?;
+            self.disks.insert(sentinel, disk);
+            sentinels.push(sentinel);
         }
 
         for sentinel in &sentinels {
@@ -276,10 +294,7 @@ impl World {
     fn reporter(&self, kind: &str) -> Reporter {
         let mut names = (1..=self.nodes.len() + 1).map(|number| format!("{kind}{number}"));
         let name = names.find(|name| self.find(name).is_none());
-        Reporter {
-            name: name.unwrap_or_default().into(),
-            reports: Rc::clone(&self.reports),
-        }
+        Reporter::new(&name.unwrap_or_default(), Rc::clone(&self.reports))
     }
 
     fn start_first_time(&mut self, node: Node) -> Result<()> {

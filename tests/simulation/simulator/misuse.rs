@@ -7,6 +7,7 @@ use dovetail_simulator::{
     Simulation, explore,
 };
 use dovetail_tests::setup::by_depth;
+use dovetail_tests::sim::{SimDisk, SimProcess};
 use std::io::Write;
 use std::time::{Duration, SystemTime};
 
@@ -42,6 +43,12 @@ fn directives_that_cannot_take_effect_are_refused() {
     for directive in [
         "nonsense 1",
         "port 7000",
+        "cluster-config-file other.conf",
+        "tcp-keepalive 1",
+        "bind-source-addr 10.0.0.9",
+        "log-format json",
+        "oom-score-adj yes",
+        "SERVER_CPULIST 0",
         "io-threads 4",
         "maxmemory-policy nonsense",
         "busy-reply-threshold 0",
@@ -67,7 +74,15 @@ fn directives_that_cannot_take_effect_are_refused() {
 #[test]
 fn changes_that_cannot_take_effect_are_refused() -> Outcome {
     let (sim, server, app) = single(&["enable-protected-configs yes"])?;
-    for (name, value) in [("dir", "/tmp"), ("port", "7000"), ("io-threads", "4")] {
+    for (name, value) in [
+        ("dir", "/tmp"),
+        ("port", "7000"),
+        ("bind", "10.0.0.9"),
+        ("io-threads", "4"),
+        ("tcp-keepalive", "1"),
+        ("log-format", "json"),
+        ("oom-score-adj", "yes"),
+    ] {
         let reply = sim.call(app, server, &["CONFIG", "SET", name, value]);
         assert_eq!(kind(reply), Some(ErrorKind::Reply), "{name}");
     }
@@ -107,6 +122,13 @@ fn a_client_can_end_or_stall_only_the_simulated_process() -> Outcome {
     sim.call(app, server, &["DEBUG", "SLEEP", "2"])?;
     assert_eq!((sim.elapsed() - before).as_secs(), 2);
     Ok(())
+}
+
+/// The opposite holds for the parts on which the simulations of Dovetail itself run.
+#[test]
+#[should_panic(expected = "the engine has crashed its process: segfault")]
+fn a_crash_fails_a_test_of_the_engine() {
+    SimProcess::new(SimDisk::new(1), 1).host().crash("segfault");
 }
 
 #[test]

@@ -5,8 +5,8 @@ mod misuse;
 mod protocol;
 
 use dovetail_simulator::{
-    ClusterOptions, Error, ErrorKind, Failure, GroupOptions, Interest, Mode, Node, Simulation,
-    Value, explore,
+    ClusterOptions, Error, ErrorKind, Failure, Group, GroupOptions, Interest, Mode, Node,
+    Simulation, Value, explore,
 };
 use std::io::{Read, Write};
 use std::time::{Duration, SystemTime};
@@ -90,25 +90,52 @@ fn a_cluster_replaces_the_primary_of_a_shard() -> Result<(), Failure> {
 
 #[test]
 fn a_deposed_primary_is_not_the_answer_when_its_successor_dies() -> Outcome {
-    let sim = Simulation::new(1);
-    let groups = [
-        sim.add_group(&GroupOptions::new(Mode::Async).sentinels(3))?,
-        sim.add_group(&GroupOptions::new(Mode::Quorum))?,
-        sim.add_cluster(&ClusterOptions::new(Mode::Async))?.shards()[0].clone(),
+    let topologies: [fn(&Simulation) -> Result<Group, Error>; 4] = [
+        |sim| sim.add_group(&GroupOptions::new(Mode::Async).sentinels(3)),
+        |sim| sim.add_group(&GroupOptions::new(Mode::Quorum)),
+        |sim| Ok(sim.add_cluster(&ClusterOptions::new(Mode::Async))?.shards()[0].clone()),
+        |sim| {
+            Ok(sim
+                .add_cluster(&ClusterOptions::new(Mode::Quorum))?
+                .shards()[0]
+                .clone())
+        },
     ];
 
-    for group in groups {
+    for add_topology in topologies {
+        let sim = Simulation::new(1);
+        let (group, app) = (add_topology(&sim)?, sim.add_client("app")?);
         let old = group.wait_for_primary(MINUTE)?;
+        let others = || group.servers().iter().filter(|server| **server != old);
         sim.isolate(&[old])?;
         sim.pause(old)?;
-        sim.kill(group.wait_for_failover(old, MINUTE)?)?;
-        for sentinel in group.sentinels() {
-            sim.kill(*sentinel)?;
+
+        // Only a client sees the failover: nothing asks the group for its primary meanwhile.
+        let leads = |server: &Node| {
+            let role = sim.call(app, *server, &["ROLE"]);
+            matches!(role, Ok(Value::Array(parts)) if parts[0] == bulk("master"))
+        };
+        sim.run_until(MINUTE, || others().any(leads).then_some(()))?;
+        sim.advance(2 * SECOND)?;
+        for node in others().chain(group.sentinels()) {
+            sim.cut_power(*node)?;
         }
 
         sim.resume(old)?;
-        assert_eq!(group.primary(), None);
+        assert_eq!(group.primary(), None, "{}", sim.timeline());
     }
+    Ok(())
+}
+
+#[test]
+fn the_timeline_follows_the_log_level() -> Outcome {
+    let (sim, server, app) = single(&["loglevel warning"])?;
+    sim.call(app, server, &["SAVE"])?;
+    assert!(!sim.verbose_timeline().contains("DB saved"));
+
+    sim.call(app, server, &["CONFIG", "SET", "loglevel", "notice"])?;
+    sim.call(app, server, &["SAVE"])?;
+    assert!(sim.verbose_timeline().contains("DB saved"));
     Ok(())
 }
 

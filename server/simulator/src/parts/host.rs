@@ -35,6 +35,17 @@ pub enum ChildPace {
     Calls(u64),
 }
 
+/// What happens when the engine crashes its process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Crashes {
+    /// The test panics. Its engine would otherwise run on as if nothing had happened.
+    Forbidden,
+    /// The owner of the process ends it.
+    Allowed,
+    /// As `Allowed`, and there has been a crash.
+    Happened,
+}
+
 struct State {
     disk: SimDisk,
     rng: Rng,
@@ -59,7 +70,7 @@ struct State {
     secrets: Rng,
     /// How long the engine has asked to sleep since [`SimProcess::take_sleep`].
     sleep: Micros,
-    has_crashed: bool,
+    crashes: Crashes,
     /// Decides whether CONFIG SET may make a change.
     check_config: ConfigCheck,
 }
@@ -103,7 +114,7 @@ impl SimProcess {
             counts_memory: true,
             secrets: Rng::new(!seed),
             sleep: Micros(0),
-            has_crashed: false,
+            crashes: Crashes::Forbidden,
             check_config: |_| Ok(()),
         })))
     }
@@ -149,9 +160,14 @@ impl SimProcess {
         (sleep > Micros(0)).then_some(sleep)
     }
 
+    /// Makes a crash of the engine show in [`Self::has_crashed`], instead of causing a panic.
+    pub(crate) fn allow_crashes(&self) {
+        self.0.borrow_mut().crashes = Crashes::Allowed;
+    }
+
     /// Whether a command such as DEBUG SEGFAULT has crashed the process.
     pub(crate) fn has_crashed(&self) -> bool {
-        self.0.borrow().has_crashed
+        self.0.borrow().crashes == Crashes::Happened
     }
 
     /// Sets the path to which CONFIG REWRITE writes.
@@ -159,7 +175,7 @@ impl SimProcess {
         self.0.borrow_mut().config_file = Some(path.to_path_buf());
     }
 
-    /// The `Host` for the engine.
+    /// The `Host` for the engine. It panics if the engine crashes the process, as DEBUG SEGFAULT does.
     #[must_use]
     pub fn host(&self) -> Box<dyn Host> {
         Box::new(SimHost(self.clone()))
@@ -251,8 +267,12 @@ impl ProcessHost for SimHost {
         self.state().is_ready = true;
     }
 
-    fn crash(&mut self, _how: &str) {
-        self.state().has_crashed = true;
+    fn crash(&mut self, how: &str) {
+        let before = std::mem::replace(&mut self.state().crashes, Crashes::Happened);
+        assert!(
+            before != Crashes::Forbidden,
+            "the engine has crashed its process: {how}"
+        );
     }
 
     fn sleep(&mut self, micros: u64) {

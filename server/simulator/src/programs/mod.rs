@@ -2,17 +2,19 @@
 
 mod sentinel;
 mod server;
+mod unsupported;
 
 pub(crate) use sentinel::SentinelProgram;
 pub(crate) use server::ServerProgram;
 
 use crate::parts::{Program, StartInfo, unmeasured};
 use dovetail_base::{ConnId, Micros, Now};
+use dovetail_config::LogLevel;
 use dovetail_resp::ReplyBuf;
-use dovetail_seam::log_event::{LogEvent, LogLevel};
+use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::machine::{Machine, Outbox};
 use dovetail_seam::poller::{Event, WaitOptions};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 /// Something that a program tells the simulation.
@@ -33,10 +35,20 @@ pub(crate) type Reports = Rc<RefCell<Vec<(Rc<str>, Report)>>>;
 #[derive(Clone, Debug)]
 pub(crate) struct Reporter {
     pub(crate) name: Rc<str>,
-    pub(crate) reports: Reports,
+    reports: Reports,
+    /// The program's `loglevel`.
+    level: Rc<Cell<LogLevel>>,
 }
 
 impl Reporter {
+    pub(crate) fn new(name: &str, reports: Reports) -> Self {
+        Self {
+            name: name.into(),
+            reports,
+            level: Rc::new(Cell::new(LogLevel::Notice)),
+        }
+    }
+
     fn send(&self, report: Report) {
         self.reports
             .borrow_mut()
@@ -44,7 +56,7 @@ impl Reporter {
     }
 
     fn log(&self, event: LogEvent, line: &str) {
-        if event.level >= LogLevel::Notice {
+        if event.level.is_logged_at(self.level.get()) {
             let _unmeasured = unmeasured();
             self.send(Report::Line(event, line.to_owned()));
         }

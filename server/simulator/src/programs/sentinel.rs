@@ -1,32 +1,36 @@
 //! A sentinel on a simulated machine.
 
 use super::{Report, Reporter};
-use crate::parts::{CrashKind, Program, StartInfo};
+use crate::parts::{CrashKind, Program, SimDisk, StartInfo};
 use dovetail_base::{ConnId, Endpoint, Now};
+use dovetail_config::LogLevel;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::{HostError, Lookup, ProcessInfo, ProcessStats, StopSignal};
 use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Event, SystemError, WaitOptions};
 use dovetail_sentinel::{Config, ScriptEnd, Sentinel, SentinelHost, SentinelOptions};
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 /// A program that runs a sentinel.
 #[derive(Debug)]
 pub(crate) struct SentinelProgram {
-    /// The configuration file. A sentinel syncs it at each change, so no crash damages it.
-    file: Rc<RefCell<Vec<u8>>>,
+    /// The disk with the configuration file. A sentinel syncs that at each change, so no crash damages it.
+    disk: SimDisk,
     reporter: Reporter,
 }
 
 impl SentinelProgram {
     pub(crate) const PORT: u16 = 26379;
+    /// The name of the configuration file.
+    pub(crate) const FILE: &str = "sentinel.conf";
 
-    pub(crate) fn new(lines: &[String], reporter: Reporter) -> Self {
-        let file = Rc::new(RefCell::new(lines.join("\n").into_bytes()));
-        Self { file, reporter }
+    pub(crate) fn new(disk: SimDisk, lines: &[String], reporter: Reporter) -> Self {
+        disk.put_file(&config_path(), lines.join("\n").as_bytes());
+        Self { disk, reporter }
     }
 
     /// Checks the lines of a configuration file.
@@ -35,14 +39,14 @@ impl SentinelProgram {
     }
 
     fn sentinel(&self, start: StartInfo) -> Result<Running, String> {
-        let config = read(&self.file.borrow())?;
+        let config = read(&self.disk.peek(&config_path()).unwrap_or_default())?;
         let mut server = dovetail_config::Config::default();
         server.network.port = Self::PORT;
         server.network.protected_mode = false;
 
         let has_crashed = Rc::default();
         let host = Host {
-            file: Rc::clone(&self.file),
+            disk: self.disk.clone(),
             reporter: self.reporter.clone(),
             ip: start.ip,
             has_crashed: Rc::clone(&has_crashed),
@@ -60,6 +64,10 @@ impl SentinelProgram {
             has_crashed,
         })
     }
+}
+
+fn config_path() -> PathBuf {
+    Path::new(SimDisk::HOME).join(SentinelProgram::FILE)
 }
 
 /// Reads a configuration file. A simulated machine has no scripts.
@@ -123,7 +131,7 @@ impl Machine for Running {
 /// The process around a sentinel.
 #[derive(Debug)]
 struct Host {
-    file: Rc<RefCell<Vec<u8>>>,
+    disk: SimDisk,
     reporter: Reporter,
     ip: IpAddr,
     has_crashed: Rc<Cell<bool>>,
@@ -135,8 +143,17 @@ impl SentinelHost for Host {
     }
 
     fn save(&mut self, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> Result<(), HostError> {
-        self.file.replace_with(|old| edit(old));
+        let old = self.disk.peek(&config_path()).unwrap_or_default();
+        self.disk.put_file(&config_path(), &edit(&old));
         Ok(())
+    }
+
+    fn log_level(&self) -> LogLevel {
+        self.reporter.level.get()
+    }
+
+    fn set_log_level(&mut self, level: LogLevel) {
+        self.reporter.level.set(level);
     }
 
     fn own_address(&mut self, _peer: &Endpoint) -> Option<IpAddr> {

@@ -1,6 +1,6 @@
 //! A server on a simulated machine: the engine with the backends of the real server, on a simulated disk.
 
-use super::{Report, Reporter};
+use super::{Report, Reporter, unsupported};
 use crate::parts::{
     ChildPace, CrashKind, Meter, Program, SimDisk, SimProcess, StartInfo, parse_config, unmeasured,
 };
@@ -33,31 +33,6 @@ const SLOW_SCRIPT_PAUSE: Micros = Micros::from_millis(100);
 /// A server allocates each database at its start, in the memory of the test.
 const DATABASES_MAX: u32 = 65_536;
 
-/// The directives that need something that a simulated machine lacks, or that the simulator sets. A `*` stands for the rest
-/// of a name.
-const UNSUPPORTED: &[&str] = &[
-    "port",
-    "bind",
-    "cluster-port",
-    "metrics-port",
-    "unixsocket",
-    "tls-*",
-    "poller",
-    "dir",
-    "include",
-    "aclfile",
-    "logfile",
-    "pidfile",
-    "syslog-*",
-    "daemonize",
-    "supervised",
-    "tiering",
-    "tiered-*",
-    "cdc-*",
-    "replication-log*",
-    "replication-link",
-];
-
 /// A program that runs a server.
 #[derive(Debug)]
 pub(crate) struct ServerProgram {
@@ -70,9 +45,12 @@ pub(crate) struct ServerProgram {
 
 impl ServerProgram {
     pub(crate) const PORT: u16 = 6379;
+    /// The default of `cluster-config-file`.
+    pub(crate) const NODES_FILE: &str = "nodes.conf";
+    /// The default of `quorum-config-file`.
+    pub(crate) const QUORUM_FILE: &str = "quorum.conf";
 
-    pub(crate) fn new(seed: u64, directives: &[String], reporter: Reporter) -> Self {
-        let disk = SimDisk::new(seed);
+    pub(crate) fn new(disk: SimDisk, directives: &[String], reporter: Reporter) -> Self {
         disk.set_job_steps(0..=JOB_STEPS_MAX);
         disk.put_file(&config_path(), config_text(directives).as_bytes());
         Self {
@@ -87,17 +65,7 @@ impl ServerProgram {
     /// The configuration that these directives give, or why a simulated server cannot have it.
     pub(crate) fn check(directives: &[String]) -> Result<Config, String> {
         for line in directives.iter().flat_map(|directive| directive.lines()) {
-            let name = line.split_whitespace().next().unwrap_or_default();
-            let name = name.trim_matches(['"', '\'']).to_ascii_lowercase();
-            let matches = |pattern: &&str| match pattern.strip_suffix('*') {
-                Some(prefix) => name.starts_with(prefix),
-                None => name == *pattern,
-            };
-            if UNSUPPORTED.iter().any(matches) {
-                return Err(format!(
-                    "a simulated server does not support the directive {name}"
-                ));
-            }
+            unsupported::check_line(line)?;
         }
         read_config(config_text(directives).as_bytes())
     }
@@ -105,11 +73,15 @@ impl ServerProgram {
     fn server(&mut self, start: StartInfo) -> Result<Server, String> {
         let config = read_config(&self.disk.peek(&config_path()).unwrap_or_default())?;
         self.is_in_cluster = config.cluster.cluster_enabled;
+        self.reporter.level.set(config.logging.loglevel);
         let mut rng = Rng::new(start.seed);
 
         let process = SimProcess::new(self.disk.clone(), rng.bits());
         process.set_config_file(&config_path());
-        process.set_config_check(check_limits);
+        process.set_config_check(|config| {
+            check_limits(config).and_then(|()| unsupported::check_values(config))
+        });
+        process.allow_crashes();
         process.set_pace(ChildPace::AtOnce {
             reported_after: 1 + rng.below(JOB_STEPS_MAX),
         });
@@ -154,7 +126,7 @@ impl ServerProgram {
     }
 
     fn bus(&self, config: &Config, seed: u64, now: Now) -> Result<Box<ClusterBus>, String> {
-        let path = Path::new(SimDisk::HOME).join("nodes.conf");
+        let path = Path::new(SimDisk::HOME).join(Self::NODES_FILE);
         let file = self.disk.peek(&path).unwrap_or_default();
         let options = BusOptions {
             record: ClusterRecord::read(&file).map_err(|error| error.to_string())?,
@@ -289,6 +261,9 @@ impl Machine for Server {
         }
 
         let _unmeasured = unmeasured();
+        self.reporter
+            .level
+            .set(self.engine.config().logging.loglevel);
         for (event, line) in self.process.take_lines() {
             if event.name == log_event::SCRIPT_BLOCKS.name {
                 self.has_slow_script = true;

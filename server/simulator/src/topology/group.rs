@@ -1,15 +1,13 @@
 //! A primary with its replicas, and the sentinels that watch them.
 
-use super::{INSPECTION_PERIOD, Inspector, Mode};
+use super::{INSPECTION_PERIOD, Inspector, Mode, elections};
 use crate::error::{Error, Result};
 use crate::programs::{SentinelProgram, ServerProgram};
 use crate::simulation::Simulation;
 use crate::wire;
 use crate::world::Node;
 use dovetail_resp::Value;
-use std::cell::Cell;
-use std::net::{IpAddr, SocketAddr};
-use std::rc::Rc;
+use std::net::IpAddr;
 use std::time::Duration;
 
 const NAME: &str = Group::NAME;
@@ -172,17 +170,6 @@ pub struct Group {
     inspector: Inspector,
     servers: Vec<Node>,
     sentinels: Vec<Node>,
-    newest: Rc<Newest>,
-}
-
-/// The newest election that a group has seen. It stays valid when the machines that know of it go down, while a deposed primary
-/// that is cut off goes on claiming its role.
-#[derive(Debug, Default)]
-struct Newest {
-    /// The highest epoch of a primary, in a cluster or under `quorum`.
-    epoch: Cell<u64>,
-    /// The epoch of the sentinels' newest configuration, and its primary.
-    configuration: Cell<Option<(u64, SocketAddr)>>,
 }
 
 impl Group {
@@ -194,7 +181,6 @@ impl Group {
             inspector,
             servers,
             sentinels: Vec::new(),
-            newest: Rc::default(),
         }
     }
 
@@ -214,23 +200,18 @@ impl Group {
     /// `async` group without sentinels, it is the primary with the most replicas.
     ///
     /// The simulator asks the machines, past all partitions, which takes some microseconds. So a primary that is cut off remains the
-    /// answer until it steps down or is replaced, and clients may learn of a new one later. Once this method has returned a
-    /// successor, the deposed primary is not the answer again unless it wins another election.
+    /// answer until it steps down or is replaced, and clients may learn of a new one later. A deposed primary is not the
+    /// answer again unless it wins another election, even if all who know of its successor are down.
     ///
     /// A server that refuses `INFO` is never the answer. That happens during a slow script, and after a client has changed its password.
     #[must_use]
     pub fn primary(&self) -> Option<Node> {
-        let named = self.named_by_sentinels();
+        let named = elections::named_primary(&self.inspector.simulation.world(), &self.sentinels);
         let candidates = self.servers.iter().rev().copied();
         let candidates =
             candidates.filter(|server| named.is_none_or(|address| server.address() == address));
         let ranked = candidates.filter_map(|server| Some((self.rank(server)?, server)));
-        let ((epoch, _), server) = ranked.max_by_key(|(rank, _)| *rank)?;
-        if epoch < self.newest.epoch.get() {
-            return None;
-        }
-
-        self.newest.epoch.set(epoch);
+        let (_, server) = ranked.max_by_key(|(rank, _)| *rank)?;
         Some(server)
     }
 
@@ -259,7 +240,8 @@ impl Group {
             .poll("a failover", timeout, INSPECTION_PERIOD, successor)
     }
 
-    /// How strong a server's claim to be the primary is: its epoch, and then its number of replicas. `None` if it makes no claim.
+    /// How strong a server's claim to be the primary is: its epoch, and then its number of replicas. `None` if it makes no claim,
+    /// or if a later election has overtaken it.
     fn rank(&self, server: Node) -> Option<(u64, u64)> {
         let info = self.inspector.replication(server);
         let is_confirmed = info
@@ -269,35 +251,16 @@ impl Group {
             return None;
         }
 
-        let cluster_epoch = || {
-            self.inspector
-                .fields(server, &["CLUSTER", "INFO"])
-                .number("cluster_my_epoch")
+        let replicas = info.number("connected_slaves")?;
+        let world = || self.inspector.simulation.world();
+        let (epoch, newest) = if let Some(epoch) = info.number("quorum_epoch") {
+            (epoch, elections::quorum_epoch(&world(), &self.servers))
+        } else {
+            let cluster = self.inspector.fields(server, &["CLUSTER", "INFO"]);
+            let epoch = cluster.number("cluster_my_epoch").unwrap_or(0);
+            (epoch, elections::cluster_epoch(&world(), &self.servers))
         };
-        let epoch = info.number("quorum_epoch").or_else(cluster_epoch);
-        Some((epoch.unwrap_or(0), info.number("connected_slaves")?))
-    }
-
-    /// The primary in the newest configuration that a sentinel has, or has had.
-    fn named_by_sentinels(&self) -> Option<SocketAddr> {
-        let view = |sentinel: &Node| {
-            let commands: [&[&str]; 2] = [
-                &["SENTINEL", "MASTER", NAME],
-                &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", NAME],
-            ];
-            let replies = self
-                .inspector
-                .simulation
-                .world()
-                .inspect(*sentinel, &commands)?;
-            let epoch: u64 = field(&replies[0], "config-epoch")?.parse().ok()?;
-            let ip = wire::text(wire::items(&replies[1]).first()?).parse().ok()?;
-            Some((epoch, SocketAddr::new(ip, ServerProgram::PORT)))
-        };
-        let current = self.sentinels.iter().filter_map(view).max();
-        let newest = current.max(self.newest.configuration.get());
-        self.newest.configuration.set(newest);
-        newest.map(|(_, address)| address)
+        (epoch >= newest).then_some((epoch, replicas))
     }
 
     /// Whether a sentinel is connected to all machines of the group, and has the INFO of each server.

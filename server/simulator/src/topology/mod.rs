@@ -1,6 +1,7 @@
 //! Builds servers, replicated groups and clusters, and waits until they are ready.
 
 mod cluster;
+mod elections;
 mod group;
 
 pub use cluster::{Cluster, ClusterOptions};
