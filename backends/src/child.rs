@@ -384,7 +384,8 @@ impl PipeReporter<'_> {
             bytes.extend_from_slice(&word.to_le_bytes());
         }
         bytes.extend_from_slice(text);
-        // A pipe write this small is atomic. If the pipe is full, the report is lost; the next one replaces it.
+        // A pipe write of up to 512 bytes is atomic. Only a failure is longer, and no message follows it.
+        // If the pipe is full, the report is lost; the next one replaces it.
         let _ignored = file::write(self.progress.as_fd(), &bytes);
     }
 }

@@ -381,6 +381,35 @@ mod tests {
     }
 
     #[test]
+    fn child_can_outlive_its_parent() {
+        let (from_grandchild, to_test) = pipe(PipeMode::Blocking).unwrap();
+        let Forked::Parent(pid) = fork().unwrap() else {
+            close_all_except(&[to_test.as_fd()]);
+            let parent = std::process::id();
+            let (from_child, to_parent) = pipe(PipeMode::Blocking).unwrap();
+            if fork() == Ok(Forked::Child) {
+                end_with_parent(parent);
+                outlive_parent();
+                drop(to_parent);
+                while std::os::unix::process::parent_id() == parent {
+                    std::thread::yield_now();
+                }
+                // This stands for the next check of a portable build.
+                if crate::sys::IS_PORTABLE {
+                    crate::sys::signal::raise(libc::SIGALRM).unwrap();
+                }
+                exit_now(i32::from(rustix::io::write(&to_test, b"x").is_err()))
+            }
+            drop(to_parent);
+            exit_now(i32::from(rustix::io::read(&from_child, &mut [0]) != Ok(0)))
+        };
+        drop(to_test);
+        assert_eq!(wait_for(pid).unwrap(), Exit::Code(0));
+        let read = retry_on_intr(|| rustix::io::read(&from_grandchild, &mut [0]));
+        assert_eq!(read, Ok(1), "the grandchild has ended with its parent");
+    }
+
+    #[test]
     fn process_runs_until_it_is_reaped() {
         let Forked::Parent(pid) = fork().unwrap() else {
             exit_now(0)

@@ -217,9 +217,9 @@ pub(crate) fn send_vectored(
 }
 
 /// Ends a connection, or stops a listener. Closing the descriptor would not do that while a child process or a request
-/// of `io_uring` holds the same socket.
+/// of `io_uring` holds the same socket. On macOS, a listener stops only when its last descriptor is closed.
 pub fn shut_down(fd: &Fd) {
-    // This fails only if the socket is not connected any more.
+    // This fails only if the socket is not connected.
     let _ = net::shutdown(fd, Shutdown::Both);
 }
 

@@ -64,7 +64,8 @@ pub fn resident_bytes_of(pid: u32) -> Option<u64> {
 fn resident_bytes_in(statm: &str) -> Option<u64> {
     let text = fs::read_to_string(statm).ok()?;
     let pages: u64 = text.split(' ').nth(1)?.parse().ok()?;
-    Some(pages * page_bytes() as u64)
+    // A process that has ended keeps this file, with zeros, until its parent reaps it.
+    (pages > 0).then(|| pages * page_bytes() as u64)
 }
 
 /// The CPU time that the process `pid` has used. `None` if it has ended.

@@ -35,18 +35,14 @@ extern "C" fn check_parent(_signal: libc::c_int) {
     if std::os::unix::process::parent_id() != PARENT.load(Ordering::SeqCst) {
         exit_now(1);
     }
-    set_alarm(PARENT_CHECK_SECS);
+    // SAFETY: takes no pointers.
+    unsafe { libc::alarm(PARENT_CHECK_SECS) };
 }
 
 /// Undoes [`end_with_parent`].
 pub(crate) fn outlive_parent() {
-    set_alarm(0);
-}
-
-/// Schedules SIGALRM; 0 cancels it.
-fn set_alarm(secs: u32) {
-    // SAFETY: takes no pointers.
-    unsafe { libc::alarm(secs) };
+    // Cancelling the alarm is not enough: the handler of a signal that is already pending would set it again.
+    let _ignored = signal::set_handler(libc::SIGALRM, libc::SIG_IGN);
 }
 
 /// Whether the process `pid` exists. It may belong to another user.
