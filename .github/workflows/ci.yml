@@ -41,7 +41,7 @@ jobs:
       - name: Install the compiler that rust-toolchain.toml names
         run: rustup toolchain install
       - name: Build the programs
-        run: cargo build --locked --package dovetail-server --package dovetail-bench
+        run: cargo build --locked --package dovetail-server --package dovetail-bench --package dovetail-simulator
       - name: Run a benchmark
         run: target/debug/dovetail-bench requests poller=poll,select workload=get clients=4 keys=1000 seconds=0.2 --rounds 1
       # The tests open more files than the default limit of 256.

@@ -28,8 +28,6 @@ mod misbehaving;
 mod monitoring;
 mod oom_score;
 mod options;
-#[cfg(any(feature = "portable", not(target_os = "linux")))]
-mod portable;
 mod rewrite;
 mod scripts;
 mod snapshots;

@@ -18,9 +18,32 @@ struct Run {
     needs_linux: bool,
 }
 
+const IS_LINUX: bool = cfg!(target_os = "linux");
+
 const NAMES_POLLER: &str = "it names a poller that only Linux has";
+const SEPARATE: &str = "it has a run of its own";
 const JEMALLOC: &str = "it needs jemalloc's controls or size classes";
-const REFUSED: &str = "only Linux has the feature; `portable::` tests that the server says so";
+const REFUSED: &str = "only Linux has the feature; tests/portable checks that the server says so";
+
+/// The tests that rely on how Linux itself behaves, in runs that otherwise work on a Mac.
+const LEFT_OUT_ON_MACOS: &[LeftOut] = &[
+    (
+        "accepting_resumes_when_descriptors_are_free_again",
+        "macOS drops a client for which `accept` has no descriptor",
+    ),
+    (
+        "a_forked_child_does_not_keep_connections_open",
+        "macOS cannot shut down a listener",
+    ),
+    (
+        "select_::thousands_of_clients_are_served_or_refused",
+        "macOS lets only 128 clients wait at a listener",
+    ),
+    (
+        "a_stopped_test_server_ends_with_its_parent",
+        "it needs /proc and the program `setsid`",
+    ),
+];
 
 const RUNS: &[Run] = &[
     Run {
@@ -49,10 +72,7 @@ const RUNS: &[Run] = &[
                 "debug_shows_the_memory_of_clients_and_of_the_allocator",
                 JEMALLOC,
             ),
-            (
-                "memory::",
-                "it depends on the allocator, so it runs separately",
-            ),
+            ("memory::", SEPARATE),
         ],
         needs_linux: false,
     },
@@ -63,8 +83,14 @@ const RUNS: &[Run] = &[
         needs_linux: true,
     },
     Run {
+        targets: "--test portable",
+        filters: "",
+        left_out: &[],
+        needs_linux: false,
+    },
+    Run {
         targets: "--test process",
-        filters: "portable::",
+        filters: "test_server::",
         left_out: &[],
         needs_linux: false,
     },
@@ -78,6 +104,7 @@ const RUNS: &[Run] = &[
         targets: "--test process --test persistence --test replication",
         filters: "",
         left_out: &[
+            ("test_server::", SEPARATE),
             ("cpus::", REFUSED),
             ("oom_score::", REFUSED),
             ("the_title_of_the_process", REFUSED),
@@ -87,14 +114,17 @@ const RUNS: &[Run] = &[
 ];
 
 pub(crate) fn test(workspace: &Workspace) -> Result<()> {
+    let in_every_run = if IS_LINUX { &[] } else { LEFT_OUT_ON_MACOS };
+    report(in_every_run);
+
     let mut failed = Vec::new();
     for run in RUNS {
-        if run.needs_linux && !cfg!(target_os = "linux") {
+        if run.needs_linux && !IS_LINUX {
             println!(
                 "left out: {} {}, because it needs Linux",
                 run.targets, run.filters
             );
-        } else if !passes(workspace, run)? {
+        } else if !passes(workspace, run, in_every_run)? {
             failed.push(run.targets);
         }
     }
@@ -102,25 +132,28 @@ pub(crate) fn test(workspace: &Workspace) -> Result<()> {
     Ok(())
 }
 
-fn passes(workspace: &Workspace, run: &Run) -> Result<bool> {
+fn report(left_out: &[LeftOut]) {
+    for (name, reason) in left_out {
+        println!("left out: {name}, because {reason}");
+    }
+}
+
+/// Whether the tests of `run` pass, without those that it leaves out and those in `also_left_out`.
+fn passes(workspace: &Workspace, run: &Run, also_left_out: &[LeftOut]) -> Result<bool> {
+    report(run.left_out);
+
     // The build has a target folder of its own, because other suites use the ordinary server meanwhile.
     let mut command = cargo();
     command
         .current_dir(&workspace.root)
-        .args([
-            "test",
-            "--no-fail-fast",
-            "--features",
-            "portable",
-            "--target-dir",
-        ])
+        .env("DOVETAIL_PORTABLE", "1")
+        .args(["test", "--no-fail-fast", "--target-dir"])
         .arg(workspace.target.join("portable"))
         .args(run.targets.split(' '))
         .arg("--")
         .args(run.filters.split_whitespace());
-    for (name, reason) in run.left_out {
+    for (name, _) in run.left_out.iter().chain(also_left_out) {
         command.args(["--skip", name]);
-        println!("left out: {name}, because {reason}");
     }
     Ok(command.status()?.success())
 }

@@ -270,7 +270,7 @@ pub(crate) const SUITES: &[Suite] = &[
             ),
             (
                 Program::Cargo,
-                concat!("clippy ", linted!(), " ", unselected!(), " --test programs --test replication-log -- -D warnings"),
+                concat!("clippy ", linted!(), " ", unselected!(), " --test portable --test programs --test replication-log -- -D warnings"),
             ),
         ],
     ),
@@ -542,7 +542,7 @@ pub(crate) const SUITES: &[Suite] = &[
         &[
             (
                 Program::Cargo,
-                "clippy --package dovetail-backends --features portable --all-targets --target-dir target/portable -- -D warnings",
+                "clippy --config env.DOVETAIL_PORTABLE='1' --package dovetail-backends --all-targets --target-dir target/portable -- -D warnings",
             ),
             (Program::Xtask, "portable"),
         ],

@@ -11,7 +11,7 @@
 //! | folder | what it holds |
 //! | --- | --- |
 //! | `linux` | the calls that only Linux has, such as epoll, `io_uring` and eventfd |
-//! | `portable` | the same interface on POSIX, for macOS, and for Linux with the cargo feature `portable` |
+//! | `portable` | the same interface on POSIX, for macOS, and for a Linux build with `DOVETAIL_PORTABLE=1` |
 //! | `native` | the few things that POSIX has no call for, in one file for each system |
 //!
 //! `os` is whichever of the first two this build uses.

@@ -1,4 +1,6 @@
-//! Tests that a portable build refuses or reports the directives that need Linux.
+//! Tests that a portable build refuses or reports the directives that need Linux. Only `cargo x portable` runs them.
+
+#![forbid(unsafe_code)]
 
 use anyhow::{Result, ensure};
 use dovetail_tests::{Setup, one_poller};
