@@ -239,8 +239,8 @@ impl Experiment<'_> {
         Some((format!("notes-{}.svg", self.lesson.name), svg))
     }
 
-    /// Appends the lesson to the page. Links to the code begin with `root`.
-    fn add_to(&self, page: &mut Page, root: &str) {
+    /// Appends the lesson to the page. Links to the code begin with `root`. Without one, the page names the files.
+    fn add_to(&self, page: &mut Page, root: Option<&str>) {
         let lesson = self.lesson;
         let heading = escape(&self.heading());
         page.html(&format!("<h2 id=\"{}\">{heading}</h2>\n", lesson.name));
@@ -286,7 +286,11 @@ impl Experiment<'_> {
         page.html("<ul>\n");
         for (what, path) in lesson.code {
             let what = inline(what);
-            page.html(&format!("<li><a href=\"{root}/{path}\">{what}</a></li>\n"));
+            let item = match root {
+                Some(root) => format!("<a href=\"{root}/{path}\">{what}</a>"),
+                None => format!("{what}: <code>{path}</code>"),
+            };
+            page.html(&format!("<li>{item}</li>\n"));
         }
         page.html("</ul>\n");
 
@@ -484,25 +488,27 @@ pub(super) fn servers(experiments: &[Experiment<'_>]) -> String {
     text
 }
 
-/// The page of a run on the reader's machine. It may be written anywhere, so it links to the sources of this build.
+/// The page of a run on the reader's machine. It may be written anywhere, so it links to the sources of this build,
+/// unless the program was built on another machine, as that in a wheel was.
 pub(super) fn page(record: &Record, experiments: &[Experiment<'_>]) -> String {
     let benches = Path::new(env!("CARGO_MANIFEST_DIR"));
     let root = benches.parent().unwrap_or(benches).to_string_lossy();
     let root = format!("file://{}", utf8_percent_encode(&root, UNSAFE_IN_LINK));
+    let root = benches.is_dir().then(|| escape(&root));
 
     let mut conditions = conditions(record);
     if cfg!(debug_assertions) {
         conditions.push("This is a debug build, so the timings are not meaningful.".to_owned());
     }
-    lecture(experiments, &conditions, &escape(&root))
+    lecture(experiments, &conditions, root.as_deref())
 }
 
 /// The page for `docs/notes.html`.
 pub(super) fn published_page(record: &Record, experiments: &[Experiment<'_>]) -> String {
-    lecture(experiments, &conditions(record), ROOT_FROM_DOCS)
+    lecture(experiments, &conditions(record), Some(ROOT_FROM_DOCS))
 }
 
-fn lecture(experiments: &[Experiment<'_>], conditions: &[String], root: &str) -> String {
+fn lecture(experiments: &[Experiment<'_>], conditions: &[String], root: Option<&str>) -> String {
     let mut page = Page::new(TITLE);
     page.html(&paragraphs(&INTRODUCTION));
     page.html(&paragraphs(&[&servers(experiments)]));
