@@ -27,9 +27,19 @@ const TOOLS: &[&str] = &[
 /// The names of Debian's kernels with pages of 16 KiB.
 const KERNELS: &str = "^linux-image-.*-arm64-16k-unsigned$";
 
-/// The tests that run in user mode. They are built with the default features, so `missing_features` would expect errors.
-const TESTS: &str =
-    "test --no-fail-fast --test commands --test types --test search -- --skip missing_features::";
+/// The tests that run in user mode.
+const TESTS: &str = "test --no-fail-fast --test commands --test types --test search --";
+
+/// Those of them that cannot pass there.
+const SKIPPED: [&str; 4] = [
+    // The tests are built with the default features, so these expect errors for the other features.
+    "missing_features::",
+    // The resident memory of the process is that of the emulator.
+    "memory_purge_returns_memory_to_the_system",
+    // The emulator is too slow to index their documents before the deadline.
+    "the_rows_of_queries_are_limited_and_evict_no_keys",
+    "a_scan_waits_while_memory_is_full",
+];
 
 /// How many seconds the virtual machine may run.
 const RUN_MAX_S: &str = "1800";
@@ -158,6 +168,9 @@ fn test_in_user_mode(workspace: &Workspace, tools: &Path, folder: &Path) -> Resu
 
     let mut tests = cargo();
     tests.args(TESTS.split(' ')).current_dir(&workspace.root);
+    tests.args(SKIPPED.map(|name| format!("--skip={name}")));
+    // The tests would also choose `io_uring`, because this machine has it.
+    tests.env("DOVETAIL_POLLERS", "epoll");
     tests.env("DOVETAIL_SERVER", folder.join("dovetail-server"));
     run_visibly(tests.env("DOVETAIL_DEPTH", "quick"))
 }
