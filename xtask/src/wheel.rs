@@ -8,6 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use clap::Args;
 
+use crate::package::notices;
 use crate::python::{self, PACKAGE, run};
 use crate::setup::{pip_install, start_afresh};
 use crate::workspace::{Workspace, apt_install, is_installed, output_of, program};
@@ -17,6 +18,18 @@ const TOOLS: &[&str] = &["maturin==1.17.2", "ziglang==0.17.1"];
 
 /// Starts the installed server and gets a reply, with nothing but the wheel.
 const FIRST_REPLY: &str = "import dovetail_db; print(dovetail_db.Server().clock.now())";
+
+/// The generated file in the package's folder with the notices of others. `license-files` in `pyproject.toml` matches it.
+const NOTICES: &str = "LICENSE-THIRD-PARTY";
+
+/// Lua's sources come from a crate that only a build script uses, so the notices of the linked crates lack it.
+const LUA_NOTICE: &str = "The programs contain Lua, Copyright (C) 1994-2012 Lua.org, PUC-Rio, under the terms in LICENSE-MIT.";
+
+/// The files with the licences of the traces and the recording in `dovetail-bench`.
+const DATA_NOTICES: [&str; 2] = [
+    "benches/traces/ATTRIBUTION.md",
+    "benches/recordings/README.md",
+];
 
 /// Options of `cargo x wheel`.
 #[derive(Args, Debug)]
@@ -50,6 +63,7 @@ fn build(workspace: &Workspace, args: &WheelArgs) -> Result<PathBuf> {
     let work = workspace.target.join("wheel");
     let out = work.join("out");
     start_afresh(&out)?;
+    write_notices(workspace, args.target.as_deref())?;
 
     let mut maturin = program(tools.join("bin/maturin"), "build --locked --profile");
     maturin.arg(&args.profile).arg("--out").arg(&out);
@@ -81,6 +95,27 @@ fn build(workspace: &Workspace, args: &WheelArgs) -> Result<PathBuf> {
     let wheel = wheels.join(built.file_name());
     fs::rename(built.path(), &wheel)?;
     Ok(wheel)
+}
+
+/// Writes [`NOTICES`]. Most licences of the code and data in the programs require that every copy carries their notice.
+fn write_notices(workspace: &Workspace, target: Option<&str>) -> Result<()> {
+    let host = output_of(&mut program("rustc", "--print host-tuple"))?;
+    let triple = target.unwrap_or(host.trim());
+    let crates = notices::collect(
+        workspace,
+        "dovetail-python",
+        "dovetail-python/programs",
+        triple,
+    )?;
+
+    let mut text = format!("{LUA_NOTICE}\n\n{crates}");
+    for path in DATA_NOTICES {
+        text += &format!(
+            "\n======== Data in dovetail-bench\n\n{}",
+            workspace.read(path)?
+        );
+    }
+    Ok(fs::write(workspace.root.join(PACKAGE).join(NOTICES), text)?)
 }
 
 /// The oldest Linux on which the wheel runs, as pip names it. `None` if the target is another system.

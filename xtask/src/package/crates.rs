@@ -2,7 +2,7 @@
 //!
 //! Shape: cargo would verify each crate in a build of its own, with default features only. Instead, all crates are
 //! unpacked into one new workspace outside the repository, where neither our profiles nor `.cargo/config.toml` apply. One
-//! build compiles them with the features of the packages, together with the example in their README.
+//! build compiles them with the features of the packages and the simulator, together with the example in their README.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -117,6 +117,7 @@ pub(super) fn check(workspace: &Workspace, packaged: &[Packaged]) -> Result<()> 
     let mut build = cargo();
     remove_our_settings(workspace, &mut build)?;
     build.args(["build", "--offline", "--workspace", "--features", FEATURES]);
+    build.args(["--features", "dovetail-db/simulator-redis"]);
     // These two only save time.
     build
         .env("CARGO_PROFILE_DEV_DEBUG", "false")
@@ -137,11 +138,9 @@ fn create_workspace(folder: &Path, packaged: &[Packaged]) -> Result<()> {
          [workspace]\nmembers = [\"dovetail-*\"]\n\n[patch.crates-io]\n"
     );
     for Packaged { name, file } in packaged {
-        output_of(
-            program("tar", "--extract --file")
-                .arg(file)
-                .current_dir(folder),
-        )?;
+        // All files in a crate have the same old date. With it, cargo would reuse what it has built from earlier sources.
+        let mut tar = program("tar", "--extract --touch --file");
+        output_of(tar.arg(file).current_dir(folder))?;
         manifest += &format!("{name}.path = \"{name}-{VERSION}\"\n");
     }
     fs::write(folder.join("Cargo.toml"), manifest)?;

@@ -9,7 +9,7 @@ mod chart;
 pub(crate) mod crates;
 mod debian;
 mod image;
-mod notices;
+pub(crate) mod notices;
 
 use std::fs;
 use std::path::PathBuf;

@@ -17,20 +17,37 @@ pub(super) const NAME: &str = "third-party-notices";
 /// How the names of files with a notice begin.
 const PREFIXES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"];
 
-/// Writes the notices for `target` among the generated files, and returns the path.
+/// Writes the notices of the packages for `target` among the generated files, and returns the path.
 pub(super) fn write(workspace: &Workspace, target: Target) -> Result<PathBuf> {
+    let notices = collect(workspace, "dovetail-server", FEATURES, &target.triple())?;
+
+    let folder = workspace.root.join(PACKAGED_FOLDER);
+    fs::create_dir_all(&folder)?;
+    let path = folder.join(NAME);
+    fs::write(&path, notices)?;
+    Ok(path)
+}
+
+/// The notices of the crates that `package` links, with these features and for this target.
+pub(crate) fn collect(
+    workspace: &Workspace,
+    package: &str,
+    features: &str,
+    triple: &str,
+) -> Result<String> {
     let ask = |question: &str| {
         let mut command = cargo();
-        command.args(question.split(' ')).arg(target.triple());
+        command.args(question.split(' ')).arg(triple);
         output_of(
             command
-                .args(["--locked", "--features", FEATURES])
+                .args(["--locked", "--features", features])
                 .current_dir(&workspace.root),
         )
     };
     // The tree has only what is linked. A line has a name, a version, and perhaps a remark such as the path of our own crates.
-    let tree =
-        ask("tree --package dovetail-server --edges normal,no-proc-macro --prefix none --target")?;
+    let tree = ask(&format!(
+        "tree --package {package} --edges normal,no-proc-macro --prefix none --color never --target"
+    ))?;
     let linked: BTreeSet<&str> = tree.lines().collect();
     let metadata: Value =
         serde_json::from_str(&ask("metadata --format-version=1 --filter-platform")?)?;
@@ -63,12 +80,7 @@ pub(super) fn write(workspace: &Workspace, target: Target) -> Result<PathBuf> {
             Vec::from_iter(crates).join(", ")
         );
     }
-
-    let folder = workspace.root.join(PACKAGED_FOLDER);
-    fs::create_dir_all(&folder)?;
-    let path = folder.join(NAME);
-    fs::write(&path, notices)?;
-    Ok(path)
+    Ok(notices)
 }
 
 /// The notices in `folder` and below it, where crates keep the C libraries that they compile.
