@@ -77,6 +77,8 @@ pub(crate) fn test(workspace: &Workspace, programs: Option<PathBuf>) -> Result<(
         let mut command = program("python3", arguments);
         command.current_dir(&package).env("PYTHONPATH", &path);
         command.env("PYTHONPYCACHEPREFIX", workspace.target.join("pycache"));
+        // With that prefix and nothing in it, each Python process would compile the standard library again.
+        command.env_remove("PYTHONDONTWRITEBYTECODE");
         command
     };
     run(python("-m mypy --cache-dir").arg(workspace.target.join("mypy")))?;
