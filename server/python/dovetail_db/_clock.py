@@ -10,6 +10,9 @@ from ._node import Node
 from ._resp import Argument
 from ._time import Duration, real_seconds, to_millis
 
+# When a server changes its role, it disconnects all clients, and each of its sentinels may do so again.
+_RETRIES = 10
+
 
 class FakeTime(Protocol):
     """What `time_machine.travel(...)` and `freezegun.freeze_time(...)` give to a `with` block."""
@@ -48,7 +51,7 @@ class Clock:
         if when is None and len(self._servers) == 1:
             self._change("FREEZE")
         else:
-            self._change("FREEZE", _to_unix_ms(when or self.now()))
+            self._change("FREEZE", _to_unix_ms(self.now() if when is None else when))
 
     def advance(self, duration: Duration) -> None:
         """Moves the clock forward by a `timedelta` or a number of seconds. A frozen clock stays frozen."""
@@ -122,11 +125,12 @@ class Clock:
 
 def _send(server: Node, *args: Argument, retry_with: tuple[Argument, ...] = ()) -> Any:
     """Sends a subcommand of `TEST.CLOCK`. One that must not run twice needs a substitute in `retry_with`."""
-    try:
-        return server._call("TEST.CLOCK", *args)
-    except ConnectionLost:
-        # A server that changes its role disconnects all clients.
-        return server._call("TEST.CLOCK", *(retry_with or args))
+    for _ in range(_RETRIES):
+        try:
+            return server._call("TEST.CLOCK", *args)
+        except ConnectionLost:
+            args = retry_with or args
+    return server._call("TEST.CLOCK", *args)
 
 
 def _to_datetime(unix_ms: int) -> datetime:
@@ -134,4 +138,6 @@ def _to_datetime(unix_ms: int) -> datetime:
 
 
 def _to_unix_ms(when: datetime) -> int:
+    if not isinstance(when, datetime):
+        raise TypeError(f"expected a datetime, but got {when!r}")
     return (when.astimezone(timezone.utc) - _to_datetime(0)) // timedelta(milliseconds=1)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import socket
-from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any, Literal
 
 from ._control import to_dict
@@ -122,20 +121,14 @@ class ReplicatedGroup(Topology):
             sentinel._call("SENTINEL", "RESET", self.name)
 
     def _start_quorum(self, count: int, directives: dict[str, Directive]) -> None:
-        # Each member must know all addresses when it starts. A socket holds each port until its server is about to take it.
-        with ExitStack() as stack:
-            holders = [stack.enter_context(socket.socket()) for _ in range(count)]
-            for holder in holders:
-                holder.bind(("127.0.0.1", 0))
-            ports = [holder.getsockname()[1] for holder in holders]
-
-            defaults: dict[str, Directive] = {
-                "quorum_members": [f"127.0.0.1:{port}" for port in ports],
-                "quorum_election_timeout_ms": self._down_after_ms,
-            }
-            for holder, port in zip(holders, ports):
-                holder.close()
-                self._start_server({**defaults, "port": port}, directives)
+        # Each member must know all addresses when it starts.
+        ports = [_reserve_port() for _ in range(count)]
+        defaults: dict[str, Directive] = {
+            "quorum_members": [f"127.0.0.1:{port}" for port in ports],
+            "quorum_election_timeout_ms": self._down_after_ms,
+        }
+        for port in ports:
+            self._start_server({**defaults, "port": port}, directives)
         self.sentinels.extend(self.servers)
 
     def _running_sentinels(self) -> list[Node]:
@@ -191,3 +184,13 @@ class _Sentinel(Node):
     def _tune(self) -> None:
         for name, period in _SENTINEL_PERIODS.items():
             self._call("SENTINEL", "DEBUG", name, period)
+
+
+def _reserve_port() -> int:
+    """Returns a port that a server can listen on, but that the kernel does not give to anyone else for a while.
+
+    The side that closes a connection first stays in TIME_WAIT, and only a socket with SO_REUSEADDR can bind its port.
+    """
+    with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()):
+        listener.accept()[0].close()
+        return int(listener.getsockname()[1])

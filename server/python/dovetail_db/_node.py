@@ -76,7 +76,7 @@ class Node:
         return self._process.log()
 
     def client(self, **options: Any) -> redis.Redis:
-        """Returns a new redis-py client. The options are those of `redis.Redis`, such as `decode_responses=True`."""
+        """Returns a new redis-py client. The options are those of `redis.from_url`, such as `decode_responses=True`."""
         client: redis.Redis = self._new_client("redis", options)
         return client
 

@@ -20,6 +20,8 @@ _POLL_INTERVAL = 0.02
 def to_millis(duration: Duration) -> int:
     """Converts a `timedelta` or a number of seconds to the nearest millisecond."""
     seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
+    if not isinstance(seconds, (int, float)):
+        raise TypeError(f"expected a timedelta or a number of seconds, but got {duration!r}")
     if not 0 <= seconds < math.inf:
         raise ValueError(f"a duration must be finite and not negative, but is {duration!r}")
     return round(seconds * 1000)

@@ -1,8 +1,13 @@
-"""The pytest fixture `simulation`. The simulator itself is imported only for tests that use it."""
+"""The pytest fixture `simulation`.
+
+pytest loads this module in every project of the environment. So it uses nothing that pytest 6 lacks, and imports the
+simulator only for the tests that need it.
+"""
 
 from __future__ import annotations
 
 import os
+import random
 import shlex
 from collections.abc import Generator, Iterator
 from typing import TYPE_CHECKING, Any
@@ -12,7 +17,9 @@ import pytest
 if TYPE_CHECKING:
     from .simulator import Simulation
 
-_SIMULATION: pytest.StashKey[Simulation] = pytest.StashKey()
+# The simulation of the running test, and the state of `random` after its fixtures.
+_simulations: dict[pytest.Item, Simulation] = {}
+_random_states: dict[pytest.Item, tuple[Any, ...]] = {}
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -43,24 +50,48 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 
 @pytest.fixture
+def _dovetail_seed() -> int:
+    """`pytest_generate_tests` overrides this fixture in each test that pytest can parametrize."""
+    pytest.fail("name `simulation` as an argument of a test or a fixture. In a unittest.TestCase, use `explore`", pytrace=False)
+
+
+@pytest.fixture
 def simulation(request: pytest.FixtureRequest, _dovetail_seed: int) -> Iterator[Simulation]:
     """A running `Simulation`. The test runs once for each seed of `@pytest.mark.seeds(n)`."""
     from .simulator import Simulation
 
     with Simulation(_dovetail_seed) as running:
-        request.node.stash[_SIMULATION] = running
+        _simulations[request.node] = running
         yield running
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> None:
+    # pytest-randomly seeds `random` again between the fixtures and the test, with another seed in each session.
+    if state := _random_states.get(pyfuncitem):
+        random.setstate(state)
 
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
     report = (yield).get_result()
-    running = item.stash.get(_SIMULATION, None)
-    if running is None or not report.failed:
+    running = _simulations.get(item)
+    if running is None:
         return
+
+    if report.failed:
+        _add_timeline(report, item, running)
+    if report.when == "setup":
+        _random_states[item] = random.getstate()
+    elif report.when == "teardown":
+        del _simulations[item]
+        _random_states.pop(item, None)
+
+
+def _add_timeline(report: Any, item: pytest.Item, running: Simulation) -> None:
     from .simulator._explore import how_to_repeat
 
-    path = os.path.relpath(item.path, item.config.invocation_params.dir)
+    path = os.path.relpath(item.path if hasattr(item, "path") else item.fspath, item.config.invocation_params.dir)
     command = shlex.join(["pytest", f"{path}::{item.nodeid.partition('::')[2]}"])
     text = f"{running.report()}\n{how_to_repeat(running.seed, command)}"
     if hasattr(report.longrepr, "addsection"):

@@ -1,6 +1,6 @@
 """One call of `incr` counts twice.
 
-The reply is lost, and redis-py repeats the command, as it does by default since version 6.
+The reply is lost, and redis-py repeats the command, as `Redis(host, port)` does since version 6.
 `quorum` does not help, because no server can tell a retry from a new request. An idempotency key
 does: see docs/retries.md.
 """

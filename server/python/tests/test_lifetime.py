@@ -62,7 +62,6 @@ def test_nothing_is_left_after(ending, tmp_path):
         assert len(ports) == 2 and len(os.listdir(tmp_path)) == 3
         if ending:
             owner.send_signal(ending)
-            owner.wait()
 
     assert any(not os.listdir(tmp_path) and not any(map(is_listening, ports)) for _ in attempts(TIMEOUT))
 
@@ -71,10 +70,10 @@ def test_a_forked_child_can_move_the_clock_and_does_not_stop_the_server():
     subprocess.run([sys.executable, "-c", FORKING], check=True)
 
 
-def test_the_fixture_is_fresh_after_careless_tests(tmp_path):
+def test_the_fixture_is_fresh_after_careless_tests(run_pytest, tmp_path):
     (tmp_path / "test_careless.py").write_text(CARELESS_TESTS)
     temporary = tmp_path / "temporary"
     temporary.mkdir()
 
-    subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, env={**os.environ, "TMPDIR": str(temporary)}, check=True)
+    run_pytest(TMPDIR=str(temporary))
     assert os.listdir(temporary) == []

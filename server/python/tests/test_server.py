@@ -12,6 +12,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from dovetail_db import Server, ServerError
+from dovetail_db._control import ConnectionLost
 
 NEW_YEAR = datetime(2040, 1, 1, tzinfo=timezone.utc)
 NO_RETRY = Retry(NoBackoff(), 0)
@@ -73,6 +74,10 @@ def test_a_linked_clock_moves_pythons_clock(dovetail, dovetail_clock):
 def test_misuse_is_an_error(dovetail):
     with pytest.raises(ValueError, match="negative"):
         dovetail.clock.advance(-1)
+    with pytest.raises(TypeError, match="timedelta"):
+        dovetail.clock.advance("1h")
+    with pytest.raises(TypeError, match="datetime"):
+        dovetail.clock.freeze(0)
     with pytest.raises(TypeError, match="comand"):
         dovetail.faults.error(comand="GET")
     with pytest.raises(ServerError):
@@ -117,6 +122,21 @@ def test_the_clock_works_after_the_test_has_locked_clients_out(dovetail):
 
     client.execute_command("ACL SETUSER default -@all")
     assert dovetail.clock.now() == NEW_YEAR
+
+
+def test_the_clock_advances_once_although_several_replies_are_lost(dovetail, monkeypatch):
+    def lose_three_replies(*args):
+        reply = call(*args)
+        if args[1] != "GET" and next(losses, False):
+            raise ConnectionLost
+        return reply
+
+    dovetail.clock.freeze(NEW_YEAR)
+    call, losses = dovetail._call, iter([True] * 3)
+    monkeypatch.setattr(dovetail, "_call", lose_three_replies)
+
+    dovetail.clock.advance(60)
+    assert dovetail.clock.now() == NEW_YEAR + timedelta(seconds=60)
 
 
 def test_threads_share_the_clock(dovetail):

@@ -10,6 +10,8 @@ import random
 import select
 import signal
 import socket
+import subprocess
+import sys
 import threading
 import time
 import uuid
@@ -17,11 +19,13 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
 from time import sleep
+from types import ModuleType
 from typing import Any
 
 import pytest
 import redis
 import redis.asyncio
+import time_machine
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
@@ -80,6 +84,24 @@ def test_everything_is_restored_after_an_error() -> None:
 
     assert state() == before
     assert "seed 5" in vars(caught.value)["__notes__"][0]
+
+
+def test_a_mock_in_one_simulation_does_not_hide_a_function_from_the_next(monkeypatch: pytest.MonkeyPatch) -> None:
+    application: Any = ModuleType("application")
+    monkeypatch.setitem(sys.modules, "application", application)
+    application.sleep = lambda seconds: None
+    with Simulation():
+        pass
+
+    application.sleep = sleep
+    with Simulation() as sim:
+        application.sleep(0.5)
+        assert sim.elapsed == 0.5
+
+
+def test_time_machine_is_refused(simulation: Simulation) -> None:
+    with pytest.raises(MisuseError, match="advance"), time_machine.travel(0):
+        pass
 
 
 def test_random_numbers_follow_the_seed() -> None:
@@ -187,6 +209,16 @@ def test_a_client_can_serve_several_simulations() -> None:
     explore(3, test)
 
 
+def test_a_client_that_outlives_its_simulation_does_not_turn_to_the_real_network(monkeypatch: pytest.MonkeyPatch) -> None:
+    with Simulation() as sim:
+        client = sim.add_server().client()
+        client.ping()
+
+    monkeypatch.setattr(socket.socket, "connect", lambda *_: pytest.fail("a real connection"))
+    with pytest.raises(MisuseError, match="has ended"):
+        client.ping()
+
+
 def test_asyncio_tasks_run_concurrently_on_their_machines(simulation: Simulation) -> None:
     server = simulation.add_server()
 
@@ -234,6 +266,11 @@ def test_real_sockets_and_other_threads_are_not_simulated(simulation: Simulation
         assert pool.submit(time.time).result() != time.time()
 
 
+def test_waiting_for_a_real_process_takes_no_simulated_time(simulation: Simulation) -> None:
+    subprocess.run([sys.executable, "-c", "pass"], timeout=600)
+    assert simulation.elapsed == 0
+
+
 def test_use_from_another_thread_fails_the_simulation() -> None:
     def ping(client: redis.Redis) -> None:
         with pytest.raises(MisuseError):
@@ -261,6 +298,8 @@ def test_misuse_is_an_error_that_leaves_the_simulation_intact() -> None:
             lambda: sim.kill(wrong),
             lambda: sim.restart(server),
             lambda: sim.add_group(wrong),
+            lambda: sim.add_group(servers=2).client(),
+            lambda: sim.skew_clock(server, wrong),
             lambda: sim.advance(wrong),
             lambda: sim.advance(-1),
             lambda: sim.advance(timedelta(days=2)),
@@ -296,6 +335,8 @@ def test_a_forked_process_has_simulations_of_its_own(simulation: Simulation) -> 
         try:
             with pytest.raises(MisuseError):
                 simulation.heal()
+            with pytest.raises(MisuseError, match="parent process"):
+                client.ping()
             with Simulation() as sim:
                 assert sim.add_server().client().get("owner") is None
             status = 0
@@ -323,3 +364,9 @@ def test_explore_reports_the_first_failure_and_repeats_it(monkeypatch: pytest.Mo
 
     assert seeds == [0, 1, 2, 2]
     assert str(first.value) == str(second.value)
+
+
+def test_explore_names_the_seed_after_a_failure_of_pytest() -> None:
+    with pytest.raises(pytest.fail.Exception) as caught:
+        explore([6], lambda _: pytest.fail("the reason"))
+    assert "seed 6" in vars(caught.value)["__notes__"][0]

@@ -1,13 +1,20 @@
 """Replicated groups and clusters."""
 
+import socket
 from datetime import datetime, timedelta, timezone
 
 import pytest
 from freezegun import freeze_time
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 from dovetail_db import ReplicatedGroup
+from dovetail_db._group import _reserve_port
 
 NEW_YEAR = datetime(2040, 1, 1, tzinfo=timezone.utc)
+
+# Each sentinel disconnects the clients of a server whose role it corrects, and one may do so after the group has settled.
+RETRY = Retry(NoBackoff(), 10)
 
 
 @pytest.mark.parametrize("mode", ["async", "quorum"])
@@ -32,9 +39,14 @@ def test_a_group_fails_over_twice_with_one_clock(mode):
         silent.resume()
 
         group.wait_for_primary()
-        assert group.client().get("owner") == b"ann"
-        times = {server.client().time() for server in group.servers}
+        assert group.client(retry=RETRY).get("owner") == b"ann"
+        times = {server.client(retry=RETRY).time() for server in group.servers}
         assert times == {((NEW_YEAR + timedelta(seconds=120)).timestamp(), 0)}
+
+
+def test_the_port_for_a_member_stays_taken_until_it_starts():
+    with socket.socket() as stranger, pytest.raises(OSError, match="in use"):
+        stranger.bind(("127.0.0.1", _reserve_port()))
 
 
 @pytest.mark.dovetail_group("quorum")

@@ -6,13 +6,17 @@ import ctypes
 import gc
 import os
 import random
+import subprocess
 import sys
 import threading
 import time
 import uuid
 from contextlib import ExitStack
 from datetime import datetime, timezone, tzinfo
+from types import SimpleNamespace
+from typing import NoReturn
 
+from ._errors import MisuseError
 from ._patches import register, replace_attribute, simulated
 from ._session import Session, microseconds
 
@@ -22,6 +26,7 @@ _UPTIME_US = 100_000 * 1_000_000
 # A UUID counts steps of 100 nanoseconds since 15 October 1582.
 _UUID_TICKS_UNTIL_1970 = 12_219_292_800 * 10_000_000
 
+_real_time = SimpleNamespace(**vars(time))
 _real_wait = threading.Condition.wait
 
 
@@ -68,6 +73,10 @@ def _uuid1(session: Session, node: int | None = None, clock_seq: int | None = No
     return uuid.UUID(fields=(*time_fields, clock_seq >> 8 & 0x3F, clock_seq & 0xFF, node), version=1)
 
 
+def _refuse_travel(*_: object) -> NoReturn:
+    raise MisuseError("time-machine and `dovetail_clock` cannot move the clock of a simulation: use its method `advance`")
+
+
 register(time.sleep, _sleep)
 register(time.time, lambda session: _unix_us(session) / 1e6)
 register(time.time_ns, lambda session: _unix_us(session) * 1000)
@@ -84,6 +93,13 @@ def install(undo: ExitStack, seed: int) -> None:
     undo.callback(random.setstate, random.getstate())
     random.seed(seed)
     replace_attribute(undo, threading.Condition, "wait", simulated(_real_wait, _wait))
+
+    # `Popen.wait` polls with `time.sleep`. The speed of a real process must not decide how much simulated time passes.
+    replace_attribute(undo, subprocess, "time", _real_time)
+
+    # time-machine patches the built-in functions in place. It has no effect on their replacements, and version 2 crashes on them.
+    if time_machine := sys.modules.get("time_machine"):
+        replace_attribute(undo, time_machine.travel, "start", _refuse_travel)
 
     # The collector would close forgotten connections at moments that the seed does not decide.
     if gc.isenabled():

@@ -20,8 +20,13 @@ _KEEP_ORIGINALS = frozenset(
     {"_pytest", "pytest_timeout", "xdist", "execnet"} | {"threading", "queue", "subprocess", "socketserver", "posix"}
 )
 
+_PACKAGE = __name__.rpartition(".")[0]
+
 # Pairs of an original and its replacement, by the `id` of either.
 _pairs: dict[int, tuple[object, object]] = {}
+
+# The names of the originals, such as "sleep".
+_names: set[str] = set()
 
 # For each module: its number of globals when it was searched, and the names that were found.
 _searched: dict[str, tuple[ModuleType, int, list[str]]] = {}
@@ -44,6 +49,7 @@ def register(original: Callable[..., Any], function: Callable[..., Any]) -> None
     replacement = functools.partial(simulated(original, function))
     functools.update_wrapper(replacement, original)
     _pairs[id(original)] = _pairs[id(replacement)] = (original, replacement)
+    _names.add(original.__name__)
 
 
 def replace_functions(undo: ExitStack) -> None:
@@ -52,7 +58,7 @@ def replace_functions(undo: ExitStack) -> None:
     _rebind(is_simulated=True)
 
 
-def replace_attribute(undo: ExitStack, owner: type, name: str, value: object) -> None:
+def replace_attribute(undo: ExitStack, owner: object, name: str, value: object) -> None:
     if name in vars(owner):
         undo.callback(setattr, owner, name, vars(owner)[name])
     else:
@@ -78,6 +84,8 @@ def _rebind(*, is_simulated: bool) -> None:
 
 
 def _search(module_name: str, namespace: dict[str, object]) -> list[str]:
-    if module_name.partition(".")[0] in _KEEP_ORIGINALS or module_name.startswith(__package__):
+    if module_name.partition(".")[0] in _KEEP_ORIGINALS or module_name.startswith(_PACKAGE):
         return []
-    return [name for name, value in namespace.copy().items() if id(value) in _pairs]
+
+    # A mock may hide a function during this search, and be gone in the next simulation.
+    return [name for name, value in namespace.copy().items() if id(value) in _pairs or (name in _names and callable(value))]

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import math
 import os
 import threading
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, suppress
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
 from typing import Any
 
 from .._resp import Argument
@@ -75,7 +76,8 @@ class Simulation:
 
         if error is None and session.foreign_use:
             raise session.foreign_use
-        if isinstance(error, Exception):
+        # The errors of `pytest.fail` and `pytest.raises` are no instances of `Exception`.
+        if error is not None:
             error.__dict__.setdefault("__notes__", []).append(self.report())
 
     # Topology
@@ -97,7 +99,7 @@ class Simulation:
         Directives that start with "sentinel" go to the sentinels.
         """
         found = self._session.request("GROUP", mode, servers, sentinels, *_lines(directives))
-        return Group(self._session, found)
+        return Group(self._session, found, servers_answer_as_sentinels=mode == "quorum")
 
     def add_cluster(
         self,
@@ -200,7 +202,9 @@ class Simulation:
 
     def skew_clock(self, node: Node, offset: Duration) -> None:
         """Puts the wall clock of a server ahead, or behind if `offset` is negative."""
-        seconds = offset if isinstance(offset, (int, float)) else offset.total_seconds()
+        seconds = offset.total_seconds() if isinstance(offset, timedelta) else offset
+        if not isinstance(seconds, (int, float)) or not math.isfinite(seconds):
+            raise MisuseError(f"{offset!r} is not an offset: use seconds or a timedelta")
         self._session.request("SKEW-CLOCK", *self._names([node]), round(seconds * 1000))
 
     # Time

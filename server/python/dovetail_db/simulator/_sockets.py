@@ -123,16 +123,23 @@ class _SimulatedSocket(socket.socket):
 
     def _request(self, verb: str, *arguments: Argument) -> Any:
         link = self._link()
-        if link.session is not Session.running:
+        if link.session is not _running_session():
             # A client that serves several simulations reconnects after this error.
             raise ConnectionResetError(errno.ECONNRESET, "the simulation has ended")
         timeout = timeout_argument(self.gettimeout())
         return link.session.request(verb, link.connection, timeout, *arguments)
 
 
+def _running_session() -> Session:
+    # After an `OSError`, a client would connect again, and reach whatever has that address in the real network.
+    if Session.running is None:
+        raise MisuseError("the simulation has ended, or belongs to the parent process")
+    return Session.running
+
+
 def _session_for(address: Any) -> Session | None:
     is_simulated = isinstance(address, tuple) and str(address[0]).startswith(_NETWORK)
-    return Session.running if is_simulated else None
+    return _running_session() if is_simulated else None
 
 
 def _connect(sock: socket.socket, address: Any) -> None:

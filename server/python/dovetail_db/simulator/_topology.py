@@ -65,8 +65,9 @@ class Group:
     name = "mymaster"
     """The name under which clients ask the sentinels for the primary."""
 
-    def __init__(self, session: Session, description: Any) -> None:
+    def __init__(self, session: Session, description: Any, *, servers_answer_as_sentinels: bool = False) -> None:
         self._session = session
+        self._servers_answer_as_sentinels = servers_answer_as_sentinels
         self._number, servers, sentinels = description
         self.servers = tuple(parse_node(Node, session, server) for server in servers)
         self.sentinels = tuple(parse_node(Node, session, sentinel) for sentinel in sentinels)
@@ -74,6 +75,8 @@ class Group:
     @property
     def sentinel_addresses(self) -> list[tuple[str, int]]:
         """The first argument of `redis.Sentinel`. In a `quorum` group without sentinels, the servers answer in their place."""
+        if not self.sentinels and not self._servers_answer_as_sentinels:
+            raise MisuseError("this group has no sentinels: pass `sentinels=3` to `add_group`, or use the client of a server")
         return [sentinel.address for sentinel in self.sentinels or self.servers]
 
     def client(self, **options: Any) -> redis.Redis:
