@@ -118,10 +118,11 @@ impl Facility {
 
     /// Turns off the directives that need it, and that `config` has on only by default.
     fn turn_off_defaults(self, config: &mut Config) {
-        let default = Config::default();
         match self {
-            Self::Network if config.network.port == default.network.port => config.network.port = 0,
-            Self::Persistence if config.persistence.save == default.persistence.save => {
+            Self::Network if config.network.port == Config::default().network.port => {
+                config.network.port = 0;
+            }
+            Self::Persistence if config.persistence.save == Config::default().persistence.save => {
                 config.persistence.save = SavePoints(Vec::new());
             }
             _ => {}
