@@ -90,7 +90,8 @@ fn a_cluster_replaces_the_primary_of_a_shard() -> Result<(), Failure> {
 
 #[test]
 fn a_deposed_primary_is_not_the_answer_when_its_successor_dies() -> Outcome {
-    let topologies: [fn(&Simulation) -> Result<Group, Error>; 4] = [
+    type AddGroup = fn(&Simulation) -> Result<Group, Error>;
+    let topologies: [AddGroup; 4] = [
         |sim| sim.add_group(&GroupOptions::new(Mode::Async).sentinels(3)),
         |sim| sim.add_group(&GroupOptions::new(Mode::Quorum)),
         |sim| Ok(sim.add_cluster(&ClusterOptions::new(Mode::Async))?.shards()[0].clone()),
