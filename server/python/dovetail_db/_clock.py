@@ -8,10 +8,13 @@ from typing import Any, NamedTuple, Protocol
 from ._control import ConnectionLost, ServerError, to_dict
 from ._node import Node
 from ._resp import Argument
-from ._time import Duration, real_seconds, to_millis
+from ._time import Duration, real_seconds, to_millis, to_seconds
 
 # When a server changes its role, it disconnects all clients, and each of its sentinels may do so again.
 _RETRIES = 10
+
+# A linked clock may tick, so it is not exactly where it was put.
+_LINK_TOLERANCE = timedelta(seconds=1)
 
 
 class FakeTime(Protocol):
@@ -38,6 +41,10 @@ class Clock:
         self._behind: set[Node] = set()
         self._after_last_change: _Reading | None = None
         self._linked: FakeTime | None = None
+        # What the linked clock showed after this one last moved it.
+        self._linked_time: datetime | None = None
+        # What `advance` has rounded away, in milliseconds.
+        self._remainder = 0.0
 
     def now(self) -> datetime:
         """Returns the server's time, in UTC."""
@@ -48,14 +55,22 @@ class Clock:
 
         While the clock is frozen, a blocking command such as `BLPOP key 1` times out only if you advance it.
         """
+        self._follow_linked()
         if when is None and len(self._servers) == 1:
             self._change("FREEZE")
         else:
             self._change("FREEZE", _to_unix_ms(self.now() if when is None else when))
 
     def advance(self, duration: Duration) -> None:
-        """Moves the clock forward by a `timedelta` or a number of seconds. A frozen clock stays frozen."""
-        millis = to_millis(duration)
+        """Moves the clock forward by a `timedelta` or a number of seconds. A frozen clock stays frozen.
+
+        Fractions of a millisecond add up over several calls.
+        """
+        exact = to_seconds(duration) * 1000 + self._remainder
+        millis = round(exact)
+        self._remainder = exact - millis
+
+        self._follow_linked()
         self._change("ADVANCE", millis, retry_with=("SET", self._read().unix_ms + millis))
 
     def set(self, when: datetime) -> None:
@@ -75,10 +90,17 @@ class Clock:
                 server.clock.link(traveller)
                 server.clock.advance(60)
 
-        The link lasts until `Server.reset`. It works one way: moving `fake_time` itself does not move the server.
+        The link lasts until `Server.reset`. If you move `fake_time` itself, the server follows only at the next
+        `advance`, which may be `advance(0)`.
         """
         self._linked = fake_time
-        self.freeze(datetime.now(timezone.utc))
+        self._change("FREEZE", _to_unix_ms(datetime.now(timezone.utc)))
+
+    def _follow_linked(self) -> None:
+        """Takes over the application's time if the test has moved it. Otherwise the next change would undo that."""
+        now = datetime.now(timezone.utc)
+        if self._linked is not None and now != self._linked_time:
+            self.set(now)
 
     def _change(self, *args: Argument, retry_with: tuple[Argument, ...] = ()) -> None:
         running = self._running()
@@ -88,7 +110,13 @@ class Clock:
 
         self._after_last_change = self._read()
         if self._linked is not None:
-            self._linked.move_to(_to_datetime(self._after_last_change.unix_ms))
+            self._move_linked(self._linked, _to_datetime(self._after_last_change.unix_ms))
+
+    def _move_linked(self, linked: FakeTime, when: datetime) -> None:
+        linked.move_to(when)
+        self._linked_time = datetime.now(timezone.utc)
+        if abs(self._linked_time - when) > _LINK_TOLERANCE:
+            raise ServerError("the application's clock has not followed: has the `with` block of the linked time ended?")
 
     def _read(self) -> _Reading:
         reply = to_dict(_send(self._running()[0], "GET"))
@@ -121,6 +149,7 @@ class Clock:
         self._behind.clear()
         self._after_last_change = None
         self._linked = None
+        self._remainder = 0.0
 
 
 def _send(server: Node, *args: Argument, retry_with: tuple[Argument, ...] = ()) -> Any:

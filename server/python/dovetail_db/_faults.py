@@ -13,8 +13,8 @@ if TYPE_CHECKING:
 
 
 class Filters(TypedDict, total=False):
-    command: str
-    key: str
+    command: str | bytes
+    key: str | bytes
     skip: int
     times: int | None
 
@@ -56,7 +56,7 @@ class Faults:
             if name not in Filters.__annotations__:
                 raise TypeError(f"unexpected keyword argument {name!r}: the filters are command, key, skip and times")
             if value is not None:
-                args += [name, str(value)]
+                args += [name, value if isinstance(value, bytes) else str(value)]
             elif name == "times":
                 args.append("ALWAYS")
         self._server._call("TEST.FAULT", *args)

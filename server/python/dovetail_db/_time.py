@@ -17,14 +17,19 @@ TIMEOUT = 60.0
 _POLL_INTERVAL = 0.02
 
 
-def to_millis(duration: Duration) -> int:
-    """Converts a `timedelta` or a number of seconds to the nearest millisecond."""
+def to_seconds(duration: Duration) -> float:
+    """Converts a `timedelta`, and checks a number of seconds."""
     seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
     if not isinstance(seconds, (int, float)):
         raise TypeError(f"expected a timedelta or a number of seconds, but got {duration!r}")
     if not 0 <= seconds < math.inf:
         raise ValueError(f"a duration must be finite and not negative, but is {duration!r}")
-    return round(seconds * 1000)
+    return seconds
+
+
+def to_millis(duration: Duration) -> int:
+    """Converts a `timedelta` or a number of seconds to the nearest millisecond."""
+    return round(to_seconds(duration) * 1000)
 
 
 def real_seconds() -> float:

@@ -10,6 +10,9 @@ import pytest
 
 from . import Clock, Cluster, ReplicatedGroup, Server, ServerError
 
+# The fixtures that have a marker of the same name, and the class that gets its arguments.
+_SERVER_FIXTURES = {"dovetail": "Server", "dovetail_group": "ReplicatedGroup", "dovetail_cluster": "Cluster"}
+
 
 class _SharedServer:
     """The process that serves all tests without directives."""
@@ -28,7 +31,7 @@ class _SharedServer:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    for marker, target in [("dovetail", "Server"), ("dovetail_group", "ReplicatedGroup"), ("dovetail_cluster", "Cluster")]:
+    for marker, target in _SERVER_FIXTURES.items():
         config.addinivalue_line("markers", f"{marker}(...): the arguments of dovetail_db.{target} for the fixture `{marker}`")
 
 
@@ -53,17 +56,22 @@ def dovetail(request: pytest.FixtureRequest) -> Iterator[Server]:
 
 
 @pytest.fixture
-def dovetail_clock(dovetail: Server) -> Iterator[Clock]:
-    """The clock of `dovetail`, frozen and linked to Python's clock, so that `advance` moves both. It needs time-machine."""
+def dovetail_clock(request: pytest.FixtureRequest) -> Iterator[Clock]:
+    """The clock of the test's server, group or cluster, frozen and linked to Python's clock. It needs time-machine."""
     try:
         import time_machine
     except ModuleNotFoundError:
         pytest.fail("dovetail_clock needs `pip install time-machine`. With freezegun, use dovetail.clock.link()", pytrace=False)
 
+    owners = [name for name in _SERVER_FIXTURES if name in request.fixturenames] or ["dovetail"]
+    if len(owners) > 1:
+        pytest.fail(f"dovetail_clock moves one clock, but {' and '.join(owners)} each have their own", pytrace=False)
+    clock: Clock = request.getfixturevalue(owners[0]).clock
+
     # Many libraries round timestamps to seconds. Starting on a whole second gives them the same result in each run.
     with time_machine.travel(datetime.now(timezone.utc).replace(microsecond=0), tick=False) as traveller:
-        dovetail.clock.link(traveller)
-        yield dovetail.clock
+        clock.link(traveller)
+        yield clock
 
 
 @pytest.fixture

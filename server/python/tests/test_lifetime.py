@@ -39,6 +39,20 @@ with Server() as server:
     assert (server.clock.now() - start).total_seconds() == 100
 """
 
+KILLED_IN_A_LONG_REQUEST = """
+import os, signal
+from dovetail_db import _resp
+from dovetail_db.simulator import Simulation, _process
+
+with Simulation() as simulation:
+    simulation.add_cluster(shards=10)
+    child = _process.shared()
+    print(child.pid, flush=True)
+    # Far more work than fits into the test's deadline, and the end of the input comes only after it.
+    child._requests.write(_resp.encode("ADVANCE", 1, 86_400_000_000) * 100)
+    os.kill(os.getpid(), signal.SIGKILL)
+"""
+
 CARELESS_TESTS = """
 import pytest
 
@@ -64,6 +78,14 @@ def test_nothing_is_left_after(ending, tmp_path):
             owner.send_signal(ending)
 
     assert any(not os.listdir(tmp_path) and not any(map(is_listening, ports)) for _ in attempts(TIMEOUT))
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
+def test_a_busy_simulator_ends_with_its_parent():
+    owner = subprocess.run([sys.executable, "-c", KILLED_IN_A_LONG_REQUEST], stdout=subprocess.PIPE)
+    program = f"/proc/{int(owner.stdout)}/exe"
+
+    assert any(not os.path.exists(program) for _ in attempts(TIMEOUT))
 
 
 def test_a_forked_child_can_move_the_clock_and_does_not_stop_the_server():

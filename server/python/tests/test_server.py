@@ -8,6 +8,7 @@ from datetime import datetime, timedelta, timezone
 
 import pytest
 import redis
+from freezegun import freeze_time
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
@@ -187,3 +188,32 @@ def test_a_folder_of_the_user_is_neither_reset_nor_removed(tmp_path):
         with pytest.raises(ServerError, match="dir"):
             server.reset()
     assert os.listdir(tmp_path) == ["dump.rdb"]
+
+
+def test_fractions_of_a_millisecond_add_up(dovetail):
+    dovetail.clock.freeze()
+    start = dovetail.clock.now()
+    for _ in range(100):
+        dovetail.clock.advance(0.0004)
+
+    assert dovetail.clock.now() - start == timedelta(milliseconds=40)
+
+
+def test_a_linked_clock_keeps_what_the_test_has_moved(dovetail):
+    with freeze_time("2030-01-01") as frozen:
+        dovetail.clock.link(frozen)
+        start = dovetail.clock.now()
+        frozen.tick(10)
+        dovetail.clock.advance(1)
+
+        assert dovetail.clock.now() == datetime.now(timezone.utc) == start + timedelta(seconds=11)
+
+    with pytest.raises(ServerError, match="has not followed"):
+        dovetail.clock.advance(3600)
+
+
+def test_a_fault_takes_a_key_in_bytes(dovetail):
+    dovetail.faults.error(command=b"set", key=b"\xff")
+
+    with pytest.raises(redis.ResponseError, match="injected"):
+        dovetail.client().set(b"\xff", 1)

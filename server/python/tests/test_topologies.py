@@ -72,3 +72,13 @@ def test_a_cluster_replaces_a_primary_and_takes_it_back(dovetail_cluster):
     first.restart()
     assert len(dovetail_cluster.primaries) == 3
     assert first.client().info("replication")["role"] == "slave"
+
+
+@pytest.mark.dovetail_cluster(shards=3, replicas=0)
+def test_the_linked_clock_is_that_of_the_cluster(dovetail_cluster, dovetail_clock):
+    client = dovetail_cluster.client()
+    client.set("session", "ann", ex=3600)
+
+    dovetail_clock.advance(3601)
+
+    assert client.get("session") is None
