@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import threading
 from datetime import datetime, timedelta, timezone
 from typing import Any, NamedTuple, Protocol
 
@@ -15,6 +17,9 @@ _RETRIES = 10
 
 # A linked clock may tick, so it is not exactly where it was put.
 _LINK_TOLERANCE = timedelta(seconds=1)
+
+# Held during a change. Another thread would take a half-finished one for a move by the test, and undo it.
+_changing = threading.RLock()
 
 
 class FakeTime(Protocol):
@@ -55,23 +60,25 @@ class Clock:
 
         While the clock is frozen, a blocking command such as `BLPOP key 1` times out only if you advance it.
         """
-        self._follow_linked()
-        if when is None and len(self._servers) == 1:
-            self._change("FREEZE")
-        else:
-            self._change("FREEZE", _to_unix_ms(self.now() if when is None else when))
+        with _changing:
+            self._follow_linked()
+            if when is None and len(self._servers) == 1:
+                self._change("FREEZE")
+            else:
+                self._change("FREEZE", _to_unix_ms(self.now() if when is None else when))
 
     def advance(self, duration: Duration) -> None:
         """Moves the clock forward by a `timedelta` or a number of seconds. A frozen clock stays frozen.
 
         Fractions of a millisecond add up over several calls.
         """
-        exact = to_seconds(duration) * 1000 + self._remainder
-        millis = round(exact)
-        self._remainder = exact - millis
+        with _changing:
+            exact = to_seconds(duration) * 1000 + self._remainder
+            millis = round(exact)
+            self._remainder = exact - millis
 
-        self._follow_linked()
-        self._change("ADVANCE", millis, retry_with=("SET", self._read().unix_ms + millis))
+            self._follow_linked()
+            self._change("ADVANCE", millis, retry_with=("SET", self._read().unix_ms + millis))
 
     def set(self, when: datetime) -> None:
         """Moves the clock to `when`. A frozen clock stays frozen. Going back does not bring back expired keys."""
@@ -103,20 +110,24 @@ class Clock:
             self.set(now)
 
     def _change(self, *args: Argument, retry_with: tuple[Argument, ...] = ()) -> None:
-        running = self._running()
-        for server in running:
-            _send(server, *args, retry_with=retry_with)
-        self._behind.update(server for server in self._servers if server not in running)
+        with _changing:
+            running = self._running()
+            for server in running:
+                _send(server, *args, retry_with=retry_with)
+            self._behind.update(server for server in self._servers if server not in running)
 
-        self._after_last_change = self._read()
-        if self._linked is not None:
-            self._move_linked(self._linked, _to_datetime(self._after_last_change.unix_ms))
+            self._after_last_change = self._read()
+            if self._linked is not None:
+                self._move_linked(self._linked, _to_datetime(self._after_last_change.unix_ms))
 
     def _move_linked(self, linked: FakeTime, when: datetime) -> None:
         linked.move_to(when)
         self._linked_time = datetime.now(timezone.utc)
         if abs(self._linked_time - when) > _LINK_TOLERANCE:
-            raise ServerError("the application's clock has not followed: has the `with` block of the linked time ended?")
+            raise ServerError(
+                "the application's clock has not followed: the `with` block of the linked time has ended, "
+                "or freezegun has a `tz_offset`, which a link does not support"
+            )
 
     def _read(self) -> _Reading:
         reply = to_dict(_send(self._running()[0], "GET"))
@@ -170,3 +181,11 @@ def _to_unix_ms(when: datetime) -> int:
     if not isinstance(when, datetime):
         raise TypeError(f"expected a datetime, but got {when!r}")
     return (when.astimezone(timezone.utc) - _to_datetime(0)) // timedelta(milliseconds=1)
+
+
+def _unlock_after_fork() -> None:
+    global _changing
+    _changing = threading.RLock()
+
+
+os.register_at_fork(after_in_child=_unlock_after_fork)

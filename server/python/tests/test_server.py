@@ -147,6 +147,13 @@ def test_threads_share_the_clock(dovetail):
     assert dovetail.clock.now() == NEW_YEAR + timedelta(seconds=40)
 
 
+def test_threads_share_a_linked_clock(dovetail_clock):
+    start = dovetail_clock.now()
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(dovetail_clock.advance, [10] * 200))
+    assert dovetail_clock.now() == datetime.now(timezone.utc) == start + timedelta(seconds=2000)
+
+
 def test_a_restart_keeps_the_port_the_files_and_the_clock(dovetail):
     client = dovetail.client(retry=Retry(NoBackoff(), 1))
     dovetail.clock.freeze(NEW_YEAR)

@@ -104,6 +104,11 @@ def test_time_machine_is_refused(simulation: Simulation) -> None:
         pass
 
 
+def test_time_machine_is_refused_if_it_comes_first() -> None:
+    with pytest.raises(MisuseError, match="advance"), time_machine.travel(0), Simulation():
+        pass
+
+
 def test_random_numbers_follow_the_seed() -> None:
     def draw(seed: int) -> tuple[object, ...]:
         with Simulation(seed):

@@ -99,6 +99,8 @@ def install(undo: ExitStack, seed: int) -> None:
 
     # time-machine patches the built-in functions in place. It has no effect on their replacements, and version 2 crashes on them.
     if time_machine := sys.modules.get("time_machine"):
+        if time_machine.escape_hatch.is_travelling():
+            _refuse_travel()
         replace_attribute(undo, time_machine.travel, "start", _refuse_travel)
 
     # The collector would close forgotten connections at moments that the seed does not decide.
