@@ -1,4 +1,4 @@
-//! What has happened in a simulation, for people to read.
+//! The timeline: the simulator records faults, commands and replies, so that a failed test can show what led to it.
 
 use dovetail_base::Micros;
 use dovetail_seam::log_event::LogEvent;

@@ -86,7 +86,7 @@ impl Leftovers {
 
     fn remove(&self) {
         for file in &self.files {
-            // Nobody is left to read an error.
+            // The server ignores errors here, because the parent that would read them has exited.
             let _ignored = fs::remove_file(file);
         }
         if let Some(folder) = &self.folder {
