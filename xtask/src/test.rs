@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
 
@@ -262,6 +262,11 @@ impl<'a> Runner<'a> {
         // cores.
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         command.env("RUST_TEST_THREADS", (2 * cores).to_string());
+        if self.is_long {
+            // This replaces the fixed seed of `.cargo/config.toml`. A property test that fails prints its input.
+            let seed = UNIX_EPOCH.elapsed()?.as_secs();
+            command.env("PROPTEST_RNG_SEED", seed.to_string());
+        }
         if let Some(threads) = self.io_threads {
             command.env("DOVETAIL_IO_THREADS", threads.to_string());
         }

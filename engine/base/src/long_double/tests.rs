@@ -165,6 +165,13 @@ fn ties_are_rounded_to_even() {
     );
 }
 
+#[test]
+fn a_text_can_be_rounded_to_the_middle_between_two_doubles() {
+    // A double has 11 bits fewer. `strtold` on x86-64 gives the same mantissa.
+    let number = parsed("5.178784615589323e-12").unwrap();
+    assert_eq!(number.mantissa % (1 << 11), 1 << 10);
+}
+
 proptest! {
     #[test]
     fn integers_are_exact(a: i64, b in -(1_i64 << 62)..(1 << 62)) {
@@ -187,14 +194,18 @@ proptest! {
     #[test]
     fn doubles_keep_their_value(value: f64) {
         prop_assume!(value.is_finite());
-        let text = format!("{value:?}");
-        let number = parsed(&text);
-        // The shortest text of a double gives the same double, even if it is parsed with more precision.
-        let back = number.map(|n| n.mantissa as f64 * 2_f64.powi(n.exponent));
-        if value != 0.0 && value.abs() > 1e-270 && value.abs() < 1e270 {
-            prop_assert_eq!(back, Some(value.abs()));
-        }
-        prop_assert_eq!(number.map(|n| n.is_negative), Some(value.is_sign_negative()));
+        let exact = LongDouble::of_double(value).unwrap();
+        // No double has more than 767 significant digits.
+        prop_assert_eq!(parsed(&format!("{value:.767e}")), Some(exact));
+
+        // The shortest text is at most half of the double's last bit away. It may be rounded to exactly that, so a
+        // conversion back could give the next double.
+        let shortest = parsed(&format!("{value:?}")).unwrap();
+        let error = shortest.plus(LongDouble { is_negative: !exact.is_negative, ..exact }).unwrap();
+        let half_bit = Exact::new(1, (exact.exponent + 10).max(-1075), false);
+        let half_bit = LongDouble::rounded(false, half_bit).unwrap();
+        prop_assert!(LongDouble { is_negative: false, ..error }.compare(half_bit).is_le());
+        prop_assert_eq!(shortest.is_negative, value.is_sign_negative());
     }
 
     #[test]
