@@ -78,8 +78,8 @@ enum Task {
     Release(release::Step),
     /// Build the static server for arm64, and test it in QEMU with pages of 16 and 64 KiB (needs Debian).
     Arm64 {
-        /// The profile of cargo for the server.
-        #[arg(long, default_value = "dev")]
+        /// The Cargo profile of the server. With `dev`, the emulator is too slow for the deadlines of some tests.
+        #[arg(long, default_value = "ci")]
         profile: String,
     },
     /// Check and test the Python package from its sources. This builds nothing.

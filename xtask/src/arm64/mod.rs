@@ -31,14 +31,11 @@ const KERNELS: &str = "^linux-image-.*-arm64-16k-unsigned$";
 const TESTS: &str = "test --no-fail-fast --test commands --test types --test search --";
 
 /// Those of them that cannot pass there.
-const SKIPPED: [&str; 4] = [
+const SKIPPED: [&str; 2] = [
     // The tests are built with the default features, so these expect errors for the other features.
     "missing_features::",
     // The resident memory of the process is that of the emulator.
     "memory_purge_returns_memory_to_the_system",
-    // The emulator is too slow to index their documents before the deadline.
-    "the_rows_of_queries_are_limited_and_evict_no_keys",
-    "a_scan_waits_while_memory_is_full",
 ];
 
 /// How many seconds the virtual machine may run.
