@@ -5,6 +5,7 @@ use super::faults::{Effect, Fault};
 use super::{is_test_command, testing};
 use crate::admin::row;
 use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, container, help};
+use crate::dispatch::runs_queue;
 use dovetail_base::Micros;
 use dovetail_command::options::{Options, integer_within};
 use dovetail_command::rows::ADMIN;
@@ -177,7 +178,23 @@ fn lose_reply(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     add_fault(ctx, Effect::LoseReply, Options::from(args, 2))
 }
 
-fn add_fault(ctx: &mut ServerCtx<'_>, effect: Effect, mut filters: Options<'_>) -> Outcome {
+fn add_fault(ctx: &mut ServerCtx<'_>, effect: Effect, filters: Options<'_>) -> Outcome {
+    let fault = parse_filters(ctx, effect, filters)?;
+    if fault.key.is_some() && fault.command.is_some_and(|id| !can_have_keys(ctx, id)) {
+        return refuse("ERR This command has no keys, so the filter KEY would never match");
+    }
+
+    testing(ctx.server.clients).faults.add(fault);
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// Parses the filters of a fault with `effect`. Each may appear once, and TIMES excludes ALWAYS.
+fn parse_filters(
+    ctx: &ServerCtx<'_>,
+    effect: Effect,
+    mut filters: Options<'_>,
+) -> Result<Fault, CmdError> {
     let mut fault = Fault {
         effect,
         command: None,
@@ -186,6 +203,8 @@ fn add_fault(ctx: &mut ServerCtx<'_>, effect: Effect, mut filters: Options<'_>) 
         times: Some(1),
         hits: 0,
     };
+    let mut has_skip = false;
+    let mut has_times = false;
 
     let count = |arg, least| integer_within(arg, least, i64::MAX).map(i64::unsigned_abs);
     while filters.left() > 0 {
@@ -193,20 +212,28 @@ fn add_fault(ctx: &mut ServerCtx<'_>, effect: Effect, mut filters: Options<'_>) 
             fault.command = Some(find_target(ctx, filters.value()?)?);
         } else if fault.key.is_none() && filters.take("key") {
             fault.key = Some(filters.value()?.to_vec());
-        } else if filters.take("skip") {
+        } else if !has_skip && filters.take("skip") {
             fault.skip = count(filters.value()?, 0)?;
-        } else if filters.take("times") {
+            has_skip = true;
+        } else if !has_times && filters.take("times") {
             fault.times = Some(count(filters.value()?, 1)?);
-        } else if filters.take("always") {
+            has_times = true;
+        } else if !has_times && filters.take("always") {
             fault.times = None;
+            has_times = true;
         } else {
             return Err(CmdError::Syntax);
         }
     }
+    Ok(fault)
+}
 
-    testing(ctx.server.clients).faults.add(fault);
-    ctx.reply.ok();
-    Ok(())
+/// Whether `command` or one of its subcommands can have keys. EXEC has those of the queued commands.
+fn can_have_keys(ctx: &ServerCtx<'_>, command: CommandId) -> bool {
+    let row = ctx.commands.row(command);
+    !row.spec.keys.is_empty()
+        || runs_queue(ctx, command)
+        || row.subcommands.iter().any(|&id| can_have_keys(ctx, id))
 }
 
 /// The command that the filter COMMAND names, such as `get` or `config|get`.
