@@ -192,6 +192,7 @@ fn only_the_folders_of_dead_test_servers_are_removed(setup: &Setup) -> Result<()
     if std::os::unix::fs::chown(&foreign, Some(12345), None).is_ok() {
         kept.push(foreign);
     }
+
     let _heir = Process::start(setup, &["--dir", &inherited.to_string_lossy()])?;
     File::open(&inherited)?.set_modified(UNIX_EPOCH)?;
 
@@ -262,7 +263,10 @@ fn the_clock_refuses_to_overflow(setup: &Setup) -> Result<()> {
     await_field(&mut control, "blocked_clients", "1")?;
 
     control.expect("TEST.CLOCK SET 253402300799999", OK)?;
-    control.expect("DEBUG SLEEP 0.002", OK)?;
+    until("the running clock has passed its limit", || {
+        let secs: u64 = control.say("TIME")?.elements()[0].text().parse()?;
+        Ok((secs > 253_402_300_799).then_some(()))
+    })?;
     ensure!(control.say("TEST.CLOCK ADVANCE 1")?.is_error());
 
     for _ in 0..100 {
@@ -297,6 +301,8 @@ fn blocked_clients_follow_the_clock(setup: &Setup) -> Result<()> {
         blocked.push(client);
     }
     await_field(&mut control, "blocked_clients", "3")?;
+
+    // In real time, all three waits end during this sleep. A longer one changes nothing, because the clock is frozen.
     control.expect("DEBUG SLEEP 0.01", OK)?;
     control.expect("TEST.CLOCK ADVANCE 1", OK)?;
     ensure!(field(&mut control, "blocked_clients")? == "3");
@@ -398,6 +404,7 @@ fn a_reset_undoes_all_that_a_test_has_done(setup: &Setup) -> Result<()> {
             test.expect(line, OK)?;
         }
         test.say("SUBSCRIBE news")?;
+
         let mut admin = server.client()?;
         admin.expect("AUTH secret", OK)?;
         admin.expect("CLIENT PAUSE 3600000 WRITE", OK)?;
@@ -426,6 +433,7 @@ fn replication_keeps_real_time(setup: &Setup) -> Result<()> {
     let port = primary.reported("port")?.to_string();
     let mut writer = primary.client()?;
     writer.expect("TEST.CLOCK FREEZE", OK)?;
+
     let replica = Process::start(setup, &["--replicaof", "127.0.0.1", &port])?;
     let mut reader = replica.client()?;
     await_field(&mut reader, "master_link_status", "up")?;
@@ -458,7 +466,13 @@ fn other_servers_have_no_test_commands(setup: &Setup) -> Result<()> {
             .say("CONFIG SET enable-test-commands yes")?
             .is_error()
     );
+    Ok(())
+}
 
+fn test_commands_count_as_dangerous(setup: &Setup) -> Result<()> {
+    if !setup.is_dovetail() {
+        return Ok(());
+    }
     let server = Process::start(
         setup,
         &["--user", "app", "on", "nopass", "+@all", "-@dangerous"],
@@ -507,4 +521,5 @@ each_poller!(
     a_reset_undoes_all_that_a_test_has_done,
     replication_keeps_real_time,
     other_servers_have_no_test_commands,
+    test_commands_count_as_dangerous,
 );

@@ -357,56 +357,52 @@ mod tests {
         assert_eq!(wait_for(pid).unwrap(), Exit::Code(0));
     }
 
-    #[test]
-    fn child_ends_with_its_parent() {
+    /// Forks a child and a grandchild, which calls [`end_with_parent`] and then `prepare`. After that the child exits, and the
+    /// grandchild calls `wait` with the id of the child. Returns whether the grandchild has survived that call.
+    fn orphan_survives(prepare: fn(), wait: fn(u32)) -> bool {
         let (from_grandchild, to_test) = pipe(PipeMode::Blocking).unwrap();
         let Forked::Parent(pid) = fork().unwrap() else {
             // The grandchild must not keep the pipes of other tests open.
             close_all_except(&[to_test.as_fd()]);
             let parent = std::process::id();
             let (from_child, to_parent) = pipe(PipeMode::Blocking).unwrap();
-            if fork() == Ok(Forked::Child) {
+
+            if fork().unwrap_or_else(|_| exit_now(1)) == Forked::Child {
                 end_with_parent(parent);
+                prepare();
                 drop(to_parent);
-                std::thread::sleep(std::time::Duration::from_secs(120));
+                wait(parent);
                 exit_now(i32::from(rustix::io::write(&to_test, b"x").is_err()))
             }
+
             drop(to_parent);
             exit_now(i32::from(rustix::io::read(&from_child, &mut [0]) != Ok(0)))
         };
+
         drop(to_test);
         assert_eq!(wait_for(pid).unwrap(), Exit::Code(0));
-        let read = retry_on_intr(|| rustix::io::read(&from_grandchild, &mut [0]));
-        assert_eq!(read, Ok(0), "the grandchild has slept to the end");
+        retry_on_intr(|| rustix::io::read(&from_grandchild, &mut [0])).unwrap() == 1
+    }
+
+    #[test]
+    fn child_ends_with_its_parent() {
+        // Only a failing test sleeps to the end.
+        let await_deadline = |_: u32| std::thread::sleep(std::time::Duration::from_secs(120));
+        assert!(!orphan_survives(|| {}, await_deadline));
     }
 
     #[test]
     fn child_can_outlive_its_parent() {
-        let (from_grandchild, to_test) = pipe(PipeMode::Blocking).unwrap();
-        let Forked::Parent(pid) = fork().unwrap() else {
-            close_all_except(&[to_test.as_fd()]);
-            let parent = std::process::id();
-            let (from_child, to_parent) = pipe(PipeMode::Blocking).unwrap();
-            if fork() == Ok(Forked::Child) {
-                end_with_parent(parent);
-                outlive_parent();
-                drop(to_parent);
-                while std::os::unix::process::parent_id() == parent {
-                    std::thread::yield_now();
-                }
-                // This stands for the next check of a portable build.
-                if crate::sys::IS_PORTABLE {
-                    crate::sys::signal::raise(libc::SIGALRM).unwrap();
-                }
-                exit_now(i32::from(rustix::io::write(&to_test, b"x").is_err()))
+        let await_end = |parent: u32| {
+            while std::os::unix::process::parent_id() == parent {
+                std::thread::yield_now();
             }
-            drop(to_parent);
-            exit_now(i32::from(rustix::io::read(&from_child, &mut [0]) != Ok(0)))
+            // This stands for the next check of a portable build.
+            if crate::sys::IS_PORTABLE {
+                crate::sys::signal::raise(libc::SIGALRM).unwrap();
+            }
         };
-        drop(to_test);
-        assert_eq!(wait_for(pid).unwrap(), Exit::Code(0));
-        let read = retry_on_intr(|| rustix::io::read(&from_grandchild, &mut [0]));
-        assert_eq!(read, Ok(1), "the grandchild has ended with its parent");
+        assert!(orphan_survives(outlive_parent, await_end));
     }
 
     #[test]
