@@ -62,6 +62,17 @@ pub(crate) fn items(value: &Value) -> &[Value] {
     }
 }
 
+/// Whether a value can be the reply to the command `name`. A push message of RESP3 cannot, unless it confirms that command,
+/// as it does for `SUBSCRIBE` and its relatives.
+pub(crate) fn can_answer(value: &Value, name: &[u8]) -> bool {
+    match value {
+        Value::Push(items) => {
+            matches!(items.first(), Some(Value::Bulk(kind)) if kind.eq_ignore_ascii_case(name))
+        }
+        _ => true,
+    }
+}
+
 /// A command in one short line.
 pub(crate) fn summarize_request(words: &[Value]) -> String {
     summarize_all(words, " ", |word| match word {

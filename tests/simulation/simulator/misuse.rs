@@ -43,6 +43,7 @@ fn directives_that_cannot_take_effect_are_refused() {
     for directive in [
         "nonsense 1",
         "port 7000",
+        r#""\x70ort" 7000"#,
         "cluster-config-file other.conf",
         "tcp-keepalive 1",
         "bind-source-addr 10.0.0.9",
@@ -69,6 +70,14 @@ fn directives_that_cannot_take_effect_are_refused() {
         kind(sim.add_group(&GroupOptions::new(Mode::Quorum).servers(2))),
         Some(ErrorKind::Config)
     );
+}
+
+#[test]
+fn the_test_commands_are_refused_before_a_machine_starts() {
+    let sim = Simulation::new(1);
+    let server = sim.add_server(&["enable-test-commands yes"]);
+    assert_eq!(kind(server), Some(ErrorKind::Config));
+    assert_eq!(sim.timeline(), "");
 }
 
 #[test]

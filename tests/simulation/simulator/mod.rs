@@ -143,11 +143,13 @@ fn the_timeline_follows_the_log_level() -> Outcome {
 #[test]
 fn a_reply_is_lost_whatever_precedes_its_command() -> Outcome {
     let (sim, server, app) = single(&[])?;
-    let cases: [&[&str]; 4] = [
+    let cases: [&[&str]; 6] = [
         &["PING\r\nINCR n\r\n"],
         &["\r\nIN", "CR n\r\n"],
         &["PING\r\n*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n"],
         &["HELLO 3\r\n", "SUBSCRIBE news\r\n", "INCR n\r\n"],
+        &["CLIENT REPLY SKIP\r\nPING\r\nINCR n\r\n"],
+        &["CLIENT REPLY OFF\r\nPING\r\nCLIENT REPLY ON\r\nINCR n\r\n"],
     ];
 
     for writes in cases {
@@ -162,7 +164,42 @@ fn a_reply_is_lost_whatever_precedes_its_command() -> Outcome {
             "{writes:?}"
         );
     }
-    assert_eq!(sim.call(app, server, &["GET", "n"])?, bulk("4"));
+    assert_eq!(sim.call(app, server, &["GET", "n"])?, bulk("6"));
+    Ok(())
+}
+
+#[test]
+fn a_command_runs_before_its_reply_is_lost_despite_unread_confirmations() -> Outcome {
+    let (sim, server, app) = single(&[])?;
+    let mut connection = sim.connect(app, server, Some(SECOND))?;
+    connection.write_all(b"HELLO 3\r\nSUBSCRIBE a b c\r\n")?;
+    sim.advance(SECOND)?;
+
+    sim.lose_next_reply(app, None)?;
+    assert_eq!(
+        kind(connection.call(&["INCR", "n"])),
+        Some(ErrorKind::Closed)
+    );
+    assert_eq!(sim.call(app, server, &["GET", "n"])?, bulk("1"));
+    Ok(())
+}
+
+#[test]
+fn a_push_message_is_not_the_reply_to_a_call() -> Outcome {
+    let (sim, server, app) = single(&[])?;
+    let mut connection = sim.connect(app, server, Some(SECOND))?;
+    connection.call(&["HELLO", "3"])?;
+    assert_eq!(
+        connection.call(&["SUBSCRIBE", "news"])?,
+        Value::Push(vec![bulk("subscribe"), bulk("news"), Value::Integer(1)])
+    );
+
+    sim.call(app, server, &["PUBLISH", "news", "hello"])?;
+    assert_eq!(connection.call(&["INCR", "n"])?, Value::Integer(1));
+    assert_eq!(
+        connection.receive()?,
+        Value::Push(vec![bulk("message"), bulk("news"), bulk("hello")])
+    );
     Ok(())
 }
 
@@ -217,7 +254,13 @@ fn a_failure_shows_the_seed_and_what_has_happened() {
     ] {
         assert!(report.contains(expected), "{expected} is not in {report}");
     }
-    assert!(!report.contains("Ready to accept"), "{report}");
+
+    let is_verbose = std::env::var_os("DOVETAIL_VERBOSE").is_some();
+    assert_eq!(
+        report.contains("Connecting to MASTER"),
+        is_verbose,
+        "{report}"
+    );
 }
 
 #[test]

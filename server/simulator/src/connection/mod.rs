@@ -41,7 +41,7 @@ enum State {
     Failed(Error),
 }
 
-/// The kernel's side of a connection. It changes whenever somebody looks at it.
+/// The kernel's side of a connection. It catches up with the network whenever the client uses or polls it.
 #[derive(Debug)]
 struct Socket {
     state: State,
@@ -136,6 +136,8 @@ pub struct Connection {
     timeout: Option<Duration>,
     socket: RefCell<Socket>,
     replies: ValueReader,
+    /// The push messages that arrived while `call` waited for a reply.
+    pushes: VecDeque<Value>,
 }
 
 impl Connection {
@@ -162,10 +164,11 @@ impl Connection {
             timeout: None,
             socket: RefCell::new(socket),
             replies: ValueReader::new(wire::VALUE_BYTES_MAX),
+            pushes: VecDeque::new(),
         })
     }
 
-    /// The machine that it comes from.
+    /// The client that opened the connection.
     #[must_use]
     pub const fn client(&self) -> Node {
         self.client
@@ -199,19 +202,19 @@ impl Connection {
         }
     }
 
-    /// Sends a command and returns its reply.
+    /// Sends a command and returns its reply. If push messages of RESP3 arrive first, it keeps them for [`Self::receive`].
     ///
     /// # Errors
-    /// `Reply` if the reply is an error. After a timeout or `Closed`, the command may or may not have run, and the connection is
-    /// closed, so that a late reply cannot pass for that of the next command.
+    /// `Reply` if the reply is an error. After any other error, the command may or may not have run. The connection is then
+    /// closed, so that the next command cannot get a late reply.
     pub fn call<A: AsRef<[u8]>>(&mut self, command: &[A]) -> Result<Value> {
-        if command.is_empty() {
+        let Some(name) = command.first() else {
             return Err(Error::misuse("the command is empty"));
-        }
+        };
 
         let reply = self
             .send_all(&wire::request(command))
-            .and_then(|()| self.receive());
+            .and_then(|()| self.read_reply(name.as_ref()));
         if reply
             .as_ref()
             .is_err_and(|error| error.kind() != ErrorKind::Reply)
@@ -226,6 +229,24 @@ impl Connection {
     /// # Errors
     /// `Reply` if the reply is an error, `Closed`, or the error of the timeout.
     pub fn receive(&mut self) -> Result<Value> {
+        match self.pushes.pop_front() {
+            Some(message) => Ok(message),
+            None => self.read_value(),
+        }
+    }
+
+    /// Waits for the reply to the command `name`.
+    fn read_reply(&mut self, name: &[u8]) -> Result<Value> {
+        loop {
+            let value = self.read_value()?;
+            if wire::can_answer(&value, name) {
+                return Ok(value);
+            }
+            self.pushes.push_back(value);
+        }
+    }
+
+    fn read_value(&mut self) -> Result<Value> {
         loop {
             match self.replies.pull() {
                 Ok(Some(Value::Error(text))) => {
@@ -252,6 +273,7 @@ impl Connection {
             "an earlier error has closed the connection",
         ));
         socket.received.clear();
+        self.pushes.clear();
     }
 
     pub(crate) fn is_ready(&self, interest: Interest) -> bool {

@@ -1,4 +1,4 @@
-//! Reads along on a client's connection: writes its commands and replies to the timeline, and loses the planned replies.
+//! Observes a client's connection: writes its commands and replies to the timeline, and loses the planned replies.
 
 use crate::error::{Error, ErrorKind};
 use crate::simulation::Simulation;
@@ -29,10 +29,11 @@ enum Kind {
 
 impl Kind {
     fn of(words: &[Value]) -> Self {
-        let is = |at: usize, name: &str| matches!(words.get(at), Some(Value::Bulk(word)) if word.eq_ignore_ascii_case(name.as_bytes()));
-        if is(0, "HELLO") {
+        if starts_with(words, &["HELLO"]) {
             Self::Hello
-        } else if is(0, "CLIENT") && (is(1, "SETINFO") || is(1, "MAINT_NOTIFICATIONS")) {
+        } else if starts_with(words, &["CLIENT", "SETINFO"])
+            || starts_with(words, &["CLIENT", "MAINT_NOTIFICATIONS"])
+        {
             Self::Optional
         } else {
             Self::Ordinary
@@ -41,6 +42,33 @@ impl Kind {
 
     fn shows(self, reply: &Value) -> bool {
         self == Self::Ordinary || (self == Self::Hello && matches!(reply, Value::Error(_)))
+    }
+}
+
+/// What the client has asked for with `CLIENT REPLY`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ReplyMode {
+    On,
+    Off,
+    Skip,
+}
+
+impl ReplyMode {
+    /// Follows a command, and returns whether the server replies to it.
+    fn on_command(&mut self, words: &[Value]) -> bool {
+        let asks_for = |mode: &str| starts_with(words, &["CLIENT", "REPLY", mode]);
+        let (next, has_reply) = if asks_for("ON") || starts_with(words, &["RESET"]) {
+            (Self::On, true)
+        } else if asks_for("OFF") || *self == Self::Off {
+            (Self::Off, false)
+        } else if asks_for("SKIP") {
+            (Self::Skip, false)
+        } else {
+            (Self::On, *self == Self::On)
+        };
+
+        *self = next;
+        has_reply
     }
 }
 
@@ -55,8 +83,9 @@ pub(super) struct Tap {
     replies: Option<ValueReader>,
     /// The start of an inline command whose line has not ended yet.
     inline: Vec<u8>,
-    /// The commands without a reply, the oldest first.
-    unanswered: VecDeque<Kind>,
+    reply_mode: ReplyMode,
+    /// The names and kinds of the commands that wait for a reply, the oldest first.
+    unanswered: VecDeque<(String, Kind)>,
     /// The connection is reset when this many more replies have arrived.
     replies_until_reset: Option<usize>,
 }
@@ -70,6 +99,7 @@ impl Tap {
             requests: Some(ValueReader::new(wire::VALUE_BYTES_MAX)),
             replies: Some(ValueReader::new(wire::VALUE_BYTES_MAX)),
             inline: Vec::new(),
+            reply_mode: ReplyMode::On,
             unanswered: VecDeque::new(),
             replies_until_reset: None,
         }
@@ -116,7 +146,10 @@ impl Tap {
             kind == Kind::Ordinary,
         );
 
-        self.unanswered.push_back(kind);
+        if !self.reply_mode.on_command(words) {
+            return;
+        }
+        self.unanswered.push_back((name.clone(), kind));
         if self.replies_until_reset.is_some() {
             return;
         }
@@ -135,10 +168,11 @@ impl Tap {
 
     pub(super) fn on_received(&mut self, bytes: &[u8]) -> Fate {
         for reply in parse(&mut self.replies, bytes) {
-            let answers = is_answer(&reply);
+            let oldest = self.unanswered.front();
+            let answers = oldest.is_some_and(|(name, _)| wire::can_answer(&reply, name.as_bytes()));
             let command = answers.then(|| self.unanswered.pop_front()).flatten();
-            let is_notable =
-                self.replies_until_reset.is_some() || command.is_none_or(|kind| kind.shows(&reply));
+            let is_notable = self.replies_until_reset.is_some()
+                || command.is_none_or(|(_, kind)| kind.shows(&reply));
 
             let mut summary = wire::summarize(&reply);
             if let Some(left) = &mut self.replies_until_reset {
@@ -179,14 +213,11 @@ impl Tap {
     }
 }
 
-/// Whether a value answers a command. In RESP3, `SUBSCRIBE` and its relatives are answered with push messages.
-fn is_answer(reply: &Value) -> bool {
-    match reply {
-        Value::Push(items) => items
-            .first()
-            .is_some_and(|kind| wire::text(kind).ends_with("subscribe")),
-        _ => true,
-    }
+/// Whether a command starts with these words, in any case.
+fn starts_with(words: &[Value], prefix: &[&str]) -> bool {
+    prefix.iter().enumerate().all(|(at, name)| {
+        matches!(words.get(at), Some(Value::Bulk(word)) if word.eq_ignore_ascii_case(name.as_bytes()))
+    })
 }
 
 /// The values that `bytes` complete. Drops the parser if they are not RESP.

@@ -1,6 +1,7 @@
 //! The directives that could not take effect on a simulated server, which therefore refuses them.
 
 use dovetail_config::{Config, Directive, Mutability};
+use dovetail_resp::split_args;
 
 /// Their names, without aliases. A `*` stands for the rest of a name.
 const UNSUPPORTED: &[&str] = &[
@@ -29,6 +30,8 @@ const UNSUPPORTED: &[&str] = &[
     "log-timestamp-format",
     "always-show-logo",
     "syslog-*",
+    // The simulation controls the clock and the faults.
+    "enable-test-commands",
     // There is no operating system.
     "pidfile",
     "daemonize",
@@ -62,8 +65,9 @@ fn is_unsupported(directive: &Directive) -> bool {
 
 /// Refuses a line of a configuration file that names such a directive.
 pub(super) fn check_line(line: &str) -> Result<(), String> {
-    let name = line.split_whitespace().next().unwrap_or_default();
-    match dovetail_config::find(name.trim_matches(['"', '\'']).as_bytes()) {
+    // The parser of the configuration reports unbalanced quotes.
+    let words = split_args::split(line.trim().as_bytes()).unwrap_or_default();
+    match words.first().and_then(|name| dovetail_config::find(name)) {
         Some((name, directive)) if is_unsupported(directive) => Err(format!(
             "a simulated server does not support the directive {name}"
         )),
