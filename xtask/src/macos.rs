@@ -11,8 +11,8 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 
 use crate::programs::renew;
-use crate::setup::pip_install;
-use crate::workspace::{Workspace, output_of, program, remove_folder};
+use crate::setup::{conda_install_rust, pip_install};
+use crate::workspace::{Workspace, program, run_visibly};
 
 const TARGET: &str = "aarch64-apple-darwin";
 
@@ -39,7 +39,8 @@ pub(crate) fn link(workspace: &Workspace) -> Result<()> {
     let folder = workspace.target.join("macos");
     let rust = folder.join("rust");
     let zig = folder.join("zig");
-    renew(&rust, RUST, "", install_rust).context("Rust for macOS, which needs `micromamba`")?;
+    renew(&rust, RUST, "", conda_install_rust)
+        .context("Rust for macOS, which needs `micromamba`")?;
     renew(&zig, ZIG, "", pip_install).context("Zig")?;
 
     let inherited = env::var_os("PATH").unwrap_or_default();
@@ -58,8 +59,7 @@ pub(crate) fn link(workspace: &Workspace) -> Result<()> {
         .env("PATH", path)
         .env("CARGO", rust.join("bin/cargo"))
         .env("RUSTC", rust.join("bin/rustc"));
-    let status = cargo.status().context("cannot start cargo-zigbuild")?;
-    ensure!(status.success(), "the build for macOS failed ({status})");
+    run_visibly(&mut cargo)?;
 
     for name in PROGRAMS {
         let path = build.join(TARGET).join("debug").join(name);
@@ -67,15 +67,6 @@ pub(crate) fn link(workspace: &Workspace) -> Result<()> {
         println!("linked for {TARGET}: {}", path.display());
     }
     Ok(())
-}
-
-/// Leaves out the C compiler that the packages depend on: build scripts use that of this machine.
-fn install_rust(folder: &Path, packages: &[&str]) -> Result<()> {
-    remove_folder(folder)?;
-    println!("installing {}", packages.join(" "));
-    let create =
-        "create --quiet --yes --no-deps --override-channels --channel conda-forge --prefix";
-    output_of(program("micromamba", create).arg(folder).args(packages)).map(drop)
 }
 
 fn expect_mach_o(path: &Path) -> Result<()> {

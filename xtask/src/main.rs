@@ -78,13 +78,13 @@ enum Task {
     Release(release::Step),
     /// Build the static server for arm64, and test it in QEMU with pages of 16 and 64 KiB (needs Debian).
     Arm64 {
-        /// The profile of cargo for the server.
+        /// The cargo profile for the server.
         #[arg(long, default_value = "dev")]
         profile: String,
     },
     /// Check and test the Python package from its sources. This builds nothing.
     Python {
-        /// The folder with dovetail-server; by default that of the profile `ci`.
+        /// The folder with dovetail-server and dovetail-simulator; target/ci by default.
         #[arg(long, value_name = "FOLDER")]
         programs: Option<PathBuf>,
     },

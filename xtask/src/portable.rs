@@ -125,7 +125,7 @@ pub(crate) fn test(workspace: &Workspace) -> Result<()> {
                 run.targets, run.filters
             );
         } else if !passes(workspace, run, in_every_run)? {
-            failed.push(run.targets);
+            failed.push(format!("{} {}", run.targets, run.filters));
         }
     }
     ensure!(failed.is_empty(), "failed: {}", failed.join(", "));

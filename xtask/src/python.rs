@@ -1,14 +1,13 @@
 //! `cargo x python`: tests the Python package from its sources, with the programs of the optimized build.
 
 use std::env;
-use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 
+use crate::programs::renew;
 use crate::setup::{self, npm_install, pip_install};
-use crate::workspace::{Workspace, program};
+use crate::workspace::{Workspace, program, run_visibly};
 
 /// The folder of the package, relative to the root.
 pub(crate) const PACKAGE: &str = "server/python";
@@ -71,7 +70,7 @@ pub(crate) fn test(workspace: &Workspace, programs: Option<PathBuf>) -> Result<(
     let node = installed(workspace, "python-node", NODE, npm_install)?;
 
     for arguments in ["format --no-cache --check", "check --no-cache"] {
-        run(program(linters.join("bin/ruff"), arguments).current_dir(&package))?;
+        run_visibly(program(linters.join("bin/ruff"), arguments).current_dir(&package))?;
     }
 
     let path = env::join_paths([&package, &libraries, &linters])?;
@@ -83,7 +82,7 @@ pub(crate) fn test(workspace: &Workspace, programs: Option<PathBuf>) -> Result<(
         command.env_remove("PYTHONDONTWRITEBYTECODE");
         command
     };
-    run(python("-m mypy --cache-dir").arg(workspace.target.join("mypy")))?;
+    run_visibly(python("-m mypy --cache-dir").arg(workspace.target.join("mypy")))?;
 
     // The package is not installed, so pytest cannot find the plugin by itself.
     let mut pytest = python("-m pytest --quiet --numprocesses 3");
@@ -92,7 +91,7 @@ pub(crate) fn test(workspace: &Workspace, programs: Option<PathBuf>) -> Result<(
         "dovetail_db.pytest_plugin,dovetail_db.simulator_plugin",
     );
     pytest.env("DOVETAIL_BIN_DIR", programs);
-    run(pytest.env("NODE_PATH", node.join("node_modules")))
+    run_visibly(pytest.env("NODE_PATH", node.join("node_modules")))
 }
 
 /// Installs what the tests import, and returns the folder for `PYTHONPATH`.
@@ -108,21 +107,6 @@ pub(crate) fn installed(
     install: fn(&Path, &[&str]) -> Result<()>,
 ) -> Result<PathBuf> {
     let folder = setup::folder(workspace).join(name);
-    let record = folder.join("installed.txt");
-    let wanted = packages.join("\n");
-
-    if !fs::read_to_string(&record).is_ok_and(|found| found == wanted) {
-        install(&folder, packages)?;
-        fs::write(&record, wanted)?;
-    }
+    renew(&folder, packages, "", install)?;
     Ok(folder)
-}
-
-/// Runs a command whose output the user should see.
-pub(crate) fn run(command: &mut Command) -> Result<()> {
-    let name = command.get_program().display().to_string();
-    let status = command.status();
-    let status = status.with_context(|| format!("cannot start {name}"))?;
-    ensure!(status.success(), "{name} failed ({status})");
-    Ok(())
 }

@@ -24,7 +24,7 @@ pub(crate) enum Step {
     PublishCrates,
 }
 
-/// The files that repeat the version, each with how the first line that has it begins.
+/// The files that repeat the version, each with the text that precedes it on its line.
 const VERSIONED: [(&str, &str); 5] = [
     ("CHANGELOG.md", "## "),
     ("CITATION.cff", "version: "),

@@ -106,6 +106,16 @@ pub(crate) fn conda_install(folder: &Path, package: &str) -> Result<()> {
     output_of(program("micromamba", options).arg(folder).arg(package)).map(drop)
 }
 
+/// Replaces the folder by one with a Rust toolchain from conda-forge. It leaves out the C compiler that these packages depend
+/// on, so build scripts use the system's.
+pub(crate) fn conda_install_rust(folder: &Path, packages: &[&str]) -> Result<()> {
+    remove_folder(folder)?;
+    println!("installing {}", packages.join(" "));
+    let options =
+        "create --quiet --yes --no-deps --override-channels --channel conda-forge --prefix";
+    output_of(program("micromamba", options).arg(folder).args(packages)).map(drop)
+}
+
 fn version_in(package: &Path) -> Option<String> {
     let text = fs::read_to_string(package).ok()?;
     let json: serde_json::Value = serde_json::from_str(&text).ok()?;

@@ -9,17 +9,17 @@ use anyhow::{Context, Result};
 use clap::Args;
 
 use crate::package::notices;
-use crate::python::{self, PACKAGE, run};
+use crate::python::{self, PACKAGE};
 use crate::setup::{pip_install, start_afresh};
-use crate::workspace::{Workspace, apt_install, is_installed, output_of, program};
+use crate::workspace::{Workspace, apt_install, is_installed, output_of, program, run_visibly};
 
-/// maturin packs the wheel. Zig compiles and links against an older C library than that of this machine.
+/// maturin packs the wheel. Zig compiles and links against an older C library than this machine has.
 const TOOLS: &[&str] = &["maturin==1.17.2", "ziglang==0.17.1"];
 
 /// Starts the installed server and gets a reply, with nothing but the wheel.
 const FIRST_REPLY: &str = "import dovetail_db; print(dovetail_db.Server().clock.now())";
 
-/// The generated file in the package's folder with the notices of others. `license-files` in `pyproject.toml` matches it.
+/// The generated file in the package's folder with the third-party notices. `license-files` in `pyproject.toml` matches it.
 const NOTICES: &str = "LICENSE-THIRD-PARTY";
 
 /// Lua's sources come from a crate that only a build script uses, so the notices of the linked crates lack it.
@@ -34,10 +34,10 @@ const DATA_NOTICES: [&str; 2] = [
 /// Options of `cargo x wheel`.
 #[derive(Args, Debug)]
 pub(crate) struct WheelArgs {
-    /// The target triple; by default that of this machine.
+    /// The target triple; this machine by default.
     #[arg(long)]
     target: Option<String>,
-    /// The profile of cargo: `dist` is what is shipped.
+    /// The cargo profile: `dist` is what is shipped.
     #[arg(long, default_value = "dist")]
     profile: String,
     /// On Linux, use this machine's C compiler instead of Zig. The wheel then needs this machine's version of glibc.
@@ -85,7 +85,7 @@ fn build(workspace: &Workspace, args: &WheelArgs) -> Result<PathBuf> {
     {
         maturin.args(["--zig", "--compatibility", platform]);
     }
-    run(&mut maturin)?;
+    run_visibly(&mut maturin)?;
 
     // `target/wheels` may already have the wheels of other targets and versions.
     let built = fs::read_dir(&out)?.next();
@@ -144,9 +144,9 @@ fn check(workspace: &Workspace, wheel: &Path) -> Result<()> {
         command.env("PYTHONDONTWRITEBYTECODE", "1");
         command
     };
-    run(isolated("python", "-m pip install --quiet --no-index").arg(wheel))?;
-    run(isolated("python", "-c").arg(FIRST_REPLY))?;
-    run(&mut isolated(
+    run_visibly(isolated("python", "-m pip install --quiet --no-index").arg(wheel))?;
+    run_visibly(isolated("python", "-c").arg(FIRST_REPLY))?;
+    run_visibly(&mut isolated(
         "dovetail-bench",
         "requests server=dovetail workload=get seconds=0.1 --rounds 1",
     ))?;
@@ -155,7 +155,7 @@ fn check(workspace: &Workspace, wheel: &Path) -> Result<()> {
     let tests = workspace.root.join(PACKAGE).join("tests");
     let mut pytest = isolated("python", "-m pytest --quiet --ignore");
     pytest.arg(tests.join("test_node.py")).arg(&tests);
-    run(pytest.env("PYTHONPATH", python::libraries(workspace)?))
+    run_visibly(pytest.env("PYTHONPATH", python::libraries(workspace)?))
 }
 
 /// Creates a virtual environment, and returns the folder of its programs.

@@ -10,9 +10,9 @@ use clap::ValueEnum;
 
 use super::{FEATURES, PROGRAMS};
 use crate::programs::renew;
+use crate::setup::conda_install_rust;
 use crate::workspace::{
-    Workspace, apt_install, cargo, output_of, program, remove_folder, run_as_root, run_visibly,
-    version_of,
+    Workspace, apt_install, cargo, output_of, program, run_as_root, run_visibly, version_of,
 };
 
 /// A system for which there are releases.
@@ -54,7 +54,7 @@ impl Target {
     }
 }
 
-/// For which system and with which profile of cargo the programs are compiled.
+/// The target and the cargo profile of a build.
 #[derive(Debug)]
 pub(crate) struct Build {
     host: Target,
@@ -77,7 +77,7 @@ impl Build {
         self.target == self.host
     }
 
-    /// Builds programs that need no library of the system, and copies them into `folder`.
+    /// Builds statically linked programs, and copies them into `folder`.
     pub(crate) fn static_programs(&self, workspace: &Workspace, folder: &Path) -> Result<()> {
         let mut built = workspace.target.clone();
         if !self.is_native() {
@@ -109,7 +109,7 @@ impl Build {
         options
     }
 
-    /// A command of cargo for the server's package. Installs the compilers and libraries that it needs.
+    /// A cargo command for the server's package. Installs the compilers and libraries that it needs.
     pub(super) fn cargo(&self, workspace: &Workspace, subcommand: &str) -> Result<Command> {
         let mut command = if self.is_native() {
             crate::kafka::require_libraries()?;
@@ -181,16 +181,8 @@ impl Build {
         let packages = ["rust", "rust-src", &host_std].map(|name| format!("{name}={version}"));
 
         let folder = workspace.target.join("tools/cross-rust");
-        renew(
-            &folder,
-            &packages.each_ref().map(String::as_str),
-            "",
-            |folder, packages| {
-                remove_folder(folder)?;
-                let create = "create --quiet --yes --no-deps --override-channels --channel conda-forge --prefix";
-                output_of(program("micromamba", create).arg(folder).args(packages)).map(drop)
-            },
-        )?;
+        let packages = packages.each_ref().map(String::as_str);
+        renew(&folder, &packages, "", conda_install_rust)?;
         Ok(folder)
     }
 }

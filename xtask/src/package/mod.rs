@@ -1,4 +1,4 @@
-//! `cargo x package`: builds what a release consists of, in `target/release-artifacts`.
+//! `cargo x package`: builds the files of a release, in `target/release-artifacts`.
 //!
 //! Shape: each kind of artifact has a module that builds and checks it. A [`Build`] compiles the programs, also for
 //! another processor. The image compiles nothing: it is assembled from the archives of the static programs.
@@ -39,7 +39,7 @@ pub(crate) struct PackageArgs {
     /// The system that `static` and `deb` are for; by default this one. Cross-compiling needs Debian.
     #[arg(long)]
     target: Option<Target>,
-    /// The profile of cargo for `static` and `deb`: `dist` is what is shipped.
+    /// The cargo profile for `static` and `deb`: `dist` is what is shipped.
     #[arg(long, default_value = "dist")]
     profile: String,
     /// Also test the results. For `deb` (about 500 MB) and `image`, this needs root.
@@ -49,7 +49,7 @@ pub(crate) struct PackageArgs {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Kind {
-    /// An archive of programs that need no library of the system.
+    /// An archive of statically linked programs.
     Static,
     /// The Debian package.
     Deb,

@@ -14,7 +14,7 @@ use crate::workspace::{Workspace, cargo, output_of, text};
 /// The name of the file with the notices.
 pub(super) const NAME: &str = "third-party-notices";
 
-/// How the names of files with a notice begin.
+/// The name of a file with a notice starts with one of these.
 const PREFIXES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"];
 
 /// Writes the notices of the packages for `target` among the generated files, and returns the path.
