@@ -5,7 +5,7 @@ use std::{fmt, io};
 /// The result of a call to the simulator.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// What kind of [`Error`] has happened.
+/// The category of an [`Error`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ErrorKind {
@@ -50,7 +50,7 @@ impl Error {
         Self::new(ErrorKind::Config, message.to_string().trim())
     }
 
-    /// What kind of error it is.
+    /// The category of this error.
     #[must_use]
     pub const fn kind(&self) -> ErrorKind {
         self.kind

@@ -49,7 +49,7 @@ impl Simulation {
         self.0.borrow_mut()
     }
 
-    /// Its seed. Seed the random numbers of your own code with it, too.
+    /// The seed of this run. Use it for the random numbers of your own code, too.
     #[must_use]
     pub fn seed(&self) -> u64 {
         self.world().seed
@@ -63,13 +63,13 @@ impl Simulation {
         self.world().name(node).map(str::to_owned)
     }
 
-    /// The faults, the failovers, and the commands and replies of clients, one in each line. It has the last 2,000 lines.
+    /// The faults, the failovers, and the commands and replies of clients, one per line. Only the last 2,000 lines are kept.
     #[must_use]
     pub fn timeline(&self) -> String {
         self.world().timeline.short()
     }
 
-    /// The timeline together with the handshakes of clients and the logs of all servers and sentinels. It has the last 20,000 lines.
+    /// The timeline together with the handshakes of clients and the logs of all servers and sentinels. Only the last 20,000 lines are kept.
     #[must_use]
     pub fn verbose_timeline(&self) -> String {
         self.world().timeline.verbose()
@@ -86,12 +86,12 @@ impl Simulation {
     /// Adds a machine from which your code connects. Faults can cut it off like any other.
     ///
     /// # Errors
-    /// If the name is taken or has other characters than letters, digits, `-`, `_` and `.`, or if there are 200 machines.
+    /// If the name is taken or has characters other than letters, digits, `-`, `_` and `.`, or if there are 200 machines.
     pub fn add_client(&self, name: &str) -> Result<Node> {
         self.world().add_client(name)
     }
 
-    /// Connects a client to a node or an address. `timeout` also becomes that of the connection.
+    /// Connects a client to a node or an address. The connection keeps `timeout` for its reads and writes.
     ///
     /// # Errors
     /// `Refused` if no process listens there, and `TimedOut` if the machine is cut off or has no power.
@@ -281,7 +281,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// Starts a process again that was killed, has lost its power or has exited. It reads the files on its disk.
+    /// Restarts a process that was killed, lost power or exited. It reads the files on its disk.
     ///
     /// # Errors
     /// For a client, or if the process is alive. `Config` if it refuses its files.
@@ -345,7 +345,7 @@ enum Process {
 
 /// Faults of the network.
 impl Simulation {
-    /// Cuts the network between two sets of machines. Nobody is told: as with TCP, what they send each other arrives after
+    /// Cuts the network between two sets of machines. Neither side gets an error: as with TCP, what they send each other arrives after
     /// [`Self::heal`]. Other machines still reach both sides.
     ///
     /// # Errors
@@ -368,7 +368,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// Cuts these machines off from all others, also from those that are added later. They still reach each other.
+    /// Cuts these machines off from all others, including any that are added later. They still reach each other.
     ///
     /// # Errors
     /// If `nodes` is empty.
@@ -426,7 +426,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// Resets all connections between two machines, and discards the bytes on their way.
+    /// Resets all connections between two machines, and discards the bytes in flight.
     ///
     /// # Errors
     /// If the machines are the same.

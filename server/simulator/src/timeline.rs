@@ -148,7 +148,7 @@ fn abridge(line: &str) -> String {
     words.join(" ")
 }
 
-/// Says in plain words what a line in the jargon of Redis means. It keeps the name of a sentinel's event, for those who know it.
+/// Says in plain words what a line in the jargon of Redis means. It keeps the name of a sentinel's event, so that readers can look it up.
 fn reword(line: &str) -> String {
     let words: Vec<&str> = line.split(' ').collect();
     match words[..] {

@@ -305,6 +305,7 @@ impl ForkHost for SimHost {
             return Err(dovetail_seam::poller::SystemError::new("fork", libc::ENOMEM).into());
         }
         assert!(state.child.is_none(), "there is one child at a time");
+
         let kill_after = state.kill_after.take();
         let child = match state.pace {
             ChildPace::AtOnce { reported_after } => {
@@ -312,6 +313,7 @@ impl ForkHost for SimHost {
             }
             ChildPace::Calls(most) => Child::step_by_step(kill_after, most, job),
         };
+
         state.child = Some(child);
         state.children += 1;
         Ok((100, 1_000_000 + state.children))
@@ -331,12 +333,12 @@ impl ForkHost for SimHost {
         let Some(child) = &mut state.child else {
             return (ChildProgress::default(), None);
         };
-        let facts = child.facts();
+        let progress = child.progress();
         let end = child.take_end();
         if end.is_some() {
             state.child = None;
         }
-        (facts, end)
+        (progress, end)
     }
 
     fn kill_child(&mut self) {

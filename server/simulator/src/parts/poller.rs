@@ -25,9 +25,9 @@ const REFUSED: SystemError = SystemError {
 
 /// The waker of a simulated event loop.
 #[derive(Debug, Default)]
-struct Flag(AtomicBool);
+struct WakeFlag(AtomicBool);
 
-impl Wake for Flag {
+impl Wake for WakeFlag {
     fn wake(&self) {
         self.0.store(true, Ordering::SeqCst);
     }
@@ -80,7 +80,7 @@ pub struct SimSockets {
     candidates: BTreeSet<u32>,
     listeners: BTreeMap<ListenerId, usize>,
     pending_events: VecDeque<Event<'static>>,
-    wake: Arc<Flag>,
+    wake: Arc<WakeFlag>,
 }
 
 impl SimSockets {
@@ -104,7 +104,8 @@ impl SimSockets {
             u32::try_from(self.slots.len() - 1).expect("a simulation has few connections")
         });
         let place = &mut self.slots[slot as usize];
-        assert!(place.conn.is_none(), "a free slot has no tenant");
+        assert!(place.conn.is_none(), "a free slot has no connection");
+
         self.net.state.borrow_mut().set_slot(line, side, slot);
         self.candidates.insert(slot);
         place.conn = Some(SimConn {
@@ -176,8 +177,8 @@ impl SimPoller {
     #[must_use]
     pub fn is_idle(&mut self) -> bool {
         let is_awake = self.sockets.wake.0.load(Ordering::SeqCst);
-        let is_owing = !self.sockets.pending_events.is_empty() || !self.ending.is_empty();
-        !is_awake && !is_owing && self.possible().is_empty()
+        let has_work = !self.sockets.pending_events.is_empty() || !self.ending.is_empty();
+        !is_awake && !has_work && self.possible().is_empty()
     }
 
     /// All events that could happen now.
@@ -191,12 +192,14 @@ impl SimPoller {
         } = &mut self.sockets;
         let mut state = net.state.borrow_mut();
         candidates.extend(state.take_news(net.machine));
+
         let mut possible_events = Vec::new();
         for (listener, listen_socket) in &*listeners {
             if state.has_waiting(*listen_socket) {
                 possible_events.push(PossibleEvent::Accept(*listener, *listen_socket));
             }
         }
+
         candidates.retain(|slot| {
             let place = slots.get(*slot as usize);
             let Some((place, conn)) = place.and_then(|place| Some((place, place.conn.as_ref()?)))
@@ -207,6 +210,7 @@ impl SimPoller {
                 slot: *slot,
                 generation: place.generation,
             };
+
             let known_events = possible_events.len();
             let is_read = conn.phase == Phase::Open && conn.reading == Reading::On;
             if conn.phase == Phase::Connecting && state.connect_result(conn.line).is_some() {
@@ -215,11 +219,14 @@ impl SimPoller {
             if is_read && state.readable(conn.line, conn.side).is_some() {
                 possible_events.push(PossibleEvent::Receive(id));
             }
+
             let is_sending = matches!(conn.phase, Phase::Open | Phase::Finished | Phase::Ending);
             let has_output = !conn.output.is_empty();
             if is_sending && has_output && state.is_writable(conn.line, conn.side) {
                 possible_events.push(PossibleEvent::Send(id));
             }
+
+            // A connection stays a candidate while something can happen without news from the network.
             let has_event = possible_events.len() > known_events;
             has_event || has_output || conn.phase == Phase::Connecting
         });
@@ -233,6 +240,7 @@ impl SimPoller {
         if conn.phase == Phase::Gone {
             return;
         }
+
         let was_connecting = conn.phase == Phase::Connecting;
         if was_connecting {
             conn.fault.get_or_insert(SystemError {
@@ -243,6 +251,7 @@ impl SimPoller {
         conn.phase = Phase::Gone;
         conn.fill = None;
         conn.output.clear();
+
         let line = conn.line;
         let side = conn.side;
         let result = conn.fault.map_or(Ok(()), Err);
@@ -275,11 +284,13 @@ impl SimPoller {
         if conn.phase != Phase::Connecting {
             return;
         }
+
         let answer = state.borrow().connect_result(conn.line);
         if answer == Some(false) {
             conn.fault = Some(REFUSED);
             return self.close_now(id);
         }
+
         conn.phase = Phase::Open;
         let event = Event::Connected {
             conn: id,
@@ -327,6 +338,7 @@ impl SimPoller {
         let line = self.sockets.net.state.borrow_mut().accept(listen_socket);
         let Some(line) = line else { return };
         let conn = self.sockets.insert(line, Side::Acceptor, Phase::Open);
+
         let port = u16::try_from(20_000 + line % 40_000).expect("below 60,000");
         let (local, ip) = self
             .sockets
@@ -341,6 +353,7 @@ impl SimPoller {
             local,
             descriptor,
         });
+
         self.sockets.pending_events.push_back(Event::Accepted {
             conn,
             listener,
@@ -355,6 +368,7 @@ impl SimPoller {
         let Some(conn) = self.sockets.get(id) else {
             return;
         };
+
         let moved = {
             let mut state = self.sockets.net.state.borrow_mut();
             let len = state.length(conn.output.len()).min(conn.output.len());
@@ -368,6 +382,7 @@ impl SimPoller {
                 }
             }
         };
+
         match moved {
             Transfer::Bytes(len) => {
                 let Some(conn) = self.sockets.get_mut(id) else {
@@ -411,6 +426,7 @@ impl SimPoller {
         if conn.phase != Phase::Open || conn.reading == Reading::Off {
             return false;
         }
+
         let line = conn.line;
         let side = conn.side;
         let missing = conn
@@ -420,10 +436,11 @@ impl SimPoller {
         self.scratch.clear();
         let moved = {
             let mut state = self.sockets.net.state.borrow_mut();
-            let there = state.readable(line, side).unwrap_or(0);
-            let len = state.length(there).min(missing.unwrap_or(usize::MAX));
+            let available = state.readable(line, side).unwrap_or(0);
+            let len = state.length(available).min(missing.unwrap_or(usize::MAX));
             state.read(line, side, len, &mut self.scratch)
         };
+
         match moved {
             Transfer::Bytes(_) if missing.is_some() => self.filled(id),
             Transfer::Bytes(_) => return true,
@@ -442,6 +459,7 @@ impl SimPoller {
         let Some((mut buffer, wanted)) = conn.fill.take() else {
             return;
         };
+
         buffer.extend_from_slice(&self.scratch);
         if buffer.len() < wanted {
             conn.fill = Some((buffer, wanted));
@@ -529,11 +547,13 @@ impl Poller for SimPoller {
             .insert(line, Side::Initiator, Phase::Connecting))
     }
 
-    fn wait(&mut self, _patience: WaitOptions) -> Result<(), SystemError> {
+    fn wait(&mut self, _options: WaitOptions) -> Result<(), SystemError> {
         self.calls.syscalls += 1;
         self.close_ended();
+
         let mut possible_events = self.possible();
         let mut state = self.sockets.net.state.borrow_mut();
+        // Shuffle the events, and postpone some of them.
         for last in (1..possible_events.len()).rev() {
             possible_events.swap(last, state.below(last + 1));
         }
@@ -547,6 +567,7 @@ impl Poller for SimPoller {
         if self.sockets.wake.0.swap(false, Ordering::SeqCst) {
             return Some(Event::Woken);
         }
+
         let conn = loop {
             if let Some(event) = self.sockets.pending_events.pop_front() {
                 return Some(self.deliver(event));
@@ -578,6 +599,7 @@ impl Poller for SimPoller {
             } else {
                 conn.output.extend(reply.to_vec())
             }
+
             let is_first = had_none && conn.phase != Phase::Connecting;
             self.sockets.candidates.insert(id.slot);
             if is_first {
@@ -598,6 +620,7 @@ impl Poller for SimPoller {
         if conn.phase != Phase::Open {
             return;
         }
+
         assert!(conn.fill.is_none(), "one value at a time is filled");
         conn.fill = Some((buffer, wanted));
         self.scratch.clear();

@@ -62,7 +62,7 @@ impl Reporter {
         }
     }
 
-    /// The machine of a start that has succeeded, or one that exits at once.
+    /// Returns the machine if it has started. Otherwise reports why not, and returns one that exits at once.
     fn started(&self, result: Result<impl Machine + 'static, String>) -> Box<dyn Machine> {
         match result {
             Ok(machine) => Box::new(machine),
@@ -74,7 +74,7 @@ impl Reporter {
     }
 }
 
-/// A program that exits at once. The machines of clients have it, because the test itself is their program.
+/// A program that exits at once. Client machines run it, because the test itself acts for them.
 #[derive(Debug)]
 pub(crate) struct Idle;
 

@@ -1,4 +1,4 @@
-//! The directives that could not take effect on a simulated server, which therefore refuses them.
+//! The directives that a simulated server refuses, because they would have no effect.
 
 use dovetail_config::{Config, Directive, Mutability};
 use dovetail_resp::split_args;

@@ -15,7 +15,7 @@ use std::ffi::OsString;
 use std::io::{self, BufRead, Write};
 use std::process::ExitCode;
 
-/// It changes when a client of the protocol would break.
+/// Increases with each change that would break a client of the protocol.
 const PROTOCOL_VERSION: i64 = 1;
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const HELP: &str = "\

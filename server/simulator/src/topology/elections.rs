@@ -1,7 +1,7 @@
 //! The results of elections, from the files of the machines.
 //!
-//! A deposed primary that is cut off goes on claiming its role, and those who know better may be down or paused. But each
-//! of them has saved what it knows before it has acted on it.
+//! A deposed primary that is cut off goes on claiming its role, and the machines that know better may be down or paused. But each
+//! machine saves the result of an election before it acts on it, so its files have the answer.
 
 use super::Group;
 use crate::programs::{SentinelProgram, ServerProgram};

@@ -66,7 +66,7 @@ impl GroupOptions {
         self.mode == Mode::Quorum && self.sentinels == 0
     }
 
-    /// The configuration file of the sentinel at `own`. It names all other machines, as the file of a sentinel does that has run
+    /// The configuration file of the sentinel at `own`. It names all other machines, as if the sentinel had run
     /// before. That saves the seconds in which they would discover each other.
     fn sentinel_file(&self, inspector: &Inspector, ips: &[IpAddr], own: IpAddr) -> Vec<String> {
         let (servers, sentinels) = ips.split_at(self.servers);
@@ -201,7 +201,7 @@ impl Group {
     ///
     /// The simulator asks the machines, past all partitions, which takes some microseconds. So a primary that is cut off remains the
     /// answer until it steps down or is replaced, and clients may learn of a new one later. A deposed primary is not the
-    /// answer again unless it wins another election, even if all who know of its successor are down.
+    /// answer again unless it wins another election, even if all machines that know of its successor are down.
     ///
     /// A server that refuses `INFO` is never the answer. That happens during a slow script, and after a client has changed its password.
     #[must_use]
@@ -224,7 +224,7 @@ impl Group {
         simulation.poll("a primary", timeout, INSPECTION_PERIOD, || self.primary())
     }
 
-    /// Lets time pass until another server than `old` is the [primary](Self::primary).
+    /// Lets time pass until a server other than `old` is the [primary](Self::primary).
     ///
     /// # Errors
     /// `TimedOut` after `timeout`, and `Misuse` if `old` is not a server of this group.

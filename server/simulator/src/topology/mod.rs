@@ -31,7 +31,7 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// The directives of a shard with this many servers, followed by those of the user.
+    /// The directives of a shard with this many servers, followed by the user's.
     fn directives(self, servers: usize, extra: &[String]) -> Vec<String> {
         let mut lines = vec!["repl-diskless-sync-delay 0".to_owned()];
         if self == Self::Quorum {

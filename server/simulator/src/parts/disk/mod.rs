@@ -27,7 +27,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-/// A background sync that runs.
+/// A background sync in progress.
 #[derive(Debug)]
 struct RunningSync {
     file: usize,
@@ -86,9 +86,9 @@ impl fmt::Debug for DiskState {
         out.debug_struct("DiskState")
             .field("names", &self.names)
             .field("open", &self.open)
-            .field("underway", &self.running_syncs)
+            .field("running_syncs", &self.running_syncs)
             .field("step", &self.step)
-            .field("tally", &self.stats)
+            .field("stats", &self.stats)
             .finish_non_exhaustive()
     }
 }
@@ -228,12 +228,14 @@ impl SimDisk {
             if !next.is_some_and(|starts_at| when == When::Now || starts_at <= step) {
                 return;
             }
+
             let job = state.jobs.pop_front();
             // The job uses the disk itself.
             drop(state);
             if let Some((_, job)) = job {
                 job();
             }
+
             if let Some(wake) = &self.state().wake {
                 wake.wake();
             }
@@ -250,6 +252,7 @@ impl SimDisk {
         // What a job owns may use the disk when it is dropped.
         let jobs = std::mem::take(&mut self.state().jobs);
         drop(jobs);
+
         let mut state = self.state();
         state.open.clear();
         state.running_syncs.clear();
@@ -263,6 +266,7 @@ impl SimDisk {
     /// The power was lost and is back: synced data is there, unsynced data may be lost.
     pub fn crash_power(&self) {
         self.crash_process();
+
         let mut state = self.state();
         let DiskState {
             rng,
@@ -271,6 +275,7 @@ impl SimDisk {
             torn_writes,
             ..
         } = &mut *state;
+
         names.lose_power(rng);
         for image in images {
             let tear = torn_writes[below(rng, torn_writes.len())];
@@ -323,10 +328,12 @@ impl SimDisk {
     pub fn put_file(&self, path: &Path, bytes: &[u8]) {
         let mut state = self.state();
         assert!(state.names.has_folder_of(path), "the folder exists");
+
         let mut image = FileImage::default();
         image.append(bytes);
         image.end_sync(image.begin_sync());
         state.images.push(image);
+
         let node = Node::File(state.images.len() - 1);
         state.names.make(path, node);
         let folder = path.parent().expect("a file is in a folder");
@@ -353,7 +360,8 @@ enum When {
 }
 
 impl DiskState {
-    fn at<T>(&self, path: &Path, op: &'static str, errno: i32) -> DiskResult<T> {
+    /// The error of the system call `op`.
+    fn fail<T>(&self, path: &Path, op: &'static str, errno: i32) -> DiskResult<T> {
         Err(DiskError {
             path: path.to_path_buf(),
             cause: SystemError { op, errno },
@@ -369,7 +377,7 @@ impl DiskState {
                 if matches!(call, Call::StartSync | Call::SyncFolder) {
                     self.stats.failed_syncs += 1;
                 }
-                self.at(path, call.op(), errno)
+                self.fail(path, call.op(), errno)
             }
             other => Ok(other),
         }
@@ -378,15 +386,16 @@ impl DiskState {
     /// The result of a call that has happened: an error if the machine has crashed in it.
     fn ended<T>(&self, call: Call, path: &Path, outcome: CallOutcome, value: T) -> DiskResult<T> {
         if outcome == CallOutcome::Crashes {
-            return self.at(path, call.op(), libc::EIO);
+            return self.fail(path, call.op(), libc::EIO);
         }
         Ok(value)
     }
 
-    fn place(&self, id: FileId, call: Call) -> DiskResult<(usize, PathBuf)> {
+    /// The image and the path of an open file.
+    fn locate(&self, id: FileId, call: Call) -> DiskResult<(usize, PathBuf)> {
         match self.open.get(&id) {
             Some(open) => Ok((open.file, open.path.clone())),
-            None => self.at(Path::new("(not open)"), call.op(), libc::EBADF),
+            None => self.fail(Path::new("(not open)"), call.op(), libc::EBADF),
         }
     }
 
@@ -404,9 +413,9 @@ impl DiskState {
     fn open(&mut self, path: &Path, how: Open) -> DiskResult<FileId> {
         let outcome = self.begin(Call::Open, path)?;
         let file = match (self.names.get(path), how) {
-            (Some(Node::Folder), _) => return self.at(path, "open", libc::EISDIR),
+            (Some(Node::Folder), _) => return self.fail(path, "open", libc::EISDIR),
             (Some(Node::File(_)), Open::CreateNew) => {
-                return self.at(path, "open", libc::EEXIST);
+                return self.fail(path, "open", libc::EEXIST);
             }
             (Some(Node::File(file)), Open::Create) => {
                 self.images[file].truncate(0);
@@ -419,8 +428,9 @@ impl DiskState {
                 self.names.make(path, Node::File(file));
                 file
             }
-            (None, _) => return self.at(path, "open", libc::ENOENT),
+            (None, _) => return self.fail(path, "open", libc::ENOENT),
         };
+
         self.last_id += 1;
         let id = FileId(self.last_id);
         let path = path.to_path_buf();
@@ -438,24 +448,27 @@ impl DiskState {
     }
 
     fn write(&mut self, id: FileId, bytes: &[u8]) -> DiskResult<usize> {
-        let (file, path) = self.place(id, Call::Write)?;
+        let (file, path) = self.locate(id, Call::Write)?;
         if !self.open[&id].is_written {
-            return self.at(&path, "write", libc::EBADF);
+            return self.fail(&path, "write", libc::EBADF);
         }
         let outcome = self.begin(Call::Write, &path)?;
+
         let mut len = bytes.len();
         if let Some(capacity) = self.faults.capacity {
             let room = capacity.saturating_sub(self.used());
             len = len.min(usize::try_from(room).unwrap_or(usize::MAX));
         }
         if len == 0 && !bytes.is_empty() {
-            return self.at(&path, "write", libc::ENOSPC);
+            return self.fail(&path, "write", libc::ENOSPC);
         }
+
         if outcome == CallOutcome::Crashes {
             len = below(&mut self.rng, len + 1);
         } else if len > 1 && self.rng.below(256) < self.faults.short_writes {
             len = 1 + below(&mut self.rng, len);
         }
+
         self.images[file].append(&bytes[..len]);
         self.stats.writes += 1;
         self.stats.bytes += len as u64;
@@ -463,17 +476,19 @@ impl DiskState {
     }
 
     fn start_sync(&mut self, id: FileId) {
-        let Ok((file, path)) = self.place(id, Call::Sync) else {
+        let Ok((file, path)) = self.locate(id, Call::Sync) else {
             return self.end(id, 0, Err(libc::EBADF));
         };
+
         let len = self.images[file].live.len() as u64;
         match self.begin(Call::StartSync, &path) {
             _ if self.faults.is_dead => return,
             Err(error) => return self.end(id, len, Err(error.cause.errno)),
             Ok(_) => {}
         }
-        if let Some(running_syncs) = self.running_syncs.get_mut(&id) {
-            running_syncs.repeat_len = Some(len);
+
+        if let Some(sync) = self.running_syncs.get_mut(&id) {
+            sync.repeat_len = Some(len);
             return;
         }
         self.launch(id, file, len);
@@ -484,14 +499,15 @@ impl DiskState {
         let most = *self.sync_steps.end();
         let spread = most.saturating_sub(least).saturating_add(1);
         let steps = least.saturating_add(self.rng.below(spread));
-        let running_syncs = RunningSync {
+
+        let sync = RunningSync {
             file,
             len,
             covered: self.images[file].begin_sync(),
             ends_at: self.step.saturating_add(steps),
             repeat_len: None,
         };
-        self.running_syncs.insert(id, running_syncs);
+        self.running_syncs.insert(id, sync);
     }
 
     fn end(&mut self, file: FileId, len: u64, result: Result<(), i32>) {
@@ -515,16 +531,17 @@ impl DiskState {
         if self.faults.is_dead {
             return;
         }
+
         let step = self.step;
-        let is_due =
-            |running_syncs: &RunningSync| when == When::Now || running_syncs.ends_at <= step;
+        let is_due = |sync: &RunningSync| when == When::Now || sync.ends_at <= step;
         let mut due: Vec<_> = self
             .running_syncs
             .iter()
-            .filter(|(_, running_syncs)| is_due(running_syncs))
-            .map(|(id, running_syncs)| (running_syncs.ends_at, *id))
+            .filter(|(_, sync)| is_due(sync))
+            .map(|(id, sync)| (sync.ends_at, *id))
             .collect();
         due.sort_unstable();
+
         for (_, id) in due {
             let Some(done) = self.running_syncs.remove(&id) else {
                 continue;
@@ -544,38 +561,42 @@ impl DiskState {
             self.stats.failed_syncs += 1;
             return Err(errno);
         }
+
         self.images[file].end_sync(covered);
         self.stats.syncs += 1;
         Ok(())
     }
 
     fn sync(&mut self, id: FileId) -> DiskResult<()> {
-        let (file, path) = self.place(id, Call::Sync)?;
+        let (file, path) = self.locate(id, Call::Sync)?;
         let outcome = self.begin(Call::StartSync, &path)?;
         let covered = self.images[file].begin_sync();
+
         if outcome == CallOutcome::Crashes {
             if below(&mut self.rng, 2) == 0 {
                 self.images[file].end_sync(covered);
             }
-            return self.at(&path, Call::Sync.op(), libc::EIO);
+            return self.fail(&path, Call::Sync.op(), libc::EIO);
         }
+
         match self.finish_sync(file, covered) {
             Ok(()) => Ok(()),
-            Err(errno) => self.at(&path, Call::Sync.op(), errno),
+            Err(errno) => self.fail(&path, Call::Sync.op(), errno),
         }
     }
 
     fn rename(&mut self, from: &Path, to: &Path) -> DiskResult<()> {
         let outcome = self.begin(Call::Rename, from)?;
         let Some(node) = self.names.get(from) else {
-            return self.at(from, "rename", libc::ENOENT);
+            return self.fail(from, "rename", libc::ENOENT);
         };
         if !self.names.has_folder_of(to) {
-            return self.at(from, "rename", libc::ENOENT);
+            return self.fail(from, "rename", libc::ENOENT);
         }
         if self.names.get(to) == Some(Node::Folder) {
-            return self.at(from, "rename", libc::EISDIR);
+            return self.fail(from, "rename", libc::EISDIR);
         }
+
         if self.happens(outcome) {
             self.names.rename(from, to, node);
         }
@@ -585,11 +606,12 @@ impl DiskState {
     fn link(&mut self, from: &Path, to: &Path) -> DiskResult<()> {
         let outcome = self.begin(Call::Link, from)?;
         let node = match (self.names.get(from), self.names.get(to)) {
-            (Some(Node::Folder), _) => return self.at(from, "link", libc::EPERM),
-            (Some(_), Some(_)) => return self.at(from, "link", libc::EEXIST),
+            (Some(Node::Folder), _) => return self.fail(from, "link", libc::EPERM),
+            (Some(_), Some(_)) => return self.fail(from, "link", libc::EEXIST),
             (Some(node), None) if self.names.has_folder_of(to) => node,
-            _ => return self.at(from, "link", libc::ENOENT),
+            _ => return self.fail(from, "link", libc::ENOENT),
         };
+
         if self.happens(outcome) {
             self.names.make(to, node);
         }
@@ -600,9 +622,10 @@ impl DiskState {
         let outcome = self.begin(Call::Remove, path)?;
         match self.names.get(path) {
             Some(Node::File(_)) => {}
-            Some(Node::Folder) => return self.at(path, "unlink", libc::EISDIR),
-            None => return self.at(path, "unlink", libc::ENOENT),
+            Some(Node::Folder) => return self.fail(path, "unlink", libc::EISDIR),
+            None => return self.fail(path, "unlink", libc::ENOENT),
         }
+
         if self.happens(outcome) {
             self.names.remove(path);
         }
@@ -618,9 +641,10 @@ impl DiskState {
         let outcome = self.begin(Call::SyncFolder, path)?;
         match self.names.get(path) {
             Some(Node::Folder) => {}
-            Some(Node::File(_)) => return self.at(path, "open", libc::ENOTDIR),
-            None => return self.at(path, "open", libc::ENOENT),
+            Some(Node::File(_)) => return self.fail(path, "open", libc::ENOTDIR),
+            None => return self.fail(path, "open", libc::ENOENT),
         }
+
         if self.happens(outcome) {
             self.names.sync_folder(path);
         }
@@ -631,9 +655,9 @@ impl DiskState {
         let outcome = self.begin(Call::MakeFolder, path)?;
         match self.names.get(path) {
             Some(Node::Folder) => {}
-            Some(Node::File(_)) => return self.at(path, "mkdir", libc::EEXIST),
+            Some(Node::File(_)) => return self.fail(path, "mkdir", libc::EEXIST),
             None if !self.names.has_folder_of(path) => {
-                return self.at(path, "mkdir", libc::ENOENT);
+                return self.fail(path, "mkdir", libc::ENOENT);
             }
             None => {
                 if self.happens(outcome) {
@@ -656,7 +680,7 @@ impl Disk for SimDisk {
 
     fn len(&mut self, id: FileId) -> DiskResult<u64> {
         let mut state = self.state();
-        let (file, path) = state.place(id, Call::Length)?;
+        let (file, path) = state.locate(id, Call::Length)?;
         state.begin(Call::Length, &path)?;
         Ok(state.images[file].live.len() as u64)
     }
@@ -667,8 +691,9 @@ impl Disk for SimDisk {
 
     fn read(&mut self, id: FileId, at: u64, into: &mut [u8]) -> DiskResult<usize> {
         let mut state = self.state();
-        let (file, path) = state.place(id, Call::Read)?;
+        let (file, path) = state.locate(id, Call::Read)?;
         state.begin(Call::Read, &path)?;
+
         let at = usize::try_from(at).unwrap_or(usize::MAX);
         let bytes = state.images[file].live.get(at..).unwrap_or_default();
         let got = bytes.len().min(into.len());
@@ -678,14 +703,15 @@ impl Disk for SimDisk {
 
     fn truncate(&mut self, id: FileId, len: u64) -> DiskResult<()> {
         let mut state = self.state();
-        let (file, path) = state.place(id, Call::Truncate)?;
+        let (file, path) = state.locate(id, Call::Truncate)?;
         let outcome = state.begin(Call::Truncate, &path)?;
         if !state.open[&id].is_written {
-            return state.at(&path, "ftruncate", libc::EINVAL);
+            return state.fail(&path, "ftruncate", libc::EINVAL);
         }
         let Ok(len) = usize::try_from(len) else {
-            return state.at(&path, "ftruncate", libc::EFBIG);
+            return state.fail(&path, "ftruncate", libc::EFBIG);
         };
+
         if state.happens(outcome) {
             state.images[file].truncate(len);
         }
@@ -721,6 +747,7 @@ impl Disk for SimDisk {
             0 => least,
             _ => least + state.rng.below(spread + 1),
         };
+
         let starts_at = state.step + steps;
         state.jobs.push_back((starts_at, job));
         drop(state);
@@ -768,8 +795,9 @@ impl Disk for SimDisk {
         let mut state = self.state();
         state.begin(Call::Names, path)?;
         if let Some(Node::File(_)) = state.names.get(path) {
-            return state.at(path, "readdir", libc::ENOTDIR);
+            return state.fail(path, "readdir", libc::ENOTDIR);
         }
+
         let files = state.names.inside(path);
         let name = |(path, node): (&Path, Node)| match node {
             Node::File(_) => path.file_name()?.to_str().map(str::to_owned),

@@ -18,13 +18,13 @@ const KILL: i32 = libc::SIGKILL;
 /// Counts the written keys and keeps the sent bytes.
 #[derive(Default)]
 struct ProgressCounter {
-    count: u64,
+    keys: u64,
     sent: VecDeque<Vec<u8>>,
 }
 
 impl ProgressReporter for ProgressCounter {
     fn report_keys(&mut self, keys: u64) {
-        self.count = keys;
+        self.keys = keys;
     }
 
     fn pause(&mut self, _micros: u64) {}
@@ -75,17 +75,19 @@ impl Child {
         reported_after: u64,
         job: &mut Job<'_>,
     ) -> Self {
-        let mut keys = ProgressCounter::default();
-        let mut mortal = DyingDisk {
+        let mut progress = ProgressCounter::default();
+        let mut dying = DyingDisk {
             disk: disk.clone(),
             left,
         };
-        let done = job(&mut mortal, &mut keys);
+        let done = job(&mut dying, &mut progress);
+
         let end = match done {
-            _ if mortal.left == Some(0) => ChildEnd::Killed(KILL),
+            _ if dying.left == Some(0) => ChildEnd::Killed(KILL),
             Ok(()) => ChildEnd::Done,
             Err(why) => ChildEnd::Failed(why),
         };
+
         Self {
             calls: VecDeque::new(),
             pace: 0,
@@ -94,30 +96,31 @@ impl Child {
             unfinished: Vec::new(),
             end: Some(end),
             reported_after,
-            keys: keys.count,
-            sent: keys.sent,
+            keys: progress.keys,
+            sent: progress.sent,
         }
     }
 
     /// Records the calls of a job, to carry out at most `pace` of them per tick.
     pub(super) fn step_by_step(left: Option<u64>, pace: u64, job: &mut Job<'_>) -> Self {
-        let mut keys = ProgressCounter::default();
-        let mut notes = RecordingDisk::default();
-        job(&mut notes, &mut keys).expect("recording calls never fails");
+        let mut progress = ProgressCounter::default();
+        let mut recorder = RecordingDisk::default();
+        job(&mut recorder, &mut progress).expect("recording calls never fails");
+
         Self {
-            calls: notes.calls.into(),
+            calls: recorder.calls.into(),
             pace,
             left,
             open: BTreeMap::new(),
             unfinished: Vec::new(),
             end: None,
             reported_after: 0,
-            keys: keys.count,
-            sent: keys.sent,
+            keys: progress.keys,
+            sent: progress.sent,
         }
     }
 
-    pub(super) fn facts(&self) -> ChildProgress {
+    pub(super) fn progress(&self) -> ChildProgress {
         ChildProgress {
             keys: self.keys,
             ..ChildProgress::default()
@@ -145,6 +148,7 @@ impl Child {
         if self.end.is_some() || disk.is_dead() {
             return;
         }
+
         for _ in 0..rng.below(self.pace + 1) {
             match self.step(disk) {
                 Ok(true) => {}
@@ -168,10 +172,12 @@ impl Child {
             }
             *left -= 1;
         }
+
         let Some(call) = self.calls.pop_front() else {
             self.end = Some(ChildEnd::Done);
             return Ok(false);
         };
+
         match call {
             Call::Open(id, path, how) => {
                 let file = disk.open(&path, how)?;

@@ -87,7 +87,7 @@ pub trait Program: std::fmt::Debug {
     /// The test ends all faults: cancels those that are still to come.
     fn on_repair(&mut self) {}
     /// The program has ended or crashed.
-    fn on_end(&mut self, _death: CrashKind) {}
+    fn on_end(&mut self, _crash: CrashKind) {}
 }
 
 /// The machines of a simulation, with their network and the true time.
@@ -101,7 +101,7 @@ pub struct Machines {
     checks: Option<Checks>,
     rng: Rng,
     nodes: Vec<Node>,
-    /// When the timer of each node expires. Beside each other, they are compared quickly.
+    /// When the timer of each node expires. A list of their own is quicker to search than the nodes.
     dues: Vec<Micros>,
     /// The machines that no repair starts again.
     retired: Vec<NodeId>,
@@ -247,6 +247,7 @@ impl Machines {
         let next = due.into_iter().chain(landing).min().unwrap_or(until);
         self.now = next.clamp(self.now, until);
         self.net.advance(self.now);
+
         let mut first = 0;
         while let Some(at) = self.next_due(first) {
             self.nodes[at].tick(self.now);

@@ -225,6 +225,7 @@ impl Node {
             now: present,
             ip: self.net.ip(),
         });
+
         let mut host = NodeHost {
             reading: present,
             present,
@@ -241,6 +242,7 @@ impl Node {
             &mut host,
             SimPoller::NAME,
         );
+
         self.running = Some(RunningProgram {
             machine,
             event_loop,
@@ -255,6 +257,7 @@ impl Node {
         let Some(running) = &mut self.running else {
             return;
         };
+
         let meter = self.program.meter();
         let measuring = meter.as_ref().map(|meter| meter.enter());
         let is_busy = self.program.tick();
@@ -286,6 +289,7 @@ impl Node {
         if !running.poller.is_idle() {
             sleep = Some(Micros(0));
         }
+
         let stall = self.program.take_stall();
         self.is_stalled = stall.is_some();
         self.due = stall.or(sleep).map(|sleep| {
@@ -302,6 +306,7 @@ impl Node {
         if self.checks.is_some() {
             running.machine.check();
         }
+
         self.due = None;
         self.is_stalled = false;
         self.is_frozen = false;

@@ -249,6 +249,7 @@ impl NetworkState {
                 Transfer::WouldBlock
             };
         }
+
         let len = end.received.len().min(most);
         let (front, back) = end.received.as_slices();
         let from_front = len.min(front.len());
@@ -259,6 +260,7 @@ impl NetworkState {
             // A large cluster has a million connections, and most of them are idle.
             end.received = VecDeque::new();
         }
+
         if was_full {
             let machine = self.end(line, side.other()).machine;
             self.active.insert(machine);
@@ -277,6 +279,7 @@ impl NetworkState {
         if len == 0 {
             return Transfer::WouldBlock;
         }
+
         end.in_flight_bytes += len;
         self.send_packet(line, side, Packet::Bytes(bytes[..len].to_vec()));
         Transfer::Bytes(len)
@@ -338,6 +341,7 @@ impl NetworkState {
             Endpoint::Ip(at) if !at.ip().is_loopback() => *self.by_ip.get(&at.ip())?,
             _ => from,
         };
+
         let line = self.lines.len();
         let end = |machine| End {
             machine,
@@ -362,14 +366,14 @@ impl NetworkState {
     }
 
     /// Sends a packet to the other end.
-    fn send_packet(&mut self, line: usize, side: Side, parcel: Packet) {
+    fn send_packet(&mut self, line: usize, side: Side, packet: Packet) {
         let _unmeasured = unmeasured();
         let delay = self.delay(line, side);
         let now = self.now;
         let end = self.end_mut(line, side);
         let before = end.in_flight.back().map_or(now, |(at, _)| *at);
         end.in_flight
-            .push_back((now.plus(delay).max(before), parcel));
+            .push_back((now.plus(delay).max(before), packet));
         if end.in_flight.len() == 1 {
             self.deliver_due(line, side);
         }
@@ -401,20 +405,21 @@ impl NetworkState {
                 }
                 Some(_) => {}
             }
-            if let Some((_, parcel)) = end.in_flight.pop_front() {
-                self.deliver(line, from, parcel);
+            if let Some((_, packet)) = end.in_flight.pop_front() {
+                self.deliver(line, from, packet);
             }
         }
     }
 
-    fn deliver(&mut self, line: usize, from: Side, parcel: Packet) {
-        if let Packet::Bytes(bytes) = &parcel {
+    fn deliver(&mut self, line: usize, from: Side, packet: Packet) {
+        if let Packet::Bytes(bytes) = &packet {
             self.end_mut(line, from).in_flight_bytes -= bytes.len();
         }
+
         let to = from.other();
         let end = self.end_mut(line, to);
         if end.is_closed {
-            if matches!(parcel, Packet::Bytes(_) | Packet::ConnectAccepted) {
+            if matches!(packet, Packet::Bytes(_) | Packet::ConnectAccepted) {
                 self.send_packet(line, to, Packet::Reset);
             }
             return;
@@ -422,7 +427,8 @@ impl NetworkState {
         if end.is_broken {
             return;
         }
-        match parcel {
+
+        match packet {
             Packet::ConnectRequest(at) => return self.on_connect_request(line, &at),
             Packet::ConnectAccepted => end.is_open = true,
             Packet::Bytes(bytes) if end.received.is_empty() => end.received = bytes.into(),
@@ -442,6 +448,7 @@ impl NetworkState {
             let listener = &self.listeners[*listener];
             listener.is_open && is_same(&listener.at, at)
         });
+
         match listener {
             Some(listener) if !is_refused => {
                 self.listeners[listener].waiting.push_back(line);
@@ -551,6 +558,7 @@ impl NetworkState {
         if is_on {
             return self.resume();
         }
+
         for end in self.lines.iter_mut().flatten() {
             // Connection requests that were not answered yet stay: they are repeated until the power is back.
             let was_known = end.is_open || !end.in_flight.is_empty();
@@ -561,6 +569,7 @@ impl NetworkState {
                 end.is_closed = true;
             }
         }
+
         for listener in &mut self.listeners {
             if listener.machine == machine {
                 listener.is_open = false;
@@ -576,6 +585,7 @@ impl NetworkState {
                 self.close_listener(listener);
             }
         }
+
         for line in 0..self.lines.len() {
             for side in [Side::Initiator, Side::Acceptor] {
                 let end = self.end(line, side);
