@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import ipaddress
 import os
 import pickle
 import random
@@ -205,7 +206,7 @@ def test_a_client_cannot_move_to_another_machine(simulation: Simulation) -> None
 
 
 def test_a_client_can_serve_several_simulations() -> None:
-    client = redis.Redis("10.0.0.1")
+    client = redis.Redis("233.252.0.1")
 
     def test(sim: Simulation) -> None:
         sim.add_server()
@@ -214,14 +215,29 @@ def test_a_client_can_serve_several_simulations() -> None:
     explore(3, test)
 
 
-def test_a_client_that_outlives_its_simulation_does_not_turn_to_the_real_network(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_connection_that_outlives_its_simulation_says_so() -> None:
     with Simulation() as sim:
         client = sim.add_server().client()
         client.ping()
 
-    monkeypatch.setattr(socket.socket, "connect", lambda *_: pytest.fail("a real connection"))
     with pytest.raises(MisuseError, match="has ended"):
         client.ping()
+
+
+def test_a_client_that_connects_after_its_simulation_cannot_reach_a_real_server() -> None:
+    with Simulation() as sim:
+        group = sim.add_group(sentinels=1)
+        server = group.wait_for_primary()
+        client = server.client(retry=None)
+        async_client = redis.asyncio.from_url(server.url)
+        sentinel = redis.Sentinel(group.sentinel_addresses, sentinel_kwargs={"retry": None})
+
+    # This comes first, so that the test itself never connects to a real address.
+    assert all(ipaddress.ip_address(node.host).is_multicast for node in group.servers + group.sentinels)
+
+    for connect in (client.ping, lambda: asyncio.run(async_client.ping()), lambda: sentinel.discover_master(group.name)):
+        with pytest.raises(redis.ConnectionError):
+            connect()
 
 
 def test_asyncio_tasks_run_concurrently_on_their_machines(simulation: Simulation) -> None:

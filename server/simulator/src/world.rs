@@ -8,12 +8,15 @@ use crate::wire;
 use dovetail_base::Micros;
 use dovetail_resp::{Value, ValueReader};
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+/// The multicast addresses for documentation (RFC 5771). Operating systems refuse TCP connections to multicast addresses,
+/// so a client that escapes from its simulation cannot reach a real server.
+const SUBNET: Ipv4Addr = Ipv4Addr::new(233, 252, 0, 0);
 const MACHINES_MAX: usize = 200;
 /// The longest span of time that one call accepts. Timers fire all the while, so a simulated day costs seconds or minutes.
 const SPAN_MAX: Duration = Duration::from_secs(24 * 60 * 60);
@@ -122,6 +125,7 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(seed: u64) -> Self {
         let mut machines = Machines::new(seed, None);
+        machines.set_subnet(SUBNET);
         machines.set_unix_us(DEFAULT_START.0);
         // Splitting and postponing transfers tests the server's parser, not the application, and costs iterations.
         machines.set_quality(NetworkQuality {

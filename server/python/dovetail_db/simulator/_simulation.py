@@ -26,7 +26,7 @@ _only_one = threading.Lock()
 class Simulation:
     """Servers and clients on a simulated network, disk and clock. Use it in a `with` block.
 
-    Inside the block, sockets to 10.0.0.x, the clocks, `time.sleep`, `asyncio.run`, `random` and
+    Inside the block, sockets to 233.252.0.x, the clocks, `time.sleep`, `asyncio.run`, `random` and
     `uuid.uuid4` belong to the simulation. The same `seed`, from 0 to 2**64 - 1, gives the same run.
     The wall clock starts at `start`, or on 1 January 2025.
 

@@ -21,7 +21,8 @@ from ._errors import MisuseError
 from ._patches import register, replace_attribute
 from ._session import DEFAULT_CLIENT, Session, scopes, timeout_argument
 
-_NETWORK = "10.0.0."
+# These are multicast addresses, to which a real socket cannot connect. So no guard is needed once the simulation has ended.
+_NETWORK = "233.252.0."
 
 _real_connect = socket.socket.connect
 _real_connect_ex = socket.socket.connect_ex
@@ -131,7 +132,7 @@ class _SimulatedSocket(socket.socket):
 
 
 def _running_session() -> Session:
-    # After an `OSError`, a client would connect again, and reach whatever has that address in the real network.
+    # After an `OSError`, a client would connect again, and report an unreachable network instead of the cause.
     if Session.running is None:
         raise MisuseError("the simulation has ended, or belongs to the parent process")
     return Session.running

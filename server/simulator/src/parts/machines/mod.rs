@@ -95,6 +95,8 @@ pub trait Program: std::fmt::Debug {
 pub struct Machines {
     /// The network as the test sees it: from a machine of its own, without delays.
     net: SimNetwork,
+    /// The machines get the addresses that follow this one.
+    subnet: Ipv4Addr,
     now: Micros,
     /// The wall clock at monotonic time 0, in microseconds since the unix epoch.
     epoch_us: u64,
@@ -121,6 +123,7 @@ impl Machines {
         });
         Self {
             net,
+            subnet: Ipv4Addr::new(10, 0, 0, 0),
             now: BEGINNING,
             epoch_us: EPOCH_US,
             checks,
@@ -137,6 +140,11 @@ impl Machines {
         self.net.set_quality(quality);
     }
 
+    /// Sets the subnet of the machines that are added from now on.
+    pub(crate) fn set_subnet(&mut self, subnet: Ipv4Addr) {
+        self.subnet = subnet;
+    }
+
     /// Adds a machine and starts its program.
     ///
     /// # Panics
@@ -149,7 +157,7 @@ impl Machines {
 
     /// Adds a machine without starting its program.
     pub(crate) fn add_stopped(&mut self, name: &str, program: Box<dyn Program>) -> NodeId {
-        let net = self.net.machine(ip_of(self.nodes.len()));
+        let net = self.net.machine(ip_of(self.subnet, self.nodes.len()));
         for other in &self.nodes {
             net.set_delay(other.net(), DELAY_US);
             other.net().set_delay(&net, DELAY_US);
@@ -177,7 +185,9 @@ impl Machines {
 
     /// The IP addresses that the next `count` machines will get.
     pub fn next_addresses(&self, count: usize) -> impl Iterator<Item = IpAddr> + use<> {
-        (self.nodes.len()..).take(count).map(ip_of)
+        let subnet = self.subnet;
+        let indices = (self.nodes.len()..).take(count);
+        indices.map(move |index| ip_of(subnet, index))
     }
 
     /// Checks all data of each program after so many of its turns, because there are many programs.
@@ -436,8 +446,7 @@ impl Machines {
 }
 
 /// The IP address of the machine with this index.
-fn ip_of(index: usize) -> IpAddr {
+fn ip_of(subnet: Ipv4Addr, index: usize) -> IpAddr {
     let number = u16::try_from(index + 1).expect("a cluster is small");
-    let [high, low] = number.to_be_bytes();
-    IpAddr::V4(Ipv4Addr::new(10, 0, high, low))
+    IpAddr::V4(Ipv4Addr::from(u32::from(subnet) + u32::from(number)))
 }
