@@ -121,7 +121,12 @@ class Clock:
                 self._move_linked(self._linked, _to_datetime(self._after_last_change.unix_ms))
 
     def _move_linked(self, linked: FakeTime, when: datetime) -> None:
-        linked.move_to(when)
+        # The `move_to` of time-machine would also change the time zone of the process.
+        if hasattr(linked, "shift"):
+            linked.shift(when - datetime.now(timezone.utc))
+        else:
+            linked.move_to(when)
+
         self._linked_time = datetime.now(timezone.utc)
         if abs(self._linked_time - when) > _LINK_TOLERANCE:
             raise ServerError(

@@ -144,7 +144,7 @@ class Node:
             # The server copies the empty file into its folder. There, CONFIG REWRITE records the node's role for a restart.
             args.append(str(self._kept.path / "dovetail.conf") if self._kept else os.devnull)
         for name, value in {**self._directives, **place}.items():
-            args += [f"--{name}", *_words(value)]
+            args += [f"--{name}", *_words(name, value)]
 
         self._process = Process(args)
         self._control = Control(self.host, self.port, self._password)
@@ -194,12 +194,14 @@ def import_redis(module: str) -> Any:
         raise ModuleNotFoundError("client() needs redis-py: run `pip install redis`, or give the URL to another client") from error
 
 
-def _words(value: Directive) -> list[str]:
+def _words(name: str, value: Directive) -> list[str]:
     if isinstance(value, bool):
         return ["yes" if value else "no"]
+    if isinstance(value, (str, int, float, os.PathLike)):
+        return [str(value)]
     if isinstance(value, (list, tuple)):
-        return [str(word) for word in value]
-    return [str(value)]
+        return [word for item in value for word in _words(name, item)]
+    raise TypeError(f"the directive {name} takes text, a number, a bool, a path or a list of them, but got {value!r}")
 
 
 def _stop_all() -> None:

@@ -18,7 +18,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-
 # How long a server may be silent while this package waits for the successor of one that it knows to be down.
 _HURRIED_DOWN_AFTER_MS = 1000
 
@@ -63,6 +62,9 @@ class Topology(ABC):
         for name in ("dir", "port", "cluster_port"):
             if name in directives:
                 raise ValueError(f"each server needs its own {name}, so it cannot be set")
+        for name in ("cluster_node_timeout", "quorum_election_timeout_ms"):
+            if name in directives:
+                raise ValueError(f"use down_after instead of {name}, which a failover would overwrite")
 
         login = {"masterauth": directives["requirepass"]} if "requirepass" in directives else {}
         server = Server._member({**defaults, **login, **directives}, self.clock)

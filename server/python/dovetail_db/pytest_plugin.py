@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
-from datetime import datetime, timezone
 from typing import Any
 
 import pytest
@@ -51,7 +51,7 @@ def dovetail(request: pytest.FixtureRequest) -> Iterator[Server]:
             yield server
         return
 
-    # A reset is much faster than a new process. It comes before the test, to undo what a leftover thread has done too.
+    # A reset is much faster than a new process. Before the test, it also undoes the work of a leftover thread.
     yield request.getfixturevalue("_dovetail_shared").fresh()
 
 
@@ -69,7 +69,8 @@ def dovetail_clock(request: pytest.FixtureRequest) -> Iterator[Clock]:
     clock: Clock = request.getfixturevalue(owners[0]).clock
 
     # Many libraries round timestamps to seconds. Starting on a whole second gives them the same result in each run.
-    with time_machine.travel(datetime.now(timezone.utc).replace(microsecond=0), tick=False) as traveller:
+    # With a `datetime` in place of the number, time-machine would also change the time zone.
+    with time_machine.travel(int(time.time()), tick=False) as traveller:
         clock.link(traveller)
         yield clock
 

@@ -72,7 +72,23 @@ def test_a_linked_clock_moves_pythons_clock(dovetail, dovetail_clock):
         dovetail_clock.resume()
 
 
+@pytest.fixture
+def in_tokyo():
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", "JST-9")
+        time.tzset()
+        yield
+    time.tzset()
+
+
+def test_a_linked_clock_keeps_the_time_zone(in_tokyo, dovetail_clock):
+    dovetail_clock.set(NEW_YEAR)
+    assert datetime.now() == datetime(2040, 1, 1, 9)
+
+
 def test_misuse_is_an_error(dovetail):
+    with pytest.raises(TypeError, match="requirepass"):
+        Server(requirepass=None)
     with pytest.raises(ValueError, match="negative"):
         dovetail.clock.advance(-1)
     with pytest.raises(TypeError, match="timedelta"):

@@ -18,6 +18,7 @@ import time
 import uuid
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from datetime import datetime, timedelta, timezone
 from time import sleep
 from types import ModuleType
@@ -133,6 +134,19 @@ def test_pipelines_large_values_and_pubsub_work(simulation: Simulation) -> None:
     before = simulation.elapsed
     assert subscriber.get_message(timeout=2) is None
     assert simulation.elapsed - before == pytest.approx(2, abs=0.01)
+
+
+def test_a_socket_does_not_ignore_a_shutdown_or_a_flag(simulation: Simulation) -> None:
+    server = simulation.add_server()
+    with socket.create_connection(server.address) as connection:
+        with pytest.raises(MisuseError, match="flag"):
+            connection.recv(1, socket.MSG_WAITALL)
+
+        connection.shutdown(socket.SHUT_RDWR)
+        assert select.select([connection], [], [])[0] and connection.recv(1) == b""
+        with pytest.raises(BrokenPipeError):
+            connection.send(b"PING\r\n")
+        assert len(server.client().client_list()) == 1
 
 
 def test_a_lock_waits_in_simulated_time(simulation: Simulation) -> None:
@@ -262,6 +276,11 @@ def test_asyncio_tasks_run_concurrently_on_their_machines(simulation: Simulation
     assert senders(simulation, "done ann") == {"ann"} and senders(simulation, "done bob") == {"bob"}
 
 
+def test_an_asynchronous_check_does_not_count_as_true(simulation: Simulation) -> None:
+    with closing(asyncio.sleep(0, result=False)) as check, pytest.raises(MisuseError, match="await"):
+        simulation.run_until(lambda: check)
+
+
 def test_a_deadlock_of_tasks_is_an_error(simulation: Simulation) -> None:
     async def main() -> None:
         await asyncio.Event().wait()
@@ -312,6 +331,7 @@ def test_misuse_is_an_error_that_leaves_the_simulation_intact() -> None:
         wrong: Any = "wrong"
         misuses: list[Callable[[], object]] = [
             lambda: Simulation(-1),
+            lambda: Simulation(start=wrong),
             lambda: Simulation().heal(),
             lambda: Simulation().__enter__(),
             lambda: earlier.heal(),

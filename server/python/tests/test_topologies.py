@@ -8,7 +8,7 @@ from freezegun import freeze_time
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from dovetail_db import ReplicatedGroup
+from dovetail_db import Cluster, ReplicatedGroup
 from dovetail_db._group import _reserve_port
 
 NEW_YEAR = datetime(2040, 1, 1, tzinfo=timezone.utc)
@@ -42,6 +42,13 @@ def test_a_group_fails_over_twice_with_one_clock(mode):
         assert group.client(retry=RETRY).get("owner") == b"ann"
         times = {server.client(retry=RETRY).time() for server in group.servers}
         assert times == {((NEW_YEAR + timedelta(seconds=120)).timestamp(), 0)}
+
+
+def test_a_directive_that_a_failover_would_overwrite_is_refused():
+    with pytest.raises(ValueError, match="down_after"):
+        Cluster(cluster_node_timeout=30_000)
+    with pytest.raises(ValueError, match="down_after"):
+        ReplicatedGroup("quorum", quorum_election_timeout_ms=30_000)
 
 
 def test_the_port_for_a_member_stays_taken_until_it_starts():

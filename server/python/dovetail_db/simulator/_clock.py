@@ -48,7 +48,7 @@ def _sleep(session: Session, seconds: float) -> None:
 
 
 def _wait(session: Session, condition: threading.Condition, timeout: float | None = None) -> bool:
-    """Waits in real time, since only a real thread can notify. A timeout also counts in simulated time, so that deadlines come."""
+    """Waits in real time, since only a real thread can notify. A timeout also advances the simulation, so deadlines expire."""
     was_notified = _real_wait(condition, timeout)
     if not was_notified and timeout is not None and timeout > 0:
         _sleep(session, timeout)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import math
 import os
 import threading
@@ -26,7 +27,7 @@ _only_one = threading.Lock()
 class Simulation:
     """Servers and clients on a simulated network, disk and clock. Use it in a `with` block.
 
-    Inside the block, sockets to 233.252.0.x, the clocks, `time.sleep`, `asyncio.run`, `random` and
+    Inside the block, sockets to its machines, the clocks, `time.sleep`, `asyncio.run`, `random` and
     `uuid.uuid4` belong to the simulation. The same `seed`, from 0 to 2**64 - 1, gives the same run.
     The wall clock starts at `start`, or on 1 January 2025.
 
@@ -37,6 +38,9 @@ class Simulation:
     def __init__(self, seed: int = 0, *, start: datetime | None = None) -> None:
         if not isinstance(seed, int) or not 0 <= seed < 2**64:
             raise MisuseError(f"{seed!r} is not a seed: use an integer from 0 to 2**64 - 1")
+        if start is not None and not isinstance(start, datetime):
+            raise MisuseError(f"{start!r} is not a start date: use a datetime")
+
         self.seed = seed
         self._start_us = None if start is None else round(start.timestamp() * 1e6)
         self._started: Session | None = None
@@ -76,7 +80,7 @@ class Simulation:
 
         if error is None and session.foreign_use:
             raise session.foreign_use
-        # The errors of `pytest.fail` and `pytest.raises` are no instances of `Exception`.
+        # The errors of `pytest.fail` and `pytest.raises` are not instances of `Exception`.
         if error is not None:
             error.__dict__.setdefault("__notes__", []).append(self.report())
 
@@ -132,8 +136,7 @@ class Simulation:
     def call(self, client: Client, server: Node, *command: Argument, timeout: Duration | None = 5) -> Any:
         """Sends one command on a new connection, without a client library and without retries.
 
-        Returns `bytes`, `int`, `list` or `None`. Raises
-        `ReplyError`, `TimeoutError` or a `ConnectionError`.
+        Returns `bytes`, `int`, `list` or `None`. Raises `ReplyError`, `TimeoutError` or a `ConnectionError`.
         """
         session, limit = self._session, timeout_argument(timeout)
         name, _ = self._names([client, server])
@@ -227,7 +230,7 @@ class Simulation:
         """Calls `check` every 10 simulated milliseconds until it holds, or raises `TimeoutError`."""
         session, limit = self._session, microseconds(timeout)
         deadline = session.elapsed_us + limit
-        while not check():
+        while not _holds(check):
             if session.elapsed_us >= deadline:
                 raise TimeoutError(f"the condition did not hold within {limit / 1e6:g} seconds")
             session.request("ADVANCE", min(10_000, deadline - session.elapsed_us))
@@ -274,6 +277,14 @@ class Simulation:
 
     def _act(self, verb: str, *nodes: Node) -> Any:
         return self._session.request(verb, *self._names(nodes))
+
+
+def _holds(check: Callable[[], object]) -> bool:
+    result = check()
+    # A coroutine would count as true.
+    if inspect.isawaitable(result):
+        raise MisuseError("`run_until` cannot await its check: write a loop with `asyncio.sleep`")
+    return bool(result)
 
 
 def _lines(directives: Iterable[str]) -> Iterable[str]:

@@ -9,7 +9,8 @@ import errno
 import os
 import select
 import socket
-from collections.abc import Iterable
+import sys
+from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Any, NoReturn
@@ -40,6 +41,13 @@ class _Link:
     peer: tuple[str, int]
     # Bytes that `MSG_PEEK` has shown, and that the next read returns.
     peeked: bytes = b""
+    is_shut_down: bool = False
+
+    def shut_down(self, fd: int) -> None:
+        if not self.is_shut_down:
+            self.is_shut_down = True
+            del self.session.connections[fd]
+            self.session.close_later(self.connection)
 
 
 # By file descriptor. A link outlives its simulation if its socket does.
@@ -68,7 +76,12 @@ class _SimulatedSocket(socket.socket):
         return self.send(b"".join(buffers))
 
     def recv(self, size: int, flags: int = 0, /) -> bytes:
+        if flags not in (0, socket.MSG_PEEK):
+            raise MisuseError("a simulated socket supports no flag of `recv` other than MSG_PEEK")
         link = self._link()
+        if link.is_shut_down:
+            return b""
+
         data: bytes = link.peeked or self._request("RECV", size)
         link.peeked = data if flags & socket.MSG_PEEK else data[size:]
         return data[:size]
@@ -101,7 +114,7 @@ class _SimulatedSocket(socket.socket):
     def shutdown(self, how: int, /) -> None:
         if how != socket.SHUT_RDWR:
             raise MisuseError("the simulator cannot shut down one direction of a connection")
-        # `close` follows, and ends the connection.
+        self._link().shut_down(self.fileno())
 
     def detach(self) -> NoReturn:
         raise MisuseError("a simulated socket cannot be detached, so it does not support TLS")
@@ -109,12 +122,13 @@ class _SimulatedSocket(socket.socket):
     def _real_close(self) -> None:
         """Closes the connection. The base class calls this when no `makefile` needs it any more."""
         if link := _links.pop(self.fileno(), None):
-            del link.session.connections[self.fileno()]
-            link.session.close_later(link.connection)
+            link.shut_down(self.fileno())
         super()._real_close()  # type: ignore[misc]
 
-    def __del__(self) -> None:
-        self._real_close()
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        # When Python exits, the globals of this module may be gone already.
+        if not is_finalizing():
+            self._real_close()
 
     def _link(self) -> _Link:
         link = _links.get(self.fileno())
@@ -124,9 +138,12 @@ class _SimulatedSocket(socket.socket):
 
     def _request(self, verb: str, *arguments: Argument) -> Any:
         link = self._link()
+        if link.is_shut_down:
+            raise BrokenPipeError(errno.EPIPE, os.strerror(errno.EPIPE))
         if link.session is not _running_session():
             # A client that serves several simulations reconnects after this error.
             raise ConnectionResetError(errno.ECONNRESET, "the simulation has ended")
+
         timeout = timeout_argument(self.gettimeout())
         return link.session.request(verb, link.connection, timeout, *arguments)
 
@@ -182,6 +199,7 @@ def _connect_ex(sock: socket.socket, address: Any) -> int:
 
 def wait(session: Session, interests: list[tuple[int, str]], timeout: Duration | None) -> list[tuple[int, str]]:
     """Returns those pairs of a file descriptor and "r" or "w" that are ready."""
+    # A socket without a connection is ready, because using it does not block.
     ready = [(fd, kind) for fd, kind in interests if fd not in session.connections or (kind == "r" and _links[fd].peeked)]
     if ready:
         return ready
