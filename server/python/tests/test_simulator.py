@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import ipaddress
 import os
 import pickle
 import random
@@ -17,6 +18,7 @@ import time
 import uuid
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from datetime import datetime, timedelta, timezone
 from time import sleep
 from types import ModuleType
@@ -134,6 +136,19 @@ def test_pipelines_large_values_and_pubsub_work(simulation: Simulation) -> None:
     assert simulation.elapsed - before == pytest.approx(2, abs=0.01)
 
 
+def test_a_socket_does_not_ignore_a_shutdown_or_a_flag(simulation: Simulation) -> None:
+    server = simulation.add_server()
+    with socket.create_connection(server.address) as connection:
+        with pytest.raises(MisuseError, match="flag"):
+            connection.recv(1, socket.MSG_WAITALL)
+
+        connection.shutdown(socket.SHUT_RDWR)
+        assert select.select([connection], [], [])[0] and connection.recv(1) == b""
+        with pytest.raises(BrokenPipeError):
+            connection.send(b"PING\r\n")
+        assert len(server.client().client_list()) == 1
+
+
 def test_a_lock_waits_in_simulated_time(simulation: Simulation) -> None:
     client = simulation.add_server().client()
     assert client.lock("job", timeout=3).acquire()
@@ -205,7 +220,7 @@ def test_a_client_cannot_move_to_another_machine(simulation: Simulation) -> None
 
 
 def test_a_client_can_serve_several_simulations() -> None:
-    client = redis.Redis("10.0.0.1")
+    client = redis.Redis("233.252.0.1")
 
     def test(sim: Simulation) -> None:
         sim.add_server()
@@ -214,14 +229,29 @@ def test_a_client_can_serve_several_simulations() -> None:
     explore(3, test)
 
 
-def test_a_client_that_outlives_its_simulation_does_not_turn_to_the_real_network(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_connection_that_outlives_its_simulation_says_so() -> None:
     with Simulation() as sim:
         client = sim.add_server().client()
         client.ping()
 
-    monkeypatch.setattr(socket.socket, "connect", lambda *_: pytest.fail("a real connection"))
     with pytest.raises(MisuseError, match="has ended"):
         client.ping()
+
+
+def test_a_client_that_connects_after_its_simulation_cannot_reach_a_real_server() -> None:
+    with Simulation() as sim:
+        group = sim.add_group(sentinels=1)
+        server = group.wait_for_primary()
+        client = server.client(retry=None)
+        async_client = redis.asyncio.from_url(server.url)
+        sentinel = redis.Sentinel(group.sentinel_addresses, sentinel_kwargs={"retry": None})
+
+    # This comes first, so that the test itself never connects to a real address.
+    assert all(ipaddress.ip_address(node.host).is_multicast for node in group.servers + group.sentinels)
+
+    for connect in (client.ping, lambda: asyncio.run(async_client.ping()), lambda: sentinel.discover_master(group.name)):
+        with pytest.raises(redis.ConnectionError):
+            connect()
 
 
 def test_asyncio_tasks_run_concurrently_on_their_machines(simulation: Simulation) -> None:
@@ -244,6 +274,11 @@ def test_asyncio_tasks_run_concurrently_on_their_machines(simulation: Simulation
     asyncio.run(main())
     assert 3 < simulation.elapsed - before < 3.5
     assert senders(simulation, "done ann") == {"ann"} and senders(simulation, "done bob") == {"bob"}
+
+
+def test_an_asynchronous_check_does_not_count_as_true(simulation: Simulation) -> None:
+    with closing(asyncio.sleep(0, result=False)) as check, pytest.raises(MisuseError, match="await"):
+        simulation.run_until(lambda: check)
 
 
 def test_a_deadlock_of_tasks_is_an_error(simulation: Simulation) -> None:
@@ -296,6 +331,7 @@ def test_misuse_is_an_error_that_leaves_the_simulation_intact() -> None:
         wrong: Any = "wrong"
         misuses: list[Callable[[], object]] = [
             lambda: Simulation(-1),
+            lambda: Simulation(start=wrong),
             lambda: Simulation().heal(),
             lambda: Simulation().__enter__(),
             lambda: earlier.heal(),
