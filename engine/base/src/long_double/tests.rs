@@ -204,7 +204,8 @@ proptest! {
         let error = shortest.plus(LongDouble { is_negative: !exact.is_negative, ..exact }).unwrap();
         let half_bit = Exact::new(1, (exact.exponent + 10).max(-1075), false);
         let half_bit = LongDouble::rounded(false, half_bit).unwrap();
-        prop_assert!(LongDouble { is_negative: false, ..error }.compare(half_bit).is_le());
+        let distance = LongDouble { is_negative: false, ..error };
+        prop_assert!(distance.compare(half_bit).is_le());
         prop_assert_eq!(shortest.is_negative, value.is_sign_negative());
     }
 
