@@ -185,6 +185,31 @@ fn a_command_runs_before_its_reply_is_lost_despite_unread_confirmations() -> Out
 }
 
 #[test]
+fn a_subscriber_loses_a_reply_only_after_its_command_has_run() -> Outcome {
+    for protocol in [2, 3] {
+        let (sim, server, app) = single(&[])?;
+        let mut connection = sim.connect(app, server, Some(SECOND))?;
+        write!(connection, "HELLO {protocol}\r\nSUBSCRIBE a b c\r\n")?;
+        sim.advance(SECOND)?;
+        sim.call(app, server, &["PUBLISH", "a", "unread"])?;
+        sim.advance(SECOND)?;
+
+        sim.lose_next_reply(app, Some("SUBSCRIBE"))?;
+        assert_eq!(
+            kind(connection.call(&["SUBSCRIBE", "d"])),
+            Some(ErrorKind::Closed)
+        );
+
+        let Value::Bulk(stats) = sim.call(app, server, &["INFO", "commandstats"])? else {
+            panic!("INFO replies with a string");
+        };
+        let stats = String::from_utf8_lossy(&stats);
+        assert!(stats.contains("cmdstat_subscribe:calls=2,"), "{stats}");
+    }
+    Ok(())
+}
+
+#[test]
 fn a_push_message_is_not_the_reply_to_a_call() -> Outcome {
     let (sim, server, app) = single(&[])?;
     let mut connection = sim.connect(app, server, Some(SECOND))?;

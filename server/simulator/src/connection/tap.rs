@@ -72,6 +72,56 @@ impl ReplyMode {
     }
 }
 
+/// A command that waits for its reply.
+#[derive(Debug)]
+struct Unanswered {
+    name: String,
+    kind: Kind,
+    /// How many values are still to come. `SUBSCRIBE` and its relatives get one for each argument.
+    values_left: usize,
+}
+
+impl Unanswered {
+    fn is_about_subscriptions(&self) -> bool {
+        self.name.to_ascii_lowercase().ends_with("subscribe")
+    }
+}
+
+/// The numbers of subscriptions that the server has confirmed in RESP2, where messages look like replies.
+#[derive(Debug, Default)]
+struct Subscriptions {
+    channels_and_patterns: i64,
+    shard_channels: i64,
+}
+
+impl Subscriptions {
+    /// Follows a value from the server. If it is a message or a confirmation in RESP2, returns it as a push of RESP3.
+    fn on_value(&mut self, value: &Value, expects_confirmation: bool) -> Option<Value> {
+        let is_subscribed = self.channels_and_patterns > 0 || self.shard_channels > 0;
+        if !is_subscribed && !expects_confirmation {
+            return None;
+        }
+
+        let items = match value {
+            Value::Array(items) => items,
+            Value::Status(_) => {
+                // On a subscribed connection, only RESET and QUIT have such a reply.
+                *self = Self::default();
+                return None;
+            }
+            _ => return None,
+        };
+
+        match (wire::text(items.first()?).as_str(), items.last()?) {
+            ("pong", _) => return None,
+            ("ssubscribe" | "sunsubscribe", Value::Integer(count)) => self.shard_channels = *count,
+            (_, Value::Integer(count)) => self.channels_and_patterns = *count,
+            _ => {}
+        }
+        Some(Value::Push(items.clone()))
+    }
+}
+
 /// The observer of one connection.
 #[derive(Debug)]
 pub(super) struct Tap {
@@ -84,8 +134,9 @@ pub(super) struct Tap {
     /// The start of an inline command whose line has not ended yet.
     inline: Vec<u8>,
     reply_mode: ReplyMode,
-    /// The names and kinds of the commands that wait for a reply, the oldest first.
-    unanswered: VecDeque<(String, Kind)>,
+    subscriptions: Subscriptions,
+    /// The oldest command is first.
+    unanswered: VecDeque<Unanswered>,
     /// The connection is reset when this many more replies have arrived.
     replies_until_reset: Option<usize>,
 }
@@ -100,6 +151,7 @@ impl Tap {
             replies: Some(ValueReader::new(wire::VALUE_BYTES_MAX)),
             inline: Vec::new(),
             reply_mode: ReplyMode::On,
+            subscriptions: Subscriptions::default(),
             unanswered: VecDeque::new(),
             replies_until_reset: None,
         }
@@ -149,7 +201,16 @@ impl Tap {
         if !self.reply_mode.on_command(words) {
             return;
         }
-        self.unanswered.push_back((name.clone(), kind));
+
+        let mut command = Unanswered {
+            name: name.clone(),
+            kind,
+            values_left: 1,
+        };
+        if command.is_about_subscriptions() {
+            command.values_left = (words.len() - 1).max(1);
+        }
+        self.unanswered.push_back(command);
         if self.replies_until_reset.is_some() {
             return;
         }
@@ -168,15 +229,13 @@ impl Tap {
 
     pub(super) fn on_received(&mut self, bytes: &[u8]) -> Fate {
         for reply in parse(&mut self.replies, bytes) {
-            let oldest = self.unanswered.front();
-            let answers = oldest.is_some_and(|(name, _)| wire::can_answer(&reply, name.as_bytes()));
-            let command = answers.then(|| self.unanswered.pop_front()).flatten();
+            let answered = self.answer(&reply);
             let is_notable = self.replies_until_reset.is_some()
-                || command.is_none_or(|(_, kind)| kind.shows(&reply));
+                || answered.is_none_or(|kind| kind.shows(&reply));
 
             let mut summary = wire::summarize(&reply);
             if let Some(left) = &mut self.replies_until_reset {
-                *left = left.saturating_sub(usize::from(answers));
+                *left = left.saturating_sub(usize::from(answered.is_some()));
                 summary.push_str(" (this reply is lost)");
             }
             self.write("<-", &summary, is_notable);
@@ -187,6 +246,26 @@ impl Tap {
             Some(left) if left > 0 && self.replies.is_some() => Fate::Dropped,
             Some(_) => Fate::Reset,
         }
+    }
+
+    /// If `value` completes the reply to the oldest command, removes that command and returns its kind.
+    fn answer(&mut self, value: &Value) -> Option<Kind> {
+        let oldest = self.unanswered.front();
+        let expects_confirmation = oldest.is_some_and(Unanswered::is_about_subscriptions);
+        let push = self.subscriptions.on_value(value, expects_confirmation);
+        let value = push.as_ref().unwrap_or(value);
+
+        let oldest = self.unanswered.front_mut()?;
+        if !wire::can_answer(value, oldest.name.as_bytes()) {
+            return None;
+        }
+
+        // Any other value, such as an error, is the whole reply.
+        oldest.values_left -= 1;
+        if matches!(value, Value::Push(_)) && oldest.values_left > 0 {
+            return None;
+        }
+        self.unanswered.pop_front().map(|command| command.kind)
     }
 
     /// Writes an error to the timeline, unless it only ends a poll, and returns it.
