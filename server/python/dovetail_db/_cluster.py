@@ -31,7 +31,7 @@ class Cluster(Topology):
         defaults: dict[str, Directive] = {
             "cluster_enabled": True,
             "cluster_node_timeout": self._down_after_ms,
-            # A replica's data may only be so many node timeouts old. Once `_settle` has shortened them, none might qualify.
+            # Otherwise the short timeout of `_settle` could make every replica too stale for a failover.
             "cluster_replica_validity_factor": 0,
             # CLUSTER SLOTS lists a replica only after it has received something.
             "repl_ping_replica_period": 1,

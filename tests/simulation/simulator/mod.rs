@@ -143,13 +143,16 @@ fn the_timeline_follows_the_log_level() -> Outcome {
 #[test]
 fn a_reply_is_lost_whatever_precedes_its_command() -> Outcome {
     let (sim, server, app) = single(&[])?;
-    let cases: [&[&str]; 6] = [
+    let cases: [&[&str]; 9] = [
         &["PING\r\nINCR n\r\n"],
         &["\r\nIN", "CR n\r\n"],
         &["PING\r\n*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n"],
         &["HELLO 3\r\n", "SUBSCRIBE news\r\n", "INCR n\r\n"],
         &["CLIENT REPLY SKIP\r\nPING\r\nINCR n\r\n"],
         &["CLIENT REPLY OFF\r\nPING\r\nCLIENT REPLY ON\r\nINCR n\r\n"],
+        &["CLIENT REPLY SKIP\r\nRESET\r\nINCR n\r\n"],
+        &["CLIENT REPLY OFF now\r\nINCR n\r\n"],
+        &["MULTI\r\nCLIENT REPLY OFF\r\nDISCARD\r\nINCR n\r\n"],
     ];
 
     for writes in cases {
@@ -164,7 +167,7 @@ fn a_reply_is_lost_whatever_precedes_its_command() -> Outcome {
             "{writes:?}"
         );
     }
-    assert_eq!(sim.call(app, server, &["GET", "n"])?, bulk("6"));
+    assert_eq!(sim.call(app, server, &["GET", "n"])?, bulk("9"));
     Ok(())
 }
 
@@ -224,6 +227,12 @@ fn a_push_message_is_not_the_reply_to_a_call() -> Outcome {
     assert_eq!(
         connection.receive()?,
         Value::Push(vec![bulk("message"), bulk("news"), bulk("hello")])
+    );
+
+    connection.call(&["SUBSCRIBE", "a", "b"])?;
+    assert_eq!(
+        connection.call(&["SUBSCRIBE", "c"])?,
+        Value::Push(vec![bulk("subscribe"), bulk("c"), Value::Integer(4)])
     );
     Ok(())
 }

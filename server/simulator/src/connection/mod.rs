@@ -214,7 +214,7 @@ impl Connection {
 
         let reply = self
             .send_all(&wire::request(command))
-            .and_then(|()| self.read_reply(name.as_ref()));
+            .and_then(|()| self.read_reply(name.as_ref(), command.get(1).map(A::as_ref)));
         if reply
             .as_ref()
             .is_err_and(|error| error.kind() != ErrorKind::Reply)
@@ -236,10 +236,18 @@ impl Connection {
     }
 
     /// Waits for the reply to the command `name`.
-    fn read_reply(&mut self, name: &[u8]) -> Result<Value> {
+    fn read_reply(&mut self, name: &[u8], first_argument: Option<&[u8]>) -> Result<Value> {
         loop {
             let value = self.read_value()?;
-            if wire::can_answer(&value, name) {
+
+            // An earlier SUBSCRIBE has a confirmation for each of its channels.
+            let names_other_channel = match (&value, first_argument) {
+                (Value::Push(items), Some(wanted)) => {
+                    !matches!(items.get(1), Some(Value::Bulk(channel)) if channel == wanted)
+                }
+                _ => false,
+            };
+            if wire::can_answer(&value, name) && !names_other_channel {
                 return Ok(value);
             }
             self.pushes.push_back(value);
@@ -277,6 +285,10 @@ impl Connection {
     }
 
     pub(crate) fn is_ready(&self, interest: Interest) -> bool {
+        if matches!(interest, Interest::Readable) && !self.pushes.is_empty() {
+            return true;
+        }
+
         self.socket.borrow_mut().is_ready(interest)
     }
 

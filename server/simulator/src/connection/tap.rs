@@ -54,11 +54,15 @@ enum ReplyMode {
 }
 
 impl ReplyMode {
-    /// Follows a command, and returns whether the server replies to it.
-    fn on_command(&mut self, words: &[Value]) -> bool {
-        let asks_for = |mode: &str| starts_with(words, &["CLIENT", "REPLY", mode]);
-        let (next, has_reply) = if asks_for("ON") || starts_with(words, &["RESET"]) {
+    /// Follows a command, and returns whether the server replies to it. The server refuses `CLIENT REPLY` in a transaction.
+    fn on_command(&mut self, words: &[Value], is_in_transaction: bool) -> bool {
+        let is_accepted = words.len() == 3 && !is_in_transaction;
+        let asks_for = |mode: &str| is_accepted && starts_with(words, &["CLIENT", "REPLY", mode]);
+
+        let (next, has_reply) = if asks_for("ON") {
             (Self::On, true)
+        } else if starts_with(words, &["RESET"]) {
+            (Self::On, *self != Self::Skip)
         } else if asks_for("OFF") || *self == Self::Off {
             (Self::Off, false)
         } else if asks_for("SKIP") {
@@ -134,6 +138,7 @@ pub(super) struct Tap {
     /// The start of an inline command whose line has not ended yet.
     inline: Vec<u8>,
     reply_mode: ReplyMode,
+    is_in_transaction: bool,
     subscriptions: Subscriptions,
     /// The oldest command is first.
     unanswered: VecDeque<Unanswered>,
@@ -151,6 +156,7 @@ impl Tap {
             replies: Some(ValueReader::new(wire::VALUE_BYTES_MAX)),
             inline: Vec::new(),
             reply_mode: ReplyMode::On,
+            is_in_transaction: false,
             subscriptions: Subscriptions::default(),
             unanswered: VecDeque::new(),
             replies_until_reset: None,
@@ -198,7 +204,12 @@ impl Tap {
             kind == Kind::Ordinary,
         );
 
-        if !self.reply_mode.on_command(words) {
+        match name.to_ascii_uppercase().as_str() {
+            "MULTI" => self.is_in_transaction = true,
+            "EXEC" | "DISCARD" | "RESET" => self.is_in_transaction = false,
+            _ => {}
+        }
+        if !self.reply_mode.on_command(words, self.is_in_transaction) {
             return;
         }
 
