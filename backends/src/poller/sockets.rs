@@ -26,6 +26,9 @@ pub(super) const NO_CONN_SLOT: u32 = u32::MAX;
 pub(super) const REPLY_KEPT_BYTES: usize = 64 * 1024;
 /// Replies that wait to be sent are merged into one buffer up to this size.
 const MERGED_BYTES: usize = 16 * 1024;
+/// The most buffered input that one event delivers. A multishot receive can take megabytes from a socket before a pause
+/// reaches the kernel. Delivered in one piece, they would overflow the query buffer before the engine could pause again.
+const KEPT_PIECE_BYTES: usize = 64 * 1024;
 /// The maximum number of buffers in one vectored send.
 const PIECES: usize = 64;
 
@@ -543,6 +546,9 @@ impl Conn {
         }
         Some(match self.fill.take() {
             Some(fill) => Kept::Value(fill.buffer),
+            None if self.undelivered.len() > KEPT_PIECE_BYTES => {
+                Kept::Bytes(self.undelivered.drain(..KEPT_PIECE_BYTES).collect())
+            }
             None => Kept::Bytes(std::mem::take(&mut self.undelivered)),
         })
     }

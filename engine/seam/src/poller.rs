@@ -26,6 +26,8 @@
 //!    has passed, so that the loop does not spin.
 //! 9. *Input outlives its peer.* If a send fails because the peer has gone, the input that the kernel has is still
 //!    delivered, and output is dropped meanwhile. So a paused connection may end only after it is read again.
+//! 10. *Backpressure.* A machine that pauses a connection at a `Received` gets at most [`PAUSE_OVERSHOOT_BYTES_MAX`] from
+//!     it, including that event, until it resumes. This holds however much the poller has read ahead.
 
 use crate::error::ErrorKind;
 pub use dovetail_base::Endpoint;
@@ -33,6 +35,10 @@ use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
 use std::fmt;
 use std::net::IpAddr;
+
+/// The most input that a connection delivers from the event at which the machine pauses it. It leaves the machine a
+/// quarter of the smallest `client-query-buffer-limit` for the input that it already holds.
+pub const PAUSE_OVERSHOOT_BYTES_MAX: usize = 768 * 1024;
 
 /// The error of a system call, or of a layer above the system, such as TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -241,7 +247,8 @@ pub enum Close {
 pub enum Reading {
     /// The poller reads the input.
     On,
-    /// The poller leaves the input in the kernel. Input that it has read already may still cause events.
+    /// The poller leaves the input in the kernel. Input that it has read already may still cause events, up to
+    /// [`PAUSE_OVERSHOOT_BYTES_MAX`].
     Off,
 }
 

@@ -59,6 +59,7 @@ macro_rules! poller {
                 closing::many_clients_can_connect_and_disconnect,
                 reading::pausing_reads_loses_no_bytes,
                 reading::a_paused_peer_cannot_send_without_limit,
+                reading::every_pause_limits_the_input_of_a_flooding_peer,
                 reading::a_paused_peer_that_disconnects_is_closed_after_its_bytes_were_read,
                 reading::a_small_value_is_received_into_a_given_buffer,
                 reading::a_large_value_is_received_into_a_given_buffer,

@@ -3,7 +3,7 @@
 use crate::pollers::environment::{Environment, Peer};
 use crate::pollers::fixture::{Arrived, Fixture, pattern};
 use dovetail_base::ConnId;
-use dovetail_seam::poller::{Close, Poller, Reading};
+use dovetail_seam::poller::{Close, PAUSE_OVERSHOOT_BYTES_MAX, Poller, Reading};
 
 pub fn pausing_reads_loses_no_bytes<S: Environment>() {
     let (mut fixture, at) = Fixture::<S>::new();
@@ -45,6 +45,37 @@ pub fn a_paused_peer_cannot_send_without_limit<S: Environment>() {
     );
     fixture.pause(conn, Reading::On);
     fixture.until_received(conn, &written);
+}
+
+/// The engine paces a long pipeline like this. If a pause lets too much through, it closes the client for its query buffer.
+pub fn every_pause_limits_the_input_of_a_flooding_peer<S: Environment>() {
+    let (mut fixture, at) = Fixture::<S>::new();
+    let (mut peer, conn) = fixture.client(&at);
+    let flood = pattern(9, 4 * PAUSE_OVERSHOOT_BYTES_MAX);
+    let mut written = 0;
+
+    while fixture.received(conn).len() < flood.len() {
+        let before = fixture.received(conn).len();
+        fixture.pause(conn, Reading::On);
+
+        // One more iteration follows the one with the pause, for the input that was under way.
+        let mut iterations_with_input = 0;
+        fixture.repeat_until("input has arrived", |fixture| {
+            while let taken @ 1.. = peer.write(&flood[written..]) {
+                written += taken;
+            }
+            fixture.tick(&mut |poller, from, _| poller.pause(from, Reading::Off));
+            iterations_with_input += u32::from(fixture.received(conn).len() > before);
+            iterations_with_input == 2
+        });
+
+        let overshoot = fixture.received(conn).len() - before;
+        assert!(
+            overshoot <= PAUSE_OVERSHOOT_BYTES_MAX,
+            "{overshoot} bytes arrived despite the pause"
+        );
+    }
+    assert!(fixture.received(conn) == flood, "no byte is lost");
 }
 
 pub fn a_paused_peer_that_disconnects_is_closed_after_its_bytes_were_read<S: Environment>() {
