@@ -1,14 +1,49 @@
-//! `cargo x lab`: copies `benches/plugins` to a folder of the user, as a crate that needs no workspace.
+//! `cargo x lab`: copies `benches/plugins` to a folder of the user, as a crate that reuses what this checkout has built.
+//!
+//! Cargo reuses a library only if it has the same path relative to the root of its workspace. With ordinary path dependencies,
+//! the new crate would therefore compile all of Dovetail again. So it gets a hidden workspace that mirrors ours: links to our
+//! folders, including `target`, and our manifest with the new crate in place of `benches/plugins`.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-/// Makes the crate, and says what to do next.
-pub(crate) fn run(root: &Path, folder: &Path) -> Result<()> {
+use crate::workspace::{Workspace, remove_folder};
+
+/// The folder of the hidden workspace, inside the new crate.
+const MIRROR: &str = ".dovetail";
+
+/// The folders with packages, or with files that packages include.
+const LINKED_FOLDERS: [&str; 7] = [
+    "backends", "benches", "docs", "engine", "server", "tests", "xtask",
+];
+
+const MANIFEST: &str = r#"[package]
+name = "dovetail-plugins"
+version = "0.1.0"
+edition = "2024"
+# Links to a Dovetail checkout. After you move or update the checkout, run `cargo x lab` in it again, with this folder.
+workspace = ".dovetail"
+
+[dependencies]
+dovetail-bench.workspace = true
+
+[dev-dependencies]
+dovetail-conformance.workspace = true
+"#;
+
+/// Creates the crate, or links an existing one to this checkout, and says what to do next.
+pub(crate) fn run(workspace: &Workspace, folder: &Path) -> Result<()> {
     let shown = folder.display();
-    make(root, folder).with_context(|| format!("making a crate in {shown}"))?;
+    if is_lab(folder) {
+        link(workspace, folder).with_context(|| format!("linking the crate in {shown}"))?;
+        println!("{shown} now uses this checkout. Its sources are unchanged.");
+        return Ok(());
+    }
+
+    create(workspace, folder).with_context(|| format!("making a crate in {shown}"))?;
     println!(
         "{shown}/src has an example for each seam. For a first answer:\n\n    cd {shown}\n    \
          cargo run --release -- compare policy=lru,two-choices trace=web12"
@@ -16,79 +51,104 @@ pub(crate) fn run(root: &Path, folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Creates the crate in `folder`, which must not exist: its sources, manifest and cargo settings.
-fn make(root: &Path, folder: &Path) -> Result<()> {
+/// Whether `folder` has a crate that this command has created.
+fn is_lab(folder: &Path) -> bool {
+    let manifest = fs::read_to_string(folder.join("Cargo.toml"));
+    manifest.is_ok_and(|manifest| manifest.contains(&format!("workspace = \"{MIRROR}\"")))
+}
+
+/// Creates the crate in `folder`, which must not exist.
+fn create(workspace: &Workspace, folder: &Path) -> Result<()> {
     ensure!(!folder.exists(), "it exists already: name a new folder");
+
     fs::create_dir_all(folder.join("src"))?;
-    fs::create_dir(folder.join(".cargo"))?;
-    for entry in fs::read_dir(root.join("benches/plugins/src"))? {
+    for entry in fs::read_dir(workspace.root.join("benches/plugins/src"))? {
         let entry = entry?;
         fs::copy(entry.path(), folder.join("src").join(entry.file_name()))?;
     }
+    fs::write(folder.join("Cargo.toml"), MANIFEST)?;
+    fs::write(folder.join(".gitignore"), format!("/{MIRROR}\n"))?;
 
-    // The same compiler, versions of crates and settings as Dovetail, so that the results are comparable.
-    for name in ["rust-toolchain.toml", "Cargo.lock"] {
-        fs::copy(root.join(name), folder.join(name))?;
-    }
-
-    let manifest = fs::read_to_string(root.join("Cargo.toml"))?;
-    let settings = fs::read_to_string(root.join(".cargo/config.toml"))?;
-    let quoted = |path: &str| serde_json::to_string(&root.join(path));
-    let lab = quoted("benches")?;
-    let conformance = quoted("tests/conformance")?;
-    let manifest = format!(
-        "[package]\nname = \"dovetail-plugins\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n[workspace]\n\n\
-         [dependencies]\ndovetail-bench = {{ path = {lab} }}\n\n\
-         [dev-dependencies]\ndovetail-conformance = {{ path = {conformance} }}\n\n{}",
-        paragraphs(&manifest, "[profile.")
-    );
-
-    fs::write(folder.join("Cargo.toml"), manifest)?;
-    let settings = paragraphs(&settings, "[env]");
-    fs::write(folder.join(".cargo/config.toml"), settings)?;
-    Ok(fs::write(folder.join(".gitignore"), "/target\n")?)
+    link(workspace, folder)
 }
 
-/// The paragraphs of a TOML file with `heading`, except those of the profile `ci`: it names packages that the new crate
-/// lacks, and Cargo would warn about them.
-fn paragraphs(text: &str, heading: &str) -> String {
-    let is_wanted = |part: &&str| part.contains(heading) && !part.contains("[profile.ci");
-    let wanted: Vec<&str> = text.split("\n\n").filter(is_wanted).collect();
-    wanted.join("\n\n")
+/// Gives the crate in `folder` the sources, compiler, crate versions and settings of this checkout.
+fn link(workspace: &Workspace, folder: &Path) -> Result<()> {
+    let root = &workspace.root;
+    let mirror = folder.join(MIRROR);
+    remove_folder(&mirror)?;
+    fs::create_dir(&mirror)?;
+    for name in LINKED_FOLDERS {
+        symlink(root.join(name), mirror.join(name))?;
+    }
+    fs::create_dir_all(&workspace.target)?;
+    symlink(&workspace.target, mirror.join("target"))?;
+
+    let manifest = workspace.read("Cargo.toml")?;
+    let manifest = manifest.replace("\"benches/plugins\"", "\"..\"");
+    fs::write(mirror.join("Cargo.toml"), manifest)?;
+    fs::copy(root.join("Cargo.lock"), mirror.join("Cargo.lock"))?;
+
+    // Cargo and rustup look for these files from the current folder, not from the workspace.
+    fs::create_dir_all(folder.join(".cargo"))?;
+    for name in ["rust-toolchain.toml", ".cargo/config.toml"] {
+        fs::copy(root.join(name), folder.join(name))?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
     use crate::workspace::{cargo, output_of};
+    use std::path::PathBuf;
+
+    fn scratch_folder(name: &str) -> PathBuf {
+        std::env::temp_dir().join(format!("dovetail-lab-{name}-{}", std::process::id()))
+    }
 
     #[test]
-    fn new_crate_stands_alone_and_is_never_overwritten() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-        let folder = std::env::temp_dir().join(format!("dovetail-lab-{}", std::process::id()));
-        make(root, &folder).unwrap();
-        let again = make(root, &folder).unwrap_err().to_string();
-        let mut command = cargo();
-        command.args(["metadata", "--no-deps", "--format-version", "1"]);
-        let metadata = output_of(command.current_dir(&folder));
-        let [manifest, settings, policy, test] = [
-            "Cargo.toml",
-            ".cargo/config.toml",
-            "src/policy.rs",
-            "src/conformance.rs",
-        ]
-        .map(|name| fs::read_to_string(folder.join(name)).unwrap());
+    fn a_new_crate_reuses_what_the_checkout_has_built() {
+        let workspace = Workspace::find().unwrap();
+        let folder = scratch_folder("new");
+        run(&workspace, &folder).unwrap();
+
+        // The name of the file has Cargo's hash of the package, its features and its dependencies.
+        let build_in = |folder: &Path| {
+            let arguments = "build --package dovetail-test-depth --message-format json";
+            let output = output_of(cargo().args(arguments.split(' ')).current_dir(folder));
+            let output = output.unwrap();
+            let artifact = output.lines().next().unwrap();
+            serde_json::from_str::<serde_json::Value>(artifact).unwrap()
+        };
+        build_in(&workspace.root);
+        let in_lab = build_in(&folder);
+        let tree = output_of(cargo().args(["tree", "--depth=1"]).current_dir(&folder));
         fs::remove_dir_all(&folder).unwrap();
-        assert!(metadata.unwrap().contains("src/main.rs"));
-        assert!(test.contains("dovetail_conformance::"), "{test}");
-        assert!(manifest.contains("dovetail-conformance"), "{manifest}");
-        assert!(manifest.contains("dovetail-bench"), "{manifest}");
-        assert!(manifest.contains("[profile.release]\npanic = \"abort\""));
-        assert!(!manifest.contains("xtask"), "{manifest}");
-        assert!(!manifest.contains("dovetail-tests"), "{manifest}");
-        assert!(settings.contains("MAKEFLAGS") && !settings.contains("[alias]"));
-        assert!(policy.contains("TwoChoices"));
-        assert!(again.contains("exists already"), "{again}");
+
+        assert_eq!(in_lab["fresh"], true, "{in_lab}");
+        let tree = tree.unwrap();
+        assert!(tree.contains("dovetail-bench") && tree.contains("dovetail-conformance"));
+    }
+
+    #[test]
+    fn an_existing_folder_keeps_its_sources() {
+        let workspace = Workspace::find().unwrap();
+        let folder = scratch_folder("existing");
+        let policy = folder.join("src/policy.rs");
+        run(&workspace, &folder).unwrap();
+        fs::write(&policy, "edited").unwrap();
+
+        fs::remove_dir_all(folder.join(MIRROR)).unwrap();
+        run(&workspace, &folder).unwrap();
+        let is_linked = folder.join(MIRROR).join("engine/Cargo.toml").exists();
+        fs::write(folder.join("Cargo.toml"), "[package]").unwrap();
+        let refusal = format!("{:#}", run(&workspace, &folder).unwrap_err());
+        let source = fs::read_to_string(&policy).unwrap();
+        fs::remove_dir_all(&folder).unwrap();
+
+        assert!(is_linked);
+        assert!(refusal.contains("exists already"), "{refusal}");
+        assert_eq!(source, "edited");
     }
 }

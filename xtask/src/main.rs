@@ -8,6 +8,7 @@
 
 mod arm64;
 mod book;
+mod budget;
 mod compressed;
 mod docs;
 mod kafka;
@@ -52,6 +53,12 @@ enum Task {
     Test(TestArgs),
     /// Check what the compiler and clippy cannot check: file lengths, unfinished work.
     Tidy,
+    /// Check that all programs and tests share one build of the libraries, and that the server's machine code is within its budget.
+    Budget {
+        /// The profile with which the server has been built: `release` or `ci`.
+        #[arg(long, default_value = "release")]
+        profile: String,
+    },
     /// Write the generated files: dovetail.conf and the references in docs/.
     Docs {
         /// Only compare them with the files in the repository.
@@ -96,7 +103,7 @@ enum Task {
     Macos,
     /// Make a crate in which your own pollers, policies, persistence and links are compared with Dovetail's.
     Lab {
-        /// A folder that does not exist yet.
+        /// A folder that does not exist yet, or one that this command has made: that crate is then linked to this checkout.
         folder: PathBuf,
     },
     /// Install Redis 8, its modules, and Valkey 9 to compare with (needs root, about 500 MB).
@@ -151,6 +158,7 @@ fn run(task: Task) -> Result<()> {
     match task {
         Task::Test(args) => test::run(&workspace, &args),
         Task::Tidy => tidy::run(&workspace),
+        Task::Budget { profile } => budget::check(&workspace, &profile),
         Task::Docs { check: true } => docs::compare(&workspace),
         Task::Docs { check: false } => docs::write(&workspace),
         Task::Book(args) => book::run(&workspace, args),
@@ -165,7 +173,7 @@ fn run(task: Task) -> Result<()> {
         Task::Package(args) => package::run(&workspace, &args),
         Task::Release(step) => release::run(&workspace, step),
         Task::Arm64 { profile } => arm64::run(&workspace, &profile),
-        Task::Lab { folder } => lab::run(&workspace.root, &folder),
+        Task::Lab { folder } => lab::run(&workspace, &folder),
         Task::Peers { dir } => peers::install(dir),
     }
 }

@@ -1,0 +1,1 @@
+//! Replaces `criterion`, which porcupine-rs depends on but does not use.
