@@ -1,6 +1,6 @@
 //! Transcripts: text files with commands and their exact replies.
 //!
-//! The section "Transcripts" of CONTRIBUTING.md describes the format. `DOVETAIL_TRANSCRIPTS` selects
+//! `docs/contributing/transcripts.md` describes the format. `DOVETAIL_TRANSCRIPTS` selects
 //! files, and `DOVETAIL_RECORD=1` rewrites their replies with those of the server under test.
 
 mod notation;

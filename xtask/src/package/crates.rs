@@ -94,7 +94,7 @@ pub(super) fn build(workspace: &Workspace) -> Result<Vec<Packaged>> {
             let path = format!("{name}-{VERSION}/{required}");
             ensure!(
                 listed.lines().any(|line| line == path),
-                "{name} has no {required}: see \"Add a package\" in CONTRIBUTING.md"
+                "{name} has no {required}: see \"Add a package\" in docs/contributing/recipes.md"
             );
         }
         packaged.push(Packaged { name, file });
