@@ -16,8 +16,6 @@ pub(crate) enum Invocation {
     Sentinel(Sources),
     /// Run a health check against the server that these arguments would start.
     Check(Question, Box<Self>),
-    /// Print the changes in a replication log. The arguments begin with `--feed`.
-    Feed(Vec<OsString>),
     /// Run another program with its arguments instead of this one.
     Other(Vec<OsString>),
 }
@@ -69,7 +67,6 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Inv
 /// `-` for standard input, then directives as options, then perhaps `-`.
 fn parse_args(program: &OsStr, mut args: Vec<OsString>, is_container: bool) -> Result<Invocation> {
     let question = match args.first().map(|arg| arg.as_bytes()) {
-        Some(b"--feed") => return Ok(Invocation::Feed(args)),
         Some(b"--check-ready") => Some(Question::IsReady),
         Some(b"--check-alive") => Some(Question::IsAlive),
         _ => None,

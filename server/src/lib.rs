@@ -13,7 +13,6 @@
 //! | `listeners` | the listening sockets |
 //! | `cluster` | the file of a node of a cluster, and its cluster bus |
 //! | `replication_log` | the log through which changes travel to other servers |
-//! | `feed` | prints the changes in that log as JSON |
 //! | `cold` | the store for cold values |
 //! | `event_loop` | the poller and the sockets, of a server or a sentinel |
 //! | `host` | what the engine needs from the process |
@@ -48,7 +47,6 @@ mod config_file;
 mod daemon;
 mod entrypoint;
 mod event_loop;
-mod feed;
 mod health;
 mod host;
 mod in_process;

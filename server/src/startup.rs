@@ -51,7 +51,6 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backen
         Invocation::Check(question, server) => {
             health::check(question, *server, &backends).map(|()| ExitCode::SUCCESS)
         }
-        Invocation::Feed(args) => crate::feed::run(args, &backends),
         Invocation::Other(args) => entrypoint::run_other(&args).map(|()| ExitCode::SUCCESS),
         Invocation::Server(mut sources) => {
             let test = TestProcess::prepare(&mut sources, Kind::Server)?;

@@ -7,12 +7,15 @@ use dovetail_tests::durable::field;
 use dovetail_tests::nats::Cluster;
 use dovetail_tests::replicas::{await_same_offset, ensure_same_digests};
 
-use crate::group::{await_state, await_stored, follower, launch, restart};
+use crate::group::{
+    await_log, await_problem, await_state, await_stored, follower, launch, restart,
+};
 use crate::log::{Log, each_log};
 
 each_log! {
     on_kafka:
         messages_of_strangers_are_ignored,
+        followers_with_a_mistyped_name_create_nothing,
         changes_and_snapshots_may_be_longer_than_a_message;
     on_own_kafka:
         a_missing_message_is_noticed_and_replaced_by_a_new_snapshot,
@@ -88,6 +91,16 @@ fn messages_of_strangers_are_ignored(log: Log) -> Result<()> {
         "{}",
         copy.log()
     );
+    Ok(())
+}
+
+fn followers_with_a_mistyped_name_create_nothing(log: Log) -> Result<()> {
+    // The second follower would find what the first has created.
+    for _ in 0..2 {
+        let copy = follower(&log)?.start()?;
+        await_problem(&copy, "No changes from the log: there is no ")?;
+        await_log(&copy, "check the name of the log")?;
+    }
     Ok(())
 }
 

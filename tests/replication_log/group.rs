@@ -8,7 +8,7 @@ use dovetail_tests::durable::field;
 use dovetail_tests::nats::{self, Cluster};
 use dovetail_tests::process::tail;
 use dovetail_tests::proxy::{Direction, Proxy, ProxyConditions};
-use dovetail_tests::replicas::quick_replication;
+use dovetail_tests::replicas::{await_replication, quick_replication};
 use dovetail_tests::setup::subject;
 use dovetail_tests::{Launch, Server, until};
 
@@ -35,6 +35,29 @@ pub(crate) fn launch(log: &impl Place) -> Result<Launch> {
 /// The same as a follower of the log.
 pub(crate) fn follower(log: &impl Place) -> Result<Launch> {
     Ok(launch(log)?.option("replicaof", "replication-log 0"))
+}
+
+/// Starts a follower, and waits until it has loaded the last snapshot in the log.
+pub(crate) fn start_follower(log: &impl Place) -> Result<Server> {
+    let server = follower(log)?.start()?;
+    patiently(|| await_replication(&server))?;
+    Ok(server)
+}
+
+/// Checks that a follower has needed no second snapshot, which means that it has executed every change since its first.
+pub(crate) fn ensure_no_gap(follower: &Server) -> Result<()> {
+    let output = follower.log();
+    let snapshots = output.matches("Full resync from master").count();
+    ensure!(snapshots == 1, "{snapshots} snapshots:\n{}", tail(&output));
+    Ok(())
+}
+
+/// Waits until a follower has executed a `PUBLISH` from the log.
+pub(crate) fn await_published(follower: &Server) -> Result<()> {
+    let mut client = follower.client()?;
+    until("the published message", || {
+        Ok((!field(&mut client, "cmdstat_publish")?.is_empty()).then_some(()))
+    })
 }
 
 /// Waits until a server reports this state of the log.
@@ -69,7 +92,7 @@ pub(crate) fn await_problem(server: &Server, text: &str) -> Result<()> {
     reached.with_context(|| format!("the log of the server ends with:\n{}", tail(&server.log())))
 }
 
-/// Waits until the output of a server or a feed has `text`.
+/// Waits until the output of a server has `text`.
 pub(crate) fn await_log(server: &Server, text: &str) -> Result<()> {
     let found = until(text, || Ok(server.log().contains(text).then_some(())));
     found.with_context(|| tail(&server.log()))

@@ -6,7 +6,6 @@
 mod bad_logs;
 mod cdc;
 mod failures;
-mod feed;
 mod group;
 mod journal;
 mod kafka;

@@ -1,11 +1,13 @@
-//! The feeds of a cluster while hash slots migrate.
+//! The logs of a cluster while hash slots migrate.
 
 use anyhow::{Result, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use dovetail_aof::{AofItem, Reader};
 use dovetail_tests::nats::Cluster;
 use dovetail_tests::process::free_port;
 use dovetail_tests::{Server, until};
 
-use crate::feed::{commands, feed};
 use crate::group::{await_stored, launch};
 
 /// Starts a node with these `slots`. Returns it with the port of its bus.
@@ -19,8 +21,46 @@ fn node(log: &Cluster, slots: &str) -> Result<(Server, u16)> {
     Ok((node, bus))
 }
 
+/// Reads the payloads of all messages that `primary` has written to `log`.
+fn payloads(log: &Cluster, primary: &Server) -> Result<Vec<u8>> {
+    let mut client = log.client()?;
+    let mut bytes = Vec::new();
+    for sequence in 1..=await_stored(primary)? {
+        let request = format!(r#"{{"seq":{sequence}}}"#);
+        let message = client.command("$JS.API.STREAM.MSG.GET.dovetail", &request)?;
+        // An announcement has no payload.
+        if let Some((_, rest)) = message.split_once(r#""data":""#) {
+            bytes.extend(STANDARD.decode(rest.split('"').next().unwrap_or_default())?);
+        }
+    }
+    Ok(bytes)
+}
+
+/// The changes in the log of `primary`, such as `SET a 1`. Those of a slot migration begin with `migration: `.
+fn changes(log: &Cluster, primary: &Server) -> Result<Vec<String>> {
+    let mut reader = Reader::for_stream(0);
+    reader.push(&payloads(log, primary)?);
+
+    let mut changes = Vec::new();
+    let mut prefix = "";
+    while let Some(item) = reader.next_item()? {
+        let AofItem::Command { args, .. } = item else {
+            continue;
+        };
+        let words: Vec<_> = args.iter_from(0).map(String::from_utf8_lossy).collect();
+        let command = words.join(" ");
+        match words[0].to_ascii_uppercase().as_str() {
+            "PING" if command == "PING slot-migration" => prefix = "migration: ",
+            "EXEC" => prefix = "",
+            "MULTI" | "SELECT" | "PING" | "REPLCONF" | "CLUSTER" => {}
+            _ => changes.push(format!("{prefix}{command}")),
+        }
+    }
+    Ok(changes)
+}
+
 #[test]
-fn keys_that_migrate_are_neither_deleted_nor_written_again() -> Result<()> {
+fn changes_of_a_slot_migration_are_tagged() -> Result<()> {
     let logs = [Cluster::start(1)?, Cluster::start(1)?];
     let (source, _) = node(&logs[0], "0 8000")?;
     let (target, bus) = node(&logs[1], "8001 16383")?;
@@ -59,13 +99,23 @@ fn keys_that_migrate_are_neither_deleted_nor_written_again() -> Result<()> {
     from.expect(&format!("MIGRATE 127.0.0.1 {port} c 0 60000"), "+OK\r\n")?;
     from.expect("SET f 1", "+OK\r\n")?;
 
-    let found = commands(&feed(&logs[0], &[])?, "f")?;
-    ensure!(found == ["RPUSH b 1", "SET c 1", "SET f 1"], "{found:?}");
-    let found = commands(&feed(&logs[1], &[])?, "b")?;
-    ensure!(found == ["RPUSH b 2"], "{found:?}");
+    let found = changes(&logs[0], &source)?;
+    let expected = [
+        "RPUSH b 1",
+        "migration: DEL b",
+        "SET c 1",
+        "migration: DEL c",
+        "SET f 1",
+    ];
+    ensure!(found == expected, "{found:?}");
 
-    let found = commands(&feed(&logs[0], &["--migrations"])?, "f")?;
-    let deleted = ["DEL b migration:true", "DEL c migration:true"];
-    ensure!([&found[1], &found[3]] == deleted, "{found:?}");
+    let found = changes(&logs[1], &target)?;
+    let first_write = found
+        .iter()
+        .find(|change| !change.starts_with("migration: "));
+    ensure!(
+        first_write.is_some_and(|write| write == "RPUSH b 2"),
+        "{found:?}"
+    );
     Ok(())
 }

@@ -4,12 +4,11 @@ use anyhow::{Result, ensure};
 use dovetail_tests::deadline::patiently;
 use dovetail_tests::durable::field;
 use dovetail_tests::nats::Cluster;
-use dovetail_tests::process::free_port;
-use dovetail_tests::{Client, Launch, until};
+use dovetail_tests::{Client, Server, until};
 
-use crate::feed::{commands, feed, read};
 use crate::group::{
-    Network, await_log, await_problem, await_state, await_stored, follower, launch, program,
+    Network, await_log, await_problem, await_published, await_state, await_stored, ensure_no_gap,
+    follower, launch, start_follower,
 };
 use crate::log::{Log, Place, each_log};
 use crate::shard::{COPIES, Shard};
@@ -28,6 +27,12 @@ fn start(log: &impl Place) -> Result<Shard> {
     Ok(shard)
 }
 
+/// Waits until the changes in the log, without another snapshot, have given a follower the data of the primary.
+fn await_all_changes(shard: &Shard, follower: &Server) -> Result<()> {
+    patiently(|| shard.await_same_data(follower))?;
+    ensure_no_gap(follower)
+}
+
 /// Cuts the primary off from its replicas, and lets it execute a write that no majority gets.
 fn write_in_vain(shard: &Shard) -> Result<()> {
     shard.set_cut_off(shard.leader, true);
@@ -41,9 +46,9 @@ fn write_in_vain(shard: &Shard) -> Result<()> {
 
 fn a_primary_that_is_cut_off_publishes_no_write_and_loses_the_log(log: Log) -> Result<()> {
     let mut shard = start(&log)?;
-    let (running, copy) = (feed(&log, &[])?, follower(&log)?.start()?);
+    let copy = start_follower(&log)?;
     shard.write("SET order open")?;
-    read(&running, "order")?;
+    await_all_changes(&shard, &copy)?;
 
     write_in_vain(&shard)?;
     await_problem(shard.primary(), "No majority")?;
@@ -52,10 +57,8 @@ fn a_primary_that_is_cut_off_publishes_no_write_and_loses_the_log(log: Log) -> R
     // The former primary still runs, and reaches the broker.
     shard.elect(1, 2)?;
     shard.write("SET later 1")?;
-    let found = commands(&running, "later")?;
-    ensure!(!found.contains(&"SET order paid".to_owned()), "{found:?}");
-    ensure!(!running.log().contains("quorum:"), "{}", running.log());
-    shard.await_same_data(&copy)
+    await_all_changes(&shard, &copy)?;
+    copy.client()?.expect("GET order", "$4\r\nopen\r\n")
 }
 
 #[test]
@@ -98,16 +101,14 @@ fn a_snapshot_with_an_unconfirmed_write_is_not_announced() -> Result<()> {
     shard.write("SET later 1")?;
     patiently(|| await_stored(shard.primary()))?;
 
-    let reader = feed(&log, &["--snapshot", "dump.rdb"])?;
-    read(&reader, "later")?;
-    let mut copy = Launch::new(&program()?).spawn_in(reader.into_dir(), free_port()?)?;
-    copy.wait_ready()?;
+    let copy = start_follower(&log)?;
+    await_all_changes(&shard, &copy)?;
     copy.client()?.expect("EXISTS unconfirmed", ":0\r\n")
 }
 
 fn the_log_goes_on_after_the_whole_shard_has_restarted(log: Log) -> Result<()> {
     let mut shard = start(&log)?;
-    let running = feed(&log, &[])?;
+    let copy = start_follower(&log)?;
 
     for (signal, leader) in [("TERM", 1), ("KILL", 2)] {
         shard.write(&format!("SET before {signal}"))?;
@@ -115,8 +116,8 @@ fn the_log_goes_on_after_the_whole_shard_has_restarted(log: Log) -> Result<()> {
         shard.restart_all(signal, leader)?;
         shard.await_votes()?;
         shard.write(&format!("SET {signal} 1"))?;
-        let found = commands(&running, signal)?;
-        ensure!(found.contains(&format!("SET before {signal}")), "{found:?}");
+        await_all_changes(&shard, &copy)?;
+        ensure!(copy.client()?.say("GET before")?.text() == signal);
     }
     Ok(())
 }
@@ -140,24 +141,27 @@ fn a_shard_does_not_overwrite_the_log_of_another(log: Log) -> Result<()> {
 fn a_former_primary_that_reaches_the_log_again_is_refused() -> Result<()> {
     let log = Cluster::start(1)?;
     let (mut shard, networks) = start_behind_networks(&log)?;
-    let running = feed(&log, &[])?;
+    let copy = start_follower(&log)?;
 
     // These writes are confirmed, so the successor publishes them. The old messages arrive afterwards.
     networks[0].set_silent(true);
     for number in 0..5 {
-        shard.write(&format!("SET confirmed {number}"))?;
+        shard.write(&format!("SET confirmed:{number} 1"))?;
     }
     shard.set_cut_off(0, true);
     shard.elect(1, 2)?;
-    read(&running, "elected")?;
+    await_all_changes(&shard, &copy)?;
     networks[0].set_silent(false);
     await_state(shard.server(0), "refused")?;
     await_problem(shard.server(0), "The primary of epoch")?;
 
     shard.write("SET last 1")?;
-    let mut found = commands(&running, "last")?;
-    found.retain(|command| command.starts_with("SET confirmed"));
-    ensure!(found.len() == 5, "{found:?}");
+    await_all_changes(&shard, &copy)?;
+    let confirmed = copy.client()?.say("KEYS confirmed:*")?;
+    ensure!(
+        confirmed.items().is_some_and(|keys| keys.len() == 5),
+        "{confirmed}"
+    );
     Ok(())
 }
 
@@ -172,8 +176,7 @@ fn commands_that_change_no_data_do_not_pile_up_before_the_log() -> Result<()> {
     // Like the requests that confirm reads, these messages change no data and get no marker.
     let mut client = shard.primary().client()?;
     client.call(&["PUBLISH", "channel", &"m".repeat(100_000)])?;
-    let running = feed(&log, &[])?;
-    await_log(&running, r#""command":"PUBLISH""#)?;
+    await_published(&start_follower(&log)?)?;
     ensure!(await_stored(shard.primary())? > sequence);
     Ok(())
 }

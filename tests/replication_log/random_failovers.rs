@@ -1,18 +1,15 @@
 //! The servers of a linearizable shard crash and are cut off in a random order, while clients write. After each failure
 //! the log must go on, without a gap, and with exactly the writes that the shard has kept.
 
-use std::collections::BTreeMap;
 use std::time::Instant;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use dovetail_base::rng::Rng;
 use dovetail_tests::durable::seed;
 use dovetail_tests::nats::Cluster;
 use dovetail_tests::process::tail;
-use dovetail_tests::{Server, Value};
 
-use crate::feed::{command_of, feed, read};
-use crate::group::{Network, await_stored, follower};
+use crate::group::{Network, await_stored, ensure_no_gap, start_follower};
 use crate::journal::{Journal, ensure_complete};
 use crate::quorum::start_behind_networks;
 use crate::random_failures::span;
@@ -109,37 +106,11 @@ fn fail(
     Ok(confirmed)
 }
 
-/// Checks that the `lines` of a feed build the lists that the `primary` has.
-fn ensure_same_lists(lines: &[(String, String)], primary: &Server) -> Result<()> {
-    let mut lists = BTreeMap::<String, Vec<String>>::new();
-    for (_, line) in lines {
-        if let ["RPUSH", list, entry] = command_of(line)?.split(' ').collect::<Vec<_>>()[..] {
-            let entries = lists.entry(list.to_owned()).or_default();
-            entries.push(entry.to_owned());
-        }
-    }
-    ensure!(!lists.is_empty(), "the feed has no entry");
-
-    let mut client = primary.client()?;
-    for (list, fed) in lists {
-        let reply = client.say(&format!("LRANGE {list} 0 -1"))?;
-        let items = reply.items().context("a list was expected")?;
-        let kept: Vec<_> = items.iter().map(Value::text).collect();
-        let counts = (fed.len(), kept.len());
-        ensure!(
-            fed == kept,
-            "{list}: the feed and the shard have {counts:?} entries"
-        );
-    }
-    Ok(())
-}
-
 #[test]
 fn the_log_has_exactly_the_writes_of_the_shard_after_random_failures() -> Result<()> {
     let log = Cluster::start(1)?;
     let (mut shard, networks) = start_behind_networks(&log)?;
-    let copy = follower(&log)?.start()?;
-    let mut running = feed(&log, &[])?;
+    let copy = start_follower(&log)?;
     let (begun, span, seed) = (Instant::now(), span()?, seed()?);
     let mut rng = Rng::new(seed);
 
@@ -153,18 +124,13 @@ fn the_log_has_exactly_the_writes_of_the_shard_after_random_failures() -> Result
 
         let mut run = || {
             let confirmed = fail(&mut shard, &networks, failure, replicas)?;
-            let last = format!("round:{round}");
-            shard.write(&format!("SET {last} 1"))?;
+            shard.write(&format!("SET round:{round} 1"))?;
             shard.await_copies()?;
             shard.await_same_data(&copy)?;
             ensure_complete(&copy, &confirmed)?;
-
-            let lines = read(&running, &last).with_context(|| tail(&shard.primary().log()))?;
-            ensure_same_lists(&lines, shard.primary())?;
-            let (position, _) = lines.last().context("the feed has no line")?;
-            feed(&log, &["--after", position])
+            ensure_no_gap(&copy).with_context(|| tail(&shard.primary().log()))
         };
-        running = run().with_context(|| format!("seed {seed}, failure {round}: {failure:?}"))?;
+        run().with_context(|| format!("seed {seed}, failure {round}: {failure:?}"))?;
         round += 1;
     }
     Ok(())

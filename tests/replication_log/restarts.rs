@@ -4,14 +4,15 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use dovetail_tests::Launch;
+use dovetail_tests::deadline::patiently;
 use dovetail_tests::durable::{aof_folder, await_field, stop};
 use dovetail_tests::nats::Cluster;
 use dovetail_tests::process::TempDir;
 use dovetail_tests::replicas::{await_same_offset, ensure_same_digests, quick_replication};
 
-use crate::feed::{commands, feed};
 use crate::group::{
-    Network, await_log, await_problem, await_stored, follower, launch, program, restart,
+    Network, await_log, await_problem, await_published, await_stored, ensure_no_gap, launch,
+    program, restart, start_follower,
 };
 
 #[test]
@@ -24,7 +25,7 @@ fn changes_that_only_the_aof_has_reach_the_log_after_crashes() -> Result<()> {
     let cut_off = cut_off.option("replication-log", &network.addresses());
     let primary = cut_off.start()?;
     await_stored(&primary)?;
-    let (running, copy) = (feed(&log, &[])?, follower(&log)?.start()?);
+    let copy = start_follower(&log)?;
     await_same_offset(&[&primary, &copy])?;
 
     // The stream has commands between these changes that the AOF does not have.
@@ -49,19 +50,10 @@ fn changes_that_only_the_aof_has_reach_the_log_after_crashes() -> Result<()> {
     let primary = restart(&durable, primary)?;
     primary.client()?.expect("INCR last", ":1\r\n")?;
 
-    let found = commands(&running, "last")?;
-    ensure!(
-        found
-            == [
-                "INCR a",
-                "PUBLISH channel message",
-                "INCR b",
-                "INCR c",
-                "INCR last"
-            ],
-        "{found:?}"
-    );
-    ensure_same_digests(&[&primary, &copy])?;
+    patiently(|| ensure_same_digests(&[&primary, &copy]))?;
+    copy.client()?.expect("GET a", "$1\r\n1\r\n")?;
+    await_published(&copy)?;
+    ensure_no_gap(&copy)?;
     await_field(&mut primary.client()?, "sync_full", "0")
 }
 

@@ -163,7 +163,7 @@ impl Broker for Kafka {
     /// Does nothing: the retention of the topic deletes the pieces.
     async fn discard_snapshot(&self, _name: &str) {}
 
-    /// Does nothing: the retention of the topics decides how long the feed can be read.
+    /// Does nothing: the retention of the topics decides how long the changes can be read.
     async fn remove_before(&self, _former: &Announcement, _last: &Announcement) -> Result<()> {
         Ok(())
     }

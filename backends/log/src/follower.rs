@@ -174,16 +174,16 @@ async fn skip_acknowledgements(pipe: &TaskEnd) -> Result<()> {
 }
 
 /// A snapshot that is being read from the broker.
-pub(crate) struct OpenSnapshot {
-    pub(crate) announcement: Announcement,
+struct OpenSnapshot {
+    announcement: Announcement,
     /// The length in bytes.
     len: u64,
-    pub(crate) pieces: Pieces,
+    pieces: Pieces,
 }
 
 /// Begins to read an announced snapshot. `None` without an announcement, or if the broker has
 /// deleted the snapshot.
-pub(crate) async fn open_snapshot(
+async fn open_snapshot(
     log: &impl Broker,
     announcement: Option<Announcement>,
 ) -> Result<Option<OpenSnapshot>> {

@@ -7,7 +7,6 @@
 //! | `admission` | decides whether a primary may write to the log |
 //! | `standing` | what a server knows about its place in the log, also after a restart |
 //! | `follower` | reads them from there for a replica |
-//! | `feed` | reads them as lines of JSON, for other programs |
 //! | `requests` | what servers ask the one that writes to the log |
 //! | `source` | asks the engine for its changes and for snapshots |
 //! | `cutter` | cuts the stream of changes into messages |
@@ -27,7 +26,6 @@ mod admission;
 mod broker;
 mod control;
 mod cutter;
-pub mod feed;
 mod follower;
 mod log;
 mod message;

@@ -3,11 +3,9 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | `server` | the options of `dovetail-server`, with one for each directive |
-//! | `feed` | the options of `dovetail-server --feed` |
 //! | `check` | the options of `dovetail-check` |
 //!
 //! Not here: how `dovetail-server` reads its arguments (`invocation.rs`), which has the rules of Redis.
 
 pub mod check;
-pub mod feed;
 pub mod server;

@@ -47,7 +47,6 @@ dovetail-server [FILE] [--DIRECTIVE VALUE...]... [-]
        dovetail-server FILE --sentinel
        dovetail-server --test-server [FILE] [--sentinel] [--DIRECTIVE VALUE...]...
        dovetail-server --check-ready | --check-alive [FILE] [--DIRECTIVE VALUE...]...
-       dovetail-server --feed ADDRESS [--name NAME] [--after POSITION | --snapshot FILE]
        dovetail-server --version | --help";
 
 const MORE: &str = "\
