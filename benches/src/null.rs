@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result};
 use dovetail_backends::poller::{ListenSocket, Sockets, run_machine};
 use dovetail_backends::sys;
 use dovetail_base::{ConnId, ListenerId, Micros, Now};
-use dovetail_resp::ReplyBuf;
+use dovetail_resp::{HeaderError, ReplyBuf, split_header};
 use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::{Action, Machine, Outbox};
 use dovetail_seam::poller::{Close, Event, SystemError, WaitOptions};
@@ -288,26 +288,11 @@ pub(crate) fn can_answer(name: &[u8]) -> bool {
 /// incomplete.
 #[inline]
 fn header(bytes: &[u8], kind: u8, max: usize) -> Result<Option<(usize, usize)>, MalformedRequest> {
-    match bytes.first() {
-        None => return Ok(None),
-        Some(&first) if first != kind => return Err(MalformedRequest),
-        Some(_) => {}
+    match split_header(bytes, kind) {
+        Ok((number, rest)) if number <= max => Ok(Some((number, bytes.len() - rest.len()))),
+        Err(HeaderError::Incomplete) => Ok(None),
+        _ => Err(MalformedRequest),
     }
-
-    let mut number = 0;
-    for (index, &byte) in bytes.iter().enumerate().skip(1) {
-        if byte.is_ascii_digit() {
-            number = number * 10 + usize::from(byte - b'0');
-            if number > max {
-                return Err(MalformedRequest);
-            }
-        } else if byte == b'\r' && index > 1 {
-            return Ok((bytes.len() > index + 1).then_some((number, index + 2)));
-        } else {
-            return Err(MalformedRequest);
-        }
-    }
-    Ok(None)
 }
 
 /// The reply to a GET: a value of `length` bytes.

@@ -9,6 +9,7 @@ use crate::sentinel;
 use anyhow::{Context as _, Result, anyhow, bail};
 use dovetail_backends::tls::encrypt_to_itself;
 use dovetail_config::Config;
+use dovetail_resp::split_header;
 use std::ffi::OsString;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read, Write};
@@ -155,14 +156,12 @@ fn ping(config: &Config, mut socket: impl Read + Write) -> Result<Answer> {
     }
 
     // The reply to INFO is a bulk string. After an error there is no length, and nothing more to read.
-    let mut length = String::new();
-    replies.read_line(&mut length)?;
-    let length = length
-        .strip_prefix('$')
-        .and_then(|text| text.trim_end().parse().ok());
+    let mut header = String::new();
+    replies.read_line(&mut header)?;
+    let length = split_header(header.as_bytes(), b'$').map_or(0, |(length, _)| length);
     let mut replication = String::new();
     replies
-        .take(length.unwrap_or(0))
+        .take(length as u64)
         .read_to_string(&mut replication)?;
     Ok(Answer { pong, replication })
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use dovetail_base::hash_slot::slot_of;
+use dovetail_resp::split_header;
 use dovetail_testkit::Client as Connection;
 
 use super::endpoint::Endpoint;
@@ -94,16 +95,10 @@ impl Router {
 
 /// Stores the arguments of the first request in `args`, and returns the bytes after it.
 fn parse<'a>(bytes: &'a [u8], args: &mut Vec<&'a [u8]>) -> Option<&'a [u8]> {
-    let header = |bytes: &'a [u8], kind: u8| {
-        let bytes = bytes.strip_prefix(&[kind])?;
-        let end = bytes.iter().position(|&byte| byte == b'\r')?;
-        let number: usize = str::from_utf8(&bytes[..end]).ok()?.parse().ok()?;
-        Some((number, bytes.get(end + 2..)?))
-    };
     args.clear();
-    let (count, mut rest) = header(bytes, b'*')?;
+    let (count, mut rest) = split_header(bytes, b'*').ok()?;
     for _ in 0..count {
-        let (length, body) = header(rest, b'$')?;
+        let (length, body) = split_header(rest, b'$').ok()?;
         args.push(body.get(..length)?);
         rest = body.get(length + 2..)?;
     }

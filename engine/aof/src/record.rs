@@ -13,8 +13,8 @@ use super::checksum::{
 use super::names::BaseFormat;
 use super::write::script_for;
 use bytes::Bytes;
-use dovetail_base::number::{parse_i64, parse_u64};
-use dovetail_resp::{Args, LARGE_ARG_BYTES, Span};
+use dovetail_base::number::parse_i64;
+use dovetail_resp::{Args, LARGE_ARG_BYTES, Span, split_header};
 use std::fmt;
 
 /// The default limit for the bytes of an argument.
@@ -757,29 +757,20 @@ fn annotation_text(line: &[u8]) -> &[u8] {
 /// Finds the arguments of the record at position `at` of `bytes`, and returns the position after it. An annotation has no
 /// arguments. `None` if the record is incomplete or invalid, or has more than `args_max` arguments.
 fn peek_record(bytes: &[u8], at: usize, args_max: usize, spans: &mut Vec<Span>) -> Option<usize> {
-    // The number after the mark at position `at`, and the position after its line.
-    let number = |at: usize, mark: u8| {
-        let rest = bytes.get(at..)?.strip_prefix(&[mark])?;
-        let mut line = rest.iter().take(DIGITS_MAX + 1);
-        let digits = line.position(|byte| *byte == b'\r')?;
-        let number = usize::try_from(parse_u64(&rest[..digits])?).ok()?;
-        // Three more bytes: the mark and CRLF.
-        Some((number, at + digits + 3))
-    };
-
     spans.clear();
     if *bytes.get(at)? == b'#' {
         let mut line = bytes[at..].iter().take(ANNOTATION_BYTES_MAX);
         return line.position(|byte| *byte == b'\n').map(|len| at + len + 1);
     }
 
-    let (arg_count, mut at) = number(at, b'*').filter(|(arg_count, _)| *arg_count <= args_max)?;
-    for _ in 0..arg_count {
-        let (len, start) = number(at, b'$')?;
-        at = len
-            .checked_add(start + 2)
-            .filter(|end| *end <= bytes.len())?;
-        spans.push(Span::inline(start, len));
+    let (arg_count, mut rest) = split_header(&bytes[at..], b'*').ok()?;
+    if arg_count > args_max {
+        return None;
     }
-    (arg_count > 0).then_some(at)
+    for _ in 0..arg_count {
+        let (len, body) = split_header(rest, b'$').ok()?;
+        rest = body.get(len.checked_add(2)?..)?;
+        spans.push(Span::inline(bytes.len() - body.len(), len));
+    }
+    (arg_count > 0).then_some(bytes.len() - rest.len())
 }

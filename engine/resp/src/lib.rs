@@ -5,6 +5,7 @@
 
 mod args;
 mod buf;
+mod header;
 mod http;
 mod parser;
 mod reply;
@@ -14,6 +15,7 @@ mod value;
 
 pub use args::{Args, OwnedArgs, Span};
 pub use buf::{Mark, ReplyBuf};
+pub use header::{HeaderError, split_header};
 pub use http::{HTTP_WARNING, is_http};
 pub use parser::{LARGE_ARG_BYTES, Limits, Parser, ProtocolError, Stop};
 pub use reply::{Protocol, Reply};

@@ -1,6 +1,7 @@
 //! Shows the first records at an offset of an AOF, complete or not.
 
 use super::text_report::{grouped, word};
+use dovetail_resp::split_header;
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::Path;
@@ -61,14 +62,13 @@ fn other(bytes: &[u8]) -> String {
 
 /// Formats the command at the start of `bytes`, even an incomplete one. Returns the text and the bytes after it.
 fn record(bytes: &[u8]) -> Option<(String, &[u8])> {
-    let (count, mut rest) = header(bytes, b'*')?;
+    let (count, mut rest) = split_header(bytes, b'*').ok()?;
     let mut args = Vec::new();
     for _ in 0..count {
-        let Some((len, text)) = header(rest, b'$') else {
+        let Ok((len, text)) = split_header(rest, b'$') else {
             rest = &[];
             break;
         };
-        let len = usize::try_from(len).unwrap_or(usize::MAX);
         let here = len.min(text.len());
         if args.len() < WORDS_MAX {
             args.push(word(&text[..here], len));
@@ -76,19 +76,14 @@ fn record(bytes: &[u8]) -> Option<(String, &[u8])> {
         rest = text[here..].strip_prefix(b"\r\n").unwrap_or(&[]);
     }
 
-    if count > args.len() as u64 {
-        args.push(format!("... ({} of {} words)", args.len(), grouped(count)));
+    if count > args.len() {
+        args.push(format!(
+            "... ({} of {} words)",
+            args.len(),
+            grouped(count as u64)
+        ));
     }
     Some((args.join(" "), rest))
-}
-
-/// Parses a header line: a marker, a number and the end of the line.
-fn header(bytes: &[u8], mark: u8) -> Option<(u64, &[u8])> {
-    let (first, rest) = bytes.split_first()?;
-    let end = rest.iter().position(|byte| *byte == b'\r')?;
-    let (digits, rest) = rest.split_at(end);
-    let number = str::from_utf8(digits).ok()?.parse().ok()?;
-    (*first == mark).then_some((number, rest.strip_prefix(b"\r\n")?))
 }
 
 #[cfg(test)]

@@ -13,13 +13,13 @@ use crate::ctx::ServerCtx;
 use crate::server_state::ServerState;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_command::CommandId;
-use dovetail_command::options::{is, parse_as};
+use dovetail_command::options::is;
 use dovetail_dataset::keyspace::cold::{PageFetch, ReadBatch, ReadMode, Tier, TieredKeyspace};
 use dovetail_dataset::keyspace::{Key, Keyspace};
 use dovetail_dataset::value::list::ListRef;
 use dovetail_dataset::value::zset::{Direction, ZsetRef};
 use dovetail_dataset::value::{Item, Value, with_text};
-use dovetail_resp::Args;
+use dovetail_resp::{Args, split_header};
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -273,15 +273,11 @@ fn next_elements(
 
 /// The first bulk string of a `reply` that is one, or an array that begins with one.
 fn first_string(mut reply: &[u8]) -> Option<&[u8]> {
-    loop {
-        let line_end = reply.iter().position(|byte| *byte == b'\r')?;
-        let rest = reply.get(line_end + 2..)?;
-        match &reply[..line_end] {
-            [b'*', ..] => reply = rest,
-            [b'$', digits @ ..] => return rest.get(..parse_as::<usize>(digits)?),
-            _ => return None,
-        }
+    while let Ok((_, elements)) = split_header(reply, b'*') {
+        reply = elements;
     }
+    let (len, body) = split_header(reply, b'$').ok()?;
+    body.get(..len)
 }
 
 /// Ends the tracking when scripts no longer need cold values.
