@@ -9,7 +9,7 @@ mod user_data;
 use crate::lock;
 use crate::syslog::Syslog;
 use dovetail_backends::sys::clock::{self, LocalTime};
-use dovetail_base::json::Quoted;
+use dovetail_base::json::JsonText;
 use dovetail_config::{Config, LogFormat, LogTimestamp};
 use dovetail_seam::log_event::{self, LogEvent, LogField, LogLevel, LogValue};
 use std::fs::{File, Metadata, OpenOptions};
@@ -286,13 +286,7 @@ fn render(entry: &Entry<'_>, format: LogFormat, timestamp: LogTimestamp) -> Stri
             logfmt_text(text),
             logfmt_fields(entry.fields)
         ),
-        LogFormat::Json => format!(
-            "{{\"pid\":{pid},\"role\":\"{}\",\"timestamp\":\"{time}\",\"level\":\"{level}\",\
-             \"event\":\"{name}\",\"message\":{}{}}}\n",
-            role.name(),
-            Quoted(text),
-            json_fields(entry.fields)
-        ),
+        LogFormat::Json => json_line(entry, &time),
     }
 }
 
@@ -304,12 +298,23 @@ fn logfmt_fields(fields: &[LogField<'_>]) -> String {
     shown.collect()
 }
 
-fn json_fields(fields: &[LogField<'_>]) -> String {
-    let shown = fields.iter().map(|(name, value)| match value {
-        LogValue::Number(number) => format!(",\"{name}\":{number}"),
-        LogValue::Text(text) => format!(",\"{name}\":{}", Quoted(text)),
-    });
-    shown.collect()
+fn json_line(entry: &Entry<'_>, time: &str) -> String {
+    let mut json = JsonText::default();
+    json.open('{')
+        .field("pid", entry.pid)
+        .field("role", entry.role.name())
+        .field("timestamp", time)
+        .field("level", entry.event.level.name())
+        .field("event", entry.event.name)
+        .field("message", entry.text);
+    for (name, value) in entry.fields {
+        match value {
+            LogValue::Number(number) => json.field(name, number),
+            LogValue::Text(text) => json.field(name, text),
+        };
+    }
+    json.close('}');
+    json.finish() + "\n"
 }
 
 const fn level_symbol(level: LogLevel) -> char {

@@ -11,7 +11,7 @@
 //! | `trial` | loads an AOF as a server does |
 //! | `counts` | counters of bounded size |
 //! | `report` | the results |
-//! | `text_report`, `json_report`, `json` | print the results |
+//! | `text_report`, `json_report` | print the results |
 //! | `repair` | truncates damaged AOFs, after asking |
 //! | `preview` | shows the commands that a truncation removes |
 //!
@@ -24,7 +24,6 @@ mod checkpoint;
 mod convert;
 mod counts;
 mod folder;
-mod json;
 mod json_report;
 mod log;
 mod modules;
@@ -111,7 +110,7 @@ fn run(args: &Arguments) -> Status {
         }
     }
     if args.json {
-        print(&format!("{}\n", json_report::document(&entries, status).0));
+        print(&format!("{}\n", json_report::document(&entries, status)));
     }
     status
 }

@@ -7,7 +7,7 @@ use crate::listeners::Reserved;
 use crate::lock;
 use anyhow::{Context as _, Result, ensure};
 use dovetail_base::ListenerPurpose;
-use dovetail_base::json::Quoted;
+use dovetail_base::json::JsonText;
 use dovetail_config::{Config, Text};
 use std::ffi::OsStr;
 use std::fs::File;
@@ -169,18 +169,20 @@ pub(crate) struct ReadyLine(String);
 impl ReadyLine {
     pub(crate) fn new(config: &Config, listeners: &[SocketAddr]) -> Result<Self> {
         let address = local_address(listeners)?;
-        let cluster_port = match config.bus_port() {
-            Ok(port) if config.cluster.cluster_enabled => port.to_string(),
-            _ => "null".to_owned(),
-        };
-        Ok(Self(format!(
-            r#"{{"url":"redis://{address}","host":"{}","port":{},"cluster_port":{cluster_port},"pid":{},"dir":{},"version":"{}"}}"#,
-            address.ip(),
-            address.port(),
-            std::process::id(),
-            Quoted(&config.process.dir.to_text()),
-            env!("CARGO_PKG_VERSION"),
-        )))
+        let is_cluster = config.cluster.cluster_enabled;
+        let cluster_port = config.bus_port().ok().filter(|_| is_cluster);
+
+        let mut json = JsonText::default();
+        json.open('{')
+            .field("url", format!("redis://{address}"))
+            .field("host", address.ip().to_string())
+            .field("port", address.port())
+            .field("cluster_port", cluster_port)
+            .field("pid", std::process::id())
+            .field("dir", &*config.process.dir.to_text())
+            .field("version", env!("CARGO_PKG_VERSION"))
+            .close('}');
+        Ok(Self(json.finish()))
     }
 
     pub(crate) fn print(self) {

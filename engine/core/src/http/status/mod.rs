@@ -5,7 +5,6 @@
 //! Cost: an endpoint only reads counters and never iterates over keys or clients, so it takes less than a millisecond
 //! for a dataset of any size.
 
-mod json;
 mod metrics;
 mod overview;
 mod readiness;

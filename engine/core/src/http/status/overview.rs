@@ -1,7 +1,6 @@
 //! `/overview.json`: the data for the status page. The page requests it once a second, and computes rates from the
 //! differences.
 
-use super::json::JsonText;
 use super::{readiness, reports};
 use crate::admin::{InfoFields, SampleValue, View};
 use crate::ctx::ServerCtx;
@@ -9,6 +8,7 @@ use crate::memory::Usage;
 use crate::replication::replica_address;
 use crate::stats::{Counter, SlowEntry};
 use crate::tiering::{info::tiered, state};
+use dovetail_base::json::JsonText;
 use dovetail_command::module::report::{Report, Unit};
 use dovetail_resp::OwnedArgs;
 
